@@ -5,7 +5,7 @@
 //! - `simulate nodes COUNT` measures runs on a large cluster.
 //! - `simulate digest COUNT` prints a hash of all that happens in the first plays. It shows whether a faster simulation
 //!   still does the same.
-#![expect(clippy::print_stdout, reason = "a command-line program")]
+#![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command-line program")]
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -15,6 +15,9 @@ use kbo_core::plan::Mode;
 use kbo_core::planted::Planted;
 use kbo_testing::sim::{Act, Job, Scenario, breaks, play, search};
 use kbo_testing::{Shape, sha256};
+
+/// A search names up to this many failing seeds, and explains the first.
+const ENOUGH: usize = 30;
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -50,9 +53,11 @@ fn usage() -> ExitCode {
 
 fn seeds(first: u64, count: u64) -> ExitCode {
     let begun = Instant::now();
-    let found = search(first..first + count, None);
+    let found = search(first..first + count, None, ENOUGH, |found| {
+        eprintln!("seed {}: {}", found.seed, found.broken);
+    });
     let seconds = begun.elapsed().as_secs_f64();
-    match found {
+    match found.first() {
         Some(found) => {
             println!("{}", found.explained());
             ExitCode::FAILURE
@@ -112,7 +117,7 @@ fn faults(count: u64, names: &[&str]) -> ExitCode {
     println!("| Planted fault | Found by seed | As |\n|---|---|---|");
     let is_wanted = |fault: &&Planted| names.is_empty() || names.contains(&format!("{fault:?}").as_str());
     for fault in Planted::ALL.iter().filter(is_wanted) {
-        match search(0..count, Some(*fault)) {
+        match search(0..count, Some(*fault), 1, |_| ()).first() {
             Some(found) => println!("| {} | {} | {} |", fault.what(), found.seed, found.broken),
             None => {
                 all = false;

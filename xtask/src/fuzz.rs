@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
+use std::num::NonZero;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::sync::Mutex;
@@ -19,6 +20,9 @@ pub struct Args {
     /// How long each target runs
     #[arg(long, default_value_t = 10)]
     minutes: u64,
+    /// How many targets run at once [default: the number of processors]
+    #[arg(long)]
+    jobs: Option<NonZero<usize>>,
     /// Only these [default: all]
     #[arg(value_name = "TARGET")]
     targets: Vec<String>,
@@ -29,7 +33,7 @@ const COVERAGE: &str = "--cfg fuzzing -Cpasses=sancov-module -Cllvm-args=-saniti
                         -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \
                         -Cllvm-args=-sanitizer-coverage-trace-compares";
 /// Optimised, and with overflow checks.
-const PROFILE: &str = "simulation";
+const PROFILE: &str = "fuzz";
 /// An input may take so many seconds, and so many MiB.
 const LIMITS: [&str; 2] = ["-timeout=20", "-rss_limit_mb=2048"];
 
@@ -44,7 +48,7 @@ struct Came {
     broken: Option<(Option<PathBuf>, PathBuf)>,
 }
 
-/// Runs them, as many at a time as there are processors.
+/// Runs the targets, and records the results.
 ///
 /// # Errors
 /// They do not build, or there is no such target.
@@ -71,7 +75,7 @@ pub fn run(args: &Args) -> Result<ExitCode> {
             came.lock().map_err(|_| anyhow!("a thread has panicked"))?.push(one);
         }
     };
-    crate::on_every_processor(work)?;
+    crate::on_threads(args.jobs, work)?;
     let mut came = came.into_inner().map_err(|_| anyhow!("a thread has panicked"))?;
     came.sort_by(|one, other| one.target.cmp(&other.target));
     let rows: Vec<String> = came.iter().map(Came::row).collect();

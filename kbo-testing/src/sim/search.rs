@@ -1,5 +1,6 @@
 //! Plays many seeds on all CPUs.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -43,20 +44,18 @@ impl Scenario {
     }
 }
 
-/// Plays the seeds, with a planted fault if given, until one violates an invariant. Returns the lowest failing seed
-/// found; `None` if all pass.
-pub fn search(seeds: Range<u64>, fault: Option<Planted>) -> Option<Found> {
+/// Plays the seeds, with a planted fault if given, until `enough` of them have violated an invariant. Returns the lowest
+/// failing seeds, in order. `told` hears of each as soon as it is found.
+pub fn search(seeds: Range<u64>, fault: Option<Planted>, enough: usize, told: impl Fn(&Found) + Sync) -> Vec<Found> {
     let next = AtomicU64::new(seeds.start);
-    let first: Mutex<Option<Found>> = Mutex::new(None);
-    let limit = || {
-        let first = first.lock().unwrap_or_else(PoisonError::into_inner);
-        first.as_ref().map_or(seeds.end, |found| found.seed)
-    };
+    let all = Mutex::new(BTreeSet::new());
+    let found = || all.lock().unwrap_or_else(PoisonError::into_inner);
     let work = || {
         planted::plant(fault);
-        loop {
+        // A seed that has been taken is played to its end, so none below a failing one is left out.
+        while found().len() < enough {
             let seed = next.fetch_add(1, Ordering::Relaxed);
-            if seed >= limit() {
+            if seed >= seeds.end {
                 break;
             }
             let scenario = match fault {
@@ -64,16 +63,14 @@ pub fn search(seeds: Range<u64>, fault: Option<Planted>) -> Option<Found> {
                 Some(fault) => Scenario::seeking(fault, seed),
             };
             if let Some(broken) = breaks(&scenario) {
-                let mut first = first.lock().unwrap_or_else(PoisonError::into_inner);
-                let found = Found { seed, broken };
-                if first.as_ref().is_none_or(|before| found < *before) {
-                    *first = Some(found);
-                }
+                let one = Found { seed, broken };
+                told(&one);
+                found().insert(one);
             }
         }
         planted::plant(None);
     };
     let threads = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work))));
-    first.into_inner().unwrap_or_else(PoisonError::into_inner)
+    found().iter().take(enough).cloned().collect()
 }

@@ -91,6 +91,7 @@ fn cases(kind: Kind) -> Vec<Case> {
             leases::CASES,
             engines::CASES,
             hangs::CASES,
+            &[Case::new("cells_of_the_fault_matrix_hold", |_| crate::faults::sample())],
             power::CASES,
             menu::CASES,
             containers::SSH_CASES,

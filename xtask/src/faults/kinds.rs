@@ -22,6 +22,8 @@ pub(super) struct Fault {
     pub(super) env: Option<(&'static str, &'static str)>,
     /// Whether to suspend kbo while the fault is injected, so that the run cannot leave the phase.
     pub(super) held: bool,
+    /// Prepares the fault before the run starts.
+    pub(super) prepare: fn(&Stage) -> Result<()>,
     /// Injects the fault.
     pub(super) plant: Deed,
     /// Removes the fault after the run. Also called if the fault was not injected.
@@ -86,6 +88,7 @@ const NONE: Fault = Fault {
     phases: &["preflight", "staging"],
     env: None,
     held: false,
+    prepare: |_| Ok(()),
     plant: |_, _| Ok(()),
     lift: |_| Ok(()),
     lacks: |_| None,
@@ -390,12 +393,15 @@ pub(super) const FAULTS: &[Fault] = &[
     },
     Fault {
         name: "delayed",
-        what: "a node's packets delayed by 300 ms in total (tc netem)",
+        what: "a node's connection delayed by 150 ms each way (a proxy)",
         phases: &["preflight", "stopping", "staging"],
-        held: true,
-        plant: |stage, _| network::delay(stage),
-        lift: network::unqueued,
-        lacks: network::no_netem,
+        prepare: network::divert,
+        plant: |stage, _| {
+            stage.proxy.delay(150);
+            Ok(())
+        },
+        lift: network::undivert,
+        lacks: network::no_nat,
         ..NONE
     },
 ];

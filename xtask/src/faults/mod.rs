@@ -4,6 +4,7 @@ mod judge;
 mod kinds;
 mod network;
 mod phases;
+mod proxy;
 mod stage;
 mod table;
 mod window;
@@ -144,6 +145,25 @@ pub fn run(args: &Args) -> Result<ExitCode> {
     })
 }
 
+/// The cells that `cargo xtask test` runs. The last one restores the data with which they began.
+const SAMPLE: [&str; 3] = ["freezing/centre-killed", "staging/store-denied", "staging/delayed"];
+
+/// Runs a few cells on the running cluster, and records nothing.
+///
+/// # Errors
+/// Fails if one of them does not hold.
+pub(crate) fn sample() -> Result<()> {
+    let (cells, mut stage) = (matrix(), Stage::set()?);
+    let held = SAMPLE.iter().try_for_each(|name| {
+        let cell = cells.iter().find(|cell| cell.name() == *name).context("no such cell")?;
+        match play(&mut stage, cell)?.0.verdict.as_str() {
+            "held" => Ok(()),
+            verdict => bail!("{name}: {verdict}"),
+        }
+    });
+    held.and(stage.strike())
+}
+
 /// The table of all that was played so far, for the person and for the document.
 fn conclude(table: &Table) -> Result<()> {
     let table = table.markdown(&matrix());
@@ -217,7 +237,8 @@ fn befall(stage: &mut Stage, cell: &Cell) -> Result<(Before, Seen)> {
         Some((name, value)) => stage.kbo.with(name, value),
         None => stage.kbo.clone(),
     };
-    let run = cell.phase.reach(stage, &kbo)?;
+    (cell.fault.prepare)(stage)?;
+    let run = cell.phase.reach(stage, &kbo).inspect_err(|_| drop((cell.fault.lift)(stage)))?;
     let hold = |name: &str| match cell.fault.held {
         true => run.signal(name),
         false => Ok(()),

@@ -1,10 +1,13 @@
 //! Network faults: disconnected, slow, lossy and one-way connections. Tests what this kernel supports by trying it.
 
-use anyhow::{Context, Result};
+use std::net::SocketAddr;
 
+use anyhow::{Context, Result, ensure};
+
+use super::proxy::Proxy;
 use super::stage::Stage;
 use crate::e2e::system;
-use crate::lab::Node;
+use crate::lab::{Lab, Node};
 
 /// Separate chain for all rules of the matrix, so that they can be removed together.
 const CHAIN: &str = "kbo-faults";
@@ -12,9 +15,15 @@ const CHAIN: &str = "kbo-faults";
 /// another one.
 const EIGHTH: &str = "2 & 0x7 = 0";
 
+/// The port by which the proxy reaches the node's sshd, while port 22 leads to the proxy.
+const BACK_DOOR: u16 = 2222;
+
 fn node(stage: &Stage) -> Result<&Node> {
-    let mut nodes = stage.world.lab.nodes().iter();
-    nodes.find(|node| node.name == stage.node).context("no such node")
+    named(&stage.world.lab, &stage.node)
+}
+
+fn named<'l>(lab: &'l Lab, name: &str) -> Result<&'l Node> {
+    lab.nodes().iter().find(|node| node.name == name).context("no such node")
 }
 
 /// Returns the name of the network interface on this machine that leads to the node.
@@ -107,31 +116,46 @@ pub(super) fn slow(stage: &Stage) -> Result<()> {
     queued(stage, &["tbf", "rate", "2mbit", "burst", "16kb", "latency", "400ms"])
 }
 
-/// Delays both directions by 150 ms each.
-pub(super) fn delay(stage: &Stage) -> Result<()> {
-    queued(stage, &["netem", "delay", "150ms"])
-}
-
-/// Removes the limits and delays.
+/// Removes the limits.
 pub(super) fn unqueued(stage: &Stage) -> Result<()> {
     let _ = system(&["tc", "qdisc", "del", "dev", &cable_of(stage)?, "root"]);
     stage.inside("tc qdisc del dev eth0 root 2>/dev/null || true")
 }
 
-fn lacks_queue(stage: &Stage, how: &[&str], name: &str) -> Option<String> {
-    let tried = queued(stage, how);
-    let _ = unqueued(stage);
-    tried.err().map(|_| format!("this kernel has no {name}"))
-}
-
 pub(super) fn no_tbf(stage: &Stage) -> Option<String> {
-    lacks_queue(
-        stage,
-        &["tbf", "rate", "1gbit", "burst", "1mb", "latency", "400ms"],
-        "tc tbf",
-    )
+    let tried = slow(stage);
+    let _ = unqueued(stage);
+    tried.err().map(|_| "this kernel has no tc tbf".to_owned())
 }
 
-pub(super) fn no_netem(stage: &Stage) -> Option<String> {
-    lacks_queue(stage, &["netem", "delay", "1ms"], "tc netem")
+/// Starts the proxy for a node. Nothing uses it before [`divert`].
+pub(super) fn proxy(lab: &Lab, name: &str) -> Result<Proxy> {
+    Proxy::to(SocketAddr::new(named(lab, name)?.ip.parse()?, BACK_DOOR)).context("cannot start the proxy")
+}
+
+/// Inserts (`-I`) or deletes (`-D`) the rules that lead through the proxy.
+fn detour(stage: &Stage, verb: &str) -> Result<()> {
+    let ip = &node(stage)?.ip;
+    for (port, to) in [(22, format!("127.0.0.1:{}", stage.proxy.port)), (BACK_DOOR, format!("{ip}:22"))] {
+        let rule = format!("iptables -t nat {verb} OUTPUT -p tcp -d {ip} --dport {port} -j DNAT --to-destination {to}");
+        system(&rule.split(' ').collect::<Vec<_>>())?;
+    }
+    Ok(())
+}
+
+/// Leads new SSH connections to the node through the proxy.
+pub(super) fn divert(stage: &Stage) -> Result<()> {
+    detour(stage, "-I")
+}
+
+/// Ends the delay and the detour. Fails if nothing was delayed: the cell would prove nothing.
+pub(super) fn undivert(stage: &Stage) -> Result<()> {
+    detour(stage, "-D")?;
+    ensure!(stage.proxy.delay(0) > 0, "no connection went through the proxy");
+    Ok(())
+}
+
+pub(super) fn no_nat(stage: &Stage) -> Option<String> {
+    let tried = divert(stage).and_then(|()| detour(stage, "-D"));
+    tried.err().map(|_| "iptables has no DNAT here".to_owned())
 }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
 
+use super::proxy::Proxy;
 use crate::e2e::World;
 use crate::e2e::disks::{Disk, inside, off_the_disk, onto_a_disk};
 use crate::e2e::kbo::Kbo;
@@ -33,6 +34,8 @@ pub(super) struct Stage {
     pub(super) backed_up: Value,
     /// Digest of the current records.
     pub(super) now: Value,
+    /// Can be put between kbo and that broker.
+    pub(super) proxy: Proxy,
     client: Served,
     /// Kept so that the disk is unmounted at the end.
     _disk: Disk,
@@ -59,6 +62,7 @@ impl Stage {
         let mut client = world.lab.client_serving()?;
         fill(&mut client)?;
         let mut stage = Self {
+            proxy: super::network::proxy(&world.lab, &node)?,
             client,
             kbo,
             node,

@@ -14,10 +14,8 @@ use super::rewrite;
 use crate::test::cargo_command;
 use crate::{lab, say};
 
-/// The crates whose tests may find a mutant.
-const CRATES: [&str; 3] = ["kbo-core", "kbo-archive", "kbo-testing"];
-/// A test program that looks for other faults.
-const LEFT_OUT: &str = "planted";
+/// The crates whose tests may find a mutant. Only those of a plain `cargo test` count: a mistake should show while it is made.
+const CRATES: [&str; 2] = ["kbo-core", "kbo-archive"];
 /// The module by which the sources know which mutant is at work.
 const SWITCH: &str = include_str!("switch.rs");
 
@@ -47,7 +45,9 @@ pub(super) fn build(mutants: &[Mutant]) -> Result<Built> {
         let files = write(&tree, mutants, &left_out)?;
         say("mutants: building the tests with all mutants in them");
         let output = cargo_command()?
-            .args(["test", "--no-run", "--all-features", "--tests", "--message-format=json"])
+            .args(["test", "--no-run", "--tests", "--message-format=json"])
+            // Optimising takes longer than these tests run.
+            .args(["kbo-core", "kbo-testing", "\"*\""].map(|name| format!("--config=profile.dev.package.{name}.opt-level=0")))
             .args(CRATES.iter().flat_map(|name| ["--package", name]))
             .current_dir(&tree)
             .env("CARGO_TARGET_DIR", folder.join("build"))
@@ -115,7 +115,10 @@ fn write(tree: &Path, mutants: &[Mutant], left_out: &BTreeSet<usize>) -> Result<
         let source = lab::workspace()?.join(name);
         let text = fs::read_to_string(&source).with_context(|| format!("cannot read {}", source.display()))?;
         let text = rewrite::rewritten(&text, &mutants).with_context(|| format!("cannot read {name}"))?;
-        fs::write(tree.join(name), &text).with_context(|| format!("cannot write {name}"))?;
+        // Cargo builds a crate again whenever one of its files was written.
+        if fs::read_to_string(tree.join(name)).ok().as_ref() != Some(&text) {
+            fs::write(tree.join(name), &text).with_context(|| format!("cannot write {name}"))?;
+        }
         files.insert(name.to_owned(), text);
     }
     let sources: BTreeSet<PathBuf> = (files.keys())
@@ -146,7 +149,7 @@ fn to_blame(files: &BTreeMap<String, String>, error: &Value) -> Option<usize> {
 /// The test program that cargo says it has built.
 fn program(message: &Value) -> Option<Program> {
     let name = message["target"]["name"].as_str()?;
-    let is_test = message["profile"]["test"] == true && name != LEFT_OUT;
+    let is_test = message["profile"]["test"] == true;
     let path = message["executable"].as_str().filter(|_| is_test)?;
     Some(Program {
         name: name.to_owned(),

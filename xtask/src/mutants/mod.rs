@@ -146,7 +146,7 @@ fn played(suites: &[Suite], wanted: &[usize], deadline: Option<Instant>) -> Resu
         }
         Ok(())
     };
-    crate::on_every_processor(work)?;
+    crate::on_threads(None, work)?;
     killed.into_inner().ok().context("a thread has panicked")
 }
 

@@ -10,8 +10,6 @@ use anyhow::{Context, Result, bail};
 use super::build::Program;
 use crate::say;
 
-/// Seeds of the simulation that look for a mutant.
-const SEEDS: &str = "100";
 /// What a test program may take of memory: a mutant may take all there is.
 const MEMORY: &str = "--as=4294967296";
 
@@ -69,7 +67,7 @@ impl<'p> Suite<'p> {
         };
         // Other work on this machine may slow them down.
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "some seconds")]
-        let limit = (10.0 + 5.0 * seconds) as u64;
+        let limit = (30.0 + 10.0 * seconds) as u64;
         let status = command(self.program, limit)
             .args(["--test-threads", "1", "--exact"])
             .args(tests)
@@ -91,8 +89,7 @@ fn command(program: &Program, seconds: u64) -> Command {
         .args(["-Zunstable-options", "--fail-fast"])
         .current_dir(&program.dir)
         // The options above are not stable yet; the programs look here.
-        .env("RUSTC_BOOTSTRAP", "1")
-        .env("KBO_SIM_SEEDS", SEEDS);
+        .env("RUSTC_BOOTSTRAP", "1");
     command
 }
 
