@@ -39,6 +39,14 @@ pub(crate) fn record_rows(task: &str, head: &str, rows: &[String]) -> Result<()>
     change(RELIABILITY, task, |old| merged(old, head, rows))
 }
 
+/// The same for figures, in docs/performance.md.
+///
+/// # Errors
+/// As [`record`].
+pub(crate) fn record_figure_rows(task: &str, head: &str, rows: &[String]) -> Result<()> {
+    change(PERFORMANCE, task, |old| merged(old, head, rows))
+}
+
 fn change(document: &str, task: &str, new: impl FnOnce(&str) -> String) -> Result<()> {
     let path = path(document)?;
     let text = fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
@@ -104,7 +112,7 @@ mod tests {
         for task in ["sim", "mutants", "faults", "instant", "damage", "fuzz", "soak"] {
             assert!(has_place(RELIABILITY, task), "{task}");
         }
-        for task in ["bench --instant", "bench repository"] {
+        for task in ["bench --instant", "bench repository", "bench load"] {
             assert!(has_place(PERFORMANCE, task), "{task}");
         }
     }

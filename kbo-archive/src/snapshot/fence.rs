@@ -23,6 +23,7 @@ use kbo_core::ports::node::SnapshotReport;
 use super::hold::{Holder, entry};
 use super::index::{self, Check, Entry, Kind, Layout, Linked};
 use super::pack::Pack;
+use super::sorter::Sorter;
 use crate::clean::MARKER;
 use crate::error::{At, Error};
 use crate::regular::open_unlinked as open;
@@ -379,10 +380,10 @@ impl LogDir {
         report.bytes = vec![(self.spec.dataset, entries.iter().map(Entry::len).sum())];
         report.warnings = self.warnings;
         self.pack.finish()?;
-        // Archive order.
-        entries.sort_by(|a, b| a.path.cmp(&b.path));
+        let mut sorted = Sorter::new(&self.layout.folder);
+        sorted.extend(entries)?;
         work::sync_dir(&self.layout.links())?;
-        index::write(&self.layout, run, self.spec.dataset, &self.spec.label, &entries)?;
+        index::write(&self.layout, run, self.spec.dataset, &self.spec.label, sorted)?;
         self.place.sync(run)?;
         Ok(report)
     }

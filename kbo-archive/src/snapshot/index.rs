@@ -13,6 +13,7 @@ use kbo_core::inventory::Dataset;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::sorter::Sorter;
 use crate::error::{At, Error};
 
 const FORMAT: u32 = 1;
@@ -131,13 +132,7 @@ impl Layout {
 }
 
 /// Writes and syncs the index. From then on the snapshot exists.
-pub(crate) fn write(
-    layout: &Layout,
-    run: &RunId,
-    dataset: Dataset,
-    label: &str,
-    entries: &[Entry],
-) -> Result<(), Error> {
+pub(super) fn write(layout: &Layout, run: &RunId, dataset: Dataset, label: &str, entries: Sorter) -> Result<(), Error> {
     let path = layout.index();
     let temporary = layout.folder.join("index.tmp");
     let head = Head {
@@ -145,16 +140,16 @@ pub(crate) fn write(
         run: run.clone(),
         dataset,
         label: label.to_owned(),
-        entries: entries.len(),
+        entries: entries.count,
     };
     let file = File::create(&temporary).at("create", &temporary)?;
     let mut out = BufWriter::with_capacity(1 << 18, file);
     let lines = || -> io::Result<File> {
         serde_json::to_writer(&mut out, &head)?;
-        for entry in entries {
+        entries.for_each(|entry| {
             out.write_all(b"\n")?;
-            serde_json::to_writer(&mut out, entry)?;
-        }
+            Ok(serde_json::to_writer(&mut out, &entry)?)
+        })?;
         out.flush()?;
         out.into_inner().map_err(io::IntoInnerError::into_error)
     };

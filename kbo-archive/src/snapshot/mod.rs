@@ -7,6 +7,7 @@ mod fence;
 mod hold;
 pub(crate) mod index;
 mod pack;
+mod sorter;
 mod whole;
 
 pub use fence::Fence;
@@ -17,13 +18,15 @@ use std::fs;
 use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, PoisonError};
 
 use kbo_core::ids::RunId;
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::SnapshotReport;
 
 use self::hold::Holder;
-use self::index::{Entry, Layout};
+use self::index::Layout;
+use self::sorter::Sorter;
 use crate::checkpoint::Offsets;
 use crate::clean;
 use crate::error::{At, Error};
@@ -81,13 +84,11 @@ fn take_one(run: &RunId, spec: &DirSpec, place: &Place) -> Result<SnapshotReport
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error).at("remove", &layout.folder),
         _ => work::create_all(&layout.links())?,
     }
-    let (mut entries, mut report) = hold_all(spec, &place.live, &layout)?;
-    // Archive order.
-    entries.sort_by(|a, b| a.path.cmp(&b.path));
+    let (entries, mut report) = hold_all(spec, &place.live, &layout)?;
+    report.bytes = vec![(spec.dataset, entries.bytes)];
     work::sync_dir(&layout.links())?;
-    index::write(&layout, run, spec.dataset, &spec.label, &entries)?;
+    index::write(&layout, run, spec.dataset, &spec.label, entries)?;
     place.sync(run)?;
-    report.bytes = vec![(spec.dataset, entries.iter().map(Entry::len).sum())];
     Ok(report)
 }
 
@@ -98,7 +99,7 @@ struct Job<'a> {
     high_watermark: Option<i64>,
 }
 
-fn hold_all(spec: &DirSpec, live: &Path, layout: &Layout) -> Result<(Vec<Entry>, SnapshotReport), Error> {
+fn hold_all(spec: &DirSpec, live: &Path, layout: &Layout) -> Result<(Sorter, SnapshotReport), Error> {
     let mut first = Holder::new(live, layout, spec.dataset, 0);
     let root = fs::metadata(live).at("access", live)?;
     first.dir("", &root);
@@ -153,16 +154,32 @@ fn hold_all(spec: &DirSpec, live: &Path, layout: &Layout) -> Result<(Vec<Entry>,
             high_watermark,
         });
     }
+    share(&jobs, first, layout, |worker| {
+        Holder::new(live, layout, spec.dataset, worker)
+    })
+}
+
+/// Shares the jobs between `first`, on this thread, and as many other workers as are worth it.
+fn share<'a>(
+    jobs: &[Job<'_>],
+    first: Holder<'a>,
+    layout: &Layout,
+    other: impl Fn(usize) -> Holder<'a>,
+) -> Result<(Sorter, SnapshotReport), Error> {
     let next = AtomicUsize::new(0);
-    let work = |mut holder: Holder<'_>| -> Result<(Vec<Entry>, SnapshotReport), Error> {
+    let entries = Mutex::new(Sorter::new(&layout.folder));
+    let hand_over = |more| entries.lock().unwrap_or_else(PoisonError::into_inner).extend(more);
+    let work = |mut holder: Holder<'_>| -> Result<SnapshotReport, Error> {
         while let Some(job) = jobs.get(next.fetch_add(1, Ordering::Relaxed)) {
             let path = holder.child("", job.found)?;
             match &job.class {
                 Some(class) => holder.partition(job.found, &path, class, job.high_watermark)?,
                 None => holder.any(job.found, &path)?,
             }
+            hand_over(std::mem::take(&mut holder.entries))?;
         }
-        holder.finish()
+        let (rest, report) = holder.finish()?;
+        hand_over(rest).map(|()| report)
     };
     let workers = std::thread::available_parallelism()
         .map_or(1, usize::from)
@@ -170,7 +187,8 @@ fn hold_all(spec: &DirSpec, live: &Path, layout: &Layout) -> Result<(Vec<Entry>,
         .min(jobs.len() / DIRS_PER_WORKER);
     let results: Vec<_> = std::thread::scope(|scope| {
         let others: Vec<_> = (1..workers)
-            .map(|worker| scope.spawn(move || work(Holder::new(live, layout, spec.dataset, worker))))
+            .map(other)
+            .map(|holder| scope.spawn(move || work(holder)))
             .collect();
         let mut results = vec![work(first)];
         for other in others {
@@ -178,14 +196,11 @@ fn hold_all(spec: &DirSpec, live: &Path, layout: &Layout) -> Result<(Vec<Entry>,
         }
         results
     });
-    let mut entries = Vec::new();
     let mut total = Holder::empty_report();
     for result in results {
-        let (more, report) = result?;
-        entries.extend(more);
-        merge(&mut total, report);
+        merge(&mut total, result?);
     }
-    Ok((entries, total))
+    Ok((entries.into_inner().unwrap_or_else(PoisonError::into_inner), total))
 }
 
 fn read_high_watermarks(live: &Path, warnings: &mut Vec<String>) -> Result<Option<Offsets>, Error> {

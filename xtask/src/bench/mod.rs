@@ -7,6 +7,7 @@ mod archive;
 mod files;
 mod instant;
 mod kbo;
+mod load;
 mod memory;
 mod repository;
 mod ssh;
@@ -36,9 +37,6 @@ pub struct Args {
     /// Files per broker for the benchmark with many files; 0 skips it
     #[arg(long, default_value_t = 20_000)]
     files: u64,
-    /// Partitions for a benchmark with one large topic, replicated to every broker; 0 skips it
-    #[arg(long, default_value_t = 0)]
-    partitions: u64,
     /// Only measure the window of a backup for clusters with these numbers of brokers, one node at a time and three
     /// at once
     #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u32).range(3..=100), conflicts_with = "local")]
@@ -55,6 +53,8 @@ pub struct Args {
 enum Only {
     /// Compare the repository with restic, borg and tar, and write the tables into docs/performance.md
     Repository(repository::Args),
+    /// Back up and restore brokers with very many files and partitions, and write the table into docs/performance.md
+    Load(load::Args),
 }
 
 /// Runs the benchmarks and prints the table. Also writes it as JSON to `target/bench/`.
@@ -63,8 +63,10 @@ enum Only {
 ///
 /// Fails if something cannot be measured. A missed target is no error, only marked in the table.
 pub fn run(args: &Args) -> Result<ExitCode> {
-    if let Some(Only::Repository(args)) = &args.only {
-        return repository::run(args);
+    match &args.only {
+        Some(Only::Repository(args)) => return repository::run(args),
+        Some(Only::Load(args)) => return load::run(args),
+        None => {}
     }
     let mut table = Table::new()?;
     if !args.brokers.is_empty() {
@@ -101,13 +103,6 @@ fn cluster(args: &Args, table: &mut Table) -> Result<()> {
         let made = files::fill(&lab, args.files)?;
         windows::backup(&kbo, table, &format!("{made} files a broker"), args.pairs, 1.10)?;
         memory::record(&kbo, table, &format!("{made} files a broker"));
-        lab.client_run(["delete", "--topic", files::TOPIC])?;
-    }
-    if args.partitions > 0 {
-        files::spread(&lab, args.partitions)?;
-        let what = format!("{} partitions a broker", args.partitions);
-        windows::backup(&kbo, table, &what, args.pairs, 1.10)?;
-        memory::record(&kbo, table, &what);
         lab.client_run(["delete", "--topic", files::TOPIC])?;
     }
     let mut have = 0;

@@ -1,0 +1,68 @@
+//! Brokers with very many files or partitions: what a backup, its verification and its restore take.
+
+use std::process::ExitCode;
+use std::time::Instant;
+
+use anyhow::Result;
+
+use super::files;
+use super::kbo::{Kbo, phase, window};
+use crate::lab::{Kind, Lab};
+use crate::{print, reliability};
+
+/// `cargo xtask bench load ...`
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    /// Files per broker; 0 skips this part
+    #[arg(long, default_value_t = 100_000)]
+    files: u64,
+    /// Partitions per broker; 0 skips this part
+    #[arg(long, default_value_t = 2000)]
+    partitions: u64,
+}
+
+const HEAD: &str = "| Each broker has | Window of a backup | Of that, the snapshot | Archiving | `verify --deep` | `kbo topics` | \
+                    Window of a restore | Of that, the swap | Memory of an agent | Memory of kbo |";
+
+pub(super) fn run(args: &Args) -> Result<ExitCode> {
+    if args.partitions > 0 {
+        measure(|lab| files::spread(lab, args.partitions).map(|()| format!("{} partitions", args.partitions)))?;
+    }
+    if args.files > 0 {
+        measure(|lab| Ok(format!("{} files", files::fill(lab, args.files)?)))?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Records a row for a new cluster. `fill` gives it its data, and says what they are.
+fn measure(fill: impl FnOnce(&Lab) -> Result<String>) -> Result<()> {
+    Lab::down(Kind::Ssh)?;
+    let lab = Lab::up(Kind::Ssh)?;
+    let kbo = Kbo::of_the_tests(&lab)?;
+    let what = fill(&lab)?;
+    let timed = |args: &[&str]| {
+        let begun = Instant::now();
+        kbo.run(args).map(|_| begun.elapsed().as_secs_f64())
+    };
+    let backup = kbo.run(&["backup"])?;
+    let (verify, topics) = (timed(&["verify", "latest", "--deep"])?, timed(&["topics"])?);
+    let restore = kbo.run(&["restore", "latest", "--yes"])?;
+    let seconds = [
+        window(&backup)?,
+        phase(&backup, "snapshotting")?,
+        phase(&backup, "archiving")?,
+        verify,
+        topics,
+        window(&restore)?,
+        phase(&restore, "swapping")?,
+    ];
+    let row = format!(
+        "| {what} | {} | {} MiB | {} MiB |",
+        seconds.map(|seconds| format!("{seconds:.1} s")).join(" | "),
+        kbo.agent_kib.get() / 1024,
+        kbo.centre_kib.get() / 1024
+    );
+    print(&format!("{HEAD}\n{row}"));
+    reliability::record_figure_rows("bench load", HEAD, &[row])?;
+    Lab::down(Kind::Ssh)
+}
