@@ -59,7 +59,7 @@ fn seeds(first: u64, count: u64) -> ExitCode {
     let seconds = begun.elapsed().as_secs_f64();
     match found.first() {
         Some(found) => {
-            println!("{}", found.explained());
+            println!("{}", found.explained(&Scenario::played(found.seed)));
             ExitCode::FAILURE
         }
         None => {
@@ -118,6 +118,13 @@ fn faults(count: u64, names: &[&str]) -> ExitCode {
     let is_wanted = |fault: &&Planted| names.is_empty() || names.contains(&format!("{fault:?}").as_str());
     for fault in Planted::ALL.iter().filter(is_wanted) {
         match search(0..count, Some(*fault), 1, |_| ()).first() {
+            Some(found) if breaks(&Scenario::seeking(*fault, found.seed)).is_some() => {
+                all = false;
+                println!(
+                    "without {fault:?}, too: {}",
+                    found.explained(&Scenario::seeking(*fault, found.seed))
+                );
+            }
             Some(found) => println!("| {} | {} | {} |", fault.what(), found.seed, found.broken),
             None => {
                 all = false;

@@ -32,9 +32,7 @@ impl World {
         let broker = broker.clone();
         let others = self.nodes.iter().filter(|(other, _)| *other != name);
         let left = others
-            .filter(|(_, node)| {
-                node.votes(now) || node.role.is_controller() && node.role.is_controller() && node.has_just_ended(now)
-            })
+            .filter(|(_, node)| node.votes(now) || node.role.is_controller() && node.has_just_ended(now))
             .count();
         let quorum_stays = left * 2 > self.nodes.values().filter(|node| node.role.is_controller()).count();
         if !(self.piecemeal && quorum_stays) {
@@ -57,11 +55,16 @@ impl World {
                 |other: &NodeState| other.role == Role::Broker && other.container.is_up() && !other.listens(now);
             self.check_overlap(name, "was started", boots);
         }
+        self.check_whose(name, now);
+        self.check_mix(name, |other| other.container.is_up());
+    }
+
+    /// Only what kbo has stopped may be started. Unlike the order, this also binds an agent that acts alone.
+    pub(super) fn check_whose(&mut self, name: &NodeName, now: Duration) {
         let node = &self.nodes[name];
         if !(node.stopped_by_kbo || node.fell || node.has_just_ended(now) || self.may_start) {
             self.violate(format!("{name} was started, which kbo had not stopped"));
         }
-        self.check_mix(name, |other| other.container.is_up());
     }
 
     /// An instant backup, or one of configuration, leaves every container as it is, also one that is paused.

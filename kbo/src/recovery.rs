@@ -21,12 +21,13 @@ pub struct Recovery {
 impl Recovery {
     pub(crate) fn new(details: Recovered) -> Self {
         let outcome = details.outcome();
-        let verdict = match (outcome, details.runs.len()) {
+        let mut verdict = match (outcome, details.runs.len()) {
             (Outcome::NeedsPerson, _) if !details.refused.is_empty() => {
                 let refused: Vec<String> = details.refused.iter().map(ToString::to_string).collect();
                 format!("THE CLUSTER NEEDS MANUAL INTERVENTION: {}", some_of(&refused))
             }
             (Outcome::NeedsPerson, _) => "recovery failed and THE CLUSTER NEEDS MANUAL INTERVENTION".to_owned(),
+            (Outcome::Failed, runs) if details.cut_short.is_some() => format!("{runs} unfinished runs ended"),
             (Outcome::Failed, _) if !details.undone_all() => "dead runs could not be undone on every node".to_owned(),
             (Outcome::Failed, _) => "the cluster is as it was found, but some nodes could not be cleaned up".to_owned(),
             (Outcome::Attention, runs) => format!(
@@ -39,6 +40,12 @@ impl Recovery {
             (_, 0) => format!("nothing to recover; {} work folders removed", details.swept.len()),
             (_, runs) => format!("{runs} unfinished runs undone; the cluster is as they found it"),
         };
+        if let Some(error) = &details.cut_short {
+            verdict += &format!(
+                "; then the store failed: {}; run `kbo recover` again",
+                kbo_core::report::chain(error)
+            );
+        }
         Self {
             details,
             outcome,

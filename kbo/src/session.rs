@@ -412,6 +412,9 @@ impl Cluster {
         if recovery.outcome.is_done() {
             return Ok(());
         }
+        if recovery.details.cut_short.is_some() {
+            return Err(Error::new(recovery.outcome, recovery.verdict.clone()));
+        }
         // A run that has ended is not undone any further. A person has to deal with nodes that are still down, and
         // needs a session for that.
         if recovery.outcome == Outcome::NeedsPerson && !orchestrator.needs_recovery().await? {

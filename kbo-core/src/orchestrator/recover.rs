@@ -17,7 +17,7 @@ use crate::report::{Outcome, Report};
 use crate::undo::forgotten;
 
 /// Result of a recovery.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Recovered {
     /// Reports of the runs that were undone, oldest first. A restart of brokers that was necessary for others is among
@@ -31,6 +31,8 @@ pub struct Recovered {
     pub undone: Vec<LeftOnNode>,
     /// Nodes that could not be cleaned up, with the error.
     pub unswept: Vec<(NodeName, NodeError)>,
+    /// The failure of the store that ended the recovery early. What the other fields tell has been done.
+    pub cut_short: Option<StoreError>,
 }
 
 impl Recovered {
@@ -54,7 +56,7 @@ impl Recovered {
     pub fn outcome(&self) -> Outcome {
         let needs_person = self.runs.iter().any(|report| report.outcome == Outcome::NeedsPerson)
             || self.refused.iter().any(RefusedJournal::needs_person);
-        let whole = self.undone_all() && self.unswept.is_empty();
+        let whole = self.undone_all() && self.unswept.is_empty() && self.cut_short.is_none();
         match (needs_person, whole) {
             (true, _) => Outcome::NeedsPerson,
             (false, true) if !self.attention().is_empty() => Outcome::Attention,
@@ -84,9 +86,22 @@ impl Orchestrator {
     /// A journal that cannot be used is set aside, and what is left to do is reported. One of a later kbo stays open.
     ///
     /// # Errors
-    /// Fails if the journals cannot be read.
+    /// Fails if the store does before there is anything to report. A later failure is [part of the result](Recovered::cut_short):
+    /// once a journal is closed, only that result tells which nodes its run has left down.
     pub async fn recover(&self) -> Result<Recovered, StoreError> {
-        let (mut sound, mut unsound, mut refused) = (vec![], vec![], vec![]);
+        let mut recovered = Recovered::default();
+        if let Err(error) = self.recover_into(&mut recovered).await {
+            let has_news = !(recovered.runs.is_empty() && recovered.undone.is_empty() && recovered.refused.is_empty());
+            if !has_news || planted::is(Planted::RecoveryUnreported) {
+                return Err(error);
+            }
+            recovered.cut_short = Some(error);
+        }
+        Ok(recovered)
+    }
+
+    async fn recover_into(&self, recovered: &mut Recovered) -> Result<(), StoreError> {
+        let (mut sound, mut unsound) = (vec![], vec![]);
         // Replaced data of a run that cannot be undone yet may be the only good data of its cluster.
         // The folders of a live run hold what it is archiving.
         let mut kept = vec![];
@@ -99,7 +114,9 @@ impl Orchestrator {
                 Ok(entries) => entries,
                 Err(Refusal::LaterKbo(why)) => {
                     kept.push(journal.run().clone());
-                    refused.push(RefusedJournal::of_a_later_kbo(journal.run(), why));
+                    recovered
+                        .refused
+                        .push(RefusedJournal::of_a_later_kbo(journal.run(), why));
                     continue;
                 }
                 Err(Refusal::Unsound(why)) => {
@@ -117,36 +134,30 @@ impl Orchestrator {
         }
         let unsound_runs: Vec<RunId> = unsound.iter().map(|(journal, _)| journal.run().clone()).collect();
         // The nodes first undo what no journal can: an undo below takes over all other leases of this store's runs.
-        let (mut undone, restarted) = match unsound.is_empty() {
-            true => (vec![], None),
-            false => self.settle_in_order(&unsound_runs, !kept.is_empty()).await?,
-        };
-        let mut runs = Vec::from_iter(restarted);
+        if !unsound.is_empty() {
+            let (left, restarted) = self.settle_in_order(&unsound_runs, !kept.is_empty()).await?;
+            recovered.undone.extend(left);
+            recovered.runs.extend(restarted);
+        }
         for (journal, begun, entries) in sound {
             let (report, end) = self.undo_dead(journal, begun, entries).await;
             if end == Phase::Stuck {
                 kept.push(report.run.clone());
             }
-            runs.push(report);
+            recovered.runs.push(report);
         }
         let (left, restarted) = self.settle_in_order(&unsound_runs, !kept.is_empty()).await?;
-        undone.extend(left);
-        runs.extend(restarted);
-        let (swept, unswept) = self.sweep(&kept).await;
+        recovered.undone.extend(left);
+        recovered.runs.extend(restarted);
+        (recovered.swept, recovered.unswept) = self.sweep(&kept).await;
         if !planted::is(Planted::UnfinishedStay) {
             self.store.sweep().await?;
         }
         // Last, so that a recovery that is cut short finds these journals again and reports them.
         for (journal, why) in unsound {
-            refused.push(self.set_aside(&*journal, why).await?);
+            recovered.refused.push(self.set_aside(&*journal, why).await?);
         }
-        Ok(Recovered {
-            runs,
-            refused,
-            undone,
-            swept,
-            unswept,
-        })
+        Ok(())
     }
 
     /// Undoes a dead run as its journal tells it. Gives the phase in which that ended, too.

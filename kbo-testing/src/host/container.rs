@@ -65,8 +65,9 @@ impl NodeContainer for FakeHost {
             ContainerState::Stopped => {}
             _ => return Ok(StartOutcome::AlreadyRunning),
         }
-        if !self.alone.load(Ordering::Relaxed) {
-            world.check_start(&self.name, now);
+        match self.alone.load(Ordering::Relaxed) {
+            true => world.check_whose(&self.name, now),
+            false => world.check_start(&self.name, now),
         }
         if self.node(&mut world).between.is_some() {
             world.violate(format!("{} was started on a mixture of old and new data", self.name));

@@ -414,6 +414,19 @@ impl Expected {
         self.up_as_wanted(stage, "kbo has recovered")
     }
 
+    /// Checks that a successful recovery has left no work folder and no unfinished backup.
+    pub(super) fn swept(&self, stage: &Stage) -> Result<(), String> {
+        let unfinished = stage
+            .store
+            .unfinished()
+            .into_iter()
+            .map(|id| format!("the unfinished backup {id}"));
+        match stage.cluster.leftovers().into_iter().chain(unfinished).next() {
+            Some(left) => Err(format!("left after a recovery: {left}")),
+            None => Ok(()),
+        }
+    }
+
     /// An operator has had all nodes started.
     pub(super) fn started(&mut self) {
         self.wanted.values_mut().for_each(|wanted| *wanted = Some(true));

@@ -9,6 +9,8 @@
 //!
 //! docs/ARCHITECTURE.md lists the invariants, and `invariants.rs` checks them.
 
+#[cfg(feature = "planted")]
+mod aimed;
 mod centre;
 mod deploying;
 mod executor;

@@ -239,6 +239,10 @@ async fn finish(stage: &Arc<Stage>, expected: &mut Expected, undisturbed: bool) 
         expected.recovered_beside(recovered.as_ref())?;
     }
     let (recovered, _) = commanded(stage, 100, &Act::quiet(Job::Recover, 0)).await?;
+    if recovered.as_ref().is_some_and(|ended| ended.outcome == Outcome::Done) {
+        // The runs that follow would clean up, too.
+        expected.swept(stage)?;
+    }
     let told = match recovered {
         Some(ended) if ended.outcome.is_done() => ended.attention,
         // Others may have stopped controllers, and brokers need them. `kbo start` resolves this.

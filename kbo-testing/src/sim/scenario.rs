@@ -138,6 +138,7 @@ pub enum Trouble {
     CentreClock(i64),
     OperatorStops,
     OperatorStarts,
+    OperatorStartsAndStops,
     StoreFull,
     Interrupt,
     CentreDies,

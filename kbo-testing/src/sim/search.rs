@@ -20,27 +20,16 @@ pub struct Found {
 
 impl Found {
     /// The minimised scenario with its log, for a person.
-    pub fn explained(&self) -> String {
-        let small = shrink(&Scenario::played(self.seed));
+    pub fn explained(&self, scenario: &Scenario) -> String {
+        let small = shrink(scenario);
         let played = play(&small);
         format!(
-            "seed {}: {}\nthe minimised scenario: {small:#?}\n{}\n{}",
+            "seed {}: {}\nthe minimised scenario: {small:?}\n{}\n{}",
             self.seed,
             self.broken,
             played.trace.join("\n"),
             played.broken.unwrap_or_default()
         )
-    }
-}
-
-impl Scenario {
-    /// The scenario in which a planted fault is sought. Faults of the fence only show in instant backups.
-    pub fn seeking(fault: Planted, seed: u64) -> Self {
-        use Planted::{BarrierByClocks, SwitchNeverFires, ThawedEarly, VoidFenceKept};
-        match fault {
-            BarrierByClocks | SwitchNeverFires | ThawedEarly | VoidFenceKept => Self::of(seed).instantly(),
-            _ => Self::of(seed),
-        }
     }
 }
 

@@ -296,6 +296,13 @@ impl Stage {
                 self.note_void(&node);
                 self.cluster.operator_starts(name);
             }
+            // Not recorded as meddling: kbo can tell, so it has to report the node.
+            Trouble::OperatorStartsAndStops => {
+                self.was_meddled.store(true, Ordering::Relaxed);
+                self.note_void(&node);
+                self.cluster.operator_starts(name);
+                self.cluster.operator_stops(name);
+            }
             Trouble::LinksRefused => self.cluster.with(name, |node| {
                 node.link = LinkProbe::Fails("no links here".to_owned());
             }),

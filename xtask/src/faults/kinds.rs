@@ -301,11 +301,9 @@ pub(super) const FAULTS: &[Fault] = &[
         what: "a node's disk read-only",
         phases: &["snapshot", "swapping"],
         held: true,
-        // That is refused while a file is open for writing, which kbo's agent is about to close.
-        plant: |stage, _| {
-            stage.inside("for _ in $(seq 100); do mount -o remount,ro /data/disk && exit; sleep 0.1; done; exit 1")
-        },
-        lift: |stage| stage.inside("mount -o remount,rw /data/disk"),
+        // The filesystem itself cannot be remounted while the agent has its lease open, so a read-only mount covers it.
+        plant: |stage, _| stage.inside("mount --bind -o ro /data/cluster /data/cluster"),
+        lift: |stage| stage.inside("test -w /data/cluster || umount --lazy /data/cluster"),
         ..NONE
     },
     Fault {

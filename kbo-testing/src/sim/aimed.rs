@@ -1,0 +1,99 @@
+//! Scenarios for planted faults that only show when several faults coincide, which random scenarios rarely arrange. The
+//! command and the kinds of fault are fixed. The seed chooses the cluster, the nodes, the moments and the order of tasks.
+
+use std::time::Duration;
+
+use kbo_core::agent::Operation as At;
+use kbo_core::manifest::BackupKind;
+use kbo_core::planted::Planted;
+
+use super::scenario::{Act, Befallen, Beside, Job, Scenario, StoreTrouble, Trouble, When, Who};
+
+const BACKUP: Job = Job::Backup(BackupKind::Cluster);
+const RESTORE: Job = Job::Restore { keep: false };
+const LONG: Duration = Duration::from_secs(400);
+
+impl Scenario {
+    /// The scenario in which a planted fault is sought.
+    pub fn seeking(fault: Planted, seed: u64) -> Self {
+        use Planted::{BarrierByClocks, SwitchNeverFires, ThawedEarly, VoidFenceKept};
+        let scenario = Self::of(seed);
+        if matches!(fault, BarrierByClocks | SwitchNeverFires | ThawedEarly | VoidFenceKept) {
+            return scenario.instantly();
+        }
+        match Aim(fastrand::Rng::with_seed(!seed)).acts(fault) {
+            Some(acts) => Self {
+                acts: [vec![Act::quiet(BACKUP, 60), Act::quiet(Job::Produce, 60)], acts].concat(),
+                ..scenario
+            },
+            None => scenario,
+        }
+    }
+}
+
+struct Aim(fastrand::Rng);
+
+impl Aim {
+    /// `None` if random scenarios find the fault.
+    fn acts(&mut self, fault: Planted) -> Option<Vec<Act>> {
+        use Trouble::{
+            AgentsKilled, CentreDies, CentreFrozen, Interrupt, OperatorStartsAndStops, OperatorStops, RefusesToStart,
+        };
+        let meddled = [(At::Snapshot, OperatorStartsAndStops), (At::Snapshot, CentreDies)];
+        Some(match fault {
+            Planted::UndoUnbound => {
+                vec![self.act(RESTORE, &[(At::Swap, Interrupt), (At::SwapBack, CentreFrozen(LONG))])]
+            }
+            Planted::RunsByName => vec![Act {
+                beside: Some(Beside { after: 0, job: BACKUP }),
+                ..self.act(RESTORE, &[])
+            }],
+            Planted::TwoUndoers => vec![
+                self.act(RESTORE, &[(At::Start, CentreDies)]),
+                Act::quiet(Job::Recover, self.0.u64(118..123)),
+            ],
+            Planted::LeaseOutlivesForgo | Planted::NoPointOfNoReturn => {
+                vec![self.act(RESTORE, &[(At::Clean, OperatorStops), (At::Clean, CentreDies)])]
+            }
+            Planted::AgreementForgotten => vec![self.act(RESTORE, &[(At::Forgo, CentreDies)])],
+            Planted::DeadAreLeft | Planted::ControllersStopForTheDead => vec![Act {
+                beside: Some(Beside {
+                    after: 900,
+                    job: BACKUP,
+                }),
+                ..self.act(RESTORE, &[(At::Start, AgentsKilled), (At::Start, CentreDies)])
+            }],
+            Planted::VoidSnapshotKept => vec![self.act(BACKUP, &[(At::Snapshot, OperatorStartsAndStops)])],
+            Planted::EndedAgainUntold => {
+                vec![self.act(BACKUP, &[(At::Snapshot, Interrupt), (At::Start, RefusesToStart(LONG))])]
+            }
+            Planted::RollingWithoutQuorum => vec![
+                self.act(Job::Recover, &[(At::Claim, OperatorStops)]),
+                self.act(Job::Rolling, &[]),
+            ],
+            Planted::LeaseStartsAnything | Planted::AttentionUntold => vec![self.act(BACKUP, &meddled)],
+            Planted::NothingSwept => {
+                vec![self.act(BACKUP, &[(At::Archive, Interrupt), (At::Clean, Trouble::Reboot(LONG))])]
+            }
+            Planted::UnfinishedStay => vec![self.act(BACKUP, &[(At::Stop, CentreDies)])],
+            Planted::RecoveryUnreported => vec![
+                self.act(BACKUP, &meddled),
+                Act {
+                    store_fails: vec![(self.0.usize(..24), StoreTrouble::Fails)],
+                    ..Act::quiet(Job::Recover, 30)
+                },
+            ],
+            _ => return None,
+        })
+    }
+
+    /// A command whose faults all strike one node.
+    fn act(&mut self, job: Job, faults: &[(At, Trouble)]) -> Act {
+        let who = Who::Node(self.0.usize(..9));
+        let timed = |&(at, what): &(At, Trouble)| (When::Nth(at, self.0.u64(..4)), Befallen { who, what });
+        Act {
+            troubles: faults.iter().map(timed).collect(),
+            ..Act::quiet(job, 30)
+        }
+    }
+}
