@@ -27,6 +27,7 @@ const ARCHIVES: &str = "archives";
 /// Tags of kbo's snapshots.
 const TAG: &str = "kbo";
 const PINNED: &str = "pinned";
+const DAMAGED: &str = "damaged";
 
 /// Size of the chunks of a manifest, in bytes.
 const PIECE: usize = 1 << 20;
@@ -51,6 +52,32 @@ impl Backup {
 
     pub(crate) fn is_pinned(&self) -> bool {
         is_pinned(self.snapshot())
+    }
+
+    /// Whether the last check has found damage in it. A later backup may have repaired that.
+    pub(crate) fn is_suspect(&self) -> bool {
+        let mut tags = self.snapshots.iter().flat_map(|(_, snapshot)| &snapshot.tags);
+        tags.any(|tag| tag == DAMAGED)
+    }
+
+    /// Records what a check has found.
+    pub(crate) fn set_suspect(&self, repository: &Repository, is_suspect: bool) -> Result<(), Error> {
+        let mut changed = self.snapshot().clone();
+        changed.tags.retain(|tag| tag != DAMAGED);
+        changed.tags.extend(is_suspect.then(|| DAMAGED.to_owned()));
+        changed.original = changed.original.or(Some(self.snapshots[0].0));
+        self.replace(repository, &changed)
+    }
+
+    /// Writes the changed snapshot, and then removes the previous ones where that is allowed. The caller holds a lock.
+    pub(crate) fn replace(&self, repository: &Repository, changed: &Snapshot) -> Result<(), Error> {
+        put(repository, changed)?;
+        if repository.backend().is_append_only() {
+            return Ok(());
+        }
+        self.snapshots
+            .iter()
+            .try_for_each(|(name, _)| remove(repository, *name))
     }
 
     /// Bytes that it added to the repository, if recorded.

@@ -158,6 +158,16 @@ pub(crate) fn missing(
     if !repository.backend().is_near() && repository.has_only_grown() {
         return None;
     }
+    first_damage(repository, tree, lost, whole)
+}
+
+/// The same, whatever it costs.
+pub(crate) fn first_damage(
+    repository: &Repository,
+    tree: Sha256,
+    lost: &Lost,
+    whole: &mut HashSet<Sha256>,
+) -> Option<String> {
     let files = damage(repository, tree, lost, whole);
     let (first, rest) = files.split_first()?;
     Some(match rest.len() {

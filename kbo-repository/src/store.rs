@@ -255,11 +255,16 @@ fn replacing<T>(
 
 /// All backups, each with what is missing from it.
 fn listing(repository: &Repository) -> Result<Vec<Listed>, Error> {
-    let lost = check::lost(repository)?;
+    let backups = backups::list(repository)?;
+    let lost = match backups.iter().any(Backup::is_suspect) {
+        true => check::listed_as_lost(repository)?,
+        false => check::lost(repository)?,
+    };
     let mut whole = HashSet::new();
     let listed = |backup: Backup| {
         let manifest = backups::manifest(repository, &backup);
         let missing = match &manifest {
+            Ok(_) if backup.is_suspect() => check::first_damage(repository, backup.snapshot().tree, &lost, &mut whole),
             Ok(_) => check::missing(repository, backup.snapshot().tree, &lost, &mut whole),
             Err(_) => None,
         };
@@ -273,7 +278,7 @@ fn listing(repository: &Repository) -> Result<Vec<Listed>, Error> {
             kind: backup.kind,
         }
     };
-    Ok(backups::list(repository)?.into_iter().map(listed).collect())
+    Ok(backups.into_iter().map(listed).collect())
 }
 
 /// Opens an archive.
@@ -515,14 +520,7 @@ fn record(repository: &Repository, backup: &Backup, archive: &str) -> Result<Arc
 fn retag(repository: &Repository, backup: &Backup, pin: Option<&Pin>) -> Result<(), Error> {
     let (first, _) = &backup.snapshots[0];
     let changed = backups::with_pin(Some(*first), backup.snapshot(), pin);
-    backups::put(repository, &changed)?;
-    if repository.backend().is_append_only() {
-        return Ok(());
-    }
-    backup
-        .snapshots
-        .iter()
-        .try_for_each(|(name, _)| backups::remove(repository, *name))
+    backup.replace(repository, &changed)
 }
 
 #[async_trait]

@@ -4,9 +4,11 @@ use kbo_core::ports::store::{BackupStore, Listed, StoreError};
 use kbo_core::ports::whole::{ArchiveVerdict, VerifyReport};
 use kbo_core::report::chain;
 
+use crate::backups;
 use crate::check::{Checked, CheckedSnapshot, Part};
 use crate::error::Error;
 use crate::repair::{Repaired, repair};
+use crate::repository::Repository;
 use crate::store::{Store, reading};
 
 /// What was found in a repository, and what was done about it.
@@ -29,6 +31,11 @@ impl Store {
         let lock = reading(&repository, self.wait())?;
         let found = repository.check(part, told);
         if let Some(lock) = lock {
+            if let Ok(found) = &found
+                && let Err(error) = mark(&repository, found)
+            {
+                tracing::warn!("`kbo list` will not show what this check has found: {}", chain(&error));
+            }
             lock.release();
         }
         let found = found?;
@@ -67,6 +74,25 @@ impl Store {
         };
         Ok(listed.map(of_backup).collect())
     }
+}
+
+/// Marks the damaged backups in a bucket. Listings examine only those, because each directory costs a request there.
+fn mark(repository: &Repository, found: &Checked) -> Result<(), Error> {
+    if repository.backend().is_near() {
+        return Ok(());
+    }
+    for backup in backups::list(repository)? {
+        let name = Some((backup.cluster.clone(), backup.id.clone()));
+        let is_damaged = found
+            .snapshots
+            .iter()
+            .any(|one| one.backup == name && !one.findings.is_empty());
+        let can_change = is_damaged || !repository.backend().is_append_only();
+        if is_damaged != backup.is_suspect() && can_change {
+            backup.set_suspect(repository, is_damaged)?;
+        }
+    }
+    Ok(())
 }
 
 /// Sorts what was found in a backup by its archives.

@@ -194,6 +194,38 @@ async fn the_server_finds_packs_that_are_gone_or_others_without_sending_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_backup_that_a_check_has_found_damaged_is_listed_so_until_it_is_whole_again() {
+    let Some(server) = Server::start() else { return };
+    let (scene, one) = (Scene::new(), dev());
+    let backend = bucket(&server, server.endpoint());
+    let store = stored(&scene, Arc::clone(&backend));
+    backup(&store, &scene, &one, 1).await.unwrap();
+    let packs = backend.list(Kind::Pack).unwrap();
+    let largest = packs.iter().max_by_key(|pack| pack.size).unwrap();
+    let content = backend.read(Kind::Pack, &largest.name).unwrap();
+    backend.remove(Kind::Pack, &largest.name).unwrap();
+    // A store of its own knows no more than another process would.
+    let is_good = async || {
+        let listed = store.clone().append_only().list().await.unwrap();
+        listed[0].manifest.is_ok() && listed[0].missing.is_none()
+    };
+    assert!(is_good().await, "only a check looks at the packs");
+    store.clone().append_only().inspect(None, &mut |_, _| true).unwrap();
+    assert!(!is_good().await);
+    backend.write(Kind::Pack, &largest.name, &content).unwrap();
+    assert!(is_good().await);
+    store.inspect(None, &mut |_, _| true).unwrap();
+    assert!(!restic(&server, &["snapshots"]).contains("damaged"));
+
+    backend.remove(Kind::Pack, &largest.name).unwrap();
+    store.inspect(None, &mut |_, _| true).unwrap();
+    assert!(
+        !is_good().await,
+        "the index has forgotten the pack, and the backup still needs it"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn of_packs_that_others_have_uploaded_the_server_knows_the_size() {
     let Some(server) = Server::start() else { return };
     if !has("aws", &["--version"]) {
