@@ -296,7 +296,11 @@ impl Call {
             Call::Create { .. } => "create an archive",
             Call::Offer { .. } => "look for chunks",
             Call::Finish { .. } => "sync an archive",
-            Call::Publish { .. } | Call::Confirm { .. } => "commit the backup",
+            Call::Publish { .. } => "commit the backup",
+            // This one may still take effect when the disk answers, after the run has failed.
+            Call::Confirm { .. } => {
+                "commit the backup, which may exist all the same (if `kbo list` shows it, it is complete)"
+            }
             Call::Abandon { .. } => "remove the unfinished backup",
             Call::List => "list the backups",
             Call::Manifest { .. } => "read a manifest",
