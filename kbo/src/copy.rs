@@ -36,7 +36,16 @@ impl StoreSession {
                 .hint("write repository = \"/backup/repository\" under [storage], then kbo repository init"));
         };
         match target.manifest(id).await {
-            Ok(there) if there.cluster == *self.name() => return Ok(false),
+            Ok(there) if there.cluster == *self.name() => {
+                let listed = target.list().await?;
+                return match stores.ours(&listed, id).and_then(|there| there.missing.as_ref()) {
+                    None => Ok(false),
+                    Some(why) => {
+                        let text = format!("the {} has a damaged copy of backup {id}: {why}", to.as_str());
+                        Err(Error::new(Outcome::Damaged, text).hint("delete that copy, then copy the backup again"))
+                    }
+                };
+            }
             _ => {}
         }
         let manifest = source.manifest(id).await?;

@@ -125,7 +125,7 @@ impl Stores {
     }
 
     /// Finds this cluster's backup in a listing.
-    fn ours<'a>(&self, listed: &'a [Listed], id: &BackupId) -> Option<&'a Listed> {
+    pub(crate) fn ours<'a>(&self, listed: &'a [Listed], id: &BackupId) -> Option<&'a Listed> {
         listed.iter().find(|backup| {
             let manifest = backup.manifest.as_ref();
             backup.id == *id && manifest.is_ok_and(|manifest| manifest.cluster == self.shared.cluster)

@@ -158,6 +158,22 @@ fn a_backup_is_copied_there_and_back_and_is_the_same() {
 }
 
 #[test]
+fn a_damaged_copy_does_not_count_as_copied() {
+    let scene = with_repository();
+    done(&scene, &["repository", "init"]);
+    done(&scene, &["copy", ID, "--to", "repository"]);
+    let files = fs::read_dir(scene.backup()).unwrap().map(|entry| entry.unwrap().path());
+    for archive in files.filter(|path| path.extension().is_some_and(|extension| extension == "zst")) {
+        fs::remove_file(archive).unwrap();
+    }
+    let (code, verdict) = scene.verdict(&["copy", ID, "--to", "store"]);
+    assert!(
+        code == 5 && verdict.contains("the store has a damaged copy"),
+        "{code} {verdict}"
+    );
+}
+
+#[test]
 fn a_backup_is_exported_from_a_repository_and_imported_into_another() {
     let scene = with_repository();
     done(&scene, &["repository", "init"]);
