@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::ids::NodeName;
 use crate::inventory::{Cluster, Dataset, Node};
 use crate::journal::{Entry, StepOutcome};
-use crate::machine::Operation;
+use crate::machine::{Operation, Phase};
 use crate::plan::{Plan, Prior, Step, Undo, starts};
 use crate::planted::{self, Planted};
 use crate::ports::node::StopOutcome;
@@ -37,6 +37,8 @@ struct Told<'a> {
     finished: Vec<&'a Step>,
     undoing: bool,
     has_failed: bool,
+    /// A `kbo stop` that completed all its steps and died before its last journal line. There is nothing to undo.
+    is_whole_stop: bool,
     /// Nodes on which the removal of replaced data has begun. The value tells whether the data are kept until the node
     /// is ready.
     cleaned: BTreeMap<NodeName, bool>,
@@ -45,7 +47,7 @@ struct Told<'a> {
 /// Nodes that the run stopped, or may have stopped, and that are no longer in kbo.toml: no step will start them.
 pub fn forgotten(entries: &[Entry], cluster: &Cluster) -> Vec<NodeName> {
     let told = Told::by(entries);
-    if told.is_whole_stop() {
+    if told.is_whole_stop {
         return vec![];
     }
     let was_up = |name: &&NodeName| {
@@ -73,7 +75,7 @@ impl<'a> Told<'a> {
                 }
                 Entry::Kept { .. } => told.operational = true,
                 Entry::TakenOver { nothing_left, .. } => {
-                    told.taken_over = true;
+                    told.take_over();
                     if *nothing_left {
                         told.swapped.clear();
                     }
@@ -86,17 +88,24 @@ impl<'a> Told<'a> {
         told
     }
 
-    /// Whether this is a `kbo stop` that completed all its steps and died before its last journal line. There is
-    /// nothing to undo.
-    fn is_whole_stop(&self) -> bool {
-        let Some(plan) = self.plan.filter(|plan| plan.operation == Operation::Stop) else {
-            return false;
+    /// A run that has done its work reports success even if its last lines cannot be written, so it must not be reverted. This
+    /// is decided when the run is first taken over: the lines of an interrupted recovery do not change it.
+    fn take_over(&mut self) {
+        self.taken_over = true;
+        let Some(plan) = self.plan.filter(|_| !self.undoing && !self.has_failed) else {
+            return;
         };
-        !planted::is(Planted::StopUndoneAfterAll)
-            && self.taken_over
-            && !self.undoing
-            && !self.has_failed
-            && plan.steps().all(|step| self.finished.contains(&step))
+        let work = plan
+            .phases
+            .iter()
+            .filter(|planned| !matches!(planned.phase, Phase::Settling | Phase::Cleaning));
+        if work
+            .flat_map(|planned| &planned.steps)
+            .all(|step| self.finished.contains(&step))
+        {
+            self.is_whole_stop = plan.operation == Operation::Stop && !planted::is(Planted::StopUndoneAfterAll);
+            self.operational |= plan.operation == Operation::Run;
+        }
     }
 
     fn intend(&mut self, step: &Step, undoing: bool) {
@@ -160,7 +169,7 @@ pub fn undo_steps(entries: &[Entry], cluster: &Cluster) -> Vec<Step> {
         return vec![];
     };
     let mut steps = vec![];
-    if told.is_whole_stop() {
+    if told.is_whole_stop {
         return steps;
     }
 

@@ -19,13 +19,10 @@ const CLOCKS_DIFFER: SignedDuration = SignedDuration::from_secs(60);
 /// A container that ends within this time of its start is taken as a failed start, even if nobody observed it.
 const COMES_UP: SignedDuration = SignedDuration::from_secs(60);
 
-/// By the engine's timestamps alone.
-fn ended_at_once(container: &Incarnation) -> bool {
+/// For how long the container ran, by the engine's timestamps alone.
+fn lifetime(container: &Incarnation) -> Option<SignedDuration> {
     let time = |text: &str| text.parse::<Timestamp>().ok();
-    match (time(&container.started), time(&container.finished)) {
-        (Some(started), Some(finished)) => (SignedDuration::ZERO..COMES_UP).contains(&finished.duration_since(started)),
-        _ => false,
-    }
+    Some(time(&container.finished)?.duration_since(time(&container.started)?)).filter(|ran| !ran.is_negative())
 }
 
 /// Who stopped the container.
@@ -190,11 +187,18 @@ impl Trail {
             // The engine may have restarted what this process started.
             tried && !self.taken_over && (!self.ready || self.on_trial)
         };
+        let is_unproven = self.taken_over && self.stayed_down && !self.on_trial;
         match is_ours {
+            // It may have been well and waiting for others, and then somebody has stopped it.
+            true if is_unproven && lifetime(now).is_some_and(|ran| ran >= COMES_UP) => {
+                Whose::OursPerhaps(format!("ended at {}, before this run had seen it ready", now.finished))
+            }
             true => Whose::Ours,
             // kbo died before it saw the outcome of the start. A container that ended this soon has most likely failed
             // to start.
-            false if now.is_unstarted_since(before) && !self.ready && ended_at_once(now) => {
+            false
+                if now.is_unstarted_since(before) && !self.ready && lifetime(now).is_some_and(|ran| ran < COMES_UP) =>
+            {
                 Whose::OursPerhaps(format!(
                     "ended at {}, within a minute of being started by this run",
                     now.finished

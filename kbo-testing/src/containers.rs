@@ -99,6 +99,8 @@ pub(super) fn format(world: &mut World, name: &NodeName, request: &FormatRequest
         return Err(state(format!("the container of {name} is up")));
     }
     let node = node(world, name);
+    // Whoever formats a node has accepted that it is down.
+    node.stopped_by_kbo = false;
     let fresh = Image {
         files: formatted(node, &request.cluster_id),
         clean: false,

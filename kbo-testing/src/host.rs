@@ -288,6 +288,8 @@ impl NodeData for FakeHost {
         self.at_rest(&mut world, "a swap back")?;
         let node = self.node(&mut world);
         node.between = None;
+        // Whatever ended it on the restored data, a node whose data are reverted is started again.
+        node.fell |= self.alone.load(Ordering::Relaxed);
         if swap_back(node, &request.run, &request.datasets) || is_between {
             self.did(&mut world, "is swapped back");
             Ok(SwapOutcome::Swapped)
@@ -299,6 +301,10 @@ impl NodeData for FakeHost {
     async fn clean(&self, request: &CleanRequest) -> Result<CleanReport, NodeError> {
         self.disk().await;
         let mut world = self.world();
+        if matches!(request, CleanRequest::Run(_)) {
+            // The next run of this name is another centre's, which cannot know of the last freeze.
+            self.node(&mut world).frozen_at = None;
+        }
         let runs: Vec<RunId> = match request {
             CleanRequest::Run(run)
             | CleanRequest::RunKeepingPrevious(run)

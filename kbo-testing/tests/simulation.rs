@@ -34,6 +34,38 @@ fn nothing_that_must_never_be_is_found_in_any_play() {
 }
 
 #[test]
+fn seeds_that_once_found_a_fault_find_none() {
+    let found = [
+        (
+            28_130,
+            "a recovery whose store failed did not name the nodes that it left down",
+        ),
+        (
+            36_561,
+            "a node that an operator may have stopped was started without a word",
+        ),
+        (44_622, "the same for a controller that waited for another one"),
+        (75_926, "the same for a node that an unrecorded undo had started"),
+        (46_514, "a return to replaced data left nodes down and said done"),
+        (
+            48_738,
+            "an undo waited for a quorum that had never existed, and its journal stayed open",
+        ),
+        (
+            71_669,
+            "a recovery took back the containers of a run that had said done",
+        ),
+        (
+            79_234,
+            "controllers stopped under a broker that another centre had started",
+        ),
+        (86_007, "a swap on a hanging disk took effect after its undo"),
+    ];
+    let again = |(seed, what)| Some(format!("{seed}, {what}: {}", breaks(&Scenario::played(seed))?));
+    assert_eq!(found.into_iter().filter_map(again).collect::<Vec<_>>(), [""; 0]);
+}
+
+#[test]
 fn a_seed_plays_the_same_way_every_time() {
     for seed in 0..if MANY { 40 } else { 5 } {
         let scenario = Scenario::played(seed);

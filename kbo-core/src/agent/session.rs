@@ -216,8 +216,9 @@ impl<H: Host> Agent<H> {
             // A run that has already lost the lease does not wait. Only the process that undoes it does.
             self.still_holds()?;
             if self.clock.monotonic() > deadline {
-                let text = "the node is still undoing a run that lost its connection";
-                return Err(NodeError::new(NodeErrorKind::State, text).hint("try again in a minute"));
+                let text = "the node is still busy with a run that lost its connection";
+                let hint = "try again in a minute; if it lasts, check whether one of the node's disks hangs";
+                return Err(NodeError::new(NodeErrorKind::TimedOut, text).hint(hint));
             }
             self.clock.sleep(LOOK).await;
         }
@@ -415,7 +416,21 @@ impl<H: Host> Agent<H> {
             duty.swapped.dedup();
         };
         self.bind(&request.run, self.times.grace, noted).await?;
-        self.node.swap(request).await
+        self.exclude_others(&request.run)?;
+        let outcome = self.node.swap(request).await;
+        self.leases.yield_back(&request.run);
+        outcome
+    }
+
+    /// Keeps other agents from taking the run's lease, until it is yielded back. A rename on a disk that hangs takes effect when
+    /// the disk answers, however long ago its client gave up. An agent that took over meanwhile would find nothing to swap back,
+    /// and start the node on data that are about to be replaced.
+    fn exclude_others(&mut self, run: &RunId) -> Result<(), NodeError> {
+        if planted::is(Planted::SwapOutlivesUndo) || self.leases.seize(run) {
+            return Ok(());
+        }
+        // Unless it is lost, there is no lease, or its disk allows nobody to rename it.
+        self.still_holds()
     }
 
     /// [`NodeData::swap_back`](crate::ports::node::NodeData::swap_back).
@@ -424,7 +439,10 @@ impl<H: Host> Agent<H> {
     /// [`NodeErrorKind::Taken`], [`NodeErrorKind::LeaseLost`], or an error of the node.
     pub async fn swap_back(&mut self, request: &SwapRequest) -> Result<SwapOutcome, NodeError> {
         self.own(Some(&request.run)).await?;
-        let outcome = self.node.swap_back(request).await?;
+        self.exclude_others(&request.run)?;
+        let outcome = self.node.swap_back(request).await;
+        self.leases.yield_back(&request.run);
+        let outcome = outcome?;
         if self.leases.is_ours(&request.run) {
             self.leases.note(&request.run, self.times.grace, |duty| {
                 duty.swapped.retain(|dataset| !request.datasets.contains(dataset));

@@ -20,7 +20,7 @@ pub struct Slip {
 pub enum State {
     /// The holder waits for its client.
     Held,
-    /// The holder is undoing the run.
+    /// The holder is undoing the run, or swapping directories. Nobody takes the lease while it lives.
     Undoing,
     /// The holder has just taken it over from another agent.
     Claimed,

@@ -12,7 +12,7 @@ use crate::cancel::Urgency;
 use crate::ids::RunId;
 use crate::journal::Entry;
 use crate::machine::{Event, Operation, Phase, next};
-use crate::plan::Plan;
+use crate::plan::{Plan, Step};
 use crate::planted::{self, Planted};
 use crate::ports::journal::Journal;
 use crate::ports::monitor::MonitorEvent;
@@ -162,7 +162,24 @@ impl Run<'_> {
         if phase == Phase::Done && !self.is_known_to_all().await {
             phase = Phase::Stuck;
         }
+        if phase == Phase::Done {
+            self.name_those_left_down();
+        }
         self.finish(phase).await
+    }
+
+    /// Only `stop` and `remove` are asked to leave nodes down. If another plan does, success is not all there is to say.
+    fn name_those_left_down(&self) {
+        let plan = &self.prepared.plan;
+        if matches!(plan.operation, Operation::Stop | Operation::Remove) {
+            return;
+        }
+        for name in self.o.cluster.start_order().iter().map(|node| &node.name) {
+            let start = Step::Start { node: name.clone() };
+            if self.has_stopped(name) && !plan.steps().any(|step| *step == start) {
+                self.attend(format!("{name} was stopped and stays down until `kbo start`"));
+            }
+        }
     }
 
     /// Writes the first journal entry, claims the nodes and removes leftovers of earlier runs.

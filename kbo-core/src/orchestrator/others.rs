@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::looks::Looks;
-use super::run::{Run, StepError};
+use super::run::{Halt, Run, StepError};
 use super::{Orchestrator, Prepared};
 use crate::ids::NodeName;
 use crate::journal::{Entry, StepOutcome};
@@ -138,6 +138,33 @@ impl Run<'_> {
         )
     }
 
+    /// Before a controller stops in a stop or restart of the whole cluster. Such a run claims only the nodes that are up, so
+    /// another central machine may have started one of the others.
+    pub(super) async fn no_broker_has_come_up(&self) -> Result<(), Halt> {
+        let Prepared { plan, facts, .. } = &self.prepared;
+        let (up, down): (Vec<&NodeName>, Vec<&NodeName>) =
+            facts.prior.keys().partition(|name| facts.prior[*name].is_up());
+        let is_whole = up
+            .into_iter()
+            .all(|name| plan.steps().any(|step| step.node() == Some(name)));
+        if !is_whole || !matches!(plan.operation, Operation::Stop | Operation::Restart) {
+            return Ok(());
+        }
+        for name in down {
+            let is_broker = self.o.cluster.node(name).is_some_and(|node| !node.role.is_controller());
+            if is_broker && self.look_briefly(name).await.is_ok_and(|now| now.state.is_up()) {
+                let text = format!(
+                    "{} was started after the plan was made, and needs the controllers",
+                    called(name)
+                );
+                let error = NodeError::new(NodeErrorKind::State, text).hint("run the command again for a new plan");
+                self.fail("stop the controllers", Some(name), &error.into());
+                return Err(Halt::Failed);
+            }
+        }
+        Ok(())
+    }
+
     /// Whether this run found the container running and stopped it.
     pub(super) fn has_stopped(&self, node: &NodeName) -> bool {
         let is_stop = |entry: &Entry| {
@@ -151,7 +178,7 @@ impl Run<'_> {
     }
 
     /// Who stopped the container. One that is running counts as ours.
-    async fn whose(&self, name: &NodeName) -> Result<Whose, NodeError> {
+    pub(super) async fn whose(&self, name: &NodeName) -> Result<Whose, NodeError> {
         let now = self.look_once(name).await?;
         match self.o.cluster.node(name) {
             Some(node) if !now.state.is_up() => Ok(whose(&self.harvest().entries, node, &now)),

@@ -47,6 +47,7 @@ impl Run<'_> {
             self.unless_interrupted(planned.phase)?;
             if planned.phase == Phase::Stopping && part.iter().any(|step| self.stops_controller(step)) {
                 self.all_stay_down().await?;
+                self.no_broker_has_come_up().await?;
             }
             self.at_once(part).await?;
         }

@@ -24,6 +24,7 @@ use crate::ports::node::NodeError;
 use crate::report::{Failure, chain};
 use crate::text::some_of;
 use crate::undo::undo_steps;
+use crate::whose::Whose;
 
 /// Longest pause before postponed steps are retried.
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
@@ -331,7 +332,8 @@ impl Run<'_> {
                 continue;
             }
             // If an operator has stopped a node that was ready, this is reported as such.
-            if self.is_stopped_by_another(name).await.unwrap_or(false) {
+            let is_theirs = matches!(self.whose(name).await, Ok(Whose::Theirs(_)));
+            if is_theirs && self.is_stopped_by_another(name).await.unwrap_or(false) {
                 continue;
             }
             course.failed = true;
@@ -392,10 +394,27 @@ impl Run<'_> {
                 let all = all.filter(|node| node.role.is_controller()).count();
                 let up = self.up_with_away();
                 let up = up.iter().filter(|node| node.role.is_controller()).count();
-                !self.left_alone().is_empty() && up < all / 2 + 1
+                let down = self.controllers_left_down().len();
+                // A quorum that did not exist before the run never comes, and the run could never be closed.
+                down > 0 && (all - down <= all / 2) || !self.left_alone().is_empty() && up <= all / 2
             }
             _ => false,
         })
+    }
+
+    /// The controllers that somebody else has stopped, before the run or since.
+    fn controllers_left_down(&self) -> Vec<String> {
+        let up = self.up_with_away();
+        let is_down = |node: &&Node| {
+            self.prepared.facts.prior.contains_key(&node.name) && !up.iter().any(|up| up.name == node.name)
+        };
+        let controllers = self
+            .o
+            .cluster
+            .start_order()
+            .iter()
+            .filter(|node| node.role.is_controller());
+        controllers.filter(is_down).map(|node| node.name.to_string()).collect()
     }
 
     /// Draws the consequences for the other nodes.
@@ -428,12 +447,7 @@ impl Run<'_> {
         if forsaken.is_empty() {
             return;
         }
-        let controllers = self.left_alone().clone();
-        let controllers: Vec<String> = controllers
-            .iter()
-            .filter(|name| !is_broker(name))
-            .map(ToString::to_string)
-            .collect();
+        let controllers = self.controllers_left_down();
         let mut harvest = self.harvest();
         harvest.forsaken = true;
         harvest.failures.push(Failure {

@@ -179,7 +179,11 @@ async fn a_cluster_whose_start_fails_on_the_restored_data_names_the_way_back_and
             kept.cluster.with(node, |node| node.exits = false);
         }
         kept.cluster.as_found();
-        kept.done(kept.go_back(None).await);
+        let back = kept.go_back(None).await;
+        // One controller is no quorum, so it is not started again.
+        let left_down = (broken == ["c1", "c2"]).then_some("c3 was stopped and stays down until `kbo start`");
+        assert!(back.outcome.is_done(), "{back:#?}");
+        assert_eq!(back.attention, left_down.as_slice());
         assert_eq!(kept.cluster.content(), kept.later);
         kept.cluster.may_start();
         kept.done(kept.power(Operation::Start).await);

@@ -75,6 +75,7 @@ impl Aim {
             Planted::NothingSwept => {
                 vec![self.act(BACKUP, &[(At::Archive, Interrupt), (At::Clean, Trouble::Reboot(LONG))])]
             }
+            Planted::SwapOutlivesUndo => vec![self.act(RESTORE, &[(At::Swap, Trouble::DiskHangs(LONG))])],
             Planted::UnfinishedStay => vec![self.act(BACKUP, &[(At::Stop, CentreDies)])],
             Planted::RecoveryUnreported => vec![
                 self.act(BACKUP, &meddled),

@@ -374,6 +374,7 @@ impl Expected {
             Outcome::NeedsPerson => true,
             outcome => was_left && !outcome.is_done(),
         });
+        forgive_what_is_told(stage, &ended.attention);
         self.told(&ended.attention);
         Ok(())
     }
@@ -384,9 +385,10 @@ impl Expected {
     }
 
     /// Updates the expectations after an undisturbed recovery by the second centre.
-    pub(super) fn recovered_beside(&mut self, ended: Option<&Ended>) -> Result<(), String> {
+    pub(super) fn recovered_beside(&mut self, stage: &Stage, ended: Option<&Ended>) -> Result<(), String> {
         match ended {
             Some(ended) if ended.outcome.is_done() || ended.outcome == Outcome::NeedsPerson => {
+                forgive_what_is_told(stage, &ended.attention);
                 self.told(&ended.attention);
                 self.beside = Some(false);
                 Ok(())

@@ -140,8 +140,7 @@ async fn drive(stage: &Arc<Stage>, acts: &[Act]) -> Result<(), String> {
             ));
         }
     }
-    let undisturbed = acts.iter().all(Act::leaves_nodes_alone);
-    finish(stage, &mut expected, undisturbed).await
+    finish(stage, &mut expected, acts).await
 }
 
 /// Runs the commands of the act and of the second centre to their ends. The results are `None` if the centre died.
@@ -225,18 +224,18 @@ async fn awaited(stage: &Arc<Stage>, job: Job, ended: oneshot::Receiver<Ended>) 
 }
 
 /// All faults end. kbo recovers, an operator starts nodes that are down, and the next backup must succeed.
-async fn finish(stage: &Arc<Stage>, expected: &mut Expected, undisturbed: bool) -> Result<(), String> {
+async fn finish(stage: &Arc<Stage>, expected: &mut Expected, acts: &[Act]) -> Result<(), String> {
     stage.cluster.is_making(None);
     stage.mend();
     stage.clock().sleep(CALM).await;
     stage.cluster.is_calm(true);
-    if undisturbed {
+    if acts.iter().all(Act::leaves_nodes_alone) {
         expected.up_as_wanted(stage, "the nodes have had an hour to undo dead runs")?;
     }
     stage.say(format_args!("== the end: all faults are over"));
     if expected.knows_another_centre() {
         let recovered = commanded_beside(stage, 99, Job::Recover).await?;
-        expected.recovered_beside(recovered.as_ref())?;
+        expected.recovered_beside(stage, recovered.as_ref())?;
     }
     let (recovered, _) = commanded(stage, 100, &Act::quiet(Job::Recover, 0)).await?;
     if recovered.as_ref().is_some_and(|ended| ended.outcome == Outcome::Done) {
@@ -247,6 +246,10 @@ async fn finish(stage: &Arc<Stage>, expected: &mut Expected, undisturbed: bool) 
         Some(ended) if ended.outcome.is_done() => ended.attention,
         // Others may have stopped controllers, and brokers need them. `kbo start` resolves this.
         Some(ended) if ended.outcome == Outcome::NeedsPerson && stage.was_ever_meddled() => ended.attention,
+        // The same if the journal lacks the undo: its stops and failed starts cannot be told from those of others.
+        Some(ended) if ended.outcome == Outcome::NeedsPerson && acts.iter().any(Act::fails_unrecorded) => {
+            ended.attention
+        }
         other => return Err(format!("without any faults, kbo recover ends with {other:?}")),
     };
     expected.recovered(stage, &told)?;

@@ -195,6 +195,15 @@ impl Act {
         self.troubles.is_empty() && self.store_fails.is_empty() && self.beside.is_none()
     }
 
+    /// Whether the store hangs and something else goes wrong, too.
+    pub(super) fn fails_unrecorded(&self) -> bool {
+        !self.troubles.is_empty()
+            && self
+                .store_fails
+                .iter()
+                .any(|(_, how)| matches!(how, StoreTrouble::Hangs))
+    }
+
     /// Whether the only faults are lost connections during repeatable requests. They must not make a run fail.
     pub(super) fn must_succeed(&self) -> bool {
         let is_harmless = |(when, befallen): &(When, Befallen)| {
