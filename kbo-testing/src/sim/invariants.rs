@@ -374,6 +374,7 @@ impl Expected {
             Outcome::NeedsPerson => true,
             outcome => was_left && !outcome.is_done(),
         });
+        forgive_what_is_told(stage, &ended.attention);
         self.told(&ended.attention);
         Ok(())
     }
@@ -384,9 +385,10 @@ impl Expected {
     }
 
     /// Updates the expectations after an undisturbed recovery by the second centre.
-    pub(super) fn recovered_beside(&mut self, ended: Option<&Ended>) -> Result<(), String> {
+    pub(super) fn recovered_beside(&mut self, stage: &Stage, ended: Option<&Ended>) -> Result<(), String> {
         match ended {
             Some(ended) if ended.outcome.is_done() || ended.outcome == Outcome::NeedsPerson => {
+                forgive_what_is_told(stage, &ended.attention);
                 self.told(&ended.attention);
                 self.beside = Some(false);
                 Ok(())
@@ -412,6 +414,19 @@ impl Expected {
         self.plausible = vec![now];
         self.is_dirty = false;
         self.up_as_wanted(stage, "kbo has recovered")
+    }
+
+    /// Checks that a successful recovery has left no work folder and no unfinished backup.
+    pub(super) fn swept(&self, stage: &Stage) -> Result<(), String> {
+        let unfinished = stage
+            .store
+            .unfinished()
+            .into_iter()
+            .map(|id| format!("the unfinished backup {id}"));
+        match stage.cluster.leftovers().into_iter().chain(unfinished).next() {
+            Some(left) => Err(format!("left after a recovery: {left}")),
+            None => Ok(()),
+        }
     }
 
     /// An operator has had all nodes started.

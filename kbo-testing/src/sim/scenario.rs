@@ -138,6 +138,7 @@ pub enum Trouble {
     CentreClock(i64),
     OperatorStops,
     OperatorStarts,
+    OperatorStartsAndStops,
     StoreFull,
     Interrupt,
     CentreDies,
@@ -192,6 +193,15 @@ impl Act {
     /// Whether there are no faults and no second centre.
     pub(super) fn is_calm(&self) -> bool {
         self.troubles.is_empty() && self.store_fails.is_empty() && self.beside.is_none()
+    }
+
+    /// Whether the store hangs and something else goes wrong, too.
+    pub(super) fn fails_unrecorded(&self) -> bool {
+        !self.troubles.is_empty()
+            && self
+                .store_fails
+                .iter()
+                .any(|(_, how)| matches!(how, StoreTrouble::Hangs))
     }
 
     /// Whether the only faults are lost connections during repeatable requests. They must not make a run fail.
