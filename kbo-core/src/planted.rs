@@ -77,7 +77,7 @@ faults! {
     SwitchNeverFires(Some(104)): "the switch that thaws a node never fires",
     ControllersStopForTheDead(Some(71)): "a controller stops for a dead run of another centre while brokers run",
     RecoveryUnreported(Some(95)): "a recovery whose store fails does not report the runs that it has ended",
-    SwapOutlivesUndo(None): "a swap that hangs takes effect after another agent has undone the run",
+    SwapOutlivesUndo(Some(4)): "a swap that hangs takes effect after another agent has undone the run",
     UnfinishedStay(Some(0)): "an unfinished backup is not removed",
 }
 

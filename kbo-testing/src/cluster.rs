@@ -329,7 +329,7 @@ impl FakeCluster {
     /// Declares the current state as the one that kbo finds. Containers that are down count as stopped by somebody
     /// else.
     pub fn as_found(&self) {
-        self.with_all(|node| (node.stopped_by_kbo, node.fell) = (false, false));
+        self.with_all(|node| (node.stopped_by_kbo, node.fell, node.ran_on_restored) = Default::default());
     }
 
     /// Discards the violations so far, because the test expects them.
@@ -421,6 +421,7 @@ fn running(node: &Node, id: i32, shape: Shape) -> NodeState {
         frozen_at: None,
         stopped_by_kbo: false,
         fell: false,
+        ran_on_restored: false,
         lease: None,
         alone: None,
     }

@@ -289,7 +289,7 @@ impl NodeData for FakeHost {
         let node = self.node(&mut world);
         node.between = None;
         // Whatever ended it on the restored data, a node whose data are reverted is started again.
-        node.fell |= self.alone.load(Ordering::Relaxed);
+        node.fell |= node.ran_on_restored;
         if swap_back(node, &request.run, &request.datasets) || is_between {
             self.did(&mut world, "is swapped back");
             Ok(SwapOutcome::Swapped)

@@ -152,6 +152,7 @@ pub(super) fn run_container(node: &mut NodeState, now: std::time::Duration) {
     node.stopped_by_hand = false;
     node.started_by_another = false;
     node.fell = false;
+    node.ran_on_restored = restored;
     for image in node.live.get_mut(&Dataset::Data).into_iter().flatten().flatten() {
         image.clean = false;
     }

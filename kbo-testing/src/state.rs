@@ -190,6 +190,8 @@ pub struct NodeState {
     pub(super) stopped_by_kbo: bool,
     /// Whether it ended without a recognisable cause.
     pub(super) fell: bool,
+    /// Whether its last start was on data that can still be swapped back.
+    pub(super) ran_on_restored: bool,
     pub(super) lease: Option<Lease>,
     /// The start that its agent has made alone.
     pub(super) alone: Option<StartedAlone>,

@@ -33,7 +33,7 @@ const LONGEST: u64 = 40_000;
 /// Number of rounds between two restores.
 const BETWEEN_RESTORES: usize = 4;
 
-const HEAD: &str = "| Run | Backups | killed | interrupted | Restores, all as backed up | Transactions meanwhile | Memory of kbo, first and last third |";
+const HEAD: &str = "| Run | Backups | killed | interrupted | Restores, all as backed up | Producers that completed 40 transactions meanwhile | Memory of kbo, first and last third |";
 
 /// What happens to a run.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -59,7 +59,7 @@ struct Figures {
     restores: usize,
     /// Peak memory of kbo in each round, in KiB.
     memory: Vec<u64>,
-    transactions: u64,
+    producers: u64,
 }
 
 /// Runs the test and prints a table of the results.
@@ -83,13 +83,7 @@ pub fn run(args: &Args) -> Result<ExitCode> {
     );
     let row = format!(
         "| {} min, `--seed {}` | {} | {} | {} | {} | {} | {first} MiB, {last} MiB |",
-        args.minutes,
-        args.seed,
-        figures.done,
-        figures.killed,
-        figures.interrupted,
-        figures.restores,
-        figures.transactions
+        args.minutes, args.seed, figures.done, figures.killed, figures.interrupted, figures.restores, figures.producers
     );
     print(&format!("{HEAD}\n{row}"));
     reliability::record_rows("soak", HEAD, &[row])?;
@@ -159,7 +153,7 @@ fn soak(world: &mut World, args: &Args) -> Result<Figures> {
 
 /// Makes one backup under load. A killed run is recovered. It must leave either a complete backup or none.
 fn backup(world: &World, fate: Fate, moment: Duration, figures: &mut Figures) -> Result<()> {
-    let (stop, transactions) = (AtomicBool::new(false), AtomicU64::new(0));
+    let (stop, producers) = (AtomicBool::new(false), AtomicU64::new(0));
     let lab = &world.lab;
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -175,8 +169,8 @@ fn backup(world: &World, fate: Fate, moment: Duration, figures: &mut Figures) ->
                     "--transactional",
                 ];
                 // Ignore errors: a stop may interrupt a transaction, and the client has to repeat it.
-                if let Ok(done) = lab.client_run(load) {
-                    transactions.fetch_add(done["transactions"].as_u64().unwrap_or(1), Ordering::Relaxed);
+                if lab.client_run(load).is_ok() {
+                    producers.fetch_add(1, Ordering::Relaxed);
                 }
             }
         });
@@ -184,7 +178,7 @@ fn backup(world: &World, fate: Fate, moment: Duration, figures: &mut Figures) ->
         stop.store(true, Ordering::Relaxed);
         came
     })?;
-    figures.transactions += transactions.into_inner();
+    figures.producers += producers.into_inner();
     Ok(())
 }
 

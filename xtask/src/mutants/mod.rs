@@ -152,13 +152,11 @@ fn played(suites: &[Suite], wanted: &[usize], deadline: Option<Instant>) -> Resu
 
 /// The quickest tests come first.
 fn is_killed(suites: &[Suite], number: usize) -> Result<bool> {
-    let mut able: Vec<(f64, &Suite)> = (suites.iter())
-        .filter_map(|suite| Some((suite.seconds(number)?, suite)))
-        .collect();
-    able.sort_by(|(one, _), (other, _)| one.total_cmp(other));
-    for (_, suite) in able {
-        if suite.kills(number)? {
-            return Ok(true);
+    for taking in [0.0..0.02, 0.02..0.2, 0.2..2.0, 2.0..f64::MAX] {
+        for suite in suites {
+            if suite.kills(number, &taking)? {
+                return Ok(true);
+            }
         }
     }
     Ok(false)

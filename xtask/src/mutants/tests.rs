@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::ops::Range;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -54,17 +55,14 @@ impl<'p> Suite<'p> {
         Ok(Self { program, tests, seen })
     }
 
-    /// Seconds that the tests take which come by a mutant; none where no test does.
-    pub(super) fn seconds(&self, mutant: usize) -> Option<f64> {
-        let tests = self.seen.get(&mutant)?;
-        Some(tests.iter().map(|test| self.tests[test]).sum())
-    }
-
-    /// Whether one of them fails with it, or none of them ends.
-    pub(super) fn kills(&self, mutant: usize) -> Result<bool> {
-        let (Some(tests), Some(seconds)) = (self.seen.get(&mutant), self.seconds(mutant)) else {
+    /// Whether a test that reaches the mutant fails with it, or does not end. Only tests that take so many seconds are run.
+    pub(super) fn kills(&self, mutant: usize, taking: &Range<f64>) -> Result<bool> {
+        let reaching = self.seen.get(&mutant).into_iter().flatten();
+        let tests: Vec<&String> = reaching.filter(|test| taking.contains(&self.tests[*test])).collect();
+        if tests.is_empty() {
             return Ok(false);
-        };
+        }
+        let seconds: f64 = tests.iter().map(|test| self.tests[*test]).sum();
         // Other work on this machine may slow them down.
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "some seconds")]
         let limit = (30.0 + 10.0 * seconds) as u64;
