@@ -266,6 +266,16 @@ mod tests {
     }
 
     #[test]
+    fn an_interrupted_preflight_has_nothing_to_undo() {
+        for operation in Operation::ALL {
+            assert_eq!(
+                next(operation, Phase::Preflight, Event::Interrupted),
+                Ok(Phase::RolledBack)
+            );
+        }
+    }
+
+    #[test]
     fn no_data_is_read_or_replaced_before_everything_is_stopped() {
         for (operation, touching) in [
             (Operation::ColdBackup, Phase::Snapshotting),

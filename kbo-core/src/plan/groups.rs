@@ -138,7 +138,6 @@ impl Plan {
             Operation::RollingRestart if overlap.nodes > 1 => self
                 .notes
                 .push("a rolling restart always takes one node at a time, regardless of `parallel`".to_owned()),
-            Operation::RollingRestart => {}
             _ if overlap.nodes > 1 => self.group(overlap, cluster, prior),
             _ => {}
         }

@@ -96,6 +96,22 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_planned_format_tells_what_kafka_storage_is_given() {
+        let planned = PlannedFormat {
+            container: Body(json!({ "Image": "kafka" })).into(),
+            properties: "/etc/kafka/server.properties".to_owned(),
+            log_dirs: vec!["/a".to_owned(), "/b".to_owned()],
+            cluster_id: "kboLabSshCluster00001Q".parse().unwrap(),
+            arguments: vec!["--standalone".to_owned()],
+        };
+        assert_eq!(
+            planned.to_string(),
+            "cluster id: kboLabSshCluster00001Q\nlog dirs: /a /b\nproperties file: /etc/kafka/server.properties\n\
+             arguments: --standalone\nimage: kafka"
+        );
+    }
+
+    #[test]
     fn a_planned_container_tells_the_names_of_its_secrets_and_not_their_values() {
         let body = Body(json!({
             "Image": "apache/kafka:4.1.1",

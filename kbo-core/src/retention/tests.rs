@@ -482,3 +482,19 @@ proptest! {
         prop_assert!(kept(policy, &left).into_iter().all(|keep| keep));
     }
 }
+
+#[test]
+fn an_incomplete_backup_is_not_one_of_the_last() {
+    let mut candidates = [aged(50 * 24), aged(40 * 24)];
+    candidates[1].condition = Condition::Incomplete;
+    assert_eq!(
+        kept(
+            Policy {
+                keep_last: 2,
+                ..Policy::default()
+            },
+            &candidates
+        ),
+        [true, false]
+    );
+}

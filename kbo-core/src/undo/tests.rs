@@ -207,3 +207,160 @@ fn an_unfinished_backup_is_removed_and_a_committed_one_is_not() {
     });
     assert!(undo_steps(&entries, &cluster()).is_empty());
 }
+
+/// A step in two words. What a `clean` does with replaced data is `clean`, `keep` or `hold` (until the node is ready).
+fn step_of(words: &str) -> Step {
+    let (verb, node) = words.split_once(' ').unwrap();
+    let (node, datasets) = (node.parse().unwrap(), vec![Dataset::Data]);
+    match verb {
+        "stop" => Step::Stop { node },
+        "start" => Step::Start { node },
+        "swap" => Step::Swap {
+            node,
+            datasets,
+            previous_of: None,
+        },
+        "unswap" => Step::SwapBack { node, datasets },
+        "replace" => Step::Create { node, replace: true },
+        "unreplace" => Step::TakeBack { node },
+        "drop" => Step::DropReplaced { node },
+        "clean" | "keep" | "hold" => Step::Clean {
+            node,
+            keep_previous: verb == "keep",
+            until_ready: verb == "hold",
+        },
+        _ => panic!("{words}"),
+    }
+}
+
+/// A line of a journal: an intent, or with `=` its outcome.
+fn entry_of(words: &str) -> Entry {
+    let at = Timestamp::UNIX_EPOCH;
+    let done = |step, outcome| Entry::Done {
+        at,
+        step: step_of(step),
+        outcome,
+        container: None,
+    };
+    match (words, words.split_once('=')) {
+        ("undo", _) => Entry::UndoStarted { at },
+        ("kept", _) => Entry::Kept { at },
+        ("dead", _) => Entry::TakenOver {
+            at,
+            nothing_left: false,
+        },
+        (_, None) => intent(step_of(words)),
+        (_, Some((step, "failed"))) => Entry::Failed {
+            at,
+            step: step_of(step),
+            error: String::new(),
+        },
+        (_, Some((step, "stopped"))) => done(step, StepOutcome::Stop(StopOutcome::Stopped)),
+        (_, Some((step, "down"))) => done(step, StepOutcome::Stop(StopOutcome::AlreadyStopped)),
+        (_, Some((step, _))) => done(step, StepOutcome::Done),
+    }
+}
+
+fn plan_of(operation: Operation, phases: &[(Phase, &str)]) -> Plan {
+    let planned = |&(phase, step): &(Phase, &str)| crate::plan::PlannedPhase {
+        phase,
+        steps: vec![step_of(step)],
+    };
+    Plan::new(
+        RunId::at(Timestamp::UNIX_EPOCH),
+        operation,
+        phases.iter().map(planned).collect(),
+    )
+}
+
+/// Checks the undo of a journal of a running cluster, without its waits.
+#[track_caller]
+fn is_undone(plan: &Plan, journal: &str, by: &str) {
+    let Entry::Begin { at, prior, .. } = begin(ContainerState::Running) else {
+        unreachable!()
+    };
+    let mut entries = vec![Entry::begin(at, "0.0.0", plan.clone(), prior)];
+    entries.extend(journal.split(", ").map(entry_of));
+    let mut steps = undo_steps(&entries, &cluster());
+    steps.retain(|step| !matches!(step, Step::AwaitQuorum | Step::AwaitBroker { .. }));
+    assert_eq!(
+        steps,
+        by.split_terminator(", ").map(step_of).collect::<Vec<_>>(),
+        "{journal}"
+    );
+}
+
+#[test]
+fn a_node_that_was_found_down_is_started_only_if_the_run_may_have_stopped_it_earlier() {
+    let plan = plan_of(Operation::Restart, &[]);
+    is_undone(&plan, "stop b1, stop b1=down", "");
+    is_undone(&plan, "stop b1, stop b1=stopped, stop b1, stop b1=down", "start b1");
+    is_undone(&plan, "stop b1, undo, stop b1, stop b1=down", "start b1");
+}
+
+#[test]
+fn data_are_swapped_back_until_the_run_is_kept_and_each_node_only_once() {
+    let plan = plan_of(Operation::Restore, &[]);
+    is_undone(&plan, "swap b1, start b1", "stop b1, unswap b1, clean b1");
+    is_undone(&plan, "start b2, swap b1", "unswap b1, clean b1");
+    is_undone(&plan, "swap b1, undo, clean b2", "unswap b1, clean b1");
+    is_undone(
+        &plan,
+        "swap b1, swap b2, undo, unswap b1=done",
+        "unswap b2, clean b1, clean b2",
+    );
+    is_undone(&plan, "swap b1, kept, undo, unswap b1", "unswap b1, clean b1");
+}
+
+#[test]
+fn the_replaced_data_of_a_kept_restore_stay_unless_the_run_or_the_operator_has_given_them_up() {
+    let mut plan = plan_of(Operation::Restore, &[]);
+    is_undone(&plan, "swap b1, kept", "hold b1");
+    is_undone(&plan, "swap b1, swap b2, clean b1", "clean b1, hold b2");
+    is_undone(&plan, "swap b1, kept, undo, clean b1", "hold b1");
+    plan.discard_previous = true;
+    is_undone(&plan, "swap b1, kept", "clean b1");
+    is_undone(&plan_of(Operation::Format, &[]), "swap b1, kept", "clean b1");
+    let keeping = plan_of(Operation::Restore, &[(Phase::Cleaning, "keep b1")]);
+    is_undone(&keeping, "swap b1, kept", "keep b1");
+    is_undone(&keeping, "swap b1", "unswap b1, clean b1");
+}
+
+#[test]
+fn containers_are_taken_back_without_stopping_more_nodes_than_the_order_needs() {
+    let plan = plan_of(Operation::Run, &[]);
+    is_undone(
+        &plan,
+        "stop b2, replace b1, start b1, start b2",
+        "stop b1, unreplace b1, start b2",
+    );
+    is_undone(
+        &plan,
+        "stop b2, replace c1, start c1, start b2",
+        "stop b2, stop c1, unreplace c1, start b2",
+    );
+    is_undone(&plan, "replace b1, replace b2, undo, unreplace b1=done", "unreplace b2");
+    is_undone(&plan, "replace b1, start b1, drop b1", "drop b1");
+}
+
+#[test]
+fn a_run_that_had_done_its_work_is_not_reverted_however_often_it_is_recovered() {
+    let plan = plan_of(
+        Operation::Run,
+        &[(Phase::Starting, "start b1"), (Phase::Cleaning, "drop b1")],
+    );
+    is_undone(&plan, "replace b1, start b1=done, dead", "drop b1");
+    is_undone(&plan, "replace b1, start b1=done, drop b1, dead", "drop b1");
+    is_undone(&plan, "replace b1, start b1=done, dead, undo, dead", "drop b1");
+    for unfinished in ["start b1", "start b1=done, undo", "start b1=done, start b1=failed"] {
+        is_undone(
+            &plan,
+            &format!("replace b1, {unfinished}, dead"),
+            "stop b1, unreplace b1",
+        );
+    }
+    let stop = plan_of(Operation::Stop, &[(Phase::Stopping, "stop b1")]);
+    is_undone(&stop, "stop b1, stop b1=stopped, dead, undo, dead", "");
+    let restart = plan_of(Operation::Restart, &[(Phase::Stopping, "stop b1")]);
+    is_undone(&restart, "stop b1, stop b1=stopped, dead", "start b1");
+}

@@ -6,8 +6,8 @@ use kbo_core::container::Body;
 use kbo_core::ids::RunId;
 use kbo_core::manifest::BackupKind;
 use kbo_core::orchestrator::{BackupRequest, Orchestrator, Prepared, RunRequest};
-use kbo_core::plan::Previous;
-use kbo_core::ports::node::ContainerState;
+use kbo_core::plan::{Previous, prior_of};
+use kbo_core::ports::node::{ContainerState, FactsRequest, UnitFacts};
 use kbo_core::report::Outcome;
 use kbo_testing::{FakeCluster, MemoryStore, Shape, Work};
 use serde_json::json;
@@ -102,4 +102,20 @@ async fn a_plan_that_is_read_back_is_the_same_but_for_its_secrets() {
     let read: kbo_core::plan::Plan = serde_json::from_str(&text).expect("a plan");
     assert_eq!(read, plan);
     assert!(plan.rotation.is_some() && !plan.last_voters.is_empty(), "{plan}");
+}
+
+#[tokio::test]
+async fn a_container_that_its_unit_is_about_to_create_again_counts_as_restarting() {
+    let cluster = FakeCluster::new(Shape::new(0, 1, 0));
+    let orchestrator = cluster.orchestrator(&MemoryStore::default(), None);
+    let (name, node) = orchestrator.nodes.first_key_value().unwrap();
+    let mut facts = node.facts(&FactsRequest { datasets: vec![] }).await.unwrap();
+    facts.container = Ok(None);
+    for (active, state) in [(true, ContainerState::Restarting), (false, ContainerState::Missing)] {
+        facts.unit = Some(UnitFacts {
+            active,
+            ..UnitFacts::default()
+        });
+        assert_eq!(prior_of(&[(name.clone(), facts.clone())].into())[name], state);
+    }
 }

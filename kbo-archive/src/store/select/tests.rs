@@ -297,3 +297,20 @@ proptest! {
         prop_assert_eq!(chosen.as_ref().ok().map(|c| &c.backup.id), expected);
     }
 }
+
+#[test]
+fn an_unreadable_manifest_is_damage_unless_its_kind_was_not_asked_for() {
+    assert!(pick("20261125", &[]).unwrap_err().is_of_damage());
+    let mut config = backup("20261125T030000Z", BackupKind::Config, "dev");
+    config.manifest = Err("truncated".to_owned());
+    assert!(!pick_of(&[config], "latest", Wanted::Whole).unwrap_err().is_of_damage());
+}
+
+#[test]
+fn a_prefix_of_several_unsuitable_backups_names_them_all() {
+    let error = pick_of(&store()[4..], "2026112", Wanted::Whole).unwrap_err();
+    assert!(
+        matches!(&error, SelectError::Ambiguous { ids, .. } if ids.len() == 2),
+        "{error}"
+    );
+}

@@ -305,3 +305,67 @@ proptest! {
         }
     }
 }
+
+fn run() -> RunId {
+    RunId::at(Timestamp::UNIX_EPOCH)
+}
+
+#[test]
+fn a_rolling_restart_takes_one_node_at_a_time_and_says_so_only_if_more_were_asked_for() {
+    let cluster = cluster("xxx");
+    let prior = all_up(&cluster);
+    for nodes in [1, 2] {
+        let mut plan = Plan::rolling(run(), &[], &cluster, &prior);
+        plan.overlapping(&overlap(&cluster, nodes, ""), &cluster, &prior);
+        assert!(plan.groups.is_empty() && plan.last_voters.is_empty(), "{plan}");
+        assert_eq!(plan.notes.len(), nodes - 1);
+    }
+}
+
+#[test]
+fn nodes_that_are_only_started_go_in_groups_too() {
+    let (cluster, prior) = (cluster("cbb"), Prior::new());
+    let mut plan = Plan::power(run(), Operation::Start, &[], &cluster, &prior);
+    plan.overlapping(&overlap(&cluster, 2, ""), &cluster, &prior);
+    assert!(plan.overlaps_starts(), "{plan}");
+}
+
+#[test]
+fn a_plan_stops_only_nodes_that_are_chosen_and_running() {
+    let cluster = cluster("cbbb");
+    let chosen: Vec<NodeName> = ["b1", "b2"].map(|name| name.parse().unwrap()).into();
+    let mut prior = all_up(&cluster);
+    prior.insert(chosen[1].clone(), ContainerState::Missing);
+    let stopped = |plan: &Plan| {
+        assert!(plan.stops_anything());
+        let nodes = cluster.start_order().iter().filter(|node| plan.stops(node));
+        nodes.map(|node| node.name.as_str()).collect::<Vec<_>>()
+    };
+    assert_eq!(stopped(&Plan::rolling(run(), &chosen, &cluster, &prior)), ["b1"]);
+    let replaced = |name: &NodeName| chosen.contains(name).then_some(crate::plan::Creation::Replacement);
+    assert_eq!(stopped(&Plan::run(run(), replaced, |_| true, &cluster, &prior)), ["b1"]);
+    let removal = Plan::remove(run(), &chosen, &cluster, &prior);
+    assert_eq!(stopped(&removal), ["b1"]);
+    assert_eq!(shown_phase(&removal, Phase::Removing).len(), 1);
+    assert_eq!(
+        stopped(&Plan::go_back(run(), &run(), &[], true, &cluster, &prior)),
+        ["c0", "b1", "b3"]
+    );
+}
+
+#[test]
+fn a_printed_plan_says_where_nodes_work_side_by_side_and_that_a_format_removes_data() {
+    let formatted = |nodes| Plan::format(run(), &[], &cluster(nodes)).to_string();
+    assert!(formatted("cb").contains("side by side") && !formatted("x").contains("side by side"));
+    assert!(formatted("x").contains("  removed\n"), "{}", formatted("x"));
+    assert!(!backup(&cluster("x"), &Prior::new()).to_string().contains("  removed\n"));
+}
+
+#[test]
+fn the_journal_has_the_leftovers_of_a_plan_only_if_there_are_any() {
+    let mut plan = backup(&cluster("x"), &Prior::new());
+    let has_them = |plan: &Plan| serde_json::to_value(plan).unwrap().get("leftovers").is_some();
+    assert!(!has_them(&plan));
+    plan.leftovers.swept.insert(run(), BTreeSet::new());
+    assert!(has_them(&plan));
+}
