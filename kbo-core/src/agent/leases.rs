@@ -143,7 +143,15 @@ impl Leases {
                 if found.state == State::Undoing && is_alive {
                     return Ok(Taken::Busy);
                 }
-                self.take_over(&found).await?;
+                // Its holder may have seized it since the listing.
+                if !self.take_over(&found).await?
+                    && self.shelf.is_there(&Slip {
+                        state: State::Undoing,
+                        ..found
+                    })
+                {
+                    return Ok(Taken::Busy);
+                }
                 continue;
             }
             if !is_alive {

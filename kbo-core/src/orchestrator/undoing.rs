@@ -394,7 +394,7 @@ impl Run<'_> {
                 let all = all.filter(|node| node.role.is_controller()).count();
                 let up = self.up_with_away();
                 let up = up.iter().filter(|node| node.role.is_controller()).count();
-                let down = self.controllers_left_down().len();
+                let down = self.controllers_left_down().await.len();
                 // A quorum that did not exist before the run never comes, and the run could never be closed.
                 down > 0 && (all - down <= all / 2) || !self.left_alone().is_empty() && up <= all / 2
             }
@@ -402,8 +402,8 @@ impl Run<'_> {
         })
     }
 
-    /// The controllers that somebody else has stopped, before the run or since.
-    fn controllers_left_down(&self) -> Vec<String> {
+    /// The controllers that somebody else has stopped, before the run or since, and has not started again.
+    async fn controllers_left_down(&self) -> Vec<String> {
         let up = self.up_with_away();
         let is_down = |node: &&Node| {
             self.prepared.facts.prior.contains_key(&node.name) && !up.iter().any(|up| up.name == node.name)
@@ -414,7 +414,18 @@ impl Run<'_> {
             .start_order()
             .iter()
             .filter(|node| node.role.is_controller());
-        controllers.filter(is_down).map(|node| node.name.to_string()).collect()
+        let down: Vec<&NodeName> = controllers.filter(is_down).map(|node| &node.name).collect();
+        let left_alone = self.left_alone().clone();
+        let unseen: Vec<&NodeName> = down
+            .iter()
+            .copied()
+            .filter(|name| !left_alone.contains(*name))
+            .collect();
+        let looks = self.look_at(unseen).await;
+        down.into_iter()
+            .filter(|name| !looks.is_up(name))
+            .map(ToString::to_string)
+            .collect()
     }
 
     /// Draws the consequences for the other nodes.
@@ -447,7 +458,7 @@ impl Run<'_> {
         if forsaken.is_empty() {
             return;
         }
-        let controllers = self.controllers_left_down();
+        let controllers = self.controllers_left_down().await;
         let mut harvest = self.harvest();
         harvest.forsaken = true;
         harvest.failures.push(Failure {

@@ -50,7 +50,11 @@ impl Aim {
             }],
             Planted::TwoUndoers => vec![
                 self.act(RESTORE, &[(At::Start, CentreDies)]),
-                Act::quiet(Job::Recover, self.0.u64(118..123)),
+                // The claim arrives after the agent's last look at its lease, and before the grace period ends.
+                Act {
+                    after: 119,
+                    ..self.act(Job::Recover, &[(At::Claim, Trouble::Slow(Duration::from_millis(700)))])
+                },
             ],
             Planted::LeaseOutlivesForgo | Planted::NoPointOfNoReturn => {
                 vec![self.act(RESTORE, &[(At::Clean, OperatorStops), (At::Clean, CentreDies)])]

@@ -246,7 +246,7 @@ async fn finish(stage: &Arc<Stage>, expected: &mut Expected, acts: &[Act]) -> Re
         Some(ended) if ended.outcome.is_done() => ended.attention,
         // Others may have stopped controllers, and brokers need them. `kbo start` resolves this.
         Some(ended) if ended.outcome == Outcome::NeedsPerson && stage.was_ever_meddled() => ended.attention,
-        // The same if the journal lacks the undo: its stops and failed starts cannot be told from those of others.
+        // The same if the journal lacks the undo: its failed starts cannot be told from those of others.
         Some(ended) if ended.outcome == Outcome::NeedsPerson && acts.iter().any(Act::fails_unrecorded) => {
             ended.attention
         }

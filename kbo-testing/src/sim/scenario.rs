@@ -195,9 +195,11 @@ impl Act {
         self.troubles.is_empty() && self.store_fails.is_empty() && self.beside.is_none()
     }
 
-    /// Whether the store hangs and something else goes wrong, too.
+    /// Whether the store hangs and a container does not come up.
     pub(super) fn fails_unrecorded(&self) -> bool {
-        !self.troubles.is_empty()
+        self.troubles
+            .iter()
+            .any(|(_, befallen)| matches!(befallen.what, Trouble::RefusesToStart(_)))
             && self
                 .store_fails
                 .iter()
