@@ -148,6 +148,7 @@ fn unpack(data: &[u8]) {
         sha256: Sha256(sha2::Sha256::digest(data).into()),
         dirs: record.dirs.clone(),
         raw_size: 0,
+        partitions: vec![],
     };
     let dirs: Vec<DirSpec> = (0..record.dirs.len()).map(dir).collect();
     let staged = stage::unpack(&request, &dirs, &mut &*data, &|_| {}, &|| false);

@@ -81,6 +81,7 @@ fn main() {
         sha256: report.sha256,
         dirs: report.dirs,
         raw_size: report.raw_size,
+        partitions: vec![],
     };
     let target = [spec(&work.path().join("target/data"))];
     fs::create_dir(work.path().join("target")).unwrap();

@@ -64,6 +64,29 @@ impl Offsets {
         Ok(Self { offsets })
     }
 
+    /// Sets the offset of a partition, or removes it.
+    pub(crate) fn set(&mut self, topic: &str, partition: i32, offset: Option<i64>) {
+        let of_topic = self.offsets.entry(topic.to_owned()).or_default();
+        match offset {
+            Some(offset) => of_topic.insert(partition, offset),
+            None => of_topic.remove(&partition),
+        };
+    }
+
+    /// The content of a checkpoint file with these offsets.
+    pub(crate) fn text(&self) -> String {
+        let mut lines = vec![];
+        for (topic, offsets) in &self.offsets {
+            lines.extend(
+                offsets
+                    .iter()
+                    .map(|(partition, offset)| format!("{topic} {partition} {offset}\n")),
+            );
+        }
+        lines.sort();
+        format!("0\n{}\n{}", lines.len(), lines.concat())
+    }
+
     /// The offset of a partition, if the file has one.
     pub fn get(&self, topic: &str, partition: i32) -> Option<i64> {
         self.offsets.get(topic)?.get(&partition).copied()

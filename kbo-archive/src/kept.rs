@@ -3,7 +3,7 @@
 //!
 //! The name says why they are kept, and one rename changes it. `<directory>.previous-<run>` was requested and stays until
 //! it is removed. `<directory>.until-ready-<run>` is removed once the node has been ready with the new data. Neither lies
-//! in a work folder, so no sweep touches it.
+//! in a work folder, so no sweep touches it. Nor `<directory>.partitions-<run>`, which has single partitions.
 
 use std::fs;
 use std::io;
@@ -11,9 +11,11 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
 use kbo_core::ids::RunId;
+use kbo_core::kept::PARTITIONS_OF;
 use kbo_core::ports::node::KeptDir;
 
 use crate::error::{At, Error};
+use crate::partitions;
 use crate::stage::{self, Staged};
 use crate::swap;
 use crate::work::{DirSpec, Place, is_gone};
@@ -25,6 +27,8 @@ pub(crate) enum Why {
     Asked,
     /// The node has not been ready since the swap.
     NotReady,
+    /// A restore of topics has deleted or replaced these partitions.
+    Partitions,
 }
 
 impl Why {
@@ -32,6 +36,7 @@ impl Why {
         match self {
             Why::Asked => ".previous-",
             Why::NotReady => ".until-ready-",
+            Why::Partitions => ".partitions-",
         }
     }
 }
@@ -46,10 +51,12 @@ pub(crate) fn path(place: &Place, run: &RunId, why: Why) -> PathBuf {
 /// Parses a name beside the directory into the run and the reason; `None` if it is not one of kbo's.
 pub(crate) fn parse(place: &Place, name: &str) -> Option<(RunId, Why)> {
     let rest = name.strip_prefix(place.live.file_name()?.to_str()?)?;
-    [Why::Asked, Why::NotReady].into_iter().find_map(|why| {
-        let run = rest.strip_prefix(why.infix())?.parse().ok()?;
-        Some((run, why))
-    })
+    [Why::Asked, Why::NotReady, Why::Partitions]
+        .into_iter()
+        .find_map(|why| {
+            let run = rest.strip_prefix(why.infix())?.parse().ok()?;
+            Some((run, why))
+        })
 }
 
 /// The data that `run` replaced, whatever the reason they are kept.
@@ -84,7 +91,10 @@ pub fn list(dirs: &[DirSpec]) -> Result<Vec<KeptDir>, Error> {
                 kept.push(KeptDir {
                     run,
                     dataset: spec.dataset,
-                    dir: spec.label.clone(),
+                    dir: match why {
+                        Why::Partitions => format!("{PARTITIONS_OF}{}", spec.label),
+                        Why::Asked | Why::NotReady => spec.label.clone(),
+                    },
                     path: label(spec, &place, &entry.path()),
                     bytes: bytes(&entry.path()),
                     until_ready: why == Why::NotReady,
@@ -127,6 +137,9 @@ fn bytes(dir: &Path) -> u64 {
 /// one is kept, so that a swap back finds one for each directory of the run. Returns the new path, or `None` if nothing
 /// was swapped.
 pub(crate) fn keep(place: &Place, run: &RunId, why: Why) -> Result<Option<PathBuf>, Error> {
+    if let Some(to) = partitions::keep(place, run)? {
+        return Ok(Some(to));
+    }
     let to = path(place, run, why);
     if let Some(replaced) = swap::replaced(run, place)? {
         if fs::symlink_metadata(&to).is_ok() {
@@ -177,7 +190,10 @@ pub fn stage(run: &RunId, of: &RunId, dirs: &[DirSpec]) -> Result<(), Error> {
 /// # Errors
 /// Fails if a rename or a removal fails.
 pub(crate) fn remove(place: &Place, run: &RunId) -> Result<Option<PathBuf>, Error> {
-    let Some(kept) = found(place, run) else { return Ok(None) };
+    let partitions = Some(path(place, run, Why::Partitions)).filter(|path| path.is_dir());
+    let Some(kept) = found(place, run).or(partitions) else {
+        return Ok(None);
+    };
     take_in(place, run, &kept)?;
     Ok(Some(kept))
 }

@@ -3,7 +3,7 @@
 //! On a node, a backup uses these modules in order: [`facts`] inspects the directories, [`clean`] checks that Kafka
 //! stopped cleanly, [`snapshot`] captures the files by the [`rules`], and [`writer`] streams them as an archive. In a
 //! restore, [`stage`] unpacks and verifies the archive, [`swap`] renames the directories (`contents` exchanges single
-//! entries of a mount point), and [`kept`] manages the replaced data.
+//! entries of a mount point), and [`kept`] manages the replaced data. [`partitions`] does the same for single topics.
 //!
 //! For a repository, [`repack`] splits an archive into the pieces of [`chunk`] and reassembles it;
 //! [`chunked`] carries them between a node and the centre. [`topics`] looks into a backup. [`recovery`] tells how far a
@@ -27,6 +27,7 @@ pub mod kept;
 mod lock;
 pub mod metadata;
 pub mod metaprops;
+pub mod partitions;
 mod pipe;
 mod plain;
 pub mod reader;

@@ -55,13 +55,13 @@ const MAX_STEPS: usize = 1 << 18;
 pub(crate) struct Header {
     pub(crate) base_offset: i64,
     /// Size of the whole batch in bytes.
-    total: u64,
-    epoch: i32,
-    magic: i8,
+    pub(crate) total: u64,
+    pub(crate) epoch: i32,
+    pub(crate) magic: i8,
     crc: u32,
-    last_offset: i64,
+    pub(crate) last_offset: i64,
     pub(crate) count: i32,
-    last_offset_delta: i32,
+    pub(crate) last_offset_delta: i32,
     pub(crate) attributes: i16,
     pub(crate) base_timestamp: i64,
     pub(crate) max_timestamp: i64,
@@ -105,7 +105,7 @@ impl Header {
     }
 
     /// Whether this can be the header of a v2 batch.
-    fn is_plausible(&self) -> bool {
+    pub(crate) fn is_plausible(&self) -> bool {
         self.magic == 2
             && self.base_offset >= 0
             && self.total >= HEADER as u64
@@ -114,7 +114,7 @@ impl Header {
     }
 }
 
-fn array<const N: usize>(bytes: &[u8; HEADER], at: usize) -> [u8; N] {
+pub(crate) fn array<const N: usize>(bytes: &[u8; HEADER], at: usize) -> [u8; N] {
     let mut out = [0; N];
     out.copy_from_slice(&bytes[at..at + N]);
     out

@@ -20,6 +20,7 @@ use crate::contents::Set;
 use crate::copy;
 use crate::error::{At, Error};
 use crate::kept;
+use crate::partitions;
 use crate::reader::{self, Handler};
 use crate::records::{self, damaged_entry};
 use crate::swap;
@@ -120,6 +121,9 @@ pub fn unpack(
     cancel: &dyn Fn() -> bool,
 ) -> Result<StageReport, Error> {
     records::check_dirs(&request.dirs)?;
+    if !request.partitions.is_empty() {
+        return partitions::unpack(request, dirs, source, progress, cancel);
+    }
     let names: Vec<Option<String>> = dirs.iter().map(|dir| dir.name.clone()).collect();
     let held = pair(&request.dirs, &names).map_err(|misfit| Error::State {
         what: misfit.to_string(),

@@ -16,6 +16,7 @@ use rustix::io::Errno;
 use crate::contents::{Contents, Set};
 use crate::error::{At, Error};
 use crate::lock::DirLock;
+use crate::partitions::Exchange;
 use crate::stage::Staged;
 use crate::tree;
 use crate::work::{self, DirSpec, Place};
@@ -128,6 +129,9 @@ impl Side {
 /// # Errors
 /// [`Error::State`] if a directory is not completely staged or is not a directory; otherwise I/O errors.
 pub fn swap(run: &RunId, dirs: &[DirSpec]) -> Result<SwapOutcome, Error> {
+    if let Some(exchange) = Exchange::of(run, dirs)? {
+        return exchange.swap();
+    }
     let mut sides = Vec::new();
     for spec in dirs {
         let side = Side::of(run, spec)?
@@ -144,6 +148,9 @@ pub fn swap(run: &RunId, dirs: &[DirSpec]) -> Result<SwapOutcome, Error> {
 /// # Errors
 /// Fails if a directory cannot be renamed.
 pub fn swap_back(run: &RunId, dirs: &[DirSpec]) -> Result<SwapOutcome, Error> {
+    if let Some(exchange) = Exchange::of(run, dirs)? {
+        return exchange.swap_back();
+    }
     let sides = dirs
         .iter()
         .map(|spec| Side::of(run, spec))
@@ -168,6 +175,9 @@ pub(crate) fn mend(run: &RunId, spec: &DirSpec) -> Result<(), Error> {
 /// # Errors
 /// Fails if a directory cannot be read.
 pub fn swapped(run: &RunId, dirs: &[DirSpec]) -> Result<Vec<Dataset>, Error> {
+    if let Some(exchange) = Exchange::of(run, dirs)? {
+        return Ok(Vec::from_iter(exchange.is_swapped()?.then_some(Dataset::Data)));
+    }
     let mut swapped = BTreeMap::new();
     for spec in dirs {
         let is_swapped = Side::of(run, spec)?.is_some_and(|side| side.is_swapped());

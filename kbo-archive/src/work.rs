@@ -434,7 +434,7 @@ fn is_trusted(uid: u32) -> bool {
 }
 
 /// Refuses a work folder that another user owns or can write to, or that is a symbolic link.
-fn check_folder(folder: &Path) -> Result<(), Error> {
+pub(crate) fn check_folder(folder: &Path) -> Result<(), Error> {
     let meta = match fs::symlink_metadata(folder) {
         Ok(meta) => meta,
         Err(error) if is_gone(&error) => return Ok(()),

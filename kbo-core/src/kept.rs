@@ -11,6 +11,9 @@ use crate::inventory::{Cluster, Dataset, Node};
 use crate::ports::node::{NodeError, NodeFacts};
 use crate::text::{human, some_of};
 
+/// Precedes the log dir in [`KeptOn::dir`] if only some of its partitions are kept. They can never take its place.
+pub const PARTITIONS_OF: &str = "partitions of ";
+
 /// The data that one run replaced, on every node that keeps some of them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -112,6 +115,9 @@ impl Kept {
         let run = &self.run;
         match self.complete {
             true => format!("`kbo previous restore {run}` brings it back, `kbo previous discard {run}` removes it"),
+            false if self.dirs.iter().any(|kept| kept.dir.starts_with(PARTITIONS_OF)) => format!(
+                "these are single partitions, which kbo does not bring back; `kbo previous discard {run}` removes them"
+            ),
             false => format!(
                 "kbo cannot bring it back because some nodes no longer keep their part; copy it by hand, or remove it with `kbo previous discard {run}`"
             ),

@@ -27,6 +27,8 @@ const CLEAN: Duration = Duration::from_secs(1800);
 /// A claim at the beginning of a run. Nothing is stopped yet, but the node may have to finish a stop and undo a dead
 /// run first.
 const CLAIM: Duration = Duration::from_secs(1800);
+/// Copying whole partitions, while the cluster runs.
+const COPY: Duration = Duration::from_secs(6 * 3600);
 /// Requests about the lease.
 const LEASE: Duration = Duration::from_secs(30);
 /// How long a stream may stand still.
@@ -86,6 +88,9 @@ impl PunctualNode {
             Asked::Kafka => (patience, "ask its Kafka"),
             Asked::QuorumSetup => (patience, "read its properties file"),
             Asked::Listeners => (patience, "list its listeners"),
+            Asked::Topics(TopicsRequest::Admin(_)) => (patience, "ask its Kafka"),
+            Asked::Topics(TopicsRequest::SetAside { .. }) => (snapshot, "set partitions aside"),
+            Asked::Topics(TopicsRequest::StageAside { .. }) => (COPY, "stage the partitions that were set aside"),
             Asked::Files(_) => (patience, "read or write files"),
             Asked::Fence(FenceRequest::Link { .. }) => (snapshot, "link for an instant backup"),
             Asked::Fence(FenceRequest::Keep { .. }) => (snapshot, "keep for an instant backup"),

@@ -101,7 +101,7 @@ impl<'a> Told<'a> {
 
     fn intend(&mut self, step: &Step, undoing: bool) {
         match step.reversal().0 {
-            Undo::Nothing => {}
+            Undo::Nothing | Undo::RevertTopics => {}
             Undo::Start(node) => _ = self.stopped.insert(node.clone()),
             Undo::Stop(node) if !self.swapped.is_empty() || !self.replaced.is_empty() => {
                 self.started.insert(node.clone());
@@ -172,7 +172,9 @@ pub fn undo_steps(entries: &[Entry], cluster: &Cluster) -> Vec<Step> {
         // After a takeover any node may be running: its agent may have started it when the lease expired.
         let may_be_up = |node: &Node| {
             let was_up = prior.get(&node.name).is_some_and(|state| state.is_up());
-            told.started.contains(&node.name) || told.taken_over && was_up
+            // A restore of topics leaves the other nodes running.
+            let is_concerned = plan.topics.is_none() || told.stopped.contains(&node.name);
+            told.started.contains(&node.name) || told.taken_over && was_up && is_concerned
         };
         let is_on_new = |node: &Node| may_be_up(node) && (take_back || told.replaced.contains(&node.name));
         // All brokers stop before the first controller, including those that already have their previous container

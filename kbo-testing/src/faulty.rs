@@ -56,6 +56,7 @@ fn word(asked: Asked<'_>) -> String {
         Asked::Kafka => "kafka",
         Asked::QuorumSetup => "quorum_setup",
         Asked::Listeners => "listeners",
+        Asked::Topics(_) => "topics",
         Asked::Files(request) => return format!("files: {}", request.name()),
         Asked::Fence(request) => request.name(),
         Asked::Claim(_) => "claim",

@@ -354,6 +354,13 @@ impl NodeKafka for FakeHost {
         })
     }
 
+    async fn topics(&self, _: &TopicsRequest) -> Result<TopicsAnswer, NodeError> {
+        Err(NodeError::new(
+            NodeErrorKind::State,
+            "the fake cluster has no single topics",
+        ))
+    }
+
     async fn listeners(&self, handshake: bool) -> Result<Vec<ListenerFacts>, NodeError> {
         let mut world = self.world();
         let now = self.cluster.clock().elapsed();

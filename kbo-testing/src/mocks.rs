@@ -55,6 +55,7 @@ mock! {
     impl NodeKafka for NodeTransport {
         async fn kafka(&self, question: KafkaQuestion) -> Result<KafkaAnswer, NodeError>;
         async fn quorum_setup(&self, properties: &str) -> Result<QuorumSetup, NodeError>;
+        async fn topics(&self, request: &TopicsRequest) -> Result<TopicsAnswer, NodeError>;
         async fn listeners(&self, handshake: bool) -> Result<Vec<ListenerFacts>, NodeError>;
     }
 

@@ -291,6 +291,11 @@ impl NodeKafka for FakeNode {
         self.host.quorum_setup(properties).await
     }
 
+    async fn topics(&self, request: &TopicsRequest) -> Result<TopicsAnswer, NodeError> {
+        drop(self.world().await?);
+        self.host.topics(request).await
+    }
+
     async fn listeners(&self, handshake: bool) -> Result<Vec<ListenerFacts>, NodeError> {
         drop(self.world().await?);
         self.host.listeners(handshake).await

@@ -161,6 +161,8 @@ pub struct Restore {
     pub(crate) datasets: Vec<Dataset>,
     pub(crate) other_cluster: bool,
     pub(crate) previous: Previous,
+    pub(crate) topics: Option<Vec<String>>,
+    pub(crate) groups: bool,
 }
 
 impl Restore {
@@ -171,6 +173,8 @@ impl Restore {
             backup,
             other_cluster: false,
             previous: Previous::UntilReady,
+            topics: None,
+            groups: false,
         }
     }
 
@@ -180,6 +184,21 @@ impl Restore {
         if !datasets.is_empty() {
             self.datasets = datasets.to_vec();
         }
+        self
+    }
+
+    /// Restores only these topics, exactly, into the running cluster. Everything else stays as it is. Only the brokers
+    /// that hold them are restarted. Of the other options, only [`Self::groups`] applies.
+    #[must_use]
+    pub fn topics(mut self, topics: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.topics = Some(topics.into_iter().map(Into::into).collect());
+        self
+    }
+
+    /// Whether the offsets that groups had committed in [`Self::topics`] are restored with them.
+    #[must_use]
+    pub fn groups(mut self, are_restored: bool) -> Self {
+        self.groups = are_restored;
         self
     }
 

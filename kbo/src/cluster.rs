@@ -199,7 +199,12 @@ impl Cluster {
             datasets,
             other_cluster,
             previous,
+            topics,
+            groups,
         } = restore.into();
+        if let Some(topics) = topics {
+            return self.plan_topic_restore(&backup, topics, groups).await;
+        }
         let manifest = self.0.orchestrator.store.manifest(&backup.id).await?;
         let names: Vec<String> = datasets.iter().map(Dataset::to_string).collect();
         let names = names.join(" and ");

@@ -46,7 +46,7 @@
 //! # Ok(()) }
 //! ```
 //!
-//! [`Restore`] has options: the data only, what happens to the replaced data, a backup of another cluster.
+//! [`Restore`] has options: single topics, the data only, what happens to the replaced data, a backup of another cluster.
 //!
 //! # Stops and starts
 //!
@@ -112,6 +112,7 @@ mod recovery;
 mod session;
 pub mod ssh_config;
 pub mod stores;
+mod topic_restore;
 mod topics;
 mod transports;
 

@@ -38,9 +38,12 @@ import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.BooleanSupplier;
 import java.util.function.Consumer;
 import org.apache.kafka.clients.admin.Admin;
+import org.apache.kafka.clients.admin.AlterConfigOp;
+import org.apache.kafka.clients.admin.ConfigEntry;
 import org.apache.kafka.clients.admin.ConsumerGroupListing;
 import org.apache.kafka.clients.admin.NewPartitionReassignment;
 import org.apache.kafka.clients.admin.NewTopic;
+import org.apache.kafka.clients.admin.RecordsToDelete;
 import org.apache.kafka.clients.admin.ScramCredentialInfo;
 import org.apache.kafka.clients.admin.ScramMechanism;
 import org.apache.kafka.clients.admin.TopicDescription;
@@ -56,10 +59,13 @@ import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.Node;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.TopicPartitionInfo;
+import org.apache.kafka.common.compress.Compression;
 import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.errors.UnknownTopicOrPartitionException;
 import org.apache.kafka.common.header.Header;
 import org.apache.kafka.common.header.internals.RecordHeaders;
+import org.apache.kafka.common.record.MemoryRecords;
+import org.apache.kafka.common.record.SimpleRecord;
 import org.apache.kafka.common.record.TimestampType;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
@@ -115,6 +121,16 @@ public final class LabClient {
             case "create" -> create();
             case "delete" -> delete();
             case "list" -> list();
+            case "describe" -> describe();
+            case "configure" -> configure();
+            case "trim" -> trim();
+            case "raise-epochs" -> raiseEpochs();
+            case "read-group" -> readGroup();
+            case "open-transaction" -> openTransaction();
+            case "join" -> join();
+            case "release" -> release();
+            case "forget" -> forget();
+            case "old-segment" -> oldSegment();
             case "produce" -> produce();
             case "commit-group" -> commitGroup();
             case "digest" -> digest();
@@ -349,6 +365,155 @@ public final class LabClient {
             consumer.commitSync(offsets);
         }
         print(Map.of("group", text("group"), "offsets", shown));
+    }
+
+    // ---- the life of a single topic
+
+    /** What open-transaction and join have left open. It lasts from one subcommand of serve to the next. */
+    private static final List<AutoCloseable> HELD = new ArrayList<>();
+
+    /** Prints a topic's own configuration, its first offsets, and the first offsets that a search by time finds. */
+    private void describe() throws Exception {
+        ConfigResource resource = new ConfigResource(ConfigResource.Type.TOPIC, text("topic"));
+        Map<String, Object> found = new TreeMap<>();
+        try (Admin admin = admin(); KafkaConsumer<byte[], byte[]> consumer = new KafkaConsumer<>(consumerConfig("read_uncommitted"))) {
+            admin.describeConfigs(List.of(resource)).all().get().get(resource).entries().stream()
+                .filter(entry -> entry.source() == ConfigEntry.ConfigSource.DYNAMIC_TOPIC_CONFIG)
+                .forEach(entry -> found.put(entry.name(), entry.value()));
+            Map<TopicPartition, Long> times = new HashMap<>();
+            partitionsOf(admin).keySet().forEach(partition -> times.put(partition, 1L));
+            consumer.beginningOffsets(times.keySet()).forEach((partition, offset) -> found.put("start of " + partition, offset));
+            // As long as a segment before the first offset waits for its deletion, Kafka finds nothing.
+            times.keySet().removeIf(partition -> !found.get("start of " + partition).equals(0L));
+            consumer.offsetsForTimes(times).forEach((partition, at) -> found.put("by time in " + partition, at == null ? -1 : at.offset()));
+        }
+        print(found);
+    }
+
+    /** The partitions of --topic with their replicas. */
+    private Map<TopicPartition, List<Integer>> partitionsOf(Admin admin) throws Exception {
+        String topic = text("topic");
+        Map<TopicPartition, List<Integer>> all = new HashMap<>();
+        admin.describeTopics(List.of(topic)).allTopicNames().get().get(topic).partitions()
+            .forEach(p -> all.put(new TopicPartition(topic, p.partition()), p.replicas().stream().map(Node::id).toList()));
+        return all;
+    }
+
+    private void configure() throws Exception {
+        AlterConfigOp set = new AlterConfigOp(new ConfigEntry(text("key"), text("value")), AlterConfigOp.OpType.SET);
+        try (Admin admin = admin()) {
+            admin.incrementalAlterConfigs(Map.of(new ConfigResource(ConfigResource.Type.TOPIC, text("topic")), List.of(set))).all().get();
+        }
+        print(Map.of("configured", text("topic")));
+    }
+
+    /** Deletes the records before an offset in partition 0. */
+    private void trim() throws Exception {
+        try (Admin admin = admin()) {
+            admin.deleteRecords(Map.of(new TopicPartition(text("topic"), 0), RecordsToDelete.beforeOffset(number("offset", 0)))).all().get();
+        }
+        print(Map.of("trimmed", text("topic")));
+    }
+
+    /** Changes the leaders more often than a restart of the cluster does. */
+    private void raiseEpochs() throws Exception {
+        try (Admin admin = admin()) {
+            Map<TopicPartition, List<Integer>> partitions = partitionsOf(admin);
+            for (int round = 1; round <= 12; round++) {
+                Map<TopicPartition, Optional<NewPartitionReassignment>> moved = new HashMap<>();
+                for (TopicPartition partition : partitions.keySet()) {
+                    List<Integer> replicas = new ArrayList<>(partitions.get(partition));
+                    Collections.rotate(replicas, round);
+                    moved.put(partition, Optional.of(new NewPartitionReassignment(replicas)));
+                }
+                admin.alterPartitionReassignments(moved).all().get();
+                admin.electLeaders(ElectionType.PREFERRED, partitions.keySet()).partitions().get();
+            }
+        }
+        print(Map.of("raised", text("topic")));
+    }
+
+    /** Reads from a group's offsets to the end, and commits as applications do: with the leader epoch of the last record. */
+    private void readGroup() throws Exception {
+        long records = 0;
+        long deadline = System.nanoTime() + TimeUnit.SECONDS.toNanos(60);
+        try (KafkaConsumer<byte[], byte[]> consumer = member(text("topic"), text("group"), "read_uncommitted")) {
+            Map<TopicPartition, Long> ends = consumer.endOffsets(consumer.assignment());
+            while (System.nanoTime() < deadline && ends.keySet().stream().anyMatch(p -> consumer.position(p) < ends.get(p))) {
+                records += consumer.poll(Duration.ofMillis(100)).count();
+            }
+            consumer.commitSync();
+        }
+        print(Map.of("records", records));
+    }
+
+    /** Writes records in a transaction that only release aborts. It has the transactional.id of produce. */
+    private void openTransaction() throws Exception {
+        Properties config = probeConfig();
+        config.put("transactional.id", "lab-" + text("topic") + "-1");
+        config.put("transaction.timeout.ms", "900000");
+        KafkaProducer<byte[], byte[]> producer = new KafkaProducer<>(config);
+        HELD.add(producer::abortTransaction);
+        HELD.add(producer);
+        producer.initTransactions();
+        producer.beginTransaction();
+        for (int number = 0; number < 20; number++) {
+            producer.send(new ProducerRecord<>(text("topic"), 0, null, numbered(number))).get();
+        }
+        print(Map.of("open", text("topic")));
+    }
+
+    /** Is a member of a group until release. */
+    private void join() throws Exception {
+        Properties config = consumerConfig("read_uncommitted");
+        config.put("group.id", text("group"));
+        KafkaConsumer<byte[], byte[]> consumer = new KafkaConsumer<>(config);
+        HELD.add(consumer);
+        consumer.subscribe(List.of(text("topic")));
+        for (int polls = 0; polls < 600 && consumer.assignment().isEmpty(); polls++) {
+            consumer.poll(Duration.ofMillis(100));
+        }
+        print(Map.of("partitions", consumer.assignment().size()));
+    }
+
+    private void release() throws Exception {
+        while (!HELD.isEmpty()) {
+            HELD.remove(0).close();
+        }
+        print(Map.of("released", true));
+    }
+
+    /** Deletes the topics and groups whose names begin with --prefix. */
+    private void forget() throws Exception {
+        try (Admin admin = admin()) {
+            admin.deleteConsumerGroups(admin.listConsumerGroups().all().get().stream()
+                .map(ConsumerGroupListing::groupId).filter(name -> name.startsWith(text("prefix"))).toList()).all().get();
+            options.put("topic", admin.listTopics().names().get().stream().filter(name -> name.startsWith(text("prefix"))).toList());
+            // After their next start, brokers would give the settings of these topics to new ones of the same names.
+            for (String topic : options.get("topic")) {
+                ConfigResource resource = new ConfigResource(ConfigResource.Type.TOPIC, topic);
+                admin.incrementalAlterConfigs(Map.of(resource, admin.describeConfigs(List.of(resource)).all().get().get(resource).entries().stream()
+                    .filter(entry -> entry.source() == ConfigEntry.ConfigSource.DYNAMIC_TOPIC_CONFIG)
+                    .map(entry -> new AlterConfigOp(entry, AlterConfigOp.OpType.DELETE)).toList())).all().get();
+            }
+        }
+        delete();
+    }
+
+    /** Writes a segment with plain and compressed messages of Kafka before 0.11. */
+    private void oldSegment() throws Exception {
+        ByteBuffer segment = ByteBuffer.allocate(1 << 16);
+        long offset = 0;
+        for (byte magic = 0; magic < 2; magic++) {
+            for (Compression compression : List.of(Compression.NONE, Compression.gzip().build())) {
+                long time = magic == 0 ? -1 : System.currentTimeMillis();
+                segment.put(MemoryRecords.withRecords(magic, offset, compression, TimestampType.CREATE_TIME,
+                    new SimpleRecord(time, numbered(offset)), new SimpleRecord(time, numbered(offset + 1))).buffer());
+                offset += 2;
+            }
+        }
+        Files.write(Path.of(text("file")), Arrays.copyOf(segment.array(), segment.position()));
+        print(Map.of("records", offset));
     }
 
     // ---- proof

@@ -256,7 +256,7 @@ impl Passing {
 }
 
 /// How the transaction ended that a control batch ends; `None` for control batches of other kinds. The batch is never compressed.
-fn is_committed(content: &[u8]) -> Result<Option<bool>, Malformed> {
+pub(crate) fn is_committed(content: &[u8]) -> Result<Option<bool>, Malformed> {
     let mut r = Reader(content);
     r.signed()?;
     r.i8()?;

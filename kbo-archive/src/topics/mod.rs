@@ -20,7 +20,7 @@ pub use look::{look, unindexed};
 pub use opened::{Files, Opened, Watch, pass};
 pub use records::{Record, records_of};
 
-pub(crate) use gather::Gatherer;
+pub(crate) use gather::{Gatherer, is_committed};
 pub(crate) use index::frame;
 pub use index::parse as parse_index;
 

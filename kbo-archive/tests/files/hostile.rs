@@ -50,6 +50,7 @@ fn request(archive: &[u8]) -> StageRequest {
             prefix: String::new(),
         }],
         raw_size: 0,
+        partitions: vec![],
     }
 }
 

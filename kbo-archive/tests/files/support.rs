@@ -251,6 +251,7 @@ pub(crate) fn request(report: &ArchiveReport, dataset: Dataset) -> StageRequest 
         sha256: report.sha256,
         dirs: report.dirs.clone(),
         raw_size: report.raw_size,
+        partitions: vec![],
     }
 }
 

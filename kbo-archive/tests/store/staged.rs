@@ -57,6 +57,7 @@ pub(crate) async fn stage_one(
         sha256: archive.sha256,
         dirs: archive.dirs.clone(),
         raw_size: archive.raw_size,
+        partitions: vec![],
     };
     stage::unpack(&request, &dirs, &mut bytes.as_slice(), &|_| {}, &|| false).map_err(|error| chain(&error))?;
     // Where the directories are until they are swapped in.

@@ -250,6 +250,12 @@ pub(crate) struct RestoreArgs {
     /// Backup: latest, latest~N, or an id or its prefix
     #[arg(value_name = "BACKUP")]
     pub(crate) backup: String,
+    /// Restore only these topics, with their offsets and configuration; all others stay as they are
+    #[arg(long, value_name = "NAME", num_args = 1.., conflicts_with_all = ["only", "keep_previous", "discard_previous", "other_cluster"])]
+    pub(crate) topic: Vec<String>,
+    /// With --topic: also restore the offsets that consumer groups had committed in these topics
+    #[arg(long, requires = "topic", conflicts_with_all = ["only", "keep_previous", "discard_previous", "other_cluster"])]
+    pub(crate) groups: bool,
     /// Restore only this dataset
     #[arg(long, value_enum)]
     pub(crate) only: Option<Only>,

@@ -2,7 +2,7 @@
 
 use kbo::{Accepts, Locking, Outcome, Plan, Restore, Session, Wanted};
 use kbo_core::inventory::Dataset;
-use kbo_core::plan::Previous;
+use kbo_core::plan::{PlannedTopics, Previous};
 
 use super::attended::Attended;
 use super::{Context, Ended, Error, conduct};
@@ -10,7 +10,9 @@ use crate::args::{Only, RestoreArgs};
 use crate::output;
 
 pub(super) async fn run(context: &Context, args: &RestoreArgs) -> Ended {
-    let datasets: &[Dataset] = match args.only {
+    let is_whole = args.topic.is_empty();
+    let only = if is_whole { args.only } else { Some(Only::Data) };
+    let datasets: &[Dataset] = match only {
         None => &[],
         Some(Only::Config) => &[Dataset::Config],
         Some(Only::Data) => &[Dataset::Data],
@@ -21,8 +23,8 @@ pub(super) async fn run(context: &Context, args: &RestoreArgs) -> Ended {
     };
     let backup = context.cluster.find(&args.backup, wanted).await?;
     let id = backup.id.clone();
-    let attended = Attended::of_restore(context, args.only, &backup);
-    let restore = Restore::of(backup)
+    let attended = Attended::of_restore(context, only, &backup);
+    let mut restore = Restore::of(backup)
         .only(datasets)
         .other_cluster(args.other_cluster)
         .previous(match (args.keep_previous, args.discard_previous) {
@@ -30,10 +32,14 @@ pub(super) async fn run(context: &Context, args: &RestoreArgs) -> Ended {
             (false, true) => Previous::Discard,
             (false, false) => Previous::UntilReady,
         });
+    if !is_whole {
+        restore = restore.topics(&args.topic).groups(args.groups);
+    }
     if args.dry_run {
         return Ok(conduct::dry_run(context, &context.cluster.plan_restore(restore).await?));
     }
-    let how = Locking::new(format!("restore {id}")).accepts(Accepts::Unfinished);
+    let accepts = if is_whole { Accepts::Unfinished } else { Accepts::Whole };
+    let how = Locking::new(format!("restore {id}")).accepts(accepts);
     let plan = async |session: &Session| planned(context, args, &attended, session, restore).await;
     let ended = conduct::run(context, how, plan).await;
     Ok(attended.end(context, ended).await)
@@ -79,10 +85,13 @@ async fn agreed(
     }
     loop {
         conduct::show_plan(context, &plan);
-        let question = format!(
-            "Replace what is on the nodes with {}?",
-            plan.replaces_by().unwrap_or_default()
-        );
+        let topics = |plan: &Plan| plan.steps().topics.as_ref().map(PlannedTopics::lines);
+        let what = if topics(&plan).is_some() {
+            "these topics"
+        } else {
+            "what is on the nodes"
+        };
+        let question = format!("Replace {what} with {}?", plan.replaces_by().unwrap_or_default());
         let asking = tokio::task::spawn_blocking(move || output::confirm(&question));
         match session.unless_interrupted(asking).await?.unwrap_or(None) {
             Some(true) => attended.is_answered(),
@@ -95,16 +104,16 @@ async fn agreed(
                 .hint("--yes restores without asking; --dry-run shows the plan"));
             }
         }
-        // The answer may have taken hours, so the containers are checked again.
+        // The answer may have taken hours, so the containers and the topics are checked again.
         let moved = session.moved(&plan).await?;
-        if moved.is_empty() {
+        if moved.is_empty() && topics(&plan).is_none() {
             return Ok(plan);
         }
         for finding in &moved {
             output::error_line(&format!("making a new plan: {}", finding.message));
         }
         let anew = session.plan_restore(restore.clone()).await?;
-        let is_same = anew.steps().phases == plan.steps().phases;
+        let is_same = anew.steps().phases == plan.steps().phases && topics(&anew) == topics(&plan);
         plan = anew;
         if is_same || plan.is_refused() {
             return Ok(plan);

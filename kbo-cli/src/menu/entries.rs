@@ -122,6 +122,14 @@ const HOSTS: Ask = Ask::Text(Text {
     many: true,
 });
 
+const TOPICS: Ask = Ask::Text(Text {
+    label: "Topics (separated by spaces)",
+    option: Some("--topic"),
+    initial: "",
+    may_be_empty: false,
+    many: true,
+});
+
 const AFTERWARDS: Ask = Ask::Choice(
     "Restart afterwards?",
     &[
@@ -163,6 +171,10 @@ pub(super) const ENTRIES: &[Entry] = &[
     entry(Group::Backup, "Check the repository", "everything that the backups need is there", &["repository", "check"], &[], Consent::Free),
 
     entry(Group::Restore, "Restore a backup", "staged, verified, then swapped in", &["restore"], &[ANY, Ask::Part], Consent::AsksItself),
+    entry(Group::Restore, "Restore topics", "only these go back; their brokers restart", &["restore"], &[ANY, TOPICS, Ask::Choice("With the offsets of consumer groups?", &[
+        ("Yes, as in the backup", &["--groups"]),
+        ("No", &[]),
+    ])], Consent::AsksItself),
 
     entry(Group::Containers, "Status", "every container, and the last backup", &["status"], &[], Consent::Free),
     entry(Group::Containers, "Start", "in start order, each ready before the next", &["start"], &[Ask::Nodes], Consent::Plan),

@@ -43,7 +43,7 @@ impl Group {
     pub(super) fn about(self) -> &'static str {
         match self {
             Group::Backup => "take, list, verify, pin, rotate, export",
-            Group::Restore => "return the cluster to a backup",
+            Group::Restore => "the cluster, or single topics",
             Group::Containers => "start, stop, restart, create, remove, format",
             Group::Certificates => "keystores and truststores",
             Group::Cluster => "status, check, recover",

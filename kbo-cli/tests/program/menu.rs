@@ -213,6 +213,7 @@ fn a_restore_is_chosen_from_the_list_and_what_preflight_refuses_is_not_asked() {
     let mut menu = menu(&scene);
     menu.await_text(ID).unwrap();
     menu.choose("Restore").unwrap();
+    menu.choose("Restore a backup").unwrap();
     let list = menu.await_text("which backup?").unwrap();
     let row = list.lines().find(|line| line.starts_with(&format!("> {ID}"))).unwrap();
     assert!(
@@ -251,6 +252,7 @@ fn the_list_tells_what_is_pinned_and_damaged_newest_first() {
     let last = seen.lines().find(|line| line.starts_with("last backup")).unwrap();
     assert!(last.contains(ID) && last.contains("pinned"), "{last}");
     menu.choose("Restore").unwrap();
+    menu.choose("Restore a backup").unwrap();
     menu.await_text("which backup?").unwrap();
     let lines = menu.lines();
     let at = |text: &str| {
@@ -358,7 +360,10 @@ fn ctrl_c_leaves_the_terminal_as_it_was_wherever_it_is_pressed() {
     let places: [Place; 7] = [
         ("the menu", &|_| {}),
         ("a sub menu", &|menu| menu.choose("Containers").unwrap()),
-        ("a list", &|menu| menu.choose("Restore").unwrap()),
+        ("a list", &|menu| {
+            menu.choose("Restore").unwrap();
+            menu.choose("Restore a backup").unwrap();
+        }),
         ("a list to mark", &|menu| {
             menu.choose("Containers").unwrap();
             menu.choose("Stop").unwrap();

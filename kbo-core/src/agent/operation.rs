@@ -30,6 +30,7 @@ pub enum Operation {
     Format,
     Files,
     Listeners,
+    Topics,
 }
 
 impl Operation {
@@ -39,7 +40,7 @@ impl Operation {
         use Operation::*;
         match self {
             Facts | Space | Claim | Look | Start | Kafka | ProveClean | Clean | Holds | Agree | Forgo | Container
-            | QuorumSetup | Listeners => true,
+            | QuorumSetup | Listeners | Topics => true,
             Stop | Snapshot | Fence | Archive | Stage | Swap | SwapBack | Format | Files => false,
         }
     }
@@ -71,6 +72,7 @@ impl Operation {
             Format => "format",
             Files => "files",
             Listeners => "listeners",
+            Topics => "topics",
         }
     }
 }

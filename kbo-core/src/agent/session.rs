@@ -14,7 +14,7 @@ use crate::ports::clock::Clock;
 use crate::ports::node::{
     Claim, ClaimReport, CleanReport, CleanRequest, ContainerNow, ContainerReport, ContainerRequest, FactsRequest,
     FenceReport, FenceRequest, FormatReport, FormatRequest, Held, NodeError, NodeErrorKind, NodeFacts, SnapshotReport,
-    SnapshotRequest, StageReport, StageRequest, StartedAlone, SwapOutcome, SwapRequest,
+    SnapshotRequest, StageReport, StageRequest, StartedAlone, SwapOutcome, SwapRequest, TopicsAnswer, TopicsRequest,
 };
 use crate::ports::stream::ByteSource;
 
@@ -135,6 +135,18 @@ impl<H: Host> Agent<H> {
             self.own(None).await?;
         }
         self.node.container(request).await
+    }
+
+    /// Inspects or changes topics.
+    ///
+    /// # Errors
+    /// Fails if the lease is lost or the node reports an error.
+    pub async fn topics(&mut self, request: &TopicsRequest) -> Result<TopicsAnswer, NodeError> {
+        match request {
+            TopicsRequest::Admin(_) => self.still_holds()?,
+            TopicsRequest::SetAside { run, .. } | TopicsRequest::StageAside { run, .. } => self.own(Some(run)).await?,
+        }
+        self.node.topics(request).await
     }
 
     /// The client has ended the session properly. There is nothing to undo.

@@ -243,7 +243,7 @@ impl Run<'_> {
         let event = work.await;
         let seconds = self.o.clock.monotonic().saturating_sub(from).as_secs_f64();
         self.harvest().phases.push(PhaseTime { phase, seconds });
-        if phase == Phase::Starting && event == Event::PhaseDone {
+        if phase == Phase::Starting && event == Event::PhaseDone && self.harvest().window.is_none() {
             self.close_window();
         }
         event

@@ -29,6 +29,7 @@ mod rotation;
 mod run;
 mod space;
 mod steps;
+mod topics;
 mod undoing;
 mod window;
 
@@ -57,6 +58,7 @@ pub use kept::KeptNow;
 pub use recover::Recovered;
 pub use refused::RefusedJournal;
 pub use rotation::condition;
+pub use topics::TopicRestoreRequest;
 
 /// A cluster with its store, and everything needed to work on them.
 pub struct Orchestrator {

@@ -2,10 +2,11 @@
 
 use super::Prepared;
 use super::run::Harvest;
-use crate::ids::{BackupId, NodeName, RunId};
+use crate::ids::{BackupId, NodeName};
 use crate::kept::Kept;
 use crate::machine::{Operation, Phase};
 use crate::manifest::{ArchiveRecord, FenceProof};
+use crate::plan::Plan;
 use crate::planted::{self, Planted};
 use crate::report::{Failure, NodeReport, Outcome, Report};
 use crate::text::{human, some_of};
@@ -100,9 +101,8 @@ pub(super) fn report(prepared: Prepared, harvest: Harvest, phase: Phase) -> Repo
         failures: harvest.failures,
         verdict: String::new(),
     };
-    let previous_of = prepared.plan.previous_of();
     let forsaken = harvest.forsaken && phase == Phase::RolledBack;
-    report.verdict = verdict(&report, id.as_ref(), previous_of, &damage, kept, forsaken);
+    report.verdict = verdict(&report, id.as_ref(), &prepared.plan, &damage, kept, forsaken);
     report.verdict.push_str(&told_of_kept(&report));
     report
 }
@@ -142,7 +142,7 @@ fn told_of_kept(report: &Report) -> String {
 fn verdict(
     report: &Report,
     id: Option<&BackupId>,
-    previous_of: Option<&RunId>,
+    plan: &Plan,
     damage: &[String],
     kept: bool,
     forsaken: bool,
@@ -150,10 +150,13 @@ fn verdict(
     let id = id.map(ToString::to_string).unwrap_or_default();
     let what = match report.operation {
         Operation::ColdBackup | Operation::HotBackup | Operation::InstantBackup => format!("backup {id}"),
-        Operation::Restore => match previous_of {
+        Operation::Restore => match plan.previous_of() {
             Some(run) => format!("return to the data replaced by run {run}"),
             None if id.is_empty() => "return to replaced data".to_owned(),
-            None => format!("restore of {id}"),
+            None => match &plan.topics {
+                Some(topics) => format!("restore of {} from {id}", some_of(&topics.names())),
+                None => format!("restore of {id}"),
+            },
         },
         Operation::Stop => "stop".to_owned(),
         Operation::Start => "start".to_owned(),
@@ -164,6 +167,7 @@ fn verdict(
         Operation::Format => "format".to_owned(),
     };
     let window = match (report.window_seconds, report.frozen_ms) {
+        (Some(seconds), _) if plan.topics.is_some() => format!(", brokers down {seconds:.1} s"),
         (Some(seconds), _) => format!(", cluster down {seconds:.1} s"),
         (None, Some(frozen)) => format!(", cluster frozen for {frozen} ms"),
         (None, None) => String::new(),

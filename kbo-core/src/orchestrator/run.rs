@@ -94,7 +94,8 @@ pub(super) struct Harvest {
     pub(super) first_stop: Option<(Timestamp, Duration)>,
     pub(super) interrupted: bool,
     pub(super) committed: bool,
-    /// Brokers that this run has stopped stay down because somebody else has stopped their controllers.
+    /// Brokers that this run has stopped stay down because somebody else has stopped their controllers. Or topics
+    /// cannot be put back. No recovery would mend either.
     pub(super) forsaken: bool,
     /// Nodes have undone their part of the run on their own while the run went on.
     pub(super) lost: bool,
@@ -104,6 +105,8 @@ pub(super) struct Harvest {
     pub(super) discarded: Vec<Kept>,
     /// Nodes that could not be told that the run is kept, and why.
     pub(super) unforgotten: BTreeMap<NodeName, NodeError>,
+    /// Ids of the topics that are restored, by name.
+    pub(super) topic_ids: BTreeMap<String, String>,
 }
 
 /// State of a run in progress.

@@ -19,6 +19,7 @@ use crate::ports::node::{
     ArchiveRequest, CleanRequest, CleanStopProof, ContainerRequest, Lease, NodeError, NodeErrorKind, SnapshotRequest,
     StageRequest, StartOutcome, StopRequest, SwapRequest,
 };
+use crate::ports::topics::StagedPartition;
 use crate::text::some_of;
 
 /// How long a failing start is retried before the run is undone.
@@ -44,7 +45,10 @@ impl Run<'_> {
             Step::Fence => self.fence().await,
             Step::Archive { node, dataset } => self.archive(node, *dataset).await,
             Step::Commit => self.commit().await,
-            Step::Stage { node, dataset } => self.stage(node, *dataset).await,
+            Step::Stage { node, dataset } => self.stage(node, node, *dataset, vec![]).await,
+            Step::StagePartitions { node, from } => self.stage_partitions(node, from).await,
+            Step::SetAside { node } => self.set_aside(node).await.map(done),
+            Step::Topics { task } => Box::pin(self.topic_task(*task)).await.map(done),
             Step::Swap { .. } | Step::SwapBack { .. } => self.swap(step).await,
             Step::Clean {
                 node,
@@ -234,6 +238,9 @@ impl Run<'_> {
             facts.dirs.iter().find_map(|dir| dir.meta.as_ref()?.node_id)
         };
         let from_backup = |name: &NodeName| {
+            if let Some(topics) = &self.prepared.plan.topics {
+                return topics.brokers.get(name).copied();
+            }
             let source = self.prepared.facts.source.as_ref()?;
             source.nodes.iter().find(|node| &node.name == name)?.node_id
         };
@@ -355,7 +362,14 @@ impl Run<'_> {
         Ok(StepOutcome::Done)
     }
 
-    async fn stage(&self, node: &NodeName, dataset: Dataset) -> Result<StepOutcome, StepError> {
+    /// Stages the archive of `from` on `node`: these partitions, or all of it if there are none.
+    pub(super) async fn stage(
+        &self,
+        node: &NodeName,
+        from: &NodeName,
+        dataset: Dataset,
+        partitions: Vec<StagedPartition>,
+    ) -> Result<StepOutcome, StepError> {
         let manifest = self
             .prepared
             .facts
@@ -363,14 +377,15 @@ impl Run<'_> {
             .as_ref()
             .ok_or_else(|| StepError::Said("no backup is being restored".to_owned()))?;
         let archive = manifest
-            .archive(node, dataset)
-            .ok_or_else(|| StepError::Said(format!("the backup holds no {dataset} of {node}")))?;
+            .archive(from, dataset)
+            .ok_or_else(|| StepError::Said(format!("the backup holds no {dataset} of {from}")))?;
         let request = StageRequest {
             run: self.prepared.plan.run.clone(),
             dataset,
             sha256: archive.sha256,
             dirs: archive.dirs.clone(),
             raw_size: archive.raw_size,
+            partitions,
         };
         let file = self.o.store.open_for_node(&manifest.id, &archive.name).await?;
         let mut source = GatedSource {

@@ -64,11 +64,19 @@ enum Tried {
 
 impl Run<'_> {
     /// Undoes the run according to its journal.
+    pub(super) async fn undo(&self) -> Event {
+        match self.undo_nodes().await {
+            Event::UndoDone => Box::pin(self.undo_topics()).await,
+            event => event,
+        }
+    }
+
+    /// Undoes what the run did to the nodes.
     ///
     /// Nodes that do not hear from this process during their grace period undo the run on their own, even while it is
     /// being undone. This process's knowledge is then outdated, and it starts over from the state that the nodes have
     /// reached.
-    pub(super) async fn undo(&self) -> Event {
+    pub(super) async fn undo_nodes(&self) -> Event {
         self.undoing.store(true, Ordering::Relaxed);
         let failures = self.harvest().failures.len();
         let mut tries = 1;

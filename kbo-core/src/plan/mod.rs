@@ -13,6 +13,7 @@ mod reversal;
 mod runbook;
 mod shown;
 mod step;
+mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,6 +38,8 @@ pub use restore::Previous;
 pub use reversal::{Failing, Undo};
 pub(crate) use runbook::starts;
 pub use step::Step;
+pub(crate) use topics::Choice;
+pub use topics::{FormerTopic, PlannedTopic, PlannedTopics, TopicTask};
 
 /// One phase with its steps.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -111,6 +114,9 @@ pub struct Plan {
     /// this state, so neither the run nor its undo waits for them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub fenced: BTreeSet<NodeName>,
+    /// For a restore of single topics: what happens to them. Its swaps exchange partitions instead of log dirs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topics: Option<PlannedTopics>,
 }
 
 /// State of every container before the run. Nodes that were down are neither stopped nor started.
@@ -164,6 +170,7 @@ impl Plan {
             discards: vec![],
             rotation: None,
             fenced: BTreeSet::new(),
+            topics: None,
         }
     }
 

@@ -27,6 +27,8 @@ pub enum Undo<'s> {
     KeepNew,
     /// Removed containers are gone, and the nodes that were stopped for that stay down.
     KeepDown,
+    /// Once the nodes are back, the topics are put back as the plan has found them.
+    RevertTopics,
 }
 
 /// The consequence for the rest of an undo if one of its steps fails permanently.
@@ -59,8 +61,10 @@ impl Step {
             Step::Snapshot { node, .. }
             | Step::Link { node, .. }
             | Step::Stage { node, .. }
+            | Step::StagePartitions { node, .. }
             | Step::Format { node } => (Undo::Clean(node), Failing::Never),
             Step::Archive { .. } => (Undo::Abandon, Failing::Never),
+            Step::SetAside { .. } | Step::Topics { .. } => (Undo::RevertTopics, Failing::Never),
             // The backup exists.
             Step::Commit => (Undo::Nothing, Failing::Never),
             Step::Swap { node, datasets, .. } => (Undo::SwapBack(node, datasets), Failing::Never),

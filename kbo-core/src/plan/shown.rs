@@ -12,6 +12,7 @@ impl fmt::Display for Plan {
         for line in &self.about {
             writeln!(f, "{line}")?;
         }
+        section(f, "topics", self.topics.iter().flat_map(|topics| topics.lines()))?;
         section(f, "leftovers of dead runs", self.leftovers.lines())?;
         for planned in &self.phases {
             let manner = match planned.is_parallel() && planned.steps.len() > 1 {
@@ -21,7 +22,12 @@ impl fmt::Display for Plan {
             section(
                 f,
                 format_args!("{}{manner}", planned.phase),
-                self.parts(&planned.steps).map(shown),
+                self.parts(&planned.steps).map(|part| match part {
+                    [Step::Swap { node, .. }] if self.topics.is_some() => {
+                        format!("swap the topics' partitions on {node}")
+                    }
+                    part => shown(part),
+                }),
             )?;
         }
         section(f, "replaced data", self.replaced())?;

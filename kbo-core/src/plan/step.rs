@@ -4,6 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::TopicTask;
 use crate::ids::{NodeName, RunId};
 use crate::inventory::Dataset;
 
@@ -123,6 +124,23 @@ pub enum Step {
         /// The node.
         node: NodeName,
     },
+    /// Unpack and verify the partitions that a node gets from one archive, beside the live data.
+    StagePartitions {
+        /// The node.
+        node: NodeName,
+        /// The node whose archive it is.
+        from: NodeName,
+    },
+    /// Link a node's replicas of the topics that will be deleted, beside its log dirs.
+    SetAside {
+        /// The node.
+        node: NodeName,
+    },
+    /// Inspect or change topics through the running brokers.
+    Topics {
+        /// What to do.
+        task: TopicTask,
+    },
 }
 
 impl Step {
@@ -144,8 +162,12 @@ impl Step {
             | Step::TakeBack { node }
             | Step::DropReplaced { node }
             | Step::Remove { node }
+            | Step::StagePartitions { node, .. }
+            | Step::SetAside { node }
             | Step::Format { node } => Some(node),
-            Step::Fence | Step::AwaitQuorum | Step::AwaitIsr | Step::Commit | Step::Abandon => None,
+            Step::Fence | Step::AwaitQuorum | Step::AwaitIsr | Step::Commit | Step::Abandon | Step::Topics { .. } => {
+                None
+            }
         }
     }
 }
@@ -213,6 +235,9 @@ impl fmt::Display for Step {
             Step::DropReplaced { node } => write!(f, "remove the old container of {node}"),
             Step::Remove { node } => write!(f, "remove the container of {node}"),
             Step::Format { node } => write!(f, "format the log dirs of {node}"),
+            Step::StagePartitions { node, from } => write!(f, "stage partitions on {node} from the archive of {from}"),
+            Step::SetAside { node } => write!(f, "set aside the topics to delete on {node}"),
+            Step::Topics { task } => task.fmt(f),
         }
     }
 }

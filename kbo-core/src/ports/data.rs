@@ -16,6 +16,7 @@ use crate::ports::node::{Named, NodeError};
 #[cfg(doc)]
 use crate::ports::store::BackupStore;
 use crate::ports::stream::{ByteSink, ByteSource};
+use crate::ports::topics::StagedPartition;
 
 /// The directories of a node.
 ///
@@ -171,6 +172,10 @@ pub struct StageRequest {
     pub dirs: Vec<DirRecord>,
     /// Total size of the files in bytes. The deadline is derived from it.
     pub raw_size: u64,
+    /// If there are any, only these partitions are staged, in addition to those that the run has staged before. `swap`
+    /// then exchanges them instead of whole log dirs. The archive may be another node's.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub partitions: Vec<StagedPartition>,
 }
 
 /// A dataset as staged.

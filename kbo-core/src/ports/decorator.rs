@@ -59,6 +59,7 @@ pub enum Asked<'a> {
     Kafka,
     QuorumSetup,
     Listeners,
+    Topics(&'a TopicsRequest),
     Files(&'a FilesRequest),
     Fence(&'a FenceRequest),
     Claim(&'a Claim),
@@ -149,6 +150,11 @@ impl<D: Decorator> NodeKafka for D {
 
     async fn quorum_setup(&self, properties: &str) -> Result<QuorumSetup, NodeError> {
         self.pass(Asked::QuorumSetup, &|| self.inner().quorum_setup(properties))
+            .await
+    }
+
+    async fn topics(&self, request: &TopicsRequest) -> Result<TopicsAnswer, NodeError> {
+        self.pass(Asked::Topics(request), &|| self.inner().topics(request))
             .await
     }
 

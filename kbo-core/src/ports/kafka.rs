@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ports::listener::ListenerFacts;
 use crate::ports::node::{Named, NodeError};
+use crate::ports::topics::{TopicsAnswer, TopicsRequest};
 
 /// The Kafka process of a node, queried over its own protocol.
 ///
@@ -26,6 +27,9 @@ pub trait NodeKafka: Named {
 
     /// Lists the node's listeners. With `handshake`, includes the certificates that TLS listeners present.
     async fn listeners(&self, handshake: bool) -> Result<Vec<ListenerFacts>, NodeError>;
+
+    /// Inspects or changes topics and groups, for a restore of single topics.
+    async fn topics(&self, request: &TopicsRequest) -> Result<TopicsAnswer, NodeError>;
 }
 
 /// A query to the node's own Kafka listener.

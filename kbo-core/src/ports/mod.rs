@@ -17,4 +17,5 @@ pub mod node;
 pub mod owner;
 pub mod store;
 pub mod stream;
+pub mod topics;
 pub mod whole;

@@ -24,6 +24,7 @@ pub use crate::ports::kafka::{
 pub use crate::ports::lease::NodeLease;
 pub use crate::ports::listener::{ListenerFacts, Shown};
 pub use crate::ports::owner::{Claim, ClaimReport, Held, LeaseFacts, LeftUndone, Owner, StartedAlone};
+pub use crate::ports::topics::{TopicsAnswer, TopicsRequest};
 
 /// What every port of a node has.
 pub trait Named: Send + Sync {

@@ -272,6 +272,7 @@ impl Kbo {
             sha256: archive.sha256,
             dirs: archive.dirs,
             raw_size: archive.raw_size,
+            partitions: vec![],
         };
         let node = target.join(archive.node.as_str());
         fs::create_dir(&node).unwrap();

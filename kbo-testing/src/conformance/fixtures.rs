@@ -136,6 +136,7 @@ impl Archive {
             sha256: self.report.sha256,
             dirs: self.report.dirs.clone(),
             raw_size: self.report.raw_size,
+            partitions: vec![],
         }
     }
 

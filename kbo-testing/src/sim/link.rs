@@ -337,6 +337,10 @@ impl NodeKafka for Link {
         .await
     }
 
+    async fn topics(&self, request: &TopicsRequest) -> Result<TopicsAnswer, NodeError> {
+        asks!(self, Topics, None, |agent, request| agent.topics(&request)).await
+    }
+
     async fn listeners(&self, handshake: bool) -> Result<Vec<ListenerFacts>, NodeError> {
         asks!(self, Listeners, None, |agent, handshake| agent
             .node

@@ -16,7 +16,7 @@ use kbo_core::ports::node::{
     ContainerReport, ContainerRequest, DirSpace, FactsRequest, FenceReport, FenceRequest, FilesReport, FormatReport,
     FormatRequest, Held, KafkaAnswer, KafkaQuestion, NodeError, NodeFacts, PartitionState, QuorumSetup, SnapshotReport,
     SnapshotRequest, StageReport, StageRequest, StartOutcome, StopOutcome, StopRequest, SwapOutcome, SwapRequest,
-    TopicSetup,
+    TopicSetup, TopicsAnswer, TopicsRequest,
 };
 use kbo_core::ports::stream::CutKey;
 use serde::{Deserialize, Serialize};
@@ -31,7 +31,7 @@ pub use super::json::{decode, decode_and_wipe, encode};
 pub const MAGIC: &[u8; 8] = b"\0kbo-ag\n";
 
 /// Version of the protocol. Both ends must use the same one.
-pub const PROTOCOL: u32 = 8;
+pub const PROTOCOL: u32 = 9;
 
 /// Maximum payload of a message, in bytes.
 pub const MAX_MESSAGE: usize = 4 << 20;
@@ -272,6 +272,8 @@ pub enum Request {
     Files(Files),
     /// `listeners`
     Listeners(bool),
+    /// `topics`
+    Topics(TopicsRequest),
 }
 
 impl Request {
@@ -335,6 +337,7 @@ impl Request {
             Request::Format(_) => Operation::Format,
             Request::Files(_) => Operation::Files,
             Request::Listeners(_) => Operation::Listeners,
+            Request::Topics(_) => Operation::Topics,
         }
     }
 }
@@ -385,6 +388,8 @@ pub enum Reply {
     Files(FilesReport),
     /// `listeners`
     Listeners(Vec<ListenerFacts>),
+    /// `topics`
+    Topics(TopicsAnswer),
 }
 
 /// Some entries of a list in the reply that follows.

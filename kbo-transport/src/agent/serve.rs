@@ -221,6 +221,7 @@ impl Session {
             Request::QuorumSetup(properties) => Reply::QuorumSetup(self.agent.node.quorum_setup(&properties).await?),
             Request::Format(request) => Reply::Format(self.agent.format(&request).await?),
             Request::Files(request) => Reply::Files(self.agent.node.files(&request.into()).await?),
+            Request::Topics(request) => Reply::Topics(self.agent.topics(&request).await?),
             Request::Listeners(handshake) => Reply::Listeners(self.agent.node.listeners(handshake).await?),
             Request::Claim(claim) => Reply::Claim(self.agent.claim(*claim).await?),
             Request::Holds(run) => Reply::Holds(self.agent.holds(&run).await?),

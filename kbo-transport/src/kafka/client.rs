@@ -107,8 +107,8 @@ pub(crate) struct Try<'a> {
 }
 
 impl Try<'_> {
-    /// Connects, sends the request and interprets the response.
-    pub(crate) fn ask(&self, question: KafkaQuestion) -> Result<KafkaAnswer, Trouble> {
+    /// Connects, logs in, and learns which requests the listener supports.
+    pub(crate) fn enter(&self) -> Result<(Connection, ApiVersions), Trouble> {
         let mut connection = match self.sasl {
             Some(sasl) => sasl::log_in(|| self.open(), sasl, self.tls.is_some())?,
             None => self.open()?,
@@ -116,6 +116,12 @@ impl Try<'_> {
         // Must follow the login. Before it, the broker's request handlers are not involved, so an answer would prove
         // nothing about them.
         let apis = connection.api_versions()?;
+        Ok((connection, apis))
+    }
+
+    /// Connects, sends the request and interprets the response.
+    pub(crate) fn ask(&self, question: KafkaQuestion) -> Result<KafkaAnswer, Trouble> {
+        let (mut connection, apis) = self.enter()?;
         match question {
             // The node answers `Topics` from its files, and never asks for them here.
             KafkaQuestion::Alive | KafkaQuestion::Topics => Ok(KafkaAnswer::Alive),
@@ -190,7 +196,7 @@ impl Try<'_> {
     }
 }
 
-fn common<R: Ask>(apis: &ApiVersions) -> Result<i16, Trouble> {
+pub(crate) fn common<R: Ask>(apis: &ApiVersions) -> Result<i16, Trouble> {
     apis.common::<R>().ok_or_else(|| {
         Trouble::Failed(
             NodeError::new(
@@ -251,7 +257,7 @@ impl Connection {
     }
 
     /// Sends a request and returns the body of the response.
-    fn call<R: Ask>(&mut self, version: i16, request: &R) -> Result<Vec<u8>, Trouble> {
+    pub(crate) fn call<R: Ask>(&mut self, version: i16, request: &R) -> Result<Vec<u8>, Trouble> {
         self.call_for(MAX_FRAME, version, request)
     }
 

@@ -434,7 +434,7 @@ impl Metadata {
     }
 }
 
-fn partition(reader: &mut Reader<'_>, version: i16, topic: &str) -> Result<PartitionState, Malformed> {
+pub(crate) fn partition(reader: &mut Reader<'_>, version: i16, topic: &str) -> Result<PartitionState, Malformed> {
     let error = reader.i16()?;
     let partition = reader.i32()?;
     let leader = reader.i32()?;

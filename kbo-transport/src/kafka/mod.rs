@@ -6,6 +6,7 @@
 //! It runs on the node (in the agent). [`NodeKafkaConfig`] says what the node's Kafka listens on, [`Credentials`] what lets kbo in, and
 //! [`Prober`] asks: one bounded try at a time. When to ask again is the caller's to decide.
 
+mod admin;
 mod client;
 mod config;
 mod credentials;

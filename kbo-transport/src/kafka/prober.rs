@@ -5,9 +5,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use kbo_core::ids::ClusterId;
 use kbo_core::ports::listener::{ListenerFacts, Shown};
 use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind};
+use kbo_core::ports::topics::{Admin, TopicsAnswer};
 
+use super::admin;
 use super::client::{Trouble, Try};
 use super::config::{NodeKafkaConfig, shown};
 use super::credentials::{Credentials, Login};
@@ -103,6 +106,25 @@ impl Prober {
                 Side::Broker
             }
         };
+        let answer = self.converse(side, move |attempt| attempt.ask(question)).await?;
+        Ok(answer.unwrap_or_else(KafkaAnswer::NotYet))
+    }
+
+    /// Sends an administrative request to the node's broker, once, if that belongs to `cluster`. Problems are told as by
+    /// [`Self::ask`]. The request may still take effect after the future is dropped.
+    pub async fn administer(&self, cluster: ClusterId, request: Admin) -> Result<TopicsAnswer, NodeError> {
+        let answer = self
+            .converse(Side::Broker, move |attempt| admin::perform(attempt, &cluster, &request))
+            .await?;
+        Ok(answer.unwrap_or_else(TopicsAnswer::NotYet))
+    }
+
+    /// Tries `talk` at one address after the other. The inner error tells why there is no answer yet.
+    async fn converse<T: Send + 'static>(
+        &self,
+        side: Side,
+        talk: impl Fn(&Try<'_>) -> Result<T, Trouble> + Clone + Send + 'static,
+    ) -> Result<Result<T, String>, NodeError> {
         let (mut target, login, tls) = self.prepare(side).await?;
         self.put_remembered_first(side, &mut target);
         if target.candidates.is_empty() {
@@ -130,7 +152,7 @@ impl Prober {
                     tried.extend(&addresses);
                     let server_name = target.advertised_host.clone().unwrap_or_else(|| host.clone());
                     self.ask_at(
-                        question,
+                        talk.clone(),
                         addresses,
                         (tls.clone(), login.sasl.clone()),
                         server_name,
@@ -143,17 +165,17 @@ impl Prober {
             };
             match outcome {
                 Ok(answer) => {
-                    tracing::debug!(?question, listener = target.listener, %place, "answered");
+                    tracing::debug!(?side, listener = target.listener, %place, "answered");
                     self.remember(side, host, *port);
-                    return Ok(answer);
+                    return Ok(Ok(answer));
                 }
                 Err(trouble) => {
-                    tracing::debug!(?question, listener = target.listener, %place, ?trouble, "no answer");
+                    tracing::debug!(?side, listener = target.listener, %place, ?trouble, "no answer");
                     troubles.add(&place, trouble);
                 }
             }
         }
-        troubles.verdict().map_err(|mut error| {
+        troubles.verdict().map(Err).map_err(|mut error| {
             if error.kind == NodeErrorKind::Refused && !login.notes.is_empty() {
                 error.message = format!("{} (not used: {})", error.message, login.notes.join("; "));
             }
@@ -181,31 +203,29 @@ impl Prober {
     }
 
     /// Asks one candidate, on a thread that may block.
-    async fn ask_at(
+    async fn ask_at<T: Send + 'static>(
         &self,
-        question: KafkaQuestion,
+        talk: impl Fn(&Try<'_>) -> Result<T, Trouble> + Send + 'static,
         addresses: Vec<SocketAddr>,
         (tls, sasl): (Option<Arc<Tls>>, Option<Sasl>),
         server_name: String,
         connect: Duration,
         deadline: Instant,
-    ) -> Result<KafkaAnswer, Trouble> {
+    ) -> Result<T, Trouble> {
         let node_id = self.config.node_id;
         let work = move || {
             let mut last = Trouble::Unreached("it has no address".to_owned());
             // A name may have an IPv6 and an IPv4 address, while Kafka is bound to only one of them.
             for address in addresses {
                 let tls = tls.as_deref().map(|tls| (tls, server_name.as_str()));
-                match (Try {
+                match talk(&Try {
                     address,
                     tls,
                     sasl: sasl.as_ref(),
                     connect,
                     deadline,
                     node_id,
-                })
-                .ask(question)
-                {
+                }) {
                     Ok(answer) => return Ok(answer),
                     Err(failed @ Trouble::Failed(_)) => return Err(failed),
                     Err(trouble) => last = trouble,
@@ -274,14 +294,14 @@ impl<'a> Troubles<'a> {
         }
     }
 
-    fn verdict(self) -> Result<KafkaAnswer, NodeError> {
+    fn verdict(self) -> Result<String, NodeError> {
         match self.failed {
             Some(error) => Err(error),
-            None => Ok(KafkaAnswer::NotYet(format!(
+            None => Ok(format!(
                 "Kafka's listener {} at {}",
                 self.listener,
                 self.texts.join("; ")
-            ))),
+            )),
         }
     }
 }

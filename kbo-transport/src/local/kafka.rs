@@ -4,11 +4,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use kbo_archive::topics;
+use kbo_archive::{partitions, topics};
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{
     ContainerState, KafkaAnswer, KafkaQuestion, ListenerFacts, Mount, NodeContainer as _, NodeError, NodeKafka,
-    QuorumSetup,
+    QuorumSetup, TopicsAnswer, TopicsRequest,
 };
 
 use super::engine::Inspected;
@@ -138,6 +138,23 @@ impl NodeKafka for LocalNode {
             is_static: !config.voters.is_empty(),
             controller: config.controller_address(&self.spec.hosts),
         })
+    }
+
+    async fn topics(&self, request: &TopicsRequest) -> Result<TopicsAnswer, NodeError> {
+        let dirs = self.spec.dirs_of(&[Dataset::Data]);
+        match request.clone() {
+            TopicsRequest::Admin(admin) => {
+                let cluster = blocking(move || partitions::cluster_id(&dirs)).await?;
+                return self.prober().await?.administer(cluster, admin).await;
+            }
+            TopicsRequest::SetAside { run, topics } => {
+                blocking(move || partitions::set_aside(&run, &topics, &dirs)).await?
+            }
+            TopicsRequest::StageAside { run, partitions } => {
+                blocking(move || partitions::stage_aside(&run, &partitions, &dirs)).await?
+            }
+        }
+        Ok(TopicsAnswer::Done)
     }
 
     async fn listeners(&self, handshake: bool) -> Result<Vec<ListenerFacts>, NodeError> {

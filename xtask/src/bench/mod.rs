@@ -135,6 +135,7 @@ fn cluster(args: &Args, table: &mut Table) -> Result<()> {
             ssh::measure(&lab, &kbo, table, &what)?;
         }
         windows::restore(&kbo, table, &what, args.pairs)?;
+        windows::topic(&lab, &kbo, table, &what, args.pairs)?;
         memory::record(&kbo, table, &what);
     }
     Lab::down(Kind::Ssh)

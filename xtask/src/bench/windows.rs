@@ -10,12 +10,36 @@ use crate::lab::{Kind, Lab, Shape};
 
 pub(super) fn backup(kbo: &Kbo, table: &mut Table, what: &str, pairs: usize, limit: f64) -> Result<()> {
     let name = format!("window of a backup / bare restart, {what}");
-    pairs_of(kbo, table, name, pairs, limit, &["backup"])
+    pairs_of(kbo, table, name, pairs, limit, &["restart"], &["backup"])
 }
 
 pub(super) fn restore(kbo: &Kbo, table: &mut Table, what: &str, pairs: usize) -> Result<()> {
     let name = format!("window of a restore / bare restart, {what}");
-    pairs_of(kbo, table, name, pairs, 1.10, &["restore", "latest", "--yes"])
+    pairs_of(
+        kbo,
+        table,
+        name,
+        pairs,
+        1.10,
+        &["restart"],
+        &["restore", "latest", "--yes"],
+    )
+}
+
+/// A restore of the topic `bench`, which all brokers hold, compared with their restart. The controllers stay up in both.
+pub(super) fn topic(lab: &Lab, kbo: &Kbo, table: &mut Table, what: &str, pairs: usize) -> Result<()> {
+    let name = format!("window of a topic's restore / restart of its brokers, {what}");
+    let mut restart = vec!["restart"];
+    restart.extend(lab.brokers().map(|node| node.name.as_str()));
+    pairs_of(
+        kbo,
+        table,
+        name,
+        pairs,
+        1.10,
+        &restart,
+        &["restore", "latest", "--topic", "bench", "--yes"],
+    )
 }
 
 /// Values of `--parallel` to compare.
@@ -72,13 +96,21 @@ pub(super) fn by_size(table: &mut Table, sizes: &[u32], pairs: usize) -> Result<
 }
 
 /// Alternates between a restart and a run of `args`. Records the median of the ratios.
-fn pairs_of(kbo: &Kbo, table: &mut Table, name: String, pairs: usize, limit: f64, args: &[&str]) -> Result<()> {
+fn pairs_of(
+    kbo: &Kbo,
+    table: &mut Table,
+    name: String,
+    pairs: usize,
+    limit: f64,
+    restart: &[&str],
+    args: &[&str],
+) -> Result<()> {
     // The first restart after the load also has to finish the work that the load caused. It is a warm-up and does not
     // count.
     kbo.run(&["restart"])?;
     let (mut ratios, mut ours, mut bare) = (vec![], vec![], vec![]);
     for _ in 0..pairs {
-        let restart = window(&kbo.run(&["restart"])?)?;
+        let restart = window(&kbo.run(restart)?)?;
         let run = window(&kbo.run(args)?)?;
         crate::say(&format!("bench: {name}: {run:.1} s / {restart:.1} s"));
         ratios.push(run / restart);

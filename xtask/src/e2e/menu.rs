@@ -98,6 +98,7 @@ fn backup_and_no(world: &mut World) -> Result<()> {
     .map_err(told)?;
     menu.send(ESC).map_err(told)?;
     menu.choose("Restore").map_err(told)?;
+    menu.choose("Restore a backup").map_err(told)?;
     menu.await_text(&format!("> {last}")).map_err(told)?;
     menu.send(ENTER).map_err(told)?;
     // The backup has only one dataset, so the menu asks nothing more. The restore itself prints its plan and asks for
@@ -110,7 +111,9 @@ fn backup_and_no(world: &mut World) -> Result<()> {
     menu.await_text("not confirmed; nothing was touched").map_err(told)?;
     menu.await_text("Enter returns to the menu").map_err(told)?;
     menu.send(ENTER).map_err(told)?;
-    menu.await_text("> Restore").map_err(told)?;
+    menu.await_text("> Restore a backup").map_err(told)?;
+    menu.send(ESC).map_err(told)?;
+    menu.await_text("Certificates").map_err(told)?;
     menu.send("q").map_err(told)?;
     let status = menu.end().map_err(told)?;
     if status.code() != Some(0) {

@@ -33,6 +33,7 @@ mod setup;
 mod store;
 mod stores;
 mod tls;
+mod topic_restore;
 mod topics;
 mod world;
 
@@ -82,6 +83,7 @@ fn cases(kind: Kind) -> Vec<Case> {
             by_hand::CASES,
             topics::CASES,
             restore::CASES,
+            topic_restore::CASES,
             repository::SSH_CASES,
             store::CASES,
             retention::CASES,
@@ -112,9 +114,11 @@ fn cases(kind: Kind) -> Vec<Case> {
             stores::CASES,
             repository::CASES,
             topics::CASES,
+            topic_restore::CASES,
             containers::CASES,
             quorum::CASES,
             combined::CASES,
+            topic_restore::DOCKER_CASES,
         ]
         .into_iter()
         .flatten()

@@ -100,7 +100,7 @@ fn disaster(world: &mut World) -> Result<()> {
 }
 
 /// The lab's kbo.toml with a repository beside its store.
-fn configured(world: &World) -> Result<(Kbo, PathBuf)> {
+pub(super) fn configured(world: &World) -> Result<(Kbo, PathBuf)> {
     let scratch = world.kbo.scratch();
     let repository = scratch.join("repository");
     // Of an attempt before this one.

@@ -120,6 +120,10 @@ impl<C: Carrier + 'static> NodeKafka for RemoteNode<C> {
         call!(self, Request::QuorumSetup(properties.to_owned()), Reply::QuorumSetup)
     }
 
+    async fn topics(&self, request: &TopicsRequest) -> Result<TopicsAnswer, NodeError> {
+        call!(self, Request::Topics(request.clone()), Reply::Topics)
+    }
+
     async fn listeners(&self, handshake: bool) -> Result<Vec<ListenerFacts>, NodeError> {
         call!(self, Request::Listeners(handshake), Reply::Listeners)
     }

@@ -34,6 +34,7 @@ pub(super) async fn stage_config(lab: &Lab, node: &RemoteNode<TaskCarrier>, live
         sha256: report.sha256,
         dirs: report.dirs,
         raw_size: report.raw_size,
+        partitions: vec![],
     };
     node.stage(
         &request,

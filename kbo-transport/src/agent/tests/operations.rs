@@ -131,6 +131,7 @@ async fn a_backup_and_a_restore_go_through_the_pipe() {
             sha256: report.sha256,
             dirs: report.dirs.clone(),
             raw_size: report.raw_size,
+            partitions: vec![],
         };
         let staged = node
             .stage(

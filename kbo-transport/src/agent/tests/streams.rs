@@ -35,6 +35,7 @@ fn stage_request(report: &ArchiveReport) -> StageRequest {
         sha256: report.sha256,
         dirs: report.dirs.clone(),
         raw_size: report.raw_size,
+        partitions: vec![],
     }
 }
 

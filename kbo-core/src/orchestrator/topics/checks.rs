@@ -1,0 +1,133 @@
+//! What the running brokers have to confirm, before topics are replaced and after.
+
+use super::brokers::{Brokers, wrong};
+use crate::orchestrator::run::StepError;
+use crate::plan::{PlannedTopic, PlannedTopics};
+use crate::ports::topics::Admin;
+use crate::preflight::Finding;
+use crate::text::some_of;
+
+impl Brokers<'_> {
+    /// Finds the obstacles, and lets Kafka check the changes. Returns the plan with exact first offsets of the topics to
+    /// delete: the brokers' files, of which it was made, may be a minute behind.
+    pub(super) async fn preflight(&self) -> Result<(Vec<Finding>, PlannedTopics), StepError> {
+        let (findings, mut plan) = (self.obstacles().await?, self.plan.clone());
+        if !findings.is_empty() {
+            return Ok((findings, plan));
+        }
+        for (name, planned) in &mut plan.topics {
+            let (shape, dry_run) = (&planned.shape, true);
+            if planned.is_created {
+                let (topic, shape) = (name.clone(), shape.clone());
+                self.change(Admin::Create {
+                    topic,
+                    shape,
+                    replacing: None,
+                    dry_run,
+                })
+                .await?;
+            }
+            let Some(former) = &mut planned.former else { continue };
+            for config in [
+                shape.suspended().config,
+                shape.config.clone(),
+                former.shape.config.clone(),
+            ] {
+                self.change(Admin::Configure {
+                    topic: name.clone(),
+                    config,
+                    dry_run,
+                })
+                .await?;
+            }
+            if planned.is_created {
+                let extents = self.extents(name, &former.shape.replicas).await?;
+                for (number, start) in (0..).zip(&mut former.starts) {
+                    let replicas = extents.iter().filter(|(_, extent)| extent.name.number == number);
+                    *start = replicas.fold(*start, |start, (_, extent)| start.max(extent.start));
+                }
+            }
+        }
+        Ok((findings, plan))
+    }
+
+    /// Reasons not to replace the topics now.
+    pub(super) async fn obstacles(&self) -> Result<Vec<Finding>, StepError> {
+        let mut findings = vec![];
+        let mut refuse = |text: String, hint: &str| findings.push(Finding::refusal(text).hint(hint));
+        let described = self.described(None).await?;
+        for (name, topic) in &self.plan.topics {
+            let now = described.get(name);
+            let planned = topic.former.as_ref().map(|former| (&former.id, &former.shape.replicas));
+            if now.map(|now| (&now.id, &now.replicas)) != planned {
+                let text = format!("{name} was created, deleted or reassigned since kbo looked at it");
+                refuse(text, "stop the clients of the topic, and run the command again");
+                continue;
+            }
+            let Some(now) = now else { continue };
+            // The restored replica would join the ISR. After an undo it could then lead with the records that it lacks.
+            if !now.is_whole {
+                let text = format!("{name} has replicas that are not in sync, so a failed restore could not be undone");
+                refuse(text, "wait until they are, or delete the topic first");
+                continue;
+            }
+            let extents = self.extents(name, &now.replicas).await?;
+            let open = extents.iter().filter_map(|(_, extent)| {
+                let (high_watermark, stable) = extent.readable?;
+                (stable < high_watermark).then(|| format!("{} from offset {stable}", extent.name))
+            });
+            let open: Vec<String> = open.collect();
+            if !open.is_empty() {
+                refuse(
+                    format!(
+                        "a transaction is open in {}: it would lose a part of its records",
+                        some_of(&open)
+                    ),
+                    "stop its producer and wait for transaction.timeout.ms, or end it with kafka-transactions.sh",
+                );
+            }
+        }
+        for group in self.groups().await? {
+            let name = &group.name;
+            if group.has_members && self.plan.groups.contains_key(name) {
+                let text = format!("the group {name} has members, so its offsets cannot be restored");
+                refuse(text, "stop its consumers, or leave out --groups");
+            }
+            if let Some(topic) = group.shares.iter().find(|topic| self.plan.topics.contains_key(*topic)) {
+                refuse(
+                    format!(
+                        "the share group {name} keeps the state of records in {topic}, which would not fit the restored ones"
+                    ),
+                    "stop its consumers, and remove that state with kafka-share-groups.sh --delete-offsets",
+                );
+            }
+        }
+        Ok(findings)
+    }
+
+    /// Compares every replica of a restored topic with the backup. Returns whether clients have appended to it already.
+    pub(super) async fn verify(&self, name: &str, topic: &PlannedTopic) -> Result<bool, StepError> {
+        let mut has_grown = false;
+        let extents = self.extents(name, &topic.shape.replicas).await?;
+        for (_, wanted) in &topic.partitions {
+            for (node, found) in extents.iter().filter(|(_, found)| found.name == wanted.name) {
+                let (partition, hint) = (&wanted.name, "look for the partition in that broker's log: docker logs");
+                if found.start != wanted.start || found.end < wanted.end {
+                    let (found, wanted) = (found.start..found.end, wanted.start..wanted.end);
+                    return Err(wrong(
+                        format!("{node} has the offsets {found:?} of {partition} instead of {wanted:?}"),
+                        hint,
+                    ));
+                }
+                if let Some((_, stable)) = found.readable.filter(|(_, stable)| *stable < wanted.end) {
+                    return Err(wrong(
+                        format!("{node} has a hanging transaction in {partition} at offset {stable}"),
+                        hint,
+                    ));
+                }
+                has_grown |= found.end > wanted.end;
+            }
+        }
+        Ok(has_grown)
+    }
+}

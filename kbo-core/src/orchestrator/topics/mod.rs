@@ -1,0 +1,150 @@
+//! Restores of single topics: their preparation, their own steps, and the undo of what they change in Kafka's metadata.
+
+mod brokers;
+mod checks;
+mod revert;
+mod steps;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::{Facts, Orchestrator, Prepared};
+use crate::ids::{NodeName, RunId};
+use crate::inventory::{Dataset, Node};
+use crate::machine::Phase;
+use crate::manifest::Manifest;
+use crate::plan::{Choice, Plan, PlannedTopics};
+use crate::ports::monitor::MonitorEvent;
+use crate::preflight::{Finding, Purpose, refuses};
+use crate::report::chain;
+use crate::text::human;
+use crate::topics::Picture;
+use brokers::Brokers;
+
+/// How long preflight waits for a broker's answer.
+const PREFLIGHT: Duration = Duration::from_secs(30);
+
+/// A request for a restore of single topics.
+#[derive(Debug, Clone)]
+pub struct TopicRestoreRequest {
+    /// Manifest of the backup.
+    pub manifest: Manifest,
+    /// What the backup holds.
+    pub then: Picture,
+    /// What the cluster holds.
+    pub today: Picture,
+    /// Names of the topics.
+    pub topics: Vec<String>,
+    /// Whether the offsets that groups had committed in them are restored too.
+    pub groups: bool,
+}
+
+impl Orchestrator {
+    /// Prepares a restore of single topics.
+    pub async fn prepare_topic_restore(&self, request: TopicRestoreRequest) -> Prepared {
+        self.monitor.event(MonitorEvent::Phase(Phase::Preflight));
+        let manifest = request.manifest;
+        let purpose = Purpose::Restore {
+            datasets: vec![Dataset::Data],
+            need: BTreeMap::new(),
+            cluster_id: None,
+            other_cluster: false,
+            nodes: vec![],
+            starts: true,
+        };
+        let mut look = self.look(&purpose, &[Dataset::Config, Dataset::Data]).await;
+        let choice = Choice {
+            then: &request.then,
+            today: &request.today,
+            archives: archives(&manifest),
+            brokers: self.ids_of_running_brokers(&look.facts),
+            with_groups: request.groups,
+            now: self.clock.now(),
+        };
+        let unfit = unfit(&manifest, &look.facts);
+        let (mut topics, findings) = choice.of(if unfit.is_none() { &request.topics } else { &[] });
+        look.findings.extend(unfit.into_iter().chain(findings));
+        look.findings.extend(lacking_space(&topics, &look.facts));
+        let caveats = manifest.caveats.iter();
+        look.findings
+            .extend(caveats.map(|caveat| Finding::warning(format!("caveat of this backup: {caveat}"))));
+        if !refuses(&look.findings) {
+            let brokers = Brokers {
+                o: self,
+                plan: &topics,
+                patience: PREFLIGHT,
+            };
+            match brokers.preflight().await {
+                Ok((findings, checked)) => {
+                    look.findings.extend(findings);
+                    topics = checked;
+                }
+                Err(error) => look.findings.push(Finding {
+                    hint: error.hint(),
+                    ..Finding::refusal(chain(&error))
+                }),
+            }
+        }
+        let mut plan = Plan::restore_topics(RunId::at(self.clock.now()), topics, &self.cluster, &look.facts.prior);
+        plan.backup = Some((manifest.id.clone(), manifest.kind));
+        look.facts.source = Some(manifest);
+        self.prepared(plan, look)
+    }
+
+    fn ids_of_running_brokers(&self, facts: &Facts) -> BTreeMap<NodeName, i32> {
+        let running = |node: &Node| {
+            let dirs = &facts.nodes.get(&node.name)?.as_ref().ok()?.dirs;
+            let id = dirs.iter().find_map(|dir| dir.meta.as_ref()?.node_id)?;
+            (node.role.is_broker() && facts.prior.get(&node.name)?.is_up()).then(|| (node.name.clone(), id))
+        };
+        self.cluster.start_order().iter().filter_map(running).collect()
+    }
+}
+
+/// For each archive's name: its node, and whether that had stopped cleanly.
+fn archives(manifest: &Manifest) -> BTreeMap<String, (NodeName, bool)> {
+    let of_nodes = manifest.nodes.iter().filter_map(|node| {
+        let archive = manifest.archive(&node.name, Dataset::Data)?;
+        let is_clean = node.clean_stop.as_ref().is_some_and(|proof| proof.clean);
+        Some((archive.name.clone(), (node.name.clone(), is_clean)))
+    });
+    of_nodes.collect()
+}
+
+/// Why no topic at all can be restored from this backup now.
+fn unfit(manifest: &Manifest, facts: &Facts) -> Option<Finding> {
+    let dirs = facts.reached().flat_map(|(_, facts)| &facts.dirs);
+    let mut ids = dirs.filter_map(|dir| dir.meta.as_ref()?.cluster_id.as_ref());
+    if let Some(backup) = &manifest.cluster_id
+        && let Some(id) = ids.find(|id| *id != backup)
+    {
+        let text = format!("the backup is of the cluster {backup}: its producer ids would collide with those of {id}");
+        return Some(Finding::refusal(text).hint("read the records with `kbo cat`, or restore the whole cluster"));
+    }
+    let serves = facts.partitions.is_some() && facts.quorum == Some(Ok(()));
+    (!serves).then(|| {
+        Finding::refusal("topics are restored into a running cluster, but its brokers or controllers do not answer")
+            .hint("`kbo status` shows the nodes; `kbo start` starts them")
+    })
+}
+
+/// Nodes without room for their partitions. Each node chooses among its log dirs when it stages them.
+fn lacking_space(topics: &PlannedTopics, facts: &Facts) -> Vec<Finding> {
+    let lacking = facts.reached().filter_map(|(name, facts)| {
+        let need: u64 = topics
+            .staged_on(name)
+            .iter()
+            .map(|(_, partition)| partition.bytes)
+            .sum();
+        let dirs = facts.dirs.iter().filter(|dir| dir.dataset == Dataset::Data);
+        let disks: BTreeMap<u64, u64> = dirs.map(|dir| (dir.device, dir.free)).collect();
+        let free: u64 = disks.values().sum();
+        let text = format!(
+            "the topics need {}, its log dirs have {} free",
+            human(need),
+            human(free)
+        );
+        (need > free).then(|| Finding::refusal(text).on(name).hint("make room there"))
+    });
+    lacking.collect()
+}

@@ -1,0 +1,203 @@
+//! Undoes what a restore of topics has changed in Kafka's metadata. That needs running brokers, so it follows the undo
+//! of the nodes.
+//!
+//! It goes by the journal and by what the brokers tell, so it can be repeated. It never deletes a topic that has
+//! records: clients may have written for hours before a dead run is recovered.
+
+use std::collections::BTreeMap;
+
+use super::brokers::{Brokers, wrong};
+use crate::ids::NodeName;
+use crate::journal::Entry;
+use crate::machine::{Event, Phase};
+use crate::orchestrator::run::{Run, StepError};
+use crate::plan::{FormerTopic, Overlap, Plan, Step, TopicTask};
+use crate::ports::node::NodeErrorKind;
+use crate::ports::topics::{Admin, Described, PartitionName, Shape, TopicsRequest};
+use crate::report::chain;
+use crate::text::some_of;
+
+impl Run<'_> {
+    /// Completes an undo that has brought the nodes back.
+    pub(in crate::orchestrator) async fn undo_topics(&self) -> Event {
+        let Some(plan) = &self.prepared.plan.topics else {
+            return Event::UndoDone;
+        };
+        let is_kept = self.is_kept();
+        if is_kept && !self.has_done(TopicTask::Commit) {
+            // Its consumers may have been running since.
+            plan.groups
+                .keys()
+                .for_each(|group| self.tell_uncommitted(group, "the run ended before"));
+        }
+        let task = if is_kept {
+            TopicTask::Configure
+        } else {
+            TopicTask::Revert
+        };
+        let was_done = self.has_done(task);
+        let is_due = self.has_begun(|step| *step == TopicTask::Prepare.into()) && !was_done;
+        if is_due && self.step(&task.into()).await.is_err() {
+            // The brokers may have been stopped to put partitions back.
+            let are_back = is_kept || self.undo_nodes().await == Event::UndoDone;
+            // An open journal would keep `kbo start` from starting what others have stopped.
+            let (states, _) = self.o.states().await;
+            let is_down = |name: &NodeName| states.get(name).is_some_and(|state| !state.is_up());
+            if !are_back || self.left_alone().is_empty() && !plan.brokers.keys().any(is_down) {
+                return Event::UndoFailed;
+            }
+            let text = format!("{} may be empty or without retention", some_of(&plan.names()));
+            self.leave_to_a_person(&wrong(text, "run `kbo start`, then the restore again"));
+        }
+        // What an earlier undo has left to a person is unknown here.
+        let is_back = !is_kept && !was_done && !self.harvest().forsaken;
+        if is_back && self.has_begun(|step| matches!(step, Step::SetAside { .. })) {
+            // What stays is reported.
+            let _ = self.step(&TopicTask::DropAside.into()).await;
+        }
+        Event::UndoDone
+    }
+
+    fn has_begun(&self, is_it: impl Fn(&Step) -> bool) -> bool {
+        let is_intent = |entry: &Entry| matches!(entry, Entry::Intent { step, .. } if is_it(step));
+        self.harvest().entries.iter().any(is_intent)
+    }
+
+    fn has_done(&self, task: TopicTask) -> bool {
+        let is_done = |entry: &Entry| matches!(entry, Entry::Done { step, .. } if *step == task.into());
+        self.harvest().entries.iter().any(is_done)
+    }
+
+    /// Ends the run with a failure that no recovery would mend.
+    fn leave_to_a_person(&self, error: &StepError) {
+        self.fail(&TopicTask::Revert.to_string(), None, error);
+        self.harvest().forsaken = true;
+    }
+
+    pub(super) async fn revert_topics(&self, brokers: &Brokers<'_>) -> Result<(), StepError> {
+        let described = brokers.described(None).await?;
+        let mut emptied = vec![];
+        for name in brokers.plan.topics.keys() {
+            match self.revert_topic(brokers, name, described.get(name)).await {
+                Ok(former) => emptied.extend(former.map(|former| (name, former))),
+                Err(StepError::Node(error)) if matches!(error.kind, NodeErrorKind::State | NodeErrorKind::Refused) => {
+                    self.leave_to_a_person(&error.into());
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        if emptied.is_empty() {
+            return Ok(());
+        }
+        self.put_back(brokers, &emptied).await?;
+        for (name, former) in emptied {
+            brokers.extents(name, &former.shape.replicas).await?;
+            brokers.configure(name, &former.shape).await?;
+            for (group, offsets) in &former.groups {
+                if let Err(error) = brokers.commit(group, offsets).await {
+                    self.attend(format!(
+                        "the group {group} has lost its offsets in {name}: {}",
+                        chain(&error)
+                    ));
+                }
+            }
+            self.warn(format!("{name} is back with its records, under a new topic id"));
+        }
+        Ok(())
+    }
+
+    /// Reverts one topic. If the run had deleted it, it is created again and returned, to get its records back.
+    async fn revert_topic<'p>(
+        &self,
+        brokers: &Brokers<'p>,
+        name: &str,
+        now: Option<&Described>,
+    ) -> Result<Option<&'p FormerTopic>, StepError> {
+        let Some(topic) = brokers.plan.topics.get(name) else {
+            return Ok(None);
+        };
+        let is_empty = async |now: &Described| {
+            let extents = brokers.extents(name, &now.replicas).await?;
+            Ok::<_, StepError>(extents.iter().all(|(_, extent)| extent.end == 0))
+        };
+        match (&topic.former, now) {
+            (Some(former), Some(now)) if former.id == now.id => brokers.configure(name, &former.shape).await?,
+            (Some(former), Some(now)) if topic.is_created && !is_empty(now).await? => {
+                brokers.configure(name, &former.shape).await?;
+                let text = format!(
+                    "{name} was deleted and created again, and has records now, so kbo does not put back those that it had"
+                );
+                return Err(wrong(
+                    text,
+                    "they are kept beside the log dirs, see `kbo status`; stop the topic's clients before another restore",
+                ));
+            }
+            (Some(former), _) if topic.is_created => {
+                let replacing = now.map(|now| &now.id);
+                brokers.create(name, &former.shape, replacing).await?;
+                return Ok(Some(former));
+            }
+            (None, Some(now)) if now.replicas == topic.shape.replicas => match is_empty(now).await? {
+                true => {
+                    // The next topic of this name must not inherit the suspended retention, see `Brokers::configure`.
+                    brokers.alter(name, &Shape::default()).await?;
+                    brokers.change(Admin::Delete(now.id.clone())).await?;
+                }
+                false => {
+                    brokers.configure(name, &topic.shape).await?;
+                    self.attend(format!(
+                        "{name} was created for the restore, and stays because clients have written to it"
+                    ));
+                }
+            },
+            // It was never created, or is somebody else's.
+            _ => {}
+        }
+        Ok(None)
+    }
+
+    /// Swaps what was set aside into the topics that were created again, in a window of its own. Its steps are in the
+    /// journal and in the leases like those of the run, and are undone in the same way.
+    async fn put_back(&self, brokers: &Brokers<'_>, topics: &[(&String, &FormerTopic)]) -> Result<(), StepError> {
+        let mut held: BTreeMap<NodeName, Vec<(PartitionName, i64)>> = BTreeMap::new();
+        for (name, former) in topics {
+            let with_start = |partition: PartitionName| {
+                let start = usize::try_from(partition.number)
+                    .ok()
+                    .and_then(|at| former.starts.get(at));
+                (partition, start.copied().unwrap_or(0))
+            };
+            for (node, partitions) in brokers.plan.spread(name, &former.shape.replicas) {
+                held.entry(node)
+                    .or_default()
+                    .extend(partitions.into_iter().map(with_start));
+            }
+        }
+        let (run, cluster, prior) = (self.id(), &self.o.cluster, &self.prepared.facts.prior);
+        let mut plan = Plan::swap_partitions(run.clone(), &held.keys().cloned().collect(), cluster, prior);
+        plan.overlapping(&Overlap::default(), cluster, prior);
+        for (node, partitions) in held {
+            let request = TopicsRequest::StageAside {
+                run: run.clone(),
+                partitions,
+            };
+            self.o.transport(&node)?.topics(&request).await?;
+        }
+        // The brokers have just been started. Other topics need their replicas in sync before they stop again.
+        Box::pin(self.perform(&Step::AwaitIsr)).await?;
+        for planned in &plan.phases {
+            for part in plan.parts(&planned.steps).collect::<Vec<_>>() {
+                let failed = |_| {
+                    StepError::Said(
+                        "the deleted partitions are not back yet; they are kept beside the log dirs".to_owned(),
+                    )
+                };
+                Box::pin(self.at_once(part)).await.map_err(failed)?;
+            }
+            if planned.phase == Phase::Starting {
+                self.close_window();
+            }
+        }
+        Ok(())
+    }
+}

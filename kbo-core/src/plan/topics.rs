@@ -1,0 +1,245 @@
+//! The plan of a restore of single topics.
+//!
+//! It is a restore like any other, in which the nodes stage and swap partitions instead of whole log dirs. Around the
+//! window, [`TopicTask`]s bring Kafka's metadata in line. docs/kafka-files.md gives the reasons.
+
+mod choose;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::runbook::{self, Replaced, Work};
+use super::{Plan, Prior, Step, was_up};
+use crate::ids::{NodeName, RunId};
+use crate::inventory::{Cluster, Dataset};
+use crate::machine::{Operation, Phase};
+use crate::ports::topics::{PartitionName, Shape, StagedPartition};
+use crate::text::human;
+use crate::topics::Committed;
+
+pub(crate) use choose::Choice;
+
+/// What a restore does to single topics, and what its undo needs to know of them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlannedTopics {
+    /// The topics by name.
+    pub topics: BTreeMap<String, PlannedTopic>,
+    /// The running brokers with their `node.id`.
+    pub brokers: BTreeMap<NodeName, i32>,
+    /// The offsets to commit, by group.
+    pub groups: BTreeMap<String, Vec<Committed>>,
+}
+
+/// A topic that is restored.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlannedTopic {
+    /// Its replicas and configuration after the restore.
+    pub shape: Shape,
+    /// Whether the run creates it. A topic of that name is deleted for this.
+    pub is_created: bool,
+    /// The topic of that name before the run.
+    pub former: Option<FormerTopic>,
+    /// Its partitions in order, each with the node from whose archive all its replicas come.
+    pub partitions: Vec<(NodeName, StagedPartition)>,
+}
+
+/// A topic as a run has found it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FormerTopic {
+    /// Its id, as Kafka prints it.
+    pub id: String,
+    /// Its replicas and configuration.
+    pub shape: Shape,
+    /// The first offset of each partition.
+    pub starts: Vec<i64>,
+    /// Its committed offsets by group. Kafka deletes them with the topic.
+    pub groups: BTreeMap<String, Vec<Committed>>,
+}
+
+/// A step of a restore of topics that concerns the whole cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TopicTask {
+    /// Repeat the checks of preflight: staging may have taken hours.
+    Check,
+    /// Delete and create topics, and suspend their retention and compaction.
+    Prepare,
+    /// Compare ids and offsets of all replicas with the backup.
+    Verify,
+    /// Give the topics the configuration of the backup.
+    Configure,
+    /// Commit the offsets of groups.
+    Commit,
+    /// Remove what was set aside.
+    DropAside,
+    /// Undo [`TopicTask::Prepare`].
+    Revert,
+}
+
+impl fmt::Display for TopicTask {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            TopicTask::Check => "check the topics and their clients once more",
+            TopicTask::Prepare => "prepare the topics and suspend their retention",
+            TopicTask::Verify => "verify ids and offsets of every replica",
+            TopicTask::Configure => "give the topics the backup's configuration",
+            TopicTask::Commit => "commit the groups' offsets and read them back",
+            TopicTask::DropAside => "remove the partitions that were set aside",
+            TopicTask::Revert => "put the topics back as they were found",
+        })
+    }
+}
+
+impl From<TopicTask> for Step {
+    fn from(task: TopicTask) -> Self {
+        Step::Topics { task }
+    }
+}
+
+impl Shape {
+    /// The same without retention and compaction. Today's settings must not delete restored records, nor the backup's
+    /// settings the records that an undo brings back.
+    pub(crate) fn suspended(&self) -> Self {
+        let never = [
+            ("cleanup.policy", "delete"),
+            ("retention.ms", "-1"),
+            ("retention.bytes", "-1"),
+        ];
+        let mut shape = self.clone();
+        shape
+            .config
+            .extend(never.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        shape
+    }
+}
+
+impl PlannedTopic {
+    /// The topic that the run deletes.
+    pub(crate) fn deleted(&self) -> Option<&FormerTopic> {
+        self.former.as_ref().filter(|_| self.is_created)
+    }
+}
+
+impl PlannedTopics {
+    /// The partitions of a topic with these replicas, by the node that holds them.
+    pub(crate) fn spread(&self, topic: &str, replicas: &[Vec<i32>]) -> BTreeMap<NodeName, Vec<PartitionName>> {
+        let of_node = |(node, id): (&NodeName, &i32)| {
+            let held = (0..).zip(replicas).filter(|(_, replicas)| replicas.contains(id));
+            let held: Vec<_> = held.map(|(number, _)| PartitionName::new(topic, number)).collect();
+            (!held.is_empty()).then(|| (node.clone(), held))
+        };
+        self.brokers.iter().filter_map(of_node).collect()
+    }
+
+    /// The partitions that a node gets, each with the node from whose archive it comes.
+    pub(crate) fn staged_on(&self, node: &NodeName) -> Vec<&(NodeName, StagedPartition)> {
+        let id = self.brokers.get(node);
+        let all = self
+            .topics
+            .values()
+            .flat_map(|topic| topic.partitions.iter().zip(&topic.shape.replicas));
+        let held = all.filter(|(_, replicas)| id.is_some_and(|id| replicas.contains(id)));
+        held.map(|(partition, _)| partition).collect()
+    }
+
+    /// The nodes that hold a replica of a topic that the run deletes.
+    pub(crate) fn setting_aside(&self) -> BTreeSet<NodeName> {
+        let deleted = self
+            .topics
+            .iter()
+            .filter_map(|(name, topic)| Some((name, topic.deleted()?)));
+        deleted
+            .flat_map(|(name, former)| self.spread(name, &former.shape.replicas).into_keys())
+            .collect()
+    }
+
+    /// The names of the topics.
+    pub fn names(&self) -> Vec<String> {
+        self.topics.keys().cloned().collect()
+    }
+
+    /// One line for each topic and each group.
+    pub fn lines(&self) -> Vec<String> {
+        let size = |shape: &Shape| {
+            let replicas = shape.replicas.first().map_or(0, Vec::len);
+            format!("partitions: {}, replicas: {replicas}", shape.replicas.len())
+        };
+        let topics = self.topics.iter().map(|(name, topic)| {
+            let bytes = human(topic.partitions.iter().map(|(_, partition)| partition.bytes).sum());
+            let what = match (&topic.former, topic.is_created) {
+                (None, _) => "is created".to_owned(),
+                (Some(former), true) => format!("is DELETED as it is now ({}) and created again", size(&former.shape)),
+                (Some(_), false) => "has its records REPLACED".to_owned(),
+            };
+            format!("{name} {what} ({}, {bytes})", size(&topic.shape))
+        });
+        let groups = self
+            .groups
+            .keys()
+            .map(|group| format!("group {group} goes back to its offsets in these topics"));
+        topics.chain(groups).collect()
+    }
+}
+
+impl Plan {
+    /// Plans a restore of single topics.
+    pub(crate) fn restore_topics(run: RunId, topics: PlannedTopics, cluster: &Cluster, prior: &Prior) -> Self {
+        let holders = runbook::nodes(cluster, |node| !topics.staged_on(&node.name).is_empty());
+        let aside = topics.setting_aside();
+        let stage = |node: &NodeName| {
+            let sources: BTreeSet<&NodeName> = topics.staged_on(node).into_iter().map(|(from, _)| from).collect();
+            let step = |from: &NodeName| Step::StagePartitions {
+                node: node.clone(),
+                from: from.clone(),
+            };
+            sources.into_iter().map(step).collect::<Vec<_>>()
+        };
+        let mut plan = Self::swap_partitions(run, &holders, cluster, prior);
+        for planned in plan.phases.iter_mut().filter(|_| !holders.is_empty()) {
+            let steps = &mut planned.steps;
+            match planned.phase {
+                Phase::Staging => steps.extend(holders.iter().flat_map(stage)),
+                // Kafka creates a topic only while its brokers run, and knows a partition only by the id that it gave it.
+                Phase::Stopping => {
+                    let mut before = vec![TopicTask::Check.into()];
+                    before.extend(aside.iter().cloned().map(|node| Step::SetAside { node }));
+                    before.push(TopicTask::Prepare.into());
+                    steps.splice(0..0, before);
+                }
+                // The last step before the point of no return.
+                Phase::Starting => steps.push(TopicTask::Verify.into()),
+                Phase::Settling => {
+                    steps.insert(0, TopicTask::Configure.into());
+                    steps.extend((!topics.groups.is_empty()).then_some(Step::from(TopicTask::Commit)));
+                    steps.extend((!aside.is_empty()).then_some(Step::from(TopicTask::DropAside)));
+                }
+                _ => {}
+            }
+        }
+        plan.topics = Some(topics);
+        plan
+    }
+
+    /// Plans the window in which `holders` swap their staged partitions. They are all down together: a running replica
+    /// would make the others follow it. If they take the quorum with them, all brokers stop.
+    pub(crate) fn swap_partitions(run: RunId, holders: &BTreeSet<NodeName>, cluster: &Cluster, prior: &Prior) -> Self {
+        let voters = || cluster.start_order().iter().filter(|node| node.role.is_controller());
+        let staying = voters().filter(|node| was_up(prior, node) && !holders.contains(&node.name));
+        let keeps_quorum = staying.count() * 2 > voters().count();
+        let stopped = runbook::nodes(cluster, |node| {
+            holders.contains(&node.name) || !keeps_quorum && node.role.is_broker() && was_up(prior, node)
+        });
+        let work = Work {
+            swapped: holders.iter().map(|node| (node.clone(), vec![Dataset::Data])).collect(),
+            cleaned: holders.iter().map(|node| (node.clone(), Replaced::Goes)).collect(),
+            started: stopped.clone(),
+            stopped,
+            ..Work::new(Operation::Restore, cluster)
+        };
+        Self::new(run, Operation::Restore, Self::phases(&work))
+    }
+}

@@ -1,0 +1,257 @@
+//! Decides, from the backup and the cluster as it is, how each topic comes back, or why it cannot.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+
+use super::{FormerTopic, PlannedTopic, PlannedTopics};
+use crate::ids::NodeName;
+use crate::ports::topics::{PartitionName, Shape, StagedPartition};
+use crate::preflight::Finding;
+use crate::text::some_of;
+use crate::topics::{Committed, Picture, Topic, is_internal};
+
+/// Kafka's default of `retention.ms`.
+const WEEK: i64 = 7 * 24 * 3_600_000;
+
+/// What the decisions are made of.
+pub(crate) struct Choice<'a> {
+    /// The backup.
+    pub(crate) then: &'a Picture,
+    /// The cluster.
+    pub(crate) today: &'a Picture,
+    /// For each archive's name: its node, and whether that had stopped cleanly.
+    pub(crate) archives: BTreeMap<String, (NodeName, bool)>,
+    /// The running brokers with their `node.id`.
+    pub(crate) brokers: BTreeMap<NodeName, i32>,
+    /// Whether committed offsets are restored.
+    pub(crate) with_groups: bool,
+    pub(crate) now: Timestamp,
+}
+
+impl Choice<'_> {
+    /// Plans the topics. Those that are refused are left out.
+    pub(crate) fn of(&self, names: &[String]) -> (PlannedTopics, Vec<Finding>) {
+        let (mut topics, mut findings) = (BTreeMap::new(), vec![]);
+        for name in names {
+            match self.topic(name) {
+                Ok((topic, then)) => {
+                    findings.extend(self.remarks(name, then, &topic));
+                    topics.insert(name.clone(), topic);
+                }
+                Err(refusal) => findings.push(refusal),
+            }
+        }
+        let groups = groups_of(self.then, |topic| self.with_groups && topics.contains_key(topic));
+        let brokers = self.brokers.clone();
+        (
+            PlannedTopics {
+                topics,
+                brokers,
+                groups,
+            },
+            findings,
+        )
+    }
+
+    fn topic(&self, name: &str) -> Result<(PlannedTopic, &Topic), Finding> {
+        let refused = |why: &str, hint: &str| Err(Finding::refusal(format!("{name} {why}")).hint(hint));
+        if is_internal(name) {
+            let hint =
+                "--groups restores the committed offsets of topics; without --topic, the whole cluster is restored";
+            return refused("is Kafka's own topic, which belongs to all others", hint);
+        }
+        let Some(then) = self.then.topics.get(name) else {
+            return refused("is not in the backup", "`kbo topics BACKUP` lists its topics");
+        };
+        if then.replication() == 0 {
+            let why = "has an unknown configuration: the backup's metadata log cannot be read";
+            return refused(why, "choose another backup, or read the records with `kbo cat`");
+        }
+        let today = self.today.topics.get(name);
+        if is_tiered(then) || today.is_some_and(is_tiered) {
+            let why =
+                "uses tiered storage: its remote segments are not in the backup, and would not fit the restored ones";
+            return refused(
+                why,
+                "read its local records with `kbo cat`, or restore the whole cluster",
+            );
+        }
+        let former = today.map(|today| self.former(name, today));
+        let mut holders = former.iter().flat_map(|former| former.shape.replicas.iter().flatten());
+        if let Some(id) = holders.find(|id| !self.runs(**id)) {
+            let why = format!("has a replica on broker {id}, which is not running or not in kbo.toml");
+            return refused(
+                &why,
+                "start that broker; if it is gone for good, reassign its replicas or delete the topic",
+            );
+        }
+
+        let placed = self.placed(then);
+        // Kafka cannot remove partitions. And a topic that a client has created by accident has a single replica.
+        let kept = today.filter(|today| {
+            let is_replicated = placed.iter().all(|replicas| replicas.len() <= today.replication());
+            today.partitions.len() == then.partitions.len() && (today.id == then.id || is_replicated)
+        });
+        let numbers = (0..).take(then.partitions.len());
+        let partitions = numbers.map(|number| self.source(PartitionName::new(name, number), then, kept));
+        let topic = PlannedTopic {
+            shape: Shape {
+                replicas: kept.map_or(placed, replicas_of),
+                config: then.config.clone(),
+            },
+            is_created: kept.is_none(),
+            former,
+            partitions: partitions.collect::<Result<_, _>>()?,
+        };
+        Ok((topic, then))
+    }
+
+    fn runs(&self, broker: i32) -> bool {
+        self.brokers.values().any(|id| *id == broker)
+    }
+
+    fn former(&self, name: &str, today: &Topic) -> FormerTopic {
+        let held = today.partitions.values().map(|partition| partition.held.as_ref());
+        FormerTopic {
+            id: today.id.clone().unwrap_or_default(),
+            shape: Shape {
+                replicas: replicas_of(today),
+                config: today.config.clone(),
+            },
+            starts: held.map(|held| held.map_or(0, |held| held.replica.start)).collect(),
+            groups: groups_of(self.today, |topic| topic == name),
+        }
+    }
+
+    /// The replicas of a topic that is created: those of the backup, with other brokers in turn for those that are gone.
+    fn placed(&self, then: &Topic) -> Vec<Vec<i32>> {
+        // All partitions need the same number. They differ during a reassignment.
+        let factor = then.replication().min(self.brokers.len());
+        let place = |(number, mut replicas): (usize, Vec<i32>)| {
+            replicas.retain(|id| self.runs(*id));
+            let others = self.brokers.values().cycle().skip(number).take(self.brokers.len());
+            let others: Vec<i32> = others.copied().filter(|id| !replicas.contains(id)).collect();
+            replicas.into_iter().chain(others).take(factor).collect()
+        };
+        replicas_of(then).into_iter().enumerate().map(place).collect()
+    }
+
+    /// The replica in the backup from which all replicas of a partition are made.
+    fn source(
+        &self,
+        name: PartitionName,
+        then: &Topic,
+        kept: Option<&Topic>,
+    ) -> Result<(NodeName, StagedPartition), Finding> {
+        let found = then.partitions.get(&name.number).and_then(|partition| {
+            let held = partition.held.as_ref().filter(|held| held.is_in_sync)?;
+            Some((
+                partition.assigned.epoch,
+                &held.replica,
+                self.archives.get(&held.source)?,
+            ))
+        });
+        let Some((epoch, replica, (node, is_clean))) = found else {
+            let text = format!("the backup holds no replica of {name} that was in sync: records may be missing");
+            return Err(Finding::refusal(text).hint("choose another backup, or read what there is with `kbo cat`"));
+        };
+        // Even under the same id the epoch can be lower today, after a restore of the whole cluster.
+        let same = kept
+            .filter(|today| today.id == then.id)
+            .and_then(|today| today.partitions.get(&name.number));
+        let staged = StagedPartition {
+            folder: replica.folder.clone(),
+            start: replica.start,
+            end: replica.end.saturating_add_unsigned(replica.open.len() as u64),
+            bytes: replica.bytes,
+            resets_epochs: same.is_none_or(|today| today.assigned.epoch < epoch.max(replica.epoch)),
+            is_clean: *is_clean,
+            name,
+        };
+        Ok((node.clone(), staged))
+    }
+
+    /// What the operator should know before the topic is restored.
+    fn remarks(&self, name: &str, then: &Topic, topic: &PlannedTopic) -> Vec<Finding> {
+        let mut findings = Vec::from_iter(self.expiry(name, then));
+        let open = then.replicas().filter(|replica| !replica.open.is_empty());
+        let open: Vec<String> = open
+            .map(|replica| format!("{name}-{} from offset {}", replica.partition, replica.last_stable()))
+            .collect();
+        if !open.is_empty() {
+            let text = "transactions that were open at the time of the backup are aborted, each by a marker at the end";
+            findings.push(Finding::warning(format!("{text}: {}", some_of(&open))));
+        }
+        let (had, gets) = (then.replication(), topic.shape.replicas.first().map_or(0, Vec::len));
+        if gets < had {
+            let finding = Finding::warning(format!("{name} had {had} replicas and gets {gets}"));
+            findings.push(finding.hint("check its min.insync.replicas; kafka-reassign-partitions.sh adds replicas"));
+        }
+
+        let restored = groups_of(self.then, |topic| self.with_groups && topic == name);
+        let is_other = topic.former.as_ref().map(|former| &former.id) != then.id.as_ref();
+        let is_wrong = |offset: &Committed| topic.is_created || is_other || self.then.end(offset) < Some(offset.offset);
+        let groups = topic.former.iter().flat_map(|former| &former.groups);
+        let wrong = groups.filter(|(group, offsets)| !restored.contains_key(*group) && offsets.iter().any(is_wrong));
+        let wrong: Vec<String> = wrong.map(|(group, _)| group.clone()).collect();
+        if !wrong.is_empty() {
+            let fate = match topic.is_created {
+                true => "are deleted with it",
+                false => "stay, and do not fit the restored records",
+            };
+            let text = format!("the offsets that {} committed in {name} {fate}", some_of(&wrong));
+            let hint = "--groups restores those in the backup; reset others with kafka-consumer-groups.sh";
+            findings.push(Finding::warning(text).hint(hint));
+        }
+        findings
+    }
+
+    /// A warning if the topic's own retention will delete restored records.
+    fn expiry(&self, name: &str, then: &Topic) -> Option<Finding> {
+        let deletes = then
+            .config
+            .get("cleanup.policy")
+            .is_none_or(|policy| policy.contains("delete"));
+        let own: Option<i64> = then.config.get("retention.ms").and_then(|ms| ms.trim().parse().ok());
+        let retention = Some(own.unwrap_or(WEEK)).filter(|ms| deletes && *ms >= 0)?;
+        let oldest = then
+            .replicas()
+            .filter_map(|replica| replica.segments.first()?.latest)
+            .min()?;
+        let limit = match own {
+            Some(ms) => format!("its retention.ms ({ms})"),
+            None => "7 days, the brokers' retention by default".to_owned(),
+        };
+        (self.now.as_millisecond().saturating_sub(oldest) > retention).then(|| {
+            let text =
+                format!("{name} has records older than {limit}: Kafka deletes expired segments soon after the restore");
+            Finding::warning(text).hint("`kbo cat` reads them from the backup")
+        })
+    }
+}
+
+fn is_tiered(topic: &Topic) -> bool {
+    let setting = topic.config.get("remote.storage.enable");
+    setting.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+}
+
+fn replicas_of(topic: &Topic) -> Vec<Vec<i32>> {
+    topic
+        .partitions
+        .values()
+        .map(|partition| partition.assigned.replicas.clone())
+        .collect()
+}
+
+/// The committed offsets in some topics, by group.
+fn groups_of(picture: &Picture, is_wanted: impl Fn(&str) -> bool) -> BTreeMap<String, Vec<Committed>> {
+    let of_group = |(group, offsets): (&String, &Vec<Committed>)| {
+        let offsets = offsets
+            .iter()
+            .filter(|offset| is_wanted(&offset.topic) && picture.end(offset).is_some());
+        let offsets: Vec<Committed> = offsets.cloned().collect();
+        (!offsets.is_empty()).then(|| (group.clone(), offsets))
+    };
+    picture.groups.iter().filter_map(of_group).collect()
+}

@@ -1,0 +1,175 @@
+//! What a restore of single topics asks of a broker's node.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::ids::RunId;
+use crate::topics::Committed;
+
+/// A request about topics. Each can be repeated.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TopicsRequest {
+    /// A request for the node's broker.
+    Admin(Admin),
+    /// Links the segments of topics beside the log dirs, where they outlive the topics and the run. Repeated after a
+    /// deletion, it adds the segments that were begun in between.
+    SetAside {
+        /// The run after which they are named.
+        run: RunId,
+        /// Ids of the topics, by name.
+        topics: BTreeMap<String, String>,
+    },
+    /// Stages copies of partitions that were set aside, ready for a swap.
+    StageAside {
+        /// The run that set them aside.
+        run: RunId,
+        /// The partitions, each with its first offset.
+        partitions: Vec<(PartitionName, i64)>,
+    },
+}
+
+/// A request that a broker answers over Kafka's protocol.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Admin {
+    /// Describes those of the topics that exist.
+    Describe(Vec<String>),
+    /// Reads the offsets of the broker's own replicas, whether it leads them or not.
+    Offsets(Vec<PartitionName>),
+    /// Reads the configuration that the broker has for a topic, without its defaults.
+    Config(String),
+    /// Lists the groups that the broker coordinates.
+    Groups,
+    /// Creates a topic, unless one of that name exists.
+    Create {
+        /// Its name.
+        topic: String,
+        /// Its replicas and configuration.
+        shape: Shape,
+        /// Id of a topic to delete immediately before, so that no client has the time to create it again.
+        replacing: Option<String>,
+        /// Only check that Kafka would create it.
+        dry_run: bool,
+    },
+    /// Deletes the topic with this id, if it exists.
+    Delete(String),
+    /// Replaces the whole configuration of a topic.
+    Configure {
+        /// Its name.
+        topic: String,
+        /// Its new configuration.
+        config: BTreeMap<String, String>,
+        /// Only check that Kafka would accept it.
+        dry_run: bool,
+    },
+    /// Commits offsets without their leader epochs, and reads them back. Only the group's coordinator can.
+    Commit {
+        /// A group without members.
+        group: String,
+        /// Its offsets.
+        offsets: Vec<Committed>,
+    },
+}
+
+/// The answer to a [`TopicsRequest`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TopicsAnswer {
+    /// The broker cannot answer now, for this reason. Try again, or ask another one.
+    NotYet(String),
+    /// The change was made.
+    Done,
+    /// Topics by name.
+    Topics(BTreeMap<String, Described>),
+    /// Offsets of replicas.
+    Offsets(Vec<Extent>),
+    /// The configuration of a topic.
+    Config(BTreeMap<String, String>),
+    /// Groups of any type.
+    Groups(Vec<LiveGroup>),
+}
+
+/// A partition of a topic. It is displayed as Kafka names its directory.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct PartitionName {
+    /// Name of the topic.
+    pub topic: String,
+    /// Counted from 0.
+    pub number: i32,
+}
+
+impl PartitionName {
+    /// The partition `number` of `topic`.
+    pub fn new(topic: &str, number: i32) -> Self {
+        let topic = topic.to_owned();
+        Self { topic, number }
+    }
+}
+
+impl std::fmt::Display for PartitionName {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}-{}", self.topic, self.number)
+    }
+}
+
+/// All that it takes to create a topic.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Shape {
+    /// For each partition, the `node.id` of its replicas.
+    pub replicas: Vec<Vec<i32>>,
+    /// Its own configuration, without the brokers' defaults.
+    pub config: BTreeMap<String, String>,
+}
+
+/// A topic as a broker describes it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Described {
+    /// Its id, as Kafka prints it.
+    pub id: String,
+    /// For each partition, the `node.id` of its replicas.
+    pub replicas: Vec<Vec<i32>>,
+    /// Whether every partition has a leader, and all its replicas in sync.
+    pub is_whole: bool,
+}
+
+/// The offsets of a replica.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Extent {
+    /// Its partition.
+    pub name: PartitionName,
+    /// The first offset.
+    pub start: i64,
+    /// One after the last offset.
+    pub end: i64,
+    /// From the leader only: the high watermark, and the last stable offset a moment later.
+    pub readable: Option<(i64, i64)>,
+}
+
+/// A group as its coordinator knows it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LiveGroup {
+    /// Its `group.id`.
+    pub name: String,
+    /// Whether consumers are connected.
+    pub has_members: bool,
+    /// For a share group (KIP-932): the topics of which it keeps state.
+    pub shares: Vec<String>,
+}
+
+/// A replica in an archive that is staged on its own.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StagedPartition {
+    /// Its partition.
+    pub name: PartitionName,
+    /// Its directory in the archive.
+    pub folder: String,
+    /// The first offset.
+    pub start: i64,
+    /// One after the last offset, including a marker for each transaction that was open and is aborted.
+    pub end: i64,
+    /// Size of its log in bytes.
+    pub bytes: u64,
+    /// Whether its leader epochs are set to 0, because today's topic may not have reached them.
+    pub resets_epochs: bool,
+    /// Whether its broker had stopped cleanly. Otherwise only the segments themselves can be trusted.
+    pub is_clean: bool,
+}

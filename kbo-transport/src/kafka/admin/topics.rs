@@ -1,0 +1,245 @@
+//! Describes, creates, deletes and configures topics.
+
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use kafka_protocol::messages::create_topics_request::{
+    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
+};
+use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::{
+    AlterConfigsRequest, BrokerId, CreateTopicsRequest, DeleteTopicsRequest, DescribeConfigsRequest,
+    ListOffsetsRequest, MetadataRequest,
+};
+use kbo_core::ids::ClusterId;
+use kbo_core::ports::topics::{Described, Extent, PartitionName, Shape};
+
+use super::{Broker, check, owned, single, structs, text, topic_name};
+use crate::kafka::client::Trouble;
+use crate::kafka::messages::partition;
+use crate::kafka::wire::Malformed;
+
+/// How long the controller may take, in milliseconds: less than the connection has.
+const TIMEOUT: i32 = 8000;
+/// Who asks for offsets. Only the leader answers a consumer, but every replica a debugger.
+const CONSUMER: i32 = -1;
+const DEBUGGER: i32 = -2;
+/// The type of a resource that has a configuration.
+const TOPIC: i8 = 2;
+/// The times that stand for the ends of a log.
+const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
+
+impl Broker {
+    /// Describes those of the topics that exist. Fails if the broker is not one of `cluster`.
+    pub(super) fn describe(
+        &mut self,
+        cluster: &ClusterId,
+        topics: &[String],
+    ) -> Result<BTreeMap<String, Described>, Trouble> {
+        let topics = topics
+            .iter()
+            .map(|name| MetadataRequestTopic::default().with_name(Some(topic_name(name))));
+        let request = MetadataRequest::default()
+            .with_topics(Some(topics.collect()))
+            .with_allow_auto_topic_creation(false);
+        let (of, topics) = self.call(&request, |r, version| {
+            // The brokers: id, host, port and rack.
+            structs(r, |r| Ok((r.i32()?, r.string()?, r.i32()?, r.string()?)))?;
+            let (of, _controller) = (owned(r)?, r.i32()?);
+            let topics = structs(r, |r| {
+                let (code, name, id, _is_internal) = (r.i16()?, owned(r)?, r.array::<16>()?, r.bool()?);
+                let (mut partitions, _operations) = (r.list(|r| partition(r, version, &name))?, r.i32()?);
+                partitions.sort();
+                let described = Described {
+                    id: URL_SAFE_NO_PAD.encode(id),
+                    is_whole: partitions
+                        .iter()
+                        .all(|one| one.leader >= 0 && one.isr.len() == one.replicas.len()),
+                    replicas: partitions.into_iter().map(|one| one.replicas).collect(),
+                };
+                Ok((code, name, described))
+            })?;
+            Ok((of, topics))
+        })?;
+        if of != cluster.as_str() {
+            return Err(Trouble::wrong(format!(
+                "it belongs to the cluster {of}, not to {cluster}"
+            )));
+        }
+        let existing = topics
+            .into_iter()
+            .filter(|(code, ..)| *code != ResponseError::UnknownTopicOrPartition.code());
+        existing
+            .map(|(code, name, topic)| check(&format!("Metadata of {name}"), code, "").map(|()| (name, topic)))
+            .collect()
+    }
+
+    /// The offsets of the broker's own replicas.
+    pub(super) fn extents(&mut self, partitions: &[PartitionName]) -> Result<Vec<Extent>, Trouble> {
+        let starts = self.offsets(partitions, DEBUGGER, EARLIEST, false)?;
+        let ends = self.offsets(partitions, DEBUGGER, LATEST, false)?;
+        // In this order, a lower last stable offset means an open transaction even while producers write.
+        let high_watermarks = self.offsets(partitions, CONSUMER, LATEST, false)?;
+        let stable = self.offsets(partitions, CONSUMER, LATEST, true)?;
+        let extent = |name: &PartitionName| -> Result<Extent, Trouble> {
+            let of = |offsets: &BTreeMap<PartitionName, (i16, i64)>| -> Result<i64, Trouble> {
+                let (code, offset) = *offsets.get(name).ok_or(Malformed("it lacks a partition"))?;
+                check(&format!("ListOffsets of {name}"), code, "").map(|()| offset)
+            };
+            Ok(Extent {
+                name: name.clone(),
+                start: of(&starts)?,
+                end: of(&ends)?,
+                readable: of(&high_watermarks).ok().zip(of(&stable).ok()),
+            })
+        };
+        partitions.iter().map(extent).collect()
+    }
+
+    /// The error code and the offset at `time` of each partition.
+    fn offsets(
+        &mut self,
+        partitions: &[PartitionName],
+        asker: i32,
+        time: i64,
+        read_committed: bool,
+    ) -> Result<BTreeMap<PartitionName, (i16, i64)>, Trouble> {
+        let partition = |name: &PartitionName| {
+            ListOffsetsPartition::default()
+                .with_partition_index(name.number)
+                .with_timestamp(time)
+        };
+        let topics = partitions.chunk_by(|one, next| one.topic == next.topic).map(|names| {
+            ListOffsetsTopic::default()
+                .with_name(topic_name(&names[0].topic))
+                .with_partitions(names.iter().map(partition).collect())
+        });
+        let request = ListOffsetsRequest::default()
+            .with_replica_id(BrokerId(asker))
+            .with_isolation_level(i8::from(read_committed))
+            .with_topics(topics.collect());
+        let topics = self.call(&request, |r, _| {
+            structs(r, |r| {
+                let topic = owned(r)?;
+                structs(r, |r| {
+                    let (number, code, _time, offset, _epoch) = (r.i32()?, r.i16()?, r.i64()?, r.i64()?, r.i32()?);
+                    Ok((PartitionName::new(&topic, number), (code, offset)))
+                })
+            })
+        })?;
+        Ok(topics.into_iter().flatten().collect())
+    }
+
+    pub(super) fn create(&mut self, name: &str, shape: &Shape, dry_run: bool) -> Result<(), Trouble> {
+        let assignments = (0..).zip(&shape.replicas).map(|(number, replicas)| {
+            CreatableReplicaAssignment::default()
+                .with_partition_index(number)
+                .with_broker_ids(replicas.iter().copied().map(BrokerId).collect())
+        });
+        let configs = shape.config.iter().map(|(key, value)| {
+            CreatableTopicConfig::default()
+                .with_name(text(key))
+                .with_value(Some(text(value)))
+        });
+        let topic = CreatableTopic::default()
+            .with_name(topic_name(name))
+            .with_num_partitions(-1)
+            .with_replication_factor(-1)
+            .with_assignments(assignments.collect())
+            .with_configs(configs.collect());
+        let request = CreateTopicsRequest::default()
+            .with_topics(vec![topic])
+            .with_timeout_ms(TIMEOUT)
+            .with_validate_only(dry_run);
+        let (code, message) = self.call(&request, |r, _| {
+            single(r, |r| {
+                let (_name, code, message, _partitions, _replicas) =
+                    (r.string()?, r.i16()?, owned(r)?, r.i32()?, r.i16()?);
+                // Its settings: name, value and three flags.
+                structs(r, |r| Ok((r.string()?, r.string()?, r.array::<3>()?)))?;
+                Ok((code, message))
+            })
+        })?;
+        match ResponseError::try_from_code(code) {
+            Some(ResponseError::TopicAlreadyExists) => Ok(()),
+            _ => check(&format!("CreateTopics of {name}"), code, &message),
+        }
+    }
+
+    /// Deletes by id, so that a repeated request never hits a newer topic of the same name.
+    pub(super) fn delete(&mut self, id: &str) -> Result<(), Trouble> {
+        let uuid = URL_SAFE_NO_PAD
+            .decode(id)
+            .ok()
+            .and_then(|bytes| hex::encode(bytes).parse().ok());
+        let topic = DeleteTopicState::default()
+            .with_name(None)
+            .with_topic_id(uuid.ok_or(Malformed("a topic id is not a UUID"))?);
+        let request = DeleteTopicsRequest::default()
+            .with_topics(vec![topic])
+            .with_timeout_ms(TIMEOUT);
+        let (name, _id, code, message) = self.call(&request, |r, _| {
+            single(r, |r| Ok((owned(r)?, r.array::<16>()?, r.i16()?, owned(r)?)))
+        })?;
+        match ResponseError::try_from_code(code) {
+            Some(ResponseError::UnknownTopicId) => Ok(()),
+            _ => check(&format!("DeleteTopics of {name} ({id})"), code, &message),
+        }
+    }
+
+    pub(super) fn config(&mut self, name: &str) -> Result<BTreeMap<String, String>, Trouble> {
+        /// The source of a topic's own settings.
+        const OWN: u8 = 1;
+        let resource = DescribeConfigsResource::default()
+            .with_resource_type(TOPIC)
+            .with_resource_name(text(name))
+            .with_configuration_keys(None);
+        let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+        let (code, message, settings) = self.call(&request, |r, _| {
+            single(r, |r| {
+                let (code, message, _type, _name) = (r.i16()?, owned(r)?, r.array::<1>()?, r.string()?);
+                let settings = structs(r, |r| {
+                    let (key, value, [_is_read_only, source, _is_sensitive]) = (owned(r)?, owned(r)?, r.array()?);
+                    let _synonyms = structs(r, |r| Ok((r.string()?, r.string()?, r.array::<1>()?)))?;
+                    let (_type, _documentation) = (r.array::<1>()?, r.string()?);
+                    Ok((source == OWN).then_some((key, value)))
+                })?;
+                Ok((code, message, settings))
+            })
+        })?;
+        check(&format!("DescribeConfigs of {name}"), code, &message)?;
+        Ok(settings.into_iter().flatten().collect())
+    }
+
+    /// Uses AlterConfigs, which unlike its incremental successor removes the settings that it does not name.
+    pub(super) fn configure(
+        &mut self,
+        name: &str,
+        config: &BTreeMap<String, String>,
+        dry_run: bool,
+    ) -> Result<(), Trouble> {
+        let configs = config.iter().map(|(key, value)| {
+            AlterableConfig::default()
+                .with_name(text(key))
+                .with_value(Some(text(value)))
+        });
+        let resource = AlterConfigsResource::default()
+            .with_resource_type(TOPIC)
+            .with_resource_name(text(name))
+            .with_configs(configs.collect());
+        let request = AlterConfigsRequest::default()
+            .with_resources(vec![resource])
+            .with_validate_only(dry_run);
+        let (code, message, _type, _name) = self.call(&request, |r, _| {
+            single(r, |r| Ok((r.i16()?, owned(r)?, r.array::<1>()?, owned(r)?)))
+        })?;
+        check(&format!("AlterConfigs of {name}"), code, &message)
+    }
+}
