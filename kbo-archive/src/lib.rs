@@ -35,6 +35,7 @@ pub mod recovery;
 pub mod regular;
 pub mod repack;
 pub mod rules;
+mod seekable;
 pub mod segment;
 pub mod snapshot;
 pub mod stage;

@@ -16,7 +16,7 @@ use crate::pipe::{Drain, Filler, pipe};
 use crate::tarfmt::{self, HeaderError, Item};
 
 /// Refuse frames that need a window larger than 2^n bytes to decompress. zstd level 19 uses 23.
-const MAX_WINDOW_LOG: u32 = 25;
+pub(crate) const MAX_WINDOW_LOG: u32 = 25;
 
 /// Bytes decompressed per step. The output of a failed step is lost, so small steps locate damage more precisely.
 const STEP: usize = 32 << 10;

@@ -12,6 +12,7 @@ use kbo_core::ids::RunId;
 use kbo_core::manifest::{DirRecord, Sha256};
 use kbo_core::ports::node::ArchiveReport;
 use sha2::Digest;
+use zstd::stream::raw::{self, CParameter};
 
 use self::packer::{Packer, Source};
 use self::tar::Tar;
@@ -20,6 +21,7 @@ use crate::file_list::Growing;
 use crate::pipe::pipe;
 use crate::plain;
 use crate::records;
+use crate::seekable;
 use crate::snapshot::index::{self, Layout};
 use crate::snapshot::metadata_in;
 use crate::tarfmt::Item;
@@ -66,6 +68,10 @@ fn threads_for(level: i32, wanted: usize) -> usize {
     };
     wanted.min(MAX_THREADS).min(THREADS_MEMORY / each).max(1)
 }
+
+/// Bytes of the tar in one frame, for each compression thread. The threads wait for each other at the end of a frame, and a reader
+/// decompresses half a frame on average before it gets to a file.
+const FRAME: u32 = 32 << 20;
 
 /// Compressed data are passed on in chunks of this size.
 const PORTION: usize = 256 << 10;
@@ -196,7 +202,7 @@ fn compress<'s>(
 
 /// What makes an archive of a tar.
 pub(crate) enum Encoder<W: Write> {
-    Compressed(Box<zstd::Encoder<'static, W>>),
+    Compressed(Box<seekable::Encoder<W>>),
     Plain(plain::Encoder<W>),
 }
 
@@ -206,10 +212,14 @@ impl<W: Write> Encoder<W> {
             return plain::Encoder::new(out).map(Self::Plain);
         }
         let level = options.level.clamp(1, 19);
-        let mut encoder = zstd::Encoder::new(out, level)?;
-        encoder.include_checksum(true)?;
-        encoder.window_log(WINDOW_LOG)?;
-        encoder.multithread(u32::try_from(options.workers()).unwrap_or(1))?;
+        let workers = u32::try_from(options.workers()).unwrap_or(1);
+        let mut zstd = raw::Encoder::new(level)?;
+        zstd.set_parameter(CParameter::ChecksumFlag(true))?;
+        zstd.set_parameter(CParameter::WindowLog(WINDOW_LOG))?;
+        zstd.set_parameter(CParameter::NbWorkers(workers))?;
+        // If a frame ended together with one of zstd's jobs, the timing of the threads would decide whether it gets an empty last block.
+        // An export needs the same bytes twice.
+        let encoder = seekable::Encoder::new(out, zstd, workers * FRAME - 1);
         Ok(Self::Compressed(Box::new(encoder)))
     }
 

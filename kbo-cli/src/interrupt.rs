@@ -16,6 +16,14 @@ const HURRIED: Duration = Duration::from_secs(12);
 /// Whether nodes are stopped, or may be.
 static IN_WINDOW: AtomicBool = AtomicBool::new(false);
 
+/// Whether the command keeps what it has done.
+static HAS_NO_UNDO: AtomicBool = AtomicBool::new(false);
+
+/// Records that an interrupt only stops the command.
+pub(crate) fn note_no_undo() {
+    HAS_NO_UNDO.store(true, Ordering::Relaxed);
+}
+
 /// Records the phase of the run.
 pub(crate) fn note(phase: Phase) {
     let is_up = matches!(
@@ -51,6 +59,7 @@ fn end_by_force() {
                 Outcome::NeedsPerson,
                 "nodes it had stopped undo their own part; run `kbo recover` for the rest",
             ),
+            false if HAS_NO_UNDO.load(Ordering::Relaxed) => (Outcome::Interrupted, "run the same command to continue"),
             false => (Outcome::Interrupted, "run `kbo recover` to clean up"),
         };
         let text = format!("kbo: interrupted twice, but an operation hangs: {what}");
@@ -95,7 +104,9 @@ pub(crate) fn listen(cancel: Cancel) -> std::io::Result<()> {
             }
             let again = cancel.is_asked();
             cancel.ask();
-            let text = if again {
+            let text = if HAS_NO_UNDO.load(Ordering::Relaxed) {
+                "interrupted: stopping; what was written stays"
+            } else if again {
                 "interrupted again: undoing what is possible within seconds; the nodes and `kbo recover` undo the rest"
             } else {
                 "interrupted: finishing the step, then undoing; interrupt again to stop within seconds"

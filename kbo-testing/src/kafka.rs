@@ -55,6 +55,7 @@ impl World {
             _ if !node.role.is_broker() => Err(NodeError::new(NodeErrorKind::State, format!("{name} is not a broker"))),
             _ if !self.serves(node, now) => Ok(KafkaAnswer::NotYet("fenced".to_owned())),
             KafkaQuestion::Alive | KafkaQuestion::Topics => Ok(KafkaAnswer::Alive),
+            KafkaQuestion::Entrances => Ok(KafkaAnswer::Entrances(Default::default())),
             KafkaQuestion::Brokers => Ok(KafkaAnswer::Brokers(self.brokers(now))),
             KafkaQuestion::Partitions => Ok(KafkaAnswer::Partitions(self.partitions_at(now))),
         }

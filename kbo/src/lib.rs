@@ -109,6 +109,7 @@ mod plan;
 mod power;
 mod program;
 mod recovery;
+pub mod replay;
 mod session;
 pub mod ssh_config;
 pub mod stores;

@@ -2,6 +2,7 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
 import java.io.BufferedOutputStream;
 import java.io.BufferedReader;
+import java.io.ByteArrayOutputStream;
 import java.io.IOException;
 import java.io.InputStreamReader;
 import java.io.PrintStream;
@@ -63,6 +64,7 @@ import org.apache.kafka.common.header.internals.RecordHeaders;
 import org.apache.kafka.common.record.TimestampType;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
+import org.apache.kafka.common.utils.Utils;
 
 /**
  * The lab's Kafka client. It writes test data and compares the contents of clusters. A successful subcommand prints a JSON document
@@ -76,7 +78,7 @@ public final class LabClient {
     public static void main(String[] args) {
         System.setOut(System.err);
         if (args.length == 0) {
-            System.err.println("usage: LabClient create|delete|list|produce|commit-group|digest|digest-lines|ready|probe|log-acks|log-records|replicas|disturb|scram-user|serve --bootstrap B [OPTIONS]");
+            System.err.println("usage: LabClient create|delete|list|produce|perf-test|commit-group|digest|digest-lines|ready|probe|log-acks|log-records|replicas|disturb|scram-user|serve --bootstrap B [OPTIONS]");
             System.exit(2);
         }
         try {
@@ -116,6 +118,7 @@ public final class LabClient {
             case "delete" -> delete();
             case "list" -> list();
             case "produce" -> produce();
+            case "perf-test" -> perfTest();
             case "commit-group" -> commitGroup();
             case "digest" -> digest();
             case "digest-lines" -> digestLines();
@@ -314,6 +317,27 @@ public final class LabClient {
         print(result);
     }
 
+    /** Runs kafka-producer-perf-test. It gets its values from a file, because making random ones would take most of its time. */
+    private void perfTest() throws Exception {
+        Path values = Files.createTempFile("values", ".txt");
+        Files.writeString(values, "x".repeat((int) number("size", 1024)));
+        List<String> args = new ArrayList<>(List.of("--topic", text("topic"), "--num-records", text("records"), "--throughput", "-1",
+                "--payload-file", values.toString(), "--producer-props", "bootstrap.servers=" + text("bootstrap")));
+        args.addAll(options.get("settings"));
+        ByteArrayOutputStream printed = new ByteArrayOutputStream();
+        System.setOut(new PrintStream(printed));
+        try {
+            Class.forName("org.apache.kafka.tools.ProducerPerformance").getMethod("main", String[].class)
+                    .invoke(null, (Object) args.toArray(String[]::new));
+        } finally {
+            System.setOut(System.err);
+            Files.delete(values);
+        }
+        // Its own figure leaves out its start: "400000 records sent, 34123.9 records/sec ..."
+        String[] last = printed.toString().lines().reduce((earlier, later) -> later).orElseThrow().split(" ");
+        print(Map.of("seconds", Long.parseLong(last[0]) / Double.parseDouble(last[3].replace(',', '.'))));
+    }
+
     /** Returns a value that is half random and half repetitive. Producing again with the same seed gives the same values. */
     private static byte[] value(byte[] pool, byte[] filler, Random choice, int size, long seed, long index) {
         byte[] value = new byte[size];
@@ -442,7 +466,7 @@ public final class LabClient {
     }
 
     /** Count and hash of a topic's records. */
-    private static Map<String, Object> ofTopic(Map<Integer, PartitionDigest> partitions, boolean compacted) throws Exception {
+    private Map<String, Object> ofTopic(Map<Integer, PartitionDigest> partitions, boolean compacted) throws Exception {
         MessageDigest all = MessageDigest.getInstance("SHA-256");
         MessageDigest latest = MessageDigest.getInstance("SHA-256");
         long count = 0;
@@ -458,6 +482,18 @@ public final class LabClient {
         found.put("sha256", HexFormat.of().formatHex(all.digest()));
         if (compacted) {
             found.put("latest_sha256", HexFormat.of().formatHex(latest.digest()));
+        }
+        if (options.containsKey("by-key")) {
+            TreeMap<String, MessageDigest> keys = new TreeMap<>();
+            long misplaced = 0;
+            for (Map.Entry<Integer, PartitionDigest> partition : partitions.entrySet()) {
+                keys.putAll(partition.getValue().keys);
+                misplaced += partition.getValue().keys.keySet().stream().map(HexFormat.of()::parseHex)
+                        .filter(key -> Utils.toPositive(Utils.murmur2(key)) % partitions.size() != partition.getKey()).count();
+            }
+            keys.values().forEach(ofKey -> all.update(ofKey.digest()));
+            found.put("keys_sha256", HexFormat.of().formatHex(all.digest()));
+            found.put("misplaced", misplaced);
         }
         return found;
     }
@@ -493,7 +529,9 @@ public final class LabClient {
     }
 
     /** Count and hash of a partition's records, in the order of their offsets. For compacted topics, also the last value of each key. */
-    private static final class PartitionDigest {
+    private final class PartitionDigest {
+        /** With --by-key: a hash of each key's records, in their order. */
+        final TreeMap<String, MessageDigest> keys = new TreeMap<>();
         final MessageDigest digest;
         final boolean compacted;
         final TreeMap<String, String> latest = new TreeMap<>();
@@ -507,7 +545,14 @@ public final class LabClient {
 
         void add(ConsumerRecord<byte[], byte[]> record) throws Exception {
             count++;
-            digest.update(ByteBuffer.allocate(20).putInt(record.partition()).putLong(record.offset()).putLong(record.timestamp()).array());
+            if (options.containsKey("by-key")) {
+                String key = HexFormat.of().formatHex(record.key());
+                keys.putIfAbsent(key, MessageDigest.getInstance("SHA-256"));
+                keys.get(key).update(ByteBuffer.allocate(8).putLong(record.timestamp()).array());
+                keys.get(key).update(record.value());
+            }
+            long offset = options.containsKey("without-offsets") ? 0 : record.offset();
+            digest.update(ByteBuffer.allocate(20).putInt(record.partition()).putLong(offset).putLong(record.timestamp()).array());
             update(record.key());
             update(record.value());
             for (Header header : record.headers()) {

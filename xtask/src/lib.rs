@@ -46,8 +46,13 @@ fn target_dir() -> anyhow::Result<std::path::PathBuf> {
 }
 
 /// Runs the same work on several threads, by default one per processor, until all have ended.
-fn on_threads(threads: Option<std::num::NonZero<usize>>, work: impl Fn() -> anyhow::Result<()> + Sync) -> anyhow::Result<()> {
-    let threads = threads.or(std::thread::available_parallelism().ok()).map_or(1, std::num::NonZero::get);
+fn on_threads(
+    threads: Option<std::num::NonZero<usize>>,
+    work: impl Fn() -> anyhow::Result<()> + Sync,
+) -> anyhow::Result<()> {
+    let threads = threads
+        .or(std::thread::available_parallelism().ok())
+        .map_or(1, std::num::NonZero::get);
     std::thread::scope(|scope| {
         let threads: Vec<_> = (0..threads).map(|_| scope.spawn(&work)).collect();
         let joined = |thread: std::thread::ScopedJoinHandle<'_, anyhow::Result<()>>| {

@@ -133,8 +133,8 @@ const PROGRAMS: &[(&str, &str)] = &[
 ];
 
 /// What building kbo needs besides Rust and a C compiler, because OpenSSL is built from source. `cpan` indicates a
-/// complete Perl.
-pub(crate) const BUILD: &[(&str, &str)] = &[("make", "make"), ("cpan", "perl")];
+/// complete Perl. The configure script of librdkafka insists on a C++ compiler.
+pub(crate) const BUILD: &[(&str, &str)] = &[("make", "make"), ("cpan", "perl"), ("c++", "g++")];
 
 /// Result of a suite.
 enum Ended {

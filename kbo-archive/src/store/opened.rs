@@ -8,7 +8,8 @@ use super::archives::Archives;
 use super::reading::Reading;
 use super::{DirStore, document, reading};
 use crate::error::Error;
-use crate::topics::{Files, Opened, Watch, pass, read_index};
+use crate::seekable::Decoder;
+use crate::topics::{Files, Opened, Watch, pass, pick, read_index};
 
 struct OpenBackup {
     manifest: Manifest,
@@ -54,7 +55,14 @@ impl Opened for OpenBackup {
         files: &mut dyn Files,
         watch: &Watch<'_>,
     ) -> Result<(), Error> {
-        let mut file = self.archives.file(archive).map_err(|why| damaged(archive, &why))?;
-        pass(archive, &mut file, folders, files, watch)
+        let file = || self.archives.file(archive).map_err(|why| damaged(archive, &why));
+        // An archive whose seek table or file list cannot be used may still have the files.
+        if let Some(folders) = folders
+            && let Some(tar) = Decoder::open(file()?, archive).map_err(Error::unread)?
+            && let Ok(mut entries) = self.archives.entries(archive)
+        {
+            return pick(archive, tar, &mut *entries, folders, files, watch);
+        }
+        pass(archive, &mut file()?, folders, files, watch)
     }
 }

@@ -4,7 +4,7 @@
 //! versions of kbo, and whatever carries the list carries the index:
 //!
 //! ```text
-//! archive = zstd(tar) | skippable( list )
+//! archive = zstd(tar), with its seek table | skippable( list )
 //! list    = zstd(lines of files) | skippable( zstd(lines of the index) | length u32 | "kbo topics 1" )
 //! ```
 

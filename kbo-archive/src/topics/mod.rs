@@ -12,6 +12,7 @@ mod index;
 pub mod live;
 mod look;
 mod opened;
+mod pick;
 mod records;
 
 pub use cat::{Chosen, cat};
@@ -23,6 +24,7 @@ pub use records::{Record, records_of};
 pub(crate) use gather::Gatherer;
 pub(crate) use index::frame;
 pub use index::parse as parse_index;
+pub(crate) use pick::pick;
 
 #[cfg(test)]
 mod tests;

@@ -15,6 +15,8 @@ mod restore_by_hand;
 #[cfg(test)]
 mod sample;
 #[cfg(test)]
+mod seeking;
+#[cfg(test)]
 mod staged;
 #[cfg(test)]
 mod store_backup;

@@ -26,7 +26,7 @@ pub(crate) use repository::{CopyArgs, KeyAction, RepositoryAction, RepositoryArg
 pub(crate) use schedule::{InstallArgs, Kind, RemoveArgs, ScheduleAction, ScheduleArgs, ScheduleRoot};
 pub(crate) use setup::{ImportConfigArgs, InitArgs, SshSetupArgs, SurveyArgs};
 pub(crate) use store::{AdoptArgs, ExportArgs, ImportArgs, PinArgs, RotateArgs, UnpinArgs, VerifyArgs};
-pub(crate) use topics::{CatArgs, DiffArgs, Format, Isolation, TopicsArgs};
+pub(crate) use topics::{CatArgs, DiffArgs, Format, Isolation, ReplayArgs, TopicsArgs};
 
 /// Consistent backups of whole Kafka clusters
 #[derive(Debug, Parser)]
@@ -96,6 +96,8 @@ pub(crate) enum Command {
     Cat(CatArgs),
     /// Compare two backups, or a backup with the cluster: topics, settings, offsets, groups, ACLs and users
     Diff(DiffArgs),
+    /// Write the records of a topic from a backup into a running cluster; nothing is stopped
+    Replay(ReplayArgs),
     /// Verify a backup: every archive and every file in it
     Verify(VerifyArgs),
     /// Delete expired backups and explain why the rest are kept

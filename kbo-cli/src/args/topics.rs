@@ -1,6 +1,7 @@
 //! Arguments of commands that look into backups.
 
 use std::ops::Range;
+use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 use jiff::Timestamp;
@@ -98,6 +99,71 @@ impl DiffArgs {
     /// Whether a backup is compared with the cluster.
     pub(crate) fn is_live(&self) -> bool {
         self.second == "live"
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ReplayArgs {
+    /// Backup: latest, latest~N, or an id or its prefix
+    #[arg(value_name = "BACKUP")]
+    pub(crate) backup: String,
+    /// Topic in the backup
+    #[arg(long)]
+    pub(crate) topic: String,
+    /// Topic to write to; it is created if it does not exist [default: the same name]
+    #[arg(long, value_name = "TOPIC")]
+    pub(crate) to: Option<String>,
+    /// Write to the cluster of another kbo.toml
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["bootstrap", "command_config"])]
+    pub(crate) cluster: Option<PathBuf>,
+    /// Write to the cluster with these brokers
+    #[arg(long, value_name = "HOST:PORT", num_args = 1.., value_delimiter = ',', value_parser = address)]
+    pub(crate) bootstrap: Vec<String>,
+    /// Client properties with TLS and SASL for --bootstrap, as for Kafka's own tools
+    #[arg(long, value_name = "FILE", requires = "bootstrap")]
+    pub(crate) command_config: Option<PathBuf>,
+    /// Write only records from this time on, such as 2026-11-22T03:00:00Z
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    pub(crate) since: Option<Timestamp>,
+    /// Write only records before this time
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    pub(crate) until: Option<Timestamp>,
+    /// Write only the records of this partition
+    #[arg(long, value_name = "P")]
+    pub(crate) partition: Option<i32>,
+    /// Spread the records over N partitions by key, as the Java client does
+    #[arg(long, value_name = "N")]
+    pub(crate) partitions: Option<i32>,
+    /// Create the topic with this setting instead of the backup's; NAME= leaves one out
+    #[arg(long, value_name = "NAME=VALUE", value_parser = setting)]
+    pub(crate) set: Vec<(String, String)>,
+    /// Let the topic's consumer groups continue at the records where they were
+    #[arg(long)]
+    pub(crate) groups: bool,
+    /// Refuse a topic that exists, even if it is empty
+    #[arg(long, conflicts_with = "append")]
+    pub(crate) create: bool,
+    /// Add the records to a topic that is not empty
+    #[arg(long)]
+    pub(crate) append: bool,
+    /// Folder for offset maps, by which an interrupted replay continues [default: .kbo/replays in the store]
+    #[arg(long, value_name = "DIR")]
+    pub(crate) maps: Option<PathBuf>,
+}
+
+fn address(text: &str) -> Result<String, String> {
+    match text.rsplit_once(':') {
+        Some((host, port)) if !host.is_empty() && !host.contains('/') && port.parse::<u16>().is_ok() => {
+            Ok(text.to_owned())
+        }
+        _ => Err("write a host and a port, such as kafka-1:9092".to_owned()),
+    }
+}
+
+fn setting(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
+        _ => Err("write a name and a value, such as retention.ms=-1".to_owned()),
     }
 }
 

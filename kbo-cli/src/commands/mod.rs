@@ -22,6 +22,7 @@ mod pin;
 mod power;
 mod previous;
 mod recover;
+mod replay;
 mod repository;
 mod restore;
 mod rotate;
@@ -115,6 +116,8 @@ async fn dispatch(cli: &Cli) -> Ended {
             };
             on(cli, needs, async |c| diff::run(c, args).await).await
         }
+        // It opens the nodes of its target itself.
+        Command::Replay(args) => on(cli, Needs::StoreLong, async |c| replay::run(c, args).await).await,
         Command::Rotate(args) => on(cli, Needs::Store, async |c| rotate::run(c, args).await).await,
         Command::Adopt(args) => on(cli, Needs::Store, async |c| adopt::run(c, &args.cluster_id).await).await,
         Command::Pin(args) => on(cli, Needs::Store, async |c| pin::pin(c, args).await).await,

@@ -161,6 +161,8 @@ pub(super) const ENTRIES: &[Entry] = &[
         &[file("File to read", ""), Ask::Choice("Pin it?", &[("No, let it expire", &[]), ("Yes", &["--pin"])])], Consent::Free),
     entry(Group::Backup, "Copy to the repository", "every backup of the store that is not there yet", &["copy", "--all", "--to", "repository"], &[], Consent::Question),
     entry(Group::Backup, "Check the repository", "everything that the backups need is there", &["repository", "check"], &[], Consent::Free),
+    entry(Group::Backup, "Replay a topic", "its records into the running cluster", &["replay"],
+        &[ANY, option("Topic", "--topic", "", false), option("Into which topic? (optional)", "--to", "", true)], Consent::Question),
 
     entry(Group::Restore, "Restore a backup", "staged, verified, then swapped in", &["restore"], &[ANY, Ask::Part], Consent::AsksItself),
 

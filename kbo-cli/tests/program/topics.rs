@@ -94,3 +94,20 @@ fn what_differs_between_two_backups_is_named() {
     let (code, verdict) = scene.verdict(&["diff", NEWEST, NEWEST]);
     assert!(code == 0 && verdict.contains("hold the same"), "{code} {verdict}");
 }
+
+#[test]
+fn a_replay_that_cannot_work_says_why() {
+    let scene = Scene::of("v2");
+    for (more, expected, why) in [
+        (&["--to", "../x"][..], 2, "cannot be the name of a topic"),
+        (&["--to", "__consumer_offsets"], 2, "Kafka's own"),
+        (&["--partition", "2"], 2, "has no partition 2"),
+        (&["--partitions", "0"], 2, "at least one partition"),
+        (&["--command-config", "/missing"], 2, "/missing"),
+        (&[], 1, "127.0.0.1:1: connection refused"),
+    ] {
+        let replay = ["replay", NEWEST, "--bootstrap", "127.0.0.1:1", "--topic", "orders"];
+        let (code, verdict) = scene.verdict(&[&replay, more].concat());
+        assert!(code == expected && verdict.contains(why), "{more:?}: {code} {verdict}");
+    }
+}

@@ -3,6 +3,7 @@
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
+use crate::ports::entrance::Entrances;
 use crate::ports::listener::ListenerFacts;
 use crate::ports::node::{Named, NodeError};
 
@@ -13,7 +14,7 @@ use crate::ports::node::{Named, NodeError};
 /// Every implementation passes `kbo_testing::conformance::kafka`.
 ///
 /// - **Its own node only.** Each request goes to the listener of this node, so an answer proves that this node serves.
-///   Only [`KafkaQuestion::Topics`] is answered from files.
+///   Only [`KafkaQuestion::Topics`] and [`KafkaQuestion::Entrances`] are answered from files.
 /// - **Not ready is not an error.** If Kafka does not answer, or not completely, the result is [`KafkaAnswer::NotYet`]
 ///   or [`KafkaAnswer::Loading`], with the reason. Errors concern the node: it cannot be reached, or its configuration cannot be read.
 #[async_trait]
@@ -42,6 +43,8 @@ pub enum KafkaQuestion {
     Brokers,
     /// Topics, groups, ACLs and users, from the node's own files. This needs no credentials, and Kafka may be down.
     Topics,
+    /// How a client gets into a broker, from the node's own files.
+    Entrances,
 }
 
 /// The answer to a [`KafkaQuestion`].
@@ -71,6 +74,8 @@ pub enum KafkaAnswer {
     Brokers(Vec<BrokerState>),
     /// What the node holds, as an index that `kbo_archive::topics` reads.
     Topics(String),
+    /// The broker's listeners, with credentials.
+    Entrances(Entrances),
 }
 
 /// A broker as registered in the cluster.

@@ -5,6 +5,7 @@ pub mod container;
 pub mod control;
 pub mod data;
 pub mod decorator;
+pub mod entrance;
 pub mod facts;
 pub mod fence;
 pub mod files;

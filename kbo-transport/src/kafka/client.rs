@@ -10,9 +10,10 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{
-    ApiVersionsRequest, DescribeClusterRequest, DescribeQuorumRequest, MetadataRequest, RequestHeader,
+    ApiKey, ApiVersionsRequest, DescribeClusterRequest, DescribeQuorumRequest, MetadataRequest, RequestHeader,
 };
-use kafka_protocol::protocol::{StrBytes, encode_request_header_into_buffer};
+use kafka_protocol::protocol::{Encodable, StrBytes, encode_request_header_into_buffer};
+use kbo_core::config::Mechanism;
 use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind};
 
 use zeroize::Zeroize;
@@ -109,16 +110,13 @@ pub(crate) struct Try<'a> {
 impl Try<'_> {
     /// Connects, sends the request and interprets the response.
     pub(crate) fn ask(&self, question: KafkaQuestion) -> Result<KafkaAnswer, Trouble> {
-        let mut connection = match self.sasl {
-            Some(sasl) => sasl::log_in(|| self.open(), sasl, self.tls.is_some())?,
-            None => self.open()?,
-        };
+        let mut connection = self.logged_in()?;
         // Must follow the login. Before it, the broker's request handlers are not involved, so an answer would prove
         // nothing about them.
         let apis = connection.api_versions()?;
         match question {
-            // The node answers `Topics` from its files, and never asks for them here.
-            KafkaQuestion::Alive | KafkaQuestion::Topics => Ok(KafkaAnswer::Alive),
+            // The node answers `Topics` and `Entrances` from its files, and never asks for them here.
+            KafkaQuestion::Alive | KafkaQuestion::Topics | KafkaQuestion::Entrances => Ok(KafkaAnswer::Alive),
             KafkaQuestion::Quorum => {
                 let version = common::<DescribeQuorumRequest>(&apis)?;
                 let body = connection.call(version, &messages::describe_quorum_request())?;
@@ -162,6 +160,14 @@ impl Try<'_> {
         }
     }
 
+    /// Connects and logs in.
+    pub(crate) fn logged_in(&self) -> Result<Connection, Trouble> {
+        match self.sasl {
+            Some(sasl) => sasl::log_in(|| self.open(), sasl, self.tls.is_some()),
+            None => self.open(),
+        }
+    }
+
     fn open(&self) -> Result<Connection, Trouble> {
         let left = self
             .deadline
@@ -186,7 +192,11 @@ impl Try<'_> {
             Some((tls, server_name)) => Box::new(tls.handshake(server_name, stream)?),
             None => Box::new(stream),
         };
-        Ok(Connection { stream, correlation: 0 })
+        Ok(Connection {
+            stream,
+            correlation: 0,
+            mechanism: None,
+        })
     }
 }
 
@@ -233,6 +243,8 @@ impl<T: Read + Write> ReadWrite for T {}
 pub(crate) struct Connection {
     stream: Box<dyn ReadWrite>,
     correlation: i32,
+    /// The SASL mechanism with which it has logged in.
+    pub(crate) mechanism: Option<Mechanism>,
 }
 
 impl Connection {
@@ -257,11 +269,28 @@ impl Connection {
 
     /// Like [`Self::call`], with a limit of `most` bytes for the response.
     pub(crate) fn call_for<R: Ask>(&mut self, most: u32, version: i16, request: &R) -> Result<Vec<u8>, Trouble> {
+        let response = self.exchange(most, R::API, version, request)?;
+        self.body(R::tagged_response_header(version), response)
+    }
+
+    /// Like [`Self::call`], for a request whose version is not negotiated.
+    pub(crate) fn call_fixed(
+        &mut self,
+        api: ApiKey,
+        version: i16,
+        request: &impl Encodable,
+    ) -> Result<Vec<u8>, Trouble> {
+        let response = self.exchange(MAX_FRAME, api, version, request)?;
+        self.body(api.response_header_version(version) > 0, response)
+    }
+
+    /// Sends a request and returns the response with its header.
+    fn exchange(&mut self, most: u32, api: ApiKey, version: i16, request: &impl Encodable) -> Result<Vec<u8>, Trouble> {
         self.correlation += 1;
-        let mut frame = self.frame(version, request).map_err(|error| {
+        let mut frame = self.frame(api, version, request).map_err(|error| {
             Trouble::Failed(NodeError::new(
                 NodeErrorKind::State,
-                format!("{:?} cannot be written: {error}", R::API),
+                format!("{api:?} cannot be written: {error}"),
             ))
         })?;
         let when = "after the request";
@@ -293,12 +322,12 @@ impl Connection {
                 "closed the connection in the middle of its answer".to_owned(),
             ));
         }
-        self.body::<R>(version, response)
+        Ok(response)
     }
 
-    fn frame<R: Ask>(&self, version: i16, request: &R) -> Result<BytesMut, String> {
+    fn frame(&self, api: ApiKey, version: i16, request: &impl Encodable) -> Result<BytesMut, String> {
         let header = RequestHeader::default()
-            .with_request_api_key(R::API as i16)
+            .with_request_api_key(api as i16)
             .with_request_api_version(version)
             .with_correlation_id(self.correlation)
             .with_client_id(Some(StrBytes::from_static_str("kbo")));
@@ -312,8 +341,7 @@ impl Connection {
     }
 
     /// Checks that the response belongs to the request, and removes its header.
-    fn body<R: Ask>(&self, version: i16, mut response: Vec<u8>) -> Result<Vec<u8>, Trouble> {
-        let flexible = R::tagged_response_header(version);
+    fn body(&self, flexible: bool, mut response: Vec<u8>) -> Result<Vec<u8>, Trouble> {
         let mut header = Reader::new(&response, flexible);
         if header.i32()? != self.correlation {
             return Err(Trouble::wrong("its answer belongs to another request"));

@@ -76,7 +76,7 @@ pub(crate) fn choose(
 ) -> Result<Target, NodeError> {
     let (endpoint, protocol) = match side {
         Side::Controller => controller_listener(config)?,
-        Side::Broker => broker_listener(config, credentials)?,
+        Side::Broker => broker_listeners(config, credentials)?[0],
     };
     credentials.suffice(config, &endpoint.name, protocol)?;
     let advertised = advertised(config, endpoint, side);
@@ -109,12 +109,14 @@ fn controller_listener(config: &NodeKafkaConfig) -> Result<(&Endpoint, Protocol)
     }
 }
 
+/// The listeners of a broker: at least one, the best first.
+///
 /// Prefers, in this order: listeners that kbo can use; the protocol of the client properties; PLAINTEXT before SSL
 /// before SASL, because less can fail; and all interfaces before the loopback interface.
-fn broker_listener<'a>(
+pub(super) fn broker_listeners<'a>(
     config: &'a NodeKafkaConfig,
     credentials: &Credentials,
-) -> Result<(&'a Endpoint, Protocol), NodeError> {
+) -> Result<Vec<(&'a Endpoint, Protocol)>, NodeError> {
     if !config.is_broker {
         return Err(state("the node is not a broker (process.roles)".to_owned()));
     }
@@ -138,14 +140,14 @@ fn broker_listener<'a>(
         (!suffices, !meant, *protocol, endpoint.is_loopback())
     });
     match usable.first() {
-        Some(&choice) => Ok(choice),
+        Some(_) => Ok(usable),
         None if unusable.is_empty() => Err(state("the broker has no listener except the controllers'".to_owned())),
         None => Err(unspeakable(&unusable)),
     }
 }
 
 /// The listener's security protocol. The error is the name of an unsupported one.
-fn protocol_of(config: &NodeKafkaConfig, listener: &str) -> Result<Protocol, String> {
+pub(super) fn protocol_of(config: &NodeKafkaConfig, listener: &str) -> Result<Protocol, String> {
     match protocol_name(config, listener) {
         "PLAINTEXT" => Ok(Protocol::Plaintext),
         "SSL" => Ok(Protocol::Ssl),

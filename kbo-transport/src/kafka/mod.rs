@@ -5,6 +5,8 @@
 //!
 //! It runs on the node (in the agent). [`NodeKafkaConfig`] says what the node's Kafka listens on, [`Credentials`] what lets kbo in, and
 //! [`Prober`] asks: one bounded try at a time. When to ask again is the caller's to decide.
+//!
+//! Only [`remote`] runs on the central machine: it is the client with which records are replayed.
 
 mod client;
 mod config;
@@ -20,6 +22,7 @@ mod prober;
 mod properties;
 mod provider;
 mod quorum;
+pub mod remote;
 mod sasl;
 mod sources;
 mod surroundings;

@@ -99,9 +99,11 @@ impl Prober {
     pub async fn ask(&self, question: KafkaQuestion) -> Result<KafkaAnswer, NodeError> {
         let side = match question {
             KafkaQuestion::Quorum => Side::Controller,
-            KafkaQuestion::Alive | KafkaQuestion::Partitions | KafkaQuestion::Brokers | KafkaQuestion::Topics => {
-                Side::Broker
-            }
+            KafkaQuestion::Alive
+            | KafkaQuestion::Partitions
+            | KafkaQuestion::Brokers
+            | KafkaQuestion::Topics
+            | KafkaQuestion::Entrances => Side::Broker,
         };
         let (mut target, login, tls) = self.prepare(side).await?;
         self.put_remembered_first(side, &mut target);

@@ -274,6 +274,13 @@ fn private_key(pem: &Secret, password: Option<&Secret>) -> Result<PKey<Private>,
     }
 }
 
+/// A private key as PEM, without its encryption.
+pub(super) fn decrypted(pem: &Secret, password: Option<&Secret>) -> Result<Secret, NodeError> {
+    let plain = private_key(pem, password)?.private_key_to_pem_pkcs8();
+    let plain = plain.map_err(|e| unusable("the client key for Kafka", &e))?;
+    Ok(Secret::new(String::from_utf8(plain).unwrap_or_default()))
+}
+
 fn wrong(message: String) -> NodeError {
     NodeError::new(NodeErrorKind::State, message)
 }

@@ -4,8 +4,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use kbo_archive::topics;
+use kbo_archive::{facts, topics};
 use kbo_core::inventory::Dataset;
+use kbo_core::ports::entrance::Entrances;
 use kbo_core::ports::node::{
     ContainerState, KafkaAnswer, KafkaQuestion, ListenerFacts, Mount, NodeContainer as _, NodeError, NodeKafka,
     QuorumSetup,
@@ -14,7 +15,7 @@ use kbo_core::ports::node::{
 use super::engine::Inspected;
 use super::{LocalNode, blocking};
 use crate::kafka::{
-    Addresses, Credentials, Lent, NodeKafkaConfig, Prober, Process, Surroundings, Timeouts, version_in,
+    Addresses, Credentials, Lent, NodeKafkaConfig, Prober, Process, Surroundings, Timeouts, remote, version_in,
 };
 
 /// Maximum number of passes to fetch missing files. A script may refer to a file, and that file to one of a config
@@ -106,6 +107,20 @@ impl LocalNode {
         Ok((config?, addresses, around))
     }
 
+    async fn entrances(&self) -> Result<Entrances, NodeError> {
+        let (config, addresses, surroundings) = self.kafka_now().await?;
+        let (access, dirs) = (self.spec.kafka.clone(), self.spec.dirs_of(&[Dataset::Data]));
+        blocking(move || {
+            let cluster_id = dirs.iter().find_map(|dir| facts::meta_properties(dir)?.cluster_id);
+            let listeners = remote::of_broker(&config, &addresses, &Credentials::gather(access, surroundings)?);
+            listeners.map(|listeners| Entrances {
+                cluster_id: cluster_id.map(|id| id.to_string()),
+                listeners,
+            })
+        })
+        .await
+    }
+
     /// Creates a prober for the current configuration.
     pub(super) async fn prober(&self) -> Result<Prober, NodeError> {
         let (config, addresses, surroundings) = self.kafka_now().await?;
@@ -124,6 +139,9 @@ impl NodeKafka for LocalNode {
             return blocking(move || topics::live::gather(&dirs))
                 .await
                 .map(KafkaAnswer::Topics);
+        }
+        if question == KafkaQuestion::Entrances {
+            return self.entrances().await.map(KafkaAnswer::Entrances);
         }
         match (question, self.prober().await?.ask(question).await?) {
             (KafkaQuestion::Alive, KafkaAnswer::NotYet(why)) => Ok(self.starting(why).await),

@@ -8,6 +8,7 @@ mod files;
 mod instant;
 mod kbo;
 mod memory;
+mod records;
 mod repository;
 mod ssh;
 mod table;
@@ -46,6 +47,9 @@ pub struct Args {
     /// Only measure instant backups: how long they freeze a cluster, and how long a restore takes
     #[arg(long, conflicts_with_all = ["local", "brokers"])]
     instant: bool,
+    /// Only measure `kbo cat` and `kbo replay`, in Docker, with the last size of --gb
+    #[arg(long, conflicts_with_all = ["local", "brokers", "instant"])]
+    records: bool,
     /// Only run the benchmarks that need no cluster: archive, verify and unpack on this machine
     #[arg(long)]
     local: bool,
@@ -69,6 +73,11 @@ pub fn run(args: &Args) -> Result<ExitCode> {
     let mut table = Table::new()?;
     if !args.brokers.is_empty() {
         windows::by_size(&mut table, &args.brokers, args.pairs)?;
+        crate::print(&table.to_string());
+        return Ok(ExitCode::SUCCESS);
+    }
+    if args.records {
+        records::alone(&mut table, *args.gb.last().context("--gb needs a number")?, args.pairs)?;
         crate::print(&table.to_string());
         return Ok(ExitCode::SUCCESS);
     }
@@ -133,6 +142,7 @@ fn cluster(args: &Args, table: &mut Table) -> Result<()> {
         windows::backup(&kbo, table, &what, args.pairs, 1.05)?;
         if Some(*gb) == last {
             ssh::measure(&lab, &kbo, table, &what)?;
+            records::measure(&lab, &kbo, table, &what, args.pairs)?;
         }
         windows::restore(&kbo, table, &what, args.pairs)?;
         memory::record(&kbo, table, &what);

@@ -24,6 +24,7 @@ mod one_engine;
 mod power;
 mod quorum;
 mod refusal;
+mod replay;
 mod repository;
 mod restore;
 pub(crate) mod retention;
@@ -81,6 +82,7 @@ fn cases(kind: Kind) -> Vec<Case> {
             instant::CASES,
             by_hand::CASES,
             topics::CASES,
+            replay::CASES,
             restore::CASES,
             repository::SSH_CASES,
             store::CASES,
@@ -112,6 +114,7 @@ fn cases(kind: Kind) -> Vec<Case> {
             stores::CASES,
             repository::CASES,
             topics::CASES,
+            replay::CASES,
             containers::CASES,
             quorum::CASES,
             combined::CASES,

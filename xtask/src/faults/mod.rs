@@ -238,7 +238,10 @@ fn befall(stage: &mut Stage, cell: &Cell) -> Result<(Before, Seen)> {
         None => stage.kbo.clone(),
     };
     (cell.fault.prepare)(stage)?;
-    let run = cell.phase.reach(stage, &kbo).inspect_err(|_| drop((cell.fault.lift)(stage)))?;
+    let run = cell
+        .phase
+        .reach(stage, &kbo)
+        .inspect_err(|_| drop((cell.fault.lift)(stage)))?;
     let hold = |name: &str| match cell.fault.held {
         true => run.signal(name),
         false => Ok(()),

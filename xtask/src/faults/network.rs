@@ -23,7 +23,10 @@ fn node(stage: &Stage) -> Result<&Node> {
 }
 
 fn named<'l>(lab: &'l Lab, name: &str) -> Result<&'l Node> {
-    lab.nodes().iter().find(|node| node.name == name).context("no such node")
+    lab.nodes()
+        .iter()
+        .find(|node| node.name == name)
+        .context("no such node")
 }
 
 /// Returns the name of the network interface on this machine that leads to the node.
@@ -136,7 +139,10 @@ pub(super) fn proxy(lab: &Lab, name: &str) -> Result<Proxy> {
 /// Inserts (`-I`) or deletes (`-D`) the rules that lead through the proxy.
 fn detour(stage: &Stage, verb: &str) -> Result<()> {
     let ip = &node(stage)?.ip;
-    for (port, to) in [(22, format!("127.0.0.1:{}", stage.proxy.port)), (BACK_DOOR, format!("{ip}:22"))] {
+    for (port, to) in [
+        (22, format!("127.0.0.1:{}", stage.proxy.port)),
+        (BACK_DOOR, format!("{ip}:22")),
+    ] {
         let rule = format!("iptables -t nat {verb} OUTPUT -p tcp -d {ip} --dport {port} -j DNAT --to-destination {to}");
         system(&rule.split(' ').collect::<Vec<_>>())?;
     }

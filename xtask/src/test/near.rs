@@ -17,6 +17,7 @@ use crate::{lab, say, tidy};
 /// cases of the longest path that it begins with.
 const CASES: &[(&str, &[&str])] = &[
     ("kbo/", &["examples_of_the_library"]),
+    ("kbo/src/replay/", &["replayed_topics"]),
     ("kbo-archive/src/", &["tar_zstd_and_sha256sum", "a_backup_under_load"]),
     ("kbo-archive/src/snapshot/fence.rs", &["an_instant_backup"]),
     (
@@ -64,6 +65,7 @@ const CASES: &[(&str, &[&str])] = &[
     ("kbo-repository/src/", &["backups_into_a_repository"]),
     ("kbo-transport/src/docker/", &["through_the_engine"]),
     ("kbo-transport/src/kafka/", &["every_mechanism"]),
+    ("kbo-transport/src/kafka/remote/", &["replayed_topics"]),
     (
         "kbo-transport/src/local/",
         &["removed_containers", "a_stopped_node_stays_stopped"],

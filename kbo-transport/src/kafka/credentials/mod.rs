@@ -39,7 +39,7 @@ pub struct Credentials {
 }
 
 /// The credentials for one listener.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Login {
     /// Settings for TLS.
     pub(crate) tls: Option<KafkaAccess>,

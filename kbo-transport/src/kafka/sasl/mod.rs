@@ -57,7 +57,7 @@ impl Sasl {
     }
 
     /// The mechanisms that may be used on a listener.
-    fn suitable(&self, is_encrypted: bool) -> Vec<Mechanism> {
+    pub(super) fn suitable(&self, is_encrypted: bool) -> Vec<Mechanism> {
         let plain = is_encrypted || self.plain_in_clear;
         let suits = |mechanism: &&Mechanism| **mechanism != Mechanism::Plain || plain;
         self.mechanisms.iter().filter(suits).copied().collect()
@@ -120,7 +120,10 @@ pub(crate) fn log_in(
             other => other,
         };
         match converse(&mut connection, mechanism, sasl) {
-            Ok(()) => return Ok(connection),
+            Ok(()) => {
+                connection.mechanism = Some(mechanism);
+                return Ok(connection);
+            }
             Err(Denied::Other(trouble)) => return Err(whose(trouble)),
             Err(Denied::Credentials(trouble)) => denied = Some(whose(trouble)),
         }

@@ -1,0 +1,126 @@
+//! `kbo replay`
+
+use kbo::replay::{Existing, Reached, Replay, ReplayEvent, Replayed, Target};
+
+use super::topics::seen;
+use super::{Context, Ended, Error};
+use crate::answer::Answer;
+use crate::args::ReplayArgs;
+use crate::{interrupt, open, output};
+
+pub(super) async fn run(context: &Context, args: &ReplayArgs) -> Ended {
+    interrupt::note_no_undo();
+    let seen = context
+        .cluster
+        .unless_interrupted(seen(context, &args.backup))
+        .await??;
+    seen.topic(&args.topic)?;
+    let replay = request(args);
+    let replicas = replay.check(&seen.picture)?.replicas();
+    let bytes = replicas
+        .filter(|replica| replay.reads(replica.partition))
+        .map(|replica| replica.bytes)
+        .sum();
+    let target = target(context, args).await?;
+
+    let progress = context.progress.clone();
+    let task = progress.task(format!("replaying {} of {}", args.topic, seen.id), bytes);
+    let watch = move |event: ReplayEvent<'_>| match event {
+        ReplayEvent::Read { partition, bytes } => progress.moved(&partition.to_string(), bytes),
+        ReplayEvent::Warning(text) => output::error_line(&format!("warning: {text}")),
+    };
+    let replayed = context
+        .cluster
+        .replay(seen.backup, seen.picture, replay, target, watch)
+        .await?;
+    drop(task);
+
+    if !context.global.json && (!context.global.quiet || replayed.failure.is_some()) {
+        show(&replayed);
+    }
+    for text in &replayed.attention {
+        output::error_line(&format!("needs attention: {text}"));
+    }
+    let mut answer = Answer::new(replayed.outcome(), &replayed).lifted();
+    if let Some(failure) = &replayed.failure {
+        let first = failure
+            .hint
+            .as_ref()
+            .map(|hint| format!("{hint}; then "))
+            .unwrap_or_default();
+        let hint = format!(
+            "{first}run the same command again with backup {}: it writes only what is missing",
+            seen.id
+        );
+        output::error_line(&format!("hint: {hint}"));
+        answer = answer.with("hint", &hint);
+    }
+    Ok(answer
+        .about(Some(&seen.id))
+        .verdict(replayed.verdict())
+        .warnings(replayed.warnings))
+}
+
+fn request(args: &ReplayArgs) -> Replay {
+    Replay {
+        topic: args.topic.clone(),
+        to: args.to.clone(),
+        partition: args.partition,
+        since: args.since,
+        until: args.until,
+        partitions: args.partitions,
+        settings: args.set.iter().cloned().collect(),
+        groups: args.groups,
+        existing: match (args.create, args.append) {
+            (true, _) => Existing::Refuse,
+            (_, true) => Existing::Append,
+            _ => Existing::IfEmpty,
+        },
+        maps: args.maps.clone(),
+    }
+}
+
+async fn target(context: &Context, args: &ReplayArgs) -> Result<Target, Error> {
+    let cancel = context.cluster.cancel().clone();
+    if !args.bootstrap.is_empty() {
+        return Target::at(args.bootstrap.clone(), args.command_config.clone(), cancel).await;
+    }
+    let config = match &args.cluster {
+        // The variables of this shell are meant for the first cluster.
+        Some(file) => kbo::config::load_for(file, std::env::home_dir().as_deref())?,
+        None => context.config().clone(),
+    };
+    Target::of(
+        &open::kbo(config, &context.global, &context.progress, cancel)
+            .open()
+            .await?,
+    )
+    .await
+}
+
+fn show(replayed: &Replayed) {
+    let head = ["PARTITION", "RECORDS", "NEW OFFSETS", "LAST RECORD, IN THE BACKUP"]
+        .map(str::to_owned)
+        .to_vec();
+    let row = |reached: &Reached| {
+        vec![
+            format!("{}-{}", replayed.topic, reached.partition),
+            reached.records.to_string(),
+            format!("{}..{}", reached.start, reached.end),
+            reached.last.map_or_else(
+                || "-".to_owned(),
+                |(partition, offset)| format!("partition {partition}, offset {offset}"),
+            ),
+        ]
+    };
+    let rows = std::iter::once(head).chain(replayed.partitions.iter().map(row));
+    output::table(&rows.collect::<Vec<_>>(), &[1]);
+    for (group, offsets) in &replayed.groups {
+        let offsets: Vec<String> = offsets
+            .iter()
+            .map(|(partition, offset)| format!("{partition}:{offset}"))
+            .collect();
+        output::line(&format!("group {group} continues at {}", offsets.join(" ")));
+    }
+    output::line(&format!("offset map: {}", replayed.map.display()));
+}

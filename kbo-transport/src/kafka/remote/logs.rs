@@ -1,0 +1,113 @@
+//! Where partitions begin and end, and what is in them.
+
+use std::collections::BTreeMap;
+
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kafka_protocol::messages::{ApiKey, BrokerId, FetchRequest, ListOffsetsRequest};
+use kbo_core::ports::node::NodeError;
+
+use super::{Remote, Trouble, accepted, only, partitions, topic_name};
+
+/// Kafka's `DEBUGGING_REPLICA_ID`. It is told the end of the log, a consumer only the high watermark.
+const DEBUGGER: BrokerId = BrokerId(-2);
+
+/// One end of a partition, with its number in a ListOffsets request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Edge {
+    /// The first offset.
+    Start = -2,
+    /// One after the last offset, including records that are not replicated yet.
+    End = -1,
+}
+
+impl Remote {
+    /// An offset of each partition, in their order.
+    ///
+    /// # Errors
+    /// Fails if Kafka refuses, or a leader does not answer.
+    pub fn offsets(&self, topic: &str, edge: Edge) -> Result<Vec<i64>, NodeError> {
+        self.patiently(&format!("read the offsets of topic {topic}"), || {
+            let leaders = self.known(topic)?.leaders;
+            let mut led: BTreeMap<String, Vec<ListOffsetsPartition>> = BTreeMap::new();
+            for (partition, leader) in &leaders {
+                let asked = ListOffsetsPartition::default().with_partition_index(*partition);
+                led.entry(leader.clone())
+                    .or_default()
+                    .push(asked.with_timestamp(edge as i64));
+            }
+            let mut offsets = BTreeMap::new();
+            for (leader, asked) in led {
+                let asked = ListOffsetsTopic::default()
+                    .with_name(topic_name(topic))
+                    .with_partitions(asked);
+                let request = ListOffsetsRequest::default()
+                    .with_replica_id(DEBUGGER)
+                    .with_topics(vec![asked]);
+                self.call(&[leader], ApiKey::ListOffsets, 3, &request, |r| {
+                    for (partition, code, _time, offset) in
+                        partitions(r, |r| Ok((r.i32()?, r.i16()?, r.i64()?, r.i64()?)))?
+                    {
+                        accepted("ListOffsets", code, None)?;
+                        offsets.insert(partition, offset);
+                    }
+                    Ok(())
+                })?;
+            }
+            // A former leader would have answered too.
+            match !leaders.is_empty() && offsets.keys().eq(leaders.keys()) && self.known(topic)?.leaders == leaders {
+                true => Ok(offsets.into_values().collect()),
+                false => Err(Trouble::NotYet("its leaders are changing".to_owned())),
+            }
+        })
+    }
+
+    /// Whole record batches from `offset` on: at least one, and about `bytes` at most. Returns them with the offset that follows.
+    ///
+    /// # Errors
+    /// Fails if Kafka refuses, or has no such batch within two minutes.
+    pub fn fetch(&self, topic: &str, partition: i32, offset: i64, bytes: i32) -> Result<(Vec<u8>, i64), NodeError> {
+        let asked = FetchPartition::default()
+            .with_partition(partition)
+            .with_fetch_offset(offset)
+            .with_partition_max_bytes(bytes);
+        let asked = FetchTopic::default()
+            .with_topic(topic_name(topic))
+            .with_partitions(vec![asked]);
+        let request = FetchRequest::default().with_topics(vec![asked]);
+        self.patiently(&format!("read {topic}-{partition} at offset {offset}"), || {
+            let leader = self.known(topic)?.leaders.remove(&partition);
+            self.call(leader.as_slice(), ApiKey::Fetch, 10, &request, |r| {
+                let (code, _session) = (r.i16()?, r.i32()?);
+                accepted("Fetch", code, None)?;
+                let (code, batches) = only(partitions(r, |r| {
+                    let (_partition, code) = (r.i32()?, r.i16()?);
+                    // The high watermark, the last stable offset and the start; then the aborted transactions.
+                    r.skip(24)?;
+                    r.list(|r| r.skip(16))?;
+                    Ok((code, r.bytes()?))
+                })?)?;
+                accepted("Fetch", code, None)?;
+                let (mut length, mut next) = (0, offset);
+                while let Some((size, end)) = first_batch(&batches[length..]) {
+                    (length, next) = (length + size, end);
+                }
+                match next > offset {
+                    true => Ok((batches[..length].to_vec(), next)),
+                    false => Err(Trouble::NotYet("the records are not replicated".to_owned())),
+                }
+            })
+        })
+    }
+}
+
+/// The size of the first batch and the offset that follows it; `None` if it is cut off, as the last one of a response may be.
+fn first_batch(bytes: &[u8]) -> Option<(usize, i64)> {
+    let number = |at: usize| Some(u32::from_be_bytes(*bytes.get(at..)?.first_chunk()?));
+    let (base, size, last) = (
+        i64::from_be_bytes(*bytes.first_chunk()?),
+        12 + number(8)? as usize,
+        number(23)?,
+    );
+    (size <= bytes.len()).then_some((size, base.saturating_add(i64::from(last) + 1)))
+}

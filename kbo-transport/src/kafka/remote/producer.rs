@@ -1,0 +1,217 @@
+//! Writes records with librdkafka's idempotent producer.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use kbo_archive::topics::Record;
+use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use kbo_core::topics::Codec;
+use rdkafka::config::RDKafkaLogLevel;
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::message::{DeliveryResult, Header, OwnedHeaders};
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _, ProducerContext};
+use rdkafka::{ClientConfig, ClientContext, Message};
+
+use super::{PATIENCE, Remote};
+
+/// Writes to one topic. It queues whatever it is given, so its caller has to limit what is under way. Dropping it discards the queue.
+pub struct Producer {
+    inner: BaseProducer<Reports>,
+    topic: String,
+}
+
+/// What became of a record.
+#[derive(Debug)]
+pub struct Delivery {
+    /// The number that it was sent with.
+    pub number: usize,
+    /// Its partition.
+    pub partition: i32,
+    /// Its offset, once all replicas in sync have it. After an error it may have been written or not.
+    pub offset: Result<i64, NodeError>,
+}
+
+impl Remote {
+    /// Starts a producer. A batch has at most `batch` bytes before compression, unless a single record is larger. gzip and zstd are not
+    /// built in: LZ4 takes their place.
+    ///
+    /// # Errors
+    /// Fails if librdkafka cannot use the credentials.
+    pub fn producer(&self, topic: &str, codec: Codec, batch: i64) -> Result<Producer, NodeError> {
+        let codec = match codec {
+            Codec::Gzip | Codec::Zstd => Codec::Lz4,
+            built_in => built_in,
+        };
+        let mut config = self.login();
+        config
+            .set("bootstrap.servers", self.brokers.join(","))
+            .set("client.id", "kbo")
+            .set("enable.idempotence", "true")
+            // Otherwise it would go on behind a batch that has failed.
+            .set("enable.gapless.guarantee", "true")
+            .set("allow.auto.create.topics", "false")
+            .set("enable.metrics.push", "false")
+            .set("socket.nagle.disable", "true")
+            .set("compression.type", codec.as_str())
+            .set("batch.size", batch.to_string())
+            // The broker decides what is too large, after compression.
+            .set("message.max.bytes", "1000000000")
+            .set("queue.buffering.max.messages", "10000000")
+            .set("message.timeout.ms", PATIENCE.as_millis().to_string());
+        let inner = config.create_with_context(Reports::default()).map_err(|error| {
+            let why = match error {
+                // Its text would quote the value, which may be a secret.
+                KafkaError::ClientConfig(_, _, key, _) => format!("librdkafka does not accept {key}"),
+                error => error.to_string(),
+            };
+            NodeError::new(NodeErrorKind::State, format!("cannot start the producer: {why}"))
+        })?;
+        Ok(Producer {
+            inner,
+            topic: topic.to_owned(),
+        })
+    }
+
+    fn login(&self) -> ClientConfig {
+        let mut config = ClientConfig::new();
+        let mut protocol = "plaintext".to_owned();
+        if let Some(trust) = &self.entrance.tls {
+            protocol = "ssl".to_owned();
+            config.set(
+                "ssl.endpoint.identification.algorithm",
+                if trust.verify_hostname { "https" } else { "none" },
+            );
+            match &trust.authorities {
+                Some(pem) => config.set("ssl.ca.pem", pem),
+                None => config.set(
+                    "ssl.ca.location",
+                    std::env::var("SSL_CERT_FILE").as_deref().unwrap_or("probe"),
+                ),
+            };
+            if let Some(own) = &trust.identity {
+                config
+                    .set("ssl.certificate.pem", &own.chain)
+                    .set("ssl.key.pem", own.key.expose());
+            }
+        }
+        if let Some(user) = &self.entrance.sasl {
+            protocol.insert_str(0, "sasl_");
+            config
+                .set("sasl.username", &user.name)
+                .set("sasl.password", user.password.expose());
+            if let Some(mechanism) = user.mechanisms.first() {
+                config.set("sasl.mechanism", mechanism.name());
+            }
+        }
+        config.set("security.protocol", protocol);
+        config
+    }
+}
+
+impl Producer {
+    /// The timestamp with which a record is written. librdkafka would replace 0 by the current time, so that becomes 1 ms.
+    pub fn timestamp(record: &Record<'_>) -> Option<i64> {
+        record.timestamp.map(|time| time.max(1))
+    }
+
+    /// Queues a record.
+    ///
+    /// # Errors
+    /// Fails if an earlier record has failed, or the name of a header is not UTF-8.
+    pub fn send(&self, partition: i32, record: &Record<'_>, number: usize) -> Result<(), NodeError> {
+        let mut headers = None;
+        for &(name, value) in &record.headers {
+            let key = std::str::from_utf8(name).map_err(|_| {
+                NodeError::new(
+                    NodeErrorKind::State,
+                    "the name of a header is not UTF-8, which Kafka requires",
+                )
+            })?;
+            let earlier = headers.unwrap_or_else(|| OwnedHeaders::new_with_capacity(record.headers.len()));
+            headers = Some(earlier.insert(Header { key, value }));
+        }
+        let queued = self.inner.send(BaseRecord {
+            topic: &self.topic,
+            partition: Some(partition),
+            payload: record.value,
+            key: record.key,
+            timestamp: Some(Self::timestamp(record).unwrap_or(-1)),
+            headers,
+            delivery_opaque: number,
+        });
+        queued.map_err(|(error, _)| self.explained(&error))
+    }
+
+    /// What became of the records of one batch, if there is news. Does not wait.
+    pub fn deliveries(&self) -> impl ExactSizeIterator<Item = Delivery> {
+        self.inner.poll(Duration::ZERO);
+        let reports = std::mem::take(&mut *lock(&self.inner.context().deliveries));
+        reports.into_iter().map(|(number, partition, offset)| Delivery {
+            number,
+            partition,
+            offset: offset.map_err(|error| self.explained(&error)),
+        })
+    }
+
+    fn explained(&self, error: &KafkaError) -> NodeError {
+        let code = error.rdkafka_error_code();
+        let mut text = code.map_or_else(|| error.to_string(), |code| code.to_string());
+        let hint = match code {
+            Some(RDKafkaErrorCode::MessageSizeTooLarge) => "raise max.message.bytes of the topic",
+            Some(RDKafkaErrorCode::InvalidTimestamp) => {
+                "raise message.timestamp.before.max.ms or message.timestamp.after.max.ms of the topic"
+            }
+            Some(RDKafkaErrorCode::InvalidRecord) => {
+                "a compacted topic takes no record without a key: check its cleanup.policy"
+            }
+            Some(RDKafkaErrorCode::TopicAuthorizationFailed) => "give the principal WRITE on the topic",
+            _ => {
+                let fatal = self.inner.client().fatal_error().map(|(_, why)| why);
+                if let Some(why) = fatal.or_else(|| lock(&self.inner.context().complaint).clone()) {
+                    text = format!("{text}: {why}");
+                }
+                "check that the brokers run, and that as many replicas are in sync as min.insync.replicas requires"
+            }
+        };
+        NodeError::new(NodeErrorKind::State, text).hint(hint)
+    }
+}
+
+/// The number of a record, its partition and its offset.
+type Report = (usize, i32, Result<i64, KafkaError>);
+
+/// Collects what librdkafka reports while it is polled.
+#[derive(Default)]
+struct Reports {
+    deliveries: Mutex<Vec<Report>>,
+    /// The last trouble with a connection, which explains a timeout.
+    complaint: Mutex<Option<String>>,
+}
+
+impl ClientContext for Reports {
+    fn log(&self, _: RDKafkaLogLevel, facility: &str, message: &str) {
+        tracing::debug!("librdkafka: {facility}: {message}");
+    }
+
+    fn error(&self, error: KafkaError, reason: &str) {
+        tracing::debug!("librdkafka: {reason}");
+        if error.rdkafka_error_code() != Some(RDKafkaErrorCode::AllBrokersDown) {
+            *lock(&self.complaint) = Some(reason.to_owned());
+        }
+    }
+}
+
+impl ProducerContext for Reports {
+    type DeliveryOpaque = usize;
+
+    fn delivery(&self, result: &DeliveryResult<'_>, number: usize) {
+        lock(&self.deliveries).push(match result {
+            Ok(message) => (number, message.partition(), Ok(message.offset())),
+            Err((error, message)) => (number, message.partition(), Err(error.clone())),
+        });
+    }
+}
+
+fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
+    shared.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,270 @@
+//! Writes the records of a topic from a backup into a running cluster. Nothing is stopped.
+//!
+//! Order, keys, values, headers and timestamps stay as they are, offsets do not. An offset map on this machine tells where each record
+//! went. It translates the offsets of groups, and lets the same replay continue after an interruption.
+//!
+//! ```no_run
+//! use kbo::kbo_archive::topics::{Watch, look};
+//! use kbo::replay::{Replay, Target};
+//!
+//! # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
+//! let backup = cluster.look_into(&cluster.find("latest", kbo::Wanted::Whole).await?.id).await?;
+//! let picture = look(&*backup, &Watch { progress: &|_, _| {}, cancel: &|| false })?;
+//! let replay = Replay { topic: "orders".into(), to: Some("orders-again".into()), ..Replay::default() };
+//! let replayed = cluster.replay(backup, picture, replay, Target::of(&cluster).await?, |_| {}).await?;
+//! println!("{}", replayed.verdict());
+//! # Ok(()) }
+//! ```
+
+mod groups;
+mod map;
+mod run;
+mod sending;
+mod tail;
+mod target;
+#[cfg(test)]
+mod tests;
+mod topic;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use jiff::Timestamp;
+use kbo_archive::topics::Opened;
+use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use kbo_core::report::Outcome;
+use kbo_core::topics::{Picture, Topic, is_internal};
+use serde::Serialize;
+
+use self::run::Run;
+pub use self::target::Target;
+use crate::{Cluster, Error};
+
+/// Which records to write, and where.
+#[derive(Debug, Clone, Default)]
+pub struct Replay {
+    /// The topic in the backup.
+    pub topic: String,
+    /// The topic to write to; `None` for the same name. It is created if it does not exist.
+    pub to: Option<String>,
+    /// Only this partition.
+    pub partition: Option<i32>,
+    /// Only records from this time on.
+    pub since: Option<Timestamp>,
+    /// Only records before this time.
+    pub until: Option<Timestamp>,
+    /// Spread the records over so many partitions by their keys. Otherwise each keeps its partition.
+    pub partitions: Option<i32>,
+    /// Settings of a new topic that differ from those in the backup. An empty value stands for the cluster's default.
+    pub settings: BTreeMap<String, String>,
+    /// Whether to translate and commit the offsets of consumer groups.
+    pub groups: bool,
+    /// What to do if the topic exists.
+    pub existing: Existing,
+    /// The folder for offset maps; `None` for `.kbo/replays` in the store.
+    pub maps: Option<PathBuf>,
+}
+
+/// What a replay does with a topic that exists. An interrupted replay continues in any case.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Existing {
+    /// It is used if it is empty.
+    #[default]
+    IfEmpty,
+    /// It is refused.
+    Refuse,
+    /// The records are added behind those that it has.
+    Append,
+}
+
+/// What happens during a replay.
+#[derive(Debug, Clone, Copy)]
+pub enum ReplayEvent<'a> {
+    /// Progress in a partition of the backup.
+    Read {
+        /// The partition.
+        partition: i32,
+        /// How many of its bytes are done, estimated by offsets.
+        bytes: u64,
+    },
+    /// One of [`Replayed::warnings`].
+    Warning(&'a str),
+}
+
+/// How far a replay came.
+#[derive(Debug, Default, Serialize)]
+#[must_use = "the replay may have ended early"]
+pub struct Replayed {
+    /// The topic that was written to.
+    pub topic: String,
+    /// The id of its cluster.
+    pub cluster_id: String,
+    /// Whether the replay has created it.
+    pub created: bool,
+    /// Whether this run continued an earlier one.
+    pub resumed: bool,
+    /// Records that Kafka has confirmed, including those of earlier runs.
+    pub records: u64,
+    /// Those of this run.
+    pub written: u64,
+    /// Records that were sent but not confirmed. The next run finds out whether they arrived.
+    pub unconfirmed: u64,
+    /// Each partition of the topic.
+    pub partitions: Vec<Reached>,
+    /// The offsets that this run has committed, by group and partition.
+    pub groups: BTreeMap<String, BTreeMap<i32, i64>>,
+    /// The file with the offset map.
+    pub map: PathBuf,
+    /// What is worth knowing.
+    pub warnings: Vec<String>,
+    /// What somebody has to look at.
+    pub attention: Vec<String>,
+    /// Why it ended early.
+    #[serde(skip)]
+    pub failure: Option<Error>,
+}
+
+/// How far a replay came in a partition of its target.
+#[derive(Debug, Serialize)]
+pub struct Reached {
+    /// The partition.
+    pub partition: i32,
+    /// Records that it has got.
+    pub records: u64,
+    /// Its end offset before the replay.
+    pub start: i64,
+    /// One after the offset of the last of these records.
+    pub end: i64,
+    /// Partition and offset of that record in the backup.
+    pub last: Option<(i32, i64)>,
+}
+
+impl Cluster {
+    /// Writes records of one of this cluster's backups to `target`, or continues to. `picture` is that of the backup.
+    ///
+    /// # Errors
+    /// Fails if the replay is refused, or its topic cannot be prepared. Later failures are in [`Replayed::failure`].
+    pub async fn replay(
+        &self,
+        backup: Arc<dyn Opened>,
+        picture: Picture,
+        replay: Replay,
+        target: Target,
+        watch: impl Fn(ReplayEvent<'_>) + Send + Sync + 'static,
+    ) -> Result<Replayed, Error> {
+        let in_store = self.config().storage.cold.join(".kbo/replays");
+        blocking(move || {
+            let run = Run {
+                replay: &replay,
+                backup: &*backup,
+                picture: &picture,
+                topic: replay.check(&picture)?,
+                to: replay.target(),
+                target: &target,
+                watch: &watch,
+                now: Timestamp::now().as_millisecond(),
+                report: Replayed::default(),
+            };
+            run.run(replay.maps.as_ref().unwrap_or(&in_store))
+        })
+        .await
+    }
+}
+
+impl Replay {
+    /// Checks what can be checked without a cluster. Returns the topic in the backup.
+    ///
+    /// # Errors
+    /// Fails if the backup lacks what is asked for, or no topic can be like that.
+    pub fn check<'a>(&self, picture: &'a Picture) -> Result<&'a Topic, Error> {
+        let (name, to) = (&self.topic, self.target());
+        let topic = picture
+            .topics
+            .get(name)
+            .ok_or_else(|| Error::usage(format!("the backup has no topic {name}")))?;
+        let is_legal = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+        if matches!(to, "" | "." | "..") || to.len() > 249 || !to.chars().all(is_legal) {
+            return Err(Error::usage(format!("{to:?} cannot be the name of a topic"))
+                .hint("use up to 249 letters, digits, dots, underscores and hyphens"));
+        }
+        if is_internal(to) {
+            return Err(Error::usage(format!(
+                "kbo does not write to {to}: names that begin with __ are Kafka's own"
+            ))
+            .hint("name another topic with --to; --groups sets the offsets of groups"));
+        }
+        if let Some(partition) = self
+            .partition
+            .filter(|partition| !topic.partitions.contains_key(partition))
+        {
+            return Err(Error::usage(format!(
+                "topic {name} has no partition {partition} in the backup"
+            )));
+        }
+        if self.partitions.is_some_and(|count| count < 1) {
+            return Err(Error::usage("a topic needs at least one partition"));
+        }
+        if self.since.zip(self.until).is_some_and(|(since, until)| since >= until) {
+            return Err(Error::usage("--since has to be before --until"));
+        }
+        match topic
+            .partitions
+            .iter()
+            .find(|(number, partition)| self.reads(**number) && partition.held.is_none())
+        {
+            Some((number, _)) => Err(Error::new(
+                Outcome::Refused,
+                format!("the backup has no replica of {name}-{number}"),
+            )
+            .hint("use another backup, or replay the other partitions with --partition and --append")),
+            None => Ok(topic),
+        }
+    }
+
+    /// Whether a partition of the backup is replayed.
+    pub fn reads(&self, partition: i32) -> bool {
+        self.partition.is_none_or(|wanted| wanted == partition)
+    }
+
+    fn target(&self) -> &str {
+        self.to.as_ref().unwrap_or(&self.topic)
+    }
+}
+
+impl Replayed {
+    /// The result as a value. Unlike other runs, a replay that fails is not undone.
+    pub fn outcome(&self) -> Outcome {
+        match &self.failure {
+            Some(failure) => failure.outcome,
+            None if self.attention.is_empty() => Outcome::Done,
+            None => Outcome::Attention,
+        }
+    }
+
+    /// The result as a sentence.
+    pub fn verdict(&self) -> String {
+        let done = format!("{} records replayed into topic {}", self.records, self.topic);
+        match (&self.failure, self.unconfirmed) {
+            (None, _) if self.resumed => format!("{done}, {} of them by this run", self.written),
+            (None, _) => done,
+            (Some(failure), 0) => format!("the replay is not complete: {failure}; {done}"),
+            (Some(failure), more) => {
+                format!("the replay is not complete: {failure}; {done}, and {more} more sent but not confirmed")
+            }
+        }
+    }
+}
+
+fn of_kafka(error: NodeError) -> Error {
+    let outcome = match error.kind {
+        NodeErrorKind::Interrupted => Outcome::Interrupted,
+        _ => Outcome::Failed,
+    };
+    Error::new(outcome, error.message).maybe_hint(error.hint)
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Error> + Send + 'static) -> Result<T, Error> {
+    let ended = tokio::task::spawn_blocking(work).await;
+    ended.map_err(|error| Error::new(Outcome::Failed, format!("a thread died: {error}")))?
+}

@@ -1,0 +1,297 @@
+//! A replay from its first check to its report.
+
+use std::path::Path;
+
+use jiff::Timestamp;
+use kbo_archive::topics::{Chosen, Opened, Record, Watch, cat};
+use kbo_core::report::Outcome;
+use kbo_core::topics::{Codec, Picture, Topic};
+use kbo_transport::kafka::remote::{Producer, Settings};
+
+use super::map::{Line, Map, Maps, Selection};
+use super::sending::{Sending, partition_of};
+use super::tail::Tail;
+use super::topic::{Ready, number};
+use super::{Reached, Replay, ReplayEvent, Replayed, Target, groups, of_kafka};
+use crate::Error;
+
+/// Bytes of a batch, unless the topic allows less.
+const BATCH: i64 = 1 << 20;
+
+pub(super) struct Run<'a> {
+    pub(super) replay: &'a Replay,
+    pub(super) backup: &'a dyn Opened,
+    pub(super) picture: &'a Picture,
+    /// The topic in the backup, and the name of the one in the cluster.
+    pub(super) topic: &'a Topic,
+    pub(super) to: &'a str,
+    pub(super) target: &'a Target,
+    pub(super) watch: &'a (dyn Fn(ReplayEvent<'_>) + Sync),
+    /// The beginning, in milliseconds since 1970.
+    pub(super) now: i64,
+    pub(super) report: Replayed,
+}
+
+impl Run<'_> {
+    pub(super) fn run(mut self, maps: &Path) -> Result<Replayed, Error> {
+        let maps = Maps::lock(maps, self.target.remote.cluster_id(), self.to)?;
+        let Ready {
+            mut map,
+            tails,
+            settings,
+            is_resumed,
+        } = self.prepare(&maps)?;
+        self.warn_of_gaps();
+        // From here on the topic changes, so a failure is part of the report.
+        let ended = self
+            .fill(&mut map, tails, &settings)
+            .and_then(|()| self.conclude(&mut map));
+        let reached = map.partitions.iter().map(|(partition, filled)| Reached {
+            partition: *partition,
+            records: filled.records,
+            start: filled.begin,
+            end: filled.next,
+            last: filled.last,
+        });
+        Ok(Replayed {
+            topic: self.to.to_owned(),
+            cluster_id: self.target.remote.cluster_id().to_owned(),
+            created: map.afterwards.is_some(),
+            resumed: is_resumed,
+            records: map.records(),
+            partitions: reached.collect(),
+            map: map.path,
+            failure: ended.err(),
+            ..self.report
+        })
+    }
+
+    /// Writes the records that the topic does not have yet.
+    fn fill(&mut self, map: &mut Map, tails: Vec<Tail>, settings: &Settings) -> Result<(), Error> {
+        if map.is_full {
+            return Ok(());
+        }
+        let deletes = settings
+            .get("cleanup.policy")
+            .is_some_and(|policy| policy.contains("delete"));
+        let retention = number(settings, "retention.ms").filter(|time| deletes && *time >= 0);
+        let kept_since = retention.map_or(i64::MIN, |time| self.now - time);
+        let (mut expired, mut shifted) = (0_u64, 0_u64);
+        let mut sending = Sending::new(self.target, self.to, self.producer(settings)?, map, tails);
+        let read = self.read(&mut |from, record| {
+            expired += u64::from(record.timestamp.is_some_and(|time| time < kept_since));
+            shifted += u64::from(Producer::timestamp(record) != record.timestamp);
+            let to = match (self.replay.partitions, record.key) {
+                (None, _) => from,
+                (Some(count), Some(key)) => partition_of(key, count),
+                (Some(count), None) => from % count,
+            };
+            sending.take(from, to, record)
+        });
+        let ended = sending.finish(read);
+        (self.report.written, self.report.unconfirmed) = sending.counts();
+        drop(sending);
+        if expired > 0 {
+            self.report.attention.push(format!(
+                "{expired} records are older than retention.ms of topic {}, so Kafka may delete them within minutes: raise it now, or replay into a new topic with --set retention.ms=-1",
+                self.to
+            ));
+        }
+        if shifted > 0 {
+            self.report.attention.push(format!(
+                "{shifted} records have the timestamp 1 ms instead of 0, which librdkafka cannot write"
+            ));
+        }
+        ended?;
+        map.note(Line::Written(map.records()))
+    }
+
+    fn producer(&self, settings: &Settings) -> Result<Producer, Error> {
+        let limits = ["max.message.bytes", "segment.bytes"].map(|name| number(settings, name));
+        // Compression makes random bytes a little longer.
+        let batch = limits.into_iter().flatten().fold(BATCH, i64::min) / 10 * 9;
+        let codec = self.topic.codecs().last().copied().unwrap_or(Codec::None);
+        self.target
+            .remote
+            .producer(self.to, codec, batch.max(1))
+            .map_err(of_kafka)
+    }
+
+    /// Passes on the chosen records of the backup with their partition.
+    fn read(&self, take: &mut (dyn FnMut(i32, &Record<'_>) -> Result<(), Error> + Send)) -> Result<(), Error> {
+        let Replay { since, until, .. } = *self.replay;
+        let time = |time: Option<Timestamp>, open| time.map_or(open, Timestamp::as_millisecond);
+        let watch = Watch {
+            progress: &|_, _| {},
+            cancel: &|| self.target.cancel.is_asked(),
+        };
+        // Stores differ in the order of partitions. That matters if several of them go into one.
+        let passes = match (self.replay.partitions, self.replay.partition) {
+            (Some(_), None) => self.topic.partitions.keys().copied().map(Some).collect(),
+            (_, partition) => vec![partition],
+        };
+        for partition in passes {
+            let chosen = Chosen {
+                topic: self.replay.topic.clone(),
+                partition,
+                offsets: 0..i64::MAX,
+                times: since.or(until).map(|_| time(since, i64::MIN)..time(until, i64::MAX)),
+                key: None,
+                committed_only: true,
+            };
+            let (mut taken, mut count) = (Ok(()), 0_u64);
+            let read = cat(self.backup, self.picture, &chosen, &watch, &mut |from, record| {
+                count += 1;
+                if count.is_multiple_of(256) {
+                    self.progress(from, record.offset);
+                }
+                taken = take(from, record);
+                Ok(taken.is_ok())
+            });
+            taken?;
+            read?;
+        }
+        Ok(())
+    }
+
+    fn progress(&self, partition: i32, offset: i64) {
+        if let Some(held) = self.topic.partitions.get(&partition).and_then(|one| one.held.as_ref()) {
+            let replica = &held.replica;
+            let share = offset.abs_diff(replica.start) as f64 / replica.end.abs_diff(replica.start) as f64;
+            let bytes = (share * replica.bytes as f64) as u64;
+            (self.watch)(ReplayEvent::Read { partition, bytes });
+        }
+    }
+
+    /// Checks the topic, gives it its final settings, and sets the groups.
+    fn conclude(&mut self, map: &mut Map) -> Result<(), Error> {
+        self.verify(map)?;
+        if let Some(afterwards) = map
+            .afterwards
+            .as_ref()
+            .filter(|settings| !settings.is_empty() && !map.is_done)
+        {
+            self.target.remote.change(self.to, afterwards).map_err(of_kafka)?;
+        }
+        if self.replay.groups {
+            self.set_groups(map)?;
+        }
+        map.note(Line::Done(Timestamp::now()))
+    }
+
+    fn verify(&mut self, map: &Map) -> Result<(), Error> {
+        let to = self.to;
+        if self.target.remote.topic(to).map_err(of_kafka)?.map(|live| live.id) != map.topic_id {
+            return Err(Error::new(
+                Outcome::Failed,
+                format!("topic {to} was deleted during the replay"),
+            ));
+        }
+        let (mut others, mut deleted) = (0, 0);
+        for ((partition, filled), log) in map.partitions.iter().zip(self.logs()?) {
+            if log.end < filled.next {
+                let text = format!(
+                    "{to}-{partition} has lost records: it ends at offset {} instead of {}",
+                    log.end, filled.next
+                );
+                return Err(Error::new(Outcome::Failed, text).hint("to start over, delete the topic"));
+            }
+            others += log.end.abs_diff(filled.begin).saturating_sub(filled.records);
+            deleted += (log.start.min(filled.next) - filled.begin).max(0);
+        }
+        if others > 0 {
+            self.warn(format!(
+                "since the replay began, topic {to} has got {others} records that are not in the offset map"
+            ));
+        }
+        if deleted > 0 {
+            self.report.attention.push(format!("Kafka has already deleted {deleted} of the records: check retention.ms and retention.bytes of topic {to}"));
+        }
+        Ok(())
+    }
+
+    /// Sets every group that can be set, each of them once: its consumers may have moved on since.
+    fn set_groups(&mut self, map: &mut Map) -> Result<(), Error> {
+        let mut committed = groups::committed(self.picture, self.replay);
+        let is_spread = self.replay.partitions.is_some();
+        if committed.is_empty() {
+            self.warn(format!(
+                "the backup has no group with offsets in topic {}",
+                self.replay.topic
+            ));
+        } else if is_spread {
+            self.warn("with --partitions, groups miss no record, but may read some again".to_owned());
+        }
+        committed.retain(|group, _| !map.groups.contains(*group));
+        let mut failures = vec![];
+        for (group, positions) in groups::translated(&committed, map, is_spread)? {
+            match self.target.remote.commit(group, self.to, &positions).map_err(of_kafka) {
+                Ok(()) => {
+                    map.note(Line::Group(group.to_owned()))?;
+                    let offsets = positions
+                        .iter()
+                        .map(|(partition, position)| (*partition, position.offset));
+                    self.report.groups.insert(group.to_owned(), offsets.collect());
+                }
+                Err(error) if error.outcome == Outcome::Interrupted => return Err(error),
+                Err(error) => failures.push(error),
+            }
+        }
+        let all = failures.into_iter().reduce(|all, one| Error {
+            message: format!("{}; {}", all.message, one.message),
+            ..all
+        });
+        all.map_or(Ok(()), Err)
+    }
+
+    /// Tells which records of the topic cannot be replayed.
+    fn warn_of_gaps(&mut self) {
+        let (name, replay) = (&self.replay.topic, self.replay);
+        let partitions = self
+            .topic
+            .partitions
+            .iter()
+            .filter(|(number, _)| replay.reads(**number));
+        for held in partitions.filter_map(|(_, partition)| partition.held.as_ref()) {
+            let (partition, stable) = (held.replica.partition, held.replica.last_stable());
+            if !held.is_in_sync {
+                self.warn(format!(
+                    "no replica of {name}-{partition} in the backup was in sync, so its latest records may be missing"
+                ));
+            }
+            if stable < held.replica.end {
+                self.warn(format!(
+                    "a transaction was open in {name}-{partition}: the records from offset {stable} on are left out"
+                ));
+            }
+        }
+        if self
+            .topic
+            .config
+            .get("remote.storage.enable")
+            .is_some_and(|value| value == "true")
+        {
+            self.warn(format!(
+                "topic {name} used tiered storage: the backup only has the records that were on the brokers"
+            ));
+        }
+    }
+
+    pub(super) fn warn(&mut self, text: String) {
+        (self.watch)(ReplayEvent::Warning(&text));
+        self.report.warnings.push(text);
+    }
+
+    pub(super) fn selection(&self) -> Selection {
+        let manifest = self.backup.manifest();
+        Selection {
+            cluster: manifest.cluster.to_string(),
+            backup: manifest.id.to_string(),
+            topic: self.replay.topic.clone(),
+            partition: self.replay.partition,
+            since: self.replay.since,
+            until: self.replay.until,
+            partitions: self.replay.partitions,
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! The cluster that records are written to.
+
+use std::path::PathBuf;
+
+use kbo_core::cancel::Cancel;
+use kbo_core::ports::entrance::Entrances;
+use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion};
+use kbo_core::report::{Outcome, chain};
+use kbo_transport::kafka::remote::{Remote, entrances_at};
+
+use super::{blocking, of_kafka};
+use crate::{Cluster, Error};
+
+/// A running cluster that has let kbo in as a client. This machine has to reach the addresses that its brokers advertise.
+pub struct Target {
+    pub(super) remote: Remote,
+    pub(super) cancel: Cancel,
+}
+
+impl Target {
+    /// The cluster of a kbo.toml. One of its brokers tells the listeners, and the credentials with which kbo probes them.
+    ///
+    /// # Errors
+    /// Fails with the reason for each broker and listener if none can be used.
+    pub async fn of(cluster: &Cluster) -> Result<Self, Error> {
+        cluster.reaches_nodes()?;
+        let mut reasons = vec![];
+        let nodes = cluster.config().cluster.start_order();
+        for name in nodes.iter().filter(|node| node.role.is_broker()).map(|node| &node.name) {
+            let Some(node) = cluster.nodes().get(name) else {
+                continue;
+            };
+            let why = match cluster.unless_interrupted(node.kafka(KafkaQuestion::Entrances)).await? {
+                Ok(KafkaAnswer::Entrances(entrances)) if entrances.cluster_id.is_some() => {
+                    let cancel = cluster.cancel().clone();
+                    match blocking(move || Self::enter(entrances, cancel)).await {
+                        Err(error) if error.outcome != Outcome::Interrupted => error.message,
+                        ended => return ended,
+                    }
+                }
+                Ok(_) => "its log dirs have no cluster id".to_owned(),
+                Err(error) => chain(&error),
+            };
+            reasons.push(format!("{name}: {why}"));
+        }
+        let text = format!(
+            "cannot connect to cluster {} as a client: {}",
+            cluster.name(),
+            reasons.join("; ")
+        );
+        Err(Error::new(Outcome::Failed, text)
+            .hint("the cluster has to run, and this machine has to reach one of its advertised.listeners; --bootstrap names other addresses"))
+    }
+
+    /// The cluster at these addresses (`host:port`). `properties` is a file with the settings for TLS and SASL, such as Kafka's tools take
+    /// as `--command-config`.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be used, or with the reason for each address.
+    pub async fn at(bootstrap: Vec<String>, properties: Option<PathBuf>, cancel: Cancel) -> Result<Self, Error> {
+        blocking(move || {
+            let listeners =
+                entrances_at(&bootstrap, properties.as_deref()).map_err(|error| Error::usage(error.message))?;
+            let entrances = Entrances {
+                cluster_id: None,
+                listeners: listeners.into_iter().map(Ok).collect(),
+            };
+            Self::enter(entrances, cancel).map_err(|error| {
+                error
+                    .of("cannot connect to Kafka")
+                    .hint("check the address, and the settings for TLS and SASL in the file of --command-config")
+            })
+        })
+        .await
+    }
+
+    fn enter(entrances: Entrances, cancel: Cancel) -> Result<Self, Error> {
+        let mut reasons = vec![];
+        for listener in entrances.listeners {
+            if cancel.is_asked() {
+                return Err(Error::new(
+                    Outcome::Interrupted,
+                    "interrupted before anything was touched",
+                ));
+            }
+            match listener
+                .and_then(|entrance| Remote::enter(entrance, cancel.clone()).map_err(|error| of_kafka(error).message))
+            {
+                Ok(remote) if entrances.cluster_id.as_ref().is_none_or(|id| id == remote.cluster_id()) => {
+                    return Ok(Self { remote, cancel });
+                }
+                Ok(other) => reasons.push(format!(
+                    "from here, {} leads to another cluster, {}",
+                    other.address(),
+                    other.cluster_id()
+                )),
+                Err(why) => reasons.push(why),
+            }
+        }
+        Err(Error::new(Outcome::Failed, reasons.join("; ")))
+    }
+}

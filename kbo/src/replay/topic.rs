@@ -1,0 +1,269 @@
+//! Decides whether a replay begins, continues or is refused, and creates its topic.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use kbo_core::report::Outcome;
+use kbo_transport::kafka::remote::{Edge, LiveTopic, NewTopic, Settings};
+
+use super::map::{Afterwards, Line, Map, Maps, Selection};
+use super::tail::Tail;
+use super::{Existing, Run, groups, of_kafka};
+use crate::Error;
+
+const TIMESTAMP_TYPE: &str = "message.timestamp.type";
+const MIN_IN_SYNC: &str = "min.insync.replicas";
+const UNLIMITED: &str = "9223372036854775807";
+
+/// Time for the brokers to append what a killed replay had already sent.
+const SETTLING: Duration = Duration::from_secs(2);
+
+/// A topic that records can be written to.
+pub(super) struct Ready {
+    pub(super) map: Map,
+    /// One for each partition.
+    pub(super) tails: Vec<Tail>,
+    pub(super) settings: Settings,
+    pub(super) is_resumed: bool,
+}
+
+impl Run<'_> {
+    pub(super) fn prepare(&mut self, maps: &Maps) -> Result<Ready, Error> {
+        let Some(live) = self.target.remote.topic(self.to).map_err(of_kafka)? else {
+            return self.create(maps);
+        };
+        let settings = self.target.remote.settings(self.to).map_err(of_kafka)?;
+        let earlier = maps.last(|other| *other == self.selection())?;
+        let earlier = earlier.filter(|map| map.topic_id.as_ref().is_none_or(|id| *id == live.id));
+        match earlier {
+            // It ended between the creation of the topic and the first record.
+            Some(map) if map.topic_id.is_none() && map.afterwards.is_some() => {
+                let ends = self.admit(&live, &settings, None)?;
+                begin(map, live, ends, settings)
+            }
+            Some(map) if map.topic_id.is_some() && self.continues(&map) => self.resume(map, settings),
+            _ if self.replay.existing == Existing::Refuse => Err(refused(format!("topic {} exists already", self.to))
+                .hint("name a new topic with --to, or leave out --create")),
+            earlier => {
+                self.overtakes_none(maps, &live)?;
+                let ends = self.admit(&live, &settings, earlier.as_ref().filter(|map| map.is_done))?;
+                begin(maps.begin(self.selection())?, live, ends, settings)
+            }
+        }
+    }
+
+    /// Whether an earlier replay has left something to do. Groups can be asked for afterwards.
+    fn continues(&self, map: &Map) -> bool {
+        let groups = groups::committed(self.picture, self.replay);
+        !map.is_done
+            || self.replay.existing != Existing::Append && groups.keys().any(|group| !map.groups.contains(*group))
+    }
+
+    /// Refuses to repeat the records of an interrupted replay because `latest` is another backup by now.
+    fn overtakes_none(&self, maps: &Maps, live: &LiveTopic) -> Result<(), Error> {
+        let similar = maps.last(|other| {
+            *other
+                == Selection {
+                    backup: other.backup.clone(),
+                    ..self.selection()
+                }
+        })?;
+        match similar.filter(|map| !map.is_done && map.topic_id.as_ref() == Some(&live.id)) {
+            Some(map) => Err(refused(format!(
+                "a replay of backup {} into topic {} is not complete",
+                map.backup, self.to
+            ))
+            .hint(format!(
+                "name that backup to continue it, or delete {} to give it up",
+                map.path.display()
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    fn create(&mut self, maps: &Maps) -> Result<Ready, Error> {
+        let remote = &self.target.remote;
+        let replication = i16::try_from(self.topic.replication())
+            .ok()
+            .filter(|count| *count > 0)
+            .unwrap_or(-1);
+        let mut new = NewTopic {
+            name: self.to.to_owned(),
+            partitions: self.partitions(),
+            replication,
+            settings: self.topic.config.clone(),
+        };
+        for (name, value) in &self.replay.settings {
+            match value.is_empty() {
+                true => new.settings.remove(name),
+                false => new.settings.insert(name.clone(), value.clone()),
+            };
+        }
+        let settings = remote.rehearse(&mut new).map_err(|error| {
+            let hint = error.hint.clone();
+            of_kafka(error)
+                .hint("--set NAME=VALUE changes a setting, and --set NAME= leaves it out")
+                .maybe_hint(hint)
+        })?;
+        let replicas = new.replication;
+        if replicas < replication {
+            let mut text = format!(
+                "the cluster has too few brokers: topic {} gets a replication factor of {replicas} instead of {replication}",
+                self.to
+            );
+            if number(&settings, MIN_IN_SYNC) > Some(replicas.into()) {
+                new.settings.insert(MIN_IN_SYNC.to_owned(), replicas.to_string());
+                text += &format!(", and {MIN_IN_SYNC}={replicas}");
+            }
+            self.warn(text);
+        }
+        let latest = self.topic.replicas().filter_map(|replica| replica.latest).max();
+        let afterwards = admit_timestamps(&mut new.settings, &settings, latest > Some(self.now));
+        let mut map = maps.begin(self.selection())?;
+        map.note(Line::Create(afterwards))?;
+        let live = remote.create(&new).map_err(of_kafka)?;
+        // This waits until the leaders have their logs.
+        let ends = remote.offsets(self.to, Edge::End).map_err(of_kafka)?;
+        begin(map, live, ends, settings)
+    }
+
+    /// Checks a topic that exists. Returns its end offsets. `done` is an earlier replay of the same records into it.
+    fn admit(&mut self, live: &LiveTopic, settings: &Settings, done: Option<&Map>) -> Result<Vec<i64>, Error> {
+        let (to, replay) = (self.to, self.replay);
+        let logs = self.logs()?;
+        let written = (0..)
+            .zip(&logs)
+            .filter(|(partition, _)| replay.partitions.is_some() || replay.reads(*partition));
+        let held: i64 = written.map(|(_, log)| log.end - log.start).sum();
+        let again = done.map(|map| format!("these records were replayed into it before, see {}", map.path.display()));
+        if logs.iter().any(|log| !log.is_empty()) && replay.existing != Existing::Append {
+            let why = again.map(|again| format!(": {again}")).unwrap_or_default();
+            return Err(refused(format!("topic {to} is not empty{why}"))
+                .hint("name a new topic with --to, or add the records behind those that it has with --append"));
+        }
+        let (has, needs) = (live.leaders.len(), self.partitions());
+        if has != needs as usize {
+            return Err(refused(format!("topic {to} has {has} partitions instead of {needs}"))
+                .hint(format!("--partitions {has} spreads the records over them by key")));
+        }
+        self.keeps_timestamps(settings)?;
+        if let Some((name, _)) = replay
+            .settings
+            .iter()
+            .find(|(name, value)| !value.is_empty() && settings.get(*name) != Some(value))
+        {
+            return Err(refused(format!(
+                "topic {to} exists with another {name}, and --set only applies to a new topic"
+            ))
+            .hint("change it with kafka-configs.sh, or name a new topic with --to"));
+        }
+        if let Some(again) = again.filter(|_| held > 0) {
+            self.warn(format!("topic {to}: {again}"));
+        }
+        if held > 0 && !groups::committed(self.picture, replay).is_empty() {
+            self.warn(format!(
+                "the groups move to the replayed records, and skip what they have not read of those that {to} has now"
+            ));
+        }
+        Ok(logs.iter().map(|log| log.end).collect())
+    }
+
+    fn keeps_timestamps(&self, settings: &Settings) -> Result<(), Error> {
+        match settings.get(TIMESTAMP_TYPE).map(String::as_str) {
+            Some("LogAppendTime") => {
+                Err(
+                    refused(format!("topic {} would replace the timestamps of the records", self.to)).hint(format!(
+                        "set its {TIMESTAMP_TYPE} to CreateTime during the replay, or name a new topic with --to"
+                    )),
+                )
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn resume(&self, map: Map, settings: Settings) -> Result<Ready, Error> {
+        if !map.is_full {
+            self.keeps_timestamps(&settings)?;
+            // Once every leader answers, it also works on the requests that it had before.
+            self.logs()?;
+            std::thread::sleep(SETTLING);
+        }
+        let logs = self.logs()?;
+        let mut tails = vec![];
+        for (partition, filled) in &map.partitions {
+            let log = logs.get(*partition as usize).unwrap_or(&(0..0));
+            if log.end < filled.next {
+                let text = format!(
+                    "{}-{partition} has lost records: it ends at offset {}, but the replay had reached {}",
+                    self.to, log.end, filled.next
+                );
+                return Err(refused(text).hint(format!(
+                    "to start over, delete the topic, or the offset map {}",
+                    map.path.display()
+                )));
+            }
+            tails.push(Tail::new(filled.next..log.end, log.start));
+        }
+        Ok(Ready {
+            map,
+            tails,
+            settings,
+            is_resumed: true,
+        })
+    }
+
+    /// The offsets that each partition has now.
+    pub(super) fn logs(&self) -> Result<Vec<Range<i64>>, Error> {
+        let offsets = |edge| self.target.remote.offsets(self.to, edge).map_err(of_kafka);
+        Ok(offsets(Edge::Start)?
+            .into_iter()
+            .zip(offsets(Edge::End)?)
+            .map(|(start, end)| start..end)
+            .collect())
+    }
+
+    fn partitions(&self) -> i32 {
+        let of_backup = self
+            .topic
+            .partitions
+            .keys()
+            .last()
+            .map_or(1, |last| last.saturating_add(1));
+        self.replay.partitions.unwrap_or(of_backup)
+    }
+}
+
+fn begin(mut map: Map, live: LiveTopic, ends: Vec<i64>, settings: Settings) -> Result<Ready, Error> {
+    let tails = ends.iter().map(|end| Tail::new(*end..*end, *end)).collect();
+    map.note(Line::Topic { id: live.id, ends })?;
+    Ok(Ready {
+        map,
+        tails,
+        settings,
+        is_resumed: false,
+    })
+}
+
+/// Overrides the settings with which Kafka would replace or refuse the timestamps of the backup. Returns how to take that back.
+pub(super) fn admit_timestamps(own: &mut Settings, effective: &Settings, has_future: bool) -> Afterwards {
+    let needed = [
+        (TIMESTAMP_TYPE, "CreateTime"),
+        ("message.timestamp.difference.max.ms", UNLIMITED),
+        ("message.timestamp.before.max.ms", UNLIMITED),
+    ];
+    let needed = needed
+        .into_iter()
+        .chain(has_future.then_some(("message.timestamp.after.max.ms", UNLIMITED)));
+    needed
+        .filter(|(name, value)| effective.get(*name).is_some_and(|effective| effective != value))
+        .map(|(name, value)| (name.to_owned(), own.insert(name.to_owned(), value.to_owned())))
+        .collect()
+}
+
+pub(super) fn number(settings: &Settings, name: &str) -> Option<i64> {
+    settings.get(name)?.parse().ok()
+}
+
+fn refused(text: String) -> Error {
+    Error::new(Outcome::Refused, text)
+}
