@@ -102,9 +102,11 @@ impl Prober {
     pub async fn ask(&self, question: KafkaQuestion) -> Result<KafkaAnswer, NodeError> {
         let side = match question {
             KafkaQuestion::Quorum => Side::Controller,
-            KafkaQuestion::Alive | KafkaQuestion::Partitions | KafkaQuestion::Brokers | KafkaQuestion::Topics => {
-                Side::Broker
-            }
+            KafkaQuestion::Alive
+            | KafkaQuestion::Partitions
+            | KafkaQuestion::Brokers
+            | KafkaQuestion::Topics
+            | KafkaQuestion::Entrances => Side::Broker,
         };
         let answer = self.converse(side, move |attempt| attempt.ask(question)).await?;
         Ok(answer.unwrap_or_else(KafkaAnswer::NotYet))

@@ -24,6 +24,7 @@ mod one_engine;
 mod power;
 mod quorum;
 mod refusal;
+mod replay;
 mod repository;
 mod restore;
 pub(crate) mod retention;
@@ -82,6 +83,7 @@ fn cases(kind: Kind) -> Vec<Case> {
             instant::CASES,
             by_hand::CASES,
             topics::CASES,
+            replay::CASES,
             restore::CASES,
             topic_restore::CASES,
             repository::SSH_CASES,
@@ -114,6 +116,7 @@ fn cases(kind: Kind) -> Vec<Case> {
             stores::CASES,
             repository::CASES,
             topics::CASES,
+            replay::CASES,
             topic_restore::CASES,
             containers::CASES,
             quorum::CASES,
