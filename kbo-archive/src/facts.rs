@@ -15,7 +15,7 @@ use crate::lock;
 use crate::metaprops;
 use crate::rules::{self, DirClass, Rule};
 use crate::snapshot::HIGH_WATERMARKS;
-use crate::tree::{self, Found};
+use crate::tree::{self, DirEntry};
 use crate::work::{self, DirSpec, FOLDER, Place};
 
 /// Maximum number of names listed for each kind of problem.
@@ -147,7 +147,7 @@ struct Look<'a> {
 }
 
 impl Look<'_> {
-    fn top_level(&mut self, found: &[Found]) -> io::Result<()> {
+    fn top_level(&mut self, found: &[DirEntry]) -> io::Result<()> {
         let high_watermarks = match self.dataset {
             Dataset::Data => read_small(&self.live.join(HIGH_WATERMARKS)).and_then(|text| Offsets::parse(&text).ok()),
             Dataset::Config => None,
@@ -183,7 +183,7 @@ impl Look<'_> {
 
     fn partition(&mut self, path: &Path, class: &DirClass, high_watermark: Option<i64>) -> io::Result<()> {
         let inside = self.list(path)?;
-        let files: Vec<&Found> = inside.iter().filter(|found| found.meta.is_file()).collect();
+        let files: Vec<&DirEntry> = inside.iter().filter(|found| found.meta.is_file()).collect();
         let names: Vec<&str> = files.iter().map(|found| found.text().unwrap_or("")).collect();
         for (found, rule) in files.iter().zip(rules::partition_rules(&names, class, high_watermark)) {
             match found.text() {
@@ -197,7 +197,7 @@ impl Look<'_> {
         Ok(())
     }
 
-    fn any(&mut self, path: &Path, found: &Found) -> io::Result<()> {
+    fn any(&mut self, path: &Path, found: &DirEntry) -> io::Result<()> {
         let kind = found.meta.file_type();
         let supported = found.text().is_some()
             && if kind.is_symlink() {
@@ -246,7 +246,7 @@ impl Look<'_> {
         }
     }
 
-    fn list(&self, path: &Path) -> io::Result<Vec<Found>> {
+    fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
         match tree::list(&self.live.join(path)) {
             Err(error) if work::is_gone(&error) => Ok(Vec::new()),
             listed => listed,

@@ -8,14 +8,14 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use crate::rules::{self, DirClass};
-use crate::tree::{self, Found};
+use crate::tree::{self, DirEntry};
 use crate::work::DirSpec;
 
 /// Returns how many partitions a Kafka has loaded that was started at `since`, and how many there are.
 pub fn loaded(dirs: &[DirSpec], since: SystemTime) -> (u64, u64) {
     let (mut loaded, mut all) = (0, 0);
     for dir in dirs {
-        let is_partition = |found: &&Found| {
+        let is_partition = |found: &&DirEntry| {
             let class = found.text().map(rules::dir_class);
             found.meta.is_dir() && matches!(class, Some(DirClass::Partition { .. }))
         };
@@ -30,7 +30,7 @@ pub fn loaded(dirs: &[DirSpec], since: SystemTime) -> (u64, u64) {
 
 fn is_loaded(dir: &Path, meta: &Metadata, since: SystemTime) -> bool {
     let is_new = |meta: &Metadata| meta.modified().is_ok_and(|at| at >= since);
-    let index = |found: &Found| matches!(found.text().and_then(rules::segment_file), Some((_, "index")));
+    let index = |found: &DirEntry| matches!(found.text().and_then(rules::segment_file), Some((_, "index")));
     let files = tree::list(dir).unwrap_or_default();
     let last = files.iter().rfind(|found| index(found));
     // An index that was full before does not change, but the directory does if something had to be recovered.

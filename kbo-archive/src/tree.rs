@@ -10,12 +10,12 @@ use jiff::Timestamp;
 
 /// A directory entry. Its metadata are those of the entry itself, not of a link's target.
 #[derive(Debug)]
-pub(crate) struct Found {
+pub(crate) struct DirEntry {
     pub(crate) name: OsString,
     pub(crate) meta: Metadata,
 }
 
-impl Found {
+impl DirEntry {
     /// The name, if it is UTF-8.
     pub(crate) fn text(&self) -> Option<&str> {
         self.name.to_str()
@@ -23,12 +23,12 @@ impl Found {
 }
 
 /// Lists a directory, sorted by name. Entries that vanish in the meantime are left out.
-pub(crate) fn list(dir: &Path) -> io::Result<Vec<Found>> {
+pub(crate) fn list(dir: &Path) -> io::Result<Vec<DirEntry>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         match entry.metadata() {
-            Ok(meta) => found.push(Found {
+            Ok(meta) => found.push(DirEntry {
                 name: entry.file_name(),
                 meta,
             }),

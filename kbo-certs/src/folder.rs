@@ -14,7 +14,7 @@ use zeroize::Zeroizing;
 
 use crate::certificate::{Parsed, read_all};
 use crate::set::{Note, Options, SetError, WildcardSet};
-use files::{Found, below, failed, read, why};
+use files::{FolderContents, below, failed, read, why};
 use layouts::{Candidate, bare, sets};
 use pattern::Pattern;
 
@@ -198,7 +198,7 @@ fn is_of(leaf: &Parsed, domain: &str) -> bool {
 /// the names change, and often only that one is renewed.
 fn best(
     folder: &Path,
-    found: &Found,
+    found: &FolderContents,
     candidates: &[Candidate],
     domain: &str,
     options: &Options,
@@ -243,7 +243,7 @@ fn best(
 
 /// Reads a set. If its own files lack the issuer, another file beside them may have it: signatures are more reliable than
 /// file names.
-fn complete(folder: &Path, found: &Found, of: &Candidate, options: &Options) -> Result<WildcardSet, SetError> {
+fn complete(folder: &Path, found: &FolderContents, of: &Candidate, options: &Options) -> Result<WildcardSet, SetError> {
     let (files, notes) = contents(folder, &of.files);
     let mut set = from_files(&files, notes.clone(), options)?;
     if set.root().is_some() || set.served().len() > 1 {

@@ -43,7 +43,7 @@ faults! {
     TwoUndoers(None): "an agent undoes a lease that somebody has taken from it",
     NotSwappedBackAlone(Some(129)): "an agent that undoes starts the node on the restored data",
     SwapNotInLease(Some(42)): "a swap is not noted in the lease",
-    LeaseOutlivesForgo(Some(29)): "a lease that is given up stays, and fires",
+    LeaseOutlivesItsEnd(Some(29)): "a lease that is given up stays, and fires",
     AgreementForgotten(None): "an agent swaps back what all nodes have agreed to keep",
     LeaseStartsAnything(Some(0)): "an agent starts what somebody else has stopped",
     NoGrace(Some(336)): "an agent undoes as soon as it has lost its client",

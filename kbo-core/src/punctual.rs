@@ -102,7 +102,7 @@ impl PunctualNode {
             Asked::Claim(_) => (CLAIM, "accept the run's claim"),
             Asked::Holds => (LEASE, "confirm its lease"),
             Asked::Agree => (LEASE, "keep the swapped data"),
-            Asked::Forgo | Asked::Release => (LEASE, "release its lease"),
+            Asked::EndLease | Asked::Release => (LEASE, "release its lease"),
         }
     }
 

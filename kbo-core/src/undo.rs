@@ -13,7 +13,7 @@ use crate::ports::node::StopOutcome;
 
 /// State of a run according to its journal.
 #[derive(Debug, Default)]
-struct Told<'a> {
+struct History<'a> {
     plan: Option<&'a Plan>,
     prior: Option<&'a Prior>,
     /// Nodes that this run stopped, or may have stopped.
@@ -46,46 +46,46 @@ struct Told<'a> {
 
 /// Nodes that the run stopped, or may have stopped, and that are no longer in kbo.toml: no step will start them.
 pub fn forgotten(entries: &[Entry], cluster: &Cluster) -> Vec<NodeName> {
-    let told = Told::by(entries);
-    if told.is_whole_stop {
+    let history = History::by(entries);
+    if history.is_whole_stop {
         return vec![];
     }
     let was_up = |name: &&NodeName| {
-        let state = told.prior.and_then(|prior| prior.get(*name));
+        let state = history.prior.and_then(|prior| prior.get(*name));
         state.is_some_and(|state| state.is_up())
     };
-    let gone = told.stopped.iter().filter(|name| cluster.node(name).is_none());
+    let gone = history.stopped.iter().filter(|name| cluster.node(name).is_none());
     gone.filter(was_up).cloned().collect()
 }
 
-impl<'a> Told<'a> {
+impl<'a> History<'a> {
     fn by(entries: &'a [Entry]) -> Self {
-        let mut told = Told::default();
+        let mut history = History::default();
         for entry in entries {
-            let undoing = told.undoing;
+            let undoing = history.undoing;
             match entry {
                 Entry::Begin { plan, prior, .. } => {
-                    told.plan = Some(&**plan);
-                    told.prior = Some(prior);
+                    history.plan = Some(&**plan);
+                    history.prior = Some(prior);
                 }
-                Entry::Intent { step, .. } => told.intend(step, undoing),
+                Entry::Intent { step, .. } => history.intend(step, undoing),
                 Entry::Done { step, outcome, .. } => {
-                    told.finished.push(step);
-                    told.done(step, *outcome, undoing);
+                    history.finished.push(step);
+                    history.done(step, *outcome, undoing);
                 }
-                Entry::Kept { .. } => told.operational = true,
+                Entry::Kept { .. } => history.operational = true,
                 Entry::TakenOver { nothing_left, .. } => {
-                    told.take_over();
+                    history.take_over();
                     if *nothing_left {
-                        told.swapped.clear();
+                        history.swapped.clear();
                     }
                 }
-                Entry::UndoStarted { .. } => told.undoing = true,
-                Entry::Failed { .. } => told.has_failed = true,
+                Entry::UndoStarted { .. } => history.undoing = true,
+                Entry::Failed { .. } => history.has_failed = true,
                 Entry::Keeping { .. } | Entry::StartedAlone { .. } | Entry::End { .. } => {}
             }
         }
-        told
+        history
     }
 
     /// A run that has done its work reports success even if its last lines cannot be written, so it must not be reverted. This
@@ -164,63 +164,69 @@ impl<'a> Told<'a> {
 /// A `start` or `stop` is undone only as far as it took nodes down. Containers that replaced others are reverted; other
 /// new containers stay, so that a failed start can be examined. A removal of containers that has begun is not undone.
 pub fn undo_steps(entries: &[Entry], cluster: &Cluster) -> Vec<Step> {
-    let told = Told::by(entries);
-    let (Some(plan), Some(prior)) = (told.plan, told.prior) else {
+    let history = History::by(entries);
+    let (Some(plan), Some(prior)) = (history.plan, history.prior) else {
         return vec![];
     };
     let mut steps = vec![];
-    if told.is_whole_stop {
+    if history.is_whole_stop {
         return steps;
     }
 
     // Once the cluster is up on restored data, the restore is complete except for cleaning, and is not reverted.
     let replaces_data = matches!(plan.operation, Operation::Restore | Operation::Format);
-    let take_back = replaces_data && !told.operational && !told.swapped.is_empty();
-    let put_back = !told.operational && !told.replaced.is_empty();
+    let take_back = replaces_data && !history.operational && !history.swapped.is_empty();
+    let put_back = !history.operational && !history.replaced.is_empty();
     if take_back || put_back {
         // After a takeover any node may be running: its agent may have started it when the lease expired.
         let may_be_up = |node: &Node| {
             let was_up = prior.get(&node.name).is_some_and(|state| state.is_up());
             // A restore of topics leaves the other nodes running.
-            let is_concerned = plan.topics.is_none() || told.stopped.contains(&node.name);
-            told.started.contains(&node.name) || told.taken_over && was_up && is_concerned
+            let is_concerned = plan.topics.is_none() || history.stopped.contains(&node.name);
+            history.started.contains(&node.name) || history.taken_over && was_up && is_concerned
         };
-        let is_on_new = |node: &Node| may_be_up(node) && (take_back || told.replaced.contains(&node.name));
+        let is_on_new = |node: &Node| may_be_up(node) && (take_back || history.replaced.contains(&node.name));
         // All brokers stop before the first controller, including those that already have their previous container
         // back.
         let mut nodes = cluster.start_order().iter();
         let stops_controller = nodes.any(|node| node.role.is_controller() && is_on_new(node));
         let started = cluster.stop_order().filter(|node| {
-            let is_before = stops_controller && !node.role.is_controller() && told.stopped.contains(&node.name);
+            let is_before = stops_controller && !node.role.is_controller() && history.stopped.contains(&node.name);
             is_on_new(node) || is_before && may_be_up(node)
         });
         steps.extend(started.map(|node| Step::Stop {
             node: node.name.clone(),
         }));
-        let swapped = told
+        let swapped = history
             .swapped
             .iter()
             .map(|(node, datasets)| (node.clone(), datasets.clone()));
         if !planted::is(Planted::NothingSwappedBack) {
             steps.extend(swapped.map(|(node, datasets)| Step::SwapBack { node, datasets }));
         }
-        steps.extend(told.replaced.iter().map(|node| Step::TakeBack { node: node.clone() }));
+        steps.extend(
+            history
+                .replaced
+                .iter()
+                .map(|node| Step::TakeBack { node: node.clone() }),
+        );
     }
-    if told.removal_begun {
+    if history.removal_begun {
         return steps;
     }
 
     // Start only what was running before the run. An intent without an outcome does not tell whether the node was.
     let started = starts(cluster, |node| {
         let was_up = prior.get(&node.name).is_some_and(|state| state.is_up());
-        told.stopped.contains(&node.name) && (was_up || planted::is(Planted::StartedThoughDownBefore))
+        history.stopped.contains(&node.name) && (was_up || planted::is(Planted::StartedThoughDownBefore))
     });
     steps.extend(plan.groups.arranged(started));
 
     // The new containers work, so the replaced ones are no longer needed. They would block the next replacement.
-    if told.operational {
+    if history.operational {
         steps.extend(
-            told.replaced
+            history
+                .replaced
                 .iter()
                 .map(|node| Step::DropReplaced { node: node.clone() }),
         );
@@ -228,19 +234,20 @@ pub fn undo_steps(entries: &[Entry], cluster: &Cluster) -> Vec<Step> {
     let worked_on = cluster
         .start_order()
         .iter()
-        .filter(|node| told.worked_on.contains(&node.name));
+        .filter(|node| history.worked_on.contains(&node.name));
     // Replaced data that the operator asked to keep stay, unless they have been swapped back.
-    let keep_previous = told.operational && plan.keeps_previous();
+    let keep_previous = history.operational && plan.keeps_previous();
     // A restore that ended before it checked the whole cluster proves nothing about the data, so the replaced data
     // stay. The operator agreed to lose what a format replaces.
-    let is_kept = told.operational && plan.operation == Operation::Restore && !plan.discard_previous && !keep_previous;
-    let until_ready = |name: &NodeName| is_kept && told.cleaned.get(name).copied().unwrap_or(true);
+    let is_kept =
+        history.operational && plan.operation == Operation::Restore && !plan.discard_previous && !keep_previous;
+    let until_ready = |name: &NodeName| is_kept && history.cleaned.get(name).copied().unwrap_or(true);
     steps.extend(worked_on.map(|node| Step::Clean {
         node: node.name.clone(),
         keep_previous,
         until_ready: until_ready(&node.name),
     }));
-    if told.backup_begun && !told.committed {
+    if history.backup_begun && !history.committed {
         steps.push(Step::Abandon);
     }
     steps

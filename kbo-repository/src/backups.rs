@@ -218,7 +218,7 @@ fn tail(repository: &Repository, node: &Node, length: u64) -> Result<Vec<u8>, Er
     clippy::large_enum_variant,
     reason = "there is one for each archive, not for each file"
 )]
-pub(crate) enum Found {
+pub(crate) enum StoredAs {
     /// As separate files, with their list.
     Apart {
         directory: Node,
@@ -230,7 +230,7 @@ pub(crate) enum Found {
 }
 
 /// Finds an archive in a backup.
-pub(crate) fn find(repository: &Repository, backup: &Backup, archive: &ArchiveRecord) -> Result<Found, Error> {
+pub(crate) fn find(repository: &Repository, backup: &Backup, archive: &ArchiveRecord) -> Result<StoredAs, Error> {
     let top = load_tree(repository, backup.snapshot().tree)?;
     let missing = || {
         Error::damaged(
@@ -243,12 +243,12 @@ pub(crate) fn find(repository: &Repository, backup: &Backup, archive: &ArchiveRe
         None => Ok(None),
     };
     if let Some(node) = within(&top, ARCHIVES)?.and_then(|tree| tree.get(&archive.name).cloned()) {
-        return Ok(Found::Whole(node));
+        return Ok(StoredAs::Whole(node));
     }
     let nodes = within(&top, NODES)?.ok_or_else(missing)?;
     let node = within(&nodes, archive.node.as_str())?.ok_or_else(missing)?;
     let lists = within(&top, LISTS)?.ok_or_else(missing)?;
-    Ok(Found::Apart {
+    Ok(StoredAs::Apart {
         directory: node.get(&archive.dataset.to_string()).cloned().ok_or_else(missing)?,
         is_several: archive.dirs.len() > 1,
         list: lists.get(&list_name(archive)).cloned().ok_or_else(missing)?,
@@ -260,11 +260,11 @@ fn list_name(archive: &ArchiveRecord) -> String {
 }
 
 /// The compressed file list of an archive.
-pub(crate) fn file_list(repository: &Repository, found: &Found, archive: &ArchiveRecord) -> Result<Vec<u8>, Error> {
+pub(crate) fn file_list(repository: &Repository, found: &StoredAs, archive: &ArchiveRecord) -> Result<Vec<u8>, Error> {
     let length = archive.list.map_or(0, |list| list.size);
     let text = match found {
-        Found::Apart { list, .. } => whole(repository, list)?,
-        Found::Whole(node) => tail(repository, node, length)?,
+        StoredAs::Apart { list, .. } => whole(repository, list)?,
+        StoredAs::Whole(node) => tail(repository, node, length)?,
     };
     let from = text.len().saturating_sub(usize::try_from(length).unwrap_or(usize::MAX));
     Ok(text[from..].to_vec())

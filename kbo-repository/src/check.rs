@@ -12,7 +12,7 @@ use crate::error::{Error, may_pass};
 use crate::format::{Blob, BlobKind, IndexFile, Snapshot};
 use crate::pack;
 use crate::repository::Repository;
-use crate::walk::{Found, walk};
+use crate::walk::{Visited, walk};
 
 /// Further findings are only counted.
 const MOST_FINDINGS: usize = 100;
@@ -113,10 +113,10 @@ fn absent(repository: &Repository, kind: BlobKind, id: Sha256, lost: &Lost) -> O
 }
 
 /// Describes what is wrong with a tree or a file, in one line.
-fn hit(repository: &Repository, found: &Found<'_>, lost: &Lost) -> Option<String> {
+fn hit(repository: &Repository, found: &Visited<'_>, lost: &Lost) -> Option<String> {
     match found {
-        Found::Tree(id) => absent(repository, BlobKind::Tree, *id, lost).map(|why| format!("a directory: {why}")),
-        Found::File(path, content) => {
+        Visited::Tree(id) => absent(repository, BlobKind::Tree, *id, lost).map(|why| format!("a directory: {why}")),
+        Visited::File(path, content) => {
             let why = content
                 .iter()
                 .find_map(|id| absent(repository, BlobKind::Data, *id, lost));
@@ -130,7 +130,7 @@ fn hit(repository: &Repository, found: &Found<'_>, lost: &Lost) -> Option<String
 pub(crate) fn damage(repository: &Repository, tree: Sha256, lost: &Lost, whole: &mut HashSet<Sha256>) -> Vec<String> {
     let (mut findings, mut read) = (vec![], vec![]);
     let walked = walk(repository, tree, whole, &mut |found| {
-        if let Found::Tree(id) = &found {
+        if let Visited::Tree(id) = &found {
             read.push(*id);
         }
         findings.extend(hit(repository, &found, lost));

@@ -19,7 +19,7 @@ use crate::format::{Blob, BlobKind, IndexFile, Pack};
 use crate::locks::Guard;
 use crate::repair::repair_index;
 use crate::repository::Repository;
-use crate::walk::{Found, walk};
+use crate::walk::{Visited, walk};
 
 /// Packs that are not indexed are kept for this time, because rustic takes no locks and may be writing them.
 const YOUNG: Duration = Duration::from_secs(24 * 3600);
@@ -123,8 +123,8 @@ fn used(repository: &Repository) -> Result<Blobs, Error> {
         })?;
         let walked = walk(repository, snapshot.tree, &mut seen, &mut |found| {
             match found {
-                Found::Tree(id) => used.extend([(BlobKind::Tree, id)]),
-                Found::File(_, content) => used.extend(content.iter().map(|id| (BlobKind::Data, *id))),
+                Visited::Tree(id) => used.extend([(BlobKind::Tree, id)]),
+                Visited::File(_, content) => used.extend(content.iter().map(|id| (BlobKind::Data, *id))),
             }
             Ok(())
         });

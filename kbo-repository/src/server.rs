@@ -14,7 +14,7 @@ use crate::check::{Loss, Lost, damage};
 use crate::error::Error;
 use crate::format::BlobKind;
 use crate::repository::Repository;
-use crate::walk::{Found, walk};
+use crate::walk::{Visited, walk};
 
 /// Packs that are asked for at the same time.
 const AT_ONCE: usize = 16;
@@ -98,8 +98,8 @@ impl Repository {
         for backup in backups {
             walk(self, backup.snapshot().tree, &mut seen, &mut |found| {
                 let (kind, ids): (BlobKind, &[Sha256]) = match &found {
-                    Found::Tree(id) => (BlobKind::Tree, std::slice::from_ref(id)),
-                    Found::File(_, content) => (BlobKind::Data, *content),
+                    Visited::Tree(id) => (BlobKind::Tree, std::slice::from_ref(id)),
+                    Visited::File(_, content) => (BlobKind::Data, *content),
                 };
                 let index = self.index();
                 for id in ids {

@@ -23,7 +23,7 @@ use kbo_core::secret::Secret;
 
 use crate::append_only::{AppendOnly, refused};
 use crate::backend::{self, Backend};
-use crate::backups::{self, Backup, Found};
+use crate::backups::{self, Backup, StoredAs};
 use crate::check;
 use crate::dataset::{assemble, assemble_in_chunks};
 use crate::error::Error;
@@ -291,12 +291,12 @@ fn outgoing(
     let found = backups::find(repository, backup, archive)?;
     let repository = Arc::clone(repository);
     assembling(archive, lock, move |out| match &found {
-        Found::Apart {
+        StoredAs::Apart {
             directory,
             is_several,
             list,
         } => assemble(&repository, directory, *is_several, list, out),
-        Found::Whole(node) => node.content.iter().flatten().try_for_each(|id| {
+        StoredAs::Whole(node) => node.content.iter().flatten().try_for_each(|id| {
             let chunk = repository.blob(crate::format::BlobKind::Data, *id)?;
             out.write_all(&chunk).map_err(Error::io("write", "the archive"))
         }),
@@ -310,7 +310,7 @@ fn outgoing_for_node(
     archive: &ArchiveRecord,
     lock: Option<Guard>,
 ) -> Result<Outgoing, Error> {
-    let Found::Apart {
+    let StoredAs::Apart {
         directory,
         is_several,
         list,

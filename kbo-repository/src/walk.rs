@@ -10,7 +10,7 @@ use crate::repository::Repository;
 use crate::tree::Followed;
 
 /// An entry found on the way.
-pub(crate) enum Found<'a> {
+pub(crate) enum Visited<'a> {
     /// A directory that is about to be read.
     Tree(Sha256),
     /// A file with its chunks.
@@ -25,14 +25,14 @@ pub(crate) fn walk(
     repository: &Repository,
     top: Sha256,
     seen: &mut HashSet<Sha256>,
-    each: &mut dyn FnMut(Found<'_>) -> Result<(), Error>,
+    each: &mut dyn FnMut(Visited<'_>) -> Result<(), Error>,
 ) -> Result<(), Error> {
     let mut ahead = vec![(String::new(), top)];
     while let Some((path, tree)) = ahead.pop() {
         if !seen.insert(tree) {
             continue;
         }
-        each(Found::Tree(tree))?;
+        each(Visited::Tree(tree))?;
         let shown = if path.is_empty() { "/" } else { &path };
         let followed = repository.blob(BlobKind::Tree, tree).and_then(|bytes| {
             serde_json::from_slice::<Followed>(&bytes)
@@ -44,7 +44,7 @@ pub(crate) fn walk(
         })?;
         for node in followed.nodes {
             let path = format!("{path}/{}", node.name);
-            each(Found::File(&path, node.content.as_deref().unwrap_or_default()))?;
+            each(Visited::File(&path, node.content.as_deref().unwrap_or_default()))?;
             ahead.extend(node.subtree.map(|subtree| (path, subtree)));
         }
     }

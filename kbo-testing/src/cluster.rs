@@ -46,7 +46,7 @@ pub(super) struct World {
     pub(super) stays_up: bool,
     pub(super) piecemeal: bool,
     /// How many nodes kbo should stop and start at once. `is_calm` tells whether nothing prevents it from doing so.
-    pub(super) at_once: usize,
+    pub(super) parallel: usize,
     pub(super) is_calm: bool,
     /// Mode of the backups.
     mode: Mode,
@@ -93,7 +93,7 @@ impl FakeCluster {
             may_start: false,
             stays_up: false,
             piecemeal: false,
-            at_once: shape.at_once,
+            parallel: shape.parallel,
             is_calm: false,
             mode: Mode::Cold,
         };
@@ -256,13 +256,13 @@ impl FakeCluster {
     /// # Panics
     /// Never panics, because the cluster's name is valid.
     pub fn orchestrator(&self, store: &MemoryStore, faults: Option<&Faults>) -> Orchestrator {
-        let (at_once, mode) = {
+        let (parallel, mode) = {
             let world = self.world();
-            (world.at_once, world.mode)
+            (world.parallel, world.mode)
         };
         let mut settings = Settings::default();
         settings.mode = mode;
-        settings.overlap.nodes = at_once;
+        settings.overlap.nodes = parallel;
         Orchestrator {
             name: "fake".parse().expect("a plain name"),
             cluster_id: Some(self.id()),

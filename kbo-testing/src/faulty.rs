@@ -62,7 +62,7 @@ fn word(asked: Asked<'_>) -> String {
         Asked::Claim(_) => "claim",
         Asked::Holds => "holds",
         Asked::Agree => "agree",
-        Asked::Forgo => "forgo",
+        Asked::EndLease => "end_lease",
         Asked::Release => "release",
     };
     word.to_owned()

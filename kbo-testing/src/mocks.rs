@@ -74,7 +74,7 @@ mock! {
         async fn claim(&self, claim: &Claim) -> Result<ClaimReport, NodeError>;
         async fn holds(&self, run: &RunId) -> Result<Held, NodeError>;
         async fn agree(&self, run: &RunId) -> Result<(), NodeError>;
-        async fn forgo(&self, run: &RunId) -> Result<(), NodeError>;
+        async fn end_lease(&self, run: &RunId) -> Result<(), NodeError>;
         async fn release(&self) -> Result<(), NodeError>;
     }
 }

@@ -358,7 +358,7 @@ impl NodeLease for FakeNode {
         Ok(())
     }
 
-    async fn forgo(&self, run: &RunId) -> Result<(), NodeError> {
+    async fn end_lease(&self, run: &RunId) -> Result<(), NodeError> {
         self.session().bound = None;
         let mut world = self.world().await?;
         self.own(&world, Some(run))?;

@@ -14,7 +14,7 @@ pub struct Shape {
     /// Data directories per node.
     pub data_dirs: usize,
     /// Value of `order.parallel`.
-    pub at_once: usize,
+    pub parallel: usize,
     /// Number of racks, to which the nodes are assigned in turn; 0 if racks are unknown.
     pub racks: usize,
 }
@@ -36,15 +36,15 @@ impl Shape {
             combined,
             brokers,
             data_dirs: 1,
-            at_once: 1,
+            parallel: 1,
             racks: 0,
         }
     }
 
-    /// The same shape with `at_once` nodes that stop and start at the same time.
+    /// The same shape with `parallel` nodes that stop and start at the same time.
     #[must_use]
-    pub const fn overlapping(self, at_once: usize) -> Self {
-        Self { at_once, ..self }
+    pub const fn overlapping(self, parallel: usize) -> Self {
+        Self { parallel, ..self }
     }
 
     /// Creates the inventory, with the nodes `c1..`, `x1..` and `b1..`.

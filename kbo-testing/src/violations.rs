@@ -88,7 +88,7 @@ impl World {
             .find(|(_, other)| rack.is_some() && other.rack.as_ref() == rack);
         let text = match neighbour {
             Some((other, _)) => format!("{name} {what} at the same time as {other} in the same rack"),
-            None if others.len() >= self.at_once => format!("{name} {what} beside {} others", others.len()),
+            None if others.len() >= self.parallel => format!("{name} {what} beside {} others", others.len()),
             None => return,
         };
         self.violate(text);

@@ -6,7 +6,7 @@ use kbo_core::agent::Operation;
 use kbo_core::manifest::BackupKind;
 use kbo_core::plan::Mode;
 use kbo_testing::Shape;
-use kbo_testing::sim::{Act, Befallen, Beside, Job, Scenario, Trouble, When, Who, breaks, play, shrink};
+use kbo_testing::sim::{Act, Beside, Fault, FaultKind, Job, Scenario, When, Who, breaks, play, shrink};
 
 /// The quick run plays a part of what finds the planted faults.
 const MANY: bool = cfg!(feature = "thorough");
@@ -75,7 +75,7 @@ fn a_seed_plays_the_same_way_every_time() {
     }
 }
 
-fn act(job: Job, troubles: Vec<(When, Befallen)>) -> Act {
+fn act(job: Job, troubles: Vec<(When, Fault)>) -> Act {
     Act {
         job,
         after: 30,
@@ -105,10 +105,10 @@ const RESTORE: Job = Job::Restore { keep: false };
 #[test]
 fn brokers_stop_before_a_controller_that_has_to_stop_for_a_dead_run_of_another_centre() {
     let controller = 3;
-    let strikes = |who, what| (When::Nth(Operation::Start, 1), Befallen { who, what });
+    let strikes = |who, what| (When::Nth(Operation::Start, 1), Fault { who, what });
     let troubles = vec![
-        strikes(Who::Node(controller), Trouble::AgentsKilled),
-        strikes(Who::OfTheOperation, Trouble::CentreDies),
+        strikes(Who::Node(controller), FaultKind::AgentsKilled),
+        strikes(Who::OfTheOperation, FaultKind::CentreDies),
     ];
     let mut restore = act(RESTORE, troubles);
     restore.beside = Some(Beside {
@@ -136,10 +136,10 @@ fn brokers_stop_before_a_controller_that_has_to_stop_for_a_dead_run_of_another_c
 
 #[test]
 fn a_node_whose_disk_is_full_returns_to_its_previous_state_and_starts() {
-    let strikes = |who, what| (When::Nth(Operation::Start, 0), Befallen { who, what });
+    let strikes = |who, what| (When::Nth(Operation::Start, 0), Fault { who, what });
     let troubles = vec![
-        strikes(Who::Node(0), Trouble::DiskFull(Duration::from_secs(400))),
-        strikes(Who::OfTheOperation, Trouble::CentreDies),
+        strikes(Who::Node(0), FaultKind::DiskFull(Duration::from_secs(400))),
+        strikes(Who::OfTheOperation, FaultKind::CentreDies),
     ];
     let mut scenario = restored(Shape::THREE_AND_THREE, act(RESTORE, troubles));
     // The disk is full until the last act is over.
@@ -163,9 +163,9 @@ fn a_node_whose_disk_is_full_returns_to_its_previous_state_and_starts() {
 fn a_death_while_the_contents_of_a_mount_point_are_exchanged_starts_no_node_on_a_mixture() {
     let mut cut_short = 0;
     for (node, millis) in (0..6).flat_map(|node| [(node, 100), (node, 900)]) {
-        let befallen = Befallen {
+        let befallen = Fault {
             who: Who::Node(node),
-            what: Trouble::AgentsKilledAfter(Duration::from_millis(millis)),
+            what: FaultKind::AgentsKilledAfter(Duration::from_millis(millis)),
         };
         let restore = Job::Restore { keep: node % 2 == 0 };
         let restore = act(restore, vec![(When::Nth(Operation::Swap, 0), befallen)]);

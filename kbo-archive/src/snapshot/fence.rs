@@ -28,7 +28,7 @@ use crate::clean::MARKER;
 use crate::error::{At, Error};
 use crate::regular::open_unlinked as open;
 use crate::rules::{self, AtAnInstant, DirClass, Rule};
-use crate::tree::{self, Found};
+use crate::tree::{self, DirEntry};
 use crate::work::{self, DirSpec, Place, is_gone};
 use tail::Certain;
 
@@ -155,7 +155,8 @@ impl LogDir {
         let now = SystemTime::now();
         let live = self.place.live.clone();
         let found = tree::list(&live).at("read", &live)?;
-        let is_replica = |found: &Found| matches!(found.text().map(rules::dir_class), Some(DirClass::Partition { .. }));
+        let is_replica =
+            |found: &DirEntry| matches!(found.text().map(rules::dir_class), Some(DirClass::Partition { .. }));
         let is_loaded = found.iter().any(is_replica);
         let mut known = std::mem::take(&mut self.replicas);
         if kafka == Kafka::Frozen {
@@ -218,7 +219,7 @@ impl LogDir {
     fn hold(
         &mut self,
         name: &str,
-        found: &Found,
+        found: &DirEntry,
         before: Option<Replica>,
         now: SystemTime,
         kafka: Kafka,

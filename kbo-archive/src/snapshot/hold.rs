@@ -15,7 +15,7 @@ use crate::error::{At, Error};
 use crate::regular::open_unlinked as open;
 use crate::rules::{self, DirClass, Rule};
 use crate::segment::{self, Stable};
-use crate::tree::{self, Found};
+use crate::tree::{self, DirEntry};
 use crate::work::{FOLDER, is_gone};
 
 /// Smaller files are always copied: it costs the same as a link and is safe from later changes.
@@ -84,14 +84,14 @@ impl<'a> Holder<'a> {
     /// Captures the directory of a replica.
     pub(crate) fn partition(
         &mut self,
-        found: &Found,
+        found: &DirEntry,
         path: &str,
         class: &DirClass,
         high_watermark: Option<i64>,
     ) -> Result<(), Error> {
         self.dir(path, &found.meta);
         let inside = self.list(path)?;
-        let files: Vec<&Found> = inside.iter().filter(|found| found.meta.is_file()).collect();
+        let files: Vec<&DirEntry> = inside.iter().filter(|found| found.meta.is_file()).collect();
         let names: Vec<&str> = files.iter().map(|found| found.text().unwrap_or("")).collect();
         let rules = rules::partition_rules(&names, class, high_watermark);
         for (found, rule) in files.iter().zip(rules) {
@@ -106,7 +106,7 @@ impl<'a> Holder<'a> {
     }
 
     /// Captures an entry and everything below it by copying.
-    pub(crate) fn any(&mut self, found: &Found, path: &str) -> Result<(), Error> {
+    pub(crate) fn any(&mut self, found: &DirEntry, path: &str) -> Result<(), Error> {
         let kind = found.meta.file_type();
         if kind.is_dir() {
             // Work folder of another dataset, if directories are nested.
@@ -308,7 +308,7 @@ impl<'a> Holder<'a> {
         format!("{}-{}", self.worker, self.links)
     }
 
-    fn list(&self, path: &str) -> Result<Vec<Found>, Error> {
+    fn list(&self, path: &str) -> Result<Vec<DirEntry>, Error> {
         let dir = self.live.join(path);
         match tree::list(&dir) {
             Err(error) if is_gone(&error) && self.may_vanish() => Ok(Vec::new()),
@@ -322,7 +322,7 @@ impl<'a> Holder<'a> {
     }
 
     /// The path of an entry, given the path of its directory.
-    pub(crate) fn child(&self, dir: &str, found: &Found) -> Result<String, Error> {
+    pub(crate) fn child(&self, dir: &str, found: &DirEntry) -> Result<String, Error> {
         match found.text() {
             Some(name) if dir.is_empty() => Ok(name.to_owned()),
             Some(name) => Ok(format!("{dir}/{name}")),

@@ -32,7 +32,7 @@ use crate::clean;
 use crate::error::{At, Error};
 use crate::lock::DirLock;
 use crate::rules::{self, DirClass};
-use crate::tree::{self, Found};
+use crate::tree::{self, DirEntry};
 use crate::work::{self, DirSpec, Place};
 
 /// Where brokers store the high watermarks of their partitions, one file per log dir.
@@ -94,7 +94,7 @@ fn take_one(run: &RunId, spec: &DirSpec, place: &Place) -> Result<SnapshotReport
 
 /// A directory in a log dir, and how to capture it.
 struct Job<'a> {
-    found: &'a Found,
+    found: &'a DirEntry,
     class: Option<DirClass>,
     high_watermark: Option<i64>,
 }
@@ -114,7 +114,7 @@ fn hold_all(spec: &DirSpec, live: &Path, layout: &Layout) -> Result<(Sorter, Sna
     };
     let is_loaded = found
         .iter()
-        .filter_map(Found::text)
+        .filter_map(DirEntry::text)
         .any(|name| name == clean::MARKER || matches!(rules::dir_class(name), DirClass::Partition { .. }));
     let mut jobs = Vec::new();
     for found in &found {

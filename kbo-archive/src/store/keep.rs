@@ -11,7 +11,7 @@ use kbo_core::text::one_line;
 
 use super::document::{PIN, PIN_TEMP};
 use super::durable::{ensure_dir, format, io as failed, remove_file, replace, sync_dir};
-use super::layout::{Found, Layout};
+use super::layout::{BackupFolder, Layout};
 use super::reading;
 use super::sealed;
 use super::sweep::{discard, drop_empty_dates};
@@ -20,7 +20,7 @@ use super::sweep::{discard, drop_empty_dates};
 const LONGEST_PIN: u64 = 1 << 16;
 
 /// The folders of a committed backup. There are two if somebody copied it into `pinned/`.
-fn committed(layout: &Layout, id: &BackupId) -> Result<Vec<Found>, StoreError> {
+fn committed(layout: &Layout, id: &BackupId) -> Result<Vec<BackupFolder>, StoreError> {
     let mut found = Vec::new();
     for folder in layout.scan()?.into_iter().filter(|found| &found.id == id) {
         if folder.is_committed()? {
@@ -57,7 +57,7 @@ pub(super) fn pin(layout: &Layout, id: &BackupId, pin: &Pin) -> Result<bool, Sto
 pub(super) fn unpin(layout: &Layout, id: &BackupId) -> Result<bool, StoreError> {
     let _alone = layout.hold()?;
     let found = committed(layout, id)?;
-    let pinned: Vec<&Found> = found.iter().filter(|found| found.pinned).collect();
+    let pinned: Vec<&BackupFolder> = found.iter().filter(|found| found.pinned).collect();
     match (&pinned[..], found.len()) {
         ([], _) => Ok(false),
         ([from], 1) => {
@@ -71,7 +71,7 @@ pub(super) fn unpin(layout: &Layout, id: &BackupId) -> Result<bool, StoreError> 
     }
 }
 
-fn twice(found: &[Found]) -> StoreError {
+fn twice(found: &[BackupFolder]) -> StoreError {
     let dirs: Vec<String> = found.iter().map(|found| found.dir.display().to_string()).collect();
     let why = format!(
         "the store contains several copies of this backup ({}): remove all but one by hand",

@@ -46,7 +46,7 @@ struct StoreRecord {
 
 /// A folder named like a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Found {
+pub(super) struct BackupFolder {
     pub(super) id: BackupId,
     pub(super) kind: BackupKind,
     pub(super) pinned: bool,
@@ -57,7 +57,7 @@ pub(super) struct Found {
     claim: PathBuf,
 }
 
-impl Found {
+impl BackupFolder {
     /// Whether the backup is committed. An unreadable folder is an error, since it must not be mistaken for an unfinished
     /// backup.
     pub(super) fn is_committed(&self) -> Result<bool, StoreError> {
@@ -287,7 +287,7 @@ impl Layout {
     /// Every folder named like a backup, committed or not, oldest first.
     ///
     /// Does not follow symbolic links below `rotated/` and `pinned/`, so nothing found is outside the store.
-    pub(super) fn scan(&self) -> Result<Vec<Found>, StoreError> {
+    pub(super) fn scan(&self) -> Result<Vec<BackupFolder>, StoreError> {
         self.check()?;
         let mut found = Vec::new();
         for kind in BackupKind::ALL {
@@ -297,7 +297,7 @@ impl Layout {
                     .join(kind.as_str())
                     .join(if pinned { "pinned" } else { "rotated" });
                 scan_folder(&folder, 0, &mut |id, dir, trash| {
-                    found.push(Found {
+                    found.push(BackupFolder {
                         claim: self.claim(&id),
                         id,
                         kind,
@@ -313,7 +313,7 @@ impl Layout {
     }
 
     /// Finds a committed backup.
-    pub(super) fn find(&self, id: &BackupId) -> Result<Found, StoreError> {
+    pub(super) fn find(&self, id: &BackupId) -> Result<BackupFolder, StoreError> {
         for found in self.scan()? {
             if &found.id == id && found.is_committed()? {
                 return Ok(found);

@@ -8,7 +8,7 @@ use kbo_core::ports::store::{Listed, Pin, Place, StoreError};
 
 use super::document;
 use super::keep;
-use super::layout::{Found, Layout};
+use super::layout::{BackupFolder, Layout};
 
 /// All committed backups, oldest first. A backup with a damaged manifest is listed with the reason.
 pub(super) fn list(layout: &Layout) -> Result<Vec<Listed>, StoreError> {
@@ -40,7 +40,7 @@ pub(super) fn list(layout: &Layout) -> Result<Vec<Listed>, StoreError> {
 }
 
 /// Returns what is missing from a backup. It only checks the names and sizes in the folder, so that a listing is fast.
-fn missing(found: &Found, manifest: &Manifest) -> Option<String> {
+fn missing(found: &BackupFolder, manifest: &Manifest) -> Option<String> {
     let wrong = |archive: &ArchiveRecord| match fs::symlink_metadata(found.dir.join(&archive.name)) {
         Ok(meta) if !meta.is_file() => Some(format!("{} is not a regular file", archive.name)),
         Ok(meta) if meta.len() != archive.size => {
@@ -68,7 +68,7 @@ fn missing(found: &Found, manifest: &Manifest) -> Option<String> {
 }
 
 /// In `rotated/` a reason is ignored: it stayed behind when somebody moved the folder by hand.
-fn pin_of(found: &Found) -> Option<Pin> {
+fn pin_of(found: &BackupFolder) -> Option<Pin> {
     found.pinned.then(|| keep::read_pin(&found.dir)).flatten()
 }
 

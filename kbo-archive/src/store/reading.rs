@@ -10,13 +10,13 @@ use kbo_core::ports::store::StoreError;
 
 use super::document::MANIFEST;
 use super::durable::io as failed;
-use super::layout::{Found, Layout};
+use super::layout::{BackupFolder, Layout};
 use crate::regular;
 
 /// A committed backup that cannot be removed while this value exists.
 #[derive(Debug)]
 pub(super) struct Reading {
-    pub(super) found: Found,
+    pub(super) found: BackupFolder,
     _manifest: File,
 }
 

@@ -8,7 +8,7 @@ use kbo_core::ids::BackupId;
 use kbo_core::ports::store::StoreError;
 
 use super::durable::{self, remove_file, sync_dir};
-use super::layout::{Found, Layout, trash_beside};
+use super::layout::{BackupFolder, Layout, trash_beside};
 
 /// Removes unfinished backups whose writers are dead, and completes interrupted removals.
 ///
@@ -63,7 +63,7 @@ pub(super) fn sweep(layout: &Layout) -> Result<Vec<BackupId>, StoreError> {
 }
 
 /// Whether a backup is committed. In doubt it counts as committed, and is kept.
-fn is_committed(found: &Found) -> bool {
+fn is_committed(found: &BackupFolder) -> bool {
     found.is_committed().unwrap_or_else(|error| {
         tracing::warn!(backup = %found.id, %error, "cannot determine whether the backup is finished: keeping it");
         true

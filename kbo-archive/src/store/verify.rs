@@ -19,7 +19,7 @@ use super::DirStore;
 use super::archives::Archives;
 use super::document::{self, MANIFEST, PIN, PIN_TEMP, SUMS};
 use super::durable::{blocking, io as failed};
-use super::layout::Found;
+use super::layout::BackupFolder;
 use super::{keep, reading};
 use crate::error::Error;
 use crate::reader::Entries;
@@ -128,7 +128,7 @@ async fn verify(
 
 /// Verifies one folder of a backup and adds the findings to the report.
 fn verify_folder(
-    found: &Found,
+    found: &BackupFolder,
     depth: Depth,
     report: &mut VerifyReport,
     progress: &VerifyProgress,
@@ -169,7 +169,7 @@ impl Drop for CancelOnDrop {
 }
 
 /// Finds files that do not belong to the backup, a damaged pin, and a folder of the wrong kind.
-fn folder_findings(found: &Found, manifest: &Manifest) -> Result<Vec<String>, StoreError> {
+fn folder_findings(found: &BackupFolder, manifest: &Manifest) -> Result<Vec<String>, StoreError> {
     let dir = &found.dir;
     let mut findings = Vec::new();
     let archives: HashSet<&str> = manifest.archives.iter().map(|archive| archive.name.as_str()).collect();

@@ -27,7 +27,7 @@ pub(super) struct Source {
 }
 
 /// What was found out on the way.
-pub(super) struct Found {
+pub(super) struct PackSummary {
     pub(super) raw_size: u64,
     pub(super) dir_sizes: Vec<u64>,
     pub(super) list: Growing,
@@ -65,7 +65,7 @@ impl Damage {
 /// Reads snapshots into entries, whatever carries those away.
 pub(super) struct Packer<C> {
     carrier: C,
-    found: Found,
+    found: PackSummary,
     /// The pack that was read last. Most files come from the same one.
     pack: Option<(PathBuf, File)>,
     /// The directory of the last segment and its last offset. The next segment in that directory must begin after it.
@@ -78,7 +78,7 @@ impl<C: Carrier> Packer<C> {
     pub(super) fn new(carrier: C, list: Growing) -> Self {
         Self {
             carrier,
-            found: Found {
+            found: PackSummary {
                 raw_size: 0,
                 dir_sizes: Vec::new(),
                 list,
@@ -91,7 +91,7 @@ impl<C: Carrier> Packer<C> {
     }
 
     /// Packs every source, and ends what carries them as it has gone. `metadata` are those of the cluster, for the archive's index.
-    pub(super) fn run(mut self, sources: Vec<Source>, metadata: Option<Metadata>) -> Result<Found, Error> {
+    pub(super) fn run(mut self, sources: Vec<Source>, metadata: Option<Metadata>) -> Result<PackSummary, Error> {
         let packed = sources.into_iter().try_for_each(|source| self.source(source));
         self.carrier.finish(packed.is_ok())?;
         packed?;

@@ -15,20 +15,20 @@ const MOST_FILES: usize = 10_000;
 
 /// The content of a folder, with relative paths.
 #[derive(Default)]
-pub(super) struct Found {
+pub(super) struct FolderContents {
     /// Everything that is not a folder, including dangling links.
     pub(super) files: Vec<PathBuf>,
     /// What could not be read, and why.
     pub(super) unread: Vec<String>,
 }
 
-pub(super) fn below(folder: &Path) -> Result<Found, FolderError> {
-    let mut found = Found::default();
+pub(super) fn below(folder: &Path) -> Result<FolderContents, FolderError> {
+    let mut found = FolderContents::default();
     walk(folder, Path::new(""), DEPTH, &mut found)?;
     Ok(found)
 }
 
-fn walk(folder: &Path, under: &Path, depth: usize, found: &mut Found) -> Result<(), FolderError> {
+fn walk(folder: &Path, under: &Path, depth: usize, found: &mut FolderContents) -> Result<(), FolderError> {
     let path = if under.as_os_str().is_empty() {
         folder.to_owned()
     } else {

@@ -4,7 +4,7 @@ use clap::Args;
 
 /// How many nodes stop or start at the same time.
 #[derive(Debug, Default, Clone, Copy, Args)]
-pub(crate) struct AtOnceArgs {
+pub(crate) struct OrderArgs {
     /// Stop and start up to N nodes at a time, never two in the same rack [default: order.parallel of kbo.toml, or 1]
     #[arg(long, value_name = "N", value_parser = nodes_at_once)]
     pub(crate) parallel: Option<usize>,
@@ -29,7 +29,7 @@ pub(crate) struct PowerArgs {
     #[arg(long)]
     pub(crate) force: bool,
     #[command(flatten)]
-    pub(crate) at_once: AtOnceArgs,
+    pub(crate) order: OrderArgs,
 }
 
 #[derive(Debug, Args)]
@@ -62,7 +62,7 @@ pub(crate) struct RunArgs {
     #[arg(long)]
     pub(crate) force: bool,
     #[command(flatten)]
-    pub(crate) at_once: AtOnceArgs,
+    pub(crate) order: OrderArgs,
 }
 
 #[derive(Debug, Args)]

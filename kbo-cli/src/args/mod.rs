@@ -19,7 +19,7 @@ use kbo_core::ids::ScheduleName;
 
 use crate::progress::Manner;
 pub(crate) use certs::{CertsAction, CertsArgs, CertsCheckArgs, CertsDeployArgs, CertsMakeArgs, RestartAfter};
-pub(crate) use containers::{AtOnceArgs, FormatArgs, PowerArgs, RestartArgs, RunArgs};
+pub(crate) use containers::{FormatArgs, OrderArgs, PowerArgs, RestartArgs, RunArgs};
 pub(crate) use generate::{CompletionsArgs, GenerateArgs, Generated};
 pub(crate) use previous::{PreviousAction, PreviousArgs, ReplacedArgs};
 pub(crate) use repository::{CopyArgs, KeyAction, RepositoryAction, RepositoryArgs, RepositoryCheckArgs};
@@ -167,18 +167,18 @@ pub(crate) enum Command {
 impl Command {
     /// The value of `--parallel`, for commands that have it.
     pub(crate) fn parallel(&self) -> Option<usize> {
-        let at_once = match self {
-            Command::Backup(args) => &args.at_once,
-            Command::Restore(args) => &args.at_once,
+        let order = match self {
+            Command::Backup(args) => &args.order,
+            Command::Restore(args) => &args.order,
             Command::Previous(PreviousArgs {
                 action: PreviousAction::Restore(args),
-            }) => &args.at_once,
-            Command::Start(args) | Command::Stop(args) | Command::Remove(args) => &args.at_once,
-            Command::Restart(args) => &args.power.at_once,
-            Command::Run(args) => &args.at_once,
+            }) => &args.order,
+            Command::Start(args) | Command::Stop(args) | Command::Remove(args) => &args.order,
+            Command::Restart(args) => &args.power.order,
+            Command::Run(args) => &args.order,
             _ => return None,
         };
-        at_once.parallel
+        order.parallel
     }
 }
 
@@ -238,7 +238,7 @@ pub(crate) struct BackupArgs {
     #[arg(long)]
     pub(crate) allow_degraded: bool,
     #[command(flatten)]
-    pub(crate) at_once: AtOnceArgs,
+    pub(crate) order: OrderArgs,
     /// Wait this long if another run holds the lock
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     pub(crate) wait: u32,
@@ -277,5 +277,5 @@ pub(crate) struct RestoreArgs {
     #[arg(long)]
     pub(crate) other_cluster: bool,
     #[command(flatten)]
-    pub(crate) at_once: AtOnceArgs,
+    pub(crate) order: OrderArgs,
 }

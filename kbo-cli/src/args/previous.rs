@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use kbo_core::ids::RunId;
 
-use super::AtOnceArgs;
+use super::OrderArgs;
 
 #[derive(Debug, Args)]
 pub(crate) struct PreviousArgs {
@@ -26,7 +26,7 @@ pub(crate) struct GoBackArgs {
     #[command(flatten)]
     pub(crate) replaced: ReplacedArgs,
     #[command(flatten)]
-    pub(crate) at_once: AtOnceArgs,
+    pub(crate) order: OrderArgs,
 }
 
 /// The run that replaced the data, and how to proceed.

@@ -10,7 +10,7 @@ use super::{Context, Ended, Error, Outcome};
 use crate::answer::Answer;
 
 #[derive(Serialize)]
-struct Document<'a> {
+struct AdoptOutput<'a> {
     cluster: &'a str,
     cluster_id: &'a ClusterId,
     /// The id that the store used before.
@@ -60,7 +60,7 @@ async fn adopt(context: &Context, store: &StoreSession, id: &ClusterId) -> Ended
         }
         (count, _) => format!("; {count} backup(s) with other ids are kept"),
     };
-    let data = Document {
+    let data = AdoptOutput {
         cluster: name.as_str(),
         cluster_id: id,
         previous: previous.as_ref(),

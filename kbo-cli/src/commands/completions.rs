@@ -10,7 +10,7 @@ use crate::args::{Cli, CompletionsArgs};
 use crate::output;
 
 #[derive(Serialize)]
-struct Document {
+struct CompletionsOutput {
     shell: String,
     script: String,
 }
@@ -21,7 +21,7 @@ pub(super) fn run(args: &CompletionsArgs, json: bool) -> Answer {
         output::line(script.trim_end());
     }
     let shell = args.shell.to_string();
-    Answer::new(Outcome::Done, &Document { shell, script })
+    Answer::new(Outcome::Done, &CompletionsOutput { shell, script })
 }
 
 /// The completion script for a shell.

@@ -10,7 +10,7 @@ use crate::args::DiffArgs;
 use crate::output;
 
 #[derive(Serialize)]
-struct Document<'a> {
+struct DiffOutput<'a> {
     first: &'a str,
     second: &'a str,
     differences: &'a [Difference],
@@ -58,7 +58,7 @@ pub(super) async fn run(context: &Context, args: &DiffArgs) -> Ended {
         1 => format!("1 difference between {first} and {name}"),
         count => format!("{count} differences between {first} and {name}"),
     };
-    let document = Document {
+    let document = DiffOutput {
         first: &first,
         second: &name,
         differences: &differences,

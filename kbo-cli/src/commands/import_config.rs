@@ -14,7 +14,7 @@ use crate::args::{Global, ImportConfigArgs};
 use crate::{output, written};
 
 #[derive(Serialize)]
-struct Document<'a> {
+struct ImportConfigOutput<'a> {
     formats: &'a [&'static str],
     carried: &'a [Carried],
     not_carried: &'a [Left],
@@ -97,7 +97,7 @@ fn answer(args: &ImportConfigArgs, global: &Global, imported: &Imported) -> Answ
             ));
         }
     }
-    let data = Document {
+    let data = ImportConfigOutput {
         formats: &imported.formats,
         carried: &imported.carried,
         not_carried: &imported.left,

@@ -9,7 +9,7 @@ use crate::answer::Answer;
 use crate::args::PinArgs;
 
 #[derive(Serialize)]
-struct Document {
+struct PinOutput {
     pinned: bool,
     changed: bool,
 }
@@ -43,6 +43,6 @@ pub(super) async fn unpin(context: &Context, backup: &str) -> Ended {
 }
 
 fn answer(id: &BackupId, pinned: bool, changed: bool, verdict: String) -> Answer {
-    let data = Document { pinned, changed };
+    let data = PinOutput { pinned, changed };
     Answer::new(Outcome::Done, &data).about(Some(id)).verdict(verdict)
 }

@@ -13,7 +13,7 @@ use crate::args::{PreviousAction, ReplacedArgs};
 use crate::output;
 
 #[derive(Serialize)]
-struct Document<'a> {
+struct PreviousOutput<'a> {
     /// What a dry run would delete.
     #[serde(skip_serializing_if = "<[Kept]>::is_empty")]
     kept: &'a [Kept],
@@ -67,7 +67,7 @@ async fn discard(context: &Context, args: &ReplacedArgs) -> Ended {
         if !context.global.json {
             show(&kept);
         }
-        let data = Document {
+        let data = PreviousOutput {
             kept: &kept,
             discarded: &[],
             failures: &unknown,
@@ -163,7 +163,7 @@ fn answer(kept: &[Kept], failures: &[String]) -> Answer {
             ),
         ),
     };
-    let data = Document {
+    let data = PreviousOutput {
         kept: &[],
         discarded: kept,
         failures,

@@ -10,7 +10,7 @@ use crate::answer::Answer;
 use crate::{interrupt, open};
 
 #[derive(Serialize)]
-struct Document<'a> {
+struct RecoverOutput<'a> {
     runs: &'a [Report],
     swept: &'a [RunId],
     /// Dead runs that could not be undone by their journals.
@@ -22,7 +22,7 @@ pub(super) async fn run(context: &Context) -> Ended {
     interrupt::note_recovery();
     let recovery = context.cluster.recover().await?;
     open::say(&recovery);
-    let data = Document {
+    let data = RecoverOutput {
         runs: &recovery.details.runs,
         swept: &recovery.details.swept,
         refused: &recovery.details.refused,

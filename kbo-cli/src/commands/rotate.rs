@@ -10,7 +10,7 @@ use crate::args::RotateArgs;
 use crate::output;
 
 #[derive(Serialize)]
-struct Document<'a> {
+struct RotateOutput<'a> {
     #[serde(flatten)]
     rotation: &'a Rotation,
     /// Unfinished backups of dead runs and interrupted deletions, which are removed first.
@@ -53,7 +53,7 @@ fn show(context: &Context, rotation: &Rotation, swept: &[BackupId]) -> Answer {
         Some(_) => format!("rotation {}", rotation.summary()),
         None => rotation.summary(),
     };
-    let answer = Answer::new(outcome, &Document { rotation, swept }).verdict(verdict);
+    let answer = Answer::new(outcome, &RotateOutput { rotation, swept }).verdict(verdict);
     if context.global.json {
         return answer;
     }

@@ -19,7 +19,7 @@ pub(super) use targets::named;
 use targets::{Target, targets};
 
 #[derive(Serialize)]
-struct Document<'a> {
+struct SshSetupOutput<'a> {
     keys: &'a [KeyReport],
     hosts: &'a [HostReport],
 }
@@ -309,7 +309,7 @@ fn answer(args: &SshSetupArgs, global: &Global, keys: &[KeyReport], hosts: &[Hos
         ),
         (failed, _) => format!("{failed} of {} hosts failed, see above", hosts.len()),
     };
-    let answer = Answer::new(outcome, &Document { keys, hosts }).verdict(verdict);
+    let answer = Answer::new(outcome, &SshSetupOutput { keys, hosts }).verdict(verdict);
     if global.json {
         return answer;
     }

@@ -108,7 +108,7 @@ struct GroupRow<'a> {
 }
 
 #[derive(Serialize)]
-struct Document<'a> {
+struct TopicsOutput<'a> {
     topics: Vec<Row<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     groups: Option<Vec<GroupRow<'a>>>,
@@ -140,7 +140,7 @@ pub(super) async fn run(context: &Context, args: &TopicsArgs) -> Ended {
     warnings
         .iter()
         .for_each(|warning| output::error_line(&format!("warning: {warning}")));
-    let document = Document { topics, groups };
+    let document = TopicsOutput { topics, groups };
     if !context.global.json {
         document.show();
     }
@@ -286,7 +286,7 @@ fn ids(ids: &[i32]) -> String {
     ids.iter().map(i32::to_string).collect::<Vec<_>>().join(",")
 }
 
-impl Document<'_> {
+impl TopicsOutput<'_> {
     fn show(&self) {
         if self.topics.is_empty() {
             output::line("the backup has no topics");

@@ -22,7 +22,7 @@ use crate::answer::Answer;
 use crate::args::{ExportArgs, ImportArgs};
 
 #[derive(Serialize)]
-struct Document<'a> {
+struct TransferOutput<'a> {
     cluster: &'a str,
     file: String,
     stored_bytes: u64,
@@ -170,7 +170,7 @@ async fn unless_hurried(
 }
 
 fn answer(manifest: &Manifest, file: &Path, pinned: bool, verdict: String) -> Answer {
-    let data = Document {
+    let data = TransferOutput {
         cluster: manifest.cluster.as_str(),
         file: file.display().to_string(),
         stored_bytes: manifest.stored_bytes(),

@@ -12,7 +12,7 @@ pub enum Operation {
     Claim,
     Holds,
     Agree,
-    Forgo,
+    EndLease,
     Look,
     Stop,
     Start,
@@ -39,8 +39,8 @@ impl Operation {
     pub fn may_be_repeated(self) -> bool {
         use Operation::*;
         match self {
-            Facts | Space | Claim | Look | Start | Kafka | ProveClean | Clean | Holds | Agree | Forgo | Container
-            | QuorumSetup | Listeners | Topics => true,
+            Facts | Space | Claim | Look | Start | Kafka | ProveClean | Clean | Holds | Agree | EndLease
+            | Container | QuorumSetup | Listeners | Topics => true,
             Stop | Snapshot | Fence | Archive | Stage | Swap | SwapBack | Format | Files => false,
         }
     }
@@ -54,7 +54,7 @@ impl Operation {
             Claim => "claim",
             Holds => "holds",
             Agree => "agree",
-            Forgo => "forgo",
+            EndLease => "end_lease",
             Look => "look",
             Stop => "stop",
             Start => "start",

@@ -395,11 +395,11 @@ impl<H: Host> Agent<H> {
     ///
     /// # Errors
     /// [`NodeErrorKind::Taken`], [`NodeErrorKind::LeaseLost`], or an error of the node.
-    pub async fn forgo(&mut self, run: &RunId) -> Result<(), NodeError> {
+    pub async fn end_lease(&mut self, run: &RunId) -> Result<(), NodeError> {
         self.standing.lets_go();
         // This includes a lease held by an agent that lost its connection and still waits for the client.
         self.own(Some(run)).await?;
-        if !planted::is(Planted::LeaseOutlivesForgo) {
+        if !planted::is(Planted::LeaseOutlivesItsEnd) {
             self.leases.drop_run(run);
         }
         Ok(())

@@ -43,7 +43,7 @@ impl std::fmt::Display for Difference {
 pub fn differences(wanted: &Body, actual: &Value, image: &Value) -> Vec<Difference> {
     let (wanted, config, host) = (&wanted.0, &actual["Config"], &actual["HostConfig"]);
     let wanted_host = &wanted["HostConfig"];
-    let mut found = Found::default();
+    let mut found = Differences::default();
     found.plain("image", text(&wanted["Image"]), text(&config["Image"]));
     // Settings that are not defined come from the image.
     let or_image = |name: &str| {
@@ -113,9 +113,9 @@ pub fn differences(wanted: &Body, actual: &Value, image: &Value) -> Vec<Differen
 }
 
 #[derive(Default)]
-struct Found(Vec<Difference>);
+struct Differences(Vec<Difference>);
 
-impl Found {
+impl Differences {
     fn plain(&mut self, what: &str, wanted: String, actual: String) {
         if wanted != actual {
             self.0.push(Difference {

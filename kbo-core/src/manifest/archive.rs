@@ -13,7 +13,7 @@ use crate::inventory::Dataset;
 
 /// One archive: one dataset of one node as `.tar.zst`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(from = "Document")]
+#[serde(from = "RawArchiveRecord")]
 pub struct ArchiveRecord {
     /// File name in the backup's folder.
     pub name: String,
@@ -101,7 +101,7 @@ pub fn on_disk(size: u64) -> u64 {
 
 /// An [`ArchiveRecord`] as serialised, in format 1 or 2.
 #[derive(Deserialize)]
-struct Document {
+struct RawArchiveRecord {
     name: String,
     node: NodeName,
     dataset: Dataset,
@@ -118,8 +118,8 @@ struct Document {
     files: Option<Summed>,
 }
 
-impl From<Document> for ArchiveRecord {
-    fn from(document: Document) -> Self {
+impl From<RawArchiveRecord> for ArchiveRecord {
+    fn from(document: RawArchiveRecord) -> Self {
         let (entries, dir_sizes) = match &document.files {
             None => (document.entries, document.dir_sizes),
             Some(files) => (

@@ -25,8 +25,8 @@ impl Run<'_> {
         let policies = self.o.settings.retention.as_ref()?;
         let planned = self.prepared.plan.rotation.as_ref()?;
         let is_good = {
-            let harvest = self.harvest();
-            phase == Phase::Done && harvest.committed && harvest.damage.is_empty()
+            let results = self.results();
+            phase == Phase::Done && results.committed && results.damage.is_empty()
         };
         if !is_good {
             return None;
@@ -61,7 +61,7 @@ impl Run<'_> {
     /// Records the cluster id after the first backup, and the one configured in kbo.toml, so that a later change is
     /// noticed. If this fails, nothing else is affected.
     pub(super) async fn note_cluster_id(&self) {
-        let Some(id) = self.seen_cluster_id().filter(|_| self.harvest().committed) else {
+        let Some(id) = self.seen_cluster_id().filter(|_| self.results().committed) else {
             return;
         };
         let control = &self.o.control;

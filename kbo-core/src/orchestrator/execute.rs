@@ -218,11 +218,11 @@ impl Run<'_> {
             } => {}
         }
         if !self.is_undoing() {
-            self.harvest().interrupted = true;
+            self.results().interrupted = true;
             return Event::Interrupted;
         }
         let grace = self.o.settings.lease_grace.as_secs();
-        self.harvest().failures.push(Failure {
+        self.results().failures.push(Failure {
             step: "undo the run".to_owned(),
             node: None,
             message: "aborted because kbo was interrupted twice".to_owned(),
@@ -239,7 +239,7 @@ impl Run<'_> {
             Err(illegal) => {
                 // This is a bug in kbo. An undo harms nobody, and if that fails too, the operator is called.
                 tracing::error!("{illegal}");
-                self.harvest().failures.push(Failure {
+                self.results().failures.push(Failure {
                     step: "the state machine".to_owned(),
                     node: None,
                     message: illegal.to_string(),
@@ -259,8 +259,8 @@ impl Run<'_> {
         let from = self.o.clock.monotonic();
         let event = work.await;
         let seconds = self.o.clock.monotonic().saturating_sub(from).as_secs_f64();
-        self.harvest().phases.push(PhaseTime { phase, seconds });
-        if phase == Phase::Starting && event == Event::PhaseDone && self.harvest().window.is_none() {
+        self.results().phases.push(PhaseTime { phase, seconds });
+        if phase == Phase::Starting && event == Event::PhaseDone && self.results().window.is_none() {
             self.close_window();
         }
         event
@@ -304,7 +304,7 @@ impl Run<'_> {
 
     /// Removes a backup without archives, which the undo does not know about.
     async fn abandon_unfinished(&self) {
-        let committed = self.harvest().committed;
+        let committed = self.results().committed;
         if let (Some(writer), false) = (&self.writer, committed || planted::is(Planted::UnfinishedStay))
             && let Err(error) = writer.abandon().await
         {
@@ -339,10 +339,10 @@ impl Run<'_> {
             }
         };
         self.o.monitor.event(MonitorEvent::Ended);
-        let harvest = self.harvest.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let results = self.results.into_inner().unwrap_or_else(PoisonError::into_inner);
         Report {
             rotation,
-            ..report(self.prepared, harvest, phase)
+            ..report(self.prepared, results, phase)
         }
     }
 

@@ -70,7 +70,7 @@ impl Run<'_> {
                 Fenced::Proven(proof) => match self.keep_taken().await {
                     Ok(()) => {
                         self.tell_who_went_down(&proof);
-                        self.harvest().fence = Some(proof);
+                        self.results().fence = Some(proof);
                         return Ok(StepOutcome::Done);
                     }
                     // A follower has truncated a log before its end could be copied.
@@ -170,7 +170,7 @@ impl Run<'_> {
         for FrozenNode { node, frozen_ms, .. } in &proof.nodes {
             if frozen_ms.is_none() && was_up(node) {
                 let text = format!("{node} went down before the cluster was frozen: its data are as it left them");
-                self.harvest().caveats.push(text.clone());
+                self.results().caveats.push(text.clone());
                 self.attend(text);
             }
         }
@@ -187,7 +187,7 @@ impl Run<'_> {
             for warning in &report.warnings {
                 self.warn(format!("{name}: {warning}"));
             }
-            self.harvest().snapshots.insert((*name).clone(), report);
+            self.results().snapshots.insert((*name).clone(), report);
         }
         Ok(())
     }

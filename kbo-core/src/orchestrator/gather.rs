@@ -178,13 +178,16 @@ impl Orchestrator {
         let now = self.clock.now();
         // Each node reports its time when its own examination ends. Adjust it as if all had answered at the end of the
         // slowest.
-        let at_once = |(mut facts, answered): (NodeFacts, Timestamp)| {
+        let as_of_now = |(mut facts, answered): (NodeFacts, Timestamp)| {
             let since = now.duration_since(answered);
             facts.clock = facts.clock.checked_add(since).unwrap_or(facts.clock);
             facts
         };
         let answers = answers.into_iter();
-        (answers.map(|(name, answer)| (name, answer.map(at_once))).collect(), now)
+        (
+            answers.map(|(name, answer)| (name, answer.map(as_of_now))).collect(),
+            now,
+        )
     }
 
     /// The quorum and the partitions, asked of the nodes whose containers are up.

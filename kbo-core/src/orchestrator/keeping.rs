@@ -214,7 +214,7 @@ impl Run<'_> {
     /// A start by the node's agent, under this run's lease, counts as a start by the run. It is recorded only once,
     /// since the run may have started the container itself since.
     pub(super) async fn note_started_alone(&self, name: &NodeName, alone: StartedAlone) {
-        let is_noted = self.harvest().entries.iter().any(|entry| {
+        let is_noted = self.results().entries.iter().any(|entry| {
             matches!(entry, Entry::StartedAlone { node, container, .. }
                 if node == name && container.incarnation == alone.container.incarnation)
         });
@@ -245,8 +245,8 @@ impl Run<'_> {
 
     /// Whether the run is past its point of no return. After that it only checks and cleans up.
     pub(super) fn is_kept(&self) -> bool {
-        let harvest = self.harvest();
-        is_kept(&harvest.entries)
+        let results = self.results();
+        is_kept(&results.entries)
     }
 
     /// The point of no return, passed by all nodes or none.
@@ -307,24 +307,24 @@ impl Run<'_> {
     pub(super) async fn forget(&self, within: Duration) -> bool {
         let id = self.id();
         let forgotten = self
-            .on_concerned(|_, node| async move { self.o.persistently(within, || node.forgo(id)).await })
+            .on_concerned(|_, node| async move { self.o.persistently(within, || node.end_lease(id)).await })
             .await;
         let failed = forgotten
             .into_iter()
             .filter_map(|(name, answer)| Some((name, answer.err()?)));
         let unforgotten: BTreeMap<NodeName, NodeError> = failed.collect();
         let whole = unforgotten.is_empty();
-        self.harvest().unforgotten = unforgotten;
+        self.results().unforgotten = unforgotten;
         whole
     }
 
     /// Last attempt to tell the remaining nodes that the run is kept. Returns whether all of them know.
     pub(super) async fn is_known_to_all(&self) -> bool {
-        let all_know = self.harvest().unforgotten.is_empty();
+        let all_know = self.results().unforgotten.is_empty();
         if all_know || self.forget(FIRST_PAUSE).await {
             return true;
         }
-        let left = self.harvest().unforgotten.clone();
+        let left = self.results().unforgotten.clone();
         for (name, error) in left {
             let text = format!(
                 "{name} could not be told that the cluster keeps the new data: {error}. It swaps nothing back by \

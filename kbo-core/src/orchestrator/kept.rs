@@ -205,7 +205,7 @@ impl Run<'_> {
     /// Adjusts a cleaning step to the outcome of the run: if the cluster is worse than before, the replaced data stay.
     pub(super) fn as_it_turned_out(&self, step: &Step) -> Step {
         let plan = &self.prepared.plan;
-        let is_worse = !self.harvest().attention.is_empty();
+        let is_worse = !self.results().attention.is_empty();
         match step {
             Step::Clean {
                 node,
@@ -245,7 +245,7 @@ impl Run<'_> {
             }
             staying = now;
         }
-        self.harvest().kept = staying;
+        self.results().kept = staying;
     }
 
     async fn discard_proven(&self, kept: Kept) {
@@ -258,7 +258,7 @@ impl Run<'_> {
         }
         if failed.is_empty() {
             tracing::info!("removed {kept}: all their nodes are ready on the new data");
-            self.harvest().discarded.push(kept);
+            self.results().discarded.push(kept);
         }
     }
 
@@ -271,7 +271,7 @@ impl Run<'_> {
         if let Some((name, error)) = Kept::unknown(self.prepared.facts.reached()).first() {
             return Some(format!("what {name} keeps of it is not known: {error}"));
         }
-        if !self.harvest().attention.is_empty() {
+        if !self.results().attention.is_empty() {
             return Some("partitions are degraded".to_owned());
         }
         let (states, _) = self.o.states().await;

@@ -76,7 +76,7 @@ impl Run<'_> {
 
     fn note_silent(&self, name: &NodeName, error: &NodeError) {
         tracing::warn!("{name}: {error}");
-        self.harvest().lost |= error.kind == NodeErrorKind::LeaseLost;
+        self.results().lost |= error.kind == NodeErrorKind::LeaseLost;
         if error.kind.may_pass() {
             self.silent().insert(name.clone());
         }
@@ -97,10 +97,10 @@ impl Run<'_> {
                 }) => {
                     // The node has returned to its previous state or is about to, so this process's knowledge of it is
                     // outdated.
-                    self.harvest().lost |= fired && !planted::is(Planted::UndoneAloneUnknown);
+                    self.results().lost |= fired && !planted::is(Planted::UndoneAloneUnknown);
                     undone.iter().for_each(|undone| self.tell_undone(&name, undone));
                     for alone in started.into_iter().filter(|alone| alone.run == *self.id()) {
-                        self.harvest().lost |= !planted::is(Planted::UndoneAloneUnknown);
+                        self.results().lost |= !planted::is(Planted::UndoneAloneUnknown);
                         self.note_started_alone(&name, alone).await;
                     }
                 }

@@ -174,14 +174,14 @@ impl Run<'_> {
                 ..
             } if stopped == node)
         };
-        self.harvest().entries.iter().any(is_stop)
+        self.results().entries.iter().any(is_stop)
     }
 
     /// Who stopped the container. One that is running counts as ours.
     pub(super) async fn whose(&self, name: &NodeName) -> Result<Whose, NodeError> {
         let now = self.look_once(name).await?;
         match self.o.cluster.node(name) {
-            Some(node) if !now.state.is_up() => Ok(whose(&self.harvest().entries, node, &now)),
+            Some(node) if !now.state.is_up() => Ok(whose(&self.results().entries, node, &now)),
             _ => Ok(Whose::Ours),
         }
     }

@@ -1,7 +1,7 @@
 //! The outcome of a run: its report and the one-line verdict.
 
 use super::Prepared;
-use super::run::Harvest;
+use super::run::Results;
 use crate::ids::{BackupId, NodeName};
 use crate::kept::Kept;
 use crate::machine::{Operation, Phase};
@@ -17,35 +17,35 @@ pub(super) fn refused(prepared: Prepared) -> Report {
 }
 
 pub(super) fn unstarted(prepared: Prepared, outcome: Outcome, verdict: &str, failure: Option<Failure>) -> Report {
-    let harvest = Harvest {
+    let results = Results {
         failures: failure.into_iter().collect(),
-        ..Harvest::default()
+        ..Results::default()
     };
-    let mut report = report(prepared, harvest, Phase::Refused);
+    let mut report = report(prepared, results, Phase::Refused);
     report.outcome = outcome;
     verdict.clone_into(&mut report.verdict);
     report
 }
 
-pub(super) fn report(prepared: Prepared, harvest: Harvest, phase: Phase) -> Report {
-    let kept = super::keeping::is_kept(&harvest.entries);
+pub(super) fn report(prepared: Prepared, results: Results, phase: Phase) -> Report {
+    let kept = super::keeping::is_kept(&results.entries);
     let outcome = match phase {
-        Phase::Done if !harvest.damage.is_empty() => Outcome::Damaged,
-        Phase::Done if !harvest.attention.is_empty() => Outcome::Attention,
+        Phase::Done if !results.damage.is_empty() => Outcome::Damaged,
+        Phase::Done if !results.attention.is_empty() => Outcome::Attention,
         Phase::Done => Outcome::Done,
-        Phase::RolledBack if harvest.forsaken => Outcome::NeedsPerson,
+        Phase::RolledBack if results.forsaken => Outcome::NeedsPerson,
         // After the point of no return a run is not undone: the new data stay.
         Phase::RolledBack if kept => Outcome::Attention,
-        Phase::RolledBack if harvest.interrupted && harvest.failures.is_empty() => Outcome::Interrupted,
+        Phase::RolledBack if results.interrupted && results.failures.is_empty() => Outcome::Interrupted,
         Phase::RolledBack if planted::is(Planted::DoneThoughFailed) => Outcome::Done,
         Phase::RolledBack => Outcome::Failed,
         // The run has not begun, since its journal cannot be written.
-        Phase::Refused if !harvest.failures.is_empty() => Outcome::Failed,
+        Phase::Refused if !results.failures.is_empty() => Outcome::Failed,
         Phase::Refused => Outcome::Refused,
         _ => Outcome::NeedsPerson,
     };
     let sum_of = |name: &NodeName, size: fn(&ArchiveRecord) -> u64| {
-        harvest
+        results
             .archives
             .iter()
             .filter(|archive| &archive.node == name)
@@ -58,50 +58,50 @@ pub(super) fn report(prepared: Prepared, harvest: Harvest, phase: Phase) -> Repo
         .keys()
         .map(|name| NodeReport {
             node: name.clone(),
-            linked_files: harvest.snapshots.get(name).map(|snapshot| snapshot.linked_files),
-            copied_files: harvest.snapshots.get(name).map(|snapshot| snapshot.copied_files),
+            linked_files: results.snapshots.get(name).map(|snapshot| snapshot.linked_files),
+            copied_files: results.snapshots.get(name).map(|snapshot| snapshot.copied_files),
             raw_bytes: sum_of(name, |archive| archive.raw_size),
             stored_bytes: sum_of(name, |archive| archive.size),
         })
         .collect();
     let id = prepared.plan.backup.as_ref().map(|(id, _)| id.clone());
-    let damage = harvest.damage.clone();
+    let damage = results.damage.clone();
     let mut report = Report {
         run: prepared.plan.run.clone(),
         operation: prepared.plan.operation,
         // For a restore this is the restored backup. A failed backup has no id.
         id: id
             .clone()
-            .filter(|_| prepared.plan.operation == Operation::Restore || harvest.committed),
+            .filter(|_| prepared.plan.operation == Operation::Restore || results.committed),
         kind: prepared.plan.backup.as_ref().map(|(_, kind)| *kind),
         outcome,
-        window_seconds: harvest.window.map(|window| window.seconds),
-        frozen_ms: harvest.fence.as_ref().map(FenceProof::longest_ms),
-        phases: harvest.phases,
+        window_seconds: results.window.map(|window| window.seconds),
+        frozen_ms: results.fence.as_ref().map(FenceProof::longest_ms),
+        phases: results.phases,
         raw_bytes: nodes.iter().map(|node| node.raw_bytes).sum(),
         stored_bytes: nodes.iter().map(|node| node.stored_bytes).sum(),
         nodes,
         rotation: None,
-        kept: harvest.kept,
-        discarded: harvest.discarded,
+        kept: results.kept,
+        discarded: results.discarded,
         requests: None,
-        warnings: harvest.warnings.into_iter().chain(harvest.damage).collect(),
+        warnings: results.warnings.into_iter().chain(results.damage).collect(),
         attention: match phase == Phase::RolledBack && kept {
-            true => [vec![KEPT.to_owned()], harvest.attention].concat(),
-            false => harvest.attention,
+            true => [vec![KEPT.to_owned()], results.attention].concat(),
+            false => results.attention,
         },
-        unclean: harvest
+        unclean: results
             .proofs
             .iter()
             // A node that was degraded before, and accepted as such, does not make the backup unclean.
-            .filter(|(name, proof)| !proof.clean && !harvest.accepted.contains(*name))
+            .filter(|(name, proof)| !proof.clean && !results.accepted.contains(*name))
             .map(|(name, _)| name.clone())
             .collect(),
         findings: prepared.findings,
-        failures: harvest.failures,
+        failures: results.failures,
         verdict: String::new(),
     };
-    let forsaken = harvest.forsaken && phase == Phase::RolledBack;
+    let forsaken = results.forsaken && phase == Phase::RolledBack;
     report.verdict = verdict(&report, id.as_ref(), &prepared.plan, &damage, kept, forsaken);
     report.verdict.push_str(&told_of_kept(&report));
     report

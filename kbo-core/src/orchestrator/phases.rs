@@ -49,7 +49,7 @@ impl Run<'_> {
                 self.all_stay_down().await?;
                 self.no_broker_has_come_up().await?;
             }
-            self.at_once(part).await?;
+            self.together(part).await?;
         }
         self.unless_interrupted(planned.phase)
     }
@@ -89,7 +89,7 @@ impl Run<'_> {
     }
 
     /// Performs steps that start at the same moment. All intents are in the journal before the first action.
-    pub(super) async fn at_once(&self, steps: &[Step]) -> Result<(), Halt> {
+    pub(super) async fn together(&self, steps: &[Step]) -> Result<(), Halt> {
         for (number, step) in steps.iter().enumerate() {
             if let Err(halt) = self.intend(step).await {
                 // None of these steps has begun.
@@ -150,12 +150,12 @@ impl Run<'_> {
     fn unless_interrupted(&self, phase: Phase) -> Result<(), Halt> {
         let is_past_return = match phase {
             Phase::Cleaning => true,
-            Phase::Committing => self.harvest().committed,
+            Phase::Committing => self.results().committed,
             Phase::Settling => self.is_restore() || self.prepared.plan.operation == Operation::Run,
             _ => false,
         };
         if self.o.cancel.is_asked() && !is_past_return {
-            self.harvest().interrupted = true;
+            self.results().interrupted = true;
             return Err(Halt::Interrupted);
         }
         Ok(())
@@ -164,12 +164,12 @@ impl Run<'_> {
     /// A cleaning step at the end of a run. It is tried twice. If it still fails, a warning is enough, since the next
     /// run cleans up.
     async fn sweep_step(&self, step: &Step) {
-        let mark = self.harvest().failures.len();
+        let mark = self.results().failures.len();
         if self.step(step).await.is_ok() || self.step(step).await.is_ok() {
-            self.harvest().failures.truncate(mark);
+            self.results().failures.truncate(mark);
             return;
         }
-        let failures = self.harvest().failures.split_off(mark);
+        let failures = self.results().failures.split_off(mark);
         if let Some(failure) = failures.last() {
             self.warn(failure.to_string());
         }
@@ -206,7 +206,7 @@ impl Run<'_> {
         }
         if matches!(step, Step::Stop { .. }) {
             let now = (self.o.clock.now(), self.o.clock.monotonic());
-            self.harvest().first_stop.get_or_insert(now);
+            self.results().first_stop.get_or_insert(now);
         }
         Ok(())
     }
@@ -215,9 +215,9 @@ impl Run<'_> {
     /// journal on disk may still contain it, for a recovery that knows less.
     fn withdraw_intent(&self, step: &Step) {
         let is_it = |entry: &Entry| matches!(entry, Entry::Intent { step: intended, .. } if intended == step);
-        let mut harvest = self.harvest();
-        if let Some(at) = harvest.entries.iter().rposition(is_it) {
-            harvest.entries.remove(at);
+        let mut results = self.results();
+        if let Some(at) = results.entries.iter().rposition(is_it) {
+            results.entries.remove(at);
         }
     }
 
@@ -274,7 +274,7 @@ impl Run<'_> {
                 }
                 let interrupted = error.is_interruption() && self.o.cancel.is_asked();
                 if interrupted {
-                    self.harvest().interrupted = true;
+                    self.results().interrupted = true;
                     return Err(Halt::Interrupted);
                 }
                 // The step was cut short because another node failed. That is not a failure of this one.

@@ -18,15 +18,15 @@ impl Run<'_> {
         self.holds_every_broker()?;
         let manifest = self.manifest()?;
         writer.commit(&manifest).await?;
-        self.harvest().committed = true;
-        self.harvest().archives = manifest.archives;
+        self.results().committed = true;
+        self.results().archives = manifest.archives;
         Ok(StepOutcome::Done)
     }
 
     /// Checks that the backup includes every broker with data. Preflight asks the running brokers. If the cluster is
     /// down, only the metadata logs in the archives tell.
     fn holds_every_broker(&self) -> Result<(), StepError> {
-        let Some(holders) = self.harvest().holders.clone() else {
+        let Some(holders) = self.results().holders.clone() else {
             return Ok(());
         };
         let nodes = self.o.cluster.start_order().iter();
@@ -48,16 +48,16 @@ impl Run<'_> {
         let Some((id, kind)) = self.prepared.plan.backup.clone() else {
             return Err(StepError::Said("the plan makes no backup".to_owned()));
         };
-        let mut harvest = self.harvest();
+        let mut results = self.results();
         // Archives finish in any order. The manifest lists them in the order of the plan.
-        let mut archives = std::mem::take(&mut harvest.archives);
+        let mut archives = std::mem::take(&mut results.archives);
         let order: Vec<&Step> = self.prepared.plan.steps().collect();
         archives.sort_by_key(|archive| {
             order.iter().position(
                 |step| matches!(step, Step::Archive { node, dataset } if *node == archive.node && *dataset == archive.dataset),
             )
         });
-        let mut caveats = std::mem::take(&mut harvest.caveats);
+        let mut caveats = std::mem::take(&mut results.caveats);
         let down = self.prepared.facts.prior.iter().filter(|(_, state)| !state.is_up());
         if kind != BackupKind::Config {
             caveats
@@ -80,20 +80,20 @@ impl Run<'_> {
             kbo_version: self.o.kbo_version.clone(),
             created: self.prepared.plan.run.time(),
             committed: self.o.clock.now(),
-            window: harvest.window,
-            consistency: match &harvest.fence {
+            window: results.window,
+            consistency: match &results.fence {
                 Some(proof) => Consistency::Instant(proof.clone()),
                 None => Consistency::Cold,
             },
             caveats,
-            damage: Some(harvest.damage.clone()),
+            damage: Some(results.damage.clone()),
             degraded,
             nodes: self
                 .o
                 .cluster
                 .start_order()
                 .iter()
-                .map(|node| self.node_record(node, &harvest.proofs))
+                .map(|node| self.node_record(node, &results.proofs))
                 .collect(),
             archives,
         })

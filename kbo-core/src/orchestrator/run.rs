@@ -73,7 +73,7 @@ fn is_full(error: &StoreError) -> bool {
 
 /// Results of a run's steps.
 #[derive(Default)]
-pub(super) struct Harvest {
+pub(super) struct Results {
     pub(super) proofs: BTreeMap<NodeName, CleanStopProof>,
     /// Nodes without proof of a clean stop that were degraded before the backup, as accepted by the operator.
     pub(super) accepted: BTreeSet<NodeName>,
@@ -116,7 +116,7 @@ pub(super) struct Run<'a> {
     pub(super) journal: Box<dyn Journal>,
     /// The lock of the cluster's runs, to be shared once the run only makes archives; none where a dead run is undone.
     pub(super) lock: Option<&'a dyn StoreLock>,
-    pub(super) harvest: Mutex<Harvest>,
+    pub(super) results: Mutex<Results>,
     /// Set by the first failure among parallel steps, so that the streams of the others end early.
     pub(super) failed: Arc<AtomicBool>,
     pub(super) undoing: AtomicBool,
@@ -174,16 +174,16 @@ impl<'a> Run<'a> {
             Some((name.clone(), now))
         });
         let seen = Mutex::new(seen.collect());
-        let harvest = Mutex::new(Harvest {
+        let results = Mutex::new(Results {
             entries,
-            ..Harvest::default()
+            ..Results::default()
         });
         Self {
             o,
             prepared,
             journal,
             lock: None,
-            harvest,
+            results,
             failed: Arc::new(AtomicBool::new(false)),
             undoing: AtomicBool::new(false),
             unwritten: AtomicBool::new(false),
@@ -221,9 +221,9 @@ impl<'a> Run<'a> {
         self.unpinned.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn harvest(&self) -> MutexGuard<'_, Harvest> {
+    pub(super) fn results(&self) -> MutexGuard<'_, Results> {
         // The results collected so far remain valid if another task has panicked.
-        self.harvest.lock().unwrap_or_else(PoisonError::into_inner)
+        self.results.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn is_restore(&self) -> bool {
@@ -279,7 +279,7 @@ impl<'a> Run<'a> {
         // An intent counts even if it could not be written. The entry that makes the run irreversible counts only if it
         // was.
         if !matches!(entry, Entry::Kept { .. }) {
-            self.harvest().entries.push(entry.clone());
+            self.results().entries.push(entry.clone());
         }
         if let Err(error) = self.journal.append(&entry).await {
             // The undo follows from the entries that exist, and its steps are repeatable. An undo without a record is
@@ -292,14 +292,14 @@ impl<'a> Run<'a> {
             }
         }
         if matches!(entry, Entry::Kept { .. }) {
-            self.harvest().entries.push(entry);
+            self.results().entries.push(entry);
         }
         Ok(())
     }
 
     pub(super) fn fail(&self, step: &str, node: Option<&NodeName>, error: &StepError) {
         if matches!(error, StepError::Node(error) if error.kind == NodeErrorKind::LeaseLost) {
-            self.harvest().lost = true;
+            self.results().lost = true;
         }
         let failure = Failure {
             step: step.to_owned(),
@@ -312,7 +312,7 @@ impl<'a> Run<'a> {
         {
             self.silent().insert(node.clone());
         }
-        self.harvest().failures.push(failure);
+        self.results().failures.push(failure);
     }
 
     pub(super) fn warn(&self, text: String) {
@@ -320,7 +320,7 @@ impl<'a> Run<'a> {
             message: text.clone(),
             attention: false,
         });
-        self.harvest().warnings.push(text);
+        self.results().warnings.push(text);
     }
 
     /// Records something that needs attention at the end; the run continues.
@@ -330,7 +330,7 @@ impl<'a> Run<'a> {
             attention: true,
         });
         if !planted::is(Planted::AttentionUntold) {
-            self.harvest().attention.push(text);
+            self.results().attention.push(text);
         }
     }
 
@@ -338,7 +338,7 @@ impl<'a> Run<'a> {
     /// failed since.
     pub(super) fn withdrawn(&self, step: &Step) -> Option<Failure> {
         let text = step.to_string();
-        let failures = &mut self.harvest().failures;
+        let failures = &mut self.results().failures;
         let at = failures
             .iter()
             .rposition(|failure| failure.node.as_ref() == step.node() && failure.step == text)?;
@@ -346,10 +346,10 @@ impl<'a> Run<'a> {
     }
 
     pub(super) fn close_window(&self) {
-        let mut harvest = self.harvest();
-        if let Some((from, since)) = harvest.first_stop {
+        let mut results = self.results();
+        if let Some((from, since)) = results.first_stop {
             let seconds = self.o.clock.monotonic().saturating_sub(since).as_secs_f64();
-            harvest.window = Some(Window {
+            results.window = Some(Window {
                 from,
                 to: self.o.clock.now(),
                 seconds,

@@ -108,7 +108,7 @@ impl Run<'_> {
         for warning in &report.warnings {
             self.warn(format!("{node}: {warning}"));
         }
-        self.harvest().snapshots.insert(node.clone(), report);
+        self.results().snapshots.insert(node.clone(), report);
         Ok(())
     }
 
@@ -300,10 +300,10 @@ impl Run<'_> {
             if self.is_degraded(name, &proof) {
                 let known = format!("{message}; it was degraded before the backup");
                 self.warn(known.clone());
-                let mut harvest = self.harvest();
-                harvest.caveats.push(known);
-                harvest.accepted.insert(name.clone());
-                harvest.proofs.insert(name.clone(), proof);
+                let mut results = self.results();
+                results.caveats.push(known);
+                results.accepted.insert(name.clone());
+                results.proofs.insert(name.clone(), proof);
                 return Ok(StepOutcome::Done);
             }
             if !self.o.settings.allow_unclean {
@@ -311,9 +311,9 @@ impl Run<'_> {
                 return Err(NodeError::new(NodeErrorKind::State, message).hint(hint).into());
             }
             self.warn(message.clone());
-            self.harvest().caveats.push(message);
+            self.results().caveats.push(message);
         }
-        self.harvest().proofs.insert(name.clone(), proof);
+        self.results().proofs.insert(name.clone(), proof);
         Ok(StepOutcome::Done)
     }
 
@@ -344,21 +344,21 @@ impl Run<'_> {
                 .hint("run the backup again")
                 .into());
         }
-        let mut harvest = self.harvest();
+        let mut results = self.results();
         for damage in std::mem::take(&mut report.damage) {
             let text = format!("{node}: {damage}");
-            harvest.caveats.push(text.clone());
-            harvest.damage.push(text);
+            results.caveats.push(text.clone());
+            results.damage.push(text);
         }
-        harvest
+        results
             .caveats
             .extend(report.caveats.iter().map(|caveat| format!("{node}: {caveat}")));
         if let Some(holders) = report.holders.take()
-            && harvest.holders.as_ref().is_none_or(|known| known.end < holders.end)
+            && results.holders.as_ref().is_none_or(|known| known.end < holders.end)
         {
-            harvest.holders = Some(holders);
+            results.holders = Some(holders);
         }
-        harvest.archives.push(report.record(node.clone(), dataset));
+        results.archives.push(report.record(node.clone(), dataset));
         Ok(StepOutcome::Done)
     }
 

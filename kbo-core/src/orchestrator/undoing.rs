@@ -79,15 +79,15 @@ impl Run<'_> {
     /// reached.
     pub(super) async fn undo_nodes(&self) -> Event {
         self.undoing.store(true, Ordering::Relaxed);
-        let failures = self.harvest().failures.len();
+        let failures = self.results().failures.len();
         let mut tries = 1;
         loop {
             let event = self.undo_once().await;
-            if event == Event::UndoDone || !self.harvest().lost || tries == BEGUN_ANEW {
+            if event == Event::UndoDone || !self.results().lost || tries == BEGUN_ANEW {
                 return event;
             }
             tries += 1;
-            self.harvest().failures.truncate(failures);
+            self.results().failures.truncate(failures);
             self.warn(
                 "some nodes have undone the run on their own while kbo was suspended; checking them again".to_owned(),
             );
@@ -97,14 +97,14 @@ impl Run<'_> {
     async fn undo_once(&self) -> Event {
         self.claim_for_undo().await;
         let mut course = Course::default();
-        let has_lost = std::mem::take(&mut self.harvest().lost);
+        let has_lost = std::mem::take(&mut self.results().lost);
         if self.is_kept() {
             course.failed = !self.forget(self.o.settings.lease_grace).await && !self.is_known_to_all().await;
         } else if has_lost {
             // Some nodes are running on their old data again. The remaining ones must not run beside them.
             self.take_over(true).await;
         }
-        let steps = undo_steps(&self.harvest().entries, &self.o.cluster);
+        let steps = undo_steps(&self.results().entries, &self.o.cluster);
         if let Err(error) = self.journal(Entry::UndoStarted { at: self.o.clock.now() }).await {
             tracing::warn!("the journal cannot be written: {}", chain(&error));
         }
@@ -139,7 +139,7 @@ impl Run<'_> {
         }
         self.give_up(&mut course);
         self.have_stayed_up(&mut course).await;
-        if self.harvest().first_stop.is_some() && self.harvest().window.is_none() {
+        if self.results().first_stop.is_some() && self.results().window.is_none() {
             self.close_window();
         }
         if course.failed {
@@ -162,7 +162,7 @@ impl Run<'_> {
             let are_free = part
                 .iter()
                 .all(|step| is_stop(step) && self.is_free(step, course, &held));
-            if part.len() > 1 && are_free && self.all_at_once(part).await {
+            if part.len() > 1 && are_free && self.try_together(part).await {
                 continue;
             }
             let steps = part.iter().filter(|step| !course.is_vain(step));
@@ -204,7 +204,7 @@ impl Run<'_> {
                 held.extend(node);
                 course.pending.push(step.clone());
             }
-            Tried::Failed if self.harvest().lost => return Err(()),
+            Tried::Failed if self.results().lost => return Err(()),
             Tried::Failed => self.note(step, course).await?,
         }
         Ok(())
@@ -248,11 +248,11 @@ impl Run<'_> {
         away.is_empty() || there.len() >= majority
     }
 
-    async fn all_at_once(&self, steps: &[Step]) -> bool {
-        let mark = self.harvest().failures.len();
-        let done = self.at_once(steps).await.is_ok();
+    async fn try_together(&self, steps: &[Step]) -> bool {
+        let mark = self.results().failures.len();
+        let done = self.together(steps).await.is_ok();
         if !done {
-            self.harvest().failures.truncate(mark);
+            self.results().failures.truncate(mark);
         }
         done
     }
@@ -293,7 +293,7 @@ impl Run<'_> {
                 break;
             }
         }
-        self.harvest().failures.extend(failures);
+        self.results().failures.extend(failures);
         Tried::Failed
     }
 
@@ -356,7 +356,7 @@ impl Run<'_> {
             if let Err(error) = self.journal(entry).await {
                 tracing::warn!("the journal cannot be written: {}", chain(&error));
             }
-            self.harvest().failures.push(Failure {
+            self.results().failures.push(Failure {
                 step: step.to_string(),
                 node: Some(name.clone()),
                 message,
@@ -386,7 +386,7 @@ impl Run<'_> {
                     None => next,
                 });
             }
-            self.harvest().failures.push(failure);
+            self.results().failures.push(failure);
         }
     }
 }
@@ -446,7 +446,7 @@ impl Run<'_> {
         // to the operator.
         course.no_quorum = true;
         let is_broker = |node: &&NodeName| self.o.cluster.node(node).is_some_and(|node| !node.role.is_controller());
-        let starts = undo_steps(&self.harvest().entries, &self.o.cluster);
+        let starts = undo_steps(&self.results().entries, &self.o.cluster);
         let brokers: Vec<&NodeName> = starts
             .iter()
             .filter_map(|step| match step {
@@ -467,9 +467,9 @@ impl Run<'_> {
             return;
         }
         let controllers = self.controllers_left_down().await;
-        let mut harvest = self.harvest();
-        harvest.forsaken = true;
-        harvest.failures.push(Failure {
+        let mut results = self.results();
+        results.forsaken = true;
+        results.failures.push(Failure {
             step: format!("start {}", some_of(&forsaken)),
             node: None,
             message: format!(

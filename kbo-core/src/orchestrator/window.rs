@@ -117,7 +117,7 @@ impl Run<'_> {
         let transport = self.o.transport(name)?;
         let now = self.o.persistently(LOOK_AGAIN, || transport.look()).await?;
         let known = self.o.cluster.node(name);
-        let known = known.and_then(|node| last_known(&self.harvest().entries, node));
+        let known = known.and_then(|node| last_known(&self.results().entries, node));
         let known = known.or_else(|| self.seen().get(name).cloned());
         let early = self.ran.early.lock().unwrap_or_else(PoisonError::into_inner);
         Ok(early
@@ -311,7 +311,7 @@ impl Run<'_> {
     /// Whether this run has stopped controllers and has not seen a quorum since.
     fn controllers_are_stopped(&self) -> bool {
         let mut stopped = false;
-        for entry in &self.harvest().entries {
+        for entry in &self.results().entries {
             match entry {
                 Entry::Intent {
                     step: Step::Stop { node },

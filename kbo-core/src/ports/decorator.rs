@@ -65,7 +65,7 @@ pub enum Asked<'a> {
     Claim(&'a Claim),
     Holds,
     Agree,
-    Forgo,
+    EndLease,
     Release,
 }
 
@@ -191,8 +191,8 @@ impl<D: Decorator> NodeLease for D {
         self.pass(Asked::Agree, &|| self.inner().agree(run)).await
     }
 
-    async fn forgo(&self, run: &RunId) -> Result<(), NodeError> {
-        self.pass(Asked::Forgo, &|| self.inner().forgo(run)).await
+    async fn end_lease(&self, run: &RunId) -> Result<(), NodeError> {
+        self.pass(Asked::EndLease, &|| self.inner().end_lease(run)).await
     }
 
     async fn release(&self) -> Result<(), NodeError> {

@@ -23,7 +23,7 @@ use crate::ports::owner::{Claim, ClaimReport, Held};
 /// - **One owner.** While a living run of another store holds the node, no port changes anything:
 ///   [`NodeErrorKind::Taken`].
 /// - **Keeping.** `holds` reports what is swapped for a run, `agree` makes the node keep it if its caller vanishes, and
-///   `forgo` ends the lease. No node may revert on its own what the whole cluster keeps, so all nodes agree before the
+///   `end_lease` ends the lease. No node may revert on its own what the whole cluster keeps, so all nodes agree before the
 ///   first lease ends.
 #[async_trait]
 pub trait NodeLease: Named {
@@ -44,7 +44,7 @@ pub trait NodeLease: Named {
 
     /// Ends the run's lease. From here on the node undoes nothing on its own, and only the run's journal can be used to
     /// undo it. The connection stays open. It is no error if the lease is already gone.
-    async fn forgo(&self, run: &RunId) -> Result<(), NodeError>;
+    async fn end_lease(&self, run: &RunId) -> Result<(), NodeError>;
 
     /// Releases the lease and closes the connection properly. Later calls may reconnect.
     async fn release(&self) -> Result<(), NodeError>;

@@ -67,7 +67,7 @@ impl fmt::Display for Subject {
 
 /// Compares two pictures. Kafka's own topics are left out: they change with every start.
 pub fn diff(first: &Picture, second: &Picture) -> Vec<Difference> {
-    let mut found = Found::default();
+    let mut found = Differences::default();
     for (name, one, other) in joined(&first.topics, &second.topics) {
         if is_internal(name) {
             continue;
@@ -110,9 +110,9 @@ fn summary(topic: &Topic) -> String {
 }
 
 #[derive(Default)]
-struct Found(Vec<Difference>);
+struct Differences(Vec<Difference>);
 
-impl Found {
+impl Differences {
     fn add(&mut self, subject: Subject, name: &str, first: Option<String>, second: Option<String>) {
         self.0.push(Difference {
             subject,

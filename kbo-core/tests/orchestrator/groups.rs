@@ -109,8 +109,8 @@ async fn racks_of_the_nodes_own_configuration_keep_their_brokers_apart_and_those
 
 #[tokio::test]
 async fn brokers_that_start_at_once_are_warned_of_where_unclean_elections_are_on() {
-    for (at_once, expected) in [(1, 0), (2, 1)] {
-        let cluster = FakeCluster::new(Shape::new(1, 0, 2).overlapping(at_once));
+    for (parallel, expected) in [(1, 0), (2, 1)] {
+        let cluster = FakeCluster::new(Shape::new(1, 0, 2).overlapping(parallel));
         cluster.with("b2", |node| node.unclean_elections = true);
         let orchestrator = cluster.orchestrator(&MemoryStore::default(), None);
         let prepared = orchestrator.prepare_power(Operation::Restart, &[], false).await;
@@ -183,8 +183,8 @@ async fn a_dead_run_is_undone_in_the_groups_of_its_journal() {
 }
 
 /// Downtime of a backup with twelve brokers, in seconds.
-async fn window(at_once: usize) -> f64 {
-    let cluster = FakeCluster::driven(Shape::new(3, 0, 12).overlapping(at_once));
+async fn window(parallel: usize) -> f64 {
+    let cluster = FakeCluster::driven(Shape::new(3, 0, 12).overlapping(parallel));
     let orchestrator = cluster.orchestrator(&MemoryStore::default(), None);
     let time = async {
         loop {

@@ -38,7 +38,7 @@ async fn ask(shape: Shape, job: Job, at: &[usize]) -> Outcome {
 #[tokio::test]
 async fn an_interruption_at_any_operation_leaves_the_cluster_as_found() {
     for shape in SHAPES.into_iter().chain([GROUPS]) {
-        for (job, past_return) in [(BACKUP, "commit"), (RESTORE, "forgo")] {
+        for (job, past_return) in [(BACKUP, "commit"), (RESTORE, "end_lease")] {
             let operations = Scene::operations(shape, job).await;
             let commit = operations.iter().position(|operation| operation.ends_with(past_return));
             for (at, operation) in operations.iter().enumerate() {

@@ -82,7 +82,7 @@ async fn a_node_that_does_not_agree_makes_the_whole_restore_undo() {
 async fn a_node_that_cannot_be_told_that_the_restore_is_kept_needs_a_person_and_stays_on_the_restored_data() {
     let shape = Shape::new(1, 0, 2);
     let operations = Scene::operations(shape, RESTORE).await;
-    let at = operations.iter().position(|operation| operation == "b1: forgo");
+    let at = operations.iter().position(|operation| operation == "b1: end_lease");
     let scene = Scene::new(shape, RESTORE).await;
     let faults = Faults::none(scene.cluster.clock()).and(
         at.expect("the operation"),
@@ -118,7 +118,7 @@ async fn a_centre_that_dies_after_its_word_leaves_no_node_on_old_data() {
     for (at, operation) in operations
         .iter()
         .enumerate()
-        .filter(|(_, operation)| operation.ends_with("forgo"))
+        .filter(|(_, operation)| operation.ends_with("end_lease"))
     {
         for moment in [Moment::Before, Moment::After] {
             let scene = Scene::new(shape, RESTORE).await;

@@ -91,7 +91,7 @@ async fn a_restart_of_everything_starts_no_node_that_it_did_not_stop() {
     b2.expect_look().returning(|| Ok(now(ContainerState::Stopped)));
     b2.expect_claim().returning(|_| Ok(ClaimReport::default()));
     b2.expect_holds().returning(|_| Ok(Held::default()));
-    b2.expect_forgo().returning(|_| Ok(()));
+    b2.expect_end_lease().returning(|_| Ok(()));
     b2.expect_release().returning(|| Ok(()));
     b2.expect_kafka()
         .returning(|_| Ok(KafkaAnswer::NotYet("it is down".to_owned())));

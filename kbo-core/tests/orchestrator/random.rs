@@ -12,12 +12,12 @@ fn shape() -> impl Strategy<Value = Shape> {
         .prop_filter("a cluster", |(controllers, combined, brokers, _, _)| {
             controllers + combined > 0 && combined + brokers > 0
         })
-        .prop_map(|(controllers, combined, brokers, data_dirs, at_once)| Shape {
+        .prop_map(|(controllers, combined, brokers, data_dirs, parallel)| Shape {
             controllers,
             combined,
             brokers,
             data_dirs,
-            at_once,
+            parallel,
             racks: 0,
         })
 }

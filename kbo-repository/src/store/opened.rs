@@ -10,7 +10,7 @@ use kbo_core::manifest::{ArchiveRecord, Manifest};
 use kbo_core::ports::store::StoreError;
 
 use super::{Store, find, outgoing, reading};
-use crate::backups::{self, Backup, Found};
+use crate::backups::{self, Backup, StoredAs};
 use crate::dataset::load_tree;
 use crate::error::Error;
 use crate::format::BlobKind;
@@ -115,7 +115,7 @@ impl Opened for OpenBackup {
         watch: &Watch<'_>,
     ) -> Result<(), ArchiveError> {
         let found = backups::find(&self.repository, &self.backup, archive).map_err(told)?;
-        let (Found::Apart { directory, .. }, Some(folders)) = (&found, folders) else {
+        let (StoredAs::Apart { directory, .. }, Some(folders)) = (&found, folders) else {
             let mut source = outgoing(&self.repository, &self.backup, archive, None).map_err(told)?;
             return pass(archive, &mut source, folders, files, watch);
         };

@@ -185,7 +185,7 @@ pub(super) async fn an_archive_in_chunks_is_sent_once_and_staged_like_any_other(
     node.data.swap(&just(&run, Dataset::Config)).await.expect("a swap");
     assert_eq!(live(harness, Dataset::Config).await, old(Dataset::Config));
     node.container.start().await.expect("a start");
-    node.forgo(&run).await.expect("giving the lease back");
+    node.end_lease(&run).await.expect("giving the lease back");
     node.data.clean(&CleanRequest::Run(run)).await.expect("a clean-up");
     node.release().await.expect("a release");
     is_clean(harness, "an archive in chunks").await;

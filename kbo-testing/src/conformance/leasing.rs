@@ -55,8 +55,8 @@ pub(super) async fn what_is_swapped_for_a_run_is_confirmed_agreed_to_and_forgott
     assert_eq!(lease(&node).holds(&run).await.expect("a lease").swapped, BOTH);
     lease(&node).agree(&run).await.expect("a word to keep it");
     lease(&node).agree(&run).await.expect("the same word again");
-    node.forgo(&run).await.expect("an end of the lease");
-    node.forgo(&run).await.expect("a lease that is gone already");
+    node.end_lease(&run).await.expect("an end of the lease");
+    node.end_lease(&run).await.expect("a lease that is gone already");
     node.data.clean(&CleanRequest::Run(run)).await.expect("a clean-up");
     node.release().await.expect("a release");
     is_clean(harness, "a restore that was kept").await;
@@ -66,7 +66,7 @@ pub(super) async fn a_node_works_on_after_giving_its_lease_back(harness: &dyn Le
     let node = fresh(harness).await;
     let run = run(20);
     stop(&node, &run).await;
-    node.forgo(&run).await.expect("giving the lease back");
+    node.end_lease(&run).await.expect("giving the lease back");
     assert_eq!(
         node.container.state().await,
         Ok(ContainerState::Stopped),

@@ -96,9 +96,9 @@ impl Ports {
     }
 
     /// Ends a run's lease, where there is one.
-    async fn forgo(&self, run: &RunId) -> Result<(), NodeError> {
+    async fn end_lease(&self, run: &RunId) -> Result<(), NodeError> {
         match &self.lease {
-            Some(lease) => lease.forgo(run).await,
+            Some(lease) => lease.end_lease(run).await,
             None => Ok(()),
         }
     }

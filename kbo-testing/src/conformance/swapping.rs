@@ -35,7 +35,7 @@ pub(super) async fn a_round_trip_returns_the_files_exactly(harness: &dyn Harness
         );
     }
     assert_eq!(node.container.start().await, Ok(StartOutcome::Started));
-    node.forgo(&run).await.expect("giving the lease back");
+    node.end_lease(&run).await.expect("giving the lease back");
     let report = node
         .data
         .clean(&CleanRequest::Run(run.clone()))
@@ -115,7 +115,7 @@ pub(super) async fn replaced_data_are_kept_on_request(harness: &dyn Harness) {
     stop(&node, &run).await;
     node.data.swap(&just(&run, Dataset::Data)).await.expect("a swap");
     node.container.start().await.expect("a start");
-    node.forgo(&run).await.expect("giving the lease back");
+    node.end_lease(&run).await.expect("giving the lease back");
     let report = node
         .data
         .clean(&CleanRequest::RunKeepingPrevious(run.clone()))
@@ -141,7 +141,7 @@ pub(super) async fn what_is_kept_is_told_swapped_in_again_and_removed(harness: &
     stage(&node, &archives, &first).await;
     stop(&node, &first).await;
     node.data.swap(&both(&first)).await.expect("a swap");
-    node.forgo(&first).await.expect("giving the lease back");
+    node.end_lease(&first).await.expect("giving the lease back");
     let kept = node
         .data
         .clean(&CleanRequest::RunKeepingUntilReady(first.clone()))
@@ -181,7 +181,7 @@ pub(super) async fn what_is_kept_is_told_swapped_in_again_and_removed(harness: &
     assert_eq!(self::told(&node, &first).await, told);
 
     assert_eq!(node.data.swap(&back).await, Ok(SwapOutcome::Swapped));
-    node.forgo(&second).await.expect("giving the lease back");
+    node.end_lease(&second).await.expect("giving the lease back");
     let request = CleanRequest::RunKeepingUntilReady(second.clone());
     node.data.clean(&request).await.expect("a clean-up");
     is_live(harness, new, "the replaced data are back permanently").await;
@@ -209,7 +209,7 @@ pub(super) async fn what_was_replaced_is_not_a_sweeps_to_remove(harness: &dyn Ha
     node.data.swap(&both(&run)).await.expect("a swap");
     assert_eq!(node.container.start().await, Ok(StartOutcome::Started));
     // The run is kept, but was unable to clean up here.
-    node.forgo(&run).await.expect("giving the lease back");
+    node.end_lease(&run).await.expect("giving the lease back");
     node.release().await.expect("a release");
     let swept = node
         .data

@@ -7,7 +7,7 @@ use kbo_core::agent::Operation as At;
 use kbo_core::manifest::BackupKind;
 use kbo_core::planted::Planted;
 
-use super::scenario::{Act, Befallen, Beside, Job, Scenario, StoreTrouble, Trouble, When, Who};
+use super::scenario::{Act, Beside, Fault, FaultKind, Job, Scenario, StoreFault, When, Who};
 
 const BACKUP: Job = Job::Backup(BackupKind::Cluster);
 const RESTORE: Job = Job::Restore { keep: false };
@@ -36,7 +36,7 @@ struct Aim(fastrand::Rng);
 impl Aim {
     /// `None` if random scenarios find the fault.
     fn acts(&mut self, fault: Planted) -> Option<Vec<Act>> {
-        use Trouble::{
+        use FaultKind::{
             AgentsKilled, CentreDies, CentreFrozen, Interrupt, OperatorStartsAndStops, OperatorStops, RefusesToStart,
         };
         let meddled = [(At::Snapshot, OperatorStartsAndStops), (At::Snapshot, CentreDies)];
@@ -53,13 +53,16 @@ impl Aim {
                 // The claim arrives after the agent's last look at its lease, and before the grace period ends.
                 Act {
                     after: 119,
-                    ..self.act(Job::Recover, &[(At::Claim, Trouble::Slow(Duration::from_millis(700)))])
+                    ..self.act(
+                        Job::Recover,
+                        &[(At::Claim, FaultKind::Slow(Duration::from_millis(700)))],
+                    )
                 },
             ],
-            Planted::LeaseOutlivesForgo | Planted::NoPointOfNoReturn => {
+            Planted::LeaseOutlivesItsEnd | Planted::NoPointOfNoReturn => {
                 vec![self.act(RESTORE, &[(At::Clean, OperatorStops), (At::Clean, CentreDies)])]
             }
-            Planted::AgreementForgotten => vec![self.act(RESTORE, &[(At::Forgo, CentreDies)])],
+            Planted::AgreementForgotten => vec![self.act(RESTORE, &[(At::EndLease, CentreDies)])],
             Planted::DeadAreLeft | Planted::ControllersStopForTheDead => vec![Act {
                 beside: Some(Beside {
                     after: 900,
@@ -77,14 +80,17 @@ impl Aim {
             ],
             Planted::LeaseStartsAnything | Planted::AttentionUntold => vec![self.act(BACKUP, &meddled)],
             Planted::NothingSwept => {
-                vec![self.act(BACKUP, &[(At::Archive, Interrupt), (At::Clean, Trouble::Reboot(LONG))])]
+                vec![self.act(
+                    BACKUP,
+                    &[(At::Archive, Interrupt), (At::Clean, FaultKind::Reboot(LONG))],
+                )]
             }
-            Planted::SwapOutlivesUndo => vec![self.act(RESTORE, &[(At::Swap, Trouble::DiskHangs(LONG))])],
+            Planted::SwapOutlivesUndo => vec![self.act(RESTORE, &[(At::Swap, FaultKind::DiskHangs(LONG))])],
             Planted::UnfinishedStay => vec![self.act(BACKUP, &[(At::Stop, CentreDies)])],
             Planted::RecoveryUnreported => vec![
                 self.act(BACKUP, &meddled),
                 Act {
-                    store_fails: vec![(self.0.usize(..24), StoreTrouble::Fails)],
+                    store_fails: vec![(self.0.usize(..24), StoreFault::Fails)],
                     ..Act::quiet(Job::Recover, 30)
                 },
             ],
@@ -93,9 +99,9 @@ impl Aim {
     }
 
     /// A command whose faults all strike one node.
-    fn act(&mut self, job: Job, faults: &[(At, Trouble)]) -> Act {
+    fn act(&mut self, job: Job, faults: &[(At, FaultKind)]) -> Act {
         let who = Who::Node(self.0.usize(..9));
-        let timed = |&(at, what): &(At, Trouble)| (When::Nth(at, self.0.u64(..4)), Befallen { who, what });
+        let timed = |&(at, what): &(At, FaultKind)| (When::Nth(at, self.0.u64(..4)), Fault { who, what });
         Act {
             troubles: faults.iter().map(timed).collect(),
             ..Act::quiet(job, 30)

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::deploying;
 use super::link::Link;
-use super::scenario::{Job, StoreTrouble};
+use super::scenario::{Job, StoreFault};
 use super::stage::{Centre, Side, Stage};
 use crate::{Effect, FakeCluster, Faults, MemoryStore, Moment};
 use kbo_core::cancel::Urgency;
@@ -50,13 +50,13 @@ impl Ended {
 }
 
 /// The store, with the faults of this act.
-pub(super) fn store(stage: &Stage, fails: &[(usize, StoreTrouble)]) -> MemoryStore {
+pub(super) fn store(stage: &Stage, fails: &[(usize, StoreFault)]) -> MemoryStore {
     let mut faults = Faults::none(&stage.clock());
     for (at, trouble) in fails {
         let effect = match trouble {
-            StoreTrouble::Fails => Effect::Fail(kbo_core::ports::node::NodeErrorKind::Io),
-            StoreTrouble::Hangs => Effect::GiveUp(Settings::default().store_timeout),
-            StoreTrouble::WritesShort => {
+            StoreFault::Fails => Effect::Fail(kbo_core::ports::node::NodeErrorKind::Io),
+            StoreFault::Hangs => Effect::GiveUp(Settings::default().store_timeout),
+            StoreFault::WritesShort => {
                 let store = stage.store.clone();
                 Effect::Call(Arc::new(move || store.cuts_short(true)))
             }

@@ -373,9 +373,9 @@ impl NodeLease for Link {
         asks!(self, Agree, None, |agent, run| agent.agree(&run)).await
     }
 
-    async fn forgo(&self, run: &RunId) -> Result<(), NodeError> {
+    async fn end_lease(&self, run: &RunId) -> Result<(), NodeError> {
         self.slot.lock().await.standing.lets_go();
-        asks!(self, Forgo, None, |agent, run| agent.forgo(&run)).await
+        asks!(self, EndLease, None, |agent, run| agent.end_lease(&run)).await
     }
 
     async fn release(&self) -> Result<(), NodeError> {
@@ -385,7 +385,7 @@ impl NodeLease for Link {
             slot.leased.clone().filter(|_| is_cut_off)
         };
         if let Some(run) = unheard {
-            self.forgo(&run).await?;
+            self.end_lease(&run).await?;
         }
         let mut slot = self.slot.lock().await;
         if let Some(beside) = self.beside.lock().await.take() {

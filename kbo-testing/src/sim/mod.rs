@@ -25,6 +25,6 @@ mod shelf;
 mod stage;
 
 pub use play::{Played, breaks, play, shrink};
-pub use scenario::{Act, Befallen, Beside, Job, Scenario, StoreTrouble, Trouble, When, Who};
+pub use scenario::{Act, Beside, Fault, FaultKind, Job, Scenario, StoreFault, When, Who};
 #[cfg(feature = "planted")]
-pub use search::{Found, search};
+pub use search::{FailingSeed, search};

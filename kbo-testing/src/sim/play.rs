@@ -96,8 +96,8 @@ fn smaller(scenario: &Scenario) -> Vec<Scenario> {
         less
     };
     let mut all = vec![];
-    if scenario.shape.at_once > 1 {
-        all.push(without(&|less| less.shape.at_once = 1));
+    if scenario.shape.parallel > 1 {
+        all.push(without(&|less| less.shape.parallel = 1));
     }
     for act in 0..scenario.acts.len() {
         all.push(without(&|less| drop(less.acts.remove(act))));

@@ -35,9 +35,9 @@ pub struct Act {
     /// Pause before it, in seconds.
     pub after: u64,
     /// The faults, with their times.
-    pub troubles: Vec<(When, Befallen)>,
+    pub troubles: Vec<(When, Fault)>,
     /// Numbers of the store's operations that fail.
-    pub store_fails: Vec<(usize, StoreTrouble)>,
+    pub store_fails: Vec<(usize, StoreFault)>,
     /// A second centre that works at the same time.
     pub beside: Option<Beside>,
 }
@@ -99,11 +99,11 @@ pub enum When {
 
 /// A fault and its target.
 #[derive(Debug, Clone)]
-pub struct Befallen {
+pub struct Fault {
     /// The target.
     pub who: Who,
     /// Its kind.
-    pub what: Trouble,
+    pub what: FaultKind,
 }
 
 /// The target of a fault.
@@ -118,7 +118,7 @@ pub enum Who {
 /// The fault itself.
 #[derive(Debug, Clone, Copy)]
 #[expect(missing_docs, reason = "the names are self-explanatory")]
-pub enum Trouble {
+pub enum FaultKind {
     Cut,
     HalfOpen,
     Away(Duration),
@@ -154,7 +154,7 @@ pub enum Trouble {
 
 /// A fault of the store.
 #[derive(Debug, Clone, Copy)]
-pub enum StoreTrouble {
+pub enum StoreFault {
     /// One operation fails.
     Fails,
     /// The disk hangs, and the store gives up.
@@ -199,25 +199,22 @@ impl Act {
     pub(super) fn fails_unrecorded(&self) -> bool {
         self.troubles
             .iter()
-            .any(|(_, befallen)| matches!(befallen.what, Trouble::RefusesToStart(_)))
-            && self
-                .store_fails
-                .iter()
-                .any(|(_, how)| matches!(how, StoreTrouble::Hangs))
+            .any(|(_, befallen)| matches!(befallen.what, FaultKind::RefusesToStart(_)))
+            && self.store_fails.iter().any(|(_, how)| matches!(how, StoreFault::Hangs))
     }
 
     /// Whether the only faults are lost connections during repeatable requests. They must not make a run fail.
     pub(super) fn must_succeed(&self) -> bool {
-        let is_harmless = |(when, befallen): &(When, Befallen)| {
+        let is_harmless = |(when, befallen): &(When, Fault)| {
             let at = matches!(when, When::Nth(Asked::Kafka, _)) && matches!(befallen.who, Who::OfTheOperation);
-            at && matches!(befallen.what, Trouble::Cut)
+            at && matches!(befallen.what, FaultKind::Cut)
         };
         self.beside.is_none() && self.store_fails.is_empty() && self.troubles.iter().all(is_harmless)
     }
 
     /// Whether the faults only affect the centre and the connections. The nodes' leases then undo unfinished runs.
     pub(super) fn leaves_nodes_alone(&self) -> bool {
-        use Trouble::{AnswerLost, CentreDies, CentreFrozen, CentreLosesPower, Cut, HalfOpen, Slow};
+        use FaultKind::{AnswerLost, CentreDies, CentreFrozen, CentreLosesPower, Cut, HalfOpen, Slow};
         let is_far = |what| {
             matches!(
                 what,
@@ -257,7 +254,7 @@ impl Scenario {
     #[must_use]
     pub fn in_groups(mut self, seed: u64) -> Self {
         let mut dice = fastrand::Rng::with_seed(!seed);
-        self.shape.at_once = [1, 1, 2, 3][dice.usize(..4)];
+        self.shape.parallel = [1, 1, 2, 3][dice.usize(..4)];
         self.shape.racks = [0, 2][dice.usize(..2)];
         self
     }
@@ -295,9 +292,9 @@ impl Scenario {
                 *when = When::Nth(Asked::Fence, step * nodes + at % nodes);
             }
             befallen.what = match befallen.what {
-                Trouble::StopsSlowly => Trouble::FreezesLate(Duration::from_secs(5)),
-                Trouble::RefusesToStart(time) => Trouble::CannotFreeze(time),
-                Trouble::OperatorStarts => Trouble::OperatorPauses(Duration::from_secs(20)),
+                FaultKind::StopsSlowly => FaultKind::FreezesLate(Duration::from_secs(5)),
+                FaultKind::RefusesToStart(time) => FaultKind::CannotFreeze(time),
+                FaultKind::OperatorStarts => FaultKind::OperatorPauses(Duration::from_secs(20)),
                 what => what,
             };
         }
@@ -317,7 +314,7 @@ fn shape(dice: &mut fastrand::Rng) -> Shape {
         combined,
         brokers,
         data_dirs: dice.usize(1..3),
-        at_once: 1,
+        parallel: 1,
         racks: 0,
     }
 }
@@ -365,9 +362,9 @@ fn act(dice: &mut fastrand::Rng) -> Act {
     let count = [0, 0, 0, 0, 1, 1][dice.usize(..6)];
     let store_fails = (0..count).map(|_| {
         let what = match dice.u8(..5) {
-            0 | 1 => StoreTrouble::Fails,
-            2 | 3 => StoreTrouble::Hangs,
-            _ => StoreTrouble::WritesShort,
+            0 | 1 => StoreFault::Fails,
+            2 | 3 => StoreFault::Hangs,
+            _ => StoreFault::WritesShort,
         };
         (dice.usize(..90), what)
     });
@@ -384,7 +381,7 @@ fn act(dice: &mut fastrand::Rng) -> Act {
 fn when(dice: &mut fastrand::Rng) -> When {
     use Asked::*;
     let kinds = [
-        Look, Stop, Start, Kafka, ProveClean, Snapshot, Archive, Stage, Swap, SwapBack, Holds, Agree, Forgo, Clean,
+        Look, Stop, Start, Kafka, ProveClean, Snapshot, Archive, Stage, Swap, SwapBack, Holds, Agree, EndLease, Clean,
         Claim,
     ];
     match dice.u8(..3) {
@@ -393,40 +390,40 @@ fn when(dice: &mut fastrand::Rng) -> When {
     }
 }
 
-fn befallen(dice: &mut fastrand::Rng) -> Befallen {
+fn befallen(dice: &mut fastrand::Rng) -> Fault {
     let time = Duration::from_secs([2, 20, 100, 400][dice.usize(..4)]);
     let skew = [3600, -3600, 60 * 86_400, -60 * 86_400][dice.usize(..4)];
     let what = match dice.u8(..31) {
-        0 => Trouble::Cut,
-        1 | 2 => Trouble::HalfOpen,
-        3 => Trouble::Away(time),
-        4 => Trouble::Slow(time),
-        5 | 6 => Trouble::AnswerLost,
-        7 => Trouble::Reboot(Duration::from_secs(20) + time),
-        8 => Trouble::AgentsKilled,
-        9 => Trouble::EngineRestarts(time),
-        10 => Trouble::EngineHangs(time),
-        11 => Trouble::ContainerDies,
-        12 => Trouble::RefusesToStart(time),
-        13 => Trouble::StopsSlowly,
-        14 => Trouble::DiskFull(time),
-        15 => Trouble::DiskHangs(time),
-        16 => Trouble::NodeClock(skew),
-        17 => Trouble::CentreClock(skew),
-        18 => Trouble::OperatorStops,
-        19 => Trouble::OperatorStarts,
-        20 => Trouble::StoreFull,
-        21 | 22 => Trouble::Interrupt,
-        23 | 24 => Trouble::CentreDies,
-        25 => Trouble::CentreLosesPower,
-        26 | 27 => Trouble::CentreFrozen(time),
-        28 => Trouble::LinksRefused,
-        29 => Trouble::BitFlips,
-        _ => Trouble::NeverInSync(time),
+        0 => FaultKind::Cut,
+        1 | 2 => FaultKind::HalfOpen,
+        3 => FaultKind::Away(time),
+        4 => FaultKind::Slow(time),
+        5 | 6 => FaultKind::AnswerLost,
+        7 => FaultKind::Reboot(Duration::from_secs(20) + time),
+        8 => FaultKind::AgentsKilled,
+        9 => FaultKind::EngineRestarts(time),
+        10 => FaultKind::EngineHangs(time),
+        11 => FaultKind::ContainerDies,
+        12 => FaultKind::RefusesToStart(time),
+        13 => FaultKind::StopsSlowly,
+        14 => FaultKind::DiskFull(time),
+        15 => FaultKind::DiskHangs(time),
+        16 => FaultKind::NodeClock(skew),
+        17 => FaultKind::CentreClock(skew),
+        18 => FaultKind::OperatorStops,
+        19 => FaultKind::OperatorStarts,
+        20 => FaultKind::StoreFull,
+        21 | 22 => FaultKind::Interrupt,
+        23 | 24 => FaultKind::CentreDies,
+        25 => FaultKind::CentreLosesPower,
+        26 | 27 => FaultKind::CentreFrozen(time),
+        28 => FaultKind::LinksRefused,
+        29 => FaultKind::BitFlips,
+        _ => FaultKind::NeverInSync(time),
     };
     let who = match dice.bool() {
         true => Who::OfTheOperation,
         false => Who::Node(dice.usize(..9)),
     };
-    Befallen { who, what }
+    Fault { who, what }
 }

@@ -11,14 +11,14 @@ use kbo_core::planted::{self, Planted};
 
 /// A seed that violates an invariant.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Found {
+pub struct FailingSeed {
     /// The seed.
     pub seed: u64,
     /// The violated invariant.
     pub broken: String,
 }
 
-impl Found {
+impl FailingSeed {
     /// The minimised scenario with its log, for a person.
     pub fn explained(&self, scenario: &Scenario) -> String {
         let small = shrink(scenario);
@@ -35,7 +35,12 @@ impl Found {
 
 /// Plays the seeds, with a planted fault if given, until `enough` of them have violated an invariant. Returns the lowest
 /// failing seeds, in order. `told` hears of each as soon as it is found.
-pub fn search(seeds: Range<u64>, fault: Option<Planted>, enough: usize, told: impl Fn(&Found) + Sync) -> Vec<Found> {
+pub fn search(
+    seeds: Range<u64>,
+    fault: Option<Planted>,
+    enough: usize,
+    told: impl Fn(&FailingSeed) + Sync,
+) -> Vec<FailingSeed> {
     let next = AtomicU64::new(seeds.start);
     let all = Mutex::new(BTreeSet::new());
     let found = || all.lock().unwrap_or_else(PoisonError::into_inner);
@@ -52,7 +57,7 @@ pub fn search(seeds: Range<u64>, fault: Option<Planted>, enough: usize, told: im
                 Some(fault) => Scenario::seeking(fault, seed),
             };
             if let Some(broken) = breaks(&scenario) {
-                let one = Found { seed, broken };
+                let one = FailingSeed { seed, broken };
                 told(&one);
                 found().insert(one);
             }

@@ -10,7 +10,7 @@ use jiff::SignedDuration;
 
 use super::executor::{Group, Tasks};
 use super::line::{SILENCE, Wire};
-use super::scenario::{Befallen, Trouble, When, Who};
+use super::scenario::{Fault, FaultKind, When, Who};
 use super::shelf::Board;
 use crate::{FakeClock, FakeCluster, FakeHost, MemoryStore};
 use kbo_core::agent::Operation;
@@ -70,7 +70,7 @@ pub(super) struct Stage {
     premises: Mutex<BTreeMap<NodeName, Premises>>,
     centre: Mutex<Centre>,
     /// Faults that are still to occur.
-    planned: Mutex<Vec<(When, Befallen)>>,
+    planned: Mutex<Vec<(When, Fault)>>,
     /// Number of requests in this act, by operation.
     asked: Mutex<BTreeMap<Operation, u64>>,
     operations: AtomicU64,
@@ -187,7 +187,7 @@ impl Stage {
     }
 
     /// Starts an act: this centre works from now on, and these faults occur at its operations.
-    pub(super) fn begins(&self, centre: Centre, troubles: &[(When, Befallen)]) {
+    pub(super) fn begins(&self, centre: Centre, troubles: &[(When, Fault)]) {
         *locked(&self.centre) = centre;
         self.store.cuts_short(false);
         self.operations.store(0, Ordering::Relaxed);
@@ -216,7 +216,7 @@ impl Stage {
     fn comes(self: &Arc<Self>, node: &NodeName, nth: Option<When>) -> Fate {
         let number = When::Number(self.operations.fetch_add(1, Ordering::Relaxed));
         let is_due = |when: &When| *when == number || Some(*when) == nth;
-        let due: Vec<Befallen> = {
+        let due: Vec<Fault> = {
             let mut planned = locked(&self.planned);
             let due = planned.iter().filter(|(when, _)| is_due(when));
             let due = due.map(|(_, what)| what.clone()).collect();
@@ -231,7 +231,7 @@ impl Stage {
     }
 
     /// Triggers a fault. `at` is the node of the current operation.
-    pub(super) fn strike(self: &Arc<Self>, befallen: &Befallen, at: &NodeName, fate: &mut Fate) {
+    pub(super) fn strike(self: &Arc<Self>, befallen: &Fault, at: &NodeName, fate: &mut Fate) {
         let node = match &befallen.who {
             Who::OfTheOperation => at.clone(),
             Who::Node(number) => {
@@ -244,20 +244,20 @@ impl Stage {
         let now = self.clock().elapsed();
         let name = node.as_str();
         match befallen.what {
-            Trouble::Cut => self.each_wire(&node, |wire| wire.cut()),
-            Trouble::HalfOpen => self.each_wire(&node, |wire| wire.mute(self)),
-            Trouble::Away(time) => {
+            FaultKind::Cut => self.each_wire(&node, |wire| wire.cut()),
+            FaultKind::HalfOpen => self.each_wire(&node, |wire| wire.mute(self)),
+            FaultKind::Away(time) => {
                 self.away(&node, now + time);
                 self.each_wire(&node, |wire| wire.cut());
             }
-            Trouble::Slow(time) => fate.slow = time,
-            Trouble::AnswerLost => fate.loses_answer = true,
-            Trouble::Reboot(time) => self.reboot(&node, time),
-            Trouble::AgentsKilled => {
+            FaultKind::Slow(time) => fate.slow = time,
+            FaultKind::AnswerLost => fate.loses_answer = true,
+            FaultKind::Reboot(time) => self.reboot(&node, time),
+            FaultKind::AgentsKilled => {
                 self.tasks.kill(self.group_of(&node));
                 self.each_wire(&node, |wire| wire.cut());
             }
-            Trouble::AgentsKilledAfter(time) => {
+            FaultKind::AgentsKilledAfter(time) => {
                 let (stage, clock) = (Arc::clone(self), self.clock());
                 self.tasks.spawn(NATURE, async move {
                     clock.sleep(time).await;
@@ -265,13 +265,13 @@ impl Stage {
                     stage.each_wire(&node, |wire| wire.cut());
                 });
             }
-            Trouble::EngineRestarts(time) => {
+            FaultKind::EngineRestarts(time) => {
                 self.meddle(&node, "its engine has restarted");
                 self.cluster.with(name, |node| node.engine_absent = now + time);
                 self.engine_restarts(&node, time);
             }
-            Trouble::EngineHangs(time) => self.cluster.with(name, |node| node.engine_absent = now + time),
-            Trouble::ContainerDies => {
+            FaultKind::EngineHangs(time) => self.cluster.with(name, |node| node.engine_absent = now + time),
+            FaultKind::ContainerDies => {
                 self.meddle(&node, "its container has died");
                 self.cluster.with(name, |node| {
                     if node.container.is_up() {
@@ -279,39 +279,39 @@ impl Stage {
                     }
                 });
             }
-            Trouble::RefusesToStart(time) => self.for_a_while(&node, time, |node, on| node.exits = on),
-            Trouble::StopsSlowly => self
+            FaultKind::RefusesToStart(time) => self.for_a_while(&node, time, |node, on| node.exits = on),
+            FaultKind::StopsSlowly => self
                 .cluster
                 .with(name, |node| node.stop_takes = Duration::from_secs(400)),
-            Trouble::DiskFull(time) => self.cluster.with(name, |node| node.disk_full = now + time),
-            Trouble::DiskHangs(time) => self.cluster.with(name, |node| node.disk_hangs = now + time),
-            Trouble::NodeClock(seconds) => {
+            FaultKind::DiskFull(time) => self.cluster.with(name, |node| node.disk_full = now + time),
+            FaultKind::DiskHangs(time) => self.cluster.with(name, |node| node.disk_hangs = now + time),
+            FaultKind::NodeClock(seconds) => {
                 self.cluster
                     .with(name, |node| node.skew = SignedDuration::from_secs(seconds));
             }
-            Trouble::CentreClock(seconds) => self.cluster.clock().set_on(SignedDuration::from_secs(seconds)),
-            Trouble::OperatorStops => self.operator_stops(&node),
-            Trouble::OperatorStarts => {
+            FaultKind::CentreClock(seconds) => self.cluster.clock().set_on(SignedDuration::from_secs(seconds)),
+            FaultKind::OperatorStops => self.operator_stops(&node),
+            FaultKind::OperatorStarts => {
                 self.meddle(&node, "an operator has started it");
                 self.note_void(&node);
                 self.cluster.operator_starts(name);
             }
             // Not recorded as meddling: kbo can tell, so it has to report the node.
-            Trouble::OperatorStartsAndStops => {
+            FaultKind::OperatorStartsAndStops => {
                 self.was_meddled.store(true, Ordering::Relaxed);
                 self.note_void(&node);
                 self.cluster.operator_starts(name);
                 self.cluster.operator_stops(name);
             }
-            Trouble::LinksRefused => self.cluster.with(name, |node| {
+            FaultKind::LinksRefused => self.cluster.with(name, |node| {
                 node.link = LinkProbe::Fails("no links here".to_owned());
             }),
-            Trouble::BitFlips => fate.flips_bit = true,
-            Trouble::FreezesLate(time) => self.for_a_while(&node, time, |node, on| {
+            FaultKind::BitFlips => fate.flips_bit = true,
+            FaultKind::FreezesLate(time) => self.for_a_while(&node, time, |node, on| {
                 node.freezes_late = Duration::from_millis(if on { 700 } else { 0 });
             }),
-            Trouble::CannotFreeze(time) => self.for_a_while(&node, time, |node, on| node.cannot_freeze = on),
-            Trouble::OperatorPauses(time) => {
+            FaultKind::CannotFreeze(time) => self.for_a_while(&node, time, |node, on| node.cannot_freeze = on),
+            FaultKind::OperatorPauses(time) => {
                 self.meddle(&node, "an operator has paused it");
                 self.cluster.operator_pauses(name, true);
                 let (stage, clock) = (Arc::clone(self), self.clock());
@@ -320,14 +320,14 @@ impl Stage {
                     stage.cluster.operator_pauses(node.as_str(), false);
                 });
             }
-            Trouble::StoreFull => self.store.full_after(40),
-            Trouble::Interrupt => locked(&self.centre).cancel.ask(),
-            Trouble::CentreDies => self.tasks.kill(locked(&self.centre).group),
-            Trouble::CentreFrozen(time) => self.freeze_centre(time),
-            Trouble::NeverInSync(time) => self.for_a_while(&node, time, |node, on| {
+            FaultKind::StoreFull => self.store.full_after(40),
+            FaultKind::Interrupt => locked(&self.centre).cancel.ask(),
+            FaultKind::CentreDies => self.tasks.kill(locked(&self.centre).group),
+            FaultKind::CentreFrozen(time) => self.freeze_centre(time),
+            FaultKind::NeverInSync(time) => self.for_a_while(&node, time, |node, on| {
                 node.in_sync_after = (!on).then_some(Duration::from_secs(3));
             }),
-            Trouble::CentreLosesPower => {
+            FaultKind::CentreLosesPower => {
                 self.mute_all();
                 self.tasks.kill(locked(&self.centre).group);
             }

@@ -185,7 +185,7 @@ impl<C: Carrier + 'static> RemoteNode<C> {
         };
         if let Some(run) = unheard {
             // An agent that lost its connection may still be about to undo changes that are now final.
-            match self.forgo(&run).await {
+            match self.end_lease(&run).await {
                 Err(error) if has_deeds => return Err(error),
                 // A lease that only has a claim undoes nothing, and ends after its grace period.
                 Err(error) => {

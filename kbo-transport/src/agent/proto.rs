@@ -260,8 +260,8 @@ pub enum Request {
     Holds(RunId),
     /// `agree`
     Agree(RunId),
-    /// `forgo`
-    Forgo(RunId),
+    /// `end_lease`
+    EndLease(RunId),
     /// `container`. May contain secrets, like [`Open`].
     Container(ContainerRequest),
     /// `quorum_setup`
@@ -298,7 +298,7 @@ impl Request {
             self,
             Request::Clean(
                 CleanRequest::Run(_) | CleanRequest::RunKeepingPrevious(_) | CleanRequest::RunKeepingUntilReady(_)
-            ) | Request::Forgo(_)
+            ) | Request::EndLease(_)
         )
     }
 
@@ -331,7 +331,7 @@ impl Request {
             Request::Swap(_) => Operation::Swap,
             Request::SwapBack(_) => Operation::SwapBack,
             Request::Clean(_) => Operation::Clean,
-            Request::Forgo(_) => Operation::Forgo,
+            Request::EndLease(_) => Operation::EndLease,
             Request::Container(_) => Operation::Container,
             Request::QuorumSetup(_) => Operation::QuorumSetup,
             Request::Format(_) => Operation::Format,
@@ -346,7 +346,7 @@ impl Request {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Reply {
-    /// For [`Frame::Open`], [`Frame::Goodbye`], `agree` and `forgo`
+    /// For [`Frame::Open`], [`Frame::Goodbye`], `agree` and `end_lease`
     Done,
     /// `space`
     Space(Vec<DirSpace>),

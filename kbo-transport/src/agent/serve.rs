@@ -229,8 +229,8 @@ impl Session {
                 self.agent.agree(&run).await?;
                 Reply::Done
             }
-            Request::Forgo(run) => {
-                self.agent.forgo(&run).await?;
+            Request::EndLease(run) => {
+                self.agent.end_lease(&run).await?;
                 Reply::Done
             }
             Request::Archive(_) | Request::ArchiveChunks(..) | Request::Stage(_) => {

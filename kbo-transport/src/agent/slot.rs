@@ -28,7 +28,7 @@ impl Slot {
                 self.standing.claims(claim);
             }
             // The lease must be gone afterwards, whether it existed or not.
-            Request::Forgo(_) => self.standing.lets_go(),
+            Request::EndLease(_) => self.standing.lets_go(),
             _ => {}
         }
     }

@@ -33,7 +33,7 @@ const UNSUPPORTED_VERSION: i16 = 35;
 
 /// Why there is no answer.
 #[derive(Debug)]
-pub(crate) enum Trouble {
+pub(crate) enum ClientError {
     /// Nothing could be reached at this address.
     Unreached(String),
     /// Something is there, but not ready yet.
@@ -42,7 +42,7 @@ pub(crate) enum Trouble {
     Failed(NodeError),
 }
 
-impl Trouble {
+impl ClientError {
     /// The reason as text.
     pub(crate) fn text(&self) -> &str {
         match self {
@@ -76,7 +76,7 @@ impl Trouble {
     }
 }
 
-impl From<Malformed> for Trouble {
+impl From<Malformed> for ClientError {
     fn from(Malformed(why): Malformed) -> Self {
         Self::wrong(format!("its answer is not a Kafka response: {why}"))
     }
@@ -109,7 +109,7 @@ pub(crate) struct Try<'a> {
 
 impl Try<'_> {
     /// Connects, logs in, and learns which requests the listener supports.
-    pub(crate) fn enter(&self) -> Result<(Connection, ApiVersions), Trouble> {
+    pub(crate) fn enter(&self) -> Result<(Connection, ApiVersions), ClientError> {
         let mut connection = self.logged_in()?;
         // Must follow the login. Before it, the broker's request handlers are not involved, so an answer would prove
         // nothing about them.
@@ -118,7 +118,7 @@ impl Try<'_> {
     }
 
     /// Connects, sends the request and interprets the response.
-    pub(crate) fn ask(&self, question: KafkaQuestion) -> Result<KafkaAnswer, Trouble> {
+    pub(crate) fn ask(&self, question: KafkaQuestion) -> Result<KafkaAnswer, ClientError> {
         let (mut connection, apis) = self.enter()?;
         match question {
             // The node answers `Topics` and `Entrances` from its files, and never asks for them here.
@@ -150,7 +150,7 @@ impl Try<'_> {
         }
     }
 
-    fn understand_quorum(&self, quorum: Quorum) -> Result<KafkaAnswer, Trouble> {
+    fn understand_quorum(&self, quorum: Quorum) -> Result<KafkaAnswer, ClientError> {
         let someone_else = |leader: i32| leader >= 0 && self.node_id.is_some_and(|own| own != leader);
         match quorum {
             // Only the leader answers this. If the answer names another leader, it came from that node, so this one is
@@ -167,26 +167,26 @@ impl Try<'_> {
     }
 
     /// Connects and logs in.
-    pub(crate) fn logged_in(&self) -> Result<Connection, Trouble> {
+    pub(crate) fn logged_in(&self) -> Result<Connection, ClientError> {
         match self.sasl {
             Some(sasl) => sasl::log_in(|| self.open(), sasl, self.tls.is_some()),
             None => self.open(),
         }
     }
 
-    fn open(&self) -> Result<Connection, Trouble> {
+    fn open(&self) -> Result<Connection, ClientError> {
         let left = self
             .deadline
             .saturating_duration_since(Instant::now())
             .min(self.connect);
         if left.is_zero() {
-            return Err(Trouble::Unreached("no time left to try it".to_owned()));
+            return Err(ClientError::Unreached("no time left to try it".to_owned()));
         }
         let stream = TcpStream::connect_timeout(&self.address, left).map_err(|error| match error.kind() {
             // The machine is up, but the port is not open yet.
-            io::ErrorKind::ConnectionRefused => Trouble::NotYet(plain(&error)),
-            io::ErrorKind::TimedOut => Trouble::Unreached("connecting timed out".to_owned()),
-            _ => Trouble::Unreached(plain(&error)),
+            io::ErrorKind::ConnectionRefused => ClientError::NotYet(plain(&error)),
+            io::ErrorKind::TimedOut => ClientError::Unreached("connecting timed out".to_owned()),
+            _ => ClientError::Unreached(plain(&error)),
         })?;
         // Requests are small and followed by a wait. The connection also works without this option.
         drop(stream.set_nodelay(true));
@@ -206,9 +206,9 @@ impl Try<'_> {
     }
 }
 
-pub(crate) fn common<R: Ask>(apis: &ApiVersions) -> Result<i16, Trouble> {
+pub(crate) fn common<R: Ask>(apis: &ApiVersions) -> Result<i16, ClientError> {
     apis.common::<R>().ok_or_else(|| {
-        Trouble::Failed(
+        ClientError::Failed(
             NodeError::new(
                 NodeErrorKind::State,
                 format!("it has no version of {:?} in common with kbo", R::API),
@@ -219,7 +219,7 @@ pub(crate) fn common<R: Ask>(apis: &ApiVersions) -> Result<i16, Trouble> {
 }
 
 /// An error code in a response.
-pub(crate) fn refusal(what: &str, code: i16, message: Option<&str>) -> Trouble {
+pub(crate) fn refusal(what: &str, code: i16, message: Option<&str>) -> ClientError {
     let known = ResponseError::try_from_code(code);
     let name = known.map_or_else(|| format!("error {code}"), |error| format!("{error:?}"));
     let text = match message {
@@ -231,14 +231,14 @@ pub(crate) fn refusal(what: &str, code: i16, message: Option<&str>) -> Trouble {
             ResponseError::ClusterAuthorizationFailed
             | ResponseError::TopicAuthorizationFailed
             | ResponseError::SaslAuthenticationFailed,
-        ) => Trouble::Failed(
+        ) => ClientError::Failed(
             NodeError::new(NodeErrorKind::Refused, text)
                 .hint("the principal needs DESCRIBE on the cluster and on every topic"),
         ),
-        Some(error) if error.is_retriable() => Trouble::NotYet(text),
+        Some(error) if error.is_retriable() => ClientError::NotYet(text),
         // A starting server may return this error instead of a more specific one.
-        Some(ResponseError::UnknownServerError) => Trouble::NotYet(text),
-        _ => Trouble::Failed(NodeError::new(NodeErrorKind::State, text)),
+        Some(ResponseError::UnknownServerError) => ClientError::NotYet(text),
+        _ => ClientError::Failed(NodeError::new(NodeErrorKind::State, text)),
     }
 }
 
@@ -254,7 +254,7 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    fn api_versions(&mut self) -> Result<ApiVersions, Trouble> {
+    fn api_versions(&mut self) -> Result<ApiVersions, ClientError> {
         let oldest = ApiVersionsRequest::SPOKEN.min;
         let mut version = ApiVersionsRequest::SPOKEN.max;
         loop {
@@ -269,12 +269,12 @@ impl Connection {
     }
 
     /// Sends a request and returns the body of the response.
-    pub(crate) fn call<R: Ask>(&mut self, version: i16, request: &R) -> Result<Vec<u8>, Trouble> {
+    pub(crate) fn call<R: Ask>(&mut self, version: i16, request: &R) -> Result<Vec<u8>, ClientError> {
         self.call_for(MAX_FRAME, version, request)
     }
 
     /// Like [`Self::call`], with a limit of `most` bytes for the response.
-    pub(crate) fn call_for<R: Ask>(&mut self, most: u32, version: i16, request: &R) -> Result<Vec<u8>, Trouble> {
+    pub(crate) fn call_for<R: Ask>(&mut self, most: u32, version: i16, request: &R) -> Result<Vec<u8>, ClientError> {
         let response = self.exchange(most, R::API, version, request)?;
         self.body(R::tagged_response_header(version), response)
     }
@@ -285,16 +285,22 @@ impl Connection {
         api: ApiKey,
         version: i16,
         request: &impl Encodable,
-    ) -> Result<Vec<u8>, Trouble> {
+    ) -> Result<Vec<u8>, ClientError> {
         let response = self.exchange(MAX_FRAME, api, version, request)?;
         self.body(api.response_header_version(version) > 0, response)
     }
 
     /// Sends a request and returns the response with its header.
-    fn exchange(&mut self, most: u32, api: ApiKey, version: i16, request: &impl Encodable) -> Result<Vec<u8>, Trouble> {
+    fn exchange(
+        &mut self,
+        most: u32,
+        api: ApiKey,
+        version: i16,
+        request: &impl Encodable,
+    ) -> Result<Vec<u8>, ClientError> {
         self.correlation += 1;
         let mut frame = self.frame(api, version, request).map_err(|error| {
-            Trouble::Failed(NodeError::new(
+            ClientError::Failed(NodeError::new(
                 NodeErrorKind::State,
                 format!("{api:?} cannot be written: {error}"),
             ))
@@ -303,28 +309,28 @@ impl Connection {
         let sent = self.stream.write_all(&frame).and_then(|()| self.stream.flush());
         // The request may contain a password.
         frame.as_mut().zeroize();
-        sent.map_err(|e| Trouble::of_io(&e, when))?;
+        sent.map_err(|e| ClientError::of_io(&e, when))?;
 
         let mut length = [0; 4];
         self.stream
             .read_exact(&mut length)
-            .map_err(|e| Trouble::of_io(&e, when))?;
+            .map_err(|e| ClientError::of_io(&e, when))?;
         // A TLS alert or handshake record: content type 0x15 or 0x16, version 3.x.
         if matches!(length, [0x15 | 0x16, 3, 0..=4, _]) {
-            return Err(Trouble::wrong("it uses TLS, but kbo connected without it"));
+            return Err(ClientError::wrong("it uses TLS, but kbo connected without it"));
         }
         let length = u32::from_be_bytes(length);
         if length > most {
-            return Err(Trouble::wrong(format!(
+            return Err(ClientError::wrong(format!(
                 "its answer is not a Kafka response: it claims to be {length} bytes long"
             )));
         }
         // The buffer grows with the data received, not with the announced length.
         let mut response = Vec::new();
         let read = (&mut self.stream).take(u64::from(length)).read_to_end(&mut response);
-        read.map_err(|e| Trouble::of_io(&e, "in the middle of its answer"))?;
+        read.map_err(|e| ClientError::of_io(&e, "in the middle of its answer"))?;
         if response.len() < length as usize {
-            return Err(Trouble::NotYet(
+            return Err(ClientError::NotYet(
                 "closed the connection in the middle of its answer".to_owned(),
             ));
         }
@@ -347,10 +353,10 @@ impl Connection {
     }
 
     /// Checks that the response belongs to the request, and removes its header.
-    fn body(&self, flexible: bool, mut response: Vec<u8>) -> Result<Vec<u8>, Trouble> {
+    fn body(&self, flexible: bool, mut response: Vec<u8>) -> Result<Vec<u8>, ClientError> {
         let mut header = Reader::new(&response, flexible);
         if header.i32()? != self.correlation {
-            return Err(Trouble::wrong("its answer belongs to another request"));
+            return Err(ClientError::wrong("its answer belongs to another request"));
         }
         header.tags()?;
         let start = response.len() - header.left();

@@ -7,7 +7,7 @@ use kbo_core::ports::node::{NodeError, NodeErrorKind};
 
 use super::launch::Process;
 use super::properties::{Properties, Quiet};
-use super::sources::Told;
+use super::sources::EffectiveConfig;
 use super::surroundings::Surroundings;
 
 /// The settings of a node's Kafka that kbo needs.
@@ -73,17 +73,17 @@ impl NodeKafkaConfig {
     /// # Errors
     /// Fails if a file cannot be read, or if the settings do not describe a KRaft node.
     pub fn read(around: &Surroundings, process: &Process) -> Result<Self, NodeError> {
-        let config = Self::of(Told::read(around, process)?)?;
+        let config = Self::of(EffectiveConfig::read(around, process)?)?;
         tracing::debug!(source = ?config.source, node_id = ?config.node_id, controller = config.is_controller, broker = config.is_broker, "Kafka configuration read");
         Ok(config)
     }
 
     /// Extracts the settings from Kafka's properties.
     pub fn from_properties(properties: &Properties, source: Option<PathBuf>) -> Result<Self, NodeError> {
-        Self::of(Told::plain(Quiet::new(properties.clone()), source))
+        Self::of(EffectiveConfig::plain(Quiet::new(properties.clone()), source))
     }
 
-    fn of(told: Told) -> Result<Self, NodeError> {
+    fn of(told: EffectiveConfig) -> Result<Self, NodeError> {
         let whence = told.whence();
         let wrong = |key: &str, value: &str| told.wrong(key, value);
         let properties = &told.properties;

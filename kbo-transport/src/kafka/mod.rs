@@ -47,7 +47,7 @@ pub(crate) use version::version_in;
 
 // Whether a container is a Kafka node at all, for the survey.
 pub(crate) use launch::{Image, Launch, Starts};
-pub(crate) use sources::Told;
+pub(crate) use sources::EffectiveConfig;
 
 // Whether it is ready.
 pub use credentials::Credentials;

@@ -11,7 +11,7 @@ use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind
 use kbo_core::ports::topics::{Admin, TopicsAnswer};
 
 use super::admin;
-use super::client::{Trouble, Try};
+use super::client::{ClientError, Try};
 use super::config::{NodeKafkaConfig, shown};
 use super::credentials::{Credentials, Login};
 use super::listener::{self, Addresses, Side, Target};
@@ -125,7 +125,7 @@ impl Prober {
     async fn converse<T: Send + 'static>(
         &self,
         side: Side,
-        talk: impl Fn(&Try<'_>) -> Result<T, Trouble> + Clone + Send + 'static,
+        talk: impl Fn(&Try<'_>) -> Result<T, ClientError> + Clone + Send + 'static,
     ) -> Result<Result<T, String>, NodeError> {
         let (mut target, login, tls) = self.prepare(side).await?;
         self.put_remembered_first(side, &mut target);
@@ -207,16 +207,16 @@ impl Prober {
     /// Asks one candidate, on a thread that may block.
     async fn ask_at<T: Send + 'static>(
         &self,
-        talk: impl Fn(&Try<'_>) -> Result<T, Trouble> + Send + 'static,
+        talk: impl Fn(&Try<'_>) -> Result<T, ClientError> + Send + 'static,
         addresses: Vec<SocketAddr>,
         (tls, sasl): (Option<Arc<Tls>>, Option<Sasl>),
         server_name: String,
         connect: Duration,
         deadline: Instant,
-    ) -> Result<T, Trouble> {
+    ) -> Result<T, ClientError> {
         let node_id = self.config.node_id;
         let work = move || {
-            let mut last = Trouble::Unreached("it has no address".to_owned());
+            let mut last = ClientError::Unreached("it has no address".to_owned());
             // A name may have an IPv6 and an IPv4 address, while Kafka is bound to only one of them.
             for address in addresses {
                 let tls = tls.as_deref().map(|tls| (tls, server_name.as_str()));
@@ -229,7 +229,7 @@ impl Prober {
                     node_id,
                 }) {
                     Ok(answer) => return Ok(answer),
-                    Err(failed @ Trouble::Failed(_)) => return Err(failed),
+                    Err(failed @ ClientError::Failed(_)) => return Err(failed),
                     Err(trouble) => last = trouble,
                 }
             }
@@ -237,7 +237,7 @@ impl Prober {
         };
         match tokio::task::spawn_blocking(work).await {
             Ok(outcome) => outcome,
-            Err(join) => Err(Trouble::Failed(broken(&join))),
+            Err(join) => Err(ClientError::Failed(broken(&join))),
         }
     }
 
@@ -277,14 +277,14 @@ impl<'a> Troubles<'a> {
         }
     }
 
-    fn add(&mut self, place: &str, trouble: Trouble) {
+    fn add(&mut self, place: &str, trouble: ClientError) {
         match trouble {
-            Trouble::Unreached(text) => self.texts.push(format!("{place}: {text}")),
-            Trouble::NotYet(text) => {
+            ClientError::Unreached(text) => self.texts.push(format!("{place}: {text}")),
+            ClientError::NotYet(text) => {
                 self.texts.push(format!("{place}: {text}"));
                 self.starting = true;
             }
-            Trouble::Failed(mut error) => {
+            ClientError::Failed(mut error) => {
                 self.texts.push(format!("{place}: {}", error.message));
                 error.message = format!("Kafka's listener {} at {place}: {}", self.listener, error.message);
                 // As long as a more reliable address is closed, the peer at a less reliable one may be a different
@@ -314,13 +314,13 @@ fn broken(join: &tokio::task::JoinError) -> NodeError {
 }
 
 /// Resolves a host. A name may take a while, so there is a time limit.
-pub(super) async fn resolve(host: &str, port: u16, limit: Duration) -> Result<Vec<SocketAddr>, Trouble> {
+pub(super) async fn resolve(host: &str, port: u16, limit: Duration) -> Result<Vec<SocketAddr>, ClientError> {
     if let Ok(ip) = host.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(ip, port)]);
     }
     match tokio::time::timeout(limit, tokio::net::lookup_host((host, port))).await {
         Ok(Ok(addresses)) => Ok(addresses.collect()),
-        Ok(Err(_)) => Err(Trouble::Unreached("the name does not resolve".to_owned())),
-        Err(_) => Err(Trouble::Unreached("the name did not resolve in time".to_owned())),
+        Ok(Err(_)) => Err(ClientError::Unreached("the name does not resolve".to_owned())),
+        Err(_) => Err(ClientError::Unreached("the name did not resolve in time".to_owned())),
     }
 }

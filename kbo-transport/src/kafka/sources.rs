@@ -29,7 +29,7 @@ pub(crate) const USUAL_FILES: [&str; 5] = [
 ];
 
 /// The complete configuration of a node's Kafka.
-pub(crate) struct Told {
+pub(crate) struct EffectiveConfig {
     /// All properties, with references resolved except for secrets.
     pub(super) properties: Quiet,
     /// References that could not be resolved.
@@ -38,7 +38,7 @@ pub(crate) struct Told {
     pub(crate) source: Option<PathBuf>,
 }
 
-impl Told {
+impl EffectiveConfig {
     /// Finds and reads the configuration.
     ///
     /// A file that is named in the command takes precedence over the environment, because Kafka reads it directly. Any
@@ -120,14 +120,14 @@ impl Told {
 }
 
 /// The properties file of a Kafka node.
-struct Found {
+struct PropertiesFile {
     path: PathBuf,
     properties: Quiet,
     /// Whether the command names it.
     named: bool,
 }
 
-fn find_file(around: &Surroundings, launch: &Launch, env: &Quiet) -> Result<Option<Found>, NodeError> {
+fn find_file(around: &Surroundings, launch: &Launch, env: &Quiet) -> Result<Option<PropertiesFile>, NodeError> {
     let inside = |path: &str| -> Result<Option<(PathBuf, Quiet)>, NodeError> {
         let found = around.file(path).map_err(unreadable)?;
         let path = (around.locate)(path)
@@ -140,7 +140,7 @@ fn find_file(around: &Surroundings, launch: &Launch, env: &Quiet) -> Result<Opti
             // A file that is passed to the server is its configuration, whatever it contains.
             && (launch.starts == Starts::Server || rank(&properties).is_some())
         {
-            return Ok(Some(Found {
+            return Ok(Some(PropertiesFile {
                 path,
                 properties,
                 named: true,
@@ -219,12 +219,12 @@ fn rank(properties: &Quiet) -> Option<bool> {
 fn first_kafka_file(
     files: impl IntoIterator<Item = Result<Option<(PathBuf, Quiet)>, NodeError>>,
     named: bool,
-) -> Result<Option<Found>, NodeError> {
+) -> Result<Option<PropertiesFile>, NodeError> {
     let mut second_best = None;
     for file in files {
         let Some((path, properties)) = file? else { continue };
         let Some(is_sure) = rank(&properties) else { continue };
-        let found = Found {
+        let found = PropertiesFile {
             path,
             properties,
             named,
@@ -238,8 +238,8 @@ fn first_kafka_file(
 }
 
 /// Any *.properties file of a KRaft node, provided that there is only one.
-fn only_kafka_file(dir: &Path) -> Result<Option<Found>, NodeError> {
-    let mut found: Vec<Found> = Vec::new();
+fn only_kafka_file(dir: &Path) -> Result<Option<PropertiesFile>, NodeError> {
+    let mut found: Vec<PropertiesFile> = Vec::new();
     for folder in [dir.to_owned(), dir.join("kraft")] {
         let entries = match std::fs::read_dir(&folder) {
             Ok(entries) => entries,

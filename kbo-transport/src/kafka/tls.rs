@@ -15,7 +15,7 @@ use openssl::x509::store::X509StoreBuilder;
 use openssl::x509::verify::{X509CheckFlags, X509VerifyFlags};
 use openssl::x509::{X509, X509VerifyResult};
 
-use super::client::Trouble;
+use super::client::ClientError;
 use super::sasl::Sasl;
 
 /// Settings for access to a node's Kafka, from kbo.toml. With TLS, the peer's certificate is always verified.
@@ -145,26 +145,26 @@ impl Tls {
     }
 
     /// Performs the handshake. The peer's certificate must contain `server_name`.
-    pub(crate) fn handshake<S: Read + Write>(&self, server_name: &str, stream: S) -> Result<SslStream<S>, Trouble> {
+    pub(crate) fn handshake<S: Read + Write>(&self, server_name: &str, stream: S) -> Result<SslStream<S>, ClientError> {
         let ssl = self
             .session(server_name)
-            .map_err(|e| Trouble::Failed(unusable("the server name", &e)))?;
+            .map_err(|e| ClientError::Failed(unusable("the server name", &e)))?;
         match ssl.connect(stream) {
             Ok(stream) => Ok(stream),
-            Err(HandshakeError::SetupFailure(stack)) => Err(Trouble::Failed(unusable("the server name", &stack))),
+            Err(HandshakeError::SetupFailure(stack)) => Err(ClientError::Failed(unusable("the server name", &stack))),
             // The stream blocks until its deadline and then fails permanently, so a handshake after WouldBlock cannot
             // be continued.
             Err(HandshakeError::Failure(half) | HandshakeError::WouldBlock(half)) => {
                 let verdict = half.ssl().verify_result();
                 if verdict != X509VerifyResult::OK {
-                    return Err(Trouble::Failed(not_trusted(server_name, verdict)));
+                    return Err(ClientError::Failed(not_trusted(server_name, verdict)));
                 }
                 let error = half.into_error();
                 match error.ssl_error() {
                     Some(stack) => Err(meaning(stack)),
                     None => Err(match error.io_error() {
-                        Some(io) => Trouble::of_io(io, "during the TLS handshake"),
-                        None => Trouble::NotYet("closed the connection during the TLS handshake".to_owned()),
+                        Some(io) => ClientError::of_io(io, "during the TLS handshake"),
+                        None => ClientError::NotYet("closed the connection during the TLS handshake".to_owned()),
                     }),
                 }
             }
@@ -191,7 +191,7 @@ fn trust_the_system(builder: &mut SslContextBuilder) -> Result<(), NodeError> {
 
 /// Interprets a TLS failure during or after the handshake: an alert from the peer, data that are not TLS, or a broken
 /// connection.
-pub(crate) fn meaning(stack: &ErrorStack) -> Trouble {
+pub(crate) fn meaning(stack: &ErrorStack) -> ClientError {
     // OpenSSL reports alerts as 1000 plus their number (RFC 8446, section 6).
     const ALERTS: std::ops::Range<i32> = 1000..1256;
     const INTERNAL_ERROR: i32 = 1080;
@@ -205,15 +205,15 @@ pub(crate) fn meaning(stack: &ErrorStack) -> Trouble {
     const WRONG_VERSION_NUMBER: i32 = 267;
 
     let Some(first) = stack.errors().first() else {
-        return Trouble::NotYet("TLS failed for an unknown reason".to_owned());
+        return ClientError::NotYet("TLS failed for an unknown reason".to_owned());
     };
     let reason = first.reason().unwrap_or("the connection broke");
     match first.reason_code() {
-        WRONG_VERSION_NUMBER | UNKNOWN_PROTOCOL | PACKET_LENGTH_TOO_LONG | HTTP_REQUEST => Trouble::Failed(
+        WRONG_VERSION_NUMBER | UNKNOWN_PROTOCOL | PACKET_LENGTH_TOO_LONG | HTTP_REQUEST => ClientError::Failed(
             wrong(format!("the answer is not TLS ({reason})"))
                 .hint("the listener does not use SSL as configured in listener.security.protocol.map, or another service uses its port"),
         ),
-        INTERNAL_ERROR => Trouble::NotYet("answered the TLS handshake with an internal error".to_owned()),
+        INTERNAL_ERROR => ClientError::NotYet("answered the TLS handshake with an internal error".to_owned()),
         CERTIFICATE_REQUIRED => refused("it requires a client certificate".to_owned(), CLIENT_HINT),
         // Before TLS 1.3, a missing certificate is reported as a bad one.
         code if CERTIFICATE_REFUSED.contains(&code) => {
@@ -223,14 +223,14 @@ pub(crate) fn meaning(stack: &ErrorStack) -> Trouble {
             format!("it refused the TLS connection ({reason})"),
             "there may be no common TLS version or cipher; see the node's log",
         ),
-        _ => Trouble::NotYet(format!("TLS failed ({reason})")),
+        _ => ClientError::NotYet(format!("TLS failed ({reason})")),
     }
 }
 
 const CLIENT_HINT: &str = "configure a client certificate and key that the node's truststore accepts";
 
-fn refused(message: String, hint: &str) -> Trouble {
-    Trouble::Failed(NodeError::new(NodeErrorKind::Refused, message).hint(hint))
+fn refused(message: String, hint: &str) -> ClientError {
+    ClientError::Failed(NodeError::new(NodeErrorKind::Refused, message).hint(hint))
 }
 
 fn not_trusted(server_name: &str, verdict: X509VerifyResult) -> NodeError {

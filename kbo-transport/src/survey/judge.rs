@@ -8,7 +8,7 @@ use kbo_core::inventory::Role;
 use kbo_core::ports::node::MetaProperties;
 
 use super::{Ignored, Place, Surveyed};
-use crate::kafka::{Image, Launch, Lent, Process, Starts, Surroundings, Told};
+use crate::kafka::{EffectiveConfig, Image, Launch, Lent, Process, Starts, Surroundings};
 
 /// A container as described by the engine. The environment may contain secrets, so only roles, ids and paths are taken
 /// from it.
@@ -130,7 +130,7 @@ pub(super) fn node(seen: &Seen, lent: &Lent) -> Result<Surveyed, String> {
         lent: lent.clone(),
     };
     let (evidence, launch, process) = suspicion(seen, &around)?;
-    let told = Told::read(&around, &process).map_err(|error| error.message)?;
+    let told = EffectiveConfig::read(&around, &process).map_err(|error| error.message)?;
     let path = told.source.as_ref().map(|path| path.to_string_lossy().into_owned());
     let roles = told
         .get("process.roles")
@@ -220,7 +220,7 @@ pub(super) fn node(seen: &Seen, lent: &Lent) -> Result<Surveyed, String> {
 }
 
 /// The log dirs, and the directory of the metadata log if it is a different one.
-fn data(seen: &Seen, told: &Told, launch: &Launch) -> Vec<Place> {
+fn data(seen: &Seen, told: &EffectiveConfig, launch: &Launch) -> Vec<Place> {
     // The default depends on the start script, because an image from a mirror may have a different name.
     let usual = match launch.starts {
         Starts::Image(Image::Confluent) => "/var/lib/kafka/data",

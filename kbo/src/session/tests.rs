@@ -17,14 +17,14 @@ const CONFIG: &str = "[cluster]\nname = 'fake'\n[storage]\ncold = '/nowhere'\n[d
                       [[node]]\nname = 'c1'\nrole = 'combined'\n";
 
 /// One word for each event, except for the events of runs.
-type Told = Arc<Mutex<Vec<&'static str>>>;
+type EventLog = Arc<Mutex<Vec<&'static str>>>;
 
-fn told(told: &Told) -> Vec<&'static str> {
+fn told(told: &EventLog) -> Vec<&'static str> {
     std::mem::take(&mut *told.lock().unwrap_or_else(PoisonError::into_inner))
 }
 
-fn opened(fake: &FakeCluster, store: &MemoryStore) -> (Cluster, Told) {
-    let told = Told::default();
+fn opened(fake: &FakeCluster, store: &MemoryStore) -> (Cluster, EventLog) {
+    let told = EventLog::default();
     let heard = Arc::clone(&told);
     let watch = move |event| {
         let word = match event {

@@ -8,7 +8,7 @@ use super::history::{Place, partition, violation};
 
 /// What the clients were told.
 #[derive(Debug, Default)]
-pub(super) struct Told {
+pub(super) struct Acknowledged {
     /// Up to where transactions had committed what they had read, and when the answer came.
     transactions: Vec<(Place, i64)>,
     /// Keys with a number that was written for them, and when the answer came.
@@ -27,7 +27,7 @@ pub(super) struct Held {
     latest: BTreeMap<i32, i64>,
 }
 
-impl Told {
+impl Acknowledged {
     /// Takes a line of the client's log; false where it is none of these.
     pub(super) fn takes(&mut self, kind: &str, numbers: &[i64]) -> Result<bool> {
         match (kind, numbers) {
@@ -54,14 +54,14 @@ impl Held {
 }
 
 /// How many records were held against each other, and what did not hold.
-pub(super) fn check(told: &Told, held: &Held, instant: i64) -> (usize, Vec<String>) {
+pub(super) fn check(told: &Acknowledged, held: &Held, instant: i64) -> (usize, Vec<String>) {
     let (outputs, torn) = transactions(told, held, instant);
     let (keys, stale) = latest(told, held, instant);
     (outputs + keys, [torn, stale].concat())
 }
 
 /// Exactly once: what was read up to the committed offset, and nothing else, is in both topics, each record a single time.
-fn transactions(told: &Told, held: &Held, instant: i64) -> (usize, Vec<String>) {
+fn transactions(told: &Acknowledged, held: &Held, instant: i64) -> (usize, Vec<String>) {
     let committed = |at: i32| held.commits.get(&at).copied().unwrap_or(0);
     let due = told.transactions.iter().filter(|(_, time)| *time <= instant);
     let behind: BTreeSet<Place> = due
@@ -101,7 +101,7 @@ fn transactions(told: &Told, held: &Held, instant: i64) -> (usize, Vec<String>) 
 }
 
 /// Each key has the last number that was acknowledged for it, or a later one.
-fn latest(told: &Told, held: &Held, instant: i64) -> (usize, Vec<String>) {
+fn latest(told: &Acknowledged, held: &Held, instant: i64) -> (usize, Vec<String>) {
     let (mut due, mut written) = (BTreeMap::new(), BTreeSet::new());
     for (key, number, time) in &told.latest {
         written.insert((*key, *number));
@@ -148,7 +148,7 @@ mod tests {
             };
             text.lines().map(line).collect()
         };
-        let (mut all, mut there) = (Told::default(), Held::default());
+        let (mut all, mut there) = (Acknowledged::default(), Held::default());
         for (kind, numbers) in lines(TOLD) {
             assert!(all.takes(&kind, &numbers).unwrap(), "{kind}");
         }

@@ -20,12 +20,12 @@ pub(crate) struct Acks {
     records: Vec<(Place, i64, i64)>,
     /// Offsets committed by the group, with the time of the acknowledgement.
     commits: Vec<(Place, i64)>,
-    derived: derived::Told,
+    derived: derived::Acknowledged,
 }
 
 /// Contents of a topic and its group, as logged by the lab's `log-records`.
 #[derive(Debug, Default)]
-pub(super) struct Found {
+pub(super) struct TopicContents {
     /// Record numbers by position. A negative number means that `log-acks` never wrote this value.
     records: BTreeMap<Place, i64>,
     ends: BTreeMap<i32, i64>,
@@ -126,7 +126,7 @@ impl Acks {
     }
 }
 
-impl Found {
+impl TopicContents {
     pub(super) fn read(path: &Path) -> Result<Self> {
         Self::of(lines(path)?)
     }
@@ -153,7 +153,7 @@ impl Found {
 ///
 /// # Errors
 /// Fails if nothing had been acknowledged by then, because there would be nothing to check.
-pub(super) fn check(acks: &Acks, found: &Found, instant: i64) -> Result<Checked> {
+pub(super) fn check(acks: &Acks, found: &TopicContents, instant: i64) -> Result<Checked> {
     let due = || acks.records.iter().filter(|(_, _, time)| *time <= instant);
     let mut committed: BTreeMap<i32, i64> = BTreeMap::new();
     for ((partition, offset), _) in acks.commits.iter().filter(|(_, time)| *time <= instant) {
@@ -232,7 +232,7 @@ mod tests {
 
     fn checked(found: &str) -> Checked {
         let acks = Acks::of(parse(ACKS).unwrap()).unwrap();
-        check(&acks, &Found::of(parse(found).unwrap()).unwrap(), 300).unwrap()
+        check(&acks, &TopicContents::of(parse(found).unwrap()).unwrap(), 300).unwrap()
     }
 
     #[test]
@@ -288,8 +288,8 @@ mod tests {
     #[test]
     fn where_nothing_was_acknowledged_nothing_is_called_checked() {
         let acks = Acks::of(parse(ACKS).unwrap()).unwrap();
-        assert!(check(&acks, &Found::default(), 50).is_err());
-        assert!(check(&Acks::default(), &Found::default(), 300).is_err());
+        assert!(check(&acks, &TopicContents::default(), 50).is_err());
+        assert!(check(&Acks::default(), &TopicContents::default(), 300).is_err());
         assert!(parse("r 0 x\n").is_err());
         assert!(Acks::of(parse("r 0 1\n").unwrap()).is_err());
     }

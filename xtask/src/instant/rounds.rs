@@ -10,7 +10,7 @@ use super::Args;
 use super::around::Around;
 use super::clients::{Clients, Fenced, LOGGED, Library, Work, clear, now};
 use super::cut;
-use super::history::{self, Acks, Checked, Found};
+use super::history::{self, Acks, Checked, TopicContents};
 use super::table::Round;
 use crate::e2e::{WHOLE, World, data, nodes, text};
 use crate::lab::Served;
@@ -227,7 +227,7 @@ impl<'a> Rounds<'a> {
         let file = there.display().to_string();
         let (topic, command) = (work.topic.as_str(), "log-records");
         self.client(&[command, "--topic", topic, "--group", topic, "--log", &file, "--derive"])?;
-        history::check(&Acks::read(work.log())?, &Found::read(&there)?, instant)
+        history::check(&Acks::read(work.log())?, &TopicContents::read(&there)?, instant)
     }
 
     /// Returns a digest of the topics without producers, and the offsets of their groups.

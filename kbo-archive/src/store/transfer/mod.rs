@@ -26,13 +26,13 @@ pub use recode::recode_into;
 pub use unpack::{Receiver, unpack};
 
 /// Called with an archive and the number of its bytes transferred so far.
-type Told = Arc<dyn Fn(&ArchiveRecord, u64) + Send + Sync>;
+type OnProgress = Arc<dyn Fn(&ArchiveRecord, u64) + Send + Sync>;
 
 /// Cancellation, progress and form of a transfer.
 #[derive(Clone)]
 pub struct Transfer {
     cancel: Cancel,
-    told: Told,
+    told: OnProgress,
     /// Compression of archives that come from a repository.
     compression: Option<Options>,
 }
@@ -45,7 +45,7 @@ impl Default for Transfer {
 
 impl Transfer {
     /// Creates a transfer that `cancel` can interrupt and that reports to `told`, which is called often.
-    pub fn new(cancel: Cancel, told: Told) -> Self {
+    pub fn new(cancel: Cancel, told: OnProgress) -> Self {
         Self {
             cancel,
             told,

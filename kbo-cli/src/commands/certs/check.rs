@@ -13,7 +13,7 @@ use crate::commands::{Context, Ended, Outcome};
 use crate::output;
 
 #[derive(Serialize)]
-struct Document<'a> {
+struct CertsCheckOutput<'a> {
     #[serde(flatten)]
     report: &'a Report,
     /// Unlike `days_left`, which concerns the certificate alone, this includes the authorities of its chain.
@@ -47,7 +47,7 @@ pub(super) async fn run(context: &Context, args: &CertsCheckArgs) -> Ended {
         .findings
         .sort_by_key(|finding| std::cmp::Reverse(finding.severity));
     let (outcome, verdict) = judged(&report);
-    let data = Document {
+    let data = CertsCheckOutput {
         report: &report,
         days_left_of_chain: report.days_left_of_chain(),
         nodes: &hosts,

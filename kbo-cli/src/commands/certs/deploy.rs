@@ -25,7 +25,7 @@ use crate::commands::{Context, Ended, Error, Outcome, conduct, locking, power};
 use crate::output;
 
 #[derive(Default, Serialize)]
-struct Document {
+struct CertsDeployOutput {
     #[serde(skip)]
     outcome: Option<Outcome>,
     dir: String,
@@ -71,10 +71,10 @@ pub(super) async fn run(context: &Context, args: &CertsDeployArgs) -> Ended {
         .iter()
         .map(|node| node.name.clone());
     let nodes: Vec<NodeName> = all.filter(|name| chosen.is_empty() || chosen.contains(name)).collect();
-    let mut document = Document {
+    let mut document = CertsDeployOutput {
         dir: dir.to_owned(),
         dry_run: args.dry_run,
-        ..Document::default()
+        ..CertsDeployOutput::default()
     };
     let (set, targets) = match args.rollback {
         true => (None, targets(context, &nodes, |_| Ok(vec![]))?),
@@ -259,7 +259,7 @@ fn targets(
 
 impl Work<'_> {
     /// Compares the nodes with the set, and reports what would be done.
-    async fn plan(&self, document: &mut Document) {
+    async fn plan(&self, document: &mut CertsDeployOutput) {
         match self.deployment.look().await {
             Ok(compared) => {
                 document.nodes = compared;
@@ -281,7 +281,7 @@ impl Work<'_> {
     }
 
     /// Deploys the files. Returns the plan of the restart that has to follow.
-    async fn done(&mut self, session: &Session, document: &mut Document) -> Result<Option<Plan>, Error> {
+    async fn done(&mut self, session: &Session, document: &mut CertsDeployOutput) -> Result<Option<Plan>, Error> {
         let looked = session.unless_interrupted(self.deployment.look()).await?;
         match looked {
             Ok(compared) => document.nodes = compared,
@@ -332,7 +332,7 @@ impl Work<'_> {
 
     /// Reports that every node has the files. Kafka may not have read them yet, for example because an earlier
     /// restart failed.
-    async fn nothing_new(&self, document: &mut Document) {
+    async fn nothing_new(&self, document: &mut CertsDeployOutput) {
         document.outcome = Some(Outcome::Done);
         document.verdict = format!("nothing to do: every node has these files in {}", document.dir);
         let Some(set) = &self.set else { return };
@@ -382,7 +382,7 @@ impl Work<'_> {
         }
     }
 
-    fn undone(&self, document: &mut Document, undone: Undone) {
+    fn undone(&self, document: &mut CertsDeployOutput, undone: Undone) {
         document.verdict = match undone.outcome {
             Outcome::Refused => "not deployed: no node was changed".to_owned(),
             Outcome::Interrupted => "interrupted: no node was changed".to_owned(),
@@ -401,7 +401,7 @@ impl Work<'_> {
     }
 
     /// Reports that the files are in place but the restart failed or did not begin.
-    fn not_restarted(&self, document: &mut Document, outcome: Outcome, why: &str) {
+    fn not_restarted(&self, document: &mut CertsDeployOutput, outcome: Outcome, why: &str) {
         document.outcome = Some(match outcome {
             // The files were deployed, so this is no refusal.
             Outcome::Refused => Outcome::Failed,
@@ -417,7 +417,7 @@ impl Work<'_> {
     }
 
     /// Reports the result of the restart, and checks that the listeners show the new certificate.
-    async fn restarted(&self, document: &mut Document, report: RunReport) {
+    async fn restarted(&self, document: &mut CertsDeployOutput, report: RunReport) {
         document.failures.extend(report.failures.iter().cloned());
         if report.outcome != Outcome::Done {
             self.not_restarted(document, report.outcome, &report.verdict);
@@ -454,7 +454,7 @@ fn others<'a>(listening: impl Iterator<Item = &'a Listening>, fingerprint: &str)
     told.collect()
 }
 
-fn answer(context: &Context, document: Document) -> Answer {
+fn answer(context: &Context, document: CertsDeployOutput) -> Answer {
     show_findings(&document.findings, output::error_line);
     for failure in &document.failures {
         output::error_line(&format!("failed: {failure}"));

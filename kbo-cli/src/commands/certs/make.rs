@@ -19,7 +19,7 @@ use crate::commands::{Context, Ended, Error, Outcome};
 use crate::output;
 
 #[derive(Serialize)]
-struct Document<'a> {
+struct CertsMakeOutput<'a> {
     folder: &'a Path,
     serial: &'a str,
     not_after: String,
@@ -84,7 +84,7 @@ pub(super) async fn run(context: &Context, args: &CertsMakeArgs) -> Ended {
     if !context.global.json {
         files.keys().for_each(|path| output::line(path));
     }
-    let data = Document {
+    let data = CertsMakeOutput {
         folder: &folder,
         serial: &facts.serial,
         not_after: facts.not_after.to_string(),

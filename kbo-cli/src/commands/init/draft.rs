@@ -12,7 +12,7 @@ use crate::args::InitArgs;
 
 /// A Kafka node that was found.
 #[derive(Debug, Clone, Serialize)]
-pub(super) struct Found {
+pub(super) struct DiscoveredNode {
     pub(super) name: String,
     pub(super) host: String,
     #[serde(flatten)]
@@ -22,7 +22,7 @@ pub(super) struct Found {
 /// The text of the kbo.toml, with the nodes and warnings to report.
 pub(super) struct Drafted {
     pub(super) toml: String,
-    pub(super) found: Vec<Found>,
+    pub(super) found: Vec<DiscoveredNode>,
     pub(super) warnings: Vec<String>,
 }
 
@@ -101,7 +101,10 @@ fn absolute(file: &std::path::Path) -> String {
 }
 
 /// All nodes in start order, each with a unique name.
-fn found<'a>(surveys: &'a [(Place, Survey)], warnings: &mut Vec<String>) -> Result<Vec<(&'a Place, Found)>, Error> {
+fn found<'a>(
+    surveys: &'a [(Place, Survey)],
+    warnings: &mut Vec<String>,
+) -> Result<Vec<(&'a Place, DiscoveredNode)>, Error> {
     let mut all: Vec<(&Place, Surveyed)> = vec![];
     for (place, survey) in surveys {
         all.extend(survey.nodes.iter().map(|node| (place, node.clone())));
@@ -147,9 +150,9 @@ fn found<'a>(surveys: &'a [(Place, Survey)], warnings: &mut Vec<String>) -> Resu
         name.parse::<NodeName>()
             .map_err(|error| Error::new(Outcome::Failed, error.to_string()))?;
         let host = place.shown();
-        Ok((place, Found { name, host, node }))
+        Ok((place, DiscoveredNode { name, host, node }))
     });
-    let found: Vec<(&Place, Found)> = found.collect::<Result<_, Error>>()?;
+    let found: Vec<(&Place, DiscoveredNode)> = found.collect::<Result<_, Error>>()?;
     for (place, survey) in surveys {
         if survey.nodes.len() > 1 && matches!(place, Place::Ssh(_)) {
             let names: Vec<&str> = survey.nodes.iter().map(|node| node.container.as_str()).collect();
@@ -164,7 +167,7 @@ fn found<'a>(surveys: &'a [(Place, Survey)], warnings: &mut Vec<String>) -> Resu
 }
 
 /// The cluster id that the nodes report. All of them belong to one cluster.
-fn cluster_id(found: &[(&Place, Found)], warnings: &mut Vec<String>) -> Option<String> {
+fn cluster_id(found: &[(&Place, DiscoveredNode)], warnings: &mut Vec<String>) -> Option<String> {
     let id = found.iter().find_map(|(_, found)| found.node.cluster_id.clone());
     if id.is_none() {
         warnings.push("no node reports a cluster.id, so none is written".to_owned());
@@ -172,7 +175,7 @@ fn cluster_id(found: &[(&Place, Found)], warnings: &mut Vec<String>) -> Option<S
     id
 }
 
-fn node(place: &Place, found: &Found, is_docker: bool) -> Result<DraftNode, Error> {
+fn node(place: &Place, found: &DiscoveredNode, is_docker: bool) -> Result<DraftNode, Error> {
     let node = &found.node;
     let path = |place: &kbo_transport::survey::Place| match is_docker {
         true => Some(place.in_container.clone()),
@@ -224,7 +227,7 @@ fn node(place: &Place, found: &Found, is_docker: bool) -> Result<DraftNode, Erro
 
 /// The container definition for `kbo run`, if all nodes agree. With direct access to an engine it would need the
 /// mounts too, so there is none.
-fn containers(found: &[(&Place, Found)], is_docker: bool) -> Vec<(String, Vec<kbo::draft::Line>)> {
+fn containers(found: &[(&Place, DiscoveredNode)], is_docker: bool) -> Vec<(String, Vec<kbo::draft::Line>)> {
     let definition = |node: &Surveyed| {
         let data: Vec<String> = node.data.iter().map(|dir| dir.in_container.clone()).collect();
         let config = node.config.as_ref().map(|config| config.in_container.clone());

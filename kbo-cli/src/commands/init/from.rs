@@ -17,7 +17,7 @@ use crate::commands::{Ended, Error, Outcome};
 use crate::{output, terminal, written};
 
 #[derive(Serialize)]
-struct Document<'a> {
+struct InitFromOutput<'a> {
     file: String,
     written: bool,
     toml: &'a str,
@@ -48,7 +48,7 @@ pub(super) async fn run(place: &str, args: &InitArgs, global: &Global) -> Ended 
     };
     let text = definition::with_repository(text, place, endpoint.as_deref())?;
     let secrets = definition::left_out(&text);
-    let mut document = Document {
+    let mut document = InitFromOutput {
         file: args.out.display().to_string(),
         written: false,
         toml: &text,

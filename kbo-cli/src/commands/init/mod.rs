@@ -56,11 +56,11 @@ impl Place {
 }
 
 #[derive(Serialize)]
-struct Document<'a> {
+struct InitOutput<'a> {
     file: String,
     written: bool,
     toml: &'a str,
-    nodes: &'a [draft::Found],
+    nodes: &'a [draft::DiscoveredNode],
     ignored: &'a [IgnoredAt],
     #[serde(skip_serializing_if = "Option::is_none")]
     check: Option<serde_json::Value>,
@@ -132,7 +132,7 @@ async fn initialise(args: &InitArgs, global: &Global) -> Ended {
         return Err(Error::new(Outcome::Failed, why.clone())
             .hint("see the containers above; --dry-run --json shows all that was found. Nothing was written"));
     }
-    let mut document = Document {
+    let mut document = InitOutput {
         file: args.out.display().to_string(),
         written: false,
         toml: &drafted.toml,

@@ -23,7 +23,7 @@ use crate::scheduler::systemd::{Elapse, Systemctl};
 use crate::scheduler::{self, Held, Place, Scheduler, systemd, users};
 
 #[derive(Serialize)]
-struct Document<'a> {
+struct ScheduleInstallOutput<'a> {
     scheduler: Scheduler,
     schedule: &'a Schedule,
     changed: bool,
@@ -98,7 +98,7 @@ pub(super) fn run(context: &Context, args: &InstallArgs) -> Ended {
     for warning in &warnings {
         output::error_line(&format!("warning: {warning}"));
     }
-    let data = Document {
+    let data = ScheduleInstallOutput {
         scheduler,
         schedule: &job.schedule,
         changed,

@@ -15,7 +15,7 @@ use crate::scheduler::systemd::Systemctl;
 use crate::scheduler::{self, Held, Installed, Place, Scheduler, Unclear};
 
 #[derive(Serialize)]
-struct Document<'a> {
+struct ScheduleRemoveOutput<'a> {
     removed: Vec<&'a str>,
     files: &'a [PathBuf],
 }
@@ -59,7 +59,7 @@ pub(super) fn run(context: &Context, args: &RemoveArgs) -> Ended {
             unclear[0].name
         )));
     }
-    let data = Document {
+    let data = ScheduleRemoveOutput {
         removed: names,
         files: &files,
     };

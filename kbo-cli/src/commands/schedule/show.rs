@@ -11,7 +11,7 @@ use crate::args::ScheduleRoot;
 use crate::output;
 
 #[derive(Serialize)]
-struct Document<'a> {
+struct ScheduleShowOutput<'a> {
     cluster: String,
     schedules: &'a [Look],
 }
@@ -38,7 +38,7 @@ pub(super) async fn run(context: &Context, args: &ScheduleRoot) -> Ended {
         let rows = schedules.iter().map(row);
         output::table(&std::iter::once(head).chain(rows).collect::<Vec<_>>(), &[]);
     }
-    let data = Document {
+    let data = ScheduleShowOutput {
         cluster,
         schedules: &schedules,
     };

@@ -50,7 +50,7 @@ impl Run<'_> {
             self.leave_to_a_person(&wrong(text, "run `kbo start`, then the restore again"));
         }
         // What an earlier undo has left to a person is unknown here.
-        let is_back = !is_kept && !was_done && !self.harvest().forsaken;
+        let is_back = !is_kept && !was_done && !self.results().forsaken;
         if is_back && self.has_begun(|step| matches!(step, Step::SetAside { .. })) {
             // What stays is reported.
             let _ = self.step(&TopicTask::DropAside.into()).await;
@@ -60,18 +60,18 @@ impl Run<'_> {
 
     fn has_begun(&self, is_it: impl Fn(&Step) -> bool) -> bool {
         let is_intent = |entry: &Entry| matches!(entry, Entry::Intent { step, .. } if is_it(step));
-        self.harvest().entries.iter().any(is_intent)
+        self.results().entries.iter().any(is_intent)
     }
 
     fn has_done(&self, task: TopicTask) -> bool {
         let is_done = |entry: &Entry| matches!(entry, Entry::Done { step, .. } if *step == task.into());
-        self.harvest().entries.iter().any(is_done)
+        self.results().entries.iter().any(is_done)
     }
 
     /// Ends the run with a failure that no recovery would mend.
     fn leave_to_a_person(&self, error: &StepError) {
         self.fail(&TopicTask::Revert.to_string(), None, error);
-        self.harvest().forsaken = true;
+        self.results().forsaken = true;
     }
 
     pub(super) async fn revert_topics(&self, brokers: &Brokers<'_>) -> Result<(), StepError> {
@@ -192,7 +192,7 @@ impl Run<'_> {
                         "the deleted partitions are not back yet; they are kept beside the log dirs".to_owned(),
                     )
                 };
-                Box::pin(self.at_once(part)).await.map_err(failed)?;
+                Box::pin(self.together(part)).await.map_err(failed)?;
             }
             if planned.phase == Phase::Starting {
                 self.close_window();

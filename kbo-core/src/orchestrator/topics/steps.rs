@@ -34,7 +34,7 @@ impl Run<'_> {
                 self.close_window();
                 self.verify_topics(&brokers)
                     .await
-                    .inspect_err(|_| self.harvest().window = None)?;
+                    .inspect_err(|_| self.results().window = None)?;
             }
             TopicTask::Configure => {
                 // Before a recovery gets here, a topic may have been deleted.
@@ -52,7 +52,7 @@ impl Run<'_> {
                 }
             }
             // Like all replaced data, they stay if something is not in order.
-            TopicTask::DropAside if !self.harvest().attention.is_empty() => {}
+            TopicTask::DropAside if !self.results().attention.is_empty() => {}
             TopicTask::DropAside => self.drop_aside(&brokers).await?,
             TopicTask::Revert => self.revert_topics(&brokers).await?,
         }
@@ -115,13 +115,13 @@ impl Run<'_> {
                 id = Some(created?);
             }
             brokers.alter(name, &topic.shape.suspended()).await?;
-            self.harvest().topic_ids.extend(id.map(|id| (name.clone(), id)));
+            self.results().topic_ids.extend(id.map(|id| (name.clone(), id)));
         }
         Ok(())
     }
 
     async fn verify_topics(&self, brokers: &Brokers<'_>) -> Result<(), StepError> {
-        let (described, ids) = (brokers.described(None).await?, self.harvest().topic_ids.clone());
+        let (described, ids) = (brokers.described(None).await?, self.results().topic_ids.clone());
         for (name, topic) in &brokers.plan.topics {
             let now = described.get(name);
             if !now.is_some_and(|now| ids.get(name) == Some(&now.id) && now.replicas == topic.shape.replicas) {

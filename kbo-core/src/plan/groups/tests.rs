@@ -139,11 +139,11 @@ fn brokers_of_one_rack_next_to_each_other_go_one_by_one_and_the_plan_says_what_w
 
 #[test]
 fn combined_nodes_stop_at_once_only_while_a_quorum_stays_and_then_the_last_of_them_together() {
-    let stopped = |nodes: &str, at_once: usize| {
+    let stopped = |nodes: &str, parallel: usize| {
         let cluster = cluster(nodes);
         let prior = all_up(&cluster);
         let mut plan = backup(&cluster, &prior);
-        plan.overlapping(&overlap(&cluster, at_once, ""), &cluster, &prior);
+        plan.overlapping(&overlap(&cluster, parallel, ""), &cluster, &prior);
         shown_phase(&plan, Phase::Stopping).join("; ")
     };
     assert_eq!(stopped("xxx", 3), "stop x2; stop x1 and x0 at once");
@@ -240,12 +240,12 @@ fn the_plan_shows_which_nodes_stop_at_once_where_nodes_go_one_by_one() {
 proptest! {
     #[test]
     fn whatever_the_cluster_each_node_goes_once_in_order_and_never_two_of_a_rack(
-        nodes in "[cxb]{1,24}", racks in "[-abcd]{24}", at_once in 1_usize..8, down in prop::collection::vec(any::<bool>(), 24),
+        nodes in "[cxb]{1,24}", racks in "[-abcd]{24}", parallel in 1_usize..8, down in prop::collection::vec(any::<bool>(), 24),
     ) {
         let has = |letters: [char; 2]| nodes.contains(letters);
         prop_assume!(has(['c', 'x']) && has(['b', 'x']));
         let cluster = cluster(&nodes);
-        let overlap = overlap(&cluster, at_once, &racks);
+        let overlap = overlap(&cluster, parallel, &racks);
         let mut prior = all_up(&cluster);
         for (state, _) in prior.values_mut().zip(&down).filter(|(_, is_down)| **is_down) {
             *state = ContainerState::Stopped;
@@ -262,7 +262,7 @@ proptest! {
 
         let named: Vec<&NodeName> = plan.groups.0.iter().flatten().collect();
         let up: Vec<&NodeName> = cluster.start_order().iter().map(|node| &node.name).filter(|name| prior[*name].is_up()).collect();
-        if at_once > 1 {
+        if parallel > 1 {
             prop_assert_eq!(&named, &up, "every node once, in start order");
         }
         for group in &plan.groups.0 {
@@ -271,7 +271,7 @@ proptest! {
             if roles.contains("combined") {
                 continue;
             }
-            prop_assert!(group.len() <= at_once);
+            prop_assert!(group.len() <= parallel);
             let racks: Vec<&String> = group.iter().filter_map(|name| overlap.racks.get(name)).collect();
             prop_assert_eq!(racks.iter().collect::<BTreeSet<_>>().len(), racks.len(), "{:?}", group);
         }
@@ -285,7 +285,7 @@ proptest! {
             let stopped = |name: &NodeName| part_of(Phase::Stopping, |_| true, name);
             prop_assert!(started(one) <= started(next) && stopped(one) >= stopped(next));
             // The last voters stop at once also where nodes start one by one.
-            if at_once > 1 {
+            if parallel > 1 {
                 prop_assert_eq!(started(one) == started(next), stopped(one) == stopped(next));
             }
         }

@@ -152,8 +152,8 @@ impl<C: Carrier + 'static> NodeLease for RemoteNode<C> {
         done(self.call(Request::Agree(run.clone())).await?)
     }
 
-    async fn forgo(&self, run: &RunId) -> Result<(), NodeError> {
-        done(self.call(Request::Forgo(run.clone())).await?)?;
+    async fn end_lease(&self, run: &RunId) -> Result<(), NodeError> {
+        done(self.call(Request::EndLease(run.clone())).await?)?;
         self.slot.lock().await.leased = None;
         Ok(())
     }

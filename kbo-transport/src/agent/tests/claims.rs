@@ -71,7 +71,7 @@ async fn a_client_that_comes_again_with_a_mere_question_keeps_its_lease() {
     assert_ne!(live_config(&lab), "live");
     assert_eq!(node.holds(&run()).await.unwrap().swapped, [Dataset::Config]);
     node.agree(&run()).await.unwrap();
-    node.forgo(&run()).await.unwrap();
+    node.end_lease(&run()).await.unwrap();
     node.clean(&CleanRequest::Run(run())).await.unwrap();
     node.release().await.unwrap();
     lab.end_with(&["stop 360", "start"]).await;
@@ -336,7 +336,7 @@ async fn a_connection_that_breaks_while_nothing_is_asked_costs_no_lease() {
     assert_ne!(live_config(&lab), "live", "it has undone its run all the same");
     assert_eq!(node.holds(&run()).await.unwrap().swapped, [Dataset::Config]);
     node.agree(&run()).await.unwrap();
-    node.forgo(&run()).await.unwrap();
+    node.end_lease(&run()).await.unwrap();
     node.clean(&CleanRequest::Run(run())).await.unwrap();
     node.release().await.unwrap();
     lab.end_with(&["stop 360", "start"]).await;

@@ -417,7 +417,7 @@ async fn a_forgone_lease_undoes_nothing_and_the_connection_stays() {
     stage_config(&lab, &node, "live").await;
     node.stop(&lab.stop(50)).await.unwrap();
     node.swap(&swap()).await.unwrap();
-    node.forgo(&run()).await.unwrap();
+    node.end_lease(&run()).await.unwrap();
     assert_eq!(node.state().await.unwrap(), ContainerState::Stopped);
     assert_eq!(opened.load(std::sync::atomic::Ordering::SeqCst), 1);
     drop(node);
@@ -440,7 +440,7 @@ async fn forgoing_and_releasing_reach_an_agent_whose_connection_broke() {
         // Like the operator's Ctrl-C during a call.
         cut_off(&node).await;
         if forgo {
-            node.forgo(&run()).await.unwrap();
+            node.end_lease(&run()).await.unwrap();
         }
         node.release().await.unwrap();
         lab.agents_ended().await;
@@ -455,6 +455,6 @@ async fn another_process_can_forgo_for_a_dead_one() {
     let node = lab.node();
     node.stop(&lab.stop(1000)).await.unwrap();
     drop(node);
-    lab.node().forgo(&run()).await.unwrap();
+    lab.node().end_lease(&run()).await.unwrap();
     lab.end_in(ContainerState::Stopped).await;
 }

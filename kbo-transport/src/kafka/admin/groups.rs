@@ -13,11 +13,11 @@ use kbo_core::ports::topics::{LiveGroup, PartitionName};
 use kbo_core::topics::Committed;
 
 use super::{Broker, check, owned, single, structs, text, topic_name};
-use crate::kafka::client::Trouble;
+use crate::kafka::client::ClientError;
 
 impl Broker {
     /// The groups that this broker coordinates.
-    pub(super) fn groups(&mut self) -> Result<Vec<LiveGroup>, Trouble> {
+    pub(super) fn groups(&mut self) -> Result<Vec<LiveGroup>, ClientError> {
         let (code, listed) = self.call(&ListGroupsRequest::default(), |r, version| {
             let code = r.i16()?;
             let groups = structs(r, |r| {
@@ -39,7 +39,7 @@ impl Broker {
     }
 
     /// The topics of which a share group keeps state.
-    fn shares(&mut self, name: &str) -> Result<Vec<String>, Trouble> {
+    fn shares(&mut self, name: &str) -> Result<Vec<String>, ClientError> {
         let group = DescribeShareGroupOffsetsRequestGroup::default()
             .with_group_id(GroupId(text(name)))
             .with_topics(None);
@@ -60,7 +60,7 @@ impl Broker {
     }
 
     /// Commits offsets and reads them back.
-    pub(super) fn commit(&mut self, group: &str, offsets: &[Committed]) -> Result<(), Trouble> {
+    pub(super) fn commit(&mut self, group: &str, offsets: &[Committed]) -> Result<(), ClientError> {
         // This makes Kafka create `__consumer_offsets`, if no group has needed it yet.
         let code = self.call(&FindCoordinatorRequest::default().with_key(text(group)), |r, _| r.i16())?;
         check("FindCoordinator", code, "")?;
@@ -99,7 +99,7 @@ impl Broker {
         for offset in offsets {
             let name = PartitionName::new(&offset.topic, offset.partition);
             if found.get(&name) != Some(&offset.offset) {
-                return Err(Trouble::NotYet(format!(
+                return Err(ClientError::NotYet(format!(
                     "the offset committed in {name} is not read back"
                 )));
             }
@@ -107,7 +107,7 @@ impl Broker {
         Ok(())
     }
 
-    fn committed(&mut self, group: &str) -> Result<BTreeMap<PartitionName, i64>, Trouble> {
+    fn committed(&mut self, group: &str) -> Result<BTreeMap<PartitionName, i64>, ClientError> {
         let request = OffsetFetchRequest::default()
             .with_group_id(GroupId(text(group)))
             .with_topics(None);

@@ -13,7 +13,7 @@ use kbo_core::ids::ClusterId;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::ports::topics::{Admin, TopicsAnswer};
 
-use super::client::{Connection, Trouble, Try, common, refusal};
+use super::client::{ClientError, Connection, Try, common, refusal};
 use super::messages::{ApiVersions, Ask, Versions};
 use super::wire::{Malformed, Reader};
 
@@ -45,14 +45,14 @@ spoken! {
 }
 
 /// Performs a request on one connection.
-pub(super) fn perform(attempt: &Try<'_>, cluster: &ClusterId, request: &Admin) -> Result<TopicsAnswer, Trouble> {
+pub(super) fn perform(attempt: &Try<'_>, cluster: &ClusterId, request: &Admin) -> Result<TopicsAnswer, ClientError> {
     let (connection, apis) = attempt.enter()?;
     let mut broker = Broker { connection, apis };
     // One of the addresses that are tried may belong to a broker of another cluster.
     broker.describe(cluster, &[])?;
     match broker.perform(cluster, request) {
         // It has answered, so there is no reason to try its other addresses.
-        Err(Trouble::NotYet(why)) => Ok(TopicsAnswer::NotYet(why)),
+        Err(ClientError::NotYet(why)) => Ok(TopicsAnswer::NotYet(why)),
         answer => answer,
     }
 }
@@ -64,7 +64,7 @@ struct Broker {
 }
 
 impl Broker {
-    fn perform(&mut self, cluster: &ClusterId, request: &Admin) -> Result<TopicsAnswer, Trouble> {
+    fn perform(&mut self, cluster: &ClusterId, request: &Admin) -> Result<TopicsAnswer, ClientError> {
         match request {
             Admin::Describe(topics) => return self.describe(cluster, topics).map(TopicsAnswer::Topics),
             Admin::Offsets(partitions) => return self.extents(partitions).map(TopicsAnswer::Offsets),
@@ -93,7 +93,7 @@ impl Broker {
         &mut self,
         request: &R,
         decode: impl FnOnce(&mut Reader<'_>, i16) -> Result<T, Malformed>,
-    ) -> Result<T, Trouble> {
+    ) -> Result<T, ClientError> {
         let version = common::<R>(&self.apis)?;
         let body = self.connection.call(version, request)?;
         let mut reader = Reader::new(&body, true);
@@ -135,14 +135,14 @@ fn topic_name(name: &str) -> TopicName {
 }
 
 /// Fails unless the error code is 0.
-fn check(what: &str, code: i16, message: &str) -> Result<(), Trouble> {
+fn check(what: &str, code: i16, message: &str) -> Result<(), ClientError> {
     use ResponseError::{ClusterAuthorizationFailed, GroupAuthorizationFailed, TopicAuthorizationFailed};
     let Some(error) = ResponseError::try_from_code(code) else {
         return Ok(());
     };
     let trouble = refusal(what, code, Some(message));
     Err(match error {
-        ClusterAuthorizationFailed | GroupAuthorizationFailed | TopicAuthorizationFailed => Trouble::Failed(
+        ClusterAuthorizationFailed | GroupAuthorizationFailed | TopicAuthorizationFailed => ClientError::Failed(
             NodeError::new(NodeErrorKind::Refused, trouble.text())
                 .hint("kbo's principal needs DESCRIBE, CREATE, DELETE and ALTER_CONFIGS on the topics, and READ on them and their groups"),
         ),

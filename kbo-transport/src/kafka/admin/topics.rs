@@ -21,7 +21,7 @@ use kbo_core::ids::ClusterId;
 use kbo_core::ports::topics::{Described, Extent, PartitionName, Shape};
 
 use super::{Broker, check, owned, single, structs, text, topic_name};
-use crate::kafka::client::Trouble;
+use crate::kafka::client::ClientError;
 use crate::kafka::messages::partition;
 use crate::kafka::wire::Malformed;
 
@@ -42,7 +42,7 @@ impl Broker {
         &mut self,
         cluster: &ClusterId,
         topics: &[String],
-    ) -> Result<BTreeMap<String, Described>, Trouble> {
+    ) -> Result<BTreeMap<String, Described>, ClientError> {
         let topics = topics
             .iter()
             .map(|name| MetadataRequestTopic::default().with_name(Some(topic_name(name))));
@@ -69,7 +69,7 @@ impl Broker {
             Ok((of, topics))
         })?;
         if of != cluster.as_str() {
-            return Err(Trouble::wrong(format!(
+            return Err(ClientError::wrong(format!(
                 "it belongs to the cluster {of}, not to {cluster}"
             )));
         }
@@ -82,14 +82,14 @@ impl Broker {
     }
 
     /// The offsets of the broker's own replicas.
-    pub(super) fn extents(&mut self, partitions: &[PartitionName]) -> Result<Vec<Extent>, Trouble> {
+    pub(super) fn extents(&mut self, partitions: &[PartitionName]) -> Result<Vec<Extent>, ClientError> {
         let starts = self.offsets(partitions, DEBUGGER, EARLIEST, false)?;
         let ends = self.offsets(partitions, DEBUGGER, LATEST, false)?;
         // In this order, a lower last stable offset means an open transaction even while producers write.
         let high_watermarks = self.offsets(partitions, CONSUMER, LATEST, false)?;
         let stable = self.offsets(partitions, CONSUMER, LATEST, true)?;
-        let extent = |name: &PartitionName| -> Result<Extent, Trouble> {
-            let of = |offsets: &BTreeMap<PartitionName, (i16, i64)>| -> Result<i64, Trouble> {
+        let extent = |name: &PartitionName| -> Result<Extent, ClientError> {
+            let of = |offsets: &BTreeMap<PartitionName, (i16, i64)>| -> Result<i64, ClientError> {
                 let (code, offset) = *offsets.get(name).ok_or(Malformed("it lacks a partition"))?;
                 check(&format!("ListOffsets of {name}"), code, "").map(|()| offset)
             };
@@ -110,7 +110,7 @@ impl Broker {
         asker: i32,
         time: i64,
         read_committed: bool,
-    ) -> Result<BTreeMap<PartitionName, (i16, i64)>, Trouble> {
+    ) -> Result<BTreeMap<PartitionName, (i16, i64)>, ClientError> {
         let partition = |name: &PartitionName| {
             ListOffsetsPartition::default()
                 .with_partition_index(name.number)
@@ -137,7 +137,7 @@ impl Broker {
         Ok(topics.into_iter().flatten().collect())
     }
 
-    pub(super) fn create(&mut self, name: &str, shape: &Shape, dry_run: bool) -> Result<(), Trouble> {
+    pub(super) fn create(&mut self, name: &str, shape: &Shape, dry_run: bool) -> Result<(), ClientError> {
         let assignments = (0..).zip(&shape.replicas).map(|(number, replicas)| {
             CreatableReplicaAssignment::default()
                 .with_partition_index(number)
@@ -174,7 +174,7 @@ impl Broker {
     }
 
     /// Deletes by id, so that a repeated request never hits a newer topic of the same name.
-    pub(super) fn delete(&mut self, id: &str) -> Result<(), Trouble> {
+    pub(super) fn delete(&mut self, id: &str) -> Result<(), ClientError> {
         let uuid = URL_SAFE_NO_PAD
             .decode(id)
             .ok()
@@ -194,7 +194,7 @@ impl Broker {
         }
     }
 
-    pub(super) fn config(&mut self, name: &str) -> Result<BTreeMap<String, String>, Trouble> {
+    pub(super) fn config(&mut self, name: &str) -> Result<BTreeMap<String, String>, ClientError> {
         /// The source of a topic's own settings.
         const OWN: u8 = 1;
         let resource = DescribeConfigsResource::default()
@@ -224,7 +224,7 @@ impl Broker {
         name: &str,
         config: &BTreeMap<String, String>,
         dry_run: bool,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), ClientError> {
         let configs = config.iter().map(|(key, value)| {
             AlterableConfig::default()
                 .with_name(text(key))

@@ -7,7 +7,7 @@ use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use kafka_protocol::messages::{ApiKey, FindCoordinatorRequest, GroupId, OffsetCommitRequest, OffsetFetchRequest};
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 
-use super::{Remote, Trouble, accepted, address, partitions, text, topic_name, word};
+use super::{ClientError, Remote, accepted, address, partitions, text, topic_name, word};
 
 /// What a group with members answers to a commit from outside.
 const UNKNOWN_MEMBER_ID: i16 = 25;
@@ -46,13 +46,13 @@ impl Remote {
             })? {
                 if code == UNKNOWN_MEMBER_ID {
                     let error = NodeError::new(NodeErrorKind::Refused, "it has members");
-                    return Err(Trouble::Failed(error.hint("stop its consumers")));
+                    return Err(ClientError::Failed(error.hint("stop its consumers")));
                 }
                 accepted("OffsetCommit", code, None)?;
             }
             match self.committed(&coordinator, group, topic, positions.keys().copied().collect())? == *positions {
                 true => Ok(()),
-                false => Err(Trouble::NotYet(
+                false => Err(ClientError::NotYet(
                     "Kafka returns other offsets than were committed".to_owned(),
                 )),
             }
@@ -65,7 +65,7 @@ impl Remote {
         group: &str,
         topic: &str,
         asked: Vec<i32>,
-    ) -> Result<BTreeMap<i32, Position>, Trouble> {
+    ) -> Result<BTreeMap<i32, Position>, ClientError> {
         let asked = OffsetFetchRequestTopic::default()
             .with_name(topic_name(topic))
             .with_partition_indexes(asked);
@@ -82,7 +82,7 @@ impl Remote {
         })
     }
 
-    fn coordinator(&self, group: &str) -> Result<String, Trouble> {
+    fn coordinator(&self, group: &str) -> Result<String, ClientError> {
         self.call(
             &self.brokers,
             ApiKey::FindCoordinator,

@@ -7,7 +7,7 @@ use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListO
 use kafka_protocol::messages::{ApiKey, BrokerId, FetchRequest, ListOffsetsRequest};
 use kbo_core::ports::node::NodeError;
 
-use super::{Remote, Trouble, accepted, only, partitions, topic_name};
+use super::{ClientError, Remote, accepted, only, partitions, topic_name};
 
 /// Kafka's `DEBUGGING_REPLICA_ID`. It is told the end of the log, a consumer only the high watermark.
 const DEBUGGER: BrokerId = BrokerId(-2);
@@ -57,7 +57,7 @@ impl Remote {
             // A former leader would have answered too.
             match !leaders.is_empty() && offsets.keys().eq(leaders.keys()) && self.known(topic)?.leaders == leaders {
                 true => Ok(offsets.into_values().collect()),
-                false => Err(Trouble::NotYet("its leaders are changing".to_owned())),
+                false => Err(ClientError::NotYet("its leaders are changing".to_owned())),
             }
         })
     }
@@ -94,7 +94,7 @@ impl Remote {
                 }
                 match next > offset {
                     true => Ok((batches[..length].to_vec(), next)),
-                    false => Err(Trouble::NotYet("the records are not replicated".to_owned())),
+                    false => Err(ClientError::NotYet("the records are not replicated".to_owned())),
                 }
             })
         })

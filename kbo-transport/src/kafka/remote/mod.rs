@@ -28,7 +28,7 @@ pub use logs::Edge;
 pub use producer::{Delivery, Producer};
 pub use topics::{NewTopic, Settings};
 
-use super::client::{Connection, Trouble, Try, refusal};
+use super::client::{ClientError, Connection, Try, refusal};
 use super::config::shown;
 use super::sasl::Sasl;
 use super::tls::{KafkaAccess, Tls};
@@ -87,7 +87,7 @@ impl Remote {
         Ok(remote)
     }
 
-    fn introduce(&mut self) -> Result<(), Trouble> {
+    fn introduce(&mut self) -> Result<(), ClientError> {
         let metadata = self.metadata(None)?;
         self.cluster_id = metadata.cluster_id;
         self.brokers = metadata.brokers.into_values().collect();
@@ -128,12 +128,12 @@ impl Remote {
     }
 
     /// A topic that has to exist. Brokers learn of a new one with a delay.
-    fn known(&self, name: &str) -> Result<LiveTopic, Trouble> {
+    fn known(&self, name: &str) -> Result<LiveTopic, ClientError> {
         let topic = self.metadata(Some(name))?.topic;
-        topic.ok_or_else(|| Trouble::NotYet("the topic does not exist".to_owned()))
+        topic.ok_or_else(|| ClientError::NotYet("the topic does not exist".to_owned()))
     }
 
-    fn metadata(&self, topic: Option<&str>) -> Result<Metadata, Trouble> {
+    fn metadata(&self, topic: Option<&str>) -> Result<Metadata, ClientError> {
         let topics = topic.map(|name| MetadataRequestTopic::default().with_name(Some(topic_name(name))));
         let request = MetadataRequest::default()
             .with_topics(Some(topics.into_iter().collect()))
@@ -142,11 +142,11 @@ impl Remote {
     }
 
     /// Repeats an attempt as long as waiting may help.
-    fn patiently<T>(&self, doing: &str, mut attempt: impl FnMut() -> Result<T, Trouble>) -> Result<T, NodeError> {
+    fn patiently<T>(&self, doing: &str, mut attempt: impl FnMut() -> Result<T, ClientError>) -> Result<T, NodeError> {
         let begun = Instant::now();
         while !self.cancel.is_asked() {
             match attempt() {
-                Err(Trouble::NotYet(why) | Trouble::Unreached(why)) if begun.elapsed() < PATIENCE => {
+                Err(ClientError::NotYet(why) | ClientError::Unreached(why)) if begun.elapsed() < PATIENCE => {
                     tracing::debug!("cannot {doing} yet: {why}");
                     std::thread::sleep((begun.elapsed() / 4).clamp(Duration::from_millis(50), Duration::from_secs(1)));
                 }
@@ -163,8 +163,8 @@ impl Remote {
         api: ApiKey,
         version: i16,
         request: &impl Encodable,
-        decode: impl FnOnce(&mut Reader<'_>) -> Result<T, Trouble>,
-    ) -> Result<T, Trouble> {
+        decode: impl FnOnce(&mut Reader<'_>) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
         let (broker, mut connection) = self.connect(brokers)?;
         let answer = connection.call_fixed(api, version, request).and_then(|body| {
             let mut reader = Reader::new(&body, api.response_header_version(version) > 0);
@@ -174,8 +174,8 @@ impl Remote {
         answer.map_err(|trouble| about(broker, trouble))
     }
 
-    fn connect<'a>(&self, brokers: &'a [String]) -> Result<(&'a str, Connection), Trouble> {
-        let mut last = Trouble::NotYet("no broker is registered".to_owned());
+    fn connect<'a>(&self, brokers: &'a [String]) -> Result<(&'a str, Connection), ClientError> {
+        let mut last = ClientError::NotYet("no broker is registered".to_owned());
         for broker in brokers {
             match self.connect_to(broker) {
                 Ok(connection) => return Ok((broker, connection)),
@@ -185,7 +185,7 @@ impl Remote {
         Err(last)
     }
 
-    fn connect_to(&self, broker: &str) -> Result<Connection, Trouble> {
+    fn connect_to(&self, broker: &str) -> Result<Connection, ClientError> {
         let host = broker
             .rsplit_once(':')
             .map_or(broker, |(host, _)| host)
@@ -197,7 +197,7 @@ impl Remote {
             // An entrance has no mechanism that must not be used on it.
             plain_in_clear: true,
         });
-        let mut last = Trouble::Unreached("the name does not resolve".to_owned());
+        let mut last = ClientError::Unreached("the name does not resolve".to_owned());
         for address in broker.to_socket_addrs().into_iter().flatten() {
             let attempt = Try {
                 address,
@@ -208,7 +208,7 @@ impl Remote {
                 node_id: None,
             };
             match attempt.logged_in() {
-                Err(trouble @ (Trouble::NotYet(_) | Trouble::Unreached(_))) => last = trouble,
+                Err(trouble @ (ClientError::NotYet(_) | ClientError::Unreached(_))) => last = trouble,
                 ended => return ended,
             }
         }
@@ -224,7 +224,7 @@ struct Metadata {
 }
 
 impl Metadata {
-    fn decode(r: &mut Reader<'_>) -> Result<Self, Trouble> {
+    fn decode(r: &mut Reader<'_>) -> Result<Self, ClientError> {
         let brokers = BTreeMap::from_iter(r.list(|r| {
             let (id, address, _rack) = (r.i32()?, address(r)?, r.string()?);
             r.tags().map(|()| (id, address))
@@ -250,7 +250,7 @@ impl Metadata {
                     .into_iter()
                     .map(|(partition, leader)| match brokers.get(&leader) {
                         Some(address) => Ok((partition, address.clone())),
-                        None => Err(Trouble::NotYet(format!("partition {partition} has no leader"))),
+                        None => Err(ClientError::NotYet(format!("partition {partition} has no leader"))),
                     });
                 let leaders = leaders.collect::<Result<_, _>>()?;
                 Some(LiveTopic { id, leaders })
@@ -297,26 +297,27 @@ fn topic_name(name: &str) -> TopicName {
 }
 
 /// Checks an error code.
-fn accepted(request: &str, code: i16, message: Option<&str>) -> Result<(), Trouble> {
+fn accepted(request: &str, code: i16, message: Option<&str>) -> Result<(), ClientError> {
     match (code != 0).then(|| refusal(request, code, message)) {
         None => Ok(()),
-        Some(Trouble::Failed(error)) if error.kind == NodeErrorKind::Refused => Err(Trouble::Failed(error.hint(
+        Some(ClientError::Failed(error)) if error.kind == NodeErrorKind::Refused => Err(ClientError::Failed(error.hint(
             "the principal needs CREATE, WRITE, READ, DESCRIBE_CONFIGS and ALTER_CONFIGS on the topic, and READ on its groups",
         ))),
         Some(trouble) => Err(trouble),
     }
 }
 
-fn about(what: &str, mut trouble: Trouble) -> Trouble {
-    let (Trouble::Unreached(text) | Trouble::NotYet(text) | Trouble::Failed(NodeError { message: text, .. })) =
-        &mut trouble;
+fn about(what: &str, mut trouble: ClientError) -> ClientError {
+    let (ClientError::Unreached(text)
+    | ClientError::NotYet(text)
+    | ClientError::Failed(NodeError { message: text, .. })) = &mut trouble;
     *text = format!("{what}: {text}");
     trouble
 }
 
-fn given_up(trouble: Trouble) -> NodeError {
+fn given_up(trouble: ClientError) -> NodeError {
     match trouble {
-        Trouble::Failed(error) => error,
-        Trouble::Unreached(text) | Trouble::NotYet(text) => NodeError::new(NodeErrorKind::Unreachable, text),
+        ClientError::Failed(error) => error,
+        ClientError::Unreached(text) | ClientError::NotYet(text) => NodeError::new(NodeErrorKind::Unreachable, text),
     }
 }

@@ -8,7 +8,7 @@ use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsRe
 use kafka_protocol::messages::{ApiKey, CreateTopicsRequest, DescribeConfigsRequest, IncrementalAlterConfigsRequest};
 use kbo_core::ports::node::NodeError;
 
-use super::{LiveTopic, Remote, Trouble, accepted, only, text, topic_name, word};
+use super::{ClientError, LiveTopic, Remote, accepted, only, text, topic_name, word};
 
 /// The type of resource that a topic is.
 const TOPIC: i8 = 2;
@@ -60,7 +60,7 @@ impl Remote {
         self.patiently(&doing, || self.known(&topic.name))
     }
 
-    fn creation(&self, topic: &NewTopic, validate_only: bool) -> Result<(i16, String, Settings), Trouble> {
+    fn creation(&self, topic: &NewTopic, validate_only: bool) -> Result<(i16, String, Settings), ClientError> {
         let settings = topic.settings.iter();
         let settings = settings.map(|(name, value)| {
             CreatableTopicConfig::default()

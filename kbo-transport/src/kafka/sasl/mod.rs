@@ -14,7 +14,7 @@ use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::secret::{REDACTED, Secret};
 use zeroize::Zeroizing;
 
-use super::client::{Connection, Trouble, refusal};
+use super::client::{ClientError, Connection, refusal};
 use super::messages::{Ask, SaslAuthenticated, SaslOffer};
 use scram::{Rejected, Scram};
 
@@ -67,13 +67,13 @@ impl Sasl {
 /// Why a login failed.
 enum Denied {
     /// The server rejected the credentials. Those for another mechanism may still be valid.
-    Credentials(Trouble),
+    Credentials(ClientError),
     /// Any other reason.
-    Other(Trouble),
+    Other(ClientError),
 }
 
-impl From<Trouble> for Denied {
-    fn from(trouble: Trouble) -> Self {
+impl From<ClientError> for Denied {
+    fn from(trouble: ClientError) -> Self {
         Self::Other(trouble)
     }
 }
@@ -81,10 +81,10 @@ impl From<Trouble> for Denied {
 /// Logs in on a connection from `open`. Tries all suitable mechanisms that the listener offers, the best first, each on
 /// a new connection.
 pub(crate) fn log_in(
-    open: impl Fn() -> Result<Connection, Trouble>,
+    open: impl Fn() -> Result<Connection, ClientError>,
     sasl: &Sasl,
     is_encrypted: bool,
-) -> Result<Connection, Trouble> {
+) -> Result<Connection, ClientError> {
     let suitable = sasl.suitable(is_encrypted);
     if suitable.is_empty() {
         // Requesting a mechanism reveals no credentials, and the answer lists the mechanisms that the server offers.
@@ -113,9 +113,9 @@ pub(crate) fn log_in(
         }
         tried.push(mechanism.name());
         let whose = |trouble| match trouble {
-            Trouble::Failed(mut error) => {
+            ClientError::Failed(mut error) => {
                 error.message = format!("{} as user {}: {}", tried.join(", "), sasl.username, error.message);
-                Trouble::Failed(error)
+                ClientError::Failed(error)
             }
             other => other,
         };
@@ -132,7 +132,7 @@ pub(crate) fn log_in(
 }
 
 /// Requests a mechanism.
-fn shake_hands(connection: &mut Connection, mechanism: Mechanism) -> Result<SaslOffer, Trouble> {
+fn shake_hands(connection: &mut Connection, mechanism: Mechanism) -> Result<SaslOffer, ClientError> {
     let request = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(mechanism.name()));
     let body = connection.call_for(LONGEST, SaslHandshakeRequest::SPOKEN.max, &request)?;
     let offer = SaslOffer::decode(&body)?;
@@ -175,7 +175,7 @@ fn scrammed(connection: &mut Connection, scram: &Scram, sasl: &Sasl) -> Result<(
 fn authenticate(connection: &mut Connection, message: Zeroizing<Vec<u8>>, sasl: &Sasl) -> Result<Vec<u8>, Denied> {
     let request = SaslAuthenticateRequest::default().with_auth_bytes(Bytes::from_owner(message));
     let body = connection.call_for(LONGEST, SaslAuthenticateRequest::SPOKEN.max, &request)?;
-    let answer = SaslAuthenticated::decode(&body).map_err(Trouble::from)?;
+    let answer = SaslAuthenticated::decode(&body).map_err(ClientError::from)?;
     match answer.error {
         0 => Ok(answer.bytes),
         SASL_AUTHENTICATION_FAILED => Err(Denied::Credentials(refused(format!(
@@ -207,26 +207,26 @@ fn rejected(why: Rejected) -> Denied {
             let plain: String = error.chars().filter(|c| !c.is_control()).take(100).collect();
             Denied::Credentials(refused(format!("it refused the credentials: {plain}")))
         }
-        Rejected::Server(what) => Denied::Other(Trouble::Failed(
+        Rejected::Server(what) => Denied::Other(ClientError::Failed(
             NodeError::new(NodeErrorKind::Refused, format!("its answer cannot be trusted: {what}"))
                 .hint("another service than the node's Kafka may be answering there"),
         )),
-        Rejected::Library => Denied::Other(Trouble::Failed(NodeError::new(
+        Rejected::Library => Denied::Other(ClientError::Failed(NodeError::new(
             NodeErrorKind::State,
             "the cryptographic library failed",
         ))),
     }
 }
 
-fn refused(message: String) -> Trouble {
-    Trouble::Failed(NodeError::new(NodeErrorKind::Refused, message).hint(CREDENTIALS))
+fn refused(message: String) -> ClientError {
+    ClientError::Failed(NodeError::new(NodeErrorKind::Refused, message).hint(CREDENTIALS))
 }
 
 /// Hint for missing or invalid credentials.
 pub(crate) const CREDENTIALS: &str = "set `sasl_username` and `sasl_password_file` in `[kafka]` of kbo.toml, \
      or put the user and password into a client.properties in the node's configuration directory";
 
-fn not_offered(suitable: &[Mechanism], offered: &[String], sasl: &Sasl, is_encrypted: bool) -> Trouble {
+fn not_offered(suitable: &[Mechanism], offered: &[String], sasl: &Sasl, is_encrypted: bool) -> ClientError {
     let ours: Vec<&str> = suitable.iter().map(|mechanism| mechanism.name()).collect();
     let theirs: Vec<String> = offered
         .iter()
@@ -245,7 +245,7 @@ fn not_offered(suitable: &[Mechanism], offered: &[String], sasl: &Sasl, is_encry
     };
     let withheld = sasl.mechanisms.contains(&Mechanism::Plain) && !suitable.contains(&Mechanism::Plain);
     let only_plain = !is_encrypted && withheld && offered.iter().any(|name| name == "PLAIN");
-    Trouble::Failed(NodeError::new(NodeErrorKind::Refused, text).hint(if only_plain {
+    ClientError::Failed(NodeError::new(NodeErrorKind::Refused, text).hint(if only_plain {
         "PLAIN without TLS exposes the password: kbo uses it only with `sasl_mechanism = \"PLAIN\"` and a user in `[kafka]` \
          of kbo.toml, or with a client.properties that has security.protocol=SASL_PLAINTEXT"
     } else {
