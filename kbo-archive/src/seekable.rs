@@ -144,7 +144,7 @@ impl<R: Read + Seek> Decoder<R> {
         }
         let mut file = BufReader::with_capacity(128 << 10, file);
         file.seek(SeekFrom::Start(end - length + HEAD))?;
-        let (mut starts, mut next) = (vec![], (0, 0));
+        let (mut starts, mut next) = (Vec::<(u64, u64)>::new(), (0, 0));
         for _ in 0..count {
             let mut sizes = [[0; 4]; 2];
             file.read_exact(sizes.as_flattened_mut())?;
@@ -156,7 +156,12 @@ impl<R: Read + Seek> Decoder<R> {
         let mut zstd = raw::Decoder::new()?;
         zstd.set_parameter(raw::DParameter::WindowLogMax(MAX_WINDOW_LOG))?;
         let zstd = zstd::stream::zio::Reader::new(file, zstd);
-        Ok((next.0 == end - length).then_some(Self { zstd, starts, at: 0 }))
+        // All frames but the last have the same size of content.
+        let full = starts.get(1).map_or(0, |(_, start)| *start);
+        let is_even = (0_u64..)
+            .zip(&starts)
+            .all(|(number, (_, start))| *start == number * full);
+        Ok((is_even && next.0 == end - length).then_some(Self { zstd, starts, at: 0 }))
     }
 
     /// Moves forward to a position in the tar. Frames on the way are not read.

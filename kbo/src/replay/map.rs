@@ -31,12 +31,22 @@ pub(super) enum Line {
         ends: Vec<i64>,
     },
     Records(Span),
+    Times(Times),
     /// All records are written: so many.
     Written(u64),
     /// The offsets of a group are set.
     Group(String),
     /// Nothing is left to do.
     Done(Timestamp),
+}
+
+/// What a run that no longer reads the records has to know of their timestamps.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Times {
+    /// In milliseconds since 1970.
+    pub(super) oldest: Option<i64>,
+    /// How many were changed from 0 to 1 ms.
+    pub(super) shifted: u64,
 }
 
 /// Settings of a topic; `None` for the cluster's default.
@@ -136,6 +146,20 @@ impl Maps {
         Ok(None)
     }
 
+    /// A replay of a backup's `topic` into the topic with this id that is not done, whatever its backup and options.
+    pub(super) fn unfinished(&self, topic: &str, id: &str) -> Result<Option<Map>, Error> {
+        for number in self.numbers()?.into_iter().rev() {
+            let path = self.file(number);
+            if matches!(Lines::of(&path)?.read()?, Some(Line::Replay(other)) if other.topic == topic) {
+                let map = Map::open(path)?;
+                if !map.is_done && map.topic_id.as_deref() == Some(id) {
+                    return Ok(Some(map));
+                }
+            }
+        }
+        Ok(None)
+    }
+
     pub(super) fn begin(&self, selection: Selection) -> Result<Map, Error> {
         let mut map = Map::open(self.file(self.numbers()?.last().map_or(1, |last| last.saturating_add(1))))?;
         map.note(Line::Replay(selection))?;
@@ -158,6 +182,7 @@ pub(super) struct Map {
     pub(super) topic_id: Option<String>,
     pub(super) partitions: BTreeMap<i32, Filled>,
     pub(super) groups: BTreeSet<String>,
+    pub(super) times: Times,
     /// Whether it has all records.
     pub(super) is_full: bool,
     pub(super) is_done: bool,
@@ -183,6 +208,7 @@ impl Map {
             topic_id: None,
             partitions: BTreeMap::new(),
             groups: BTreeSet::new(),
+            times: Times::default(),
             is_full: false,
             is_done: false,
             file,
@@ -217,6 +243,7 @@ impl Map {
                     filled.last = Some((old.0, old.1.saturating_add(i64::from(count) - 1)));
                 }
             }
+            Line::Times(times) => self.times = times,
             Line::Written(_) => self.is_full = true,
             Line::Group(group) => drop(self.groups.insert(group)),
             Line::Done(_) => self.is_done = true,
@@ -311,7 +338,7 @@ impl<'a> Lines<'a> {
                 self.path.display(),
                 self.length
             );
-            Error::new(Outcome::Refused, text).hint("to start over, delete the map and the topic, or use --to")
+            Error::new(Outcome::Refused, text).hint(super::START_OVER)
         })?;
         self.length += line.len() as u64;
         Ok(Some(parsed))

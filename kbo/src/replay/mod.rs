@@ -41,6 +41,9 @@ use self::run::Run;
 pub use self::target::Target;
 use crate::{Cluster, Error};
 
+/// No hint says to delete the topic: even one that kbo has created may have records by now that are in no backup.
+const START_OVER: &str = "to start over, name a new topic with --to";
+
 /// Which records to write, and where.
 #[derive(Debug, Clone, Default)]
 pub struct Replay {

@@ -8,11 +8,11 @@ use kbo_core::report::Outcome;
 use kbo_core::topics::{Codec, Picture, Topic};
 use kbo_transport::kafka::remote::{Producer, Settings};
 
-use super::map::{Line, Map, Maps, Selection};
+use super::map::{Line, Map, Maps, Selection, Times};
 use super::sending::{Sending, partition_of};
 use super::tail::Tail;
-use super::topic::{Ready, number};
-use super::{Reached, Replay, ReplayEvent, Replayed, Target, groups, of_kafka};
+use super::topic::{Ready, has_policy, number};
+use super::{Existing, Reached, Replay, ReplayEvent, Replayed, Target, groups, of_kafka};
 use crate::Error;
 
 /// Bytes of a batch, unless the topic allows less.
@@ -42,10 +42,12 @@ impl Run<'_> {
             is_resumed,
         } = self.prepare(&maps)?;
         self.warn_of_gaps();
+        // With --append, other producers are expected.
+        let may_repeat = is_resumed && !map.is_done && self.replay.existing != Existing::Append;
         // From here on the topic changes, so a failure is part of the report.
         let ended = self
             .fill(&mut map, tails, &settings)
-            .and_then(|()| self.conclude(&mut map));
+            .and_then(|()| self.conclude(&mut map, may_repeat));
         let reached = map.partitions.iter().map(|(partition, filled)| Reached {
             partition: *partition,
             records: filled.records,
@@ -69,18 +71,14 @@ impl Run<'_> {
     /// Writes the records that the topic does not have yet.
     fn fill(&mut self, map: &mut Map, tails: Vec<Tail>, settings: &Settings) -> Result<(), Error> {
         if map.is_full {
+            self.judge(map.times, settings);
             return Ok(());
         }
-        let deletes = settings
-            .get("cleanup.policy")
-            .is_some_and(|policy| policy.contains("delete"));
-        let retention = number(settings, "retention.ms").filter(|time| deletes && *time >= 0);
-        let kept_since = retention.map_or(i64::MIN, |time| self.now - time);
-        let (mut expired, mut shifted) = (0_u64, 0_u64);
+        let mut times = Times::default();
         let mut sending = Sending::new(self.target, self.to, self.producer(settings)?, map, tails);
         let read = self.read(&mut |from, record| {
-            expired += u64::from(record.timestamp.is_some_and(|time| time < kept_since));
-            shifted += u64::from(Producer::timestamp(record) != record.timestamp);
+            times.oldest = times.oldest.into_iter().chain(record.timestamp).min();
+            times.shifted += u64::from(Producer::timestamp(record) != record.timestamp);
             let to = match (self.replay.partitions, record.key) {
                 (None, _) => from,
                 (Some(count), Some(key)) => partition_of(key, count),
@@ -91,9 +89,19 @@ impl Run<'_> {
         let ended = sending.finish(read);
         (self.report.written, self.report.unconfirmed) = sending.counts();
         drop(sending);
-        if expired > 0 {
+        self.judge(times, settings);
+        ended?;
+        map.note(Line::Times(times))?;
+        map.note(Line::Written(map.records()))
+    }
+
+    /// Reports timestamps that are past the topic's present retention, or were changed.
+    fn judge(&mut self, Times { oldest, shifted }: Times, settings: &Settings) {
+        let retention = number(settings, "retention.ms").filter(|time| has_policy(settings, "delete") && *time >= 0);
+        let kept_since = retention.map_or(i64::MIN, |time| self.now - time);
+        if oldest.is_some_and(|time| time < kept_since) {
             self.report.attention.push(format!(
-                "{expired} records are older than retention.ms of topic {}, so Kafka may delete them within minutes: raise it now, or replay into a new topic with --set retention.ms=-1",
+                "some records are older than retention.ms of topic {}, so Kafka may delete them within minutes: raise it now, or replay into a new topic with --set retention.ms=-1",
                 self.to
             ));
         }
@@ -102,8 +110,6 @@ impl Run<'_> {
                 "{shifted} records have the timestamp 1 ms instead of 0, which librdkafka cannot write"
             ));
         }
-        ended?;
-        map.note(Line::Written(map.records()))
     }
 
     fn producer(&self, settings: &Settings) -> Result<Producer, Error> {
@@ -164,8 +170,8 @@ impl Run<'_> {
     }
 
     /// Checks the topic, gives it its final settings, and sets the groups.
-    fn conclude(&mut self, map: &mut Map) -> Result<(), Error> {
-        self.verify(map)?;
+    fn conclude(&mut self, map: &mut Map, may_repeat: bool) -> Result<(), Error> {
+        self.verify(map, may_repeat)?;
         if let Some(afterwards) = map
             .afterwards
             .as_ref()
@@ -179,7 +185,8 @@ impl Run<'_> {
         map.note(Line::Done(Timestamp::now()))
     }
 
-    fn verify(&mut self, map: &Map) -> Result<(), Error> {
+    /// With `may_repeat`, records that are not in the map may be a late request of an interrupted run.
+    fn verify(&mut self, map: &Map, may_repeat: bool) -> Result<(), Error> {
         let to = self.to;
         if self.target.remote.topic(to).map_err(of_kafka)?.map(|live| live.id) != map.topic_id {
             return Err(Error::new(
@@ -194,12 +201,16 @@ impl Run<'_> {
                     "{to}-{partition} has lost records: it ends at offset {} instead of {}",
                     log.end, filled.next
                 );
-                return Err(Error::new(Outcome::Failed, text).hint("to start over, delete the topic"));
+                return Err(Error::new(Outcome::Failed, text).hint(super::START_OVER));
             }
             others += log.end.abs_diff(filled.begin).saturating_sub(filled.records);
             deleted += (log.start.min(filled.next) - filled.begin).max(0);
         }
-        if others > 0 {
+        if others > 0 && may_repeat {
+            self.report.attention.push(format!(
+                "topic {to} has {others} records that are not in the offset map: unless another producer wrote them, they are duplicates from the interrupted run"
+            ));
+        } else if others > 0 {
             self.warn(format!(
                 "since the replay began, topic {to} has got {others} records that are not in the offset map"
             ));
@@ -255,7 +266,7 @@ impl Run<'_> {
         for held in partitions.filter_map(|(_, partition)| partition.held.as_ref()) {
             let (partition, stable) = (held.replica.partition, held.replica.last_stable());
             if !held.is_in_sync {
-                self.warn(format!(
+                self.report.attention.push(format!(
                     "no replica of {name}-{partition} in the backup was in sync, so its latest records may be missing"
                 ));
             }
@@ -271,7 +282,7 @@ impl Run<'_> {
             .get("remote.storage.enable")
             .is_some_and(|value| value == "true")
         {
-            self.warn(format!(
+            self.report.attention.push(format!(
                 "topic {name} used tiered storage: the backup only has the records that were on the brokers"
             ));
         }

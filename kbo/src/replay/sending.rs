@@ -207,7 +207,7 @@ impl<'a> Sending<'a> {
 
     fn mismatch(&self) -> Error {
         let text = format!("the offset map {} does not match the backup", self.map.path.display());
-        Error::new(Outcome::Failed, text).hint("to start over, delete the topic")
+        Error::new(Outcome::Failed, text).hint(super::START_OVER)
     }
 }
 

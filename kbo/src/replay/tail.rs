@@ -84,6 +84,6 @@ impl Tail {
         let text = format!(
             "Kafka has removed records from offset {offset} on, so it is unknown how far the interrupted replay came"
         );
-        Err(Error::new(Outcome::Failed, text).hint("to start over, delete the topic"))
+        Err(Error::new(Outcome::Failed, text).hint(super::START_OVER))
     }
 }

@@ -5,9 +5,10 @@ use kbo_archive::topics::Record;
 use kbo_core::topics::Committed;
 
 use super::groups::translated;
-use super::map::{Line, Map, Maps, Place, Selection};
+use super::map::{Line, Map, Maps, Place, Selection, Times};
 use super::sending::partition_of;
 use super::tail::{Tail, fingerprint};
+use super::topic::appendable;
 use crate::{Error, Outcome};
 
 #[test]
@@ -105,6 +106,33 @@ fn a_map_continues_behind_its_last_whole_line_and_has_one_writer() {
     let filled = maps.last(|_| true).unwrap().unwrap().partitions[&0];
     assert_eq!((filled.records, filled.next, filled.last), (2, 102, Some((0, 9))));
     assert!(maps.last(|other| other.partition.is_some()).unwrap().is_none());
+}
+
+#[test]
+fn an_unfinished_replay_is_found_behind_a_complete_one_with_its_times() {
+    let folder = tempfile::tempdir().unwrap();
+    let maps = Maps::lock(folder.path(), "c", "t").unwrap();
+    let times = Times {
+        oldest: Some(0),
+        shifted: 2,
+    };
+    map_of(&maps, &[]).note(Line::Times(times)).unwrap();
+    map_of(&maps, &[])
+        .note(Line::Done(jiff::Timestamp::UNIX_EPOCH))
+        .unwrap();
+    assert_eq!(maps.unfinished("", "1").unwrap().unwrap().times, times);
+    assert!(maps.unfinished("", "2").unwrap().is_none());
+    assert!(maps.unfinished("other", "1").unwrap().is_none());
+}
+
+#[test]
+fn records_are_appended_neither_twice_nor_to_a_compacted_topic() {
+    let folder = tempfile::tempdir().unwrap();
+    let maps = Maps::lock(folder.path(), "c", "t").unwrap();
+    let policy = |value: &str| BTreeMap::from([("cleanup.policy".to_owned(), value.to_owned())]);
+    assert!(appendable("t", &policy("delete"), None).is_ok());
+    assert!(appendable("t", &policy("compact,delete"), None).is_err());
+    assert!(appendable("t", &policy("delete"), Some(&map_of(&maps, &[]))).is_err());
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use kbo_core::report::Outcome;
 use kbo_transport::kafka::remote::{Edge, LiveTopic, NewTopic, Settings};
 
-use super::map::{Afterwards, Line, Map, Maps, Selection};
+use super::map::{Afterwards, Line, Map, Maps};
 use super::tail::Tail;
 use super::{Existing, Run, groups, of_kafka};
 use crate::Error;
@@ -55,26 +55,18 @@ impl Run<'_> {
     /// Whether an earlier replay has left something to do. Groups can be asked for afterwards.
     fn continues(&self, map: &Map) -> bool {
         let groups = groups::committed(self.picture, self.replay);
-        !map.is_done
-            || self.replay.existing != Existing::Append && groups.keys().any(|group| !map.groups.contains(*group))
+        !map.is_done || groups.keys().any(|group| !map.groups.contains(*group))
     }
 
-    /// Refuses to repeat the records of an interrupted replay because `latest` is another backup by now.
+    /// Refuses to repeat the records of an interrupted replay because an option differs, or `latest` is another backup by now.
     fn overtakes_none(&self, maps: &Maps, live: &LiveTopic) -> Result<(), Error> {
-        let similar = maps.last(|other| {
-            *other
-                == Selection {
-                    backup: other.backup.clone(),
-                    ..self.selection()
-                }
-        })?;
-        match similar.filter(|map| !map.is_done && map.topic_id.as_ref() == Some(&live.id)) {
+        match maps.unfinished(&self.replay.topic, &live.id)? {
             Some(map) => Err(refused(format!(
                 "a replay of backup {} into topic {} is not complete",
                 map.backup, self.to
             ))
             .hint(format!(
-                "name that backup to continue it, or delete {} to give it up",
+                "continue it with the backup and the options in the first line of {}, or delete that file to give it up",
                 map.path.display()
             ))),
             None => Ok(()),
@@ -135,10 +127,11 @@ impl Run<'_> {
             .zip(&logs)
             .filter(|(partition, _)| replay.partitions.is_some() || replay.reads(*partition));
         let held: i64 = written.map(|(_, log)| log.end - log.start).sum();
-        let again = done.map(|map| format!("these records were replayed into it before, see {}", map.path.display()));
+        if held > 0 {
+            appendable(to, settings, done)?;
+        }
         if logs.iter().any(|log| !log.is_empty()) && replay.existing != Existing::Append {
-            let why = again.map(|again| format!(": {again}")).unwrap_or_default();
-            return Err(refused(format!("topic {to} is not empty{why}"))
+            return Err(refused(format!("topic {to} is not empty"))
                 .hint("name a new topic with --to, or add the records behind those that it has with --append"));
         }
         let (has, needs) = (live.leaders.len(), self.partitions());
@@ -157,15 +150,19 @@ impl Run<'_> {
             ))
             .hint("change it with kafka-configs.sh, or name a new topic with --to"));
         }
-        if let Some(again) = again.filter(|_| held > 0) {
-            self.warn(format!("topic {to}: {again}"));
-        }
-        if held > 0 && !groups::committed(self.picture, replay).is_empty() {
-            self.warn(format!(
-                "the groups move to the replayed records, and skip what they have not read of those that {to} has now"
-            ));
+        if held > 0 {
+            self.warn_of_skipping();
         }
         Ok(logs.iter().map(|log| log.end).collect())
+    }
+
+    fn warn_of_skipping(&mut self) {
+        let to = self.to;
+        if !groups::committed(self.picture, self.replay).is_empty() {
+            self.warn(format!(
+                "the groups move to the replayed records, and skip what they have not read of those that {to} had before"
+            ));
+        }
     }
 
     fn keeps_timestamps(&self, settings: &Settings) -> Result<(), Error> {
@@ -181,7 +178,10 @@ impl Run<'_> {
         }
     }
 
-    fn resume(&self, map: Map, settings: Settings) -> Result<Ready, Error> {
+    fn resume(&mut self, map: Map, settings: Settings) -> Result<Ready, Error> {
+        if map.partitions.values().any(|filled| filled.begin > 0) {
+            self.warn_of_skipping();
+        }
         if !map.is_full {
             self.keeps_timestamps(&settings)?;
             // Once every leader answers, it also works on the requests that it had before.
@@ -198,7 +198,7 @@ impl Run<'_> {
                     self.to, log.end, filled.next
                 );
                 return Err(refused(text).hint(format!(
-                    "to start over, delete the topic, or the offset map {}",
+                    "to start over, name a new topic with --to, or delete the offset map {}",
                     map.path.display()
                 )));
             }
@@ -231,6 +231,26 @@ impl Run<'_> {
             .map_or(1, |last| last.saturating_add(1));
         self.replay.partitions.unwrap_or(of_backup)
     }
+}
+
+/// Checks that records can go behind those that topic `to` has. `done` is an earlier replay of the same records into it.
+pub(super) fn appendable(to: &str, settings: &Settings, done: Option<&Map>) -> Result<(), Error> {
+    if let Some(map) = done {
+        let text = format!("topic {to} is not empty: these records were replayed into it before");
+        return Err(refused(text).hint(format!(
+            "to write them a second time, name a new topic with --to, or delete {} and use --append",
+            map.path.display()
+        )));
+    }
+    if has_policy(settings, "compact") {
+        let text = format!("topic {to} is compacted and not empty: old values would replace its current ones");
+        return Err(refused(text).hint("name a new topic with --to"));
+    }
+    Ok(())
+}
+
+pub(super) fn has_policy(settings: &Settings, policy: &str) -> bool {
+    settings.get("cleanup.policy").is_some_and(|all| all.contains(policy))
 }
 
 fn begin(mut map: Map, live: LiveTopic, ends: Vec<i64>, settings: Settings) -> Result<Ready, Error> {

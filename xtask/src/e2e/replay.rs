@@ -73,6 +73,7 @@ impl Scene<'_> {
         let (to, bootstrap) = (format!("{PREFIX}parts"), self.world.lab.bootstrap());
         self.replay(0, "lz4", &to, &["--partition", "1"])?;
         self.replay(3, "lz4", &to, &["--partition", "1"])?;
+        self.replay(3, "lz4", &to, &["--partition", "1", "--append"])?;
         self.replay(
             0,
             "lz4",
