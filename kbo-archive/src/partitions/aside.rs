@@ -17,6 +17,8 @@ use crate::kept::{self, Why};
 use crate::work::{self, DirSpec, Place};
 
 const DELETED: &str = "deleted";
+/// Restored partitions that clients had written to when they were swapped back.
+const UNDONE: &str = "undone";
 /// Attempts to link a partition while Kafka rolls, deletes or compacts its segments.
 const TRIES: usize = 20;
 
@@ -132,6 +134,40 @@ pub fn stage_aside(run: &RunId, partitions: &[(PartitionName, i64)], dirs: &[Dir
         Some(name) => Err(Error::state(format!("run {run} has not set {name} aside on this node"))),
         None => Ok(()),
     }
+}
+
+/// Moves a live partition to where it outlives the run.
+pub(super) fn keep_undone(dir: &LogDir, run: &RunId, name: &str) -> Result<(), Error> {
+    let path = kept_folder(&dir.place, run)?.join(UNDONE);
+    work::create_all(&path)?;
+    kept_folder(&dir.place, run)?;
+    let to = open(&path)?;
+    // One run may swap a partition back more than once.
+    dir.live.move_to(name, &to, &format!("{name}.{}", to.names()?.len()))?;
+    path.ancestors().take(2).try_for_each(work::sync_dir)?;
+    dir.place.sync_beside()?;
+    Ok(())
+}
+
+/// Checks that no swap back of the run has displaced records of clients.
+///
+/// # Errors
+/// Fails with the folders that keep them.
+pub fn check_undone(run: &RunId, dirs: &[DirSpec]) -> Result<(), Error> {
+    let mut found = vec![];
+    for spec in dirs {
+        let path = kept_folder(&Place::of(spec)?, run)?.join(UNDONE);
+        if path.is_dir() {
+            found.push(path.display().to_string());
+        }
+    }
+    if found.is_empty() {
+        return Ok(());
+    }
+    Err(Error::state(format!(
+        "what clients wrote before the undo is no longer in the topics; it is kept in {}",
+        found.join(", ")
+    )))
 }
 
 /// Moves the partitions that the run has replaced out of its work folder. Returns where they are kept, if there are any.

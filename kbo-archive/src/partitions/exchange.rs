@@ -4,7 +4,7 @@
 //! checkpoints first and return last: a missing line is harmless, but Kafka deletes a log that ends before the start
 //! offset in its line.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kbo_core::ids::RunId;
 use kbo_core::inventory::Dataset;
@@ -12,10 +12,13 @@ use kbo_core::ports::node::SwapOutcome;
 use kbo_core::ports::topics::PartitionName;
 use serde::{Deserialize, Serialize};
 
+use super::aside::keep_undone;
+use super::producers::is_open_in;
 use super::{BEFORE, LogDir, RECOVERY_POINTS, REPLACED, STAGED, SWAPPED, TOPIC_ID, open, read_text, refuse_moving};
 use crate::checkpoint::Offsets;
 use crate::clean::MARKER;
 use crate::error::Error;
+use crate::folder::Folder;
 use crate::lock::DirLock;
 use crate::work::{DirSpec, Place};
 
@@ -36,10 +39,13 @@ struct Before {
     /// For every partition that is swapped on this node.
     lines: Vec<Lines>,
     was_clean: bool,
+    /// The [`log_size`] of each partition as it was staged.
+    #[serde(default)]
+    sizes: BTreeMap<String, i64>,
 }
 
 /// The log dirs of a node on which a run has staged partitions.
-pub(crate) struct Exchange(Vec<LogDir>);
+pub(crate) struct Exchange(Vec<LogDir>, RunId);
 
 impl Exchange {
     /// `None` if the run has not staged single partitions.
@@ -48,7 +54,7 @@ impl Exchange {
         for spec in dirs.iter().filter(|spec| spec.dataset == Dataset::Data) {
             found.extend(LogDir::open(run, Place::of(spec)?)?);
         }
-        Ok((!found.is_empty()).then_some(Self(found)))
+        Ok((!found.is_empty()).then(|| Self(found, run.clone())))
     }
 
     pub(crate) fn is_swapped(&self) -> Result<bool, Error> {
@@ -69,6 +75,7 @@ impl Exchange {
         }
         let _locks = self.lock()?;
         let mut names = BTreeSet::new();
+        let mut sizes = BTreeMap::new();
         for dir in &self.0 {
             if dir.work.look(BEFORE)?.is_some() {
                 return Err(Error::state(format!(
@@ -77,14 +84,18 @@ impl Exchange {
                 )));
             }
             for partition in dir.ready()? {
-                self.give_id(dir, &partition.name.to_string())?;
+                let name = partition.name.to_string();
+                self.give_id(dir, &name)?;
+                self.0.iter().try_for_each(|holder| holder.refuse_open(&name))?;
+                let size = log_size(&open(&dir.work.path(STAGED))?, &name)?;
+                sizes.insert(name, size);
                 names.insert(partition.name);
             }
         }
         refuse_moving(&self.0, |name| names.contains(name))?;
 
         for dir in &self.0 {
-            let before = dir.before(&names)?;
+            let before = dir.before(&names, sizes.clone())?;
             dir.note(BEFORE, &before)?;
             dir.drop_lines(&before.lines)?;
             let replaced = open(&dir.work.path(REPLACED))?;
@@ -140,7 +151,7 @@ impl Exchange {
         })
     }
 
-    /// Reverts a swap, however far it got. What was live in between is discarded with the work folder.
+    /// Reverts a swap, however far it got. What was live in between is kept if clients have written to it.
     pub(crate) fn swap_back(&self) -> Result<SwapOutcome, Error> {
         let mut begun = vec![];
         for dir in &self.0 {
@@ -158,11 +169,14 @@ impl Exchange {
                 dir.live.remove(MARKER)?;
             }
         }
-        for (dir, _) in &begun {
+        for (dir, before) in &begun {
             let replaced = open(&dir.work.path(REPLACED))?;
             for name in replaced.names()? {
                 for holder in &self.0 {
-                    if holder.live.look(&name)?.is_some() {
+                    let size = log_size(&holder.live, &name)?;
+                    if size > 0 && before.sizes.get(&name) != Some(&size) {
+                        keep_undone(holder, &self.1, &name)?;
+                    } else if holder.live.look(&name)?.is_some() {
                         holder.work.remove(&name)?;
                         holder.live.move_to(&name, &holder.work, &name)?;
                     }
@@ -180,7 +194,38 @@ impl Exchange {
     }
 }
 
+/// Bytes in the segments of a partition; 0 if it is not there.
+fn log_size(parent: &Folder, name: &str) -> Result<i64, Error> {
+    let Some(folder) = parent.folder(name)? else {
+        return Ok(0);
+    };
+    let mut size = 0;
+    for file in folder.names()?.iter().filter(|file| file.ends_with(".log")) {
+        size += folder.look(file)?.map_or(0, |stat| stat.st_size);
+    }
+    Ok(size)
+}
+
 impl LogDir {
+    /// Refuses a live partition with an open transaction. Only after a clean stop is its newest snapshot current.
+    fn refuse_open(&self, name: &str) -> Result<(), Error> {
+        if self.live.look(MARKER)?.is_some()
+            && let Some(live) = self.live.folder(name)?
+            && let Some(file) = live
+                .names()?
+                .into_iter()
+                .filter(|file| file.ends_with(".snapshot"))
+                .max()
+            && is_open_in(&live.read_small(&file, super::LONGEST)?.unwrap_or_default())
+        {
+            return Err(Error::State {
+                what: format!("a transaction is open in {name}: it would lose a part of its records"),
+                hint: Some("stop its producer, and run the command again"),
+            });
+        }
+        Ok(())
+    }
+
     fn checkpoint(&self, file: &str) -> Result<Offsets, Error> {
         match read_text(&self.live, file)?.as_str() {
             // Kafka creates the file before it has something to write.
@@ -190,7 +235,7 @@ impl LogDir {
         }
     }
 
-    fn before(&self, names: &BTreeSet<PartitionName>) -> Result<Before, Error> {
+    fn before(&self, names: &BTreeSet<PartitionName>, sizes: BTreeMap<String, i64>) -> Result<Before, Error> {
         let mut lines: Vec<Lines> = names.iter().map(|name| (name.clone(), [None; 4])).collect();
         for (at, file) in CHECKPOINTS.into_iter().enumerate() {
             let checkpoint = self.checkpoint(file)?;
@@ -199,7 +244,11 @@ impl LogDir {
             }
         }
         let was_clean = self.live.look(MARKER)?.is_some();
-        Ok(Before { lines, was_clean })
+        Ok(Before {
+            lines,
+            was_clean,
+            sizes,
+        })
     }
 
     fn drop_lines(&self, lines: &[Lines]) -> Result<(), Error> {

@@ -34,7 +34,7 @@ use crate::rules::{DirClass, dir_class};
 use crate::work::{self, DirSpec, Place};
 
 pub(crate) use aside::keep;
-pub use aside::{set_aside, stage_aside};
+pub use aside::{check_undone, set_aside, stage_aside};
 pub(crate) use exchange::Exchange;
 pub(crate) use unpack::unpack;
 

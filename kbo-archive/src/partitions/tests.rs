@@ -165,6 +165,30 @@ fn a_swap_and_a_swap_back_that_die_anywhere_are_reverted() {
 }
 
 #[test]
+fn a_swap_refuses_an_open_transaction() {
+    let root = tempfile::tempdir().unwrap();
+    let dirs = staged(root.path());
+    write(dirs[0].path.join("t-0/00000000000000009010.snapshot"), [0_u8; 56]);
+    let error = swap::swap(&run(), &dirs).unwrap_err();
+    assert!(error.to_string().contains("a transaction is open"), "{error}");
+}
+
+#[test]
+fn a_swap_back_keeps_only_partitions_that_clients_wrote_to() {
+    for has_grown in [false, true] {
+        let root = tempfile::tempdir().unwrap();
+        let dirs = staged(root.path());
+        swap::swap(&run(), &dirs).unwrap();
+        if has_grown {
+            write(dirs[0].path.join("t-0/00000000000000000010.log"), b"late");
+        }
+        swap::swap_back(&run(), &dirs).unwrap();
+        clean::remove(&dirs, &CleanRequest::Run(run())).unwrap();
+        assert_eq!(check_undone(&run(), &dirs).is_err(), has_grown);
+    }
+}
+
+#[test]
 fn a_sweep_keeps_replaced_partitions_and_they_never_become_a_log_dir() {
     let root = tempfile::tempdir().unwrap();
     let dirs = staged(root.path());

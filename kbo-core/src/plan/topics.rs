@@ -41,6 +41,8 @@ pub struct PlannedTopic {
     pub shape: Shape,
     /// Whether the run creates it. A topic of that name is deleted for this.
     pub is_created: bool,
+    /// The time from which retention counts for its oldest segment, in milliseconds.
+    pub oldest: Option<i64>,
     /// The topic of that name before the run.
     pub former: Option<FormerTopic>,
     /// Its partitions in order, each with the node from whose archive all its replicas come.
@@ -56,6 +58,8 @@ pub struct FormerTopic {
     pub shape: Shape,
     /// The first offset of each partition.
     pub starts: Vec<i64>,
+    /// Its configuration as a broker told it in preflight. That may have more than the controller's.
+    pub told: Option<BTreeMap<String, String>>,
     /// Its committed offsets by group. Kafka deletes them with the topic.
     pub groups: BTreeMap<String, Vec<Committed>>,
 }

@@ -27,6 +27,8 @@ pub enum TopicsRequest {
         /// The partitions, each with its first offset.
         partitions: Vec<(PartitionName, i64)>,
     },
+    /// Fails if the node keeps records that clients wrote to partitions which this run has swapped back.
+    CheckUndone(RunId),
 }
 
 /// A request that a broker answers over Kafka's protocol.
@@ -38,6 +40,8 @@ pub enum Admin {
     Offsets(Vec<PartitionName>),
     /// Reads the configuration that the broker has for a topic, without its defaults.
     Config(String),
+    /// The same with the defaults.
+    EffectiveConfig(String),
     /// Lists the groups that the broker coordinates.
     Groups,
     /// Creates a topic, unless one of that name exists.

@@ -171,6 +171,7 @@ impl NodeKafka for LocalNode {
             TopicsRequest::StageAside { run, partitions } => {
                 blocking(move || partitions::stage_aside(&run, &partitions, &dirs)).await?
             }
+            TopicsRequest::CheckUndone(run) => blocking(move || partitions::check_undone(&run, &dirs)).await?,
         }
         Ok(TopicsAnswer::Done)
     }

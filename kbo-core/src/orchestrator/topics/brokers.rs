@@ -122,6 +122,14 @@ impl Brokers<'_> {
         }
     }
 
+    /// The answer to [`Admin::Config`] or [`Admin::EffectiveConfig`].
+    pub(super) async fn config(&self, admin: Admin) -> Result<BTreeMap<String, String>, StepError> {
+        match self.ask(None, admin).await? {
+            TopicsAnswer::Config(config) => Ok(config),
+            other => unexpected(&other),
+        }
+    }
+
     /// The groups of all coordinators.
     pub(super) async fn groups(&self) -> Result<Vec<LiveGroup>, StepError> {
         let mut all = vec![];
@@ -178,21 +186,24 @@ impl Brokers<'_> {
         self.change(Admin::Commit { group, offsets }).await
     }
 
-    /// Creates a topic with suspended retention, in the place of the one with the id `replaced`. Returns its id once every
-    /// replica has its directory.
-    pub(super) async fn create(
-        &self,
-        topic: &str,
-        shape: &Shape,
-        replaced: Option<&String>,
-    ) -> Result<String, StepError> {
+    /// Creates a topic with suspended retention, in the place of the one with the id `replaced`.
+    pub(super) async fn create(&self, topic: &str, shape: &Shape, replaced: Option<&String>) -> Result<(), StepError> {
         let request = Admin::Create {
             topic: topic.to_owned(),
             shape: shape.suspended(),
             replacing: replaced.cloned(),
             dry_run: false,
         };
-        self.change(request).await?;
+        self.change(request).await
+    }
+
+    /// The id of a topic after [`Self::create`], once every replica has its directory.
+    pub(super) async fn created(
+        &self,
+        topic: &str,
+        shape: &Shape,
+        replaced: Option<&String>,
+    ) -> Result<String, StepError> {
         let (from, mut id) = (self.o.clock.monotonic(), String::new());
         for node in self.plan.spread(topic, &shape.replicas).keys() {
             let new = loop {

@@ -1,11 +1,16 @@
 //! What the running brokers have to confirm, before topics are replaced and after.
 
+use std::time::Duration;
+
 use super::brokers::{Brokers, wrong};
 use crate::orchestrator::run::StepError;
 use crate::plan::{PlannedTopic, PlannedTopics};
 use crate::ports::topics::Admin;
 use crate::preflight::Finding;
 use crate::text::some_of;
+
+/// How long the topics must stay without new records.
+const QUIET: Duration = Duration::from_secs(2);
 
 impl Brokers<'_> {
     /// Finds the obstacles, and lets Kafka check the changes. Returns the plan with exact first offsets of the topics to
@@ -28,6 +33,7 @@ impl Brokers<'_> {
                 .await?;
             }
             let Some(former) = &mut planned.former else { continue };
+            former.told = Some(self.config(Admin::Config(name.clone())).await?);
             for config in [
                 shape.suspended().config,
                 shape.config.clone(),
@@ -49,6 +55,31 @@ impl Brokers<'_> {
             }
         }
         Ok((findings, plan))
+    }
+
+    /// Fails if an undo would bring back stale settings, or replicas that have stopped at different offsets.
+    pub(super) async fn check_unchanged(&self) -> Result<(), StepError> {
+        let mut before = vec![];
+        for (name, topic) in &self.plan.topics {
+            let Some(former) = &topic.former else { continue };
+            let config = self.config(Admin::Config(name.clone())).await?;
+            if former.told.as_ref().is_some_and(|told| *told != config) {
+                let text = format!("the configuration of {name} has changed since kbo looked at it");
+                return Err(wrong(text, "run the command again"));
+            }
+            before.push((name, former, self.extents(name, &former.shape.replicas).await?));
+        }
+        if !before.is_empty() {
+            self.o.clock.sleep(QUIET).await;
+        }
+        for (name, former, then) in before {
+            let now = self.extents(name, &former.shape.replicas).await?;
+            if then.iter().zip(&now).any(|((_, then), (_, now))| then.end != now.end) {
+                let text = format!("clients are writing to {name}, so an undo could lose their records");
+                return Err(wrong(text, "stop its producers, and run the command again"));
+            }
+        }
+        Ok(())
     }
 
     /// Reasons not to replace the topics now.

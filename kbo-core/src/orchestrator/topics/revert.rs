@@ -75,6 +75,23 @@ impl Run<'_> {
     }
 
     pub(super) async fn revert_topics(&self, brokers: &Brokers<'_>) -> Result<(), StepError> {
+        let is_linked = self.has_done(TopicTask::Prepare);
+        if !is_linked {
+            // It may be too late for this, which is reported below.
+            let _ = self.link_again(brokers).await;
+        }
+        if self.has_begun(|step| matches!(step, Step::Swap { .. })) {
+            let request = TopicsRequest::CheckUndone(self.id().clone());
+            for node in brokers.plan.brokers.keys() {
+                if let Err(error) = self.o.transport(node)?.topics(&request).await {
+                    self.attend(format!("{node}: {error}"));
+                }
+            }
+            self.warn(
+                "if clients wrote to the topics while the brokers stopped, the undo may have lost those records"
+                    .to_owned(),
+            );
+        }
         let described = brokers.described(None).await?;
         let mut emptied = vec![];
         for name in brokers.plan.topics.keys() {
@@ -101,7 +118,10 @@ impl Run<'_> {
                     ));
                 }
             }
-            self.warn(format!("{name} is back with its records, under a new topic id"));
+            self.warn(format!("{name} is back under a new topic id, with the records that were set aside and the groups' offsets from the start of the run"));
+            if !is_linked {
+                self.attend(format!("{name} may lack the records written just before its deletion; `kbo status` shows what was set aside"));
+            }
         }
         Ok(())
     }
@@ -116,6 +136,11 @@ impl Run<'_> {
         let Some(topic) = brokers.plan.topics.get(name) else {
             return Ok(None);
         };
+        if let Some(now) = now
+            && !self.may_change(brokers, name, topic, &now.id).await?
+        {
+            return Ok(None);
+        }
         let is_empty = async |now: &Described| {
             let extents = brokers.extents(name, &now.replicas).await?;
             Ok::<_, StepError>(extents.iter().all(|(_, extent)| extent.end == 0))
@@ -125,7 +150,7 @@ impl Run<'_> {
             (Some(former), Some(now)) if topic.is_created && !is_empty(now).await? => {
                 brokers.configure(name, &former.shape).await?;
                 let text = format!(
-                    "{name} was deleted and created again, and has records now, so kbo does not put back those that it had"
+                    "{name} was deleted and created again, and has records now, from clients or from an interrupted undo; kbo puts back neither its groups' offsets nor the records that it had"
                 );
                 return Err(wrong(
                     text,
@@ -135,6 +160,7 @@ impl Run<'_> {
             (Some(former), _) if topic.is_created => {
                 let replacing = now.map(|now| &now.id);
                 brokers.create(name, &former.shape, replacing).await?;
+                brokers.created(name, &former.shape, replacing).await?;
                 return Ok(Some(former));
             }
             (None, Some(now)) if now.replicas == topic.shape.replicas => match is_empty(now).await? {

@@ -1,14 +1,25 @@
 //! The steps that only a restore of topics has.
 
+use std::collections::BTreeMap;
+
 use super::brokers::{Brokers, wrong};
 use crate::ids::NodeName;
 use crate::inventory::Dataset;
 use crate::journal::StepOutcome;
 use crate::orchestrator::run::{Run, StepError};
-use crate::plan::TopicTask;
+use crate::plan::{PlannedTopic, TopicTask};
 use crate::ports::node::CleanRequest;
-use crate::ports::topics::TopicsRequest;
+use crate::ports::topics::{Admin, TopicsRequest};
 use crate::report::chain;
+
+/// Whether these settings are known to delete a segment of this age, in milliseconds.
+fn expires(config: &BTreeMap<String, String>, age: i64) -> bool {
+    let deletes = config
+        .get("cleanup.policy")
+        .is_none_or(|policy| policy.contains("delete"));
+    let retention = config.get("retention.ms").and_then(|ms| ms.trim().parse::<i64>().ok());
+    deletes && retention.is_some_and(|ms| (0..age).contains(&ms))
+}
 
 impl Run<'_> {
     pub(super) fn brokers(&self) -> Result<Brokers<'_>, StepError> {
@@ -27,6 +38,7 @@ impl Run<'_> {
                 if let Some(finding) = brokers.obstacles().await?.into_iter().next() {
                     return Err(wrong(finding.message, &finding.hint.unwrap_or_default()));
                 }
+                brokers.check_unchanged().await?;
             }
             TopicTask::Prepare => self.prepare_topics(&brokers).await?,
             TopicTask::Verify => {
@@ -38,9 +50,11 @@ impl Run<'_> {
             }
             TopicTask::Configure => {
                 // Before a recovery gets here, a topic may have been deleted.
-                for name in brokers.described(None).await?.keys() {
-                    if let Some(topic) = brokers.plan.topics.get(name) {
-                        brokers.configure(name, &topic.shape).await?;
+                for (name, now) in &brokers.described(None).await? {
+                    if let Some(topic) = brokers.plan.topics.get(name)
+                        && self.may_change(&brokers, name, topic, &now.id).await?
+                    {
+                        self.configure_restored(&brokers, name, topic).await?;
                     }
                 }
             }
@@ -57,6 +71,71 @@ impl Run<'_> {
             TopicTask::Revert => self.revert_topics(&brokers).await?,
         }
         Ok(())
+    }
+
+    /// Whether the topic with this id is the one that the run has found or created. Asks for attention if not.
+    pub(super) async fn may_change(
+        &self,
+        brokers: &Brokers<'_>,
+        name: &str,
+        topic: &PlannedTopic,
+        id: &str,
+    ) -> Result<bool, StepError> {
+        if topic.former.as_ref().is_some_and(|former| former.id == id) {
+            return Ok(true);
+        }
+        let known = self.results().topic_ids.get(name).cloned();
+        let is_ours = match known {
+            Some(known) => known == id,
+            // The journal lacks the new id, so a recovery knows the topic by its suspended retention.
+            None if topic.is_created => {
+                let config = brokers.config(Admin::Config(name.to_owned())).await?;
+                ["retention.ms", "retention.bytes"]
+                    .into_iter()
+                    .all(|key| config.get(key).is_some_and(|value| value == "-1"))
+            }
+            None => false,
+        };
+        if !is_ours {
+            self.attend(format!(
+                "{name} stays as it is: somebody else may have created it; check its records, configuration and groups"
+            ));
+        }
+        Ok(is_ours)
+    }
+
+    /// Gives a topic the backup's configuration, except for a `retention.ms` that would delete restored records.
+    async fn configure_restored(
+        &self,
+        brokers: &Brokers<'_>,
+        name: &str,
+        topic: &PlannedTopic,
+    ) -> Result<(), StepError> {
+        let now = self.o.clock.now().as_millisecond();
+        let age = topic.oldest.map_or(0, |oldest| now.saturating_sub(oldest));
+        if !expires(&topic.shape.config, age) {
+            brokers.configure(name, &topic.shape).await?;
+            // The brokers tell their default only once it applies.
+            let mut config = brokers.config(Admin::EffectiveConfig(name.to_owned())).await?;
+            config.extend(topic.shape.config.clone());
+            if !expires(&config, age) {
+                return Ok(());
+            }
+        }
+        self.attend(format!("{name} has expired records, so it gets retention.ms=-1; check its first offsets, and set its retention with kafka-configs.sh"));
+        let mut shape = topic.shape.clone();
+        shape.config.insert("retention.ms".to_owned(), "-1".to_owned());
+        brokers.configure(name, &shape).await
+    }
+
+    /// Links the segments begun since the topics were set aside: Kafka keeps the files of a deleted topic for a minute.
+    /// A node that fails does not keep the others from it.
+    pub(super) async fn link_again(&self, brokers: &Brokers<'_>) -> Result<(), StepError> {
+        let mut outcomes = vec![];
+        for node in brokers.plan.setting_aside() {
+            outcomes.push(self.set_aside(&node).await);
+        }
+        outcomes.into_iter().collect()
     }
 
     pub(super) fn tell_uncommitted(&self, group: &str, why: &str) {
@@ -107,10 +186,15 @@ impl Run<'_> {
             let former = topic.former.as_ref().map(|former| &former.id);
             let mut id = former.cloned();
             if topic.is_created {
-                let created = brokers.create(name, &topic.shape, former).await;
-                // Kafka keeps the files of a deleted topic for a minute, with the segments begun since they were linked.
-                for node in brokers.plan.setting_aside().iter().filter(|_| former.is_some()) {
-                    self.set_aside(node).await?;
+                let requested = brokers.create(name, &topic.shape, former).await;
+                if former.is_some() {
+                    // The wait may outlast the files. Errors count the second time, when the brokers have closed them.
+                    let _ = self.link_again(brokers).await;
+                }
+                requested?;
+                let created = brokers.created(name, &topic.shape, former).await;
+                if former.is_some() {
+                    self.link_again(brokers).await?;
                 }
                 id = Some(created?);
             }

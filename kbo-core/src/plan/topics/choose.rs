@@ -101,6 +101,11 @@ impl Choice<'_> {
                 config: then.config.clone(),
             },
             is_created: kept.is_none(),
+            oldest: then
+                .replicas()
+                .filter_map(|replica| replica.segments.first()?.latest)
+                .filter(|time| *time >= 0)
+                .min(),
             former,
             partitions: partitions.collect::<Result<_, _>>()?,
         };
@@ -120,6 +125,7 @@ impl Choice<'_> {
                 config: today.config.clone(),
             },
             starts: held.map(|held| held.map_or(0, |held| held.replica.start)).collect(),
+            told: None,
             groups: groups_of(self.today, |topic| topic == name),
         }
     }
@@ -225,7 +231,7 @@ impl Choice<'_> {
         };
         (self.now.as_millisecond().saturating_sub(oldest) > retention).then(|| {
             let text =
-                format!("{name} has records older than {limit}: Kafka deletes expired segments soon after the restore");
+                format!("{name} has records older than {limit}: if they have expired, kbo leaves retention.ms=-1");
             Finding::warning(text).hint("`kbo cat` reads them from the backup")
         })
     }

@@ -68,7 +68,8 @@ impl Broker {
         match request {
             Admin::Describe(topics) => return self.describe(cluster, topics).map(TopicsAnswer::Topics),
             Admin::Offsets(partitions) => return self.extents(partitions).map(TopicsAnswer::Offsets),
-            Admin::Config(topic) => return self.config(topic).map(TopicsAnswer::Config),
+            Admin::Config(topic) => return self.config(topic, false).map(TopicsAnswer::Config),
+            Admin::EffectiveConfig(topic) => return self.config(topic, true).map(TopicsAnswer::Config),
             Admin::Groups => return self.groups().map(TopicsAnswer::Groups),
             Admin::Create {
                 topic,

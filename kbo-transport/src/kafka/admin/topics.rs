@@ -194,7 +194,7 @@ impl Broker {
         }
     }
 
-    pub(super) fn config(&mut self, name: &str) -> Result<BTreeMap<String, String>, ClientError> {
+    pub(super) fn config(&mut self, name: &str, with_defaults: bool) -> Result<BTreeMap<String, String>, ClientError> {
         /// The source of a topic's own settings.
         const OWN: u8 = 1;
         let resource = DescribeConfigsResource::default()
@@ -209,7 +209,7 @@ impl Broker {
                     let (key, value, [_is_read_only, source, _is_sensitive]) = (owned(r)?, owned(r)?, r.array()?);
                     let _synonyms = structs(r, |r| Ok((r.string()?, r.string()?, r.array::<1>()?)))?;
                     let (_type, _documentation) = (r.array::<1>()?, r.string()?);
-                    Ok((source == OWN).then_some((key, value)))
+                    Ok((with_defaults || source == OWN).then_some((key, value)))
                 })?;
                 Ok((code, message, settings))
             })
