@@ -7,7 +7,7 @@ use crate::lab::Lab;
 /// Topic for these files.
 pub(super) const TOPIC: &str = "bench-files";
 
-const PARTITIONS: u64 = 200;
+pub(super) const PARTITIONS: u64 = 200;
 
 /// Creates about `files` files on every broker. Returns the actual number on one of them.
 pub(super) fn fill(lab: &Lab, files: u64) -> Result<usize> {

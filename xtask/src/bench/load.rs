@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::time::Instant;
 
-use anyhow::Result;
+use anyhow::{Context, Result, ensure};
 
 use super::files;
 use super::kbo::{Kbo, phase, window};
@@ -13,7 +13,7 @@ use crate::{print, reliability};
 /// `cargo xtask bench load ...`
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// Files per broker; 0 skips this part
+    /// Files on one broker; 0 skips this part
     #[arg(long, default_value_t = 100_000)]
     files: u64,
     /// Partitions per broker; 0 skips this part
@@ -21,7 +21,7 @@ pub(super) struct Args {
     partitions: u64,
 }
 
-const HEAD: &str = "| Each broker has | Window of a backup | Of that, the snapshot | Archiving | `verify --deep` | `kbo topics` | \
+const HEAD: &str = "| A broker has | Window of a backup | Of that, the snapshot | Archiving | `verify --deep` | `kbo topics` | \
                     Window of a restore | Of that, the swap | Memory of an agent | Memory of kbo |";
 
 pub(super) fn run(args: &Args) -> Result<ExitCode> {
@@ -29,9 +29,31 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
         measure(|lab| files::spread(lab, args.partitions).map(|()| format!("{} partitions", args.partitions)))?;
     }
     if args.files > 0 {
-        measure(|lab| Ok(format!("{} files", files::fill(lab, args.files)?)))?;
+        measure(|lab| many_files(lab, args.files))?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// A broker keeps every segment open, and 25,000 exceed the limit of many machines. So Kafka writes a twentieth of the files. The
+/// others are small ones in its partitions' directories, which Kafka ignores and kbo copies.
+fn many_files(lab: &Lab, wanted: u64) -> Result<String> {
+    let of_kafka = files::fill(lab, wanted / 20)?;
+    let broker = &lab.brokers().next().context("the lab has no broker")?.name;
+    let each = wanted.saturating_sub(of_kafka as u64).div_ceil(files::PARTITIONS);
+    let script = format!(
+        "for dir in /data/cluster/data/{}-*; do for n in $(seq {each}); do echo $n > $dir/extra-$n; done; done",
+        files::TOPIC
+    );
+    let padded = lab.exec(broker, &["sh", "-ec", &script])?;
+    ensure!(
+        padded.status.success(),
+        "cannot add files on {broker}: {}",
+        padded.stderr
+    );
+    Ok(format!(
+        "{} files, {of_kafka} of them Kafka's",
+        lab.count_files(broker)?
+    ))
 }
 
 /// Records a row for a new cluster. `fill` gives it its data, and says what they are.

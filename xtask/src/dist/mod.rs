@@ -171,6 +171,7 @@ impl Target {
             command.env(variable, self.linker);
             // librdkafka's configure script knows nothing of Cargo's target.
             command.env("CC", self.linker).env("HOST_CC", "cc");
+            command.env("CXX", self.linker.replace("gcc", "g++"));
         }
         let status = command.status().context("cannot run cargo build")?;
         if !status.success() {

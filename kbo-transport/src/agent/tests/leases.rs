@@ -433,13 +433,13 @@ async fn a_forgone_lease_undoes_nothing_and_the_connection_stays() {
 
 #[tokio::test]
 async fn forgoing_and_releasing_reach_an_agent_whose_connection_broke() {
-    for forgo in [true, false] {
+    for ends_lease in [true, false] {
         let lab = Lab::new();
         let node = lab.node();
         node.stop(&lab.stop(1500)).await.unwrap();
         // Like the operator's Ctrl-C during a call.
         cut_off(&node).await;
-        if forgo {
+        if ends_lease {
             node.end_lease(&run()).await.unwrap();
         }
         node.release().await.unwrap();
