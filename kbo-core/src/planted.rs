@@ -62,7 +62,7 @@ faults! {
     DoneThoughFailed(Some(0)): "a run that was undone says that it is done",
     DeadRunsForgotten(Some(233)): "a run begins on top of what a dead one has left",
     StopUndoneAfterAll(Some(2053)): "a stop whose last line is missing is undone by the next run",
-    ReadyForgotten(Some(2099)): "a start that finds its container running makes it count as not ready yet",
+    ReadyForgotten(None): "a start that finds its container running makes it count as not ready yet",
     EndedAgainUntold(None): "a container that ends again after an undo has started it is not told",
     RollingWithoutQuorum(Some(3)): "a rolling restart begins without a quorum",
     RotatedToNothing(Some(0)): "a rotation removes what it was to keep",

@@ -143,7 +143,7 @@ impl<H: Host> Agent<H> {
     /// Fails if the lease is lost or the node reports an error.
     pub async fn topics(&mut self, request: &TopicsRequest) -> Result<TopicsAnswer, NodeError> {
         match request {
-            TopicsRequest::Admin(_) => self.still_holds()?,
+            TopicsRequest::Admin(_) | TopicsRequest::CheckUndone(_) => self.still_holds()?,
             TopicsRequest::SetAside { run, .. } | TopicsRequest::StageAside { run, .. } => self.own(Some(run)).await?,
         }
         self.node.topics(request).await

@@ -78,7 +78,7 @@ impl Run<'_> {
         let is_linked = self.has_done(TopicTask::Prepare);
         if !is_linked {
             // It may be too late for this, which is reported below.
-            let _ = self.link_again(brokers).await;
+            let _ = self.set_aside_again(brokers).await;
         }
         if self.has_begun(|step| matches!(step, Step::Swap { .. })) {
             let request = TopicsRequest::CheckUndone(self.id().clone());

@@ -130,7 +130,7 @@ impl Run<'_> {
 
     /// Links the segments begun since the topics were set aside: Kafka keeps the files of a deleted topic for a minute.
     /// A node that fails does not keep the others from it.
-    pub(super) async fn link_again(&self, brokers: &Brokers<'_>) -> Result<(), StepError> {
+    pub(super) async fn set_aside_again(&self, brokers: &Brokers<'_>) -> Result<(), StepError> {
         let mut outcomes = vec![];
         for node in brokers.plan.setting_aside() {
             outcomes.push(self.set_aside(&node).await);
@@ -189,12 +189,12 @@ impl Run<'_> {
                 let requested = brokers.create(name, &topic.shape, former).await;
                 if former.is_some() {
                     // The wait may outlast the files. Errors count the second time, when the brokers have closed them.
-                    let _ = self.link_again(brokers).await;
+                    let _ = self.set_aside_again(brokers).await;
                 }
                 requested?;
                 let created = brokers.created(name, &topic.shape, former).await;
                 if former.is_some() {
-                    self.link_again(brokers).await?;
+                    self.set_aside_again(brokers).await?;
                 }
                 id = Some(created?);
             }
