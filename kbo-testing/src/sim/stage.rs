@@ -296,13 +296,7 @@ impl Stage {
                 self.note_void(&node);
                 self.cluster.operator_starts(name);
             }
-            // Not recorded as meddling: kbo can tell, so it has to report the node.
-            FaultKind::OperatorStartsAndStops => {
-                self.was_meddled.store(true, Ordering::Relaxed);
-                self.note_void(&node);
-                self.cluster.operator_starts(name);
-                self.cluster.operator_stops(name);
-            }
+            FaultKind::OperatorStartsAndStops => self.operator_starts_and_stops(&node),
             FaultKind::LinksRefused => self.cluster.with(name, |node| {
                 node.link = LinkProbe::Fails("no links here".to_owned());
             }),
@@ -410,6 +404,14 @@ impl Stage {
             stage.meddle(&node, "its engine has started it");
             stage.cluster.engine_restarts(node.as_str());
         });
+    }
+
+    /// The node does not count as meddled with: kbo can tell what happened, so it has to report it.
+    fn operator_starts_and_stops(&self, node: &NodeName) {
+        self.was_meddled.store(true, Ordering::Relaxed);
+        self.note_void(node);
+        self.cluster.operator_starts(node.as_str());
+        self.cluster.operator_stops(node.as_str());
     }
 
     /// Stopping a stopped container changes nothing.

@@ -117,7 +117,7 @@ fn rows(mutants: &[Mutant], fates: &BTreeMap<usize, Fate>) -> Vec<String> {
         let count = |wanted| of.iter().filter(|fate| **fate == wanted).count();
         (!of.is_empty()).then(|| {
             format!(
-                "| `{part}` | {} | {} | {} | {} | {} |",
+                "| {part} | {} | {} | {} | {} | {} |",
                 of.len(),
                 count(Fate::Killed),
                 count(Fate::Excused),
