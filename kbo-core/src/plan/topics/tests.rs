@@ -51,12 +51,16 @@ fn name(id: i32) -> NodeName {
 
 /// Plans `t` on the brokers 1 to 3. Returns the findings as text.
 fn chosen(then: &Picture, today: &Picture) -> (PlannedTopics, String) {
+    chosen_with(false, then, today)
+}
+
+fn chosen_with(with_groups: bool, then: &Picture, today: &Picture) -> (PlannedTopics, String) {
     let choice = Choice {
         then,
         today,
         archives: BTreeMap::from([("archive".to_owned(), (name(9), true))]),
         brokers: (1..=3).map(|id| (name(id), id)).collect(),
-        with_groups: false,
+        with_groups,
         now: Timestamp::from_second(1_000_000).unwrap(),
     };
     let (plan, findings) = choice.of(&["t".to_owned()]);
@@ -218,4 +222,102 @@ fn the_recovery_from_a_journal_stops_only_what_the_run_had_stopped() {
     });
     let entries: Vec<Entry> = serde_json::from_str(&serde_json::to_string(&entries).unwrap()).unwrap();
     assert_eq!(stops(undo_steps(&entries, &cluster).iter()), ["n3", "n1"]);
+}
+
+#[test]
+fn half_of_the_voters_are_no_quorum_and_three_of_five_are() {
+    assert_eq!(stops(planned(&[Role::Combined; 2], &[1]).0.steps()), ["n2", "n1"]);
+    assert_eq!(stops(planned(&[Role::Combined; 5], &[1, 2]).0.steps()), ["n2", "n1"]);
+}
+
+/// The picture with a group that has committed this offset.
+fn read_to(offset: i64, mut picture: Picture) -> Picture {
+    let committed = Committed {
+        topic: "t".to_owned(),
+        partition: 0,
+        offset,
+        epoch: 5,
+        metadata: String::new(),
+        time: 0,
+    };
+    picture.groups.insert("g".to_owned(), vec![committed]);
+    picture
+}
+
+#[test]
+fn groups_go_back_only_on_request_and_those_that_will_not_fit_are_named() {
+    let then = read_to(50, picture("a", &[&[1]]));
+    for (today, is_named) in [
+        (read_to(100, picture("a", &[&[1]])), false),
+        (read_to(101, picture("a", &[&[1]])), true),
+        (read_to(7, picture("b", &[&[1]])), true),
+        (read_to(7, picture("a", &[&[1], &[1]])), true),
+    ] {
+        let (plan, told) = chosen(&then, &today);
+        assert_eq!(
+            (plan.groups.len(), told.contains("that g committed")),
+            (0, is_named),
+            "{told}"
+        );
+        let (plan, told) = chosen_with(true, &then, &today);
+        assert_eq!((plan.groups["g"][0].offset, told.as_str()), (50, ""));
+    }
+}
+
+#[test]
+fn records_expire_only_beyond_a_retention_that_deletes() {
+    for (key, value, expires) in [
+        ("retention.ms", "999999998", true),
+        ("retention.ms", "999999999", false),
+        ("retention.ms", "-1", false),
+        ("cleanup.policy", "compact", false),
+    ] {
+        let then = changed(|topic| {
+            topic.config.insert(key.to_owned(), value.to_owned());
+            held(topic).replica.segments.push(Segment {
+                latest: Some(1),
+                ..Segment::default()
+            });
+        });
+        let (plan, told) = chosen(&then, &then);
+        assert_eq!(
+            (plan.topics["t"].oldest, told.contains("older than")),
+            (Some(1), expires),
+            "{told}"
+        );
+    }
+}
+
+#[test]
+fn a_topic_is_set_aside_before_it_is_deleted_and_dropped_after_its_replacement_is_verified() {
+    let (_, cluster, prior) = planned(&SEPARATE, &[1]);
+    let (topics, _) = chosen_with(true, &read_to(50, picture("a", &[&[1]])), &picture("b", &[&[2], &[2]]));
+    assert_eq!(topics.names(), ["t"]);
+    assert_eq!(topics.topics["t"].shape.suspended().config["retention.ms"], "-1");
+    let run = RunId::at(Timestamp::UNIX_EPOCH);
+    assert!(
+        !Plan::format(run.clone(), &[], &cluster)
+            .to_string()
+            .contains("partitions")
+    );
+    let text = Plan::restore_topics(run, topics, &cluster, &prior).to_string();
+    let mut rest = text.as_str();
+    for line in [
+        "t is DELETED as it is now (partitions: 2, replicas: 1)",
+        "group g goes back",
+        "stage partitions on n1 from the archive of n9",
+        "check the topics",
+        "set aside the topics to delete on n2",
+        "prepare the topics",
+        "stop n1",
+        "swap the topics' partitions on n1",
+        "start n1",
+        "verify ids and offsets",
+        "the backup's configuration",
+        "commit the groups' offsets",
+        "remove the partitions that were set aside",
+        "remove the work folder on n1",
+    ] {
+        rest = rest.split_once(line).unwrap_or_else(|| panic!("{line}\n{text}")).1;
+    }
 }
