@@ -106,7 +106,7 @@ fn recover(stage: &Stage) -> Result<Ran> {
 
 /// Checks the records in the cluster. They must be unchanged, or those of the backup after a successful restore.
 fn records(stage: &mut Stage, of: Of, seen: &Seen) -> Result<()> {
-    let found = stage.client(&["digest"])?;
+    let found = stage.digest()?;
     let was = std::mem::replace(&mut stage.now, found);
     let (is_old, is_restored) = (stage.now == was, stage.now == stage.backed_up);
     let holds = match (of, seen.ran.code()) {

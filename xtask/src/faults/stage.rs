@@ -83,7 +83,7 @@ impl Stage {
         if self.client(&["list"])?["topics"].get(SINCE).is_some() {
             self.client(&["delete", "--topic", SINCE])?;
         }
-        self.backed_up = self.client(&["digest"])?;
+        self.backed_up = self.digest()?;
         let report = self.kbo.json(&["backup"])?;
         self.backup = crate::e2e::text(&report, "id")?;
         self.now = self.backed_up.clone();
@@ -98,6 +98,15 @@ impl Stage {
         self.client.run(args)
     }
 
+    /// Returns a digest of all records and offsets. The topic that other tests leave to be compacted may change at any time.
+    pub(super) fn digest(&mut self) -> Result<Value> {
+        let mut digest = self.client(&["digest"])?;
+        if let Some(topics) = digest["topics"].as_object_mut() {
+            topics.remove("compacted");
+        }
+        Ok(digest)
+    }
+
     /// Waits until the cluster is whole.
     pub(super) fn wait_ready(&mut self) -> Result<()> {
         let limit = crate::e2e::WHOLE.as_secs().to_string();
@@ -109,7 +118,7 @@ impl Stage {
         if self.now == self.backed_up {
             self.client(&["create", "--topic", SINCE])?;
             self.client(&["produce", "--topic", SINCE, "--size", "2000", "--bytes", "400000"])?;
-            self.now = self.client(&["digest"])?;
+            self.now = self.digest()?;
         }
         Ok(())
     }
