@@ -114,7 +114,7 @@ fn nodes(count: usize) -> ExitCode {
 /// Plays all planted faults, or only those with the given names.
 fn faults(count: u64, names: &[&str]) -> ExitCode {
     let mut all = true;
-    println!("| Planted fault | FailingSeed by seed | As |\n|---|---|---|");
+    println!("| Planted fault | Found by seed | As |\n|---|---|---|");
     let is_wanted = |fault: &&Planted| names.is_empty() || names.contains(&format!("{fault:?}").as_str());
     for fault in Planted::ALL.iter().filter(is_wanted) {
         match search(0..count, Some(*fault), 1, |_| ()).first() {

@@ -202,12 +202,15 @@ async fn a_backup_that_a_check_has_found_damaged_is_listed_so_until_it_is_whole_
     backup(&store, &scene, &one, 1).await.unwrap();
     let packs = backend.list(Kind::Pack).unwrap();
     let largest = packs.iter().max_by_key(|pack| pack.size).unwrap();
+    // This one shares the data of that pack, and has its manifest in another.
+    backup(&store, &scene, &one, 2).await.unwrap();
     let content = backend.read(Kind::Pack, &largest.name).unwrap();
     backend.remove(Kind::Pack, &largest.name).unwrap();
     // A store of its own knows no more than another process would.
     let is_good = async || {
         let listed = store.clone().append_only().list().await.unwrap();
-        listed[0].manifest.is_ok() && listed[0].missing.is_none()
+        assert!(listed[1].manifest.is_ok());
+        listed[1].missing.is_none()
     };
     assert!(is_good().await, "only a check looks at the packs");
     store.clone().append_only().inspect(None, &mut |_, _| true).unwrap();
