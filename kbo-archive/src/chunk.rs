@@ -3,10 +3,13 @@
 //! Replicas of a partition contain the same record batches, but their files differ: segments begin and end elsewhere, old ones
 //! have been deleted, new batches follow. So a chunk always ends with a batch, and the checksum of that batch alone decides
 //! whether it does. Earlier data matters only up to the previous such batch. Files without batches are split into equal pieces.
+//!
+//! The end of a file ends a chunk too. If the segment then grows, that chunk would be stored again as the beginning of a longer one.
+//! So a segment is also cut where the previous backup cut it: at its *hints*.
 
 pub use kbo_core::ports::stream::CutKey;
+use kbo_core::ports::stream::HINTS;
 
-use crate::error::Error;
 use crate::rules::segment_file;
 use crate::segment::{HEADER, extent};
 
@@ -16,24 +19,31 @@ const MEAN: usize = 2 << 20;
 /// Bytes of the longest chunk. restic's own have no more.
 pub(crate) const LONGEST: usize = MEAN * 4;
 
-/// Receives a chunk.
-type Take<'a> = dyn FnMut(&[u8]) -> Result<(), Error> + 'a;
+/// Most bytes that a [`Cutter`] needs to see before it cuts.
+pub(crate) const UNCUT: usize = LONGEST + HEADER;
 
-/// Splits one file, which may arrive in pieces of any size.
-pub struct Cutter {
-    key: CutKey,
-    mean: usize,
-    chunk: Vec<u8>,
-    next: Next,
+/// Whether the file with this path consists of record batches.
+pub fn has_batches(path: &str) -> bool {
+    let name = path.rsplit('/').next().unwrap_or(path);
+    matches!(segment_file(name), Some((_, "log")))
 }
 
-/// What the splitter expects next.
+/// Finds the ends of the chunks of one file.
+pub(crate) struct Cutter {
+    key: CutKey,
+    mean: usize,
+    next: Next,
+    /// Position in the file at which the chunk begins.
+    position: u64,
+    /// The hints that are still ahead, last first.
+    hints: Vec<u32>,
+}
+
+/// What the cutter expects next.
 #[derive(Debug, Clone, Copy)]
 enum Next {
-    /// The header of a batch that begins at this offset of the chunk.
-    Header { at: usize },
-    /// The rest of a batch, which ends at this offset of the chunk.
-    Batch { end: usize, length: usize, crc: u32 },
+    /// A batch that begins at this offset of the chunk.
+    Batch { at: usize },
     /// The rest of a batch that is longer than the largest chunk.
     Long { left: usize },
     /// Data without batches, up to the end of the file.
@@ -41,124 +51,97 @@ enum Next {
 }
 
 impl Cutter {
-    /// Creates a splitter for the file with this path.
-    pub fn new(key: CutKey, path: &str) -> Self {
-        let name = path.rsplit('/').next().unwrap_or(path);
-        Self::with(key, matches!(segment_file(name), Some((_, "log"))), MEAN)
+    /// Creates a cutter for the file with this path.
+    pub(crate) fn new(key: CutKey, path: &str) -> Self {
+        Self::with(key, has_batches(path), MEAN)
     }
 
     fn with(key: CutKey, has_batches: bool, mean: usize) -> Self {
         Self {
             key,
             mean,
-            chunk: vec![],
             next: match has_batches {
-                true => Next::Header { at: 0 },
+                true => Next::Batch { at: 0 },
                 false => Next::Pieces,
             },
+            position: 0,
+            hints: vec![],
         }
     }
 
-    /// Adds bytes, and passes on the chunks that they complete.
-    ///
-    /// # Errors
-    /// Returns the errors of `take`.
-    pub fn feed(&mut self, mut bytes: &[u8], take: &mut Take<'_>) -> Result<(), Error> {
-        while !bytes.is_empty() {
-            let wanted = match self.next {
-                Next::Header { at } => at + HEADER,
-                Next::Batch { end, .. } => end,
-                Next::Long { left } => left.min(self.mean * 2),
-                Next::Pieces => self.mean / 2,
-            };
-            let (now, rest) = bytes.split_at(bytes.len().min(wanted - self.chunk.len()));
-            self.chunk.extend_from_slice(now);
-            bytes = rest;
-            if self.chunk.len() == wanted {
-                self.next = self.decide(take)?;
-            }
-        }
-        Ok(())
+    /// Also cuts at these positions, as long as each is the end of a batch. If one is not, they are of another file.
+    pub(crate) fn hinted(self, mut hints: Vec<u32>) -> Self {
+        hints.truncate(HINTS);
+        hints.reverse();
+        Self { hints, ..self }
     }
 
-    /// Ends the file.
-    ///
-    /// # Errors
-    /// Returns the errors of `take`.
-    pub fn finish(mut self, take: &mut Take<'_>) -> Result<(), Error> {
-        if let Next::Header { at } = self.next
-            && self.chunk.len() > self.mean * 4
-        {
-            self.cut(at, take)?;
+    /// The length of the chunk with which `uncut` begins, once that is known. `uncut` is all that has been read since the last cut, and
+    /// `is_all` says that the file ends with it.
+    pub(crate) fn cut(&mut self, uncut: &[u8], is_all: bool) -> Option<usize> {
+        let length = match (self.decided(uncut), self.next) {
+            (Some(length), _) => length,
+            (None, _) if !is_all || uncut.is_empty() => return None,
+            (None, Next::Batch { at }) if uncut.len() > self.mean * 4 => at,
+            (None, _) => uncut.len(),
+        };
+        if let Next::Batch { at } = &mut self.next {
+            *at = 0;
         }
-        match self.chunk.len() {
-            0 => Ok(()),
-            all => self.cut(all, take),
-        }
+        self.position += length as u64;
+        // This also passes those between the pieces of a long batch.
+        self.hints.pop_if(|hint| u64::from(*hint) == self.position);
+        Some(length)
     }
 
-    /// Handles what was expected, now that it is complete.
-    fn decide(&mut self, take: &mut Take<'_>) -> Result<Next, Error> {
-        let all = self.chunk.len();
-        match self.next {
-            Next::Header { at } => self.begin(at, take),
-            Next::Batch { length, crc, .. } => {
-                let least = self.mean / 4;
-                // Depends on bytes rather than batches, so that small and large batches give chunks of similar size.
-                let chance = ((length as u64) << 32) / (self.mean - least) as u64;
-                if all >= least && mix(self.key.number() ^ u64::from(crc)) >> 32 < chance {
-                    self.cut(all, take)?;
-                }
-                Ok(Next::Header { at: self.chunk.len() })
-            }
-            Next::Long { left } => {
-                self.cut(all, take)?;
-                Ok(match left - all {
-                    0 => Next::Header { at: 0 },
-                    left => Next::Long { left },
-                })
-            }
-            Next::Pieces => self.cut(all, take).map(|()| Next::Pieces),
-        }
-    }
-
-    /// Handles the beginning of a batch, or of data that should be one.
-    fn begin(&mut self, at: usize, take: &mut Take<'_>) -> Result<Next, Error> {
+    /// The length of the chunk, if the content ends it.
+    fn decided(&mut self, uncut: &[u8]) -> Option<usize> {
         // restic has the same limit for chunks.
         let most = self.mean * 4;
-        let mut header = [0; HEADER];
-        header.copy_from_slice(&self.chunk[at..]);
-        let Some((length, crc)) = extent(&header) else {
-            self.cut(at, take)?;
-            return Ok(Next::Pieces);
-        };
-        if length > most {
-            self.cut(at, take)?;
-            return Ok(Next::Long { left: length });
-        }
-        let at = match at + length > most {
-            true => self.cut(at, take).map(|()| 0)?,
-            false => at,
-        };
-        let end = at + length;
-        // A batch without records consists of its header alone.
-        let next = Next::Batch { end, length, crc };
-        match end == self.chunk.len() {
-            true => {
-                self.next = next;
-                self.decide(take)
+        loop {
+            let at = match self.next {
+                Next::Batch { at } => at,
+                Next::Pieces => return Some(self.mean / 2).filter(|piece| *piece <= uncut.len()),
+                Next::Long { left } => {
+                    let piece = Some(left.min(self.mean * 2)).filter(|piece| *piece <= uncut.len())?;
+                    self.next = match left - piece {
+                        0 => Next::Batch { at: 0 },
+                        left => Next::Long { left },
+                    };
+                    return Some(piece);
+                }
+            };
+            match extent(uncut.get(at..)?.first_chunk()?) {
+                Some((length, crc)) if at + length <= most => {
+                    let end = Some(at + length).filter(|end| *end <= uncut.len())?;
+                    self.next = Next::Batch { at: end };
+                    if self.is_hinted(end) || end >= self.mean / 4 && self.is_drawn(length, crc) {
+                        return Some(end);
+                    }
+                }
+                // What does not fit, or is no batch, begins a chunk.
+                _ if at > 0 => return Some(at),
+                Some((length, _)) => self.next = Next::Long { left: length },
+                None => self.next = Next::Pieces,
             }
-            false => Ok(next),
         }
     }
 
-    /// Passes on the first bytes as a chunk.
-    fn cut(&mut self, at: usize, take: &mut Take<'_>) -> Result<(), Error> {
-        if at > 0 {
-            take(&self.chunk[..at])?;
-            self.chunk.drain(..at);
+    /// Whether a hint names this end of a batch.
+    fn is_hinted(&mut self, end: usize) -> bool {
+        let position = self.position + end as u64;
+        let hint = self.hints.last().map(|hint| u64::from(*hint));
+        if hint.is_some_and(|hint| hint < position) {
+            self.hints.clear();
         }
-        Ok(())
+        hint == Some(position)
+    }
+
+    /// Whether the checksum of a batch makes it the last of a chunk.
+    fn is_drawn(&self, length: usize, crc: u32) -> bool {
+        // Depends on bytes rather than batches, so that small and large batches give chunks of similar size.
+        let chance = ((length as u64) << 32) / (self.mean - self.mean / 4) as u64;
+        mix(self.key.number() ^ u64::from(crc)) >> 32 < chance
     }
 }
 
@@ -183,17 +166,32 @@ mod tests {
     const SMALL: usize = 4096;
 
     fn cut(file: &[u8], portion: usize) -> Vec<Vec<u8>> {
-        let mut cutter = Cutter::with(CutKey::of("a"), true, SMALL);
-        let mut chunks = vec![];
-        let mut take = |chunk: &[u8]| {
-            chunks.push(chunk.to_vec());
-            Ok(())
-        };
-        for bytes in file.chunks(portion) {
-            cutter.feed(bytes, &mut take).unwrap();
+        cut_by(Cutter::with(CutKey::of("a"), true, SMALL), file, portion)
+    }
+
+    fn cut_by(mut cutter: Cutter, file: &[u8], portion: usize) -> Vec<Vec<u8>> {
+        let (mut chunks, mut from, mut read) = (vec![], 0, 0_usize);
+        while read < file.len() {
+            read = read.saturating_add(portion).min(file.len());
+            while let Some(length) = cutter.cut(&file[from..read], read == file.len()) {
+                chunks.push(file[from..from + length].to_vec());
+                from += length;
+            }
+            assert!(read - from <= cutter.mean * 4 + HEADER);
         }
-        cutter.finish(&mut take).unwrap();
         chunks
+    }
+
+    fn hinted(file: &[u8], hints: Vec<u32>) -> Vec<Vec<u8>> {
+        cut_by(Cutter::with(CutKey::of("a"), true, SMALL).hinted(hints), file, 1000)
+    }
+
+    fn ends(parts: &[Vec<u8>]) -> Vec<u32> {
+        let end = |end: &mut u32, part: &Vec<u8>| {
+            *end += u32::try_from(part.len()).unwrap();
+            Some(*end)
+        };
+        parts.iter().scan(0, end).collect()
     }
 
     /// Batches with different content.
@@ -248,6 +246,33 @@ mod tests {
             prop_assert!(new_in(&tail, &whole) <= NEIGHBOURS);
             prop_assert!(new_in(&head, &whole) <= 1);
         }
+
+        #[test]
+        fn a_segment_that_grows_keeps_all_its_chunks(
+            lengths in vec(prop_oneof![30 => 0_usize..900, 2 => 9000_usize..16_000, 1 => Just(SMALL * 9)], 1..200),
+            growth in 1_usize..40,
+        ) {
+            let batches = batches(&lengths);
+            let mut before: Vec<Vec<u8>> = vec![];
+            for count in (1..=batches.len()).step_by(growth) {
+                let chunks = hinted(&batches[..count].concat(), ends(&before));
+                prop_assert!(chunks.starts_with(&before));
+                before = chunks;
+            }
+        }
+
+        #[test]
+        fn whatever_the_hints_chunks_end_with_batches_and_join_to_the_file(
+            lengths in vec(0_usize..900, 1..100),
+            right in 0_usize..100,
+            wrong in vec(prop_oneof![0_u32..50_000, any::<u32>()], 0..20),
+        ) {
+            let batches = batches(&lengths);
+            let (file, of_batches) = (batches.concat(), ends(&batches));
+            let chunks = hinted(&file, of_batches.iter().copied().take(right).chain(wrong).collect());
+            prop_assert!(chunks.concat() == file && chunks.iter().all(|chunk| !chunk.is_empty()));
+            prop_assert!(ends(&chunks).iter().all(|end| of_batches.contains(end)));
+        }
     }
 
     #[test]
@@ -275,14 +300,17 @@ mod tests {
 
     #[test]
     fn files_without_batches_are_cut_into_pieces() {
-        let mut cutter = Cutter::new(CutKey::of("a"), "orders-0/00000000000000000000.index");
-        let mut lengths = vec![];
-        let mut take = |chunk: &[u8]| {
-            lengths.push(chunk.len());
-            Ok(())
-        };
-        cutter.feed(&vec![0; (5 << 20) / 2], &mut take).unwrap();
-        cutter.finish(&mut take).unwrap();
-        assert_eq!(lengths, [1 << 20, 1 << 20, 1 << 19]);
+        let cutter = Cutter::new(CutKey::of("a"), "orders-0/00000000000000000000.index");
+        let chunks = cut_by(cutter, &vec![0; (5 << 20) / 2], usize::MAX);
+        assert_eq!(ends(&chunks), [1 << 20, 2 << 20, 5 << 19]);
+    }
+
+    #[test]
+    fn hints_are_dropped_after_a_wrong_one_and_beyond_their_limit() {
+        let batches = batches(&vec![10; 2 * HINTS]);
+        let (file, every) = (batches.concat(), ends(&batches));
+        assert!(hinted(&file, [&[1], &every[..]].concat()) == cut(&file, 1000));
+        let count = hinted(&file, every).len();
+        assert!((HINTS..HINTS + 200).contains(&count), "{count}");
     }
 }

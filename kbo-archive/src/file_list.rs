@@ -29,6 +29,22 @@ pub(crate) fn head(length: u32) -> [u8; HEAD] {
     head
 }
 
+/// The list of these files, and the bytes with which it ends an archive.
+pub(crate) fn of(files: &[FileRecord]) -> io::Result<(FileList, Vec<u8>)> {
+    let mut lines = BufWriter::new(zstd::Encoder::new(vec![], 1)?);
+    for file in files {
+        serde_json::to_writer(&mut lines, file)?;
+        lines.write_all(b"\n")?;
+    }
+    let compressed = lines.into_inner().map_err(io::IntoInnerError::into_error)?.finish()?;
+    let length = u32::try_from(compressed.len()).map_err(io::Error::other)?;
+    let list = FileList {
+        size: u64::from(length),
+        sha256: Sha256(sha2::Sha256::digest(&compressed).into()),
+    };
+    Ok((list, [&head(length)[..], &compressed].concat()))
+}
+
 /// A path and a link target may each be several thousand bytes long.
 const LONGEST_LINE: u64 = 64 << 10;
 
@@ -83,8 +99,12 @@ impl Growing {
         Ok(())
     }
 
-    /// Appends the whole list to its archive.
-    pub(crate) fn append_to(self, archive: &mut dyn Write) -> Result<FileList, Error> {
+    /// Appends the whole list to its archive, in which `begin` announces its length.
+    pub(crate) fn append_to<W: Write>(
+        self,
+        archive: &mut W,
+        begin: impl FnOnce(&mut W, u32) -> io::Result<()>,
+    ) -> Result<FileList, Error> {
         let path = &self.path;
         let buffered = self.compressed.finish().at("write", path)?;
         let mut file = buffered
@@ -101,7 +121,7 @@ impl Growing {
         };
         file.rewind().at("read", path)?;
         let failed = |source| Error::Stream { doing: "write", source };
-        archive.write_all(&head(length)).map_err(failed)?;
+        begin(archive, length).map_err(failed)?;
         let mut hasher = sha2::Sha256::new();
         let mut buffer = vec![0; BUFFER];
         loop {
@@ -222,7 +242,9 @@ mod tests {
         (0..count).for_each(|number| growing.add(&record(number)).unwrap());
         let mut file = zstd::encode_all(&b"content"[..], 1).unwrap();
         let entries = growing.entries;
-        let list = growing.append_to(&mut file).unwrap();
+        let list = growing
+            .append_to(&mut file, |file, length| file.write_all(&head(length)))
+            .unwrap();
         let record = ArchiveRecord {
             name: "n.data.tar.zst".to_owned(),
             node: "n".parse().unwrap(),

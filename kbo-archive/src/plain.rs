@@ -6,10 +6,16 @@
 use std::io::{self, Read, Write};
 
 /// Size of a block in bytes. Only the last one may be shorter.
-const BLOCK: usize = 128 << 10;
+pub(crate) const BLOCK: usize = 128 << 10;
 
 /// Magic number, no flags, a window of 128 KiB (RFC 8878, 3.1.1).
 pub(crate) const HEAD: [u8; 6] = [0x28, 0xB5, 0x2F, 0xFD, 0x00, 0x38];
+
+/// The header of a block: the flag of the last one, its type (two bits, 0 for raw) and its size.
+pub(crate) fn header(length: usize, is_last: bool) -> [u8; 3] {
+    let [a, b, c, ..] = (length << 3 | usize::from(is_last)).to_le_bytes();
+    [a, b, c]
+}
 
 /// Writes one frame.
 pub(crate) struct Encoder<W: Write> {
@@ -27,9 +33,7 @@ impl<W: Write> Encoder<W> {
     }
 
     fn pass(&mut self, is_last: bool) -> io::Result<()> {
-        // The flag of the last block, its type (two bits, 0 for raw) and its size.
-        let header = u32::try_from(self.block.len() << 3).map_err(io::Error::other)? | u32::from(is_last);
-        self.out.write_all(&header.to_le_bytes()[..3])?;
+        self.out.write_all(&header(self.block.len(), is_last))?;
         self.out.write_all(&self.block)?;
         self.block.clear();
         Ok(())

@@ -5,14 +5,15 @@
 mod checker;
 
 use std::fmt;
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 
 use kbo_core::manifest::{ArchiveRecord, FileRecord, Sha256};
 use sha2::Digest;
 
 use self::checker::Checker;
+use crate::chunked::{self, MAGIC};
 use crate::error::Error;
-use crate::pipe::{Drain, Filler, pipe};
+use crate::pipe::{Drain, Feed, Filler, pipe};
 use crate::tarfmt::{self, HeaderError, Item};
 
 /// Refuse frames that need a window larger than 2^n bytes to decompress. zstd level 19 uses 23.
@@ -71,7 +72,8 @@ pub(crate) fn verify_archive_with(
     progress: &dyn Fn(u64),
     cancel: &dyn Fn() -> bool,
 ) -> Result<Vec<Finding>, Error> {
-    let (checked, size, sha256) = decompressed(source, Damage::ReadOn, progress, cancel, |drain| {
+    let fill = |filler| decompress(source, Damage::ReadOn, &filler, progress, cancel);
+    let (checked, size, sha256) = piped(fill, |drain| {
         let mut checker = Checker::new(drain, archive, entries, handler)?;
         checker.run().map(|()| checker.into_findings())
     })?;
@@ -117,9 +119,37 @@ pub(crate) fn unpack(
     progress: &dyn Fn(u64),
     cancel: &dyn Fn() -> bool,
 ) -> Result<(), Error> {
-    let ((), _, sha256) = decompressed(source, Damage::Ends, progress, cancel, |drain| {
-        hand_over(&mut tarfmt::Reader::new(drain), handler)
-    })?;
+    unpack_by(wanted, handler, |filler| {
+        decompress(source, Damage::Ends, &filler, progress, cancel)
+    })
+}
+
+/// Like [`unpack`], for an archive as a node receives it: whole, or in chunks.
+pub(crate) fn unpack_received(
+    wanted: Sha256,
+    handler: &mut dyn Handler,
+    source: &mut dyn Read,
+    progress: &dyn Fn(u64),
+    cancel: &dyn Fn() -> bool,
+) -> Result<(), Error> {
+    let mut head = Vec::with_capacity(MAGIC.len());
+    let mut first = (&mut *source).take(MAGIC.len() as u64);
+    first.read_to_end(&mut head).map_err(Error::unread)?;
+    if head != MAGIC {
+        return unpack(wanted, handler, &mut head.as_slice().chain(source), progress, cancel);
+    }
+    unpack_by(wanted, handler, |filler| {
+        let mut tar = Feed::new(filler);
+        match chunked::join(source, &mut tar, progress, cancel) {
+            Ok(sum) => Ok(tar.flush().ok().map(|()| sum)),
+            Err(Error::Stream { doing: "write", .. }) => Ok(None),
+            Err(error) => Err(error),
+        }
+    })
+}
+
+fn unpack_by(wanted: Sha256, handler: &mut dyn Handler, fill: impl FnOnce(Filler) -> Filled) -> Result<(), Error> {
+    let ((), _, sha256) = piped(fill, |drain| hand_over(&mut tarfmt::Reader::new(drain), handler))?;
     match sha256 == wanted {
         true => Ok(()),
         false => Err(Error::Damaged(format!(
@@ -195,26 +225,25 @@ enum Damage {
     Ends,
 }
 
-/// Decompresses the source to its end and feeds it to `take`, which runs on a thread of its own. Returns the result of
-/// `take`, and the size and hash of the source.
-fn decompressed<T: Send>(
-    source: &mut dyn Read,
-    damage: Damage,
-    progress: &dyn Fn(u64),
-    cancel: &dyn Fn() -> bool,
+/// The size and hash of an archive whose tar has gone into a pipe, or `None` if the other end of the pipe is gone.
+type Filled = Result<Option<(u64, Sha256)>, Error>;
+
+/// Feeds the tar of an archive to `take`, which runs on a thread of its own. Returns the result of `take`, and the size and hash of
+/// the archive.
+fn piped<T: Send>(
+    fill: impl FnOnce(Filler) -> Filled,
     take: impl FnOnce(Drain) -> Result<T, Error> + Send,
 ) -> Result<(T, u64, Sha256), Error> {
     let (filler, drain) = pipe();
     let (unpacked, taken) = std::thread::scope(|scope| {
         let taker = scope.spawn(move || take(drain));
-        let unpacked = decompress(source, damage, &filler, progress, cancel);
-        drop(filler);
+        let unpacked = fill(filler);
         (
             unpacked,
             taker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
         )
     });
-    // If the source failed or was interrupted, that is the cause, whatever `take` reports. If `take` failed, `decompress`
+    // If the source failed or was interrupted, that is the cause, whatever `take` reports. If `take` failed, `fill`
     // found the pipe closed and returned `Ok(None)`.
     match (unpacked, taken) {
         (Ok(Some((size, sha256))), taken) => Ok((taken?, size, sha256)),
@@ -223,15 +252,14 @@ fn decompressed<T: Send>(
     }
 }
 
-/// Decompresses the source into the pipe. Returns the size and hash of the source, or `None` if the other end of the pipe
-/// is gone.
+/// Decompresses the source into the pipe.
 fn decompress(
     source: &mut dyn Read,
     damage: Damage,
     filler: &Filler,
     progress: &dyn Fn(u64),
     cancel: &dyn Fn() -> bool,
-) -> Result<Option<(u64, Sha256)>, Error> {
+) -> Filled {
     let hashing = Hashing {
         source,
         hasher: sha2::Sha256::new(),

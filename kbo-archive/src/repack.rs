@@ -122,6 +122,7 @@ fn split(drain: Drain, key: CutKey, parts: &mut dyn Parts) -> Result<(), Error> 
     };
     let mut tar = Reader::new(drain);
     let mut last = String::new();
+    let mut uncut = vec![];
     loop {
         let item = match tar.header() {
             Ok(Some(item)) => item,
@@ -137,12 +138,15 @@ fn split(drain: Drain, key: CutKey, parts: &mut dyn Parts) -> Result<(), Error> 
         let mut left = item.size();
         while left > 0 {
             let bytes = tar.content(left).map_err(|error| damaged(&item.path, &error))?;
-            cutter.feed(bytes, &mut |chunk| parts.chunk(chunk))?;
+            uncut.extend_from_slice(bytes);
             let count = bytes.len();
             tar.consume(count);
             left -= count as u64;
+            while let Some(length) = cutter.cut(&uncut, left == 0) {
+                parts.chunk(&uncut[..length])?;
+                uncut.drain(..length);
+            }
         }
-        cutter.finish(&mut |chunk| parts.chunk(chunk))?;
         let mut left = padding(item.size());
         while left > 0 {
             let bytes = tar.content(left as u64).map_err(|error| damaged(&item.path, &error))?;
@@ -231,7 +235,7 @@ impl<W: Write> Assembler<W> {
 /// Rewrites an archive with other compression settings. Its content and file list stay the same.
 ///
 /// # Errors
-/// Returns the errors of source and output, and [`Error::State`] for an archive of kbo 0.1.0, which has no file list.
+/// Returns the errors of source and output.
 pub fn recode(
     archive: &ArchiveRecord,
     source: &mut dyn Read,
@@ -239,10 +243,9 @@ pub fn recode(
     out: &mut dyn Write,
 ) -> Result<(), Error> {
     let unwritten = |source| Error::Stream { doing: "write", source };
-    let listed = archive.list.map(|list| list.size + file_list::HEAD as u64);
-    let Some(content) = listed.and_then(|listed| archive.size.checked_sub(listed)) else {
-        return Err(Error::state(format!("{} has no list of its files", archive.name)));
-    };
+    // An archive of kbo 0.1.0 has no list.
+    let listed = archive.list.map_or(0, |list| list.size + file_list::HEAD as u64);
+    let content = archive.size.saturating_sub(listed);
     let mut encoder = Encoder::new(&mut *out, options).map_err(unwritten)?;
     let mut decoder = zstd::Decoder::new((&mut *source).take(content)).map_err(Error::unread)?;
     let mut buffer = vec![0; PIECE];

@@ -15,7 +15,6 @@ use rustix::fs::{AtFlags, Gid, Mode, OFlags, Timespec, Timestamps, Uid};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
-use crate::chunked;
 use crate::contents::Set;
 use crate::copy;
 use crate::error::{At, Error};
@@ -102,7 +101,7 @@ impl Staged {
 }
 
 /// Unpacks an archive into the run's work folders beside `dirs`, the directories of the node's dataset, and verifies it
-/// by its hash. The archive may arrive whole or in chunks ([`chunked`]). It does not touch the live directories. An earlier
+/// by its hash. The archive may arrive whole or in chunks ([`crate::chunked`]). It does not touch the live directories. An earlier
 /// staging of the same run is replaced.
 ///
 /// If the backup lacks a configuration directory, a copy of the live one is staged. So a restore always replaces, keeps
@@ -278,8 +277,7 @@ fn stage_all(
         current: None,
         report: StageReport { files: 0, bytes: 0 },
     };
-    let mut whole = chunked::joined(source).map_err(Error::unread)?;
-    reader::unpack(request.sha256, &mut unpacker, &mut whole, progress, cancel)?;
+    reader::unpack_received(request.sha256, &mut unpacker, source, progress, cancel)?;
 
     // Everything is unpacked and verified. Links come last, so that nothing can be written through one. Directory times
     // are set after everything that changes them.

@@ -11,13 +11,14 @@ use std::io::{self, Write};
 use kbo_core::ids::RunId;
 use kbo_core::manifest::{DirRecord, Sha256};
 use kbo_core::ports::node::ArchiveReport;
+use kbo_core::topics::Metadata;
 use sha2::Digest;
 use zstd::stream::raw::{self, CParameter};
 
-use self::packer::{Packer, Source};
+use self::packer::{PackSummary, Packer, Source};
 use self::tar::Tar;
 use crate::error::Error;
-use crate::file_list::Growing;
+use crate::file_list::{self, Growing};
 use crate::pipe::pipe;
 use crate::plain;
 use crate::records;
@@ -27,9 +28,9 @@ use crate::snapshot::metadata_in;
 use crate::tarfmt::Item;
 use crate::work::{DirSpec, Place};
 
-/// What carries the entries of a snapshot away, one after the other: a tar is its first form. At the other end a
+/// What carries the entries of a snapshot away, one after the other: as a tar, or in chunks. At the other end a
 /// [`Handler`](crate::reader::Handler) takes them.
-trait Carrier {
+pub(crate) trait Carrier {
     /// An entry begins. Of a file as many bytes follow as it says.
     fn begin(&mut self, item: &Item) -> Result<(), Error>;
 
@@ -39,8 +40,8 @@ trait Carrier {
     /// So many bytes have been put into the room; gives them back.
     fn fill(&mut self, count: usize) -> &[u8];
 
-    /// The entry is whole.
-    fn end(&mut self, item: &Item) -> Result<(), Error>;
+    /// The entry is whole. Returns the SHA-256 of its bytes.
+    fn end(&mut self, item: &Item) -> Result<Sha256, Error>;
 
     /// No more entries come, because they are all there or because reading has failed.
     fn finish(&mut self, is_whole: bool) -> Result<(), Error>;
@@ -114,31 +115,10 @@ pub fn write(
     progress: &dyn Fn(u64),
     cancel: &dyn Fn() -> bool,
 ) -> Result<ArchiveReport, Error> {
-    let metadata = metadata_in(run, dirs);
-    let mut sources = Vec::new();
-    for (position, spec) in dirs.iter().enumerate() {
-        let layout = Layout::new(&Place::of(spec)?.folder(run));
-        let (head, entries) = index::read(&layout)?;
-        let prefix = records::prefix(position, dirs.len());
-        sources.push(Source {
-            dir: DirRecord {
-                path: head.label,
-                prefix,
-                name: spec.name.clone(),
-            },
-            layout,
-            entries,
-        });
-    }
-    let dirs = sources.iter().map(|source| source.dir.clone()).collect();
-    let Some(first) = sources.first() else {
-        return Err(Error::state("no directory is configured for this dataset"));
-    };
-    let list = Growing::new(&first.layout.folder)?;
-
+    let snapshots = Snapshots::open(run, dirs)?;
     let (filler, mut drain) = pipe();
     let (packed, read) = std::thread::scope(|scope| {
-        let reader = scope.spawn(move || Packer::new(Tar::new(filler), list).run(sources, metadata));
+        let reader = scope.spawn(move || snapshots.pack(&mut Tar::new(filler)));
         let packed = compress(&mut drain, options, sink, progress, cancel);
         // Dropping this end stops the reader too.
         drop(drain);
@@ -148,29 +128,67 @@ pub fn write(
         )
     });
     // If the reader failed, that is the cause. A closed pipe on its side is only a consequence.
-    let (read, mut archive) = match (read, packed) {
+    let (read, archive) = match (read, packed) {
         (Ok(read), packed) => (read, packed?),
         (Err(Error::Interrupted), packed) => return Err(packed.err().unwrap_or(Error::Interrupted)),
         (Err(error), _) => return Err(error),
     };
-    let entries = read.list.entries;
-    let list = read.list.append_to(&mut archive)?;
-    let (size, sha256) = archive.finish().map_err(failed_to_write)?;
-    Ok(ArchiveReport {
-        size,
-        sha256,
-        raw_size: read.raw_size,
-        dirs,
-        dir_sizes: read.dir_sizes,
-        entries,
-        list,
-        damage: read.damage.into_all(),
-        caveats: Vec::new(),
-        holders: None,
-    })
+    let begin = |archive: &mut Hashing<'_>, length| archive.write_all(&file_list::head(length));
+    read.report(archive, begin, Hashing::finish)
 }
 
-fn failed_to_write(source: io::Error) -> Error {
+/// The snapshots of a dataset, ready to be read.
+pub(crate) struct Snapshots {
+    sources: Vec<Source>,
+    metadata: Option<Metadata>,
+    list: Growing,
+}
+
+impl Snapshots {
+    pub(crate) fn open(run: &RunId, dirs: &[DirSpec]) -> Result<Self, Error> {
+        let metadata = metadata_in(run, dirs);
+        let sources = sources(run, dirs)?;
+        let Some(first) = sources.first() else {
+            return Err(Error::state("no directory is configured for this dataset"));
+        };
+        let list = Growing::new(&first.layout.folder)?;
+        Ok(Self {
+            sources,
+            metadata,
+            list,
+        })
+    }
+
+    /// Reads all their entries into a carrier.
+    pub(crate) fn pack(self, carrier: &mut impl Carrier) -> Result<PackSummary, Error> {
+        Packer::new(carrier, self.list).run(self.sources, self.metadata)
+    }
+}
+
+/// The paths of the files with content that [`Snapshots::pack`] reads, in its order. They end early if a snapshot is damaged.
+pub(crate) fn files(run: &RunId, dirs: &[DirSpec]) -> Result<impl Iterator<Item = String> + use<>, Error> {
+    let files = |Source { dir, entries, .. }| {
+        let filled = entries.map_while(Result::ok).filter(|entry| entry.len() > 0);
+        filled.map(move |entry| records::archive_path(&dir.prefix, &entry.path))
+    };
+    Ok(sources(run, dirs)?.into_iter().flat_map(files))
+}
+
+fn sources(run: &RunId, dirs: &[DirSpec]) -> Result<Vec<Source>, Error> {
+    let source = |(position, spec): (usize, &DirSpec)| {
+        let layout = Layout::new(&Place::of(spec)?.folder(run));
+        let (head, entries) = index::read(&layout)?;
+        let dir = DirRecord {
+            path: head.label,
+            prefix: records::prefix(position, dirs.len()),
+            name: spec.name.clone(),
+        };
+        Ok(Source { dir, layout, entries })
+    };
+    dirs.iter().enumerate().map(source).collect()
+}
+
+pub(crate) fn failed_to_write(source: io::Error) -> Error {
     Error::Stream { doing: "write", source }
 }
 

@@ -22,7 +22,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use crate::answer::Answer;
-use crate::args::{Command, Global};
+use crate::args::{Command, Global, RepositoryAction};
 use crate::progress::Progress;
 use crate::{interrupt, output, terminal};
 use kbo::{Error, Outcome};
@@ -42,7 +42,8 @@ const LOOK: Duration = Duration::from_secs(1);
 /// Whether a command has to run in a separate process and does not yet.
 pub(crate) fn concerns(command: &Command) -> bool {
     let is_long = match command {
-        Command::Verify(_) | Command::Export(_) | Command::Import(_) | Command::Repository(_) => true,
+        Command::Verify(_) | Command::Export(_) | Command::Import(_) => true,
+        Command::Repository(args) => !matches!(args.action, RepositoryAction::Copy(_)),
         Command::Topics(_) | Command::Cat(_) => true,
         // Passphrases of SSH keys are asked for at the terminal, which only this process has.
         Command::Diff(args) => !args.is_live(),

@@ -10,11 +10,10 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 
-use crate::manifest::Sha256;
 use crate::ports::clock::Clock;
 use crate::ports::decorator::{Ask, Asked, Decorator};
 use crate::ports::node::*;
-use crate::ports::stream::{ByteSink, ByteSource, CutKey, StreamError};
+use crate::ports::stream::{ByteSink, ByteSource, CutKey, Query, Response, StreamError};
 
 /// Facts include a look at every file of the directories. Nothing is stopped meanwhile.
 const FACTS: Duration = Duration::from_secs(1800);
@@ -257,11 +256,11 @@ impl<'s> ByteSink for Counted<'_, '_, dyn ByteSink + 's> {
         self.stream.cut()
     }
 
-    async fn offer(&mut self, chunks: &[Sha256]) -> Result<Vec<bool>, StreamError> {
+    async fn ask(&mut self, query: Query) -> Result<Response, StreamError> {
         self.leaves();
-        let wanted = self.stream.offer(chunks).await;
+        let response = self.stream.ask(query).await;
         self.is_back();
-        wanted
+        response
     }
 }
 

@@ -126,7 +126,7 @@ impl Receiver for Importing {
         if manifest.format < FORMAT {
             return Err(StoreError::Unsupported {
                 path: format!("backup {}", manifest.id),
-                why: "kbo 0.1.0 made it, and its archives do not list their files; import it with --to store"
+                why: "kbo 0.1.0 made it, and its archives do not list their files; import it with --to store, then `kbo copy` it"
                     .to_owned(),
             });
         }

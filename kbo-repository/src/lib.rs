@@ -20,6 +20,7 @@ mod crypto;
 mod dataset;
 mod error;
 mod format;
+mod hints;
 mod import;
 mod index;
 mod init;

@@ -10,12 +10,13 @@ use kbo_archive::chunked::{MAGIC, Record, Records};
 use kbo_archive::repack::{HEAD, Parts, take_apart};
 use kbo_core::manifest::Sha256;
 use kbo_core::ports::store::{ArchiveWriter, StoreError, Stored};
-use kbo_core::ports::stream::{ByteSink, ByteSource, CutKey, StreamError};
+use kbo_core::ports::stream::{ByteSink, ByteSource, CutKey, Query, Response, StreamError};
 use sha2::Digest;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::dataset::{Chunks, Saved, Saving, passed};
 use crate::error::Error;
+use crate::hints::Hints;
 use crate::saver::Saver;
 
 /// Size of the pieces passed to and from the thread, in bytes.
@@ -43,6 +44,7 @@ pub(crate) type Arrived = (Stored, Kept);
 pub(crate) struct Incoming {
     name: Arc<str>,
     saver: Arc<Saver>,
+    hints: Arc<Hints>,
     /// `None` marks the end. If the channel closes without it, the archive was abandoned.
     pieces: mpsc::Sender<Option<Bytes>>,
     outcome: Option<oneshot::Receiver<Result<Arrived, StoreError>>>,
@@ -54,6 +56,7 @@ impl Incoming {
     pub(crate) fn start(
         name: &str,
         saver: Arc<Saver>,
+        hints: Hints,
         finished: impl FnOnce(Arrived) + Send + Sync + 'static,
     ) -> Result<Self, StoreError> {
         let (pieces, arriving) = mpsc::channel(DEPTH);
@@ -74,6 +77,7 @@ impl Incoming {
         Ok(Self {
             name,
             saver,
+            hints: Arc::new(hints),
             pieces,
             outcome: Some(outcome),
             finished: Box::new(finished),
@@ -130,8 +134,15 @@ impl ByteSink for Incoming {
         Some(self.saver.repository.cut_key())
     }
 
-    async fn offer(&mut self, chunks: &[Sha256]) -> Result<Vec<bool>, StreamError> {
-        Ok(self.saver.offered(&self.name, chunks))
+    async fn ask(&mut self, query: Query) -> Result<Response, StreamError> {
+        Ok(match query {
+            Query::Offer(chunks) => Response::Wanted(self.saver.offered(&self.name, &chunks)),
+            Query::Hints(files) => {
+                let hints = Arc::clone(&self.hints);
+                let found = tokio::task::spawn_blocking(move || hints.of(&files));
+                Response::Hints(found.await.unwrap_or_default())
+            }
+        })
     }
 }
 

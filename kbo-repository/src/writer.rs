@@ -13,6 +13,7 @@ use kbo_core::ports::store::{ArchiveWriter, BackupWriter, Pin, StoreError, Store
 use crate::backups::{self, compose};
 use crate::check::{self, Lost};
 use crate::format::Snapshot;
+use crate::hints::{Hints, Parent};
 use crate::locks::{self, Claim, Guard};
 use crate::repository::Repository;
 use crate::saver::Saver;
@@ -26,6 +27,7 @@ pub(crate) struct Writer {
 
 struct Shared {
     saver: Arc<Saver>,
+    parent: Arc<Parent>,
     cluster: ClusterName,
     id: BackupId,
     kind: BackupKind,
@@ -88,6 +90,7 @@ impl Writer {
         Ok(Self {
             shared: Arc::new(Shared {
                 saver: Arc::new(Saver::new(Arc::clone(repository), lost)),
+                parent: Arc::new(Parent::new(Arc::clone(repository), cluster.clone())),
                 cluster: cluster.clone(),
                 id: id.clone(),
                 kind,
@@ -233,7 +236,11 @@ impl BackupWriter for Writer {
         }
         let (backup, name) = (Arc::clone(shared), archive.to_owned());
         let finished = move |arrived| drop(backup.state().archives.insert(name, Some(arrived)));
-        Ok(Box::new(Incoming::start(archive, Arc::clone(&shared.saver), finished)?))
+        let (saver, hints) = (
+            Arc::clone(&shared.saver),
+            Hints::new(Arc::clone(&shared.parent), archive),
+        );
+        Ok(Box::new(Incoming::start(archive, saver, hints, finished)?))
     }
 
     async fn commit(&self, manifest: &Manifest) -> Result<(), StoreError> {

@@ -6,10 +6,9 @@ use async_trait::async_trait;
 use bytes::Bytes;
 
 use super::faults::{Faults, Moment, Ticket};
-use kbo_core::manifest::Sha256;
 use kbo_core::ports::decorator::{Ask, Asked, Decorator};
 use kbo_core::ports::node::*;
-use kbo_core::ports::stream::{ByteSink, ByteSource, CutKey, StreamError};
+use kbo_core::ports::stream::{ByteSink, ByteSource, CutKey, Query, Response, StreamError};
 
 /// A decorator that triggers planned faults before, during or after the operations of another node.
 pub struct FaultyNode {
@@ -150,8 +149,8 @@ impl<'s> ByteSink for Striking<'_, 's, dyn ByteSink + 's> {
         self.stream.cut()
     }
 
-    async fn offer(&mut self, chunks: &[Sha256]) -> Result<Vec<bool>, StreamError> {
-        self.stream.offer(chunks).await
+    async fn ask(&mut self, query: Query) -> Result<Response, StreamError> {
+        self.stream.ask(query).await
     }
 }
 

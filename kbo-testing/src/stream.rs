@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::clock::breathe;
 use kbo_core::manifest::Sha256;
-use kbo_core::ports::stream::{ByteSink, ByteSource, CutKey, StreamError};
+use kbo_core::ports::stream::{ByteSink, ByteSource, CutKey, Query, Response, StreamError};
 
 /// Maximum size of a chunk in bytes. It is small, so that even small archives consist of several chunks.
 pub(super) const CHUNK: usize = 256;
@@ -44,8 +44,11 @@ impl ByteSink for ChunkSink {
         Some(CutKey::of("a test"))
     }
 
-    async fn offer(&mut self, chunks: &[Sha256]) -> Result<Vec<bool>, StreamError> {
-        Ok(chunks.iter().map(|chunk| self.chunks.insert(*chunk)).collect())
+    async fn ask(&mut self, query: Query) -> Result<Response, StreamError> {
+        Ok(match query {
+            Query::Offer(chunks) => Response::Wanted(chunks.iter().map(|chunk| self.chunks.insert(*chunk)).collect()),
+            Query::Hints(_) => Response::Hints(vec![]),
+        })
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kbo_archive::store::{Transfer, recode_into};
+use kbo_archive::store::{ProcessStore, Transfer, recode_into, recode_with_list};
 use kbo_archive::writer::Options;
 use kbo_core::ids::BackupId;
 use kbo_core::manifest::{ArchiveRecord, FORMAT, Manifest};
@@ -49,11 +49,6 @@ impl StoreSession {
             _ => {}
         }
         let manifest = source.manifest(id).await?;
-        if manifest.format < FORMAT {
-            let text =
-                format!("backup {id} is of kbo 0.1.0, whose archives do not list their files: it cannot be copied");
-            return Err(Error::usage(text).hint("it stays where it is, and is restored from there"));
-        }
         // Other runs should not have to wait for hours.
         self.share().await?;
         let pin = source
@@ -89,17 +84,28 @@ impl StoreSession {
 
 /// Copies the archives and commits the backup, which has them in another form and is otherwise the same.
 async fn all(
-    source: &dyn BackupStore,
+    source: &ProcessStore,
     writer: &dyn BackupWriter,
     manifest: &Manifest,
     options: Options,
     transfer: &Transfer,
 ) -> Result<(), StoreError> {
-    let mut copy = manifest.clone();
+    let mut copy = Manifest {
+        format: FORMAT,
+        ..manifest.clone()
+    };
     for archive in &mut copy.archives {
         let from = source.open(&manifest.id, &archive.name).await?;
         let to = writer.create(&archive.name).await?;
-        let Stored { size, sha256 } = recode_into(from, archive, options, transfer, to).await?;
+        let Stored { size, sha256 } = match archive.list {
+            Some(_) => recode_into(from, archive, options, transfer, to).await?,
+            None => {
+                let files = source.files(&manifest.id, &archive.name).await?;
+                let (stored, list) = recode_with_list(from, (archive, &files), options, transfer, to).await?;
+                archive.list = Some(list);
+                stored
+            }
+        };
         (archive.size, archive.sha256) = (size, sha256);
     }
     writer.commit(&copy).await

@@ -1,7 +1,7 @@
 //! An archive between a node and a repository: in the chunks that the repository keeps.
 //!
 //! The repository already has most of what a node is about to send, from the last backup or from another replica. So the node cuts its
-//! archive into chunks ([`crate::repack`]), offers them by their SHA-256, and sends the content of those that are wanted. A restore gets
+//! archive into chunks ([`crate::chunk`]), offers them by their SHA-256, and sends the content of those that are wanted. A restore gets
 //! the chunks as they are stored. On both ways the receiver has the archive in the end, to the byte.
 //!
 //! ```text
@@ -12,9 +12,12 @@
 //!   4 end     size u64 and SHA-256 of the archive
 //! ```
 
-mod joined;
+mod cutting;
+mod joining;
+mod lanes;
 mod records;
 mod sending;
+mod sum;
 #[cfg(test)]
 mod tests;
 
@@ -24,7 +27,7 @@ use kbo_core::manifest::Sha256;
 use sha2::Digest;
 use zstd::zstd_safe::find_frame_compressed_size;
 
-pub use self::joined::joined;
+pub use self::joining::join;
 pub use self::records::{Chunk, Record, Records, Writer};
 pub use self::sending::{Receiver, write};
 use crate::error::Error;
@@ -51,13 +54,17 @@ pub fn compress(content: &[u8]) -> io::Result<Vec<u8>> {
 /// # Errors
 /// [`Error::Damaged`] if the frame has another content, or more than the chunk's length.
 pub fn decompress(chunk: Chunk, frame: &[u8]) -> Result<Vec<u8>, Error> {
+    decompress_by(chunk, frame, |content| Sha256(sha2::Sha256::digest(content).into()))
+}
+
+fn decompress_by(chunk: Chunk, frame: &[u8], hash: impl FnOnce(&[u8]) -> Sha256) -> Result<Vec<u8>, Error> {
     let damaged = |why: &dyn std::fmt::Display| Error::Damaged(format!("chunk {} is damaged: {why}", chunk.id));
     let content = zstd::bulk::decompress(frame, chunk.length as usize).map_err(|error| damaged(&error))?;
     if content.len() != chunk.length as usize {
         let why = format!("it has {} bytes instead of {}", content.len(), chunk.length);
         return Err(damaged(&why));
     }
-    let hash = Sha256(sha2::Sha256::digest(&content).into());
+    let hash = hash(&content);
     match hash == chunk.id {
         true => Ok(content),
         false => Err(damaged(&format!("its SHA-256 is {hash}"))),

@@ -1,37 +1,30 @@
 //! A node sends an archive in chunks.
 //!
-//! Four threads read, hash, cut and send, each a few buffers ahead of the next. While a batch of chunks is offered and sent, the next one is
-//! cut, so the time that a question takes on a slow network hardly matters.
+//! One thread reads, cuts and hashes. While it fills the next batch of chunks, the caller's thread offers the one before and sends what is
+//! wanted, so the time that a question takes on a slow network hardly matters.
 
-use std::io::{self, Read, Write};
-use std::sync::mpsc::{self, SyncSender, sync_channel};
+use std::io::{self, Write};
+use std::sync::mpsc::{self, Sender, channel, sync_channel};
 
 use kbo_core::ids::RunId;
-use kbo_core::manifest::Sha256;
 use kbo_core::ports::node::ArchiveReport;
-use sha2::Digest;
+use kbo_core::ports::stream::{Query, Response};
 
-use super::records::{Chunk, Writer};
+use super::cutting::{Batch, Cutting, Job, Part};
+use super::records::Writer;
 use super::{LEVEL, compress};
 use crate::chunk::CutKey;
 use crate::error::Error;
-use crate::pipe::{Feed, pipe};
-use crate::repack::{HEAD, Item, Parts, take_apart};
 use crate::work::DirSpec;
-use crate::writer::{self, Options};
-
-/// Bytes of a batch, not counting its last chunk. One is being cut while another is being sent, and an agent should use little memory.
-const BATCH: usize = 8 << 20;
-/// Every part of a batch counts for at least so many bytes, which limits the number of small ones.
-const PART: usize = 1 << 10;
+use crate::writer::{self, Options, Snapshots, failed_to_write};
 
 /// Takes an archive in chunks.
 pub trait Receiver: Write + Send {
-    /// Offers chunks by their SHA-256. Returns for each whether its content is wanted.
+    /// Answers a question about the chunks.
     ///
     /// # Errors
     /// The receiver is gone.
-    fn offer(&mut self, chunks: &[Sha256]) -> io::Result<Vec<bool>>;
+    fn ask(&mut self, query: Query) -> io::Result<Response>;
 }
 
 /// Streams the run's snapshots of `dirs` as [`writer::write`] does at level 0, but in chunks: of those that the receiver has, only the names.
@@ -48,155 +41,117 @@ pub fn write(
     progress: &dyn Fn(u64),
     cancel: &dyn Fn() -> bool,
 ) -> Result<ArchiveReport, Error> {
-    let threads = Options { level: LEVEL, threads }.workers();
-    let whole = Options { level: 0, threads: 1 };
-    let (filler, mut drain) = pipe();
-    let (batches, cut) = sync_channel(0);
-    let (written, apart, sent) = std::thread::scope(|scope| {
+    let (snapshots, files) = (Snapshots::open(run, dirs)?, writer::files(run, dirs)?);
+    let mut sending = Sending {
+        writer: Writer::new(to).map_err(failed_to_write)?,
+        threads: Options { level: LEVEL, threads }.workers(),
+    };
+    let ((jobs, due), (sent, spare)) = (sync_channel(0), channel());
+    let report = std::thread::scope(|scope| {
         let cutter = scope.spawn(move || {
-            let mut batches = Batches {
-                parts: vec![],
-                bytes: 0,
-                to: batches,
+            let mut cutting = Cutting::new(key, files, jobs, spare);
+            let read = snapshots.pack(&mut cutting)?;
+            let begin = |cutting: &mut Cutting<_>, length| {
+                cutting.list(length);
+                Ok(())
             };
-            drain.read_exact(&mut [0; HEAD.len()]).map_err(ended)?;
-            take_apart(&mut drain, key, &mut batches)?;
-            batches.pass()
+            read.report(cutting, begin, Cutting::close)
         });
-        let sender = scope.spawn(move || send(&cut, threads, to));
-        let written = writer::write(run, dirs, whole, &mut Feed::new(filler), progress, cancel);
-        (written, result_of(cutter), result_of(sender))
-    });
-    let failed = |source| Error::Stream { doing: "write", source };
-    match (written, apart, sent) {
-        (Ok(report), Ok(()), Ok(writer)) => {
-            writer.finish(report.size, report.sha256).map_err(failed)?;
-            Ok(report)
-        }
-        // Who comes first in the pipe has the cause, unless it failed because the next one had ended. The others only miss its data.
-        (_, _, Err(source)) => Err(failed(source)),
-        (Err(Error::Stream { source, .. }), Err(error), _) if source.kind() == io::ErrorKind::BrokenPipe => Err(error),
-        (Err(error), ..) | (_, Err(error), _) => Err(error),
-    }
+        // If the sender fails, the cutter only misses it. If the cutter fails, the sender has nothing more to do.
+        sending.all(due, &sent, progress, cancel).and(result_of(cutter))
+    })?;
+    let finished = sending.writer.finish(report.size, report.sha256);
+    finished.map(|()| report).map_err(failed_to_write)
 }
 
 fn result_of<T>(thread: std::thread::ScopedJoinHandle<'_, T>) -> T {
     thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-fn ended(source: io::Error) -> Error {
-    Error::Stream { doing: "read", source }
+fn unfitting() -> io::Error {
+    io::Error::other("the answer does not match the question about the chunks")
 }
 
-/// Part of an archive, and the content of a chunk.
-enum Part {
-    Entry(Item),
-    Chunk(Chunk, Vec<u8>),
-    List(u32),
-}
-
-/// Gathers parts, so that chunks are not offered one by one.
-struct Batches {
-    parts: Vec<Part>,
-    bytes: usize,
-    to: SyncSender<Vec<Part>>,
-}
-
-impl Batches {
-    fn add(&mut self, part: Part, bytes: usize) -> Result<(), Error> {
-        self.parts.push(part);
-        self.bytes += bytes.max(PART);
-        match self.bytes {
-            ..BATCH => Ok(()),
-            _ => self.pass(),
-        }
-    }
-
-    fn pass(&mut self) -> Result<(), Error> {
-        self.bytes = 0;
-        let sent = self.to.send(std::mem::take(&mut self.parts));
-        sent.map_err(|_| Error::Interrupted)
-    }
-}
-
-impl Parts for Batches {
-    fn entry(&mut self, item: &Item) -> Result<(), Error> {
-        self.add(Part::Entry(item.clone()), 0)
-    }
-
-    fn chunk(&mut self, bytes: &[u8]) -> Result<(), Error> {
-        let chunk = Chunk {
-            id: Sha256(sha2::Sha256::digest(bytes).into()),
-            length: u32::try_from(bytes.len()).map_err(|error| ended(io::Error::other(error)))?,
-        };
-        self.add(Part::Chunk(chunk, bytes.to_vec()), bytes.len())
-    }
-
-    fn list(&mut self, length: u32) -> Result<(), Error> {
-        self.add(Part::List(length), 0)
-    }
-}
-
-impl Part {
-    fn chunk(&mut self) -> Option<(Sha256, &mut Vec<u8>)> {
-        match self {
-            Part::Chunk(chunk, content) => Some((chunk.id, content)),
-            Part::Entry(_) | Part::List(_) => None,
-        }
-    }
-}
-
-/// Offers each batch, and writes it with the content that is wanted. Returns the writer for the end of the archive.
-fn send<'r>(
-    batches: &mpsc::Receiver<Vec<Part>>,
+struct Sending<'a> {
+    writer: Writer<&'a mut dyn Receiver>,
     threads: usize,
-    to: &'r mut dyn Receiver,
-) -> io::Result<Writer<&'r mut dyn Receiver>> {
-    let mut writer = Writer::new(to)?;
-    for mut parts in batches {
-        offer(&mut parts, threads, &mut writer)?;
-        for part in &parts {
-            match part {
-                Part::Entry(item) => writer.entry(item),
-                Part::Chunk(chunk, frame) => writer.chunk(*chunk, frame),
-                Part::List(length) => writer.list(*length),
-            }?;
-        }
-    }
-    Ok(writer)
 }
 
-/// Offers the chunks of a batch. Those that are wanted are compressed, and the others lose their content.
-fn offer(parts: &mut [Part], threads: usize, writer: &mut Writer<&mut dyn Receiver>) -> io::Result<()> {
-    let (ids, contents): (Vec<Sha256>, Vec<&mut Vec<u8>>) = parts.iter_mut().filter_map(Part::chunk).unzip();
-    if ids.is_empty() {
-        return Ok(());
+impl Sending<'_> {
+    fn all(
+        &mut self,
+        jobs: mpsc::Receiver<Job>,
+        sent: &Sender<Vec<u8>>,
+        progress: &dyn Fn(u64),
+        cancel: &dyn Fn() -> bool,
+    ) -> Result<(), Error> {
+        for job in jobs {
+            if cancel() {
+                return Err(Error::Interrupted);
+            }
+            // A cutter that has ended needs neither an answer nor a buffer.
+            match job {
+                Job::Hints(segments, answer) => drop(answer.send(self.hints(segments).map_err(failed_to_write)?)),
+                Job::Send(batch) => {
+                    self.send(&batch).map_err(failed_to_write)?;
+                    progress(batch.done);
+                    drop(sent.send(batch.bytes));
+                }
+            }
+        }
+        Ok(())
     }
-    let answer = writer.get_mut().offer(&ids)?;
-    if answer.len() != ids.len() {
-        return Err(io::Error::other(
-            "the answer does not match the chunks that were offered",
-        ));
-    }
-    let mut wanted = vec![];
-    for (content, is_wanted) in contents.into_iter().zip(answer) {
-        match is_wanted {
-            true => wanted.push(content),
-            false => *content = vec![],
+
+    fn hints(&mut self, segments: Vec<String>) -> io::Result<Vec<Vec<u32>>> {
+        match self.writer.get_mut().ask(Query::Hints(segments))? {
+            Response::Hints(hints) => Ok(hints),
+            Response::Wanted(_) => Err(unfitting()),
         }
     }
-    let share = wanted.len().div_ceil(threads).max(1);
-    std::thread::scope(|scope| {
-        let worker = |some| scope.spawn(move || compress_each(some));
-        let workers: Vec<_> = wanted.chunks_mut(share).map(worker).collect();
-        workers.into_iter().try_for_each(result_of)
-    })
+
+    /// Writes a batch with the content that is wanted.
+    fn send(&mut self, batch: &Batch) -> io::Result<()> {
+        let mut frames = self.offer(batch)?.into_iter();
+        batch.parts.iter().try_for_each(|part| match part {
+            Part::Entry(item) => self.writer.entry(item),
+            Part::Chunk(chunk, _) => self.writer.chunk(*chunk, &frames.next().unwrap_or_default()),
+            Part::List(length) => self.writer.list(*length),
+        })
+    }
+
+    /// Offers the chunks of a batch. Returns a frame for each, which is empty if it is not wanted.
+    fn offer(&mut self, batch: &Batch) -> io::Result<Vec<Vec<u8>>> {
+        let chunks = batch.parts.iter().filter_map(|part| match part {
+            Part::Chunk(chunk, at) => Some((chunk.id, &batch.bytes[at.clone()])),
+            Part::Entry(_) | Part::List(_) => None,
+        });
+        let (ids, contents): (Vec<_>, Vec<&[u8]>) = chunks.unzip();
+        let mut frames = vec![vec![]; ids.len()];
+        if ids.is_empty() {
+            return Ok(frames);
+        }
+        let answer = match self.writer.get_mut().ask(Query::Offer(ids))? {
+            Response::Wanted(answer) if answer.len() == frames.len() => answer,
+            _ => return Err(unfitting()),
+        };
+        let all = contents.into_iter().zip(&mut frames).zip(answer);
+        let mut wanted: Vec<_> = all
+            .filter_map(|(chunk, is_wanted)| is_wanted.then_some(chunk))
+            .collect();
+        let share = wanted.len().div_ceil(self.threads).max(1);
+        std::thread::scope(|scope| {
+            let worker = |some| scope.spawn(move || compress_each(some));
+            let workers: Vec<_> = wanted.chunks_mut(share).map(worker).collect();
+            workers.into_iter().try_for_each(result_of)
+        })?;
+        Ok(frames)
+    }
 }
 
-/// Replaces each content by its frame.
-fn compress_each(contents: &mut [&mut Vec<u8>]) -> io::Result<()> {
-    for content in contents {
-        **content = compress(content)?;
+/// Compresses each content into its frame.
+fn compress_each(chunks: &mut [(&[u8], &mut Vec<u8>)]) -> io::Result<()> {
+    for (content, frame) in chunks {
+        **frame = compress(content)?;
     }
     Ok(())
 }

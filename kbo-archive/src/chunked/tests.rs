@@ -1,7 +1,8 @@
 use std::collections::HashSet;
-use std::io::{Read, Write};
+use std::io::Write;
 
 use jiff::Timestamp;
+use kbo_core::ports::stream::{Query, Response};
 use proptest::prelude::*;
 
 use super::*;
@@ -16,6 +17,8 @@ struct Wanting {
     bytes: Vec<u8>,
     chunks: HashSet<Sha256>,
     forgets: bool,
+    /// Its answer to every question about hints.
+    hints: Vec<Vec<u32>>,
 }
 
 impl Write for Wanting {
@@ -28,15 +31,29 @@ impl Write for Wanting {
 }
 
 impl Receiver for Wanting {
-    fn offer(&mut self, chunks: &[Sha256]) -> io::Result<Vec<bool>> {
-        let wanted = chunks.iter().map(|chunk| self.chunks.insert(*chunk) || self.forgets);
-        Ok(wanted.collect())
+    fn ask(&mut self, query: Query) -> io::Result<Response> {
+        Ok(match query {
+            Query::Offer(chunks) => {
+                let wanted = chunks.iter().map(|chunk| self.chunks.insert(*chunk) || self.forgets);
+                Response::Wanted(wanted.collect())
+            }
+            Query::Hints(_) => Response::Hints(self.hints.clone()),
+        })
     }
 }
 
-fn whole(mut stream: &[u8]) -> io::Result<Vec<u8>> {
-    let mut bytes = vec![];
-    joined(&mut stream)?.read_to_end(&mut bytes).map(|_| bytes)
+/// The tar of an archive, and the archive's size and hash.
+type Whole = (Vec<u8>, (u64, Sha256));
+
+fn joined(stream: &[u8]) -> Result<Whole, Error> {
+    let mut tar = vec![];
+    let sum = join(&mut &stream[MAGIC.len()..], &mut tar, &|_| {}, &|| false)?;
+    Ok((tar, sum))
+}
+
+fn whole(archive: &[u8]) -> Whole {
+    let sum = (archive.len() as u64, Sha256(sha2::Sha256::digest(archive).into()));
+    (zstd::decode_all(archive).unwrap(), sum)
 }
 
 /// Chunks with and without their content.
@@ -69,7 +86,13 @@ fn an_archive_arrives_to_the_byte_and_no_chunk_is_sent_twice() {
         ..Wanting::default()
     };
     assert_eq!(send(&mut forgetful), report);
-    assert!(whole(&forgetful.bytes).unwrap() == plain);
+    assert!(joined(&forgetful.bytes).unwrap() == whole(&plain));
+    let (unhinted, _) = sent_and_named(&forgetful.bytes);
+    // The first batches of one segment, nonsense for the other, and more answers than questions.
+    forgetful.hints = vec![vec![8061, 2 * 8061], vec![u32::MAX, 0, 7], vec![1]];
+    assert_eq!(send(&mut forgetful), report);
+    assert!(joined(&forgetful.bytes).unwrap() == whole(&plain));
+    assert!(sent_and_named(&forgetful.bytes).0 > unhinted);
 
     let mut to = Wanting::default();
     assert_eq!(send(&mut to), report);
@@ -79,12 +102,8 @@ fn an_archive_arrives_to_the_byte_and_no_chunk_is_sent_twice() {
     assert_eq!(send(&mut to), report);
     assert_eq!(sent_and_named(&to.bytes), (0, sent + named), "the second time");
     assert!(
-        whole(&to.bytes).is_err(),
+        joined(&to.bytes).is_err(),
         "whoever has no chunks cannot put it together"
-    );
-    assert!(
-        whole(&plain).unwrap() == plain,
-        "an archive that is not in chunks passes as it is"
     );
 }
 
@@ -101,8 +120,11 @@ fn a_receiver_that_fails_or_answers_nonsense_ends_the_archive() {
         }
     }
     impl Receiver for Odd {
-        fn offer(&mut self, _: &[Sha256]) -> io::Result<Vec<bool>> {
-            Ok(vec![])
+        fn ask(&mut self, query: Query) -> io::Result<Response> {
+            Ok(match query {
+                Query::Offer(_) => Response::Wanted(vec![]),
+                Query::Hints(_) => Response::Hints(vec![]),
+            })
         }
     }
     let temp = tempfile::tempdir().unwrap();
@@ -144,8 +166,8 @@ fn chunk_of(content: &[u8]) -> (Chunk, Vec<u8>) {
     (chunk, compress(content).unwrap())
 }
 
-/// An archive with one file of `content`, sent as `chunks`. `None` if it is refused while it is being read.
-fn forged(content: &[u8], chunks: &[(Chunk, Vec<u8>)], more: &[u8]) -> Result<Vec<u8>, String> {
+/// An archive with one file of `content`, sent as `chunks`. An error if it is refused while it is being read.
+fn forged(content: &[u8], chunks: &[(Chunk, Vec<u8>)], more: &[u8]) -> Result<(), String> {
     let (dir, file) = (
         item("", ItemKind::Dir),
         item(
@@ -171,12 +193,30 @@ fn forged(content: &[u8], chunks: &[(Chunk, Vec<u8>)], more: &[u8]) -> Result<Ve
     writer.list(0).unwrap();
     writer.finish(archive.len() as u64, Sha256([0; 32])).unwrap();
     stream.extend(more);
-    let read = whole(&stream).map_err(|error| {
-        assert_eq!(error.kind(), io::ErrorKind::InvalidData, "{error}");
+    let read = joined(&stream).map_err(|error| {
+        assert!(matches!(error, Error::Damaged(_)), "{error:?}");
         error.to_string()
     })?;
-    assert!(read == *archive);
-    Ok(read)
+    assert!(read == whole(archive));
+    Ok(())
+}
+
+#[test]
+fn the_hash_is_that_of_the_archive_wherever_its_last_block_ends() {
+    // Two headers and the end of the tar take 2 KiB.
+    let exact = crate::plain::BLOCK - 2048;
+    for length in [
+        1,
+        exact - 512,
+        exact,
+        exact + 1,
+        exact + 1024,
+        exact + 1025,
+        exact + crate::plain::BLOCK,
+    ] {
+        let content = vec![7; length];
+        forged(&content, &[chunk_of(&content)], b"").unwrap();
+    }
 }
 
 #[test]
@@ -232,7 +272,7 @@ fn only_frames_that_every_zstd_reads_are_common() {
 proptest! {
     #[test]
     fn no_bytes_make_it_panic(bytes in prop::collection::vec(any::<u8>(), 0..300), at in any::<prop::sample::Index>()) {
-        let _ = whole(&[&MAGIC[..], &bytes].concat());
+        let _ = joined(&[&MAGIC[..], &bytes].concat());
         let (one, two) = (chunk_of(b"one"), chunk_of(b"two"));
         let mut stream = vec![];
         let mut writer = Writer::new(&mut stream).unwrap();
@@ -242,6 +282,6 @@ proptest! {
         writer.list(0).unwrap();
         let at = at.index(stream.len() - MAGIC.len()) + MAGIC.len();
         drop(stream.splice(at..at, bytes.iter().copied().take(4)));
-        prop_assert!(whole(&stream).is_err(), "it has no end");
+        prop_assert!(joined(&stream).is_err(), "it has no end");
     }
 }

@@ -16,7 +16,7 @@ use crate::error::{At, Error};
 use crate::reader::{self, Handler};
 use crate::tarfmt::{Item, ItemKind};
 use crate::work::DirSpec;
-use crate::{chunked, records, stage};
+use crate::{records, stage};
 
 /// Stages the partitions of a request. The whole archive is read, because its hash is what verifies them.
 pub(crate) fn unpack(
@@ -43,8 +43,7 @@ pub(crate) fn unpack(
         current: None,
         report: StageReport { files: 0, bytes: 0 },
     };
-    let mut whole = chunked::joined(source).map_err(Error::unread)?;
-    reader::unpack(request.sha256, &mut picker, &mut whole, progress, cancel)?;
+    reader::unpack_received(request.sha256, &mut picker, source, progress, cancel)?;
 
     let mut ready = vec![vec![]; dirs.len()];
     for (partition, at, path) in &targets {

@@ -58,7 +58,7 @@ pub use kbo_core::ports::whole::{ArchiveVerdict, VerifyProgress, VerifyReport};
 pub use process::{Means, ProcessStore, StoreProgram, serve};
 pub use select::{PassedOver, SelectError, Selected, Selector, Wanted, Why, mentions, select};
 pub use served::{Pruned, Served, ServedWriter};
-pub use transfer::{Receiver, Transfer, export, export_to_file, import, recode_into, unpack};
+pub use transfer::{Receiver, Transfer, export, export_to_file, import, recode_into, recode_with_list, unpack};
 pub use verify::{Held, verify_backup, verify_deep, verify_held};
 pub use verify_store::verify_store;
 

@@ -1,15 +1,15 @@
-//! Snapshots, read into entries: each file's bytes are hashed and its record batches checked as they pass.
+//! Snapshots, read into entries: record batches are checked as they pass.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use kbo_core::manifest::{DirRecord, FileKind, FileRecord, Sha256, on_disk};
+use kbo_core::ports::node::ArchiveReport;
 use kbo_core::topics::Metadata;
-use sha2::Digest;
 
-use super::Carrier;
+use super::{Carrier, failed_to_write};
 use crate::error::{At, Error};
 use crate::file_list::Growing;
 use crate::records;
@@ -27,16 +27,43 @@ pub(super) struct Source {
 }
 
 /// What was found out on the way.
-pub(super) struct PackSummary {
-    pub(super) raw_size: u64,
-    pub(super) dir_sizes: Vec<u64>,
-    pub(super) list: Growing,
-    pub(super) damage: Damage,
+pub(crate) struct PackSummary {
+    raw_size: u64,
+    dirs: Vec<DirRecord>,
+    dir_sizes: Vec<u64>,
+    list: Growing,
+    damage: Damage,
+}
+
+impl PackSummary {
+    /// Ends an archive with the list of its files. `begin` announces the length of that; `finish` returns the archive's size and hash.
+    pub(crate) fn report<W: Write>(
+        self,
+        mut archive: W,
+        begin: impl FnOnce(&mut W, u32) -> io::Result<()>,
+        finish: impl FnOnce(W) -> io::Result<(u64, Sha256)>,
+    ) -> Result<ArchiveReport, Error> {
+        let entries = self.list.entries;
+        let list = self.list.append_to(&mut archive, begin)?;
+        let (size, sha256) = finish(archive).map_err(failed_to_write)?;
+        Ok(ArchiveReport {
+            size,
+            sha256,
+            raw_size: self.raw_size,
+            dirs: self.dirs,
+            dir_sizes: self.dir_sizes,
+            entries,
+            list,
+            damage: self.damage.into_all(),
+            caveats: Vec::new(),
+            holders: None,
+        })
+    }
 }
 
 /// Damaged segments.
 #[derive(Default)]
-pub(super) struct Damage {
+struct Damage {
     named: Vec<String>,
     /// Number of damaged segments beyond the limit.
     more: usize,
@@ -54,7 +81,7 @@ impl Damage {
         }
     }
 
-    pub(super) fn into_all(mut self) -> Vec<String> {
+    fn into_all(mut self) -> Vec<String> {
         if self.more > 0 {
             self.named.push(format!("and {} more damaged segments", self.more));
         }
@@ -63,8 +90,8 @@ impl Damage {
 }
 
 /// Reads snapshots into entries, whatever carries those away.
-pub(super) struct Packer<C> {
-    carrier: C,
+pub(super) struct Packer<'a, C> {
+    carrier: &'a mut C,
     found: PackSummary,
     /// The pack that was read last. Most files come from the same one.
     pack: Option<(PathBuf, File)>,
@@ -74,12 +101,13 @@ pub(super) struct Packer<C> {
     gatherer: Gatherer,
 }
 
-impl<C: Carrier> Packer<C> {
-    pub(super) fn new(carrier: C, list: Growing) -> Self {
+impl<'a, C: Carrier> Packer<'a, C> {
+    pub(super) fn new(carrier: &'a mut C, list: Growing) -> Self {
         Self {
             carrier,
             found: PackSummary {
                 raw_size: 0,
+                dirs: Vec::new(),
                 dir_sizes: Vec::new(),
                 list,
                 damage: Damage::default(),
@@ -106,6 +134,7 @@ impl<C: Carrier> Packer<C> {
             size += on_disk(entry.len());
             self.entry(&source.dir, &source.layout, entry)?;
         }
+        self.found.dirs.push(source.dir);
         self.found.dir_sizes.push(size);
         Ok(())
     }
@@ -123,11 +152,13 @@ impl<C: Carrier> Packer<C> {
         let kind = match entry.kind {
             Kind::Dir => {
                 self.carrier.begin(&item)?;
+                self.carrier.end(&item)?;
                 FileKind::Dir
             }
             Kind::Symlink { target } => {
                 item.kind = ItemKind::Symlink { target: target.clone() };
                 self.carrier.begin(&item)?;
+                self.carrier.end(&item)?;
                 FileKind::Symlink { target }
             }
             Kind::File { link, pack, records } => {
@@ -135,18 +166,15 @@ impl<C: Carrier> Packer<C> {
                 self.carrier.begin(&item)?;
                 let name = format!("{}/{}", dir.path, entry.path);
                 self.gatherer.begin(&item.path, size);
-                let mut content = Content {
-                    hasher: sha2::Sha256::new(),
-                    verifier: records.then(|| self.verifier(&name)),
-                };
+                let mut verifier = records.then(|| self.verifier(&name));
                 if let Some(link) = link {
-                    self.linked(layout, &link, &name, &mut content)?;
+                    self.linked(layout, &link, &name, &mut verifier)?;
                 }
                 if let Some(pack) = pack {
-                    self.packed(layout, &pack, &name, &mut content)?;
+                    self.packed(layout, &pack, &name, &mut verifier)?;
                 }
                 self.gatherer.end();
-                if let Some(verifier) = content.verifier {
+                if let Some(verifier) = verifier {
                     if let (Some((folder, _)), Some(last)) = (name.rsplit_once('/'), verifier.last_offset()) {
                         self.segment = Some((folder.to_owned(), last));
                     }
@@ -156,11 +184,10 @@ impl<C: Carrier> Packer<C> {
                 }
                 FileKind::File {
                     size,
-                    sha256: Sha256(content.hasher.finalize().into()),
+                    sha256: self.carrier.end(&item)?,
                 }
             }
         };
-        self.carrier.end(&item)?;
         let Item {
             path,
             mode,
@@ -192,14 +219,20 @@ impl<C: Carrier> Packer<C> {
         Verifier::after(before.max(base - 1)).keeping(self.gatherer.keep())
     }
 
-    fn linked(&mut self, layout: &Layout, link: &Linked, name: &str, content: &mut Content) -> Result<(), Error> {
+    fn linked(
+        &mut self,
+        layout: &Layout,
+        link: &Linked,
+        name: &str,
+        verifier: &mut Option<Verifier>,
+    ) -> Result<(), Error> {
         let path = layout.links().join(&link.name);
         let file = crate::regular::open(&path).at("open", &path)?;
         let changed = |how| Error::Changed {
             path: name.to_owned(),
             how,
         };
-        self.copy(&file, &path, 0, link.len, content)?
+        self.copy(&file, &path, 0, link.len, verifier)?
             .ok_or_else(|| changed("it is shorter"))?;
         // Checked after reading the last byte: if the file is unchanged now, it was unchanged while it was read.
         let meta = file.metadata().at("access", &path)?;
@@ -227,13 +260,19 @@ impl<C: Carrier> Packer<C> {
         }
     }
 
-    fn packed(&mut self, layout: &Layout, pack: &Packed, name: &str, content: &mut Content) -> Result<(), Error> {
+    fn packed(
+        &mut self,
+        layout: &Layout,
+        pack: &Packed,
+        name: &str,
+        verifier: &mut Option<Verifier>,
+    ) -> Result<(), Error> {
         let path = layout.folder.join(&pack.name);
         let file = match self.pack.take() {
             Some((open, file)) if open == path => file,
             _ => crate::regular::open(&path).at("open", &path)?,
         };
-        let all = self.copy(&file, &path, pack.at, pack.len, content)?;
+        let all = self.copy(&file, &path, pack.at, pack.len, verifier)?;
         all.ok_or_else(|| {
             Error::Damaged(format!(
                 "the snapshot's copy of {name} in {} is truncated",
@@ -251,7 +290,7 @@ impl<C: Carrier> Packer<C> {
         path: &Path,
         mut at: u64,
         mut left: u64,
-        content: &mut Content,
+        verifier: &mut Option<Verifier>,
     ) -> Result<Option<()>, Error> {
         while left > 0 {
             let room = self.carrier.room()?;
@@ -262,27 +301,15 @@ impl<C: Carrier> Packer<C> {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Err(error) => return Err(error).at("read", path),
             };
-            content.take(self.carrier.fill(count), &mut self.gatherer);
+            let bytes = self.carrier.fill(count);
+            match verifier {
+                Some(verifier) => verifier.feed_each(bytes, &mut |batch| self.gatherer.batch(&batch)),
+                None => self.gatherer.text(bytes),
+            }
             at += count as u64;
             left -= count as u64;
             self.found.raw_size += count as u64;
         }
         Ok(Some(()))
-    }
-}
-
-/// Collects the hash and the checks of a file while its bytes pass.
-struct Content {
-    hasher: sha2::Sha256,
-    verifier: Option<Verifier>,
-}
-
-impl Content {
-    fn take(&mut self, bytes: &[u8], gatherer: &mut Gatherer) {
-        self.hasher.update(bytes);
-        match &mut self.verifier {
-            Some(verifier) => verifier.feed_each(bytes, &mut |batch| gatherer.batch(&batch)),
-            None => gatherer.text(bytes),
-        }
     }
 }

@@ -2,6 +2,9 @@
 
 use std::io;
 
+use kbo_core::manifest::Sha256;
+use sha2::Digest;
+
 use super::Carrier;
 use crate::error::Error;
 use crate::pipe::{Buffer, Filler};
@@ -13,6 +16,8 @@ pub(super) struct Tar {
     buffer: Buffer,
     /// Bytes of files so far.
     done: u64,
+    /// Of the entry that has begun last.
+    hasher: sha2::Sha256,
 }
 
 impl Tar {
@@ -22,6 +27,7 @@ impl Tar {
             filler,
             buffer,
             done: 0,
+            hasher: sha2::Sha256::new(),
         }
     }
 
@@ -57,11 +63,14 @@ impl Carrier for Tar {
 
     fn fill(&mut self, count: usize) -> &[u8] {
         self.done += count as u64;
-        self.buffer.fill(count)
+        let bytes = self.buffer.fill(count);
+        self.hasher.update(bytes);
+        bytes
     }
 
-    fn end(&mut self, item: &Item) -> Result<(), Error> {
-        self.bytes(&[0; BLOCK][..padding(item.size())])
+    fn end(&mut self, item: &Item) -> Result<Sha256, Error> {
+        self.bytes(&[0; BLOCK][..padding(item.size())])?;
+        Ok(Sha256(self.hasher.finalize_reset().into()))
     }
 
     fn finish(&mut self, is_whole: bool) -> Result<(), Error> {

@@ -16,12 +16,14 @@ pub(crate) struct RepositoryArgs {
 /// What to do with the repository.
 #[derive(Debug, Subcommand)]
 pub(crate) enum RepositoryAction {
-    /// Create the repository configured in kbo.toml, and its password file if it is missing
+    /// Create the repository configured in kbo.toml, its password file if that is missing, and a second password to keep offline
     Init,
     /// Check that the repository contains everything its backups need
     Check(RepositoryCheckArgs),
     /// Show how much data the repository contains and how much space it uses
     Stats,
+    /// Copy backups to or from the repository; the same as `kbo copy`
+    Copy(CopyArgs),
     /// Free the space of deleted backups
     Prune,
     /// Remove the locks of processes that have died

@@ -44,7 +44,7 @@ use kbo_core::plan::Mode;
 use kbo_core::text::quoted;
 
 use crate::answer::Answer;
-use crate::args::{Cli, Command, Global, Only};
+use crate::args::{Cli, Command, Global, Only, RepositoryAction};
 use crate::paint::Tone;
 use crate::progress::Progress;
 use crate::{interrupt, logging, open, output, terminal};
@@ -126,7 +126,13 @@ async fn dispatch(cli: &Cli) -> Ended {
         Command::Export(args) => on(cli, Needs::StoreLong, async |c| transfer::export_backup(c, args).await).await,
         Command::Import(args) => on(cli, Needs::StoreLong, async |c| transfer::import(c, args).await).await,
         Command::Copy(args) => on(cli, Needs::StoreLong, async |c| copy::run(c, args).await).await,
-        Command::Repository(args) => on(cli, Needs::Store, async |c| repository::run(c, &args.action).await).await,
+        Command::Repository(args) => {
+            let needs = match args.action {
+                RepositoryAction::Copy(_) => Needs::StoreLong,
+                _ => Needs::Store,
+            };
+            on(cli, needs, async |c| repository::run(c, &args.action).await).await
+        }
 
         Command::Check => on(cli, Needs::Look, check::run).await,
         Command::Status(args) => on(cli, Needs::Look, async |c| status::run(c, args).await).await,

@@ -1,9 +1,11 @@
 //! `kbo repository`: the deduplicating repository itself. What it holds is worked on by the commands for backups.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use kbo::kbo_repository::{Inspected, Part, Repaired, Repository, Store, create, new_password, password};
+use kbo::kbo_repository::{
+    Inspected, Part, Repaired, Repository, Store, create, new_password, password, write_password,
+};
 use kbo_archive::store::Served;
 use kbo_core::config::repository::{Password, Repository as Settings};
 use kbo_core::text::{human, one_line};
@@ -21,7 +23,8 @@ pub(super) async fn run(context: &Context, action: &RepositoryAction) -> Ended {
         )
     })?;
     match action {
-        RepositoryAction::Init => init(settings).await,
+        RepositoryAction::Init => init(context, settings).await,
+        RepositoryAction::Copy(args) => super::copy::run(context, args).await,
         RepositoryAction::Check(args) => check(context, args).await,
         RepositoryAction::Stats => stats(context).await,
         RepositoryAction::Prune => prune(context).await,
@@ -45,14 +48,14 @@ pub(super) async fn with<T: Send + 'static>(
     Ok(terminal::blocking(move || work(store.opened()?)).await??)
 }
 
-async fn init(settings: Settings) -> Ended {
+async fn init(context: &Context, settings: Settings) -> Ended {
     let (path, from) = (settings.path.clone(), settings.password.clone());
     let created = terminal::blocking(move || create(&settings)).await??;
     let place = path.display();
     match (&created.password_file, &from) {
         // An attempt before this one may have written the file, and failed.
         (new, Password::File(file)) => output::error_line(&format!(
-            "{} is in {}: keep a copy away from this machine, for without it nobody can read the backups",
+            "{} is in {}: keep a copy away from this machine, for without a password nobody can read the backups",
             new.as_ref().map_or("the password", |_| "a new password"),
             file.display()
         )),
@@ -61,8 +64,40 @@ async fn init(settings: Settings) -> Ended {
         ),
         (_, Password::Command(_)) => {}
     }
-    let data = json!({ "repository": path, "password_file": created.password_file });
+    let offline = match from {
+        Password::Published => None,
+        from => add_offline(context, &from).await,
+    };
+    let data = json!({ "repository": path, "password_file": created.password_file, "offline_password_file": offline });
     Ok(Answer::new(Outcome::Done, &data).verdict(format!("repository {place} created; new backups go there")))
+}
+
+/// Adds a second password, and returns its file. It is not printed, because the output of a setup often goes into a log.
+async fn add_offline(context: &Context, first: &Password) -> Option<PathBuf> {
+    let remedy = "`kbo repository key add` makes a second password, to keep away from this machine";
+    let Password::File(first) = first else {
+        output::error_line(remedy);
+        return None;
+    };
+    let mut name = first.clone().into_os_string();
+    name.push(".offline");
+    let (file, written) = (PathBuf::from(&name), PathBuf::from(name));
+    let added = with(context, move |repository| {
+        // One that is there may open another repository too.
+        if !written.exists() {
+            write_password(&written, &new_password()?)?;
+        }
+        repository.add_key(&password(&Password::File(written))?)
+    })
+    .await;
+    output::error_line(&match &added {
+        Ok(_) => format!(
+            "a second password is in {}: move that file to a safe place, for the day on which this machine is lost",
+            file.display()
+        ),
+        Err(error) => format!("the repository has only one password: {error}; {remedy}"),
+    });
+    added.ok().map(|_| file)
 }
 
 /// Checks the repository, and repairs what can be repaired without the brokers. Says what came of that.

@@ -16,11 +16,11 @@ use kbo_core::cancel::Cancel;
 use kbo_core::config::repository::{Password, Repository};
 use kbo_core::ids::RunId;
 use kbo_core::inventory::{Dataset, Role};
-use kbo_core::manifest::{ArchiveRecord, BackupKind, Manifest, Sha256};
+use kbo_core::manifest::{ArchiveRecord, BackupKind, Manifest};
 use kbo_core::ports::control::Control;
 use kbo_core::ports::node::{ArchiveRequest, CleanRequest, NodeData, SnapshotRequest, StageRequest};
 use kbo_core::ports::store::{ArchiveWriter, BackupStore};
-use kbo_core::ports::stream::{ByteSink, CutKey, StreamError};
+use kbo_core::ports::stream::{ByteSink, CutKey, Query, Response, StreamError};
 use kbo_testing::conformance;
 use kbo_transport::kafka::KafkaAccess;
 use kbo_transport::local::{LocalNode, NodeSpec};
@@ -82,6 +82,10 @@ fn a_repository_is_made_once_with_a_password_that_only_its_owner_reads() {
     let (code, _) = scene.verdict(&["repository", "init"]);
     assert_eq!(code, 2);
     assert_eq!(stores(&scene), ["store"]);
+    let offline = scene.temp.path().join("password.offline");
+    assert_ne!(fs::read(&offline).unwrap(), fs::read(&password).unwrap());
+    fs::rename(offline, &password).unwrap();
+    assert_eq!(stores(&scene), ["store"], "the second password opens it too");
     fs::set_permissions(&password, fs::Permissions::from_mode(0o644)).unwrap();
     let (code, verdict) = scene.verdict(&["list"]);
     assert!(code == 2 && verdict.contains("chmod 600"), "{code} {verdict}");
@@ -343,12 +347,22 @@ async fn a_rotation_prunes_the_repository_after_it_has_released_the_lock() {
 }
 
 #[test]
-fn a_backup_of_kbo_0_1_0_stays_where_it_is() {
+fn a_backup_of_kbo_0_1_0_is_copied_and_gets_the_lists_of_its_files() {
     let scene = naming_repository(Scene::new());
     done(&scene, &["repository", "init"]);
-    let (code, verdict) = scene.verdict(&["copy", ID, "--to", "repository"]);
-    assert!(code == 2 && verdict.contains("cannot be copied"), "{code} {verdict}");
-    assert_eq!(stores(&scene), ["store"]);
+    let files = || {
+        let shown = done(&scene, &["show", ID, "--files"]);
+        let archives = shown["data"]["archives"].as_array().unwrap().iter();
+        archives.map(|archive| archive["files"].clone()).collect::<Vec<_>>()
+    };
+    let before = files();
+    done(&scene, &["repository", "copy", "--all", "--to", "repository"]);
+    assert_eq!(stores(&scene), ["store, repository"]);
+    fs::remove_dir_all(scene.backup()).unwrap();
+    done(&scene, &["verify", ID]);
+    assert_eq!(files(), before);
+    done(&scene, &["copy", ID, "--to", "store"]);
+    done(&scene, &["verify", "--all"]);
 }
 
 #[test]
@@ -379,7 +393,7 @@ fn passwords_are_added_listed_and_removed_and_the_published_one_is_said_to_be() 
             .as_array()
             .unwrap()
             .len(),
-        2
+        3
     );
     done(
         &scene,
@@ -434,8 +448,8 @@ impl ByteSink for Counted {
         self.archive.cut()
     }
 
-    async fn offer(&mut self, chunks: &[Sha256]) -> Result<Vec<bool>, StreamError> {
-        self.archive.offer(chunks).await
+    async fn ask(&mut self, query: Query) -> Result<Response, StreamError> {
+        self.archive.ask(query).await
     }
 }
 

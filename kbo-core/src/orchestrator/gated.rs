@@ -8,10 +8,9 @@ use bytes::Bytes;
 
 use super::run::StepError;
 use crate::cancel::Cancel;
-use crate::manifest::Sha256;
 use crate::ports::node::NodeError;
 use crate::ports::store::{ArchiveWriter, StoreError};
-use crate::ports::stream::{ByteSink, ByteSource, CutKey, StreamError};
+use crate::ports::stream::{ByteSink, ByteSource, CutKey, Query, Response, StreamError};
 use crate::report::chain;
 
 /// Decides whether a stream ends early.
@@ -69,14 +68,11 @@ impl ByteSink for GatedSink {
         self.file.cut()
     }
 
-    async fn offer(&mut self, chunks: &[Sha256]) -> Result<Vec<bool>, StreamError> {
+    async fn ask(&mut self, query: Query) -> Result<Response, StreamError> {
         if self.gate.is_shut() {
             return Err(StreamError::Interrupted);
         }
-        self.file
-            .offer(chunks)
-            .await
-            .map_err(|error| keep(&mut self.error, error))
+        self.file.ask(query).await.map_err(|error| keep(&mut self.error, error))
     }
 }
 

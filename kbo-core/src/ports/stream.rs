@@ -22,12 +22,41 @@ pub trait ByteSink: Send {
         None
     }
 
-    /// Offers chunks by the SHA-256 of their content. Returns for each whether it is wanted: the caller writes the
-    /// content of these, and only names the others.
-    async fn offer(&mut self, chunks: &[Sha256]) -> Result<Vec<bool>, StreamError> {
-        Ok(vec![true; chunks.len()])
+    /// Answers a node that cuts its archive.
+    async fn ask(&mut self, query: Query) -> Result<Response, StreamError> {
+        Ok(match query {
+            Query::Offer(chunks) => Response::Wanted(vec![true; chunks.len()]),
+            Query::Hints(_) => Response::Hints(vec![]),
+        })
     }
 }
+
+/// What a node asks a sink that keeps archives in chunks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Query {
+    /// Offers chunks by the SHA-256 of their content.
+    Offer(Vec<Sha256>),
+    /// Where did the previous backup cut these segments? At most [`HINTED_FILES`] paths in the archive.
+    Hints(Vec<String>),
+}
+
+/// The answer to a [`Query`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Response {
+    /// Whether each chunk is wanted. The node writes the content of these, and only names the others.
+    Wanted(Vec<bool>),
+    /// For each segment, the ascending positions at which chunks ended: at most [`HINTS`]. They may be missing or wrong. That costs space,
+    /// and never changes what the archive contains.
+    Hints(Vec<Vec<u32>>),
+}
+
+/// Most segments in one [`Query::Hints`].
+pub const HINTED_FILES: usize = 64;
+
+/// Most hints for one segment: enough for Kafka's largest, of 2 GiB, in chunks of 512 KiB.
+pub const HINTS: usize = 4096;
 
 /// Determines, together with the content, where files are cut into chunks. Each repository has its own key, and it is
 /// secret: without it, the lengths of chunks would reveal known content.

@@ -1,13 +1,17 @@
 //! A repository keeps the contract of a store, and stores every byte once.
 
-use std::io::Read;
+use std::fs::{self, File};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use kbo_archive::chunked::{self, MAGIC};
-use kbo_archive::store::Served;
+use kbo_archive::store::{Served, Transfer, export, export_to_file};
+use kbo_archive::writer::Options;
 use kbo_core::manifest::BackupKind;
 use kbo_core::ports::store::{BackupStore, Place};
+use kbo_repository::Kind;
 
-use crate::support::{Scene, backup, counted, dev, id, is_whole};
+use crate::support::{Access, Scene, backup, counted, dev, id, is_whole, watched};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repository_is_a_store() {
@@ -73,13 +77,11 @@ async fn a_node_gets_an_archive_in_chunks_and_has_it_to_the_byte() {
         while let Some(piece) = source.next().await.unwrap() {
             sent.extend(piece);
         }
-        assert!(sent.starts_with(&MAGIC));
-        let mut joined = vec![];
-        chunked::joined(&mut &sent[..])
-            .unwrap()
-            .read_to_end(&mut joined)
-            .unwrap();
-        assert!(joined == whole && whole.len() as u64 == record.size);
+        let mut tar = vec![];
+        let sum = chunked::join(&mut sent.strip_prefix(&MAGIC).unwrap(), &mut tar, &|_| {}, &|| false).unwrap();
+        assert_eq!(sum, (record.size, record.sha256));
+        assert_eq!(sum, (whole.len() as u64, kbo_testing::sha256(&whole)));
+        assert!(tar == zstd::decode_all(&whole[..]).unwrap());
     }
 }
 
@@ -91,8 +93,8 @@ async fn a_prune_removes_what_no_backup_needs_and_nothing_else() {
     assert_eq!(store.prune().await.unwrap().files, 0);
     // Another state of the same cluster: nothing that the first backup has stored is in it any more. A pack with a chunk in use stays.
     for node in ["b1", "b2"] {
-        std::fs::remove_dir_all(scene.node(node).join("orders-0")).unwrap();
-        std::fs::write(
+        fs::remove_dir_all(scene.node(node).join("orders-0")).unwrap();
+        fs::write(
             scene.node(node).join("meta.properties"),
             format!("node.id=new {node}\n"),
         )
@@ -104,4 +106,29 @@ async fn a_prune_removes_what_no_backup_needs_and_nothing_else() {
     assert!(pruned.bytes > 8_000_000, "{pruned:?}");
     assert!(is_whole(&store, &id(2)).await);
     assert!(is_whole(&scene.store(), &id(2)).await, "also for who opens it now");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_export_to_a_file_reads_the_backup_once_and_is_the_same_as_to_a_stream() {
+    let scene = Scene::of(20);
+    backup(&scene.store(), &scene, &dev(), 1).await.unwrap();
+    let reads = Arc::new(AtomicUsize::new(0));
+    let counting = Arc::clone(&reads);
+    let backend = watched(&scene, move |access, kind| {
+        counting.fetch_add(
+            usize::from((access, kind) == (Access::Read, Kind::Pack)),
+            Ordering::Relaxed,
+        );
+        Ok(())
+    });
+    let store = scene.store_of(dev(), backend);
+    let transfer = Transfer::default().compressed(Options { level: 1, threads: 1 });
+    let [streamed, file] = ["streamed", "file"].map(|name| scene.temp.path().join(name));
+    let stream = Box::new(File::create(&streamed).unwrap());
+    export(&store, &id(1), stream, &transfer).await.unwrap();
+    let twice = reads.swap(0, Ordering::Relaxed);
+    export_to_file(&store, &id(1), &file, false, &transfer).await.unwrap();
+    let once = reads.load(Ordering::Relaxed);
+    assert!(once * 10 < twice * 6, "{once} reads, and {twice} for a stream");
+    assert!(fs::read(file).unwrap() == fs::read(streamed).unwrap());
 }

@@ -6,6 +6,7 @@ use kbo_archive::chunked::{Chunk, Writer, compress};
 use kbo_archive::repack::{Assembler, Item, ItemKind};
 use kbo_core::manifest::{BackupKind, Sha256};
 use kbo_core::ports::store::{BackupStore, BackupWriter, StoreError, Stored};
+use kbo_core::ports::stream::{Query, Response};
 use kbo_testing::sha256;
 
 use crate::support::{Scene, backup, dev, id, is_whole};
@@ -54,7 +55,7 @@ async fn send(
     sent.finish(whole.get_mut().len() as u64, Sha256([0; 32])).unwrap();
 
     let mut archive = writer.create(ARCHIVE).await?;
-    archive.offer(offered).await?;
+    archive.ask(Query::Offer(offered.to_vec())).await?;
     archive.write(Bytes::from(stream)).await?;
     archive.finish().await
 }
@@ -106,11 +107,11 @@ async fn a_chunk_that_one_node_has_promised_is_not_asked_of_another() {
     let store = scene.store();
     let writer = store.begin(&id(1), BackupKind::Data).await.unwrap();
     let content = b"a replica's records";
-    let offered = [sha256(content), sha256(content)];
+    let offer = || Query::Offer(vec![sha256(content); 2]);
     let mut first = writer.create("b1.data.tar.zst").await.unwrap();
     let mut second = writer.create("b2.data.tar.zst").await.unwrap();
-    assert_eq!(first.offer(&offered).await.unwrap(), [true, false]);
-    assert_eq!(second.offer(&offered).await.unwrap(), [false, false]);
+    assert_eq!(first.ask(offer()).await.unwrap(), Response::Wanted(vec![true, false]));
+    assert_eq!(second.ask(offer()).await.unwrap(), Response::Wanted(vec![false, false]));
     drop((first, second));
     writer.abandon().await.unwrap();
 }

@@ -25,6 +25,8 @@ mod killed;
 #[cfg(test)]
 mod looking;
 #[cfg(test)]
+mod nights;
+#[cfg(test)]
 mod pruning;
 #[cfg(test)]
 mod repairs;

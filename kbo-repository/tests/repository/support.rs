@@ -15,9 +15,10 @@ use kbo_archive::chunked::{self, Receiver};
 use kbo_archive::{DirSpec, snapshot};
 use kbo_core::ids::{BackupId, ClusterName, RunId};
 use kbo_core::inventory::Dataset;
-use kbo_core::manifest::{ArchiveRecord, BackupKind, Consistency, FORMAT, Manifest, Sha256};
+use kbo_core::manifest::{ArchiveRecord, BackupKind, Consistency, FORMAT, Manifest};
 use kbo_core::ports::node::CleanRequest;
 use kbo_core::ports::store::{ArchiveWriter, BackupStore, BackupWriter, StoreError};
+use kbo_core::ports::stream::{Query, Response};
 use kbo_core::ports::whole::{Depth, VerifyProgress};
 use kbo_core::secret::Secret;
 use kbo_repository::{Backend, Directory, Entry, Kind, Repository, Store};
@@ -275,11 +276,11 @@ impl io::Write for Way {
 }
 
 impl Receiver for Way {
-    fn offer(&mut self, chunks: &[Sha256]) -> io::Result<Vec<bool>> {
-        self.bytes.fetch_add(32 * chunks.len() as u64, Ordering::Relaxed);
-        self.runtime
-            .block_on(self.archive.offer(chunks))
-            .map_err(io::Error::other)
+    fn ask(&mut self, query: Query) -> io::Result<Response> {
+        if let Query::Offer(chunks) = &query {
+            self.bytes.fetch_add(32 * chunks.len() as u64, Ordering::Relaxed);
+        }
+        self.runtime.block_on(self.archive.ask(query)).map_err(io::Error::other)
     }
 }
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kbo_core::agent::Standing;
-use kbo_core::manifest::Sha256;
 use kbo_core::ports::node::{
     ArchiveReport, ArchiveRequest, NodeError, NodeErrorKind, NodeLease, StageReport, StageRequest,
 };
@@ -325,9 +324,9 @@ impl<C: Carrier + 'static> RemoteNode<C> {
                     }
                 }
                 // An agent that has been told to stop waits for no answer.
-                Frame::Offer(_) if refused.is_some() => {}
-                Frame::Offer(json) => match sink.offer(&decode::<Vec<Sha256>>(&json)?).await {
-                    Ok(wanted) => connection.send(Frame::Want(encode(&wanted)?)).await?,
+                Frame::Query(_) if refused.is_some() => {}
+                Frame::Query(json) => match sink.ask(decode(&json)?).await {
+                    Ok(response) => connection.send(Frame::Response(encode(&response)?)).await?,
                     Err(error) => {
                         refused = Some(error);
                         connection.send(Frame::Abort).await?;

@@ -1,8 +1,8 @@
 //! The agent: a [`LocalNode`](crate::local::LocalNode) on the node, which is served over a pair of byte streams.
 //!
 //! ```text
-//! RemoteNode  --Open, Part*, Request, Data*, Want, End, Abort, Ping, Goodbye-->  serve
-//!             <--magic, Hello, Part*, Offer, Data*, Progress, Heartbeat, Reply--
+//! RemoteNode  --Open, Part*, Request, Data*, Response, End, Abort, Ping, Goodbye-->  serve
+//!             <--magic, Hello, Part*, Query, Data*, Progress, Heartbeat, Reply------
 //! ```
 //!
 //! There is one operation at a time. Both sides send something every few seconds, so each notices the other's death

@@ -31,7 +31,7 @@ pub use super::json::{decode, decode_and_wipe, encode};
 pub const MAGIC: &[u8; 8] = b"\0kbo-ag\n";
 
 /// Version of the protocol. Both ends must use the same one.
-pub const PROTOCOL: u32 = 9;
+pub const PROTOCOL: u32 = 10;
 
 /// Maximum payload of a message, in bytes.
 pub const MAX_MESSAGE: usize = 4 << 20;
@@ -72,10 +72,10 @@ pub enum Frame {
     Reply(Bytes),
     /// Client: nothing has to be undone, and the agent may exit. The agent replies.
     Goodbye,
-    /// Agent: chunks of the archive that it sends, as a list of SHA-256. It waits for the answer.
-    Offer(Bytes),
-    /// Client: which of the offered chunks it wants, as a list of booleans.
-    Want(Bytes),
+    /// Agent: a question about the archive that it cuts, a [`Query`](kbo_core::ports::stream::Query). It waits for the answer.
+    Query(Bytes),
+    /// Client: the answer, a [`Response`](kbo_core::ports::stream::Response).
+    Response(Bytes),
 }
 
 /// A violation of the protocol, or a failure of the stream.
@@ -125,8 +125,8 @@ impl Frame {
             Frame::Ping => (10, &[]),
             Frame::Reply(json) => (11, json),
             Frame::Goodbye => (12, &[]),
-            Frame::Offer(json) => (13, json),
-            Frame::Want(json) => (14, json),
+            Frame::Query(json) => (13, json),
+            Frame::Response(json) => (14, json),
         }
     }
 
@@ -145,8 +145,8 @@ impl Frame {
             Frame::Ping => "ping",
             Frame::Reply(_) => "reply",
             Frame::Goodbye => "goodbye",
-            Frame::Offer(_) => "offer",
-            Frame::Want(_) => "want",
+            Frame::Query(_) => "query",
+            Frame::Response(_) => "response",
         }
     }
 
@@ -194,8 +194,8 @@ impl Frame {
             10 => Frame::Ping,
             11 => Frame::Reply(payload),
             12 => Frame::Goodbye,
-            13 => Frame::Offer(payload),
-            14 => Frame::Want(payload),
+            13 => Frame::Query(payload),
+            14 => Frame::Response(payload),
             other => return Err(ProtoError::UnknownType(other)),
         })
     }
@@ -246,7 +246,7 @@ pub enum Request {
     Fence(FenceRequest),
     /// `archive`. Data frames precede the reply.
     Archive(ArchiveRequest),
-    /// `archive` into a sink that has a key to cut by. Offers and data frames precede the reply.
+    /// `archive` into a sink that has a key to cut by. Queries and data frames precede the reply.
     ArchiveChunks(ArchiveRequest, CutKey),
     /// `stage`. Data frames follow, and then `End` or `Abort`.
     Stage(StageRequest),

@@ -260,8 +260,8 @@ impl Session {
                 report = &mut archive => break report,
                 frame = self.inbox.recv(), if !stop.is_cancelled() => {
                     lost = match frame {
-                        // There is one answer to each offer.
-                        Some(Ok(Frame::Want(json))) if answer.try_send(json.clone()).is_ok() => continue,
+                        // There is one answer to each query.
+                        Some(Ok(Frame::Response(json))) if answer.try_send(json.clone()).is_ok() => continue,
                         Some(Ok(Frame::Abort)) => Ok(()),
                         Some(Ok(other)) => Err(ProtoError::Unexpected(other.name())),
                         Some(Err(error)) => Err(error),

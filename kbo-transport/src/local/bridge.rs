@@ -7,8 +7,7 @@ use std::io::{Read, Write};
 
 use bytes::{Buf, Bytes, BytesMut};
 use kbo_archive::chunked::Receiver;
-use kbo_core::manifest::Sha256;
-use kbo_core::ports::stream::{ByteSink, ByteSource, StreamError};
+use kbo_core::ports::stream::{ByteSink, ByteSource, Query, Response, StreamError};
 use tokio::sync::{mpsc, oneshot};
 
 /// Size of a chunk in bytes. Large enough for a negligible overhead, and small enough that several chunks fit into the
@@ -27,8 +26,8 @@ pub(super) struct ChunkWriter {
 /// What a writer has for its sink.
 pub(super) enum Written {
     Bytes(Bytes),
-    /// Chunks of an archive that are offered, and who waits for the answer.
-    Offer(Vec<Sha256>, oneshot::Sender<Vec<bool>>),
+    /// A question to the sink, and who waits for the answer.
+    Query(Query, oneshot::Sender<Response>),
 }
 
 /// Creates a writer and the receiver for its chunks. If the receiver is dropped, the writer fails.
@@ -56,10 +55,10 @@ impl ChunkWriter {
 }
 
 impl Receiver for ChunkWriter {
-    fn offer(&mut self, chunks: &[Sha256]) -> std::io::Result<Vec<bool>> {
-        let (answer, wanted) = oneshot::channel();
-        self.pass(Written::Offer(chunks.to_vec(), answer))?;
-        wanted
+    fn ask(&mut self, query: Query) -> std::io::Result<Response> {
+        let (answer, response) = oneshot::channel();
+        self.pass(Written::Query(query, answer))?;
+        response
             .blocking_recv()
             .map_err(|_| std::io::ErrorKind::BrokenPipe.into())
     }
@@ -88,10 +87,10 @@ pub(super) async fn pump_out(mut chunks: mpsc::Receiver<Written>, sink: &mut dyn
     while let Some(written) = chunks.recv().await {
         match written {
             Written::Bytes(chunk) => sink.write(chunk).await?,
-            Written::Offer(chunks, answer) => {
-                let wanted = sink.offer(&chunks).await?;
+            Written::Query(query, answer) => {
+                let response = sink.ask(query).await?;
                 // A writer that has failed meanwhile reports why.
-                let _ = answer.send(wanted);
+                let _ = answer.send(response);
             }
         }
     }

@@ -8,10 +8,10 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use kbo_core::ids::{BackupId, RunId};
 use kbo_core::journal::Entry;
-use kbo_core::manifest::{Manifest, Sha256};
+use kbo_core::manifest::Manifest;
 use kbo_core::ports::journal::Journal;
 use kbo_core::ports::store::{ArchiveWriter, BackupWriter, LockOwner, StoreError, StoreLock, Stored};
-use kbo_core::ports::stream::{ByteSink, ByteSource, CutKey, StreamError};
+use kbo_core::ports::stream::{ByteSink, ByteSource, CutKey, Query, Response, StreamError};
 
 use super::client::{Connection, Window, answered};
 use super::serve::{Arrived, Created, Opened, Taken};
@@ -146,11 +146,11 @@ impl ByteSink for ProcessArchive {
         self.cut
     }
 
-    async fn offer(&mut self, chunks: &[Sha256]) -> Result<Vec<bool>, StreamError> {
-        let (archive, chunks) = (self.handle.number, chunks.to_vec());
-        let wanted = self.handle.connection.call(Call::Offer { archive, chunks }).await;
+    async fn ask(&mut self, query: Query) -> Result<Response, StreamError> {
+        let archive = self.handle.number;
+        let response = self.handle.connection.call(Call::Ask { archive, query }).await;
         // If the archive could not be written, that is the cause.
-        wanted.map_err(|error| streamed(self.window.failure().unwrap_or(error)))
+        response.map_err(|error| streamed(self.window.failure().unwrap_or(error)))
     }
 }
 

@@ -14,7 +14,7 @@ use kbo_core::manifest::{BackupKind, Manifest, Sha256};
 use kbo_core::ports::control::{Control, LockOwner};
 use kbo_core::ports::journal::Journal;
 use kbo_core::ports::store::{ArchiveWriter, StoreError, StoreLock, Stored};
-use kbo_core::ports::stream::{ByteSource, CutKey};
+use kbo_core::ports::stream::{ByteSource, CutKey, Query};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
@@ -64,8 +64,8 @@ pub(super) struct Opened {
 
 enum Part {
     Piece(Bytes),
-    /// Chunks that are offered, with the number of the call that waits for the answer.
-    Offer(u64, Vec<Sha256>),
+    /// A question about chunks, with the number of the call that waits for the answer.
+    Query(u64, Query),
     /// The end of the archive, with the number of the call that waits for it.
     Finish(u64),
 }
@@ -196,7 +196,7 @@ impl Server {
                 self.control = None;
                 answer(&self.out, number, &Ok(()));
             }
-            Call::Offer { archive, chunks } => self.ask(archive, number, Part::Offer(number, chunks)),
+            Call::Ask { archive, query } => self.ask(archive, number, Part::Query(number, query)),
             Call::Finish { archive } => self.ask(archive, number, Part::Finish(number)),
             Call::Drop { handle } => {
                 take(&self.held.archives, handle);
@@ -477,9 +477,9 @@ async fn write_archive(
                     return;
                 }
             }
-            Part::Offer(number, chunks) => {
-                let wanted = file.offer(&chunks).await.map_err(StoreError::from);
-                answer(&out, number, &wanted);
+            Part::Query(number, query) => {
+                let response = file.ask(query).await.map_err(StoreError::from);
+                answer(&out, number, &response);
             }
             Part::Finish(number) => {
                 let stored = file.finish().await;

@@ -13,8 +13,9 @@ use kbo_core::config::repository::Repository;
 use kbo_core::ids::{BackupId, ClusterId, ClusterName, RunId};
 use kbo_core::journal::Entry;
 use kbo_core::last_run::RunRecord;
-use kbo_core::manifest::{BackupKind, Manifest, Sha256};
+use kbo_core::manifest::{BackupKind, Manifest};
 use kbo_core::ports::store::Pin;
+use kbo_core::ports::stream::Query;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
@@ -178,10 +179,10 @@ pub(super) enum Call {
         writer: u64,
         archive: String,
     },
-    /// Which of these chunks of an archive are wanted. Answered after the data that were sent before.
-    Offer {
+    /// A question about the chunks of an archive. Answered after the data that were sent before.
+    Ask {
         archive: u64,
-        chunks: Vec<Sha256>,
+        query: Query,
     },
     Finish {
         archive: u64,
@@ -294,7 +295,7 @@ impl Call {
             Call::Space => "query the free space",
             Call::Begin { .. } => "begin the backup",
             Call::Create { .. } => "create an archive",
-            Call::Offer { .. } => "look for chunks",
+            Call::Ask { .. } => "look for chunks",
             Call::Finish { .. } => "sync an archive",
             Call::Publish { .. } => "commit the backup",
             // This one may still take effect when the disk answers, after the run has failed.
@@ -352,7 +353,7 @@ impl Call {
     fn is_slow(&self) -> bool {
         match self {
             Call::Begin { .. }
-            | Call::Offer { .. }
+            | Call::Ask { .. }
             | Call::Finish { .. }
             | Call::Publish { .. }
             | Call::Confirm { .. }

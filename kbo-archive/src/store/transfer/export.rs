@@ -153,7 +153,12 @@ impl<'a> Tar<'a> {
     async fn fill(&mut self, store: &dyn BackupStore, id: &BackupId) -> Result<Manifest, StoreError> {
         let transfer = self.transfer;
         let exported = match transfer.compression {
-            Some(options) => hand_out_compressed(store, id, options, transfer, self).await,
+            Some(options) => {
+                // Nothing is kept beside a stream or a device.
+                let is_file = self.out.is_none() && fs::metadata(self.path).ok().is_none_or(|meta| meta.is_file());
+                let aside = is_file.then(|| folder_of(self.path));
+                hand_out_compressed(store, id, (options, aside), transfer, self).await
+            }
             None => store.export(id, self).await,
         };
         if let Some(error) = self.error.take() {

@@ -3,6 +3,7 @@
 //! The tar contains `ID/`, `ID/manifest.json`, `ID/SHA256SUMS`, then the archives in the manifest's order, and nothing
 //! else. The manifest comes first, so that a reader of the stream knows what must follow.
 
+mod aside;
 mod export;
 mod hand;
 mod import;
@@ -22,7 +23,7 @@ use crate::writer::Options;
 pub use export::{export, export_to_file};
 pub(super) use hand::hand_out;
 pub use import::import;
-pub use recode::recode_into;
+pub use recode::{recode_into, recode_with_list};
 pub use unpack::{Receiver, unpack};
 
 /// Called with an archive and the number of its bytes transferred so far.

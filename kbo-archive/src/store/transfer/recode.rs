@@ -6,16 +6,18 @@ use std::path::Path;
 
 use bytes::Bytes;
 use kbo_core::ids::BackupId;
-use kbo_core::manifest::{ArchiveRecord, Manifest, Sha256};
+use kbo_core::manifest::{ArchiveRecord, FileList, FileRecord, Manifest, Sha256};
 use kbo_core::ports::store::{ArchiveWriter, BackupStore, StoreError, Stored};
-use kbo_core::ports::stream::{ByteSource, StreamError};
+use kbo_core::ports::stream::{ByteSink, ByteSource, StreamError};
 use kbo_core::ports::whole::{ExportSink, export_documents};
 use sha2::Digest;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use super::Transfer;
+use super::aside::Aside;
 use crate::error::Error;
+use crate::file_list;
 use crate::repack::recode;
 use crate::store::durable::{blocking, format};
 use crate::writer::Options;
@@ -28,7 +30,7 @@ const DEPTH: usize = 4;
 /// Copies an archive, compressed as `options` say.
 ///
 /// # Errors
-/// [`StoreError::Format`] if it is not what its record says, [`StoreError::Unsupported`] if kbo 0.1.0 made it; those of source and target.
+/// [`StoreError::Format`] if it is not what its record says; those of source and target.
 pub async fn recode_into(
     source: Box<dyn ByteSource>,
     archive: &ArchiveRecord,
@@ -37,38 +39,77 @@ pub async fn recode_into(
     to: Box<dyn ArchiveWriter>,
 ) -> Result<Stored, StoreError> {
     let from = Reading::new(source, archive, archive.name.clone(), transfer);
+    into(from, options, vec![], to).await
+}
+
+/// Like [`recode_into`], for an archive of kbo 0.1.0, whose `files` are in its manifest. The copy ends with their list.
+///
+/// # Errors
+/// As for [`recode_into`].
+pub async fn recode_with_list(
+    source: Box<dyn ByteSource>,
+    (archive, files): (&ArchiveRecord, &[FileRecord]),
+    options: Options,
+    transfer: &Transfer,
+    to: Box<dyn ArchiveWriter>,
+) -> Result<(Stored, FileList), StoreError> {
+    let (list, end) = file_list::of(files).map_err(|source| unwritten(archive, source))?;
+    let from = Reading::new(source, archive, archive.name.clone(), transfer);
+    Ok((into(from, options, end, to).await?, list))
+}
+
+/// Writes an archive anew, followed by `end`.
+async fn into(from: Reading, options: Options, end: Vec<u8>, to: Box<dyn ArchiveWriter>) -> Result<Stored, StoreError> {
     let runtime = Handle::current();
     blocking(move || {
         let mut to = BufWriter::with_capacity(PIECE, Writing { sink: to, runtime });
         from.recode(options, &mut to)?;
-        let (Writing { sink, runtime }, _) = to.into_parts();
-        runtime.block_on(sink.finish())
+        let (Writing { mut sink, runtime }, _) = to.into_parts();
+        runtime.block_on(async {
+            if !end.is_empty() {
+                sink.write(end.into()).await?;
+            }
+            sink.finish().await
+        })
     })
     .await
 }
 
 /// Hands out a backup of a repository as a store of archives has it: compressed.
 ///
-/// The manifest goes first and has the size and the hash of each archive. So each is compressed twice, the first time to learn both.
+/// The manifest goes first and has the size and the hash of each archive, so all are compressed before it. They wait in the folder `aside`
+/// if that has room for them and for the export. Otherwise each is compressed a second time.
 pub(super) async fn hand_out_compressed(
     store: &dyn BackupStore,
     id: &BackupId,
-    options: Options,
+    (options, aside): (Options, Option<&Path>),
     transfer: &Transfer,
     to: &mut dyn ExportSink,
 ) -> Result<Manifest, StoreError> {
     let stored = store.manifest(id).await?;
+    let most = stored.stored_bytes().saturating_mul(2);
+    let mut aside = aside.and_then(|folder| Aside::create(folder, most));
     let mut manifest = stored.clone();
     for archive in &mut manifest.archives {
-        let Stored { size, sha256 } = packed(store, id, archive, options, transfer, None).await?;
+        let told = format!("{}, measured", archive.name);
+        let from = Reading::new(store.open(id, &archive.name).await?, archive, told, transfer);
+        let Stored { size, sha256 } = packed(from, options, aside.as_mut().map(|aside| aside as _)).await?;
         (archive.size, archive.sha256) = (size, sha256);
     }
     export_documents(&manifest, to).await?;
     for (stored, archive) in stored.archives.iter().zip(&manifest.archives) {
         to.file(&archive.name, archive.size).await?;
-        let Stored { size, sha256 } = packed(store, id, stored, options, transfer, Some(&mut *to)).await?;
+        let Stored { size, sha256 } = match &mut aside {
+            Some(aside) => aside.pass(archive.size, to).await?,
+            None => {
+                // Whoever takes it tells of its progress.
+                let source = store.open(id, &archive.name).await?;
+                let from = Reading::new(source, stored, String::new(), &transfer.silent());
+                packed(from, options, Some(&mut *to)).await?
+            }
+        };
         if (size, sha256) != (archive.size, archive.sha256) {
-            let why = "it was not compressed to the same bytes twice: export the backup again";
+            let why = "it is not what was measured a moment ago: export the backup again";
             return Err(format(Path::new(&archive.name), why));
         }
     }
@@ -76,21 +117,7 @@ pub(super) async fn hand_out_compressed(
 }
 
 /// Compresses an archive in a thread of its own, and passes it on where it goes somewhere.
-async fn packed(
-    store: &dyn BackupStore,
-    id: &BackupId,
-    archive: &ArchiveRecord,
-    options: Options,
-    transfer: &Transfer,
-    mut to: Option<&mut dyn ExportSink>,
-) -> Result<Stored, StoreError> {
-    let source = store.open(id, &archive.name).await?;
-    // Whoever takes it tells of its progress.
-    let (told, transfer) = match to {
-        None => (format!("{}, measured", archive.name), transfer.clone()),
-        Some(_) => (String::new(), transfer.silent()),
-    };
-    let from = Reading::new(source, archive, told, &transfer);
+async fn packed(from: Reading, options: Options, mut to: Option<&mut dyn ByteSink>) -> Result<Stored, StoreError> {
     let (pieces, mut arriving) = mpsc::channel(DEPTH);
     let packing = blocking(move || from.recode(options, &mut BufWriter::with_capacity(PIECE, Pieces(pieces))));
     let taking = async move {
@@ -239,10 +266,6 @@ fn failed(archive: &ArchiveRecord, error: Error) -> StoreError {
             action: doing,
             path: archive.name.clone(),
             source,
-        },
-        Error::State { what, .. } => StoreError::Unsupported {
-            path: archive.name.clone(),
-            why: what,
         },
         error => format(Path::new(&archive.name), error.to_string()),
     }

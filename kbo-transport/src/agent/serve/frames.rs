@@ -6,9 +6,8 @@ use std::time::Instant;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use kbo_core::manifest::Sha256;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
-use kbo_core::ports::stream::{ByteSink, ByteSource, CutKey, StreamError};
+use kbo_core::ports::stream::{ByteSink, ByteSource, CutKey, Query, Response, StreamError};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -61,7 +60,7 @@ pub(super) struct FrameSink {
     pub(super) stop: CancellationToken,
     /// The key of the client's sink.
     pub(super) cut: Option<CutKey>,
-    /// The client's answers to offers.
+    /// The client's answers to queries.
     pub(super) answers: mpsc::Receiver<Bytes>,
 }
 
@@ -81,21 +80,21 @@ impl ByteSink for FrameSink {
         self.cut
     }
 
-    async fn offer(&mut self, chunks: &[Sha256]) -> Result<Vec<bool>, StreamError> {
+    async fn ask(&mut self, query: Query) -> Result<Response, StreamError> {
         let Self {
             outbox, stop, answers, ..
         } = self;
         let asked = async {
-            let offer = Frame::Offer(encode(&chunks)?);
-            outbox.send(offer).await.map_err(|_| ProtoError::Ended)?;
+            let query = Frame::Query(encode(&query)?);
+            outbox.send(query).await.map_err(|_| ProtoError::Ended)?;
             let answer = answers.recv().await.ok_or(ProtoError::Ended)?;
             decode(&answer)
         };
         tokio::select! {
             biased;
             () = stop.cancelled() => Err(StreamError::Interrupted),
-            wanted = asked => {
-                wanted.map_err(|error| StreamError::Other(format!("cannot offer chunks to the client: {error}")))
+            response = asked => {
+                response.map_err(|error| StreamError::Other(format!("cannot ask the client about chunks: {error}")))
             }
         }
     }

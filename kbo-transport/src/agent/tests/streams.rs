@@ -3,9 +3,8 @@
 use std::sync::Mutex as StdMutex;
 use std::time::Duration;
 
-use kbo_core::manifest::Sha256;
 use kbo_core::ports::node::{ArchiveReport, ArchiveRequest, CleanRequest, NodeErrorKind, StageRequest};
-use kbo_core::ports::stream::CutKey;
+use kbo_core::ports::stream::{CutKey, Query, Response};
 use kbo_testing::ChunkSink;
 
 use super::*;
@@ -106,7 +105,7 @@ async fn a_sink_that_fails_at_an_offer_ends_the_archive_and_the_connection_goes_
         fn cut(&self) -> Option<CutKey> {
             Some(CutKey::of("a test"))
         }
-        async fn offer(&mut self, _: &[Sha256]) -> Result<Vec<bool>, StreamError> {
+        async fn ask(&mut self, _: Query) -> Result<Response, StreamError> {
             Err(StreamError::Other("the index burns".to_owned()))
         }
     }
