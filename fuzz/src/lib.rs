@@ -18,7 +18,7 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use figment::Figment;
 use figment::providers::{Format, Toml};
-use kbo::import::{Scope, Source, Wishes, import};
+use kbo::import::{Overrides, Scope, Source, import};
 use kbo_archive::checkpoint::Offsets;
 use kbo_archive::chunked::MAGIC;
 use kbo_archive::metadata::{self, Held, Image};
@@ -274,7 +274,7 @@ pub fn scram(data: &[u8]) {
 /// The configuration of the older tool, in any of its formats. The result must be TOML with keys that kbo knows.
 pub fn import_config(data: &[u8]) {
     let source = Source::new("fuzzed", String::from_utf8_lossy(data), Scope::Main);
-    if let Ok(imported) = import(&[source], &Wishes::default()) {
+    if let Ok(imported) = import(&[source], &Overrides::default()) {
         let raw = Figment::from(Toml::string(&imported.toml)).extract::<Raw>();
         let raw = raw.unwrap_or_else(|error| panic!("{error}\n{}", imported.toml));
         let _ = Config::new(&raw, None);

@@ -9,15 +9,12 @@ use kbo_core::inventory::Role;
 use kbo_core::ports::node::{CleanDir, CleanReport, CleanRequest, CleanStopProof};
 
 use crate::error::{At, Error};
-use crate::kept::{self, Why};
+use crate::kept;
+use crate::kept_name::Why;
 use crate::lock;
-use crate::rules::{DirClass, dir_class};
+use crate::rules::{CLEAN_SHUTDOWN, DirClass, dir_class};
 use crate::swap;
 use crate::work::{DirSpec, Place, is_gone};
-
-/// The marker that a broker writes to each log dir on a clean stop and removes when it starts
-/// (`CleanShutdownFileHandler`).
-pub const MARKER: &str = ".kafka_cleanshutdown";
 
 /// Checks the log dirs for a clean stop. A broker must have left a marker in each, all with the same broker epoch.
 /// Whatever the role, no lock may be held. The container must be stopped.
@@ -73,7 +70,7 @@ fn holds_the_metadata_log_alone(live: &Path) -> Result<bool, Error> {
 }
 
 fn read_marker(live: &Path) -> Result<Option<String>, Error> {
-    let path = live.join(MARKER);
+    let path = live.join(CLEAN_SHUTDOWN);
     let mut bytes = Vec::new();
     match crate::regular::open(&path).and_then(|file| file.take(4096).read_to_end(&mut bytes)) {
         Ok(_) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
@@ -127,7 +124,7 @@ fn remove_one(spec: &DirSpec, request: &CleanRequest, report: &mut CleanReport) 
     }
     let runs: Vec<RunId> = match request {
         CleanRequest::Run(run) => {
-            // Data that replaced a kept directory lie beside the live one: remove them too.
+            // Data that replaced a kept directory are beside the live one: remove them too.
             if let Some(replaced) = swap::replaced(run, &place)?.filter(|path| path.parent() == Some(&place.beside)) {
                 kept::take_in(&place, run, &replaced)?;
             }

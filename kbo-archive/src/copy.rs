@@ -2,14 +2,14 @@
 
 use std::fs::{self, File, Metadata};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, lchown, symlink};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, lchown, symlink};
 use std::path::Path;
 
 use rustix::fs::{AtFlags, CWD};
 
 use crate::error::{At, Error};
-use crate::stage;
 use crate::tree;
+use crate::unpacked::{set_attributes, times};
 use crate::work::{FOLDER, is_gone};
 
 /// Copies a directory to a path that does not exist yet. A missing source becomes an empty directory.
@@ -39,7 +39,7 @@ pub(crate) fn tree(from: &Path, to: &Path) -> Result<(), Error> {
             let target = fs::read_link(&from).at("read", &from)?;
             symlink(target, &to).at("link", &to)?;
             lchown(&to, Some(found.meta.uid()), Some(found.meta.gid())).at("set the owner of", &to)?;
-            let times = stage::times(tree::mtime(&found.meta));
+            let times = times(tree::mtime(&found.meta));
             rustix::fs::utimensat(CWD, to.as_path(), &times, AtFlags::SYMLINK_NOFOLLOW).at("set the time of", &to)?;
         } else {
             return Err(Error::State {
@@ -48,9 +48,7 @@ pub(crate) fn tree(from: &Path, to: &Path) -> Result<(), Error> {
             });
         }
     }
-    let copy = File::open(to).at("open", to)?;
-    give(&copy, &meta, to)?;
-    copy.sync_all().at("sync", to)
+    finish(&File::open(to).at("open", to)?, &meta, to)
 }
 
 fn file(from: &Path, to: &Path, meta: &Metadata) -> Result<(), Error> {
@@ -61,18 +59,17 @@ fn file(from: &Path, to: &Path, meta: &Metadata) -> Result<(), Error> {
     }
     let mut copy = File::create_new(to).at("create", to)?;
     io::copy(&mut source, &mut copy).at("copy", from)?;
-    give(&copy, meta, to)?;
-    copy.sync_all().at("sync", to)
+    finish(&copy, meta, to)
 }
 
-/// Sets owner, then mode (changing the owner clears setuid), then time.
-fn give(copy: &File, meta: &Metadata, path: &Path) -> Result<(), Error> {
-    let now = copy.metadata().at("access", path)?;
-    if (now.uid(), now.gid()) != (meta.uid(), meta.gid()) {
-        std::os::unix::fs::fchown(copy, Some(meta.uid()), Some(meta.gid())).at("set the owner of", path)?;
-    }
-    copy.set_permissions(fs::Permissions::from_mode(meta.mode() & 0o7777))
-        .at("set the mode of", path)?;
-    let modified = meta.modified().at("access", path)?;
-    copy.set_modified(modified).at("set the time of", path)
+/// Gives a copy the attributes of its original, and syncs it.
+fn finish(copy: &File, meta: &Metadata, path: &Path) -> Result<(), Error> {
+    set_attributes(
+        copy,
+        (meta.uid(), meta.gid()),
+        meta.mode() & 0o7777,
+        tree::mtime(meta),
+        path,
+    )?;
+    copy.sync_all().at("sync", path)
 }

@@ -9,12 +9,10 @@ use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{DirFacts, DirSpace, FileId, LinkProbe, MetaProperties, NodeError, Presence};
 
 use crate::checkpoint::Offsets;
-use crate::clean;
 use crate::error::Error;
 use crate::lock;
 use crate::metaprops;
-use crate::rules::{self, DirClass, Rule};
-use crate::snapshot::HIGH_WATERMARKS;
+use crate::rules::{self, DirClass, HIGH_WATERMARKS, Rule};
 use crate::tree::{self, DirEntry};
 use crate::work::{self, DirSpec, FOLDER, Place};
 
@@ -117,7 +115,7 @@ fn look(spec: &DirSpec, place: &Place, facts: &mut DirFacts) -> Result<(), Error
     if spec.dataset == Dataset::Data {
         let holds = |name: &str| found.iter().any(|found| found.text() == Some(name));
         facts.has_meta = holds("meta.properties");
-        facts.clean_marker = holds(clean::MARKER);
+        facts.clean_marker = holds(rules::CLEAN_SHUTDOWN);
         let classes = || {
             found
                 .iter()

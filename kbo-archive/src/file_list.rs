@@ -21,7 +21,7 @@ const MAGIC: u32 = 0x184D_2A50;
 /// Bytes of an archive between its files and their list.
 pub(crate) const HEAD: usize = 8;
 
-/// What stands before a list of so many bytes.
+/// The header of a file list of this length.
 pub(crate) fn head(length: u32) -> [u8; HEAD] {
     let mut head = [0; HEAD];
     head[..4].copy_from_slice(&MAGIC.to_le_bytes());

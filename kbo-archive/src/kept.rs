@@ -1,9 +1,5 @@
-//! Data that a swap replaced and a run kept. They lie beside the directory that replaced them, or in kbo's folder within
+//! Data that a swap replaced and a run kept. They are beside the directory that replaced them, or in kbo's folder within
 //! a mount point.
-//!
-//! The name says why they are kept, and one rename changes it. `<directory>.previous-<run>` was requested and stays until
-//! it is removed. `<directory>.until-ready-<run>` is removed once the node has been ready with the new data. Neither lies
-//! in a work folder, so no sweep touches it. Nor `<directory>.partitions-<run>`, which has single partitions.
 
 use std::fs;
 use std::io;
@@ -15,49 +11,11 @@ use kbo_core::kept::PARTITIONS_OF;
 use kbo_core::ports::node::KeptDir;
 
 use crate::error::{At, Error};
+use crate::kept_name::{Why, parse, path};
 use crate::partitions;
-use crate::stage::{self, Staged};
+use crate::staged::Staged;
 use crate::swap;
 use crate::work::{DirSpec, Place, is_gone};
-
-/// Why data are kept.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Why {
-    /// At the operator's request.
-    Asked,
-    /// The node has not been ready since the swap.
-    NotReady,
-    /// A restore of topics has deleted or replaced these partitions.
-    Partitions,
-}
-
-impl Why {
-    fn infix(self) -> &'static str {
-        match self {
-            Why::Asked => ".previous-",
-            Why::NotReady => ".until-ready-",
-            Why::Partitions => ".partitions-",
-        }
-    }
-}
-
-/// Where the data that `run` replaced are kept.
-pub(crate) fn path(place: &Place, run: &RunId, why: Why) -> PathBuf {
-    let mut name = place.live.file_name().unwrap_or_default().to_owned();
-    name.push(format!("{}{run}", why.infix()));
-    place.beside.join(name)
-}
-
-/// Parses a name beside the directory into the run and the reason; `None` if it is not one of kbo's.
-pub(crate) fn parse(place: &Place, name: &str) -> Option<(RunId, Why)> {
-    let rest = name.strip_prefix(place.live.file_name()?.to_str()?)?;
-    [Why::Asked, Why::NotReady, Why::Partitions]
-        .into_iter()
-        .find_map(|why| {
-            let run = rest.strip_prefix(why.infix())?.parse().ok()?;
-            Some((run, why))
-        })
-}
 
 /// The data that `run` replaced, whatever the reason they are kept.
 fn found(place: &Place, run: &RunId) -> Option<PathBuf> {
@@ -179,12 +137,12 @@ pub fn stage(run: &RunId, of: &RunId, dirs: &[DirSpec]) -> Result<(), Error> {
     }
     for (spec, place, kept) in found_all {
         swap::probe(&place.create(run)?)?;
-        stage::declare_kept(&place, run, &spec.label, &kept)?;
+        Staged::declare(&place, run, &spec.label, Some(&kept))?;
     }
     Ok(())
 }
 
-/// Removes the data kept from a run. After a crash in the middle, the rest lies in a work folder and the next sweep
+/// Removes the data kept from a run. After a crash in the middle, the rest is in a work folder, and the next sweep
 /// removes it.
 ///
 /// # Errors

@@ -11,6 +11,7 @@
 //! an archive without unpacking it, using the [`file_list`] at its end. [`files`] replaces small files in a directory,
 //! all or none. Everything here is synchronous and blocks.
 
+pub mod atomic;
 pub mod checkpoint;
 pub mod chunk;
 pub mod chunked;
@@ -24,6 +25,7 @@ pub mod file_list;
 pub mod files;
 mod folder;
 pub mod kept;
+mod kept_name;
 mod lock;
 pub mod metadata;
 pub mod metaprops;
@@ -40,11 +42,13 @@ mod seekable;
 pub mod segment;
 pub mod snapshot;
 pub mod stage;
+mod staged;
 pub mod store;
 pub mod swap;
 mod tarfmt;
 pub mod topics;
 mod tree;
+mod unpacked;
 pub mod work;
 pub mod writer;
 

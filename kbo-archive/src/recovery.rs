@@ -1,7 +1,7 @@
 //! How far a starting Kafka is, by the files in its log dirs.
 //!
-//! It listens to nobody before it has loaded all partitions, which takes minutes after an unclean stop. When it has loaded one, it
-//! extends the index of the last segment to its full size (`LogLoader.load`, in Kafka 3 and 4).
+//! Kafka opens no port until it has loaded all partitions, which takes minutes after an unclean stop. When it has
+//! loaded one, it extends the index of the last segment to its full size (`LogLoader.load`, in Kafka 3 and 4).
 
 use std::fs::Metadata;
 use std::path::Path;

@@ -147,7 +147,7 @@ fn split(drain: Drain, key: CutKey, parts: &mut dyn Parts) -> Result<(), Error> 
         while left > 0 {
             let bytes = tar.content(left as u64).map_err(|error| damaged(&item.path, &error))?;
             if bytes.iter().any(|byte| *byte != 0) {
-                return Err(damaged(&item.path, &"something stands behind it"));
+                return Err(damaged(&item.path, &"data follows it"));
             }
             let count = bytes.len();
             tar.consume(count);
@@ -217,7 +217,7 @@ impl<W: Write> Assembler<W> {
         self.out.end()?.write_all(&file_list::head(length))
     }
 
-    /// What has been written. The last bytes may still be on their way until the list begins.
+    /// The output so far. The last bytes may still be buffered until the file list begins.
     pub fn get_mut(&mut self) -> &mut W {
         self.out.get_mut()
     }

@@ -3,6 +3,13 @@
 //! Copying is always correct. Linking is allowed only if Kafka does not change the file in place after a restart; the
 //! comments say why. The facts come from Kafka's source (3.7 to 4.4) and were tested on a running 4.1.1.
 
+/// The marker that a broker writes to each log dir on a clean stop and removes when it starts
+/// (`CleanShutdownFileHandler`).
+pub const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
+
+/// Where brokers store the high watermarks of their partitions, one file per log dir.
+pub(crate) const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
+
 /// What a snapshot does with a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rule {

@@ -220,7 +220,7 @@ fn walk(log: &File, len: u64, start: u64, end: End, steps: &mut usize) -> io::Re
         .map(|(tail_at, tail)| Stable { end: at, tail_at, tail }))
 }
 
-/// Bytes of the whole batch that a header begins, and its checksum as it is written; `None` where it is none.
+/// The size of the batch that a header begins, and its recorded checksum; `None` if the bytes are not a header.
 pub(crate) fn extent(header: &[u8; HEADER]) -> Option<(usize, u32)> {
     let header = Header::parse(header);
     let length = usize::try_from(header.total).ok()?;

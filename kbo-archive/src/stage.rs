@@ -2,104 +2,29 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, Read, Write};
+use std::io::Read;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use jiff::Timestamp;
 use kbo_core::ids::RunId;
 use kbo_core::manifest::{DirRecord, pair};
 use kbo_core::ports::node::{StageReport, StageRequest};
-use rustix::fs::{AtFlags, Gid, Mode, OFlags, Timespec, Timestamps, Uid};
+use rustix::fs::{AtFlags, Gid, Mode, OFlags, Uid};
 use rustix::io::Errno;
-use serde::{Deserialize, Serialize};
 
 use crate::chunked;
 use crate::contents::Set;
 use crate::copy;
 use crate::error::{At, Error};
-use crate::kept;
 use crate::partitions;
 use crate::reader::{self, Handler};
 use crate::records::{self, damaged_entry};
+use crate::staged::Staged;
 use crate::swap;
 use crate::tarfmt::{Item, ItemKind};
+use crate::unpacked::{Output, set_attributes, times};
 use crate::work::{self, DirSpec, Place};
-
-/// The marker of a completely staged directory. Written last.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Staged {
-    pub(crate) run: RunId,
-    pub(crate) label: String,
-    /// Inode of the staged directory, which identifies it across renames.
-    pub(crate) ino: u64,
-    /// For data that an earlier run replaced and kept: their name beside the live directory. `None` if the directory is
-    /// in the work folder.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) kept_as: Option<String>,
-}
-
-impl Staged {
-    /// Where a directory is unpacked.
-    pub(crate) fn dir(place: &Place, run: &RunId) -> PathBuf {
-        place.folder(run).join("stage")
-    }
-
-    /// Where the staged directory is before the swap, and the replaced one after it.
-    pub(crate) fn stands(&self, place: &Place) -> PathBuf {
-        match &self.kept_as {
-            Some(name) => place.beside.join(name),
-            None => Self::dir(place, &self.run),
-        }
-    }
-
-    fn marker(place: &Place, run: &RunId) -> PathBuf {
-        place.folder(run).join("stage.json")
-    }
-
-    /// Reads the marker; `None` if staging was not completed.
-    pub(crate) fn read(place: &Place, run: &RunId) -> Result<Option<Self>, Error> {
-        let path = Self::marker(place, run);
-        let bytes = match crate::regular::open(&path).and_then(|mut file| {
-            let mut bytes = Vec::new();
-            std::io::Read::read_to_end(&mut file, &mut bytes).map(|_| bytes)
-        }) {
-            Ok(bytes) => bytes,
-            Err(error) if work::is_gone(&error) => return Ok(None),
-            Err(error) => return Err(error).at("read", &path),
-        };
-        let damaged = |why: String| Error::Damaged(format!("{} is damaged: {why}", path.display()));
-        let staged: Self = serde_json::from_slice(&bytes).map_err(|error| damaged(error.to_string()))?;
-        // The directory of this name will be renamed into the live place, so accept only names that kbo itself creates.
-        let stray = staged
-            .kept_as
-            .as_ref()
-            .filter(|name| kept::parse(place, name).is_none());
-        if let Some(name) = stray {
-            return Err(damaged(format!("{name:?} is not a name that kbo uses")));
-        }
-        Ok(Some(staged))
-    }
-
-    fn write(&self, place: &Place) -> Result<(), Error> {
-        let path = Self::marker(place, &self.run);
-        let temporary = path.with_extension("tmp");
-        let write = || -> io::Result<()> {
-            let mut file = File::create(&temporary)?;
-            serde_json::to_writer(&mut file, self)?;
-            file.sync_all()?;
-            fs::rename(&temporary, &path)
-        };
-        write().at("write", &path)
-    }
-
-    /// Whether `meta` belongs to the staged directory, rather than the live one. Both are on the same filesystem, so the
-    /// inode is enough. On some filesystems the device number changes with a reboot.
-    pub(crate) fn is(&self, meta: &fs::Metadata) -> bool {
-        meta.ino() == self.ino
-    }
-}
 
 /// Unpacks an archive into the run's work folders beside `dirs`, the directories of the node's dataset, and verifies it
 /// by its hash. The archive may arrive whole or in chunks ([`chunked`]). It does not touch the live directories. An earlier
@@ -125,9 +50,9 @@ pub fn unpack(
         return partitions::unpack(request, dirs, source, progress, cancel);
     }
     let names: Vec<Option<String>> = dirs.iter().map(|dir| dir.name.clone()).collect();
-    let held = pair(&request.dirs, &names).map_err(|misfit| Error::State {
-        what: misfit.to_string(),
-        hint: Some(misfit.hint()),
+    let held = pair(&request.dirs, &names).map_err(|mismatch| Error::State {
+        what: mismatch.to_string(),
+        hint: Some(mismatch.hint()),
     })?;
     work::check_apart(dirs)?;
     let places = dirs.iter().map(Place::of).collect::<Result<Vec<_>, _>>()?;
@@ -192,35 +117,9 @@ pub fn seal(run: &RunId, dirs: &[DirSpec]) -> Result<(), Error> {
         let path = Staged::dir(&place, run);
         let root = File::open(&path).at("open", &path)?;
         rustix::fs::syncfs(&root).at("sync", &path)?;
-        declare(&place, run, &spec.label)?;
+        Staged::declare(&place, run, &spec.label, None)?;
     }
     Ok(())
-}
-
-fn declare(place: &Place, run: &RunId, label: &str) -> Result<(), Error> {
-    let path = Staged::dir(place, run);
-    let meta = fs::symlink_metadata(&path).at("access", &path)?;
-    Staged {
-        run: run.clone(),
-        label: label.to_owned(),
-        ino: meta.ino(),
-        kept_as: None,
-    }
-    .write(place)?;
-    place.sync(run)
-}
-
-/// Marks a directory as staged that an earlier run kept beside the live one.
-pub(crate) fn declare_kept(place: &Place, run: &RunId, label: &str, kept: &Path) -> Result<(), Error> {
-    let meta = fs::symlink_metadata(kept).at("access", kept)?;
-    Staged {
-        run: run.clone(),
-        label: label.to_owned(),
-        ino: meta.ino(),
-        kept_as: kept.file_name().and_then(|name| name.to_str()).map(str::to_owned),
-    }
-    .write(place)?;
-    place.sync(run)
 }
 
 /// After a swap, the work folder contains the replaced data: staging again would delete them.
@@ -247,7 +146,7 @@ fn stage_unheld(
         let folder = place.create(&request.run)?;
         swap::probe(&folder)?;
         copy::tree(&place.live, &Staged::dir(place, &request.run))?;
-        declare(place, &request.run, &spec.label)?;
+        Staged::declare(place, &request.run, &spec.label, None)?;
     }
     Ok(())
 }
@@ -275,8 +174,7 @@ fn stage_all(
         roots,
         folders: BTreeMap::new(),
         links: Vec::new(),
-        current: None,
-        report: StageReport { files: 0, bytes: 0 },
+        output: Output::default(),
     };
     let mut whole = chunked::joined(source).map_err(Error::unread)?;
     reader::unpack(request.sha256, &mut unpacker, &mut whole, progress, cancel)?;
@@ -289,9 +187,9 @@ fn stage_all(
         rustix::fs::syncfs(&root.fd).at("sync", &root.path)?;
     }
     for (place, dir) in places.iter().zip(&request.dirs) {
-        declare(place, &request.run, &dir.path)?;
+        Staged::declare(place, &request.run, &dir.path, None)?;
     }
-    Ok(unpacker.report)
+    Ok(unpacker.output.report)
 }
 
 /// Removes the result of an earlier staging, the marker first.
@@ -329,8 +227,7 @@ struct Unpacker<'a> {
     /// The directories unpacked so far, by their paths in the archive.
     folders: BTreeMap<String, Item>,
     links: Vec<Item>,
-    current: Option<(File, PathBuf)>,
-    report: StageReport,
+    output: Output,
 }
 
 impl Unpacker<'_> {
@@ -371,7 +268,7 @@ impl Unpacker<'_> {
             let path = if path.is_empty() { "." } else { path };
             let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
             let dir = rustix::fs::openat(&root.fd, path, flags, Mode::empty()).at("open", &full)?;
-            give(&dir, item, &full)?;
+            set_attributes(&dir, (item.uid, item.gid), item.mode, item.mtime, &full)?;
         }
         Ok(())
     }
@@ -404,26 +301,19 @@ impl Handler for Unpacker<'_> {
             ItemKind::File { .. } => {
                 let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
                 let file = rustix::fs::openat(&root.fd, path, flags, Mode::RUSR | Mode::WUSR);
-                self.current = Some((File::from(made(file, "create", item, &full)?), full));
+                self.output.current = Some((File::from(made(file, "create", item, &full)?), full));
                 Ok(())
             }
         }
     }
 
     fn content(&mut self, bytes: &[u8]) -> Result<(), Error> {
-        let Some((file, path)) = &mut self.current else {
-            return Ok(());
-        };
-        self.report.bytes += bytes.len() as u64;
-        file.write_all(bytes).at("write", path)
+        self.output.write(bytes)
     }
 
     fn end(&mut self, item: &Item) -> Result<(), Error> {
-        let Some((file, path)) = self.current.take() else {
-            return Ok(());
-        };
-        self.report.files += 1;
-        give(&file, item, &path)
+        self.output
+            .end(|file, path| set_attributes(file, (item.uid, item.gid), item.mode, item.mtime, path))
     }
 }
 
@@ -434,28 +324,5 @@ fn made<T>(made: rustix::io::Result<T>, doing: &'static str, item: &Item, full: 
     match made {
         Err(Errno::EXIST) => Err(damaged_entry(&item.path, TWICE)),
         made => made.at(doing, full),
-    }
-}
-
-/// Sets owner, then mode (changing the owner clears setuid), then time.
-fn give(fd: impl rustix::fd::AsFd, item: &Item, path: &Path) -> Result<(), Error> {
-    let now = rustix::fs::fstat(&fd).at("access", path)?;
-    if (now.st_uid, now.st_gid) != (item.uid, item.gid) {
-        let owner = (Uid::from_raw(item.uid), Gid::from_raw(item.gid));
-        rustix::fs::fchown(&fd, Some(owner.0), Some(owner.1)).at("set the owner of", path)?;
-    }
-    rustix::fs::fchmod(&fd, Mode::from_raw_mode(item.mode)).at("set the mode of", path)?;
-    rustix::fs::futimens(&fd, &times(item.mtime)).at("set the time of", path)
-}
-
-pub(crate) fn times(mtime: Timestamp) -> Timestamps {
-    let nanos = mtime.as_nanosecond();
-    // Both conversions succeed: a Timestamp's seconds fit an i64, and the rest is below 10^9.
-    let tv_sec = i64::try_from(nanos.div_euclid(1_000_000_000)).unwrap_or(0);
-    let tv_nsec = i64::try_from(nanos.rem_euclid(1_000_000_000)).unwrap_or(0);
-    let at = Timespec { tv_sec, tv_nsec };
-    Timestamps {
-        last_access: at,
-        last_modification: at,
     }
 }

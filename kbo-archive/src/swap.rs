@@ -17,7 +17,7 @@ use crate::contents::{Contents, Set};
 use crate::error::{At, Error};
 use crate::lock::DirLock;
 use crate::partitions::Exchange;
-use crate::stage::Staged;
+use crate::staged::Staged;
 use crate::tree;
 use crate::work::{self, DirSpec, Place};
 

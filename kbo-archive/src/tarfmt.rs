@@ -80,7 +80,8 @@ impl Item {
 
     /// Encodes the header, preceded by a pax extension if necessary.
     ///
-    /// They must never change: the archives of a repository are made anew of them, and have to be what they were to the byte.
+    /// These bytes must never change: a repository rebuilds its archives from them, and the result has to match byte
+    /// for byte.
     pub(crate) fn header(&self) -> Vec<u8> {
         let name = match (&self.kind, self.path.as_str()) {
             (ItemKind::Dir, "") => "./".to_owned(),

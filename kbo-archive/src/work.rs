@@ -22,7 +22,7 @@ use crate::error::{At, Error};
 /// The folder beside a directory that contains the work folders of all runs.
 pub const FOLDER: &str = ".kbo";
 
-/// For a log dir that is a mount point: the subfolder for everything that otherwise lies beside a log dir.
+/// For a log dir that is a mount point: the subfolder for everything that would otherwise be beside a log dir.
 ///
 /// `LogManager.loadLogs` parses each directory's name and leaves those of the topic `__cluster_metadata` to the quorum,
 /// which only reads `__cluster_metadata-0`. Tested with 3.9 and 4.1: a broker starts, runs and stops without touching it.
@@ -287,7 +287,7 @@ fn unescape(field: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Refuses nested directories, since the work folder of the inner one would lie inside the outer one.
+/// Refuses nested directories, since the work folder of the inner one would be inside the outer one.
 ///
 /// # Errors
 /// [`Error::State`], which names both directories.

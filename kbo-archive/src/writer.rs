@@ -104,8 +104,8 @@ impl Options {
 /// [`StreamError::Interrupted`](kbo_core::ports::stream::StreamError::Interrupted), never [`io::ErrorKind::Interrupted`].
 ///
 /// # Errors
-/// [`Error::State`] where there is no snapshot; [`Error::Changed`] where a linked file is no longer what it was at the snapshot;
-/// those of reading, and of the sink.
+/// [`Error::State`] if there is no snapshot, [`Error::Changed`] if a linked file has changed since the snapshot.
+/// Otherwise errors of reading and of the sink.
 pub fn write(
     run: &RunId,
     dirs: &[DirSpec],
@@ -200,7 +200,7 @@ fn compress<'s>(
     encoder.finish().map_err(failed_to_write)
 }
 
-/// What makes an archive of a tar.
+/// Compresses and hashes a tar, which makes it an archive.
 pub(crate) enum Encoder<W: Write> {
     Compressed(Box<seekable::Encoder<W>>),
     Plain(plain::Encoder<W>),

@@ -84,7 +84,7 @@ pub struct Report {
 /// A single finding.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    /// Its severity.
+    /// Whether the set can still be used.
     pub severity: Severity,
     /// Its type.
     pub code: Code,

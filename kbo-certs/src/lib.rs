@@ -64,7 +64,7 @@ mod verify;
 pub use check::{Expectation, Host, Report, check};
 pub use folder::Layout;
 pub use jks::Jks;
-pub use make::{Format, Made, MakeError, Recipe, make};
+pub use make::{Format, MadeFile, MakeError, Recipe, make};
 pub use pkcs12::{Pkcs12, Profile};
 pub use set::{Options, SetError, WildcardSet};
 pub use store::{Certificate, Content, Entry, PrivateKey, Store};

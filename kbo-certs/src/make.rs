@@ -48,7 +48,7 @@ impl Format {
 
 /// A created file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Made {
+pub struct MadeFile {
     /// File name: `keystore` or `truststore` with the extension of the format.
     pub name: String,
     /// Its content.
@@ -87,7 +87,7 @@ pub fn make(
     expected: &Expectation,
     recipe: &Recipe,
     expired_too: bool,
-) -> Result<Vec<Made>, MakeError> {
+) -> Result<Vec<MadeFile>, MakeError> {
     let expected = Expectation {
         pem: recipe.formats.contains(&Format::Pem),
         ..expected.clone()
@@ -127,7 +127,7 @@ pub fn make(
                 name: name.clone(),
                 source,
             })?;
-            made.push(Made {
+            made.push(MadeFile {
                 name,
                 bytes,
                 is_secret: stem == "keystore",

@@ -26,10 +26,14 @@ pub(crate) enum Client {
 }
 
 /// OpenSSL's reason to reject a chain (`X509_V_ERR_...`).
-pub(crate) type Objection = X509VerifyResult;
+pub(crate) type VerifyFailure = X509VerifyResult;
 
 /// Verifies that a chain, leaf first, leads to one of the anchors. Dates are ignored.
-pub(crate) fn verify(served: &[Parsed], anchors: &[&Parsed], client: Client) -> Result<Option<Objection>, ErrorStack> {
+pub(crate) fn verify(
+    served: &[Parsed],
+    anchors: &[&Parsed],
+    client: Client,
+) -> Result<Option<VerifyFailure>, ErrorStack> {
     let read = |one: &Parsed| X509::from_der(&one.certificate().0);
     let mut store = X509StoreBuilder::new()?;
     store.set_flags(X509VerifyFlags::PARTIAL_CHAIN | X509VerifyFlags::NO_CHECK_TIME)?;

@@ -84,7 +84,7 @@ impl Bulk {
         }
         self.pending.extend_from_slice(line);
         self.pending.push(b'\n');
-        // Whoever looks for few records should see each soon.
+        // A search with few matches should show each at once.
         let is_due = self.flushed.is_none_or(|at| at.elapsed() >= Self::SOON);
         match is_due || self.pending.len() >= Self::ENOUGH {
             true => self.flush(),

@@ -1,4 +1,4 @@
-//! Which backups in a store belong to a cluster. The name in kbo.toml is not enough: a cluster that is formatted anew
+//! Which backups in a store belong to a cluster. The name in kbo.toml is not enough: a cluster that is reformatted
 //! keeps its name but gets a new id. Backups of the old cluster must neither count as its own nor be deleted by its
 //! retention.
 

@@ -17,7 +17,7 @@ use crate::text::some_of;
 
 /// A node and the files that it is to receive.
 pub struct Target {
-    /// The node.
+    /// Access to the node's files.
     pub node: Arc<dyn NodeFiles>,
     /// The files, each with the SHA-256 of its content.
     pub files: Vec<(NewFile, Sha256)>,
@@ -40,7 +40,7 @@ pub struct Deployment {
 /// Difference between a node's directory and the files that it is to receive.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Compared {
-    /// The node.
+    /// The node whose files were compared.
     pub node: NodeName,
     /// Files that do not exist yet.
     pub missing: Vec<String>,

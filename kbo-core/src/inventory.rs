@@ -65,9 +65,9 @@ impl fmt::Display for Dataset {
 /// A node as configured, without how it is reached: that is up to the transport.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
-    /// Its name.
+    /// Unique within the cluster.
     pub name: NodeName,
-    /// Its role.
+    /// Decides its place in the start order.
     pub role: Role,
     /// Name of its container.
     pub container: String,

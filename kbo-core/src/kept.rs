@@ -37,9 +37,9 @@ pub struct Kept {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct KeptOn {
-    /// The node.
+    /// The node that keeps the data.
     pub node: NodeName,
-    /// The dataset.
+    /// The dataset that was replaced.
     pub dataset: Dataset,
     /// Its original path, as configured.
     pub dir: String,

@@ -27,6 +27,7 @@ pub mod punctual;
 pub mod report;
 pub mod retention;
 pub mod rotation;
+mod sasl;
 pub mod secret;
 pub mod settings;
 pub mod ssh_config;

@@ -105,8 +105,10 @@ pub enum Operation {
     Restart,
     /// Restart one node at a time while the cluster serves.
     RollingRestart,
-    /// Create missing containers, replace those that were chosen for it, and start them.
-    Run,
+    /// Create missing containers, replace those that were chosen for it, and start them. The command is `kbo run`, as with Docker,
+    /// and journals and `--json` use that name.
+    #[serde(rename = "run")]
+    Create,
     /// Stop nodes and remove their containers.
     Remove,
     /// Format the log dirs of a stopped cluster.
@@ -124,7 +126,7 @@ impl Operation {
         Operation::Start,
         Operation::Restart,
         Operation::RollingRestart,
-        Operation::Run,
+        Operation::Create,
         Operation::Remove,
         Operation::Format,
     ];
@@ -136,6 +138,18 @@ impl Operation {
             Operation::ColdBackup | Operation::HotBackup | Operation::InstantBackup
         )
     }
+}
+
+/// How a backup gets consistent data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "lowercase")]
+pub enum Mode {
+    /// Stop the cluster in order and start it again.
+    #[default]
+    Cold,
+    /// Freeze all Kafka processes at the same time, for some milliseconds.
+    Instant,
 }
 
 /// An event that moves a run to its next phase.
@@ -166,7 +180,7 @@ pub struct IllegalTransition {
     pub operation: Operation,
     /// Phase at the time of the event.
     pub phase: Phase,
-    /// The event.
+    /// The event that the phase does not accept.
     pub event: Event,
 }
 
@@ -193,7 +207,7 @@ impl Operation {
             Operation::Start => &[Preflight, Starting, Settling],
             Operation::Restart => &[Preflight, Stopping, Starting, Settling],
             Operation::RollingRestart => &[Preflight, Rolling],
-            Operation::Run => &[Preflight, Stopping, Creating, Starting, Settling, Cleaning],
+            Operation::Create => &[Preflight, Stopping, Creating, Starting, Settling, Cleaning],
             Operation::Remove => &[Preflight, Stopping, Removing],
             Operation::Format => &[Preflight, Formatting, Swapping, Cleaning],
         }

@@ -10,7 +10,7 @@ mod archive;
 mod dirs;
 
 pub use archive::{ArchiveRecord, FileKind, FileList, FileRecord, on_disk};
-pub use dirs::{DirRecord, Misfit, pair};
+pub use dirs::{DirMismatch, DirRecord, pair};
 
 /// Manifest format that this version writes. In format 1 the manifest itself listed all files.
 pub const FORMAT: u32 = 2;
@@ -152,7 +152,7 @@ pub struct FenceProof {
 /// One node's part of a [`FenceProof`]. Times are by the clock of the machine that ran the backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FrozenNode {
-    /// The node.
+    /// The node that was frozen.
     pub node: NodeName,
     /// Time of the node's report that it was frozen.
     pub frozen: Timestamp,
@@ -175,7 +175,7 @@ impl FenceProof {
 pub struct NodeRecord {
     /// The node's name.
     pub name: NodeName,
-    /// Its role.
+    /// Its role when the backup was taken.
     pub role: Role,
     /// Kafka's `node.id`, from `meta.properties`.
     pub node_id: Option<i32>,

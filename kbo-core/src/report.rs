@@ -79,7 +79,7 @@ impl Outcome {
 pub struct Failure {
     /// The step, as the plan prints it.
     pub step: String,
-    /// The node.
+    /// The node on which it failed, if there is one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<NodeName>,
     /// The error with its causes.
@@ -165,7 +165,7 @@ impl fmt::Display for Requests {
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct PhaseTime {
-    /// The phase.
+    /// The phase that was timed.
     pub phase: Phase,
     /// Duration in seconds.
     pub seconds: f64,
@@ -175,7 +175,7 @@ pub struct PhaseTime {
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct NodeReport {
-    /// The node.
+    /// Name of the node in kbo.toml.
     pub node: NodeName,
     /// Files that its snapshot hardlinked.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -195,7 +195,7 @@ pub struct NodeReport {
 pub struct Report {
     /// Id of the run.
     pub run: RunId,
-    /// The operation.
+    /// What the run was asked to do.
     pub operation: Operation,
     /// The backup that was made or restored.
     #[serde(skip_serializing_if = "Option::is_none")]

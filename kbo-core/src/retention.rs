@@ -89,15 +89,15 @@ impl Condition {
 /// A backup, with everything that decides about its retention.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Candidate {
-    /// Its id.
+    /// The id, which contains the time of the backup.
     pub id: BackupId,
-    /// Its kind.
+    /// Selects the policy that applies.
     pub kind: BackupKind,
     /// Start of its run according to the manifest; `None` if the manifest cannot be read.
     pub created: Option<Timestamp>,
     /// Whether it is pinned.
     pub pinned: bool,
-    /// Its condition.
+    /// Whether it counts as a good backup.
     pub condition: Condition,
     /// Whether an unfinished run reads or writes it.
     pub in_use: bool,
@@ -114,7 +114,7 @@ pub(crate) const APPEND_ONLY: &str = "its repository is append-only";
 pub struct Decision {
     /// The backup.
     pub id: BackupId,
-    /// Its kind.
+    /// The kind whose policy decided.
     pub kind: BackupKind,
     /// Start of its run according to the manifest; `None` if the manifest cannot be read.
     pub created: Option<Timestamp>,

@@ -104,7 +104,7 @@ impl<'a> History<'a> {
             .all(|step| self.finished.contains(&step))
         {
             self.is_whole_stop = plan.operation == Operation::Stop && !planted::is(Planted::StopUndoneAfterAll);
-            self.operational |= plan.operation == Operation::Run;
+            self.operational |= plan.operation == Operation::Create;
         }
     }
 

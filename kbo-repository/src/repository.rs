@@ -344,7 +344,7 @@ impl Repository {
                 Err(error) if error.is_missing() => return Ok(false),
                 // Its packs say themselves what is in them. So it costs neither the backups before nor the next one.
                 Err(error) if error.is_damage() => {
-                    tracing::warn!("{error}; `kbo repository check` writes it anew");
+                    tracing::warn!("{error}; `kbo repository check` rewrites it");
                     damaged.push(*name);
                 }
                 Err(error) => return Err(error),

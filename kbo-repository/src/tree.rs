@@ -213,7 +213,7 @@ fn quote(name: &str) -> String {
 
 fn unquoted<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
     let text = String::deserialize(deserializer)?;
-    unquote(&text).ok_or_else(|| serde::de::Error::custom(format!("{text:?} is no quoted name")))
+    unquote(&text).ok_or_else(|| serde::de::Error::custom(format!("{text:?} is not a quoted name")))
 }
 
 fn unquote(text: &str) -> Option<String> {

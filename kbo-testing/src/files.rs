@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::packing::sha256;
 use kbo_core::ids::RunId;
-use kbo_core::ports::files::{FilesReport, FilesRequest, KeptOf, PlacedFile};
+use kbo_core::ports::files::{FilesReport, FilesRequest, PlacedFile, RollbackOrigin};
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 
 /// A directory of small files.
@@ -160,8 +160,8 @@ impl FilesDir {
         }
     }
 
-    fn kept_of(&self) -> Option<KeptOf> {
-        self.previous.as_ref().map(|kept| KeptOf {
+    fn kept_of(&self) -> Option<RollbackOrigin> {
+        self.previous.as_ref().map(|kept| RollbackOrigin {
             run: kept.run.clone(),
             rolled_back: kept.rolled_back,
         })

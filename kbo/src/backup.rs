@@ -12,13 +12,13 @@ use kbo_core::text::ago;
 
 use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::transports::user;
+use crate::user;
 
 /// A backup in the store, found by [`Cluster::find`].
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Backup {
-    /// Its id.
+    /// Unique among the backups of the cluster.
     pub id: BackupId,
     /// Whether it holds configuration, data or both.
     pub kind: BackupKind,

@@ -12,7 +12,8 @@ use kbo_core::ids::{ClusterName, NodeName, RunId};
 use kbo_core::inventory::Dataset;
 use kbo_core::manifest::BackupKind;
 use kbo_core::orchestrator::{
-    BackupRequest, Formatting, KeptNow, Orchestrator, Prepared, RestoreRequest, Rotation, RotationRequest, RunRequest,
+    BackupRequest, CreateRequest, Formatting, KeptData, Orchestrator, Prepared, RestoreRequest, Rotation,
+    RotationRequest,
 };
 use kbo_core::plan::Prior;
 use kbo_core::ports::node::{NodeError, NodeTransport};
@@ -39,7 +40,7 @@ pub(crate) struct Inner {
     pub(crate) orchestrator: Orchestrator,
     /// The orchestrator's store, for calls that the port does not offer.
     pub(crate) store: ProcessStore,
-    /// With the repository, where there is one: the orchestrator's store of backups.
+    /// The store and the repository, if there is one: the orchestrator's store of backups.
     pub(crate) stores: Stores,
     pub(crate) watch: Watch,
     /// False if only the store was opened.
@@ -78,7 +79,7 @@ impl Cluster {
         DirStore::new(self.0.config.storage.cold.clone())
     }
 
-    /// The repository, where there is one, accessed by this process as [`local_store`](Self::local_store) is.
+    /// The repository, if there is one, accessed by this process as [`local_store`](Self::local_store) is.
     pub fn local_repository(&self) -> Option<kbo_repository::Store> {
         let settings = self.0.config.storage.repository.as_ref()?;
         Some(kbo_repository::Store::new(settings, self.0.config.cluster_name.clone()))
@@ -116,6 +117,13 @@ impl Cluster {
 
     /// The identity that distinguishes this cluster's backups from those of other clusters.
     ///
+    /// ```no_run
+    /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
+    /// let listed = cluster.backups().await?;
+    /// println!("{:?}", cluster.identity(&listed).await?);
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// Fails if the store's note of the cluster id cannot be read.
     pub async fn identity(&self, listed: &[Listed]) -> Result<Identity, Error> {
@@ -147,7 +155,7 @@ impl Cluster {
     /// println!("{} restores can be taken back", kept.iter().filter(|kept| kept.complete).count());
     /// # Ok(()) }
     /// ```
-    pub async fn kept(&self) -> KeptNow {
+    pub async fn kept(&self) -> KeptData {
         self.0.orchestrator.kept().await
     }
 
@@ -262,8 +270,8 @@ impl Cluster {
     ///
     /// # Errors
     /// As for [`Self::plan_backup`].
-    pub async fn plan_run(&self, request: &RunRequest) -> Result<Plan, Error> {
-        self.planned(self.0.orchestrator.prepare_run(request)).await
+    pub async fn plan_create(&self, request: &CreateRequest) -> Result<Plan, Error> {
+        self.planned(self.0.orchestrator.prepare_create(request)).await
     }
 
     /// Plans to stop nodes and remove their containers. Their data are kept.
@@ -282,6 +290,13 @@ impl Cluster {
 
     /// Plans to format the log dirs of a stopped cluster. [`containers::formatting`](crate::containers::formatting)
     /// makes the request.
+    ///
+    /// ```no_run
+    /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
+    /// let request = kbo::containers::formatting(cluster.config(), kbo::containers::new_cluster_id())?;
+    /// println!("{}", cluster.plan_format(&request).await?);
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// As for [`Self::plan_backup`].

@@ -23,6 +23,15 @@ impl StoreSession {
     /// Archives are compressed in the store, and uncompressed in the repository, which compresses chunks. Their content stays
     /// the same, and is compared with the manifest while it is read.
     ///
+    /// ```no_run
+    /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
+    /// let backup = cluster.find("latest", kbo::Wanted::Whole).await?;
+    /// let store = cluster.lock_store("copy").await?;
+    /// store.copy(&backup.id, kbo::Which::Repository, std::sync::Arc::new(|_, _| {})).await?;
+    /// store.release().await;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// Fails without a repository, such a backup, or enough space, and if the backup is damaged. The target keeps nothing then.
     pub async fn copy(&self, id: &BackupId, to: Which, progress: CopyProgress) -> Result<bool, Error> {

@@ -10,14 +10,14 @@ use kbo_core::inventory::Role;
 
 /// A value with an optional comment.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Said<T> {
-    /// The value.
+pub struct Commented<T> {
+    /// What is written to kbo.toml.
     pub value: T,
     /// The comment at the end of the line.
     pub remark: Option<String>,
 }
 
-impl<T> Said<T> {
+impl<T> Commented<T> {
     /// A value without a comment.
     pub fn plain(value: T) -> Self {
         Self { value, remark: None }
@@ -33,9 +33,9 @@ impl<T> Said<T> {
 }
 
 /// A key with its value in TOML syntax.
-pub type Line = (String, Said<String>);
+pub type Line = (String, Commented<String>);
 
-impl<T> From<T> for Said<T> {
+impl<T> From<T> for Commented<T> {
     fn from(value: T) -> Self {
         Self::plain(value)
     }
@@ -61,20 +61,20 @@ pub struct DraftAccess {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DraftNode {
-    /// Its name.
+    /// `name` of the `[[node]]`.
     pub name: String,
-    /// Its role.
-    pub role: Said<Role>,
+    /// `role` of the `[[node]]`.
+    pub role: Commented<Role>,
     /// Host name or address; `None` for a node reached through a container engine.
     pub host: Option<String>,
     /// Name of its container, if it differs from the node's.
     pub container: Option<String>,
     /// Its configuration directory.
-    pub config: Option<Said<String>>,
+    pub config: Option<Commented<String>>,
     /// Further configuration directories by name.
     pub other_config: BTreeMap<String, String>,
     /// Its log dirs.
-    pub data: Said<Vec<String>>,
+    pub data: Commented<Vec<String>>,
     /// `node.id`
     pub node_id: Option<i32>,
     /// How it is reached.
@@ -83,7 +83,11 @@ pub struct DraftNode {
 
 impl DraftNode {
     /// A node with these log dirs and nothing else.
-    pub fn new(name: impl Into<String>, role: impl Into<Said<Role>>, data: impl Into<Said<Vec<String>>>) -> Self {
+    pub fn new(
+        name: impl Into<String>,
+        role: impl Into<Commented<Role>>,
+        data: impl Into<Commented<Vec<String>>>,
+    ) -> Self {
         Self {
             name: name.into(),
             role: role.into(),
@@ -98,10 +102,10 @@ impl DraftNode {
     }
 
     /// Its configuration directories in TOML syntax: a string if there is one, else a table of names.
-    fn config_value(&self) -> Option<Said<String>> {
+    fn config_value(&self) -> Option<Commented<String>> {
         if self.other_config.is_empty() {
             let config = self.config.clone()?;
-            return Some(Said {
+            return Some(Commented {
                 value: quoted(&config.value),
                 remark: config.remark,
             });
@@ -111,7 +115,7 @@ impl DraftNode {
         let named: Vec<String> = (main.chain(others))
             .map(|(name, path)| format!("{name} = {}", quoted(path)))
             .collect();
-        Some(Said {
+        Some(Commented {
             value: format!("{{ {} }}", named.join(", ")),
             remark: self.config.as_ref().and_then(|config| config.remark.clone()),
         })
@@ -138,11 +142,11 @@ pub struct Draft {
     /// Comments at the top of the file.
     pub head: Vec<String>,
     /// `cluster.name`
-    pub name: Said<String>,
+    pub name: Commented<String>,
     /// `cluster.id`
-    pub id: Option<Said<String>>,
+    pub id: Option<Commented<String>>,
     /// `storage.cold`
-    pub cold: Said<String>,
+    pub cold: Commented<String>,
     /// `storage.warn_free_percent`
     pub warn_free_percent: Option<u8>,
     /// Entries of `[retention]`: name of the subtable ("" for `[retention]` itself) and number of days.
@@ -194,7 +198,7 @@ pub fn list(texts: &[String]) -> String {
 
 impl Draft {
     /// A file with a cluster's name, the root directory of its store, and its nodes.
-    pub fn new(name: impl Into<Said<String>>, cold: impl Into<Said<String>>, nodes: Vec<DraftNode>) -> Self {
+    pub fn new(name: impl Into<Commented<String>>, cold: impl Into<Commented<String>>, nodes: Vec<DraftNode>) -> Self {
         Self {
             head: vec![],
             name: name.into(),
@@ -325,11 +329,11 @@ impl Draft {
     }
 
     /// The configuration directory that all nodes share. The inner value is `None` if no node has one.
-    fn common_config(&self) -> Option<Option<Said<String>>> {
+    fn common_config(&self) -> Option<Option<Commented<String>>> {
         self.common(|node| Some(node.config_value()))
     }
 
-    fn common_data(&self) -> Option<Said<Vec<String>>> {
+    fn common_data(&self) -> Option<Commented<Vec<String>>> {
         self.common(|node| Some(node.data.clone()))
     }
 
@@ -411,7 +415,7 @@ impl Page {
         }
     }
 
-    fn said(&mut self, key: &str, said: &Said<String>) {
+    fn said(&mut self, key: &str, said: &Commented<String>) {
         self.line(key, &said.value, said.remark.as_deref());
     }
 }

@@ -86,7 +86,7 @@
 //!
 //! # Making a kbo.toml
 //!
-//! [`config`] reads one, [`draft`] writes one with comments, and [`import`] makes one of the files of an older tool.
+//! [`config`] reads one, [`draft`] writes one with comments, and [`import`] converts the files of an older tool.
 //!
 //! # Lower levels
 //!
@@ -116,6 +116,7 @@ pub mod stores;
 mod topic_restore;
 mod topics;
 mod transports;
+mod user;
 
 pub use backup::{Backup, Restore, new_pin};
 pub use cluster::Cluster;
@@ -129,7 +130,8 @@ pub use power::Power;
 pub use recovery::Recovery;
 pub use session::{Accepts, Locking, Session, StoreSession};
 pub use stores::{Stores, Which};
-pub use transports::{ssh_settings, user};
+pub use transports::ssh_settings;
+pub use user::user;
 
 pub use kbo_archive::store::Wanted;
 pub use kbo_core::cancel::Cancel;

@@ -141,6 +141,13 @@ impl Kbo {
 
     /// Opens the store only: no node is contacted, and no key, passphrase or certificate is read. Plans and runs
     /// return errors.
+    ///
+    /// ```no_run
+    /// # async fn example() -> Result<(), kbo::Error> {
+    /// let cluster = kbo::Kbo::find()?.store_alone().open().await?;
+    /// println!("{} backups", cluster.backups().await?.len());
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn store_alone(mut self) -> Self {
         self.reach = Reach::Nothing;
@@ -168,6 +175,13 @@ impl Kbo {
     }
 
     /// Sets up everything needed to work on the cluster. Nothing is contacted yet.
+    ///
+    /// ```no_run
+    /// # async fn example() -> Result<(), kbo::Error> {
+    /// let cluster = kbo::Kbo::from_file("kbo.toml")?.open().await?;
+    /// println!("{} has {} nodes", cluster.name(), cluster.nodes().len());
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// Fails if the program cannot be found or is not kbo of this version, or if a file named in kbo.toml cannot be

@@ -42,7 +42,7 @@ impl Passphrases {
         }
     }
 
-    /// Records a key's passphrase, or that there is none to be had.
+    /// Records a key's passphrase, or that none is available.
     pub fn note(&mut self, key: PathBuf, passphrase: Option<Secret>) {
         self.known.insert(key, passphrase);
     }

@@ -227,6 +227,15 @@ impl StoreSession {
 
     /// Removes a backup's pin. Returns whether it was pinned.
     ///
+    /// ```no_run
+    /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
+    /// let backup = cluster.find("20261221T213344Z", kbo::Wanted::Whole).await?;
+    /// let store = cluster.lock_store("unpin").await?;
+    /// store.unpin(&backup.id).await?;
+    /// store.release().await;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// Fails if there is no such backup, or if the store cannot be written.
     pub async fn unpin(&self, id: &BackupId) -> Result<bool, Error> {
@@ -260,6 +269,14 @@ impl StoreSession {
     }
 
     /// Makes the store use another cluster id from now on. Backups with other ids stay as they are.
+    ///
+    /// ```no_run
+    /// # async fn example(cluster: kbo::Cluster, new_id: kbo::kbo_core::ids::ClusterId) -> Result<(), kbo::Error> {
+    /// let store = cluster.lock_store("adopt").await?;
+    /// store.adopt(&new_id).await?;
+    /// store.release().await;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// Fails if the store cannot be written.
@@ -302,6 +319,14 @@ impl Cluster {
 
     /// Like [`Self::lock`], with options.
     ///
+    /// ```no_run
+    /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
+    /// let patient = kbo::Locking::new("backup").wait(std::time::Duration::from_secs(600));
+    /// let session = cluster.lock_as(patient).await?;
+    /// session.release().await;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// As for [`Self::lock`].
     pub async fn lock_as(&self, how: Locking) -> Result<Session, Error> {
@@ -329,6 +354,14 @@ impl Cluster {
     }
 
     /// Locks the store for changes to backups. No node is contacted.
+    ///
+    /// ```no_run
+    /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
+    /// let store = cluster.lock_store("maintenance").await?;
+    /// // No run starts in the meantime.
+    /// store.release().await;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// Fails if another run holds the lock.

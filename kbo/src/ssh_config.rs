@@ -25,7 +25,7 @@ pub fn read(home: Option<&Path>) -> Result<SshConfig, Error> {
     let Some(text) = text(&file).map_err(hinted)? else {
         return Ok(SshConfig::default());
     };
-    let user = crate::transports::user().unwrap_or_else(|| "root".to_owned());
+    let user = crate::user().unwrap_or_else(|| "root".to_owned());
     let local = Local { home, user: &user };
     let mut failure = None;
     let mut include = |pattern: &str| {

@@ -27,7 +27,7 @@ pub enum Which {
 }
 
 impl Which {
-    /// What people call it.
+    /// Its name in messages.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Store => "store",
@@ -119,7 +119,7 @@ impl Stores {
         self.ours(&listed, id)?.stored_bytes()
     }
 
-    /// The requests to the repository's bucket so far, where there is one.
+    /// The requests to the repository's bucket so far, if there is one.
     pub(crate) async fn requests(&self) -> Option<Requests> {
         self.repository.as_ref()?.requests().await
     }

@@ -14,7 +14,8 @@ use crate::error::Error;
 use crate::stores::Which;
 
 impl Cluster {
-    /// Opens a backup to look into it, whichever store it lies in. No node is contacted. Reading blocks, so do it on a thread of its own.
+    /// Opens a backup to read its topics, from either store. No node is contacted. Reading blocks, so do it on a thread
+    /// of its own.
     ///
     /// ```no_run
     /// use kbo::kbo_archive::topics::{Watch, look};
@@ -49,6 +50,13 @@ impl Cluster {
 
     /// What the cluster holds now, by the files of its brokers, and the brokers that did not answer, with the reason. The replicas have no
     /// numbers and times of records.
+    ///
+    /// ```no_run
+    /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
+    /// let (picture, silent) = cluster.live_picture().await?;
+    /// println!("{} topics; {} brokers did not answer", picture.topics.len(), silent.len());
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// Fails if the cluster was opened for its store alone, or no broker answers.

@@ -24,6 +24,7 @@ use crate::config::read;
 use crate::error::{Error, OrUsage};
 use crate::passphrases::Passphrases;
 use crate::program::Program;
+use crate::user;
 
 /// Which nodes are reached.
 #[derive(Clone)]
@@ -46,13 +47,6 @@ pub(crate) fn this_process() -> Owner {
         pid: std::process::id(),
         ..Owner::default()
     }
-}
-
-/// The user who runs this program, according to the environment. With sudo, it is the user who called it.
-pub fn user() -> Option<String> {
-    let mut names = ["SUDO_USER", "USER", "LOGNAME"].into_iter();
-    let user = names.find_map(|name| std::env::var(name).ok());
-    user.filter(|user| !user.chars().any(char::is_control))
 }
 
 /// Creates the transport to every node. Nothing is contacted yet.

@@ -40,7 +40,7 @@ impl Epochs {
     }
 
     /// Returns a mismatch with a log that ends before `end` and whose last batch has leader epoch `last`.
-    pub(super) fn misfit(&self, end: i64, last: i32) -> Option<String> {
+    pub(super) fn mismatch(&self, end: i64, last: i32) -> Option<String> {
         let (epoch, start) = self.0.last()?;
         if *start > end {
             return Some(format!(
@@ -58,11 +58,11 @@ mod tests {
     #[test]
     fn epochs_ascend_and_lie_within_the_log() {
         let epochs = Epochs::parse("0\n2\n0 0\n3 17\n").unwrap();
-        assert_eq!((epochs.misfit(17, 0), epochs.misfit(40, 3)), (None, None));
-        assert!(epochs.misfit(16, 0).unwrap().contains("begins at offset 17"));
-        assert!(epochs.misfit(40, 4).unwrap().contains("epoch 4"));
+        assert_eq!((epochs.mismatch(17, 0), epochs.mismatch(40, 3)), (None, None));
+        assert!(epochs.mismatch(16, 0).unwrap().contains("begins at offset 17"));
+        assert!(epochs.mismatch(40, 4).unwrap().contains("epoch 4"));
         assert_eq!(
-            Epochs::parse("0\n0\n").unwrap().misfit(0, 7),
+            Epochs::parse("0\n0\n").unwrap().mismatch(0, 7),
             None,
             "a log older than leader epochs"
         );

@@ -16,7 +16,7 @@ pub(super) struct OffsetIndex {
     entries: Vec<u8>,
     /// The next entry to check, as a position in the file.
     next: usize,
-    misfit: Option<String>,
+    mismatch: Option<String>,
 }
 
 impl OffsetIndex {
@@ -73,11 +73,11 @@ impl OffsetIndex {
                 "the last entry is for offset {indexed}, which is beyond the end of the segment"
             ));
         }
-        self.misfit
+        self.mismatch
     }
 
     fn note(&mut self, what: String) {
-        self.misfit.get_or_insert(what);
+        self.mismatch.get_or_insert(what);
     }
 }
 
@@ -132,7 +132,7 @@ impl Times {
     }
 
     /// Returns why an entry with this time cannot exist for this offset. Its time must be the latest up to there.
-    fn misfit(&self, time: i64, offset: i64) -> Option<String> {
+    fn mismatch(&self, time: i64, offset: i64) -> Option<String> {
         if offset > self.last {
             return Some(format!(
                 "an entry is for offset {offset}, which is beyond the end of the segment"
@@ -154,7 +154,7 @@ pub(super) struct TimeIndex {
     entry: [u8; 12],
     filled: usize,
     before: Option<(i64, i64)>,
-    misfit: Option<String>,
+    mismatch: Option<String>,
 }
 
 impl TimeIndex {
@@ -176,20 +176,20 @@ impl TimeIndex {
         let time = i64::from_be_bytes([t0, t1, t2, t3, t4, t5, t6, t7]);
         let offset = base.saturating_add(i64::from(i32::from_be_bytes([o0, o1, o2, o3])));
         // Space that a running Kafka has preallocated.
-        if self.misfit.is_some() || self.entry == [0; 12] {
+        if self.mismatch.is_some() || self.entry == [0; 12] {
             return;
         }
-        self.misfit = match self.before {
+        self.mismatch = match self.before {
             Some((earlier, before)) if time <= earlier || offset < before => {
                 Some(format!("the entry for offset {offset} and time {time} is out of order"))
             }
-            _ => times.misfit(time, offset),
+            _ => times.mismatch(time, offset),
         };
         self.before = Some((time, offset));
     }
 
     pub(super) fn finish(self) -> Option<String> {
         let cut = || (self.filled > 0).then(|| "the file ends inside an entry".to_owned());
-        self.misfit.or_else(cut)
+        self.mismatch.or_else(cut)
     }
 }

@@ -6,7 +6,8 @@ use kbo_core::ports::node::CleanDir;
 
 use super::{Findings, Text};
 use crate::checkpoint::Offsets;
-use crate::clean::{MARKER, broker_epoch};
+use crate::clean::broker_epoch;
+use crate::rules::{CLEAN_SHUTDOWN, HIGH_WATERMARKS};
 
 /// Checkpoints whose offsets cannot be beyond the end of a log, and what each offset is.
 const WITHIN: [(&str, &str); 3] = [
@@ -14,7 +15,6 @@ const WITHIN: [(&str, &str); 3] = [
     ("recovery-point-offset-checkpoint", "recovery point"),
     ("log-start-offset-checkpoint", "log start offset"),
 ];
-const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
 /// How far compaction has got.
 const CLEANED: &str = "cleaner-offset-checkpoint";
 
@@ -46,7 +46,7 @@ impl LogDir {
 
     /// Returns whether `content` should be called with this file's bytes.
     pub(super) fn begin(&mut self, file: &str) -> bool {
-        let mut wanted = WITHIN.iter().map(|(name, _)| *name).chain([CLEANED, MARKER]);
+        let mut wanted = WITHIN.iter().map(|(name, _)| *name).chain([CLEANED, CLEAN_SHUTDOWN]);
         self.passing = wanted.find(|name| *name == file).map(|name| (name, Text::default()));
         self.passing.is_some()
     }
@@ -62,7 +62,7 @@ impl LogDir {
             return;
         };
         let text = text.take();
-        if name == MARKER {
+        if name == CLEAN_SHUTDOWN {
             self.marker = Some(text.unwrap_or_default());
             return;
         }
@@ -96,7 +96,7 @@ impl LogDir {
     /// stop.
     pub(super) fn finish(&self, is_clean: bool, findings: &mut Findings) {
         if let Some(what) = self.proven.as_ref().and_then(|proven| self.marker_finding(proven)) {
-            findings.add(format!("{}/{MARKER}: {what}", self.path));
+            findings.add(format!("{}/{CLEAN_SHUTDOWN}: {what}", self.path));
         }
         // After an unclean stop, Kafka's recovery repairs the rest.
         for (name, what) in WITHIN.iter().filter(|_| is_clean) {

@@ -50,7 +50,7 @@ enum File {
 }
 
 /// What is known of a partition after all its files have been read.
-pub(super) struct Left {
+pub(super) struct PartitionSummary {
     pub(super) name: Option<(String, i32)>,
     pub(super) end: i64,
     pub(super) replica: Option<Replica>,
@@ -170,8 +170,8 @@ impl Partition {
                 let damage = finished(*verifier, is_clean);
                 // The batches of a damaged log cannot be located, and after an unclean stop Kafka rebuilds the indexes.
                 let is_comparable = is_clean && damage.is_none();
-                if let Some((_, index, misfit)) = self.index.take().filter(|(of, ..)| *of == base && is_comparable)
-                    && let Some(what) = misfit.finish(base, last)
+                if let Some((_, index, mismatch)) = self.index.take().filter(|(of, ..)| *of == base && is_comparable)
+                    && let Some(what) = mismatch.finish(base, last)
                 {
                     findings.add(format!("{index}: {what}"));
                 }
@@ -197,13 +197,13 @@ impl Partition {
         }
     }
 
-    pub(super) fn finish(self, is_clean: bool, findings: &mut Findings) -> Left {
+    pub(super) fn finish(self, is_clean: bool, findings: &mut Findings) -> PartitionSummary {
         if let Some((path, epochs)) = &self.epochs
-            && let Some(what) = epochs.misfit(self.end, self.epoch).filter(|_| is_clean)
+            && let Some(what) = epochs.mismatch(self.end, self.epoch).filter(|_| is_clean)
         {
             findings.add(format!("{path}: {what}"));
         }
-        Left {
+        PartitionSummary {
             name: self.name,
             end: self.end,
             replica: self.replica.map(|replica| replica.end(self.end)),

@@ -1,6 +1,6 @@
 //! Exchanges staged files with the files in place, one by one, and finishes or reverts what a crash interrupted.
 
-use super::record::{Doing, Record, What};
+use super::record::{ChangeKind, PendingChange, Record};
 use super::{EARLIER, PREVIOUS, STAGED, staged_name};
 use crate::error::Error;
 use crate::folder::Folder;
@@ -9,7 +9,7 @@ use crate::folder::Folder;
 const ASIDE: &str = ".kbo-aside-";
 
 /// Exchanges every file that has not been exchanged yet. After an error, some files may have been exchanged.
-pub(super) fn forward(dir: &Folder, folder: &Folder, doing: &Doing) -> Result<(), Error> {
+pub(super) fn forward(dir: &Folder, folder: &Folder, doing: &PendingChange) -> Result<(), Error> {
     for (name, before) in &doing.before {
         settle(folder, name)?;
         if dir.ino(name)? == *before {
@@ -21,7 +21,7 @@ pub(super) fn forward(dir: &Folder, folder: &Folder, doing: &Doing) -> Result<()
 }
 
 /// Exchanges back every file that has been exchanged.
-pub(super) fn take_back(dir: &Folder, folder: &Folder, doing: &Doing) -> Result<(), Error> {
+pub(super) fn take_back(dir: &Folder, folder: &Folder, doing: &PendingChange) -> Result<(), Error> {
     for (name, before) in &doing.before {
         settle(folder, name)?;
         if dir.ino(name)? != *before {
@@ -70,7 +70,7 @@ pub(super) fn mend(dir: &Folder) -> Result<(), Error> {
         };
         let Some(doing) = record.doing.clone() else { continue };
         tracing::warn!(folder = %folder.label().display(), what = ?doing.what, "completing or reverting an interrupted change");
-        if doing.what != What::Undo && is_here(dir, &doing)? {
+        if doing.what != ChangeKind::Undo && is_here(dir, &doing)? {
             take_back(dir, &folder, &doing)?;
         }
         restore_earlier(dir, &folder)?;
@@ -88,8 +88,8 @@ pub(super) fn mend(dir: &Folder) -> Result<(), Error> {
     };
     tracing::warn!(folder = %folder.label().display(), what = ?doing.what, "completing or reverting an interrupted change");
     match doing.what {
-        What::Rollback if is_here(dir, &doing)? => take_back(dir, &folder, &doing)?,
-        What::Undo if is_here(dir, &doing)? => return finish_undo(dir, &folder, record),
+        ChangeKind::Rollback if is_here(dir, &doing)? => take_back(dir, &folder, &doing)?,
+        ChangeKind::Undo if is_here(dir, &doing)? => return finish_undo(dir, &folder, record),
         // The commit was complete except for clearing this record.
         _ => {}
     }
@@ -97,7 +97,7 @@ pub(super) fn mend(dir: &Folder) -> Result<(), Error> {
 }
 
 /// Whether the change began in this very directory. In a copy of it, the recorded inodes mean nothing.
-fn is_here(dir: &Folder, doing: &Doing) -> Result<bool, Error> {
+fn is_here(dir: &Folder, doing: &PendingChange) -> Result<bool, Error> {
     Ok(dir.stat()?.st_ino == doing.dir)
 }
 

@@ -17,14 +17,14 @@ use std::path::Path;
 
 use kbo_core::ids::RunId;
 use kbo_core::manifest::Sha256;
-use kbo_core::ports::files::{FilesReport, FilesRequest, KeptOf, NewFile, PlacedFile};
+use kbo_core::ports::files::{FilesReport, FilesRequest, NewFile, PlacedFile, RollbackOrigin};
 use rustix::fs::Stat;
 use sha2::Digest;
 
 use crate::error::{At, Error};
 use crate::folder::{Folder, is_dir, is_regular};
 use exchange::{finish_undo, forward, mend, restore_earlier, take_back};
-use record::{New, Record, What};
+use record::{ChangeKind, New, Record};
 
 const STAGED: &str = ".kbo-staged-";
 const PREVIOUS: &str = ".kbo-previous";
@@ -171,7 +171,7 @@ fn commit(dir: &Folder, run: &RunId) -> Result<FilesReport, Error> {
     // Fails early if `.kbo-previous` is not a folder.
     let has_previous = dir.folder(PREVIOUS)?.is_some();
     folder.remove(EARLIER)?;
-    record.begin(What::Commit, dir, &folder)?;
+    record.begin(ChangeKind::Commit, dir, &folder)?;
     let placed = place(dir, &folder, &record, has_previous);
     if let Err(error) = placed {
         return Err(taken_back(dir, &folder, record, error));
@@ -209,8 +209,8 @@ fn taken_back(dir: &Folder, folder: &Folder, mut record: Record, error: Error) -
     };
     let mended = take_back(dir, folder, &doing)
         .and_then(|()| match doing.what {
-            What::Commit => restore_earlier(dir, folder),
-            What::Undo | What::Rollback => Ok(()),
+            ChangeKind::Commit => restore_earlier(dir, folder),
+            ChangeKind::Undo | ChangeKind::Rollback => Ok(()),
         })
         .and_then(|()| record.end(folder));
     if let Err(mending) = mended {
@@ -239,7 +239,7 @@ fn undo(dir: &Folder, run: &RunId) -> Result<FilesReport, Error> {
         };
     }
     dir.remove(&staged_name(run))?;
-    record.begin(What::Undo, dir, &folder)?;
+    record.begin(ChangeKind::Undo, dir, &folder)?;
     if let Err(error) = finish_undo(dir, &folder, record.clone()) {
         // Once the folder is renamed the undo has taken effect, and the next request cleans up.
         let is_undone = dir.ino(PREVIOUS)? != Some(folder.stat()?.st_ino);
@@ -261,7 +261,7 @@ fn roll_back(dir: &Folder) -> Result<FilesReport, Error> {
     for name in record.names() {
         refuse_directory(dir, name)?;
     }
-    record.begin(What::Rollback, dir, &folder)?;
+    record.begin(ChangeKind::Rollback, dir, &folder)?;
     let exchanged = match &record.doing {
         Some(doing) => forward(dir, &folder, doing),
         None => Ok(()),
@@ -335,9 +335,9 @@ fn previous(dir: &Folder) -> Result<Vec<String>, Error> {
     Ok(names)
 }
 
-fn kept_of(dir: &Folder) -> Option<KeptOf> {
+fn kept_of(dir: &Folder) -> Option<RollbackOrigin> {
     let (_, record) = kept(dir).ok().flatten()?;
-    Some(KeptOf {
+    Some(RollbackOrigin {
         run: record.run,
         rolled_back: record.rolled_back,
     })

@@ -28,7 +28,7 @@ pub(super) struct Record {
     /// Whether the previous files are back in place and the new ones in the folder.
     pub(super) rolled_back: bool,
     /// The change under way, which may be half done.
-    pub(super) doing: Option<Doing>,
+    pub(super) doing: Option<PendingChange>,
 }
 
 /// A new file, identified by inode and hash.
@@ -43,8 +43,8 @@ pub(super) struct New {
 /// A change under way.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Doing {
-    pub(super) what: What,
+pub(super) struct PendingChange {
+    pub(super) what: ChangeKind,
     /// Inode of the directory. In a copy, such as a restored one, it differs and the other inodes mean nothing.
     pub(super) dir: u64,
     /// The inode of each file in place before the change.
@@ -53,7 +53,7 @@ pub(super) struct Doing {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum What {
+pub(super) enum ChangeKind {
     Commit,
     Undo,
     Rollback,
@@ -113,12 +113,12 @@ impl Record {
     }
 
     /// Records the change that begins now.
-    pub(super) fn begin(&mut self, what: What, dir: &Folder, folder: &Folder) -> Result<(), Error> {
+    pub(super) fn begin(&mut self, what: ChangeKind, dir: &Folder, folder: &Folder) -> Result<(), Error> {
         let before = self
             .names()
             .map(|name| Ok((name.to_owned(), dir.ino(name)?)))
             .collect::<Result<_, Error>>()?;
-        self.doing = Some(Doing {
+        self.doing = Some(PendingChange {
             what,
             dir: dir.stat()?.st_ino,
             before,

@@ -116,7 +116,7 @@ impl Image {
 /// A topic and its partitions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Topic {
-    /// Its name.
+    /// The name at the time of the record.
     pub name: String,
     /// Its partitions, by number.
     pub partitions: BTreeMap<i32, Partition>,

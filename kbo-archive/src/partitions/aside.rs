@@ -13,7 +13,7 @@ use super::fit::Fitting;
 use super::{LogDir, REPLACED, Ready, TOPIC_ID, WORK, class_of, open, read_text};
 use crate::error::{At, Error};
 use crate::folder::Folder;
-use crate::kept::{self, Why};
+use crate::kept_name::{self, Why};
 use crate::work::{self, DirSpec, Place};
 
 const DELETED: &str = "deleted";
@@ -24,7 +24,7 @@ const TRIES: usize = 20;
 
 /// The folder of a run's kept partitions, which need not exist. Only this user may write to it.
 fn kept_folder(place: &Place, run: &RunId) -> Result<PathBuf, Error> {
-    let path = kept::path(place, run, Why::Partitions);
+    let path = kept_name::path(place, run, Why::Partitions);
     work::check_folder(&path).map(|()| path)
 }
 

@@ -16,10 +16,10 @@ use super::aside::keep_undone;
 use super::producers::is_open_in;
 use super::{BEFORE, LogDir, RECOVERY_POINTS, REPLACED, STAGED, SWAPPED, TOPIC_ID, open, read_text, refuse_moving};
 use crate::checkpoint::Offsets;
-use crate::clean::MARKER;
 use crate::error::Error;
 use crate::folder::Folder;
 use crate::lock::DirLock;
+use crate::rules::CLEAN_SHUTDOWN;
 use crate::work::{DirSpec, Place};
 
 /// The files of a log dir that have a line for each partition.
@@ -112,7 +112,7 @@ impl Exchange {
             for partition in dir.ready()? {
                 let name = partition.name.to_string();
                 staged.move_to(&name, &dir.live, &name)?;
-                // All replicas have all of it, on disk. The cleaner begins anew.
+                // Every replica has the whole log on disk. Compaction starts from the beginning.
                 lines.push((
                     partition.name,
                     [Some(partition.start), Some(partition.end), Some(partition.end), None],
@@ -166,7 +166,7 @@ impl Exchange {
             dir.drop_lines(&before.lines)?;
             if !before.was_clean {
                 // The replaced partitions have missed the recovery at the last start.
-                dir.live.remove(MARKER)?;
+                dir.live.remove(CLEAN_SHUTDOWN)?;
             }
         }
         for (dir, before) in &begun {
@@ -209,7 +209,7 @@ fn log_size(parent: &Folder, name: &str) -> Result<i64, Error> {
 impl LogDir {
     /// Refuses a live partition with an open transaction. Only after a clean stop is its newest snapshot current.
     fn refuse_open(&self, name: &str) -> Result<(), Error> {
-        if self.live.look(MARKER)?.is_some()
+        if self.live.look(CLEAN_SHUTDOWN)?.is_some()
             && let Some(live) = self.live.folder(name)?
             && let Some(file) = live
                 .names()?
@@ -243,7 +243,7 @@ impl LogDir {
                 offsets[at] = checkpoint.get(&name.topic, name.number);
             }
         }
-        let was_clean = self.live.look(MARKER)?.is_some();
+        let was_clean = self.live.look(CLEAN_SHUTDOWN)?.is_some();
         Ok(Before {
             lines,
             was_clean,

@@ -181,7 +181,7 @@ impl Fitting {
             log.end = log.end.max(last.saturating_add(1));
             reader.seek_relative(header.total.cast_signed() - ((read + record.len()) as u64).cast_signed())?;
         }
-        // Retention goes by this time if the records have none.
+        // Kafka's retention uses this time if the records have no timestamps.
         file.set_modified(meta.modified()?)
     }
 }

@@ -65,7 +65,7 @@ fn log_dir(root: &Path, id: &str, start: i64) -> DirSpec {
     ] {
         write(path.join(file), format!("0\n2\nt 0 {start}\nu 0 {start}\n"));
     }
-    write(path.join(clean::MARKER), id);
+    write(path.join(crate::rules::CLEAN_SHUTDOWN), id);
     DirSpec {
         dataset: Dataset::Data,
         label: id.to_owned(),

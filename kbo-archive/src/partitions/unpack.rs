@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{Read, Write};
+use std::io::Read;
 use std::path::PathBuf;
 
 use kbo_core::manifest::DirRecord;
@@ -15,8 +15,9 @@ use super::{LogDir, Ready, refuse_moving};
 use crate::error::{At, Error};
 use crate::reader::{self, Handler};
 use crate::tarfmt::{Item, ItemKind};
+use crate::unpacked::{Output, times};
 use crate::work::DirSpec;
-use crate::{chunked, records, stage};
+use crate::{chunked, records};
 
 /// Stages the partitions of a request. The whole archive is read, because its hash is what verifies them.
 pub(crate) fn unpack(
@@ -40,8 +41,7 @@ pub(crate) fn unpack(
             .iter()
             .map(|(partition, _, path)| (partition.folder.as_str(), path))
             .collect(),
-        current: None,
-        report: StageReport { files: 0, bytes: 0 },
+        output: Output::default(),
     };
     let mut whole = chunked::joined(source).map_err(Error::unread)?;
     reader::unpack(request.sha256, &mut picker, &mut whole, progress, cancel)?;
@@ -73,7 +73,7 @@ pub(crate) fn unpack(
     for (dir, ready) in dirs.iter().zip(ready) {
         dir.finish(ready)?;
     }
-    Ok(picker.report)
+    Ok(picker.output.report)
 }
 
 /// Chooses a log dir for each partition: the one that has it now if there is room, else the one with the most room. A
@@ -108,8 +108,7 @@ struct Picker<'a> {
     dirs: &'a [DirRecord],
     /// Where each wanted folder goes.
     targets: BTreeMap<&'a str, &'a PathBuf>,
-    current: Option<(File, PathBuf)>,
-    report: StageReport,
+    output: Output,
 }
 
 impl Handler for Picker<'_> {
@@ -120,24 +119,17 @@ impl Handler for Picker<'_> {
             && let Some(target) = self.targets.get(folder)
         {
             let path = target.join(file);
-            self.current = Some((File::create_new(&path).at("create", &path)?, path));
+            self.output.current = Some((File::create_new(&path).at("create", &path)?, path));
         }
         Ok(())
     }
 
     fn content(&mut self, bytes: &[u8]) -> Result<(), Error> {
-        let Some((file, path)) = &mut self.current else {
-            return Ok(());
-        };
-        self.report.bytes += bytes.len() as u64;
-        file.write_all(bytes).at("write", path)
+        self.output.write(bytes)
     }
 
     fn end(&mut self, item: &Item) -> Result<(), Error> {
-        let Some((file, path)) = self.current.take() else {
-            return Ok(());
-        };
-        self.report.files += 1;
-        rustix::fs::futimens(&file, &stage::times(item.mtime)).at("set the time of", path)
+        self.output
+            .end(|file, path| rustix::fs::futimens(file, &times(item.mtime)).at("set the time of", path))
     }
 }

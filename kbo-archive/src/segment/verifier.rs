@@ -14,7 +14,7 @@ const OLD_CRC_FROM: usize = 16;
 /// Size of the smallest message of magic 0, an empty one.
 const OLD_SMALLEST: u64 = LOG_OVERHEAD + 14;
 
-/// How much of the batches' content a [`Verifier`] hands out with them.
+/// How much of the batches' content a [`Verifier`] returns with them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Keep {
     #[default]
@@ -100,7 +100,7 @@ pub struct Passed<'a> {
     pub is_compacted: bool,
     /// Its header, which contains offset, length and checksum: equal headers mean equal batches.
     pub header: &'a [u8],
-    /// What follows the header, as far as the verifier was told to keep it.
+    /// The bytes after the header, as many as the verifier was asked to keep.
     pub content: &'a [u8],
     /// Whether its checksum is right.
     pub is_sound: bool,
@@ -170,7 +170,7 @@ impl Verifier {
         }
     }
 
-    /// Also hands out the content of batches.
+    /// Also returns the content of batches.
     #[must_use]
     pub(crate) fn keeping(self, keep: Keep) -> Self {
         Self { keep, ..self }

@@ -24,9 +24,9 @@ use super::hold::{Holder, entry};
 use super::index::{self, Check, Entry, Kind, Layout, Linked};
 use super::pack::Pack;
 use super::sorter::Sorter;
-use crate::clean::MARKER;
 use crate::error::{At, Error};
 use crate::regular::open_unlinked as open;
+use crate::rules::CLEAN_SHUTDOWN;
 use crate::rules::{self, AtAnInstant, DirClass, Rule};
 use crate::tree::{self, DirEntry};
 use crate::work::{self, DirSpec, Place, is_gone};
@@ -169,7 +169,7 @@ impl LogDir {
                 return Err(self.foreign(&found.name.to_string_lossy()));
             };
             if found.meta.is_file() {
-                if kafka == Kafka::Frozen && name != MARKER && rules::top_level(name) != Rule::Skip {
+                if kafka == Kafka::Frozen && name != CLEAN_SHUTDOWN && rules::top_level(name) != Rule::Skip {
                     let kind = self.copy(name, &found.meta)?.ok_or_else(|| self.foreign(name))?;
                     self.top.push(entry(name, &found.meta, kind));
                 }

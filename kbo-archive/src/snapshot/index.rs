@@ -3,8 +3,8 @@
 //!
 //! Format: JSON lines, first the head, then the entries sorted by path.
 
-use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader, BufWriter, Lines, Write};
+use std::fs::File;
+use std::io::{BufRead, BufReader, BufWriter, Lines, Write};
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
@@ -142,19 +142,16 @@ pub(super) fn write(layout: &Layout, run: &RunId, dataset: Dataset, label: &str,
         label: label.to_owned(),
         entries: entries.count,
     };
-    let file = File::create(&temporary).at("create", &temporary)?;
-    let mut out = BufWriter::with_capacity(1 << 18, file);
-    let lines = || -> io::Result<File> {
+    let lines = |file: &mut File| {
+        let mut out = BufWriter::with_capacity(1 << 18, file);
         serde_json::to_writer(&mut out, &head)?;
         entries.for_each(|entry| {
             out.write_all(b"\n")?;
             Ok(serde_json::to_writer(&mut out, &entry)?)
         })?;
-        out.flush()?;
-        out.into_inner().map_err(io::IntoInnerError::into_error)
+        out.flush()
     };
-    lines().and_then(|file| file.sync_all()).at("write", &temporary)?;
-    fs::rename(&temporary, &path).at("rename", &temporary)?;
+    crate::atomic::write(&path, &temporary, 0o666, lines).at("write", &path)?;
     crate::work::sync_dir(&layout.folder)
 }
 

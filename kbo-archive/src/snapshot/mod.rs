@@ -1,6 +1,6 @@
 //! Snapshots: capture the files of a directory at one moment, in the time that hardlinks and small copies take.
 //!
-//! A snapshot lies in the directory's work folder. `snapshot/links/<n>` are hardlinks to files that Kafka does not change
+//! A snapshot is in the directory's work folder. `snapshot/links/<n>` are hardlinks to files that Kafka does not change
 //! in place. `snapshot/pack-<n>` contain copies of everything else, concatenated. `snapshot/index.jsonl` is written last.
 
 mod fence;
@@ -28,15 +28,11 @@ use self::hold::Holder;
 use self::index::Layout;
 use self::sorter::Sorter;
 use crate::checkpoint::Offsets;
-use crate::clean;
 use crate::error::{At, Error};
 use crate::lock::DirLock;
 use crate::rules::{self, DirClass};
 use crate::tree::{self, DirEntry};
 use crate::work::{self, DirSpec, Place};
-
-/// Where brokers store the high watermarks of their partitions, one file per log dir.
-pub(crate) const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
 
 /// Number of directories per worker thread.
 const DIRS_PER_WORKER: usize = 32;
@@ -46,7 +42,7 @@ const DIRS_PER_WORKER: usize = 32;
 ///
 /// # Errors
 /// [`Error::State`] if a directory is missing, contains something that an archive cannot, or is locked by a running
-/// Kafka. After an error, no snapshot exists, but remains may lie in the work folder.
+/// Kafka. After an error, no snapshot exists, but remains may be in the work folder.
 pub fn take(run: &RunId, dirs: &[DirSpec]) -> Result<SnapshotReport, Error> {
     work::check_apart(dirs)?;
     let mut total = Holder::empty_report();
@@ -107,7 +103,7 @@ fn hold_all(spec: &DirSpec, live: &Path, layout: &Layout) -> Result<(Sorter, Sna
     let high_watermarks = match spec.dataset {
         // After an unclean stop, the next start recovers segments and indexes in place, whatever the checkpoint says.
         // Without a known high watermark, whole partitions are copied.
-        Dataset::Data if found.iter().any(|entry| entry.text() == Some(clean::MARKER)) => {
+        Dataset::Data if found.iter().any(|entry| entry.text() == Some(rules::CLEAN_SHUTDOWN)) => {
             read_high_watermarks(live, &mut first.report.warnings)?
         }
         Dataset::Data | Dataset::Config => None,
@@ -115,7 +111,7 @@ fn hold_all(spec: &DirSpec, live: &Path, layout: &Layout) -> Result<(Sorter, Sna
     let is_loaded = found
         .iter()
         .filter_map(DirEntry::text)
-        .any(|name| name == clean::MARKER || matches!(rules::dir_class(name), DirClass::Partition { .. }));
+        .any(|name| name == rules::CLEAN_SHUTDOWN || matches!(rules::dir_class(name), DirClass::Partition { .. }));
     let mut jobs = Vec::new();
     for found in &found {
         let class = match (spec.dataset, found.text()) {
@@ -204,7 +200,7 @@ fn share<'a>(
 }
 
 fn read_high_watermarks(live: &Path, warnings: &mut Vec<String>) -> Result<Option<Offsets>, Error> {
-    let path = live.join(HIGH_WATERMARKS);
+    let path = live.join(rules::HIGH_WATERMARKS);
     let text = match crate::regular::read_to_string(&path, 64 << 20) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),

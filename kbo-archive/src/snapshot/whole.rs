@@ -25,7 +25,7 @@ const COMPARE: &str =
 const SMALL: u64 = 1 << 20;
 
 /// The snapshot of a directory, reduced to the entries that [`tells`] selects.
-struct Shot {
+struct DirSnapshot {
     layout: Layout,
     entries: Vec<Entry>,
 }
@@ -124,19 +124,19 @@ pub(crate) fn metadata_in(run: &RunId, dirs: &[DirSpec]) -> Option<Metadata> {
     Some(shot.image().ok()?.metadata())
 }
 
-fn shots(run: &RunId, dirs: &[DirSpec]) -> Result<Vec<Shot>, Error> {
+fn shots(run: &RunId, dirs: &[DirSpec]) -> Result<Vec<DirSnapshot>, Error> {
     let shot = |spec: &DirSpec| {
         let layout = Layout::new(&Place::of(spec)?.folder(run));
         let (_, entries) = index::read(&layout)?;
         let entries = entries
             .filter(|entry| entry.as_ref().map_or(true, tells))
             .collect::<Result<_, _>>()?;
-        Ok(Shot { layout, entries })
+        Ok(DirSnapshot { layout, entries })
     };
     dirs.iter().map(shot).collect()
 }
 
-impl Shot {
+impl DirSnapshot {
     /// The state at the end of the metadata log.
     fn image(&self) -> Result<Image, String> {
         let opens: Vec<_> = self

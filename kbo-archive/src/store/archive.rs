@@ -21,7 +21,7 @@ use super::writer::Shared;
 /// but memory use must be bounded.
 const ROOM: usize = 2 * 1024 * 1024;
 
-enum Parcel {
+enum Message {
     Chunk(Bytes, OwnedSemaphorePermit),
     /// The end of the archive. If the channel closes without it, the archive was abandoned.
     End,
@@ -32,7 +32,7 @@ pub(super) struct FileWriter {
     name: String,
     path: PathBuf,
     room: Arc<Semaphore>,
-    parcels: mpsc::UnboundedSender<Parcel>,
+    parcels: mpsc::UnboundedSender<Message>,
     outcome: Outcome,
     backup: Arc<Shared>,
 }
@@ -92,7 +92,7 @@ impl ByteSink for FileWriter {
         }
         let share = u32::try_from(chunk.len().min(ROOM)).unwrap_or(u32::MAX);
         if let Ok(permit) = Arc::clone(&self.room).acquire_many_owned(share).await
-            && self.parcels.send(Parcel::Chunk(chunk, permit)).is_ok()
+            && self.parcels.send(Message::Chunk(chunk, permit)).is_ok()
         {
             return Ok(());
         }
@@ -111,24 +111,24 @@ impl ByteSink for FileWriter {
 impl ArchiveWriter for FileWriter {
     async fn finish(mut self: Box<Self>) -> Result<Stored, StoreError> {
         // If the thread has already failed, its outcome says why.
-        let _ = self.parcels.send(Parcel::End);
+        let _ = self.parcels.send(Message::End);
         let stored = self.outcome().await.map_err(failed("write", &self.path))?;
         self.backup.finished(&self.name, stored);
         Ok(stored)
     }
 }
 
-fn write_all(mut file: File, mut arriving: mpsc::UnboundedReceiver<Parcel>) -> io::Result<Stored> {
+fn write_all(mut file: File, mut arriving: mpsc::UnboundedReceiver<Message>) -> io::Result<Stored> {
     let (mut hasher, mut size) = (sha2::Sha256::new(), 0);
     loop {
         match arriving.blocking_recv() {
-            Some(Parcel::Chunk(chunk, permit)) => {
+            Some(Message::Chunk(chunk, permit)) => {
                 file.write_all(&chunk)?;
                 hasher.update(&chunk);
                 size += chunk.len() as u64;
                 drop(permit);
             }
-            Some(Parcel::End) => break,
+            Some(Message::End) => break,
             None => return Err(io::Error::new(io::ErrorKind::Interrupted, "the archive was abandoned")),
         }
     }

@@ -95,10 +95,7 @@ pub(super) fn write_new(path: &Path, content: &[u8]) -> Result<(), StoreError> {
 /// Creates or replaces a small file. Readers see the old or the new one, even after a power failure. It is first
 /// written as `temp`, on the same filesystem.
 pub(super) fn replace(path: &Path, temp: &Path, content: &[u8]) -> Result<(), StoreError> {
-    // What a process left that died here.
-    remove_file(temp)?;
-    write_new(temp, content)?;
-    std::fs::rename(temp, path).map_err(io("write", path))?;
+    crate::atomic::write(path, temp, 0o600, |file| file.write_all(content)).map_err(io("write", path))?;
     sync_dir(path.parent().unwrap_or(Path::new(".")))
 }
 

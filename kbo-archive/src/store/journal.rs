@@ -22,7 +22,7 @@ use super::sealed::{self, Seal};
 const KEPT: usize = 20;
 pub(super) const EXTENSION: &str = "jsonl";
 const DONE: &str = "done";
-/// What follows the name of a journal that nobody can go by. It stays until a person removes it.
+/// Suffix of a journal that cannot be used for an undo. The file stays until a person removes it.
 const REFUSED: &str = "refused";
 
 /// The journal of a run, in a file.
@@ -237,12 +237,12 @@ pub(super) fn finding(path: &Path) -> Option<String> {
     }
 }
 
-/// Where a journal lies that was set aside.
+/// The path of a journal that was set aside.
 fn refused(path: &Path) -> PathBuf {
     path.with_extension(format!("{EXTENSION}.{REFUSED}"))
 }
 
-/// Moves a journal away from the open ones that nobody can go by; done before, it is done.
+/// Moves an unusable journal away from the open ones. Repeating this is harmless.
 fn set_aside(path: &Path) -> Result<String, StoreError> {
     let aside = refused(path);
     match fs::rename(path, &aside) {

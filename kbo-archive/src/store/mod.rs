@@ -55,7 +55,7 @@ use kbo_core::ports::whole::{Depth, ExportSink};
 
 pub use document::{parse_manifest, print_manifest};
 pub use kbo_core::ports::whole::{ArchiveVerdict, VerifyProgress, VerifyReport};
-pub use process::{Means, ProcessStore, StoreProgram, serve};
+pub use process::{ProcessStore, Services, StoreProgram, serve};
 pub use select::{PassedOver, SelectError, Selected, Selector, Wanted, Why, mentions, select};
 pub use served::{Pruned, Served, ServedWriter};
 pub use transfer::{Receiver, Transfer, export, export_to_file, import, recode_into, unpack};

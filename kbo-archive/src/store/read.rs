@@ -28,7 +28,7 @@ impl FileSource {
         Ok(Self::of(file, path))
     }
 
-    /// The same of a file that is open already.
+    /// As above, for a file that is already open.
     pub(super) fn of(file: File, path: PathBuf) -> Self {
         Self {
             path,

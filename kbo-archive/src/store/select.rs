@@ -80,7 +80,7 @@ impl Wanted<'_> {
 /// The backup that a selector chose.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Selected<'a> {
-    /// The backup.
+    /// The backup that the selector matched.
     pub backup: &'a Listed,
     /// Its manifest, without file lists.
     pub manifest: &'a Manifest,
@@ -93,7 +93,7 @@ pub struct Selected<'a> {
 pub struct PassedOver {
     /// The backup.
     pub id: BackupId,
-    /// Its kind.
+    /// What it covers: configuration, data or both.
     pub kind: BackupKind,
     /// Why it was skipped.
     pub why: Why,
@@ -151,7 +151,7 @@ pub enum SelectError {
     /// The store has no such backup of the cluster.
     #[error("there is no backup of cluster {cluster}{with} yet")]
     None {
-        /// The cluster.
+        /// The cluster whose backups were searched.
         cluster: ClusterName,
         /// The requested content, as part of the message.
         with: String,
@@ -159,7 +159,7 @@ pub enum SelectError {
     /// There are backups, but none is good and has the requested content.
     #[error("there is no good backup of cluster {cluster}{with}: {}; to use one anyway, name it by its id", mentions(passed_over).join("; "))]
     NoneGood {
-        /// The cluster.
+        /// The cluster whose backups were searched.
         cluster: ClusterName,
         /// The requested content, as part of the message.
         with: String,
@@ -169,7 +169,7 @@ pub enum SelectError {
     /// There are fewer than N+1 such backups.
     #[error("latest~{asked} goes back too far: cluster {cluster} has {have} backup(s){with}")]
     TooFew {
-        /// The cluster.
+        /// The cluster whose backups were searched.
         cluster: ClusterName,
         /// The requested content, as part of the message.
         with: String,

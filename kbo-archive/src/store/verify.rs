@@ -32,7 +32,7 @@ const LONGEST_FINDING: usize = 400;
 /// Upper limit for `SHA256SUMS`, enough for more nodes than any cluster has.
 pub(super) const MAX_SUMS: u64 = 1 << 22;
 
-/// Who gives the archives of a backup to be verified. Where one cannot be had the text says why.
+/// The source of the archives to verify. An error says why an archive is not available.
 pub trait Held: Sync {
     /// An archive's bytes.
     ///
@@ -43,7 +43,7 @@ pub trait Held: Sync {
     /// What is recorded to be in it.
     ///
     /// # Errors
-    /// Why nobody can tell.
+    /// Why it could not be checked.
     fn entries<'a>(&'a self, archive: &'a ArchiveRecord) -> Result<Box<Entries<'a>>, String>;
 }
 
@@ -57,7 +57,7 @@ impl Held for Archives {
     }
 }
 
-/// Verifies the archives of a backup that lies in no folder. It blocks, and ends early once `cancelled` is true.
+/// Verifies the archives of a backup that is not in a folder. It blocks, and ends early once `cancelled` is true.
 pub fn verify_held(
     held: &dyn Held,
     manifest: &Manifest,

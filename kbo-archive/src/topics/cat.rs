@@ -15,7 +15,7 @@ use crate::segment::{CONTROL, HEADER, Header, Keep, Passed, TRANSACTIONAL, Verif
 /// Which records of a topic to read.
 #[derive(Debug, Clone)]
 pub struct Chosen {
-    /// The topic.
+    /// Name of the topic to read.
     pub topic: String,
     /// One partition; `None` for all.
     pub partition: Option<i32>,
@@ -191,7 +191,7 @@ impl Files for Reading<'_, '_> {
         let Some((folder, verifier)) = self.segment.take() else {
             return Ok(());
         };
-        // What an unclean stop leaves at the end is no record.
+        // A torn write at the end, left by an unclean stop, is not a record.
         match verifier.finish_unclean() {
             Some(damage) => Err(Error::Damaged(format!("{folder}: {damage}"))),
             None => Ok(()),

@@ -132,7 +132,7 @@ struct Passing {
 }
 
 impl Passing {
-    /// For a directory in an archive; `None` if it is no replica, or one that is being moved or was left behind.
+    /// For a directory in an archive; `None` if it is not a replica, or one that is being moved or was left behind.
     fn new(folder: &str) -> Option<Self> {
         let name = folder.rsplit('/').next().unwrap_or(folder);
         let DirClass::Partition { topic, partition } = dir_class(name) else {

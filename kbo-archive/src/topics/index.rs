@@ -62,7 +62,7 @@ impl Offsets {
     }
 }
 
-/// Writes an index line by line. If that fails, there is none: an archive is complete without it.
+/// Writes an index line by line. If that fails, the archive gets no index; it is complete without one.
 #[derive(Default)]
 pub(super) struct Lines {
     compressed: Option<zstd::Encoder<'static, Vec<u8>>>,

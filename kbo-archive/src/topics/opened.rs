@@ -1,4 +1,4 @@
-//! A backup that is being looked into, whatever store it lies in.
+//! A backup opened for reading topics, from any kind of store.
 
 use std::io::Read;
 
@@ -10,7 +10,7 @@ use crate::tarfmt::{Item, ItemKind};
 
 /// A committed backup, open for reading. It is not removed as long as this value exists. All methods block.
 pub trait Opened: Send + Sync {
-    /// Its manifest.
+    /// What the backup holds, by its manifest.
     fn manifest(&self) -> &Manifest;
 
     /// The index of an archive, compressed as it is; `None` if the archive has none.

@@ -12,11 +12,11 @@ use crate::segment::{CODEC, HEADER, Header, Keep, LOG_APPEND_TIME, Passed, Verif
 /// A record of a topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record<'a> {
-    /// Its offset.
+    /// Position in its partition.
     pub offset: i64,
     /// Its time in milliseconds since 1970; `None` if it has none.
     pub timestamp: Option<i64>,
-    /// Its key.
+    /// `None` if the record has no key.
     pub key: Option<&'a [u8]>,
     /// Its value; `None` deletes the key in a compacted topic.
     pub value: Option<&'a [u8]>,
@@ -27,7 +27,7 @@ pub struct Record<'a> {
 /// Takes one record after the other.
 pub(super) type Each<'a> = dyn FnMut(&Record<'_>) -> Result<(), Error> + 'a;
 
-/// Why records could not be read. Errors of who takes them pass through.
+/// Why records could not be read. Errors of the callback are passed through.
 enum Failure {
     Damaged(String),
     Taking(Error),

@@ -7,7 +7,7 @@ use crate::error::Error;
 use crate::pipe::{Buffer, Filler};
 use crate::tarfmt::{BLOCK, Item, padding};
 
-/// A tar on its way through a pipe.
+/// A tar that is written into a pipe.
 pub(super) struct Tar {
     filler: Filler,
     buffer: Buffer,
@@ -66,7 +66,7 @@ impl Carrier for Tar {
 
     fn finish(&mut self, is_whole: bool) -> Result<(), Error> {
         if !is_whole {
-            // It must not end as if it were whole. Who has gone already need not be told.
+            // The stream must not end as if it were complete. A reader that is already gone needs no error.
             self.filler.send(Err(io::Error::other("reading failed"))).ok();
             return Ok(());
         }

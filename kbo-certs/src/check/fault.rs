@@ -1,6 +1,6 @@
 //! Explains why a chain does not verify.
 
-use crate::verify::Objection;
+use crate::verify::VerifyFailure;
 
 /// The problem, and its remedy.
 pub(super) struct Fault {
@@ -26,10 +26,10 @@ pub(super) const MALFORMED: Fault = Fault {
     remedy: ANEW,
 };
 
-impl From<Objection> for Fault {
+impl From<VerifyFailure> for Fault {
     /// Maps the numbers of OpenSSL's `X509_V_ERR_...`, which are stable.
-    fn from(objection: Objection) -> Self {
-        let (what, remedy) = match objection.as_raw() {
+    fn from(failure: VerifyFailure) -> Self {
+        let (what, remedy) = match failure.as_raw() {
             // INVALID_CA, INVALID_NON_CA
             79 | 37 => (
                 "one of its certificates has signed another one but does not belong to an authority",

@@ -42,7 +42,7 @@ pub(crate) struct RestartArgs {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct RunArgs {
+pub(crate) struct CreateArgs {
     /// Nodes to act on [default: all]
     #[arg(value_name = "NODE")]
     pub(crate) nodes: Vec<String>,

@@ -17,9 +17,9 @@ use std::path::PathBuf;
 use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
 use kbo_core::ids::ScheduleName;
 
-use crate::progress::Manner;
+use crate::progress::ProgressMode;
 pub(crate) use certs::{CertsAction, CertsArgs, CertsCheckArgs, CertsDeployArgs, CertsMakeArgs, RestartAfter};
-pub(crate) use containers::{FormatArgs, OrderArgs, PowerArgs, RestartArgs, RunArgs};
+pub(crate) use containers::{CreateArgs, FormatArgs, OrderArgs, PowerArgs, RestartArgs};
 pub(crate) use generate::{CompletionsArgs, GenerateArgs, Generated};
 pub(crate) use previous::{PreviousAction, PreviousArgs, ReplacedArgs};
 pub(crate) use repository::{CopyArgs, KeyAction, RepositoryAction, RepositoryArgs, RepositoryCheckArgs};
@@ -60,7 +60,7 @@ pub(crate) struct Global {
     pub(crate) quiet: bool,
     /// How to show progress on stderr
     #[arg(long, global = true, value_enum, default_value_t, value_name = "HOW")]
-    pub(crate) progress: Manner,
+    pub(crate) progress: ProgressMode,
     /// Pipe with passphrases that were already typed (the menu passes it by itself)
     #[arg(long, global = true, hide = true, value_name = "PIPE")]
     pub(crate) passphrases: Option<PathBuf>,
@@ -123,7 +123,8 @@ pub(crate) enum Command {
     /// Restart nodes in order
     Restart(RestartArgs),
     /// Create missing containers and start them in order
-    Run(RunArgs),
+    #[command(name = "run")]
+    Create(CreateArgs),
     /// Stop nodes in order and remove their containers; data is kept
     Remove(PowerArgs),
     /// Format the log dirs of a new cluster; refuses to overwrite data
@@ -175,7 +176,7 @@ impl Command {
             }) => &args.order,
             Command::Start(args) | Command::Stop(args) | Command::Remove(args) => &args.order,
             Command::Restart(args) => &args.power.order,
-            Command::Run(args) => &args.order,
+            Command::Create(args) => &args.order,
             _ => return None,
         };
         order.parallel

@@ -15,14 +15,14 @@ pub(crate) struct PreviousArgs {
 #[derive(Debug, Subcommand)]
 pub(crate) enum PreviousAction {
     /// Put the replaced data back, on all nodes or none
-    Restore(GoBackArgs),
+    Restore(PreviousRestoreArgs),
     /// Delete the replaced data for good
     Discard(ReplacedArgs),
 }
 
 /// Arguments of `kbo previous restore`.
 #[derive(Debug, Args)]
-pub(crate) struct GoBackArgs {
+pub(crate) struct PreviousRestoreArgs {
     #[command(flatten)]
     pub(crate) replaced: ReplacedArgs,
     #[command(flatten)]

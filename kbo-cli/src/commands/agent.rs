@@ -29,7 +29,7 @@ pub(crate) fn freeze() -> ExitCode {
     }
 }
 
-/// Two threads are enough for one client. Where there are none to be had it is said.
+/// Two threads are enough for one client. If they cannot be started, that is reported.
 fn runtime(whose: &str) -> Option<tokio::runtime::Runtime> {
     let built = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
@@ -58,11 +58,11 @@ pub(crate) fn store() -> ExitCode {
         crate::atomic::make_folder(path.parent().unwrap_or(Path::new("/")), 0o755, None)?;
         crate::atomic::replace(path, text, 0o644)
     };
-    let means = kbo_archive::store::Means {
+    let services = kbo_archive::store::Services {
         replace,
         repository: kbo::stores::repository,
     };
-    let served = runtime.block_on(kbo_archive::store::serve(std::io::stdin(), std::io::stdout(), means));
+    let served = runtime.block_on(kbo_archive::store::serve(std::io::stdin(), std::io::stdout(), services));
     // Some threads may be blocked in system calls until the disk answers.
     std::process::exit(i32::from(served.is_err()));
 }

@@ -27,7 +27,7 @@ use crate::{hooks, metrics, open, output};
 
 /// The kind of run.
 #[derive(Clone, PartialEq, Eq)]
-enum Deed {
+enum RunKind {
     Backup,
     Restore(BackupId),
 }
@@ -63,11 +63,11 @@ pub(super) struct Attended {
     store: Option<open::Store>,
     cancel: Cancel,
     global: Global,
-    deed: Deed,
+    run_kind: RunKind,
     kind: BackupKind,
     schedule: Option<ScheduleName>,
     started: Timestamp,
-    /// A prompt was not answered with yes. This is no failure that has to be reported.
+    /// A prompt was not answered with yes. This is not reported as a failure.
     unanswered: AtomicBool,
     before: Mutex<Vec<HookRun>>,
 }
@@ -84,7 +84,7 @@ impl Attended {
             audience,
             cancel,
             global: global.clone(),
-            deed: Deed::Backup,
+            run_kind: RunKind::Backup,
             kind: kind_of(args.only),
             schedule: args.schedule.clone(),
             started: kbo_core::ports::clock::now(),
@@ -105,7 +105,7 @@ impl Attended {
     /// A restore of a backup or of one of its datasets.
     pub(super) fn of_restore(context: &Context, only: Option<Only>, backup: &Backup) -> Self {
         Self {
-            deed: Deed::Restore(backup.id.clone()),
+            run_kind: RunKind::Restore(backup.id.clone()),
             kind: only.map_or(backup.kind, |only| kind_of(Some(only))),
             ..Self::of_backup(context, &BackupArgs::default())
         }
@@ -151,11 +151,11 @@ impl Attended {
             Ok(report) => report,
             Err(error) => return self.failed(error).await,
         };
-        let said = Said {
+        let conclusion = Conclusion {
             outcome: report.outcome,
             verdict: conduct::verdict(&report),
         };
-        let (runs, warnings) = self.afterwards(&said, Some(&report)).await;
+        let (runs, warnings) = self.afterwards(&conclusion, Some(&report)).await;
         report.warnings.extend(warnings);
         let is_scheduled = self.schedule.is_some() && self.global.quiet && !self.global.json;
         // cron mails all output of a job. A successful run is not worth a mail; anything else is, including a
@@ -176,11 +176,11 @@ impl Attended {
         if self.unanswered.load(Ordering::Relaxed) {
             return error.into();
         }
-        let said = Said {
+        let conclusion = Conclusion {
             outcome: error.outcome,
             verdict: error.message.clone(),
         };
-        let (hooks, warnings) = self.afterwards(&said, None).await;
+        let (hooks, warnings) = self.afterwards(&conclusion, None).await;
         let answer = Answer::from(error).warnings(warnings);
         match &hooks[..] {
             [] => answer,
@@ -190,10 +190,10 @@ impl Attended {
 
     /// Records the run, writes the metrics and runs the hooks. Returns the hooks that ran, and warnings for
     /// everything that failed.
-    async fn afterwards(&self, said: &Said, report: Option<&Report>) -> (Vec<HookRun>, Vec<String>) {
-        let record = self.record(said, report);
+    async fn afterwards(&self, conclusion: &Conclusion, report: Option<&Report>) -> (Vec<HookRun>, Vec<String>) {
+        let record = self.record(conclusion, report);
         let mut warnings = vec![];
-        if self.deed == Deed::Backup {
+        if self.run_kind == RunKind::Backup {
             warnings.extend(self.noted(&record).await);
         }
         let mut runs = self
@@ -201,7 +201,7 @@ impl Attended {
             .lock()
             .unwrap_or_else(std::sync::PoisonError::into_inner)
             .clone();
-        let moment = match said.outcome {
+        let moment = match conclusion.outcome {
             outcome if outcome.is_done() => Moment::AfterSuccess,
             _ => Moment::OnFailure,
         };
@@ -260,10 +260,10 @@ impl Attended {
         warnings
     }
 
-    fn record(&self, said: &Said, report: Option<&Report>) -> RunRecord {
-        let restored = match &self.deed {
-            Deed::Restore(id) => Some(id.clone()),
-            Deed::Backup => None,
+    fn record(&self, conclusion: &Conclusion, report: Option<&Report>) -> RunRecord {
+        let restored = match &self.run_kind {
+            RunKind::Restore(id) => Some(id.clone()),
+            RunKind::Backup => None,
         };
         RunRecord {
             cluster: self.audience.cluster.clone(),
@@ -271,25 +271,25 @@ impl Attended {
             schedule: self.schedule.clone(),
             started: self.started,
             ended: kbo_core::ports::clock::now(),
-            outcome: said.outcome,
-            exit_code: said.outcome.exit_code(),
+            outcome: conclusion.outcome,
+            exit_code: conclusion.outcome.exit_code(),
             id: report.and_then(|report| report.id.clone()).or(restored),
             window_seconds: report.and_then(|report| report.window_seconds),
             raw_bytes: report.map_or(0, |report| report.raw_bytes),
             stored_bytes: report.map_or(0, |report| report.stored_bytes),
             good: report.is_none_or(|report| report.unclean.is_empty()),
-            verdict: said.verdict.clone(),
+            verdict: conclusion.verdict.clone(),
         }
     }
 
     /// The facts for a hook: about the planned run, or about the one that has ended.
     fn facts(&self, moment: Moment, record: Option<&RunRecord>, report: Option<&Report>) -> Facts {
-        let command = match &self.deed {
-            Deed::Backup => "backup",
-            Deed::Restore(_) => "restore",
+        let command = match &self.run_kind {
+            RunKind::Backup => "backup",
+            RunKind::Restore(_) => "restore",
         };
-        let id = match (&self.deed, record) {
-            (Deed::Restore(id), None) => Some(id.to_string()),
+        let id = match (&self.run_kind, record) {
+            (RunKind::Restore(id), None) => Some(id.to_string()),
             (_, record) => record.and_then(|record| record.id.as_ref().map(ToString::to_string)),
         };
         let of = |shown: fn(&RunRecord) -> String| record.map(shown).unwrap_or_default();
@@ -352,7 +352,7 @@ impl Attended {
 }
 
 /// The outcome of a run and its verdict.
-struct Said {
+struct Conclusion {
     outcome: Outcome,
     verdict: String,
 }

@@ -171,7 +171,7 @@ impl Printer {
                 }
             };
             match self.out.line(&line) {
-                // Whoever reads has seen enough.
+                // The reader has closed the pipe, as `head` does.
                 Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(false),
                 written => written.map_err(unwritten)?,
             }
@@ -207,7 +207,7 @@ fn unwritten(source: io::Error) -> ArchiveError {
     }
 }
 
-/// A record as it is printed. Bytes that are no text are in Base64, in a field of their own.
+/// A record as it is printed. Bytes that are not text are in Base64, in a field of their own.
 #[derive(Serialize)]
 struct Row<'a> {
     partition: i32,

@@ -6,22 +6,22 @@ use kbo::containers::{bodies, variables};
 use kbo::{Cluster, Wanted};
 use kbo_core::container::{Body, Captured, captured};
 use kbo_core::ids::NodeName;
-use kbo_core::orchestrator::RunRequest;
+use kbo_core::orchestrator::CreateRequest;
 use kbo_core::ports::store::BackupStore;
 
 use super::{Context, Ended, Error, Outcome, power, show};
-use crate::args::RunArgs;
+use crate::args::CreateArgs;
 use crate::open;
 
-pub(super) async fn run(context: &Context, args: &RunArgs) -> Ended {
+pub(super) async fn run(context: &Context, args: &CreateArgs) -> Ended {
     let chosen = power::chosen(context, &args.nodes)?;
     let request = |bodies| {
-        let request = RunRequest::new(bodies).only(&chosen).recreate(args.recreate);
+        let request = CreateRequest::new(bodies).only(&chosen).recreate(args.recreate);
         request.start(!args.no_start).force(args.force)
     };
     let Some(backup) = &args.from else {
         let request = request(bodies(context.config())?);
-        let plan = async |cluster: &Cluster| cluster.plan_run(&request).await;
+        let plan = async |cluster: &Cluster| cluster.plan_create(&request).await;
         return power::conducted(context, "run", args.dry_run, plan).await;
     };
     let mut bodies = captured_bodies(context, backup, &chosen).await?;
@@ -36,7 +36,7 @@ pub(super) async fn run(context: &Context, args: &RunArgs) -> Ended {
         progress: context.progress.clone(),
     };
     let request = request(bodies);
-    let plan = async |cluster: &Cluster| cluster.plan_run(&request).await;
+    let plan = async |cluster: &Cluster| cluster.plan_create(&request).await;
     power::conducted(&context, &format!("run from {backup}"), args.dry_run, plan).await
 }
 

@@ -5,7 +5,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use kbo::config;
-use kbo::import::{Assumed, Carried, ImportError, Imported, Left, Scope, Source, Wishes, import};
+use kbo::import::{Assumed, Carried, ImportError, Imported, Left, Overrides, Scope, Source, import};
 use serde::Serialize;
 
 use super::{Ended, Error, Outcome};
@@ -46,9 +46,9 @@ pub(super) fn run(args: &ImportConfigArgs, global: &Global) -> Ended {
     for path in &args.files {
         gather(path, &mut sources)?;
     }
-    let mut wishes = Wishes::default();
-    (wishes.name, wishes.cold) = (args.name.clone(), args.cold.clone());
-    let imported = import(&sources, &wishes).map_err(refused)?;
+    let mut overrides = Overrides::default();
+    (overrides.name, overrides.cold) = (args.name.clone(), args.cold.clone());
+    let imported = import(&sources, &overrides).map_err(refused)?;
     config::parse(&imported.toml).map_err(|error| {
         Error::new(Outcome::Usage, format!("the converted kbo.toml is not valid: {error}"))
             .hint("correct the imported file; nothing was written")

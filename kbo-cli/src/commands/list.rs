@@ -20,7 +20,7 @@ use crate::paint::{Tone, state_tone};
 pub(super) struct Row {
     id: String,
     kind: BackupKind,
-    /// Where it lies: store, repository, or both.
+    /// Where it is stored: store, repository, or both.
     store: &'static str,
     pinned: bool,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -147,7 +147,7 @@ async fn dispatch(cli: &Cli) -> Ended {
         Command::Restart(args) => on(cli, Needs::Change, async |c| power::restart(c, args).await).await,
         Command::Remove(args) => on(cli, Needs::Change, async |c| power::remove(c, args).await).await,
         Command::Recover => on(cli, Needs::Change, recover::run).await,
-        Command::Run(args) => {
+        Command::Create(args) => {
             let needs = match args.from {
                 Some(_) => Needs::ChangeByBackup,
                 None => Needs::Change,

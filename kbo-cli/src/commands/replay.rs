@@ -28,6 +28,7 @@ pub(super) async fn run(context: &Context, args: &ReplayArgs) -> Ended {
     let watch = move |event: ReplayEvent<'_>| match event {
         ReplayEvent::Read { partition, bytes } => progress.moved(&partition.to_string(), bytes),
         ReplayEvent::Warning(text) => output::error_line(&format!("warning: {text}")),
+        _ => {}
     };
     let replayed = context
         .cluster
@@ -62,22 +63,20 @@ pub(super) async fn run(context: &Context, args: &ReplayArgs) -> Ended {
 }
 
 fn request(args: &ReplayArgs) -> Replay {
-    Replay {
-        topic: args.topic.clone(),
-        to: args.to.clone(),
-        partition: args.partition,
-        since: args.since,
-        until: args.until,
-        partitions: args.partitions,
-        settings: args.set.iter().cloned().collect(),
-        groups: args.groups,
-        existing: match (args.create, args.append) {
-            (true, _) => Existing::Refuse,
-            (_, true) => Existing::Append,
-            _ => Existing::IfEmpty,
-        },
-        maps: args.maps.clone(),
-    }
+    let mut replay = Replay::of(&args.topic);
+    replay.to = args.to.clone();
+    replay.partition = args.partition;
+    (replay.since, replay.until) = (args.since, args.until);
+    replay.partitions = args.partitions;
+    replay.settings = args.set.iter().cloned().collect();
+    replay.groups = args.groups;
+    replay.existing = match (args.create, args.append) {
+        (true, _) => Existing::Refuse,
+        (_, true) => Existing::Append,
+        _ => Existing::IfEmpty,
+    };
+    replay.maps = args.maps.clone();
+    replay
 }
 
 async fn target(context: &Context, args: &ReplayArgs) -> Result<Target, Error> {

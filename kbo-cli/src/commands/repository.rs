@@ -52,7 +52,7 @@ async fn init(settings: Settings) -> Ended {
     match (&created.password_file, &from) {
         // An attempt before this one may have written the file, and failed.
         (new, Password::File(file)) => output::error_line(&format!(
-            "{} is in {}: keep a copy away from this machine, for without it nobody can read the backups",
+            "{} is in {}: keep a copy away from this machine, because the backups cannot be read without it",
             new.as_ref().map_or("the password", |_| "a new password"),
             file.display()
         )),
@@ -85,7 +85,7 @@ pub(super) async fn inspect(context: &Context, part: Option<Part>) -> Result<Ins
                 lost,
             } = repaired;
             output::error_line(&format!(
-                "repaired: {index_files} index files written anew, {packs} damaged packs replaced; {kept} of their chunks are whole, {lost} are lost"
+                "repaired: {index_files} index files rewritten, {packs} damaged packs replaced; {kept} of their chunks are whole, {lost} are lost"
             ));
         }
         Some(Err(why)) => output::error_line(&format!("the repository was not repaired: {}", one_line(why))),
@@ -111,7 +111,7 @@ async fn check(context: &Context, args: &RepositoryCheckArgs) -> Ended {
         more => (
             Outcome::Damaged,
             format!(
-                "DAMAGED: {more} findings; the next backup stores anew what the brokers still have (docs/repository.md)"
+                "DAMAGED: {more} findings; the next backup stores again what the brokers still have (docs/repository.md)"
             ),
         ),
     };
@@ -149,7 +149,7 @@ async fn unlock(context: &Context, all: bool) -> Ended {
     }
     let verdict = match left.len() {
         0 => format!("{removed} locks removed, none is left"),
-        more => format!("{removed} locks removed, {more} are of processes at work"),
+        more => format!("{removed} locks removed, {more} belong to running processes"),
     };
     Ok(Answer::new(Outcome::Done, &json!({ "removed": removed, "left": left.len() })).verdict(verdict))
 }

@@ -81,7 +81,7 @@ fn show(manifest: &Manifest, folder: &std::path::Path, listed: Option<&Listed>, 
     let place = listed.map(|listed| listed.place).unwrap_or_default();
     match place {
         Place::Store => output::line(&format!("folder     {}", folder.display())),
-        place => output::line(&format!("lies in    {} ({})", place.as_str(), folder.display())),
+        place => output::line(&format!("stored in  {} ({})", place.as_str(), folder.display())),
     }
     if let Some(id) = &manifest.cluster_id {
         let other = match (identity.of(manifest), &identity.id) {

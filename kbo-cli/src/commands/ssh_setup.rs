@@ -101,7 +101,7 @@ async fn set_up(args: &SshSetupArgs, global: &Global, targets: Vec<Target>) -> E
         };
         match step {
             Ok(()) => {}
-            Err(Step::Host(error)) => {
+            Err(Failure::Host(error)) => {
                 if error.kind == NodeErrorKind::Refused && report.host_key_state == "unseen" {
                     report.host_key_state = "refused";
                 }
@@ -109,7 +109,7 @@ async fn set_up(args: &SshSetupArgs, global: &Global, targets: Vec<Target>) -> E
                 report.error = Some(error.message);
                 report.hint = error.hint;
             }
-            Err(Step::Run(error)) => return Err(error),
+            Err(Failure::Fatal(error)) => return Err(error),
         }
         told(global, &report);
         hosts.push(report);
@@ -118,26 +118,26 @@ async fn set_up(args: &SshSetupArgs, global: &Global, targets: Vec<Target>) -> E
     Ok(answer(args, global, &keys, &hosts))
 }
 
-/// Why a host was not completed: an error of the host, or one that ends the run.
-enum Step {
+/// Why a host was not completed: an error of the host, or one that ends the command.
+enum Failure {
     Host(NodeError),
-    Run(Error),
+    Fatal(Error),
 }
 
-impl From<NodeError> for Step {
+impl From<NodeError> for Failure {
     fn from(error: NodeError) -> Self {
-        Step::Host(error)
+        Failure::Host(error)
     }
 }
 
-impl From<Error> for Step {
+impl From<Error> for Failure {
     fn from(error: Error) -> Self {
-        Step::Run(error)
+        Failure::Fatal(error)
     }
 }
 
 /// Checks the identity of a host by its host key.
-async fn judge_host(args: &SshSetupArgs, target: &Target, report: &mut HostReport) -> Result<(), Step> {
+async fn judge_host(args: &SshSetupArgs, target: &Target, report: &mut HostReport) -> Result<(), Failure> {
     let settings = target.settings.clone();
     let vouchers = args.known_hosts.clone();
     let key = terminal::blocking({
@@ -176,7 +176,7 @@ async fn is_trusted(
     settings: &SshSettings,
     key: &HostKey,
     vouchers: Option<&Path>,
-) -> Result<bool, Step> {
+) -> Result<bool, Failure> {
     let shown = format!(
         "{} port {} shows the host key {} {}",
         settings.host, settings.port, key.key_type, key.fingerprint
@@ -215,7 +215,7 @@ async fn log_in(
     report: &mut HostReport,
     keys: &mut Vec<(KeyReport, Option<PublicKey>)>,
     passwords: &mut Passwords,
-) -> Result<(), Step> {
+) -> Result<(), Failure> {
     let settings = target.settings.clone();
     let key = key(args, target, keys)?;
     if report.host_key_state == "would_add" {

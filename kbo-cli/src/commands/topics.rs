@@ -18,14 +18,14 @@ use crate::args::TopicsArgs;
 use crate::{output, terminal};
 
 /// A backup that was looked into.
-pub(super) struct Seen {
+pub(super) struct InspectedBackup {
     pub(super) id: BackupId,
     pub(super) backup: Arc<dyn Opened>,
     pub(super) picture: Picture,
 }
 
 /// Looks into the backup that `text` names. One of an earlier version has to be read as a whole, which shows progress.
-pub(super) async fn seen(context: &Context, text: &str) -> Result<Seen, Error> {
+pub(super) async fn seen(context: &Context, text: &str) -> Result<InspectedBackup, Error> {
     let id = show::found(context, text, Wanted::Datasets(&[Dataset::Data])).await?.id;
     let backup = context.cluster.look_into(&id).await?;
     let (progress, opened) = (context.progress.clone(), Arc::clone(&backup));
@@ -40,10 +40,10 @@ pub(super) async fn seen(context: &Context, text: &str) -> Result<Seen, Error> {
         look(&*opened, &watch)
     });
     let picture = looking.await??;
-    Ok(Seen { id, backup, picture })
+    Ok(InspectedBackup { id, backup, picture })
 }
 
-impl Seen {
+impl InspectedBackup {
     /// A topic of the backup.
     pub(super) fn topic(&self, name: &str) -> Result<&Topic, Error> {
         self.picture.topics.get(name).ok_or_else(|| {

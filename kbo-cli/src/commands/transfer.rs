@@ -44,7 +44,7 @@ pub(super) async fn export_backup(context: &Context, args: &ExportArgs) -> Ended
     let cluster = &context.cluster;
     let (store, how, bytes): (Box<dyn BackupStore>, Transfer, u64) = match cluster.stores().which(&id).await? {
         Which::Store => (Box::new(cluster.local_store()), transfer(context), bytes),
-        // Its archives are compressed on their way, and nobody knows yet how small they become.
+        // Its archives are compressed during the export, so their size is not known in advance.
         Which::Repository => {
             let how = transfer(context).compressed(cluster.compression());
             (Box::new(repository::store(context)?), how, 0)

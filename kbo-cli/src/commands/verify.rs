@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kbo::kbo_repository::Part;
 use kbo::{Wanted, Which};
-use kbo_archive::store::{DirStore, verify_store};
+use kbo_archive::store::verify_store;
 use kbo_core::ids::BackupId;
 use kbo_core::manifest::Manifest;
 use kbo_core::ports::store::{BackupStore, Listed, StoreError};
@@ -157,7 +157,7 @@ fn is_ours(context: &Context, backup: &Listed) -> bool {
 async fn one_by_one(
     context: &Context,
     args: &VerifyArgs,
-    store: DirStore,
+    store: impl BackupStore + 'static,
     of_store: Vec<Listed>,
     task: &Task,
     backups: &mut Vec<VerifyReport>,

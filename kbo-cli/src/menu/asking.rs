@@ -5,7 +5,7 @@ use kbo_core::inventory::Dataset;
 use kbo_core::ports::store::Listed;
 
 use super::entries::{Ask, Entry, Text, Which};
-use super::header::{Seen, StoreSeen};
+use super::header::{Overview, StoreOverview};
 use super::list::{Chosen, List, Place, choose, choose_several};
 use super::page::{self, Wanted};
 use super::screen::Gone;
@@ -87,15 +87,15 @@ fn one_of(menu: &mut Menu<'_>, title: String, rows: Vec<String>) -> Result<Optio
 }
 
 /// The backups to choose from; `None` while the store is still being read.
-fn offered(seen: &Seen, which: Which) -> Option<Result<Vec<Listed>, String>> {
+fn offered(seen: &Overview, which: Which) -> Option<Result<Vec<Listed>, String>> {
     match (&seen.store, seen.cluster()) {
-        (StoreSeen::Asked, Some(_)) => None,
-        (StoreSeen::Listed(listed), Some(cluster)) => {
+        (StoreOverview::Asked, Some(_)) => None,
+        (StoreOverview::Listed(listed), Some(cluster)) => {
             let wanted = |backup: &&Listed| which == Which::Any || backup.pinned;
             let ours = rows::of_cluster(listed, cluster);
             Some(Ok(ours.into_iter().filter(wanted).cloned().collect()))
         }
-        (StoreSeen::Unknown(why), _) => Some(Err(format!("the store cannot be read: {why}"))),
+        (StoreOverview::Unknown(why), _) => Some(Err(format!("the store cannot be read: {why}"))),
         (_, None) => Some(Err("no configuration found".to_owned())),
     }
 }

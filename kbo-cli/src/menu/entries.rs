@@ -162,7 +162,7 @@ pub(super) const ENTRIES: &[Entry] = &[
         &[ANY, option("Why is it pinned? (optional)", "--reason", "", true)], Consent::Question),
     entry(Group::Backup, "Unpin", "unpin a backup so that it can expire", &["unpin"], &[Ask::Backup(Which::Pinned)], Consent::Question),
     entry(Group::Backup, "Rotate", "delete expired backups", &["rotate"], &[], Consent::Plan),
-    entry(Group::Backup, "Adopt a cluster id", "after the cluster was formatted anew", &["adopt"],
+    entry(Group::Backup, "Adopt a cluster id", "after the cluster was reformatted", &["adopt"],
         &[file("New cluster id, as `kbo check` reports it", "")], Consent::Question),
     entry(Group::Backup, "Export", "write a backup to a single file", &["export"], &[ANY, file("File to write", "{backup}.tar")], Consent::Free),
     entry(Group::Backup, "Import", "add an exported backup to the store", &["import"],

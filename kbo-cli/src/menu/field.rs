@@ -4,7 +4,7 @@ use ratatui::layout::{Position, Rect};
 use ratatui::text::Line;
 use ratatui::widgets::Paragraph;
 
-use super::header::Seen;
+use super::header::Overview;
 use super::page::{self, Wanted};
 use super::screen::{Gone, Key, Screen};
 
@@ -67,7 +67,7 @@ pub(super) fn ask(
     label: &str,
     initial: &str,
     hidden: bool,
-    mut seen: impl FnMut() -> Seen,
+    mut seen: impl FnMut() -> Overview,
 ) -> Result<Option<String>, Gone> {
     let mut typed = Typed::new(initial);
     loop {

@@ -6,7 +6,7 @@ use ratatui::layout::Rect;
 use ratatui::text::{Line, Span as Piece};
 use ratatui::widgets::Paragraph;
 
-use super::header::{NodeRow, NodeSeen, Seen, StoreSeen};
+use super::header::{NodeOverview, NodeRow, Overview, StoreOverview};
 use super::{page, rows};
 use crate::paint::{Span, Tone, fitted, state_tone, width};
 use kbo_core::text::{ago, one_line};
@@ -71,10 +71,10 @@ fn plain(text: &str) -> Span {
 }
 
 /// The nodes. `has_reasons` adds a column that tells why a node is unreachable.
-fn nodes(seen: &Seen, has_reasons: bool) -> Table {
+fn nodes(seen: &Overview, has_reasons: bool) -> Table {
     let row = |node: &NodeRow| {
         let mut row = vec![plain(&node.name), plain(&node.role), node.seen.word()];
-        if let (true, NodeSeen::Unreachable(why)) = (has_reasons, &node.seen) {
+        if let (true, NodeOverview::Unreachable(why)) = (has_reasons, &node.seen) {
             row.push((Tone::Faint, one_line(why).into_owned()));
         }
         row
@@ -86,9 +86,9 @@ fn nodes(seen: &Seen, has_reasons: bool) -> Table {
 }
 
 /// The backups, newest first: all columns if they fit, else the three most important ones.
-fn backups(seen: &Seen, now: Timestamp, columns: usize) -> Table {
+fn backups(seen: &Overview, now: Timestamp, columns: usize) -> Table {
     let ours = match (&seen.store, seen.cluster()) {
-        (StoreSeen::Listed(listed), Some(cluster)) => rows::of_cluster(listed, cluster),
+        (StoreOverview::Listed(listed), Some(cluster)) => rows::of_cluster(listed, cluster),
         _ => vec![],
     };
     let row = |backup: &&kbo_core::ports::store::Listed| -> Vec<Span> {
@@ -117,7 +117,7 @@ fn backups(seen: &Seen, now: Timestamp, columns: usize) -> Table {
     }
 }
 
-fn runs(seen: &Seen, now: Timestamp) -> Table {
+fn runs(seen: &Overview, now: Timestamp) -> Table {
     let row = |run: &kbo_core::last_run::RunRecord| {
         let tone = if run.outcome.is_done() { Tone::Good } else { Tone::Bad };
         vec![
@@ -140,7 +140,7 @@ pub(super) fn beside(columns: usize, list: usize) -> Option<usize> {
 }
 
 /// Draws all tables, one below the other, beside the list.
-pub(super) fn draw_beside(frame: &mut Frame<'_>, seen: &Seen, place: Rect) {
+pub(super) fn draw_beside(frame: &mut Frame<'_>, seen: &Overview, place: Rect) {
     let now = Timestamp::now();
     let (columns, mut left) = (usize::from(place.width), usize::from(place.height));
     let (nodes, runs, backups) = (nodes(seen, true), runs(seen, now), backups(seen, now, columns));
@@ -158,9 +158,9 @@ pub(super) fn draw_beside(frame: &mut Frame<'_>, seen: &Seen, place: Rect) {
 }
 
 /// Number of rows for the tables above a list, if `spare` rows are free.
-pub(super) fn rows_above(seen: &Seen, spare: usize) -> usize {
+pub(super) fn rows_above(seen: &Overview, spare: usize) -> usize {
     let backups = match &seen.store {
-        StoreSeen::Listed(listed) => listed.len(),
+        StoreOverview::Listed(listed) => listed.len(),
         _ => 0,
     };
     // Includes the headings and an empty row below.
@@ -172,7 +172,7 @@ pub(super) fn rows_above(seen: &Seen, spare: usize) -> usize {
 }
 
 /// Draws the nodes and the backups side by side, above the list.
-pub(super) fn draw_above(frame: &mut Frame<'_>, seen: &Seen, place: Rect) {
+pub(super) fn draw_above(frame: &mut Frame<'_>, seen: &Overview, place: Rect) {
     let (columns, height) = (usize::from(place.width), usize::from(place.height).saturating_sub(1));
     let nodes = nodes(seen, false);
     let taken = nodes.columns().min(columns);

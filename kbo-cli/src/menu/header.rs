@@ -24,13 +24,13 @@ const OLD_DAYS: i64 = 7;
 
 /// What is known so far.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Seen {
+pub(super) struct Overview {
     /// The configuration's file and cluster name, or its error.
     pub(super) configuration: Configuration,
     /// The nodes, in start order.
     pub(super) nodes: Vec<NodeRow>,
     /// The contents of the store.
-    pub(super) store: StoreSeen,
+    pub(super) store: StoreOverview,
     /// The cluster id that the store uses, if known.
     pub(super) cluster_id: Option<ClusterId>,
     /// The run that holds the cluster's lock.
@@ -40,12 +40,12 @@ pub(super) struct Seen {
     /// The last run of each kind of backup.
     pub(super) runs: Vec<RunRecord>,
     /// The next scheduled backup.
-    pub(super) next: NextSeen,
+    pub(super) next: NextBackup,
 }
 
 /// The time of the next scheduled backup.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum NextSeen {
+pub(super) enum NextBackup {
     /// Not known yet.
     #[default]
     Asked,
@@ -62,7 +62,7 @@ pub(super) enum NextSeen {
 pub(super) struct NodeRow {
     pub(super) name: String,
     pub(super) role: String,
-    pub(super) seen: NodeSeen,
+    pub(super) seen: NodeOverview,
 }
 
 /// The state of the configuration.
@@ -79,7 +79,7 @@ pub(super) enum Configuration {
 
 /// The state of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum NodeSeen {
+pub(super) enum NodeOverview {
     /// No answer yet.
     Asked,
     /// Its container's state.
@@ -88,21 +88,21 @@ pub(super) enum NodeSeen {
     Unreachable(String),
 }
 
-impl NodeSeen {
+impl NodeOverview {
     /// The state in one word, with its tone.
     pub(super) fn word(&self) -> Span {
         match self {
-            NodeSeen::Asked => (Tone::Faint, "asking ...".to_owned()),
-            NodeSeen::State(ContainerState::Running) => (Tone::Good, ContainerState::Running.to_string()),
-            NodeSeen::State(state) => (Tone::Bad, state.to_string()),
-            NodeSeen::Unreachable(_) => (Tone::Bad, "unreachable".to_owned()),
+            NodeOverview::Asked => (Tone::Faint, "asking ...".to_owned()),
+            NodeOverview::State(ContainerState::Running) => (Tone::Good, ContainerState::Running.to_string()),
+            NodeOverview::State(state) => (Tone::Bad, state.to_string()),
+            NodeOverview::Unreachable(_) => (Tone::Bad, "unreachable".to_owned()),
         }
     }
 }
 
 /// The contents of the store.
 #[derive(Debug, Clone, Default)]
-pub(super) enum StoreSeen {
+pub(super) enum StoreOverview {
     /// It is being read.
     #[default]
     Asked,
@@ -112,7 +112,7 @@ pub(super) enum StoreSeen {
     Unknown(String),
 }
 
-impl Seen {
+impl Overview {
     /// Name of the cluster; `None` without a valid configuration.
     pub(super) fn cluster(&self) -> Option<&str> {
         match &self.configuration {
@@ -148,9 +148,9 @@ impl Seen {
 
     /// The number of running nodes, and the names of the others.
     fn nodes_line(&self) -> Line {
-        const RUNS: NodeSeen = NodeSeen::State(ContainerState::Running);
-        let count = |wanted: &NodeSeen| self.nodes.iter().filter(|node| node.seen == *wanted).count();
-        let (up, asked) = (count(&RUNS), count(&NodeSeen::Asked));
+        const RUNS: NodeOverview = NodeOverview::State(ContainerState::Running);
+        let count = |wanted: &NodeOverview| self.nodes.iter().filter(|node| node.seen == *wanted).count();
+        let (up, asked) = (count(&RUNS), count(&NodeOverview::Asked));
         let mut text = format!("{up} of {} nodes running", self.nodes.len());
         if asked > 0 {
             text.push_str(&format!("; asking {asked} ..."));
@@ -160,7 +160,7 @@ impl Seen {
         for node in self
             .nodes
             .iter()
-            .filter(|node| ![RUNS, NodeSeen::Asked].contains(&node.seen))
+            .filter(|node| ![RUNS, NodeOverview::Asked].contains(&node.seen))
         {
             others.entry(node.seen.word().1).or_default().push(&node.name);
         }
@@ -212,9 +212,9 @@ impl Seen {
 
     fn backup_line(&self, cluster: &str, now: Timestamp) -> Line {
         let listed = match &self.store {
-            StoreSeen::Asked => return (Tone::Plain, "last backup: reading the store ...".to_owned()),
-            StoreSeen::Unknown(why) => return (Tone::Bad, format!("the store cannot be read: {why}")),
-            StoreSeen::Listed(listed) => listed,
+            StoreOverview::Asked => return (Tone::Plain, "last backup: reading the store ...".to_owned()),
+            StoreOverview::Unknown(why) => return (Tone::Bad, format!("the store cannot be read: {why}")),
+            StoreOverview::Listed(listed) => listed,
         };
         let ours = rows::of_cluster(listed, cluster);
         let damaged = ours.iter().filter(|backup| rows::damage(backup).is_some()).count();
@@ -262,10 +262,10 @@ impl Seen {
 
     fn next_backup(&self, now: Timestamp) -> String {
         match self.next {
-            NextSeen::Asked | NextSeen::Unknown => String::new(),
-            NextSeen::NoSchedule => "; no schedule".to_owned(),
-            NextSeen::At(at) if at.duration_since(now).as_secs() < 120 => "; next due now".to_owned(),
-            NextSeen::At(at) => format!("; next {}", ago(at, now)),
+            NextBackup::Asked | NextBackup::Unknown => String::new(),
+            NextBackup::NoSchedule => "; no schedule".to_owned(),
+            NextBackup::At(at) if at.duration_since(now).as_secs() < 120 => "; next due now".to_owned(),
+            NextBackup::At(at) => format!("; next {}", ago(at, now)),
         }
     }
 
@@ -274,7 +274,7 @@ impl Seen {
         const MOST: usize = 2;
         let mut reasons: Vec<(&str, Vec<&str>)> = vec![];
         for node in &self.nodes {
-            let NodeSeen::Unreachable(why) = &node.seen else {
+            let NodeOverview::Unreachable(why) = &node.seen else {
                 continue;
             };
             match reasons.iter_mut().find(|(known, _)| known == why) {
@@ -306,24 +306,24 @@ mod tests {
         "2026-11-25T01:00:00Z".parse().unwrap()
     }
 
-    fn seen(nodes: &[NodeSeen]) -> Seen {
-        let name = |(number, seen): (usize, &NodeSeen)| NodeRow {
+    fn seen(nodes: &[NodeOverview]) -> Overview {
+        let name = |(number, seen): (usize, &NodeOverview)| NodeRow {
             name: format!("k{number}"),
             role: "broker".to_owned(),
             seen: seen.clone(),
         };
-        Seen {
+        Overview {
             configuration: Configuration::Loaded {
                 file: "kbo.toml".into(),
                 cluster: "dev".to_owned(),
             },
             nodes: nodes.iter().enumerate().map(name).collect(),
-            store: StoreSeen::Listed(vec![]),
-            ..Seen::default()
+            store: StoreOverview::Listed(vec![]),
+            ..Overview::default()
         }
     }
 
-    const RUNS: NodeSeen = NodeSeen::State(ContainerState::Running);
+    const RUNS: NodeOverview = NodeOverview::State(ContainerState::Running);
 
     #[test]
     fn nodes_that_run_are_counted_and_the_others_named() {
@@ -331,14 +331,16 @@ mod tests {
         assert_eq!(lines[0], (Tone::Good, "dev: 2 of 2 nodes running".to_owned()));
         assert_eq!(lines.len(), 2, "{lines:?}");
 
-        let stopped = NodeSeen::State(ContainerState::Stopped);
-        let silent = NodeSeen::Unreachable("no answer".to_owned());
-        let lines = seen(&[RUNS, stopped, silent.clone(), NodeSeen::Asked, silent]).lines(now());
+        let stopped = NodeOverview::State(ContainerState::Stopped);
+        let silent = NodeOverview::Unreachable("no answer".to_owned());
+        let lines = seen(&[RUNS, stopped, silent.clone(), NodeOverview::Asked, silent]).lines(now());
         let first = "dev: 1 of 5 nodes running; asking 1 ...; stopped: k1; unreachable: k2, k4";
         assert_eq!(lines[0], (Tone::Plain, first.to_owned()));
         assert_eq!(lines[2..], [(Tone::Bad, "k2, k4: no answer".to_owned())]);
 
-        let each: Vec<NodeSeen> = (0..6).map(|why| NodeSeen::Unreachable(format!("why {why}"))).collect();
+        let each: Vec<NodeOverview> = (0..6)
+            .map(|why| NodeOverview::Unreachable(format!("why {why}")))
+            .collect();
         let lines = seen(&each).lines(now());
         assert_eq!(lines[0].1, "dev: 0 of 6 nodes running; unreachable: 6");
         assert_eq!(
@@ -381,13 +383,13 @@ mod tests {
         let told = "the last cluster backup ended 3 h ago: refused: b1 is away";
         assert_eq!(seen.lines(now())[1], (Tone::Bad, told.to_owned()));
         seen.runs.push(run("2026-11-24T23:00:00Z", Outcome::Done));
-        seen.next = NextSeen::At("2026-11-25T03:00:00Z".parse().unwrap());
+        seen.next = NextBackup::At("2026-11-25T03:00:00Z".parse().unwrap());
         assert_eq!(seen.lines(now())[1].1, "no backup yet; next in 2 h");
     }
 
     #[test]
     fn without_a_configuration_set_up_is_named_and_a_wrong_one_is_shown() {
-        let mut seen = Seen::default();
+        let mut seen = Overview::default();
         assert!(seen.lines(now())[0].1.contains("Set-up"));
         seen.configuration = Configuration::Wrong("kbo.toml: x\nkbo.toml: y".to_owned());
         let lines = seen.lines(now());
@@ -403,7 +405,7 @@ mod tests {
     #[test]
     fn an_unreadable_store_says_why() {
         let mut seen = seen(&[RUNS]);
-        seen.store = StoreSeen::Unknown("permission denied".to_owned());
+        seen.store = StoreOverview::Unknown("permission denied".to_owned());
         let lines = seen.lines(now());
         assert_eq!(
             lines[1],

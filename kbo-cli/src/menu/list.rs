@@ -8,7 +8,7 @@ use ratatui::style::{Modifier, Style};
 use ratatui::text::Line;
 use ratatui::widgets::Paragraph;
 
-use super::header::Seen;
+use super::header::Overview;
 use super::page::{self, Wanted};
 use super::screen::{Gone, Key, Screen};
 use crate::paint::{Tone, cut, width};
@@ -89,7 +89,7 @@ pub(super) fn choose(
     screen: &mut Screen,
     list: &List,
     place: &mut Place,
-    mut seen: impl FnMut() -> Seen,
+    mut seen: impl FnMut() -> Overview,
 ) -> Result<Chosen, Gone> {
     loop {
         let keys = format!("↑↓ move  Enter choose  r refresh  Esc {}  Ctrl-C quit", list.back);
@@ -109,7 +109,7 @@ pub(super) fn choose(
 pub(super) fn choose_several(
     screen: &mut Screen,
     list: &mut List,
-    mut seen: impl FnMut() -> Seen,
+    mut seen: impl FnMut() -> Overview,
 ) -> Result<Option<BTreeSet<usize>>, Gone> {
     let mut place = Place::default();
     loop {
@@ -147,7 +147,7 @@ fn shown(
     screen: &mut Screen,
     list: &List,
     place: &mut Place,
-    seen: &Seen,
+    seen: &Overview,
     keys: &str,
     several: bool,
 ) -> Result<usize, Gone> {
@@ -156,7 +156,7 @@ fn shown(
     Ok(page)
 }
 
-fn draw(frame: &mut Frame<'_>, list: &List, place: &mut Place, seen: &Seen, keys: &str, several: bool) -> usize {
+fn draw(frame: &mut Frame<'_>, list: &List, place: &mut Place, seen: &Overview, keys: &str, several: bool) -> usize {
     let above = usize::from(list.head.is_some());
     let wanted = list.rows.len().max(1) + above;
     let title = match &list.note {
@@ -235,7 +235,7 @@ mod tests {
     fn drawn(list: &List, place: &mut Place, size: (u16, u16)) -> Vec<String> {
         let mut terminal = Terminal::new(TestBackend::new(size.0, size.1)).unwrap();
         terminal
-            .draw(|frame| _ = draw(frame, list, place, &Seen::default(), "keys", false))
+            .draw(|frame| _ = draw(frame, list, place, &Overview::default(), "keys", false))
             .unwrap();
         let buffer = terminal.backend().buffer();
         let cells = buffer.content().chunks(usize::from(size.0).max(1));

@@ -19,7 +19,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::header::{Configuration, NextSeen, NodeRow, NodeSeen, Seen, StoreSeen};
+use super::header::{Configuration, NextBackup, NodeOverview, NodeRow, Overview, StoreOverview};
 use crate::open;
 use crate::scheduler::{self, Place};
 
@@ -28,7 +28,7 @@ const LIMIT: Duration = Duration::from_secs(8);
 
 /// A query of the cluster. Dropping it stops the query.
 pub(super) struct Look {
-    seen: Arc<Mutex<Seen>>,
+    seen: Arc<Mutex<Overview>>,
     tasks: Vec<JoinHandle<()>>,
 }
 
@@ -57,12 +57,12 @@ impl Look {
         let nodes = nodes.iter().map(|node| NodeRow {
             name: node.name.to_string(),
             role: node.role.to_string(),
-            seen: NodeSeen::Asked,
+            seen: NodeOverview::Asked,
         });
-        let seen = Seen {
+        let seen = Overview {
             configuration,
             nodes: nodes.collect(),
-            ..Seen::default()
+            ..Overview::default()
         };
         Self {
             seen: Arc::new(Mutex::new(seen)),
@@ -79,7 +79,7 @@ impl Look {
 
     /// Whether a node reports that the passphrase does not open its key.
     pub(super) fn has_wrong_passphrase(&self) -> bool {
-        let is_wrong = |node: &NodeRow| matches!(&node.seen, NodeSeen::Unreachable(why) if why.contains("passphrase does not decrypt"));
+        let is_wrong = |node: &NodeRow| matches!(&node.seen, NodeOverview::Unreachable(why) if why.contains("passphrase does not decrypt"));
         self.lock().nodes.iter().any(is_wrong)
     }
 
@@ -89,11 +89,11 @@ impl Look {
     }
 
     /// What is known so far.
-    pub(super) fn seen(&self) -> Seen {
+    pub(super) fn seen(&self) -> Overview {
         self.lock().clone()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Seen> {
+    fn lock(&self) -> MutexGuard<'_, Overview> {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -108,7 +108,7 @@ impl Look {
                 let nodes = &mut self.lock().nodes;
                 nodes
                     .iter_mut()
-                    .for_each(|node| node.seen = NodeSeen::Unreachable(why.clone()));
+                    .for_each(|node| node.seen = NodeOverview::Unreachable(why.clone()));
                 return;
             }
         };
@@ -119,9 +119,9 @@ impl Look {
             let seen = Arc::clone(&self.seen);
             self.tasks.push(runtime.spawn(async move {
                 let answer = match timeout(LIMIT, transport.state()).await {
-                    Ok(Ok(state)) => NodeSeen::State(state),
-                    Ok(Err(error)) => NodeSeen::Unreachable(error.message),
-                    Err(_) => NodeSeen::Unreachable(format!("no answer within {} s", LIMIT.as_secs())),
+                    Ok(Ok(state)) => NodeOverview::State(state),
+                    Ok(Err(error)) => NodeOverview::Unreachable(error.message),
+                    Err(_) => NodeOverview::Unreachable(format!("no answer within {} s", LIMIT.as_secs())),
                 };
                 let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
                 if let Some(node) = seen.nodes.get_mut(number) {
@@ -144,9 +144,9 @@ impl Look {
                 .min();
             let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
             seen.next = match (installed.is_empty(), next) {
-                (true, _) => NextSeen::NoSchedule,
-                (false, Some(at)) => NextSeen::At(at),
-                (false, None) => NextSeen::Unknown,
+                (true, _) => NextBackup::NoSchedule,
+                (false, Some(at)) => NextBackup::At(at),
+                (false, None) => NextBackup::Unknown,
             };
         }));
     }
@@ -171,13 +171,13 @@ impl Look {
             match read {
                 Ok(Ok(read)) => {
                     seen.cluster_id = read.identity.id;
-                    seen.store = StoreSeen::Listed(read.listed);
+                    seen.store = StoreOverview::Listed(read.listed);
                     seen.running = read.running;
                     seen.died = read.died;
                     seen.runs = read.runs;
                 }
-                Ok(Err(why)) => seen.store = StoreSeen::Unknown(why),
-                Err(_) => seen.store = StoreSeen::Unknown(format!("no answer within {} s", LIMIT.as_secs())),
+                Ok(Err(why)) => seen.store = StoreOverview::Unknown(why),
+                Err(_) => seen.store = StoreOverview::Unknown(format!("no answer within {} s", LIMIT.as_secs())),
             }
         }));
     }

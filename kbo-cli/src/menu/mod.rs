@@ -29,7 +29,7 @@ use crate::args::Global;
 use crate::output;
 use entries::{Consent, Entry};
 use groups::Group;
-use header::{Configuration, Seen};
+use header::{Configuration, Overview};
 use list::{Chosen, List, Place, choose};
 use look::Look;
 use screen::{Gone, Screen};
@@ -122,7 +122,7 @@ impl<'a> Menu<'a> {
         Ok(())
     }
 
-    fn seen(&self) -> Seen {
+    fn seen(&self) -> Overview {
         self.look.seen()
     }
 
@@ -235,9 +235,9 @@ impl<'a> Menu<'a> {
         self.look.end();
         self.screen.hand_over();
         match self.agreed(consent, words)? {
-            Agreed::Yes => {}
-            Agreed::No => return Ok(Some("not confirmed; nothing was touched".to_owned())),
-            Agreed::Impossible => return Ok(None),
+            Confirmation::Yes => {}
+            Confirmation::No => return Ok(Some("not confirmed; nothing was touched".to_owned())),
+            Confirmation::Impossible => return Ok(None),
         }
         let status = child::run(&mut self.screen, &self.inherited, words, &self.passphrases)?;
         child::wait_for_enter(&self.screen, &child::outcome(status))?;
@@ -245,9 +245,9 @@ impl<'a> Menu<'a> {
     }
 
     /// Asks for the confirmation that an entry requires.
-    fn agreed(&mut self, consent: Consent, words: &[String]) -> Result<Agreed, Gone> {
+    fn agreed(&mut self, consent: Consent, words: &[String]) -> Result<Confirmation, Gone> {
         let question = match consent {
-            Consent::Free | Consent::AsksItself => return Ok(Agreed::Yes),
+            Consent::Free | Consent::AsksItself => return Ok(Confirmation::Yes),
             Consent::Question => {
                 child::announce(&self.inherited, words);
                 "Run this?"
@@ -262,20 +262,20 @@ impl<'a> Menu<'a> {
                     }
                     _ => {
                         child::wait_for_enter(&self.screen, &child::outcome(status))?;
-                        return Ok(Agreed::Impossible);
+                        return Ok(Confirmation::Impossible);
                     }
                 }
             }
         };
         Ok(match child::agrees(&self.screen, question)? {
-            true => Agreed::Yes,
-            false => Agreed::No,
+            true => Confirmation::Yes,
+            false => Confirmation::No,
         })
     }
 }
 
 /// The result of asking for confirmation.
-enum Agreed {
+enum Confirmation {
     Yes,
     No,
     /// There is no plan to confirm, and the operator has read why.

@@ -8,7 +8,7 @@ use ratatui::text::Line;
 use ratatui::widgets::Paragraph;
 
 use super::glance;
-use super::header::Seen;
+use super::header::Overview;
 use crate::paint::{Tone, cut};
 
 /// Minimum width of a list, so that the layout does not change with every page.
@@ -79,7 +79,7 @@ pub(super) struct Wanted {
 
 /// Draws everything except the body. Returns the area of the body. Free space shows an overview of the cluster:
 /// beside the body if the terminal is wide enough, else above it.
-pub(super) fn frame(frame: &mut Frame<'_>, seen: &Seen, title: &str, keys: &str, body: Wanted) -> Rect {
+pub(super) fn frame(frame: &mut Frame<'_>, seen: &Overview, title: &str, keys: &str, body: Wanted) -> Rect {
     let area = frame.area();
     let (width, height) = (usize::from(area.width), usize::from(area.height));
     let head = seen.lines(Timestamp::now());

@@ -6,7 +6,7 @@ use kbo_core::text::quoted;
 
 use super::entries::{Entry, Text};
 use crate::args::Global;
-use crate::progress::Manner;
+use crate::progress::ProgressMode;
 
 /// The answer to one question.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,7 +64,7 @@ pub(super) fn inherited(global: &Global, environment: Option<&Path>) -> Vec<Stri
         (false, 0) => {}
         (false, times) => words.push(format!("-{}", "v".repeat(usize::from(times.min(3))))),
     }
-    if global.progress == Manner::Plain {
+    if global.progress == ProgressMode::Plain {
         words.push("--progress=plain".to_owned());
     }
     words
@@ -126,11 +126,11 @@ mod tests {
             json: false,
             verbose,
             quiet,
-            progress: Manner::Auto,
+            progress: ProgressMode::Auto,
             passphrases: None,
         };
         let plain = Global {
-            progress: Manner::Plain,
+            progress: ProgressMode::Plain,
             ..global(None, 0, false)
         };
         assert_eq!(inherited(&plain, None), ["--progress=plain"]);

@@ -13,11 +13,11 @@ use kbo_core::text::one_line;
 
 use crate::paint::{self, Span, Tone, fitted, painted};
 use crate::{canvas, output};
-use story::Story;
+use story::RunProgress;
 
 /// How progress is shown.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Manner {
+pub(crate) enum ProgressMode {
     /// Live bars on a terminal, lines elsewhere.
     #[default]
     Auto,
@@ -31,7 +31,7 @@ pub(crate) struct Progress(Arc<Inner>);
 
 struct Inner {
     shown: Shown,
-    story: Mutex<Story>,
+    story: Mutex<RunProgress>,
     begun: Instant,
 }
 
@@ -47,11 +47,11 @@ enum Shown {
 
 impl Progress {
     /// Chooses the display from stderr and the options.
-    pub(crate) fn new(manner: Manner, is_quiet: bool) -> Self {
+    pub(crate) fn new(mode: ProgressMode, is_quiet: bool) -> Self {
         let can_draw = || std::io::stderr().is_terminal() && std::env::var_os("TERM").is_none_or(|term| term != "dumb");
-        Self::shown(match manner {
+        Self::shown(match mode {
             _ if is_quiet => Shown::Nothing,
-            Manner::Auto if can_draw() => Shown::Screen,
+            ProgressMode::Auto if can_draw() => Shown::Screen,
             _ => Shown::Lines,
         })
     }
@@ -85,7 +85,7 @@ impl Progress {
     }
 
     /// Updates the story. The lock must not be held while printing, because drawing takes it too.
-    fn turn<T>(&self, turn: impl FnOnce(&mut Story, Duration) -> T) -> T {
+    fn turn<T>(&self, turn: impl FnOnce(&mut RunProgress, Duration) -> T) -> T {
         turn(&mut lock(&self.0.story), self.0.begun.elapsed())
     }
 
@@ -143,7 +143,7 @@ impl Progress {
     }
 }
 
-fn lock(story: &Mutex<Story>) -> MutexGuard<'_, Story> {
+fn lock(story: &Mutex<RunProgress>) -> MutexGuard<'_, RunProgress> {
     story.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

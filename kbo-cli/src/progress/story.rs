@@ -13,7 +13,7 @@ use crate::paint::{Span, Tone};
 
 /// The state of a run as known from its events. Times are relative to the start of kbo.
 #[derive(Default)]
-pub(super) struct Story {
+pub(super) struct RunProgress {
     plan: Vec<PlannedPhase>,
     /// Whether the run stops the whole cluster.
     has_window: bool,
@@ -48,7 +48,7 @@ struct Task {
     moving: Moving,
 }
 
-impl Story {
+impl RunProgress {
     /// Begins a run.
     pub(super) fn begins(&mut self, plan: &Plan) {
         self.has_window = matches!(plan.operation, Operation::ColdBackup | Operation::Restore);
@@ -138,7 +138,7 @@ impl Story {
         }
     }
 
-    /// Updates the bytes done of an archive. Returns a progress line like [`Story::moves`].
+    /// Updates the bytes done of an archive. Returns a progress line like [`RunProgress::moves`].
     pub(super) fn works_on(&mut self, archive: &str, done: u64, now: Duration) -> Option<String> {
         let task = self.task.as_mut()?;
         if !task.done.contains_key(archive) {
@@ -250,7 +250,7 @@ mod tests {
     use crate::paint::painted;
 
     /// The rows on a terminal with 80 columns.
-    fn seen(story: &Story, now: Duration) -> Vec<String> {
+    fn seen(story: &RunProgress, now: Duration) -> Vec<String> {
         let size = Size { columns: 79, rows: 23 };
         story
             .picture(now, size)
@@ -273,7 +273,7 @@ mod tests {
         }
     }
 
-    fn backup() -> Story {
+    fn backup() -> RunProgress {
         let run: RunId = "20261122T030000Z".parse().unwrap();
         let phase = |phase, steps| PlannedPhase { phase, steps };
         let start = |node: &str| Step::Start {
@@ -291,7 +291,7 @@ mod tests {
             phase(Phase::Committing, vec![Step::Commit]),
         ];
         let plan = Plan::new(run, Operation::ColdBackup, phases);
-        let mut story = Story::default();
+        let mut story = RunProgress::default();
         story.begins(&plan);
         story
     }
@@ -383,7 +383,7 @@ mod tests {
 
     #[test]
     fn work_on_a_backup_is_one_bar_for_all_its_archives() {
-        let mut story = Story::default();
+        let mut story = RunProgress::default();
         story.works("verifying 20261122T030000Z".to_owned(), 4 << 20, seconds(0));
         assert_eq!(seen(&story, seconds(3)), ["verifying 20261122T030000Z  3 s"]);
         story.works_on("b1.data.tar.zst", 1 << 20, seconds(4));

@@ -147,16 +147,16 @@ impl Place {
 
     /// The schedules of a cluster by name, and errors for files that cannot be read.
     pub(crate) fn installed(&self, cluster: &ClusterName) -> (Vec<Installed>, Vec<String>) {
-        let (found, _, troubles) = self.all(cluster);
-        (found, troubles)
+        let (found, _, warnings) = self.all(cluster);
+        (found, warnings)
     }
 
     /// Like [`Place::installed`], with the files that kbo wrote but cannot parse, if their names fit the cluster.
     pub(crate) fn all(&self, cluster: &ClusterName) -> (Vec<Installed>, Vec<Unclear>, Vec<String>) {
-        let (mut found, mut unclear, mut troubles) = (vec![], vec![], vec![]);
+        let (mut found, mut unclear, mut warnings) = (vec![], vec![], vec![]);
         let beginning = format!("{}-", Schedule::stem_of(cluster));
         for scheduler in [Scheduler::Systemd, Scheduler::Cron] {
-            for path in self.candidates(scheduler, &mut troubles) {
+            for path in self.candidates(scheduler, &mut warnings) {
                 match read(&path) {
                     Ok(Held::Ours(schedule)) if schedule.cluster == *cluster => {
                         let files = self.paths(scheduler, &schedule.stem());
@@ -167,7 +167,7 @@ impl Place {
                         });
                     }
                     Ok(Held::Unclear(why)) => {
-                        troubles.push(format!("{}: {why}", path.display()));
+                        warnings.push(format!("{}: {why}", path.display()));
                         let stem = path.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
                         if let Some(name) = stem.strip_prefix(&beginning) {
                             unclear.push(Unclear {
@@ -179,22 +179,22 @@ impl Place {
                         }
                     }
                     Ok(_) => {}
-                    Err(error) => troubles.push(format!("cannot read {}: {error}", path.display())),
+                    Err(error) => warnings.push(format!("cannot read {}: {error}", path.display())),
                 }
             }
         }
         found.sort_by(|a, b| a.schedule.name.cmp(&b.schedule.name));
         unclear.sort_by(|a, b| a.name.cmp(&b.name));
-        (found, unclear, troubles)
+        (found, unclear, warnings)
     }
 
-    fn candidates(&self, scheduler: Scheduler, troubles: &mut Vec<String>) -> Vec<PathBuf> {
+    fn candidates(&self, scheduler: Scheduler, warnings: &mut Vec<String>) -> Vec<PathBuf> {
         let folder = self.folder(scheduler);
         let entries = match fs::read_dir(&folder) {
             Ok(entries) => entries,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return vec![],
             Err(error) => {
-                troubles.push(format!("cannot read {}: {error}", folder.display()));
+                warnings.push(format!("cannot read {}: {error}", folder.display()));
                 return vec![];
             }
         };

@@ -1,8 +1,8 @@
-//! What dead runs have left on a node. Whoever claims the node next has it undone, or is only told of it.
+//! What dead runs have left on a node. The next run that claims the node undoes it, or only reports it.
 
 use super::host::Host;
 use super::session::Agent;
-use super::undo::{self, Carried};
+use super::undo::{self, DutyOutcome};
 use crate::planted::{self, Planted};
 use crate::ports::node::{LeftUndone, NodeError};
 
@@ -47,15 +47,15 @@ impl<H: Host> Agent<H> {
             tracing::warn!(run = %duty.run, ?duty, "undoing a dead run");
             let carried = undo::carry_out(&self.node, &mut self.leases, &duty, &self.times.undo, &*self.clock).await;
             let (error, left_down) = match carried {
-                Carried::Out { left_down, .. } => {
+                DutyOutcome::Out { left_down, .. } => {
                     self.leases.drop_run(&duty.run);
                     (None, left_down)
                 }
-                Carried::BySomebodyElse => {
+                DutyOutcome::BySomebodyElse => {
                     self.leases.abandon(&duty.run);
                     continue;
                 }
-                Carried::Failed(why) => {
+                DutyOutcome::Failed(why) => {
                     self.leases.abandon(&duty.run);
                     (Some(why), None)
                 }

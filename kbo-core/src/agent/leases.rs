@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::duty::Duty;
-use super::shelf::{Shelf, Slip, State};
+use super::shelf::{LeaseName, Shelf, State};
 use crate::ids::RunId;
 use crate::planted::{self, Planted};
 use crate::ports::clock::Clock;
@@ -29,7 +29,7 @@ pub struct Leases {
 pub(super) struct Held {
     pub(super) duty: Duty,
     /// Its file; `None` if the node has no place for it yet.
-    slip: Option<Slip>,
+    slip: Option<LeaseName>,
 }
 
 /// Result of an attempt to take over the leases of other agents.
@@ -145,7 +145,7 @@ impl Leases {
                 }
                 // Its holder may have seized it since the listing.
                 if !self.take_over(&found).await?
-                    && self.shelf.is_there(&Slip {
+                    && self.shelf.is_there(&LeaseName {
                         state: State::Undoing,
                         ..found
                     })
@@ -172,7 +172,7 @@ impl Leases {
                     Precedence::OursOnceTheyGiveWay => return Ok(Taken::Busy),
                 }
             }
-            // Another run of the same store is no obstacle if it has not stopped this node, or has started it again.
+            // Another run of the same store does not conflict if it has not stopped this node, or has started it again.
             if duty.is_grave() {
                 return Ok(Taken::Busy);
             }
@@ -201,7 +201,7 @@ impl Leases {
     }
 
     /// Whether a run belongs to another centre although it has the same id: two schedules may start in the same second.
-    fn is_of_another_centre(&self, claimant: &Claimant, found: &Slip) -> bool {
+    fn is_of_another_centre(&self, claimant: &Claimant, found: &LeaseName) -> bool {
         let duty = self.shelf.read(found).ok().flatten();
         let theirs = duty.and_then(|duty| duty.owner);
         let owners = claimant.owner.as_ref().zip(theirs.as_ref());
@@ -212,7 +212,7 @@ impl Leases {
     ///
     /// # Errors
     /// Fails if the folder cannot be read.
-    pub(super) fn dead(&self, claimant: &Claimant) -> Result<Vec<(Slip, Duty)>, NodeError> {
+    pub(super) fn dead(&self, claimant: &Claimant) -> Result<Vec<(LeaseName, Duty)>, NodeError> {
         let others = self.others()?.into_iter();
         let dead = others.filter(|found| !claimant.runs.contains(&found.run) && !self.shelf.is_locked(found));
         let left = dead.filter_map(|found| Some((self.shelf.read(&found).ok()??, found)));
@@ -237,7 +237,7 @@ impl Leases {
     }
 
     /// Returns whether there was a duty to take over.
-    async fn take_over(&mut self, found: &Slip) -> Result<bool, NodeError> {
+    async fn take_over(&mut self, found: &LeaseName) -> Result<bool, NodeError> {
         let mine = self.slip(&found.run, State::Claimed);
         if !self.shelf.rename(found, &mine)? {
             return Ok(false);
@@ -402,8 +402,8 @@ impl Leases {
         }
     }
 
-    fn slip(&self, run: &RunId, state: State) -> Slip {
-        Slip {
+    fn slip(&self, run: &RunId, state: State) -> LeaseName {
+        LeaseName {
             run: run.clone(),
             holder: self.holder.clone(),
             state,
@@ -411,7 +411,7 @@ impl Leases {
     }
 
     /// Leases on this node that belong to other agents.
-    fn others(&self) -> Result<Vec<Slip>, NodeError> {
+    fn others(&self) -> Result<Vec<LeaseName>, NodeError> {
         let mut slips = self.shelf.list()?;
         slips.retain(|slip| slip.holder != self.holder && slip.state != State::Undone);
         Ok(slips)

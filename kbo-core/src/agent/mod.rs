@@ -22,6 +22,6 @@ pub use host::Host;
 pub use leases::{Claimant, Leases, Taken};
 pub use operation::Operation;
 pub use session::{Agent, AgentTimes};
-pub use shelf::{Shelf, Slip, State};
+pub use shelf::{LeaseName, Shelf, State};
 pub use standing::Standing;
 pub use undo::UndoLimits;

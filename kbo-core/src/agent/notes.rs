@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::leases::Leases;
-use super::shelf::{Slip, State};
+use super::shelf::{LeaseName, State};
 use crate::ids::RunId;
 use crate::ports::node::{NodeError, StartedAlone};
 
@@ -61,13 +61,13 @@ impl Leases {
         Ok(())
     }
 
-    fn notes(&self) -> Result<Vec<(Slip, StartedAlone)>, NodeError> {
+    fn notes(&self) -> Result<Vec<(LeaseName, StartedAlone)>, NodeError> {
         let slips = self
             .shelf
             .list()?
             .into_iter()
             .filter(|slip| slip.state == State::Undone);
-        let read = |slip: Slip| Some((self.shelf.read(&slip).ok()??.alone?, slip));
+        let read = |slip: LeaseName| Some((self.shelf.read(&slip).ok()??.alone?, slip));
         Ok(slips.filter_map(read).map(|(alone, slip)| (slip, alone)).collect())
     }
 }

@@ -463,7 +463,7 @@ impl<H: Host> Agent<H> {
         Ok(outcome)
     }
 
-    /// [`NodeData::clean`](crate::ports::node::NodeData::clean); what leases speak of is no orphan.
+    /// [`NodeData::clean`](crate::ports::node::NodeData::clean); the files of a run with a lease are not orphans.
     ///
     /// # Errors
     /// [`NodeErrorKind::Taken`], [`NodeErrorKind::LeaseLost`], or an error of the node.

@@ -6,12 +6,12 @@ use crate::ports::node::NodeError;
 
 /// The name of a lease: run, holder and state.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Slip {
+pub struct LeaseName {
     /// Id of the run.
     pub run: RunId,
     /// The agent that holds it.
     pub holder: String,
-    /// Its state.
+    /// What its holder is doing.
     pub state: State,
 }
 
@@ -37,31 +37,31 @@ pub enum State {
 /// All methods fail with the disk's error and the path.
 pub trait Shelf: Send + Sync {
     /// All leases of this node, in no particular order.
-    fn list(&self) -> Result<Vec<Slip>, NodeError>;
+    fn list(&self) -> Result<Vec<LeaseName>, NodeError>;
 
     /// Creates and locks a lease. Returns false if the node has no place for it yet.
-    fn put(&mut self, slip: &Slip, duty: &Duty) -> Result<bool, NodeError>;
+    fn put(&mut self, slip: &LeaseName, duty: &Duty) -> Result<bool, NodeError>;
 
     /// Appends the new state of a duty to a lease that this agent has created.
-    fn append(&mut self, slip: &Slip, duty: &Duty) -> Result<(), NodeError>;
+    fn append(&mut self, slip: &LeaseName, duty: &Duty) -> Result<(), NodeError>;
 
     /// Renames a lease, whoever holds it. Returns false if it no longer exists. A lock is kept.
-    fn rename(&mut self, from: &Slip, to: &Slip) -> Result<bool, NodeError>;
+    fn rename(&mut self, from: &LeaseName, to: &LeaseName) -> Result<bool, NodeError>;
 
     /// The last complete entry; `None` if no entry can be read.
-    fn read(&self, slip: &Slip) -> Result<Option<Duty>, NodeError>;
+    fn read(&self, slip: &LeaseName) -> Result<Option<Duty>, NodeError>;
 
     /// Whether the lease exists.
-    fn is_there(&self, slip: &Slip) -> bool;
+    fn is_there(&self, slip: &LeaseName) -> bool;
 
     /// Whether the agent that created it is alive.
-    fn is_locked(&self, slip: &Slip) -> bool;
+    fn is_locked(&self, slip: &LeaseName) -> bool;
 
-    /// Removes a lease. It is no error if it no longer exists.
-    fn remove(&mut self, slip: &Slip) -> Result<(), NodeError>;
+    /// Removes a lease. Succeeds if it no longer exists.
+    fn remove(&mut self, slip: &LeaseName) -> Result<(), NodeError>;
 
     /// Unlocks a lease of this agent without removing it.
-    fn leave(&mut self, slip: &Slip);
+    fn leave(&mut self, slip: &LeaseName);
 
     /// Removes the storage folder if it is empty.
     fn tidy(&mut self);

@@ -111,7 +111,7 @@ async fn undo_one(node: &dyn Host, leases: &mut Leases, duty: &Duty, limits: &Un
         return !leases.is_ours(run);
     }
     match carry_out(node, leases, duty, limits, clock).await {
-        Carried::Out { left_down, started } => {
+        DutyOutcome::Out { left_down, started } => {
             match left_down {
                 None => tracing::warn!(%run, "the node is back in its previous state"),
                 Some(what) => tracing::warn!(%run, "the node's data are back in their previous state; {what}"),
@@ -120,13 +120,13 @@ async fn undo_one(node: &dyn Host, leases: &mut Leases, duty: &Duty, limits: &Un
             leases.leave_note(run, started);
             false
         }
-        Carried::BySomebodyElse => true,
-        Carried::Failed(_) => false,
+        DutyOutcome::BySomebodyElse => true,
+        DutyOutcome::Failed(_) => false,
     }
 }
 
 /// Result of carrying out a duty.
-pub(super) enum Carried {
+pub(super) enum DutyOutcome {
     /// Done. The lease is still held.
     Out {
         /// What somebody else did to the container. For this reason it was not started.
@@ -148,12 +148,12 @@ pub(super) async fn carry_out(
     duty: &Duty,
     limits: &UndoLimits,
     clock: &dyn Clock,
-) -> Carried {
+) -> DutyOutcome {
     let mut duty = duty.clone();
     let run = &duty.run.clone();
     if !duty.swapped.is_empty() && !duty.agreed && !planted::is(Planted::NotSwappedBackAlone) {
         if !leases.seize(run) {
-            return Carried::BySomebodyElse;
+            return DutyOutcome::BySomebodyElse;
         }
         // This comes first: if the run reconnects in the middle of the undo, it must notice that it has lost the lease.
         if let Err(error) = leases.note(run, duty.grace, |duty| duty.fired = true) {
@@ -164,7 +164,7 @@ pub(super) async fn carry_out(
         if let Err(why) = persist(limits, clock, "swap back", || swap_back(node, &duty)).await {
             // Keep the lease for `kbo recover`. Starting on the new data now could split the cluster in two.
             leases.yield_back(run);
-            return Carried::Failed(why);
+            return DutyOutcome::Failed(why);
         }
         // If the container was running, this agent has just stopped it. If it was down, somebody else had left it so.
         if was_up && let Ok(now) = node.look().await {
@@ -180,7 +180,7 @@ pub(super) async fn carry_out(
             tracing::warn!(%run, %error, "cannot record that the data are swapped back");
         }
         if !leases.yield_back(run) {
-            return Carried::BySomebodyElse;
+            return DutyOutcome::BySomebodyElse;
         }
         if duty.start && !duty.wait_for.is_empty() {
             // Controllers that answer now may be about to swap back as well.
@@ -188,7 +188,7 @@ pub(super) async fn carry_out(
         }
     }
     let started = start_again(node, leases, &duty, limits, clock).await;
-    if !matches!(started, Carried::Out { .. }) {
+    if !matches!(started, DutyOutcome::Out { .. }) {
         return started;
     }
     // If new data are kept, the replaced ones stay until all nodes have been ready. One node alone does not remove
@@ -210,14 +210,14 @@ async fn start_again(
     duty: &Duty,
     limits: &UndoLimits,
     clock: &dyn Clock,
-) -> Carried {
+) -> DutyOutcome {
     let run = &duty.run;
     // This may take long, and somebody may take over in the meantime.
     if duty.start && !controllers(node, leases, duty, limits, clock).await {
-        return Carried::BySomebodyElse;
+        return DutyOutcome::BySomebodyElse;
     }
     if !leases.seize(run) {
-        return Carried::BySomebodyElse;
+        return DutyOutcome::BySomebodyElse;
     }
     let (mut left_down, mut started) = (None, None);
     if duty.start {
@@ -239,7 +239,7 @@ async fn start_again(
             Ok(Started::Unknown) => {}
             Err(why) => {
                 leases.yield_back(run);
-                return Carried::Failed(why);
+                return DutyOutcome::Failed(why);
             }
         }
     }
@@ -254,7 +254,7 @@ async fn start_again(
         }
         leases.yield_back(run);
     }
-    Carried::Out { left_down, started }
+    DutyOutcome::Out { left_down, started }
 }
 
 /// Result of a start.

@@ -15,7 +15,7 @@ pub const SCHEME: &str = "s3://";
 /// A bucket, and how to reach it. It holds no secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bucket {
-    /// Its name.
+    /// Name of the bucket, without a prefix.
     pub name: String,
     /// What the names of all objects begin with, without a slash at either end. It may be empty.
     pub prefix: String,

@@ -1,14 +1,11 @@
 //! `[kafka]`: how to connect to Kafka's listeners.
 
-use std::fmt;
 use std::path::{Path, PathBuf};
-use std::str::FromStr;
-
-use serde::{Deserialize, Serialize};
 
 use super::ConfigError;
 use super::raw::Raw;
 use super::validate::{expand, missing, value};
+use crate::sasl::{Mechanism, UnknownMechanism};
 
 /// How to connect to listeners that require TLS or a login.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -38,55 +35,6 @@ pub struct Login {
     pub username: String,
     /// `kafka.sasl_password_file`: file with the password.
     pub password_file: PathBuf,
-}
-
-/// A SASL mechanism that kbo supports.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Mechanism {
-    /// Sends the password itself (RFC 4616).
-    #[serde(rename = "PLAIN")]
-    Plain,
-    /// Proves knowledge of the password without sending it (RFC 7677).
-    #[serde(rename = "SCRAM-SHA-256")]
-    ScramSha256,
-    /// Like SCRAM-SHA-256, with SHA-512.
-    #[serde(rename = "SCRAM-SHA-512")]
-    ScramSha512,
-}
-
-impl Mechanism {
-    /// All supported mechanisms, strongest first.
-    pub const ALL: [Self; 3] = [Self::ScramSha512, Self::ScramSha256, Self::Plain];
-
-    /// Name of the mechanism in SASL.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Plain => "PLAIN",
-            Self::ScramSha256 => "SCRAM-SHA-256",
-            Self::ScramSha512 => "SCRAM-SHA-512",
-        }
-    }
-}
-
-impl fmt::Display for Mechanism {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
-
-/// The name of a mechanism that kbo does not support.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct UnknownMechanism;
-
-impl FromStr for Mechanism {
-    type Err = UnknownMechanism;
-
-    fn from_str(text: &str) -> Result<Self, UnknownMechanism> {
-        let known = Self::ALL
-            .into_iter()
-            .find(|known| known.name().eq_ignore_ascii_case(text));
-        known.ok_or(UnknownMechanism)
-    }
 }
 
 pub(super) fn kafka(raw: &Raw, home: Option<&Path>) -> Result<Kafka, ConfigError> {

@@ -24,8 +24,9 @@ use crate::inventory::{Cluster, InvalidCluster};
 use crate::retention::Policies;
 use crate::settings::Settings;
 
-pub use kafka::{Kafka, Login, Mechanism, UnknownMechanism};
-pub use ssh::{NoWay, Ssh, WantedSsh};
+pub use crate::sasl::{Mechanism, UnknownMechanism};
+pub use kafka::{Kafka, Login};
+pub use ssh::{InvalidJump, Ssh, WantedSsh};
 pub use validate::clear_tcp;
 
 /// A valid configuration.
@@ -68,7 +69,7 @@ pub struct Config {
 pub struct Storage {
     /// `storage.cold`: root directory of the store.
     pub cold: PathBuf,
-    /// `storage.repository`: where new backups go instead, where there is one.
+    /// `storage.repository`: if set, new backups go there instead.
     pub repository: Option<Repository>,
 }
 

@@ -14,7 +14,7 @@ pub struct Ssh {
     pub named: String,
     /// Whether the address, port, user or jump host comes from `~/.ssh/config`.
     pub is_from_ssh_config: bool,
-    /// Port.
+    /// TCP port of the SSH server.
     pub port: u16,
     /// Login name.
     pub user: String,
@@ -53,7 +53,7 @@ pub struct Ssh {
 pub struct WantedSsh {
     /// Host name, address, or alias in `~/.ssh/config`.
     pub host: String,
-    /// Port.
+    /// TCP port of the SSH server, if one is set.
     pub port: Option<u16>,
     /// Login name.
     pub user: Option<String>,
@@ -84,7 +84,7 @@ pub struct WantedSsh {
 /// Invalid jump hosts.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("jump = {jump:?}: {why}")]
-pub struct NoWay {
+pub struct InvalidJump {
     /// The configured value.
     pub jump: String,
     /// What is wrong with it.
@@ -119,7 +119,7 @@ impl WantedSsh {
     ///
     /// # Errors
     /// Fails if the jump hosts cannot be parsed or lead in a circle.
-    pub fn decide(&self, config: &SshConfig) -> Result<Ssh, NoWay> {
+    pub fn decide(&self, config: &SshConfig) -> Result<Ssh, InvalidJump> {
         let (mut ssh, way) = self.address(config);
         if let Some(way) = way {
             ssh.jump = self.way(&way, &ssh, config, 0)?;
@@ -165,8 +165,8 @@ impl WantedSsh {
 
     /// Builds the chain of jump hosts and returns the last one. As in ssh, `~/.ssh/config` decides how the first one is
     /// reached.
-    fn way(&self, jump: &str, target: &Ssh, config: &SshConfig, depth: usize) -> Result<Option<Box<Ssh>>, NoWay> {
-        let wrong = |why| NoWay {
+    fn way(&self, jump: &str, target: &Ssh, config: &SshConfig, depth: usize) -> Result<Option<Box<Ssh>>, InvalidJump> {
+        let wrong = |why| InvalidJump {
             jump: jump.to_owned(),
             why,
         };
@@ -247,7 +247,7 @@ mod tests {
                           Host bastion\nHostName 192.0.2.1\nUser jumper\nIdentityFile /j\nProxyJump first:24\n\
                           Host a\nProxyJump b\nHost b\nProxyJump a\nHost self* \nProxyJump selfish\n";
 
-    fn decided(change: impl FnOnce(&mut WantedSsh)) -> Result<Ssh, NoWay> {
+    fn decided(change: impl FnOnce(&mut WantedSsh)) -> Result<Ssh, InvalidJump> {
         let home = Path::new("/home/me");
         let local = Local { home, user: "me" };
         let config = SshConfig::read(&home.join(".ssh/config"), CONFIG, local, &mut |_| vec![]);

@@ -65,7 +65,7 @@ pub enum Entry {
     Intent {
         /// When.
         at: Timestamp,
-        /// The step.
+        /// The step, as in the plan.
         step: Step,
         /// For a stop: the container as last seen before it. Missing in journals of kbo 0.1.0.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -75,7 +75,7 @@ pub enum Entry {
     Done {
         /// When.
         at: Timestamp,
-        /// The step.
+        /// The step, as in the plan.
         step: Step,
         /// Its result.
         outcome: StepOutcome,
@@ -88,9 +88,9 @@ pub enum Entry {
     Failed {
         /// When.
         at: Timestamp,
-        /// The step.
+        /// The step, as in the plan.
         step: Step,
-        /// The error.
+        /// Why the step failed, as text.
         error: String,
     },
     /// Every node has agreed to keep the swapped data. This alone does not keep them. If the store hangs on this line,
@@ -156,9 +156,9 @@ impl Entry {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StepOutcome {
-    /// Of a stop.
+    /// What a stop found.
     Stop(StopOutcome),
-    /// Of a start.
+    /// What a start found.
     Start(StartOutcome),
     /// Result of a swap or a swap back.
     Swap(SwapOutcome),

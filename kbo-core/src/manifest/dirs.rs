@@ -17,7 +17,7 @@ pub struct DirRecord {
 
 /// The directories of a backup do not match those of the node.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Misfit {
+pub enum DirMismatch {
     /// The number of unnamed directories differs; these are matched by order.
     #[error("the backup holds {held} directories, but kbo.toml names {named}")]
     Count {
@@ -36,12 +36,14 @@ pub enum Misfit {
     },
 }
 
-impl Misfit {
+impl DirMismatch {
     /// What to change in kbo.toml.
     pub fn hint(&self) -> &'static str {
         match self {
-            Misfit::Count { .. } => "configure as many directories as the backup holds, in the same order",
-            Misfit::Unnamed { .. } => "name it in `config` of the node: config = { main = \"...\", NAME = \"...\" }",
+            DirMismatch::Count { .. } => "configure as many directories as the backup holds, in the same order",
+            DirMismatch::Unnamed { .. } => {
+                "name it in `config` of the node: config = { main = \"...\", NAME = \"...\" }"
+            }
         }
     }
 }
@@ -51,9 +53,9 @@ impl Misfit {
 ///
 /// # Errors
 /// Fails if a directory of the backup has no counterpart on the node, or if the number of unnamed directories differs.
-pub fn pair(held: &[DirRecord], names: &[Option<String>]) -> Result<Vec<Option<usize>>, Misfit> {
+pub fn pair(held: &[DirRecord], names: &[Option<String>]) -> Result<Vec<Option<usize>>, DirMismatch> {
     if let Some(stray) = held.iter().find(|dir| dir.name.is_some() && !names.contains(&dir.name)) {
-        return Err(Misfit::Unnamed {
+        return Err(DirMismatch::Unnamed {
             name: stray.name.clone().unwrap_or_default(),
             path: stray.path.clone(),
         });
@@ -63,7 +65,7 @@ pub fn pair(held: &[DirRecord], names: &[Option<String>]) -> Result<Vec<Option<u
         .collect();
     let wanted = names.iter().filter(|name| name.is_none()).count();
     if unnamed.len() != wanted && (held.is_empty() || !unnamed.is_empty()) {
-        return Err(Misfit::Count {
+        return Err(DirMismatch::Count {
             held: held.len(),
             named: names.len(),
         });
@@ -110,7 +112,7 @@ mod tests {
             );
         }
         let unnamed = pair(&held(&["", "secrets"]), &names(&[""]));
-        assert!(matches!(unnamed, Err(Misfit::Unnamed { .. })), "{unnamed:?}");
+        assert!(matches!(unnamed, Err(DirMismatch::Unnamed { .. })), "{unnamed:?}");
         for (backup, node) in [
             (&["", ""][..], &[""][..]),
             (&[""], &["", ""]),
@@ -118,7 +120,7 @@ mod tests {
             (&[], &[""]),
         ] {
             assert!(
-                matches!(pair(&held(backup), &names(node)), Err(Misfit::Count { .. })),
+                matches!(pair(&held(backup), &names(node)), Err(DirMismatch::Count { .. })),
                 "{backup:?} {node:?}"
             );
         }

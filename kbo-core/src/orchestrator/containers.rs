@@ -19,7 +19,7 @@ use crate::text::some_of;
 /// A request to create containers, as `kbo run` does.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
-pub struct RunRequest {
+pub struct CreateRequest {
     /// The nodes; all if empty.
     pub chosen: Vec<NodeName>,
     /// Definitions of the containers, as far as they are known.
@@ -32,7 +32,7 @@ pub struct RunRequest {
     pub force: bool,
 }
 
-impl RunRequest {
+impl CreateRequest {
     /// Creates the missing containers among those that are defined here, and starts them and the stopped ones.
     pub fn new(bodies: BTreeMap<NodeName, Body>) -> Self {
         Self {
@@ -144,9 +144,9 @@ impl Orchestrator {
     }
 
     /// Prepares the creation, replacement or start of containers.
-    pub async fn prepare_run(&self, request: &RunRequest) -> Prepared {
+    pub async fn prepare_create(&self, request: &CreateRequest) -> Prepared {
         self.monitor.event(MonitorEvent::Phase(Phase::Preflight));
-        let mut look = self.look(&Purpose::Run, &[]).await;
+        let mut look = self.look(&Purpose::Containers, &[]).await;
         let is_chosen = |name: &NodeName| request.chosen.is_empty() || request.chosen.contains(name);
         let mut creations: BTreeMap<NodeName, Creation> = BTreeMap::new();
         for (name, compared) in self.compare(request).await {
@@ -168,7 +168,7 @@ impl Orchestrator {
             let findings = self.unsafe_power(Operation::Restart, &replaced, &look.facts);
             look.accepts(findings, request.force);
         }
-        let mut plan = Plan::run(
+        let mut plan = Plan::create(
             RunId::at(self.clock.now()),
             |name| creations.get(name).copied(),
             |name| request.start && is_chosen(name),
@@ -187,8 +187,8 @@ impl Orchestrator {
         self.prepared(plan, look)
     }
 
-    /// Nodes of the request that have no container, and of which nobody says what it is to be made of.
-    fn undefined(&self, request: &RunRequest, facts: &Facts) -> Vec<Finding> {
+    /// Nodes of the request that have neither a container nor a definition of one.
+    fn undefined(&self, request: &CreateRequest, facts: &Facts) -> Vec<Finding> {
         let is_chosen = |node: &&Node| request.chosen.is_empty() || request.chosen.contains(&node.name);
         let is_undefined = |node: &&Node| {
             let missing = matches!(facts.nodes.get(&node.name), Some(Ok(facts)) if matches!(facts.container, Ok(None)));
@@ -203,7 +203,7 @@ impl Orchestrator {
         undefined.collect()
     }
 
-    async fn compare(&self, request: &RunRequest) -> Vec<(NodeName, Result<ContainerReport, NodeError>)> {
+    async fn compare(&self, request: &CreateRequest) -> Vec<(NodeName, Result<ContainerReport, NodeError>)> {
         let mut compared = self
             .on_all(|node, transport| async move {
                 let chosen = request.chosen.is_empty() || request.chosen.contains(&node.name);
@@ -220,7 +220,7 @@ impl Orchestrator {
     /// Prepares the removal of the containers of the nodes in `chosen`, or of all if it is empty.
     pub async fn prepare_remove(&self, chosen: &[NodeName], force: bool) -> Prepared {
         self.monitor.event(MonitorEvent::Phase(Phase::Preflight));
-        let mut look = self.look(&Purpose::Run, &[]).await;
+        let mut look = self.look(&Purpose::Containers, &[]).await;
         let plan = Plan::remove(RunId::at(self.clock.now()), chosen, &self.cluster, &look.facts.prior);
         look.findings.extend(self.unknown(chosen));
         look.accepts(self.unsafe_power(Operation::Stop, chosen, &look.facts), force);
@@ -260,7 +260,7 @@ fn is_different(report: &ContainerReport) -> bool {
 fn compared_with(
     name: &NodeName,
     compared: &Result<ContainerReport, NodeError>,
-    request: &RunRequest,
+    request: &CreateRequest,
 ) -> (Option<Creation>, Option<Finding>) {
     let report = match compared {
         Ok(report) => report,
@@ -323,7 +323,7 @@ impl Run<'_> {
     pub(super) async fn create(&self, node: &NodeName, replace: bool) -> Result<(), StepError> {
         let planned = self.prepared.plan.containers.get(node);
         let planned =
-            planned.ok_or_else(|| StepError::Said(format!("there is no definition for the container of {node}")))?;
+            planned.ok_or_else(|| StepError::Other(format!("there is no definition for the container of {node}")))?;
         let body = planned.body().clone();
         let request = if replace {
             let run = self.id().clone();

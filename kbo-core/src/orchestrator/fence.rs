@@ -182,7 +182,9 @@ impl Run<'_> {
         let keep = FenceRequest::Keep { run: self.id().clone() };
         for (name, (kept, _)) in nodes.iter().zip(self.parts(&nodes, &keep).await) {
             let FenceReport::Kept(report) = kept? else {
-                return Err(StepError::Said(format!("{name} has no snapshot of the captured files")));
+                return Err(StepError::Other(format!(
+                    "{name} has no snapshot of the captured files"
+                )));
             };
             for warning in &report.warnings {
                 self.warn(format!("{name}: {warning}"));

@@ -241,7 +241,7 @@ impl Run<'_> {
     pub(super) async fn format(&self, node: &NodeName) -> Result<(), StepError> {
         let planned = self.prepared.plan.formats.get(node);
         let planned =
-            planned.ok_or_else(|| StepError::Said(format!("there are no parameters for formatting {node}")))?;
+            planned.ok_or_else(|| StepError::Other(format!("there are no parameters for formatting {node}")))?;
         let report = self.o.transport(node)?.format(&planned.request(self.id())).await;
         let report = report.map_err(|error| match error.kind {
             NodeErrorKind::State if error.hint.is_none() => error.hint("see the output of kafka-storage above"),

@@ -70,7 +70,7 @@ impl Facts {
     }
 }
 
-/// A look for a plan: what was found, what speaks against the run, and what the plan is made of besides.
+/// The input of a plan: facts, the findings against the run, and what else the plan needs.
 pub(super) struct Look {
     pub(super) facts: Facts,
     pub(super) findings: Vec<Finding>,
@@ -217,7 +217,7 @@ impl Orchestrator {
         }
     }
 
-    /// The journals that are open in the store; none where that cannot be told.
+    /// The journals that are open in the store; empty if they cannot be listed.
     async fn open_journals(&self) -> Vec<Box<dyn Journal>> {
         let open = self.control.open_journals(&self.name).await;
         open.unwrap_or_else(|error| {

@@ -330,7 +330,7 @@ impl Run<'_> {
                 "{name} could not be told that the cluster keeps the new data: {error}. It swaps nothing back by \
                  itself and starts on the new data; its lease and the replaced data stay there until `kbo recover` reaches it"
             );
-            self.fail("end the lease", Some(&name), &StepError::Said(text));
+            self.fail("end the lease", Some(&name), &StepError::Other(text));
         }
         false
     }
@@ -349,7 +349,7 @@ fn purpose(plan: &Plan) -> String {
         (Operation::Start, _) => "start".to_owned(),
         (Operation::Restart, _) => "restart".to_owned(),
         (Operation::RollingRestart, _) => "rolling restart".to_owned(),
-        (Operation::Run, _) => "run".to_owned(),
+        (Operation::Create, _) => "run".to_owned(),
         (Operation::Remove, _) => "remove".to_owned(),
         (Operation::Format, _) => "format".to_owned(),
     }

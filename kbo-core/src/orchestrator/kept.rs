@@ -17,11 +17,11 @@ use crate::preflight::{Finding, Purpose};
 use crate::text::some_of;
 
 /// The kept data, and the nodes that could not tell what they keep.
-pub type KeptNow = (Vec<Kept>, Vec<(NodeName, NodeError)>);
+pub type KeptData = (Vec<Kept>, Vec<(NodeName, NodeError)>);
 
 impl Orchestrator {
     /// The replaced data that nodes keep now.
-    pub async fn kept(&self) -> KeptNow {
+    pub async fn kept(&self) -> KeptData {
         let request = FactsRequest { datasets: vec![] };
         let looks = self.on_all(|_, transport| {
             let request = request.clone();

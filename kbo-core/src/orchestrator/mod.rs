@@ -50,11 +50,11 @@ use crate::preflight::Finding;
 
 pub use crate::rotation::{Rotation, RotationRequest};
 pub use crate::settings::Settings;
-pub use containers::RunRequest;
+pub use containers::CreateRequest;
 pub use dead::LeftOnNode;
 pub use formatting::{Formatting, Quorum};
 pub use gather::Facts;
-pub use kept::KeptNow;
+pub use kept::KeptData;
 pub use recover::Recovered;
 pub use refused::RefusedJournal;
 pub use rotation::condition;
@@ -74,7 +74,7 @@ pub struct Orchestrator {
     pub control: Arc<dyn Control>,
     /// The store that holds the backups.
     pub store: Arc<dyn BackupStore>,
-    /// The clock.
+    /// Source of the time and of all waits.
     pub clock: Arc<dyn Clock>,
     /// Receiver of progress events.
     pub monitor: Arc<dyn Monitor>,
@@ -96,7 +96,7 @@ pub struct Prepared {
     pub plan: Plan,
     /// Findings of preflight. If one of them is a refusal, [`Orchestrator::execute`] refuses the run.
     pub findings: Vec<Finding>,
-    /// What the plan was made of.
+    /// The facts on which the plan is based.
     pub facts: Facts,
 }
 

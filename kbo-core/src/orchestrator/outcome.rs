@@ -124,7 +124,7 @@ fn told_of_kept(report: &Report) -> String {
         };
     }
     let is_down = match report.operation {
-        Operation::Start | Operation::Restart | Operation::Run => {
+        Operation::Start | Operation::Restart | Operation::Create => {
             matches!(
                 report.outcome,
                 Outcome::Failed | Outcome::Interrupted | Outcome::NeedsPerson
@@ -162,7 +162,7 @@ fn verdict(
         Operation::Start => "start".to_owned(),
         Operation::Restart => "restart".to_owned(),
         Operation::RollingRestart => "rolling restart".to_owned(),
-        Operation::Run => "run".to_owned(),
+        Operation::Create => "run".to_owned(),
         Operation::Remove => "remove".to_owned(),
         Operation::Format => "format".to_owned(),
     };
@@ -194,7 +194,7 @@ fn verdict(
             attention(report)
         ),
         // Started nodes stay up: stopping them again would not help anybody.
-        Outcome::Failed if matches!(report.operation, Operation::Start | Operation::Run) => {
+        Outcome::Failed if matches!(report.operation, Operation::Start | Operation::Create) => {
             format!("{what} failed: {first}")
         }
         Outcome::Failed if report.operation == Operation::Remove => {
@@ -207,7 +207,7 @@ fn verdict(
             "{what} failed, the cluster is as it was found except for what others did{window}: {first}{}",
             attention(report)
         ),
-        Outcome::Interrupted if matches!(report.operation, Operation::Start | Operation::Run) => {
+        Outcome::Interrupted if matches!(report.operation, Operation::Start | Operation::Create) => {
             format!("{what} interrupted; started nodes keep running")
         }
         Outcome::Interrupted => format!(

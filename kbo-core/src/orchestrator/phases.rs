@@ -151,7 +151,7 @@ impl Run<'_> {
         let is_past_return = match phase {
             Phase::Cleaning => true,
             Phase::Committing => self.results().committed,
-            Phase::Settling => self.is_restore() || self.prepared.plan.operation == Operation::Run,
+            Phase::Settling => self.is_restore() || self.prepared.plan.operation == Operation::Create,
             _ => false,
         };
         if self.o.cancel.is_asked() && !is_past_return {

@@ -205,9 +205,9 @@ impl Orchestrator {
                     continue;
                 };
                 match pair(&archive.dirs, &names) {
-                    Err(misfit) => {
-                        let finding = Finding::refusal(misfit.to_string()).on(&node.name);
-                        findings.push(finding.hint(misfit.hint()));
+                    Err(mismatch) => {
+                        let finding = Finding::refusal(mismatch.to_string()).on(&node.name);
+                        findings.push(finding.hint(mismatch.hint()));
                     }
                     Ok(held) => {
                         let dirs = node.dirs(*dataset).into_iter().zip(held);

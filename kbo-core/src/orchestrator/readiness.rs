@@ -173,7 +173,9 @@ impl Orchestrator {
             if let Ok(ContainerState::Stopped | ContainerState::Restarting) = transport.state().await {
                 let since = *down_since.get_or_insert_with(|| self.clock.monotonic());
                 if self.clock.monotonic().saturating_sub(since) > DOWN_FOR_GOOD {
-                    return Err(StepError::Said("its container has exited; see: docker logs".to_owned()));
+                    return Err(StepError::Other(
+                        "its container has exited; see: docker logs".to_owned(),
+                    ));
                 }
             } else {
                 down_since = None;
@@ -334,7 +336,7 @@ impl<'a, F: Fn(String) -> Waiting> Wait<'a, F> {
         let waiting = (self.what)(why.to_owned());
         if waited >= limit {
             let text = format!("waited {} s for {waiting}", limit.as_secs());
-            return Err(StepError::Said(text));
+            return Err(StepError::Other(text));
         }
         if self.may_hurry && self.orchestrator.cancel.urgency() >= Urgency::Hurry {
             let text = format!("interrupted while waiting for {waiting}");

@@ -46,7 +46,7 @@ impl Run<'_> {
 
     fn manifest(&self) -> Result<Manifest, StepError> {
         let Some((id, kind)) = self.prepared.plan.backup.clone() else {
-            return Err(StepError::Said("the plan makes no backup".to_owned()));
+            return Err(StepError::Other("the plan makes no backup".to_owned()));
         };
         let mut results = self.results();
         // Archives finish in any order. The manifest lists them in the order of the plan.

@@ -219,7 +219,7 @@ impl Orchestrator {
     /// Fails if the journals cannot be read.
     pub async fn is_half_restored(&self) -> Result<bool, StoreError> {
         for journal in self.control.open_journals(&self.name).await? {
-            // What cannot be told may be one.
+            // A journal that cannot be checked may be one.
             let is_restore = entries_of(&*journal).await?.map_or(true, |entries| {
                 let begin = entries.first();
                 matches!(begin, Some(Entry::Begin { plan, .. }) if plan.operation == Operation::Restore)

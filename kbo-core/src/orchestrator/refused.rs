@@ -47,7 +47,7 @@ pub(super) async fn entries_of(journal: &dyn Journal) -> Result<Result<Vec<Entry
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct RefusedJournal {
-    /// The run.
+    /// The run that wrote the journal.
     pub run: RunId,
     /// Its operation, if the journal tells.
     #[serde(skip_serializing_if = "Option::is_none")]

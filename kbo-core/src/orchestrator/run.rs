@@ -8,7 +8,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 
 use super::gated::Gate;
-use super::window::Ran;
+use super::window::StartedByOthers;
 use super::{Orchestrator, Prepared};
 use crate::ids::{NodeName, RunId};
 use crate::inventory::Node;
@@ -34,7 +34,7 @@ pub(super) enum StepError {
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error("{0}")]
-    Said(String),
+    Other(String),
     #[error("{0}")]
     Interrupted(String),
 }
@@ -138,7 +138,7 @@ pub(super) struct Run<'a> {
     seen: Mutex<BTreeMap<NodeName, ContainerNow>>,
     /// Nodes that somebody else has stopped. They stay down.
     left_alone: Mutex<BTreeSet<NodeName>>,
-    pub(super) ran: Ran,
+    pub(super) ran: StartedByOthers,
 }
 
 /// Why a run does not continue.
@@ -195,7 +195,7 @@ impl<'a> Run<'a> {
             unpinned: Mutex::default(),
             seen,
             left_alone: Mutex::default(),
-            ran: Ran::default(),
+            ran: StartedByOthers::default(),
         }
     }
 
@@ -272,7 +272,7 @@ impl<'a> Run<'a> {
     pub(super) fn writer(&self) -> Result<&dyn BackupWriter, StepError> {
         self.writer
             .as_deref()
-            .ok_or_else(|| StepError::Said("the plan makes no backup".to_owned()))
+            .ok_or_else(|| StepError::Other("the plan makes no backup".to_owned()))
     }
 
     pub(super) async fn journal(&self, entry: Entry) -> Result<(), StoreError> {

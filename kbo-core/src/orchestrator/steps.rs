@@ -218,7 +218,7 @@ impl Run<'_> {
             );
             // The next node of a rolling restart may hold the last replica in sync.
             if self.prepared.plan.operation == Operation::RollingRestart && !self.is_undoing() {
-                return Err(StepError::Said(text));
+                return Err(StepError::Other(text));
             }
             // After an undo this is part of the failure. Otherwise the cluster is worse than before the run.
             if self.is_undoing() {
@@ -375,10 +375,10 @@ impl Run<'_> {
             .facts
             .source
             .as_ref()
-            .ok_or_else(|| StepError::Said("no backup is being restored".to_owned()))?;
+            .ok_or_else(|| StepError::Other("no backup is being restored".to_owned()))?;
         let archive = manifest
             .archive(from, dataset)
-            .ok_or_else(|| StepError::Said(format!("the backup holds no {dataset} of {from}")))?;
+            .ok_or_else(|| StepError::Other(format!("the backup holds no {dataset} of {from}")))?;
         let request = StageRequest {
             run: self.prepared.plan.run.clone(),
             dataset,

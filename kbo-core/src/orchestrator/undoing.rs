@@ -35,7 +35,7 @@ const BEGUN_ANEW: usize = 5;
 
 /// Progress of an undo.
 #[derive(Default)]
-struct Course {
+struct UndoProgress {
     /// Remaining steps, in order.
     pending: Vec<Step>,
     /// Nodes that are out of reach, with their last failure.
@@ -96,7 +96,7 @@ impl Run<'_> {
 
     async fn undo_once(&self) -> Event {
         self.claim_for_undo().await;
-        let mut course = Course::default();
+        let mut course = UndoProgress::default();
         let has_lost = std::mem::take(&mut self.results().lost);
         if self.is_kept() {
             course.failed = !self.forget(self.o.settings.lease_grace).await && !self.is_known_to_all().await;
@@ -150,7 +150,7 @@ impl Run<'_> {
     }
 
     /// Tries each step once, unless an earlier step stands in its way. Returns an error if the undo cannot continue.
-    async fn round(&self, course: &mut Course, last: &BTreeSet<NodeName>) -> Result<(), ()> {
+    async fn round(&self, course: &mut UndoProgress, last: &BTreeSet<NodeName>) -> Result<(), ()> {
         let steps = std::mem::take(&mut course.pending);
         let mut held = last.clone();
         for part in self.prepared.plan.parts(&steps).collect::<Vec<_>>() {
@@ -185,7 +185,7 @@ impl Run<'_> {
         &self,
         step: &Step,
         tried: Tried,
-        course: &mut Course,
+        course: &mut UndoProgress,
         held: &mut BTreeSet<NodeName>,
     ) -> Result<(), ()> {
         match tried {
@@ -211,7 +211,7 @@ impl Run<'_> {
     }
 
     /// Whether no remaining step has to come before this one.
-    fn is_free(&self, step: &Step, course: &Course, held: &BTreeSet<NodeName>) -> bool {
+    fn is_free(&self, step: &Step, course: &UndoProgress, held: &BTreeSet<NodeName>) -> bool {
         let is_stop = |step: &Step| matches!(step, Step::Stop { .. });
         // While a node may be running on restored data, all others stay as they are. Old and restored nodes must not
         // run together, and all brokers stop before the first controller.
@@ -298,7 +298,7 @@ impl Run<'_> {
     }
 
     /// Draws the consequences of a step that failed for good. Returns an error if the undo cannot continue.
-    async fn note(&self, step: &Step, course: &mut Course) -> Result<(), ()> {
+    async fn note(&self, step: &Step, course: &mut UndoProgress) -> Result<(), ()> {
         let is_broker = matches!(step, Step::AwaitBroker { .. });
         match step.reversal().1 {
             Failing::Leftover => {}
@@ -326,7 +326,7 @@ impl Run<'_> {
 
     /// Reports containers that ended again after this undo had started them. Nobody may have waited for them, if there
     /// was no quorum or it formed without them.
-    async fn have_stayed_up(&self, course: &mut Course) {
+    async fn have_stayed_up(&self, course: &mut UndoProgress) {
         let started = std::mem::take(&mut course.started);
         if planted::is(Planted::EndedAgainUntold) {
             return;
@@ -366,7 +366,7 @@ impl Run<'_> {
     }
 
     /// Reports the steps that could not be completed in time, with their node and what will happen to them.
-    fn give_up(&self, course: &mut Course) {
+    fn give_up(&self, course: &mut UndoProgress) {
         let left = std::mem::take(&mut course.pending);
         let is_sweeping = |step: &Step| step.reversal().1 == Failing::Leftover;
         course.failed |= left.iter().any(|step| !is_sweeping(step));
@@ -437,7 +437,7 @@ impl Run<'_> {
     }
 
     /// Draws the consequences for the other nodes.
-    async fn leave_alone(&self, step: &Step, course: &mut Course) {
+    async fn leave_alone(&self, step: &Step, course: &mut UndoProgress) {
         if let Some(node) = step.node() {
             course.not_started.insert(node.clone());
             return;
@@ -481,7 +481,7 @@ impl Run<'_> {
     }
 }
 
-impl Course {
+impl UndoProgress {
     /// Whether the step has become pointless.
     fn is_vain(&self, step: &Step) -> bool {
         let Some(node) = step.node() else { return false };
@@ -511,7 +511,7 @@ impl<'r, 'a> Pauses<'r, 'a> {
     }
 
     /// Waits before the next round. Returns false if the time limit has passed or the operator does not want to wait.
-    async fn pause(&mut self, course: &Course) -> bool {
+    async fn pause(&mut self, course: &UndoProgress) -> bool {
         let o = self.run.o;
         let limit = o.settings.ready_timeout;
         if o.cancel.urgency() == Urgency::Hurry || o.clock.monotonic().saturating_sub(self.from) >= limit {

@@ -23,7 +23,7 @@ const LOOK_AGAIN: Duration = Duration::from_secs(30);
 
 /// Containers that others have started while a restore replaced data.
 #[derive(Default)]
-pub(super) struct Ran {
+pub(super) struct StartedByOthers {
     /// A node was started before its data were replaced.
     old: AtomicBool,
     /// A node was started after its data had been replaced.
@@ -39,7 +39,7 @@ pub(super) struct Ran {
 /// How often a container that something else starts is stopped again before the run is undone.
 const STOPS: usize = 3;
 
-impl Ran {
+impl StartedByOthers {
     /// Remembers that something else has started a container while this run was stopping it.
     pub(super) fn was_early(&self, node: &NodeName, before: &ContainerNow, now: &ContainerNow) {
         let mut early = self.early.lock().unwrap_or_else(PoisonError::into_inner);

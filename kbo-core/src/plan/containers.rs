@@ -28,7 +28,7 @@ impl Plan {
     }
 
     /// Plans the creation of containers, and the start of stopped nodes selected by `started`.
-    pub fn run(
+    pub fn create(
         run: RunId,
         creation: impl Fn(&NodeName) -> Option<Creation>,
         started: impl Fn(&NodeName) -> bool,
@@ -45,9 +45,9 @@ impl Plan {
                 true => is_replaced(node),
                 false => started(&node.name),
             }),
-            ..Work::new(Operation::Run, cluster)
+            ..Work::new(Operation::Create, cluster)
         };
-        Self::new(run, Operation::Run, Self::phases(&work))
+        Self::new(run, Operation::Create, Self::phases(&work))
     }
 
     /// Plans to stop the nodes in `chosen`, or all if it is empty, and to remove their containers.

@@ -1,4 +1,4 @@
-//! What containers, and the log dirs of new nodes, are made of.
+//! The settings of new containers and of the log dirs of new nodes.
 
 use std::fmt;
 

@@ -29,9 +29,9 @@ use crate::ports::node::{ContainerState, NodeFacts};
 use crate::rotation::PlannedRotation;
 use runbook::Work;
 
+pub use crate::machine::Mode;
 pub use containers::Creation;
 pub use groups::{Groups, Overlap};
-pub use instant::Mode;
 pub use leftovers::Leftovers;
 pub use made::{PlannedContainer, PlannedFormat};
 pub use restore::Previous;
@@ -44,7 +44,7 @@ pub use topics::{FormerTopic, PlannedTopic, PlannedTopics, TopicTask};
 /// One phase with its steps.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlannedPhase {
-    /// The phase.
+    /// The state of the run during these steps.
     pub phase: Phase,
     /// Its steps. They run in order, or side by side if [`PlannedPhase::is_parallel`].
     pub steps: Vec<Step>,
@@ -72,7 +72,7 @@ impl PlannedPhase {
 pub struct Plan {
     /// Id of the run.
     pub run: RunId,
-    /// The operation.
+    /// What the run does, which decides its phases.
     pub operation: Operation,
     /// The backup that is made or restored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -95,7 +95,7 @@ pub struct Plan {
     /// other.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub last_voters: BTreeSet<NodeName>,
-    /// What the containers are made of that the run creates.
+    /// The settings of the containers that the run creates.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub containers: BTreeMap<NodeName, PlannedContainer>,
     /// Parameters for formatting log dirs.

@@ -43,7 +43,7 @@ impl Plan {
             (Phase::Archiving, work.archive()),
             // Write the manifest: from here on there is a backup.
             (Phase::Committing, vec![Step::Commit]),
-            // Remove the work folders, and what was replaced where it is not to be kept.
+            // Remove the work folders, and the replaced data unless it is kept.
             (Phase::Cleaning, work.clean()),
         ];
         let is_due = |phase: Phase| work.operation.phases().contains(&phase);
@@ -121,7 +121,7 @@ impl<'a> Work<'a> {
         nodes.filter_map(|node| Some((node.name.clone(), of.get(&node.name)?)))
     }
 
-    /// The same where there is something to be done.
+    /// As above, but only if the phase has steps.
     fn each_filled<'s>(
         &'s self,
         of: &'s BTreeMap<NodeName, Vec<Dataset>>,

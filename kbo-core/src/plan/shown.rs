@@ -49,7 +49,7 @@ impl fmt::Display for Plan {
     }
 }
 
-/// Nothing where there are no lines.
+/// Writes nothing if there are no lines.
 fn section(
     f: &mut fmt::Formatter<'_>,
     title: impl fmt::Display,

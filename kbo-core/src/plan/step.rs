@@ -11,83 +11,44 @@ use crate::inventory::Dataset;
 /// One step. Idempotent; [`Step::reversal`] says what takes it back.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(tag = "do", rename_all = "snake_case")]
+#[expect(missing_docs, reason = "a field such as `node` is explained by its variant")]
 pub enum Step {
     /// Stop a node's container.
-    Stop {
-        /// The node.
-        node: NodeName,
-    },
+    Stop { node: NodeName },
     /// Check that Kafka stopped cleanly.
-    ProveClean {
-        /// The node.
-        node: NodeName,
-    },
+    ProveClean { node: NodeName },
     /// Take a snapshot.
-    Snapshot {
-        /// The node.
-        node: NodeName,
-        /// Of what.
-        datasets: Vec<Dataset>,
-    },
+    Snapshot { node: NodeName, datasets: Vec<Dataset> },
     /// Link and copy a node's files while its Kafka runs, in preparation for [`Step::Fence`].
-    Link {
-        /// The node.
-        node: NodeName,
-        /// Of what.
-        datasets: Vec<Dataset>,
-    },
+    Link { node: NodeName, datasets: Vec<Dataset> },
     /// Freeze all nodes, capture the changes since they were linked, and thaw them once all were frozen.
     Fence,
     /// Start a node's container.
-    Start {
-        /// The node.
-        node: NodeName,
-    },
+    Start { node: NodeName },
     /// Wait until the metadata quorum is operational.
     AwaitQuorum,
     /// Wait until a broker serves requests.
-    AwaitBroker {
-        /// The node.
-        node: NodeName,
-    },
+    AwaitBroker { node: NodeName },
     /// Wait until every partition has a leader and a complete ISR, up to a time limit.
     AwaitIsr,
     /// Stream the archive of one dataset from the snapshot to the store.
-    Archive {
-        /// The node.
-        node: NodeName,
-        /// Of what.
-        dataset: Dataset,
-    },
+    Archive { node: NodeName, dataset: Dataset },
     /// Write the manifest, which commits the backup.
     Commit,
     /// Unpack and verify one dataset of the backup, beside the live data.
-    Stage {
-        /// The node.
-        node: NodeName,
-        /// Of what.
-        dataset: Dataset,
-    },
+    Stage { node: NodeName, dataset: Dataset },
     /// Replace the live directories with the staged ones.
     Swap {
-        /// The node.
         node: NodeName,
-        /// Of what.
         datasets: Vec<Dataset>,
         /// If set, use the data that this earlier run replaced instead of staged ones.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         previous_of: Option<RunId>,
     },
     /// Undo a swap.
-    SwapBack {
-        /// The node.
-        node: NodeName,
-        /// Of what.
-        datasets: Vec<Dataset>,
-    },
+    SwapBack { node: NodeName, datasets: Vec<Dataset> },
     /// Remove the run's work folder with its snapshot, staged data and replaced data.
     Clean {
-        /// The node.
         node: NodeName,
         /// Whether to keep the replaced data beside the live ones.
         keep_previous: bool,
@@ -99,43 +60,26 @@ pub enum Step {
     Abandon,
     /// Create a node's container. An existing one that is to be replaced is set aside.
     Create {
-        /// The node.
         node: NodeName,
         /// Whether an existing container is replaced.
         replace: bool,
     },
     /// Put back the container that was set aside.
-    TakeBack {
-        /// The node.
-        node: NodeName,
-    },
+    TakeBack { node: NodeName },
     /// Remove the container that was set aside.
-    DropReplaced {
-        /// The node.
-        node: NodeName,
-    },
+    DropReplaced { node: NodeName },
     /// Remove a node's container. Its data stay.
-    Remove {
-        /// The node.
-        node: NodeName,
-    },
+    Remove { node: NodeName },
     /// Format a node's log dirs beside the live ones.
-    Format {
-        /// The node.
-        node: NodeName,
-    },
+    Format { node: NodeName },
     /// Unpack and verify the partitions that a node gets from one archive, beside the live data.
     StagePartitions {
-        /// The node.
         node: NodeName,
         /// The node whose archive it is.
         from: NodeName,
     },
     /// Link a node's replicas of the topics that will be deleted, beside its log dirs.
-    SetAside {
-        /// The node.
-        node: NodeName,
-    },
+    SetAside { node: NodeName },
     /// Inspect or change topics through the running brokers.
     Topics {
         /// What to do.

@@ -24,7 +24,7 @@ use crate::ports::topics::StagedPartition;
 ///
 /// Every implementation passes `kbo_testing::conformance::data`.
 ///
-/// - **Data at work are not touched.** What needs the container stopped fails with [`NodeErrorKind::State`] while it runs.
+/// - **Data in use is not touched.** What needs the container stopped fails with [`NodeErrorKind::State`] while it runs.
 /// - **Atomicity.** `swap` and `swap_back` change each directory by one rename, so none is ever half swapped. If
 ///   `snapshot` or `stage` fails, it leaves nothing that could be mistaken for a complete result.
 /// - **No files in log.dirs.** All files of kbo are in a work folder beside the directory they belong to.
@@ -179,7 +179,7 @@ pub struct StageRequest {
 }
 
 /// A dataset as staged.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StageReport {
     /// Files written.
     pub files: u64,

@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize, Serializer};
 
-use crate::config::Mechanism;
+use crate::sasl::Mechanism;
 use crate::secret::Secret;
 
 /// The listeners of a broker, as a client on another machine would use them.

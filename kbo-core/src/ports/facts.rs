@@ -85,7 +85,7 @@ pub struct TopicSetup {
 pub struct KeptDir {
     /// The run whose swap replaced it. Its id tells when.
     pub run: RunId,
-    /// The dataset.
+    /// The dataset that was replaced.
     pub dataset: Dataset,
     /// Its original path, as configured.
     pub dir: String,
@@ -181,14 +181,14 @@ pub struct ContainerFacts {
     pub id: String,
     /// Name of its image.
     pub image: String,
-    /// Its state.
+    /// Whether it runs, according to the engine.
     pub state: ContainerState,
     /// Its restart policy (`no`, `always`, `unless-stopped`, `on-failure`).
     pub restart_policy: String,
     /// `HostConfig`, `Config` and network settings from the engine's inspect. Environment variables with names that
     /// suggest a secret are redacted.
     pub definition: serde_json::Value,
-    /// Its mounts.
+    /// What the engine has mounted into it.
     pub mounts: Vec<Mount>,
     /// Identifies this run of the container.
     #[serde(default)]
@@ -223,7 +223,7 @@ impl Incarnation {
 /// State of a container at the time of the request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerNow {
-    /// Its state.
+    /// Whether it runs, according to the engine.
     pub state: ContainerState,
     /// Identifies this run of the container; `None` if there is none.
     pub incarnation: Option<Incarnation>,
@@ -294,7 +294,7 @@ impl std::fmt::Display for ContainerState {
 /// State of one directory of a dataset.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DirFacts {
-    /// The dataset.
+    /// The dataset that the directory belongs to.
     pub dataset: Dataset,
     /// The path as configured.
     pub path: String,

@@ -201,12 +201,12 @@ pub struct FilesReport {
     pub previous: Vec<String>,
     /// The deployment that a rollback would revert; `None` if no files are kept or the agent is of kbo 0.1.0.
     #[serde(default)]
-    pub kept: Option<KeptOf>,
+    pub kept: Option<RollbackOrigin>,
 }
 
 /// Origin of the files kept for a rollback.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeptOf {
+pub struct RollbackOrigin {
     /// The run that replaced them.
     pub run: RunId,
     /// Whether they were restored since. Another rollback would then install the run's files again.

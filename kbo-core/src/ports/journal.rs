@@ -9,7 +9,7 @@ use crate::ports::store::StoreError;
 /// The journal of one run.
 #[async_trait]
 pub trait Journal: Send + Sync {
-    /// The run.
+    /// The run that this journal records.
     fn run(&self) -> &RunId;
 
     /// Whether the process that created the journal still writes to it. Nobody else may undo such a run.

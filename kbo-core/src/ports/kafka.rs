@@ -109,9 +109,9 @@ pub struct QuorumState {
 /// State of one partition.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PartitionState {
-    /// The topic.
+    /// Name of the topic.
     pub topic: String,
-    /// The partition.
+    /// Number within the topic, from 0.
     pub partition: i32,
     /// `node.id` of the leader; negative if there is none.
     pub leader: i32,

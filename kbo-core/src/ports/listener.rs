@@ -12,7 +12,7 @@ pub struct ListenerFacts {
     /// Host name for clients: from `advertised.listeners`, for controllers from the list of voters, else the bound
     /// address. `None` if it listens on all interfaces.
     pub host: Option<String>,
-    /// Its port.
+    /// TCP port of the listener.
     pub port: u16,
     /// Whether it is a controller listener.
     pub controller: bool,

@@ -11,6 +11,7 @@ use crate::plan::{Plan, Step};
 /// A progress event, sent in the order in which things happen.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
+#[expect(missing_docs, reason = "a field such as `node` is explained by its variant")]
 pub enum MonitorEvent {
     /// The run begins. This is everything it will do, unless it has to be undone.
     Begun(Box<Plan>),
@@ -23,7 +24,6 @@ pub enum MonitorEvent {
     },
     /// A step ends.
     StepFinished {
-        /// The step.
         step: Step,
         /// Duration in seconds.
         seconds: f64,
@@ -43,7 +43,6 @@ pub enum MonitorEvent {
     },
     /// A problem that does not stop the run.
     Warning {
-        /// What it is.
         message: String,
         /// Whether the run will need attention because of it
         /// ([`Outcome::Attention`](crate::report::Outcome::Attention)).
@@ -52,15 +51,12 @@ pub enum MonitorEvent {
     /// What the run is waiting for.
     Waiting(Waiting),
     /// A node that was waited for answers again.
-    Answering {
-        /// The node.
-        node: NodeName,
-    },
+    Answering { node: NodeName },
     /// The run has ended, with or without success. Its report follows.
     Ended,
 }
 
-/// Bytes on their way between a node and the store.
+/// Bytes in transit between a node and the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Transfer {
     /// An archive, from the node.
@@ -97,20 +93,13 @@ impl FromStr for Transfer {
 /// What a run waits for. Printed, it is what follows "waiting for".
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
+#[expect(missing_docs, reason = "a field such as `node` is explained by its variant")]
 pub enum Waiting {
     /// A node's answer to the run's claim. This may take a while, because the node first undoes what a dead run has
     /// left.
-    Claim {
-        /// The node.
-        node: NodeName,
-    },
+    Claim { node: NodeName },
     /// An engine that does not start a container just now.
-    Start {
-        /// The node.
-        node: NodeName,
-        /// Why.
-        why: String,
-    },
+    Start { node: NodeName, why: String },
     /// The quorum of controllers.
     Quorum {
         /// Why it is not operational yet.
@@ -118,7 +107,6 @@ pub enum Waiting {
     },
     /// A broker.
     Broker {
-        /// The node.
         node: NodeName,
         /// Why it is not ready yet.
         why: String,
@@ -137,7 +125,6 @@ pub enum Waiting {
     },
     /// The next try of an undo at a node that does not answer.
     NextTry {
-        /// The node.
         node: NodeName,
         /// What it failed with.
         why: String,

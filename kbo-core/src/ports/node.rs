@@ -17,7 +17,7 @@ pub use crate::ports::facts::{
     TopicSetup, UnitFacts,
 };
 pub use crate::ports::fence::{Fence, FenceReport, FenceRequest, Thawed};
-pub use crate::ports::files::{FilesReport, FilesRequest, KeptOf, NewFile, NodeFiles, PlacedFile};
+pub use crate::ports::files::{FilesReport, FilesRequest, NewFile, NodeFiles, PlacedFile, RollbackOrigin};
 pub use crate::ports::kafka::{
     BrokerState, KafkaAnswer, KafkaQuestion, NodeKafka, PartitionState, QuorumSetup, QuorumState,
 };

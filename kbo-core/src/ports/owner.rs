@@ -76,8 +76,8 @@ pub struct Claim {
     pub owner: Owner,
     /// Runs whose open journals the owner has. They are undone according to their journals, not by the node alone.
     pub known: Vec<RunId>,
-    /// Whether the run is being undone. Then it is no failure that the node has already undone its part, and its
-    /// agreement to keep restored data is revoked.
+    /// Whether the run is being undone. Then the node may already have undone its part, and its agreement to keep
+    /// restored data is revoked.
     pub undoing: bool,
     /// How long the node waits for a vanished kbo. The agent's own grace period is the minimum.
     #[serde(default)]

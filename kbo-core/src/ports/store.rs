@@ -28,7 +28,7 @@ use crate::text::human;
 ///   ([`Control::lock`]).
 #[async_trait]
 pub trait BackupStore: Send + Sync {
-    /// Bytes free and in all where the backups are; `None` where nobody runs out of them, as in a bucket.
+    /// Free and total bytes where the backups are; `None` for a store without a limit, such as a bucket.
     async fn space(&self) -> Result<Option<Space>, StoreError>;
 
     /// Begins a backup.
@@ -77,7 +77,7 @@ pub trait BackupStore: Send + Sync {
         whole::verify(self, id, depth, progress).await
     }
 
-    /// Hands out all files of a committed backup, each byte held against the manifest on its way: for a file elsewhere, or another store.
+    /// Exports all files of a committed backup to a file or another store. Every byte is checked against the manifest.
     ///
     /// # Errors
     /// The backup is not there or damaged, or cannot be taken. What was handed out so far is of no use then.
@@ -98,7 +98,7 @@ pub struct Space {
 /// A backup in a listing.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Listed {
-    /// Its id.
+    /// The id, which is known even if the manifest cannot be read.
     pub id: BackupId,
     /// Its kind, according to its folder.
     pub kind: BackupKind,
@@ -108,9 +108,9 @@ pub struct Listed {
     pub pin: Option<Pin>,
     /// Its manifest, or the reason why it cannot be read.
     pub manifest: Result<Manifest, String>,
-    /// Missing parts, judging by the names and sizes of the archives. This is no verification.
+    /// Missing parts, judging by the names and sizes of the archives. This does not replace a verification.
     pub missing: Option<String>,
-    /// Where it lies, where a centre has several stores.
+    /// Which store has it, if the central machine has several.
     #[serde(default)]
     pub place: Place,
 }
@@ -135,7 +135,7 @@ pub enum Place {
 }
 
 impl Place {
-    /// What people call it.
+    /// Its name in messages.
     pub fn as_str(self) -> &'static str {
         match self {
             Place::Store => "store",
@@ -238,7 +238,7 @@ pub enum StoreError {
     RepositoryLocked {
         /// Where the repository is.
         path: String,
-        /// Whether they let nobody work beside them.
+        /// Whether the lock excludes all others.
         exclusive: bool,
         /// Their program, process and machine.
         by: String,

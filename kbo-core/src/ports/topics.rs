@@ -70,7 +70,7 @@ pub enum Admin {
     Commit {
         /// A group without members.
         group: String,
-        /// Its offsets.
+        /// The offsets to commit.
         offsets: Vec<Committed>,
     },
 }

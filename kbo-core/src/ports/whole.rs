@@ -48,7 +48,7 @@ pub struct ArchiveVerdict {
     pub name: String,
     /// Whether every byte matches the manifest.
     pub ok: bool,
-    /// What is not.
+    /// What is wrong with it.
     pub findings: Vec<String>,
 }
 
@@ -59,7 +59,7 @@ impl VerifyReport {
     }
 }
 
-/// Where the files of a backup go that leaves its store: [`MANIFEST`], [`SUMS`], then the archives in the manifest's order.
+/// Receives the files of an exported backup: [`MANIFEST`], [`SUMS`], then the archives in the manifest's order.
 #[async_trait]
 pub trait ExportSink: ByteSink {
     /// The backup that is about to come, and how many bytes its files have together.
@@ -84,7 +84,7 @@ pub fn checksums(manifest: &Manifest, of_manifest: Sha256) -> String {
         })
 }
 
-/// Verifies a backup by what every store can do: each archive is read, and held against the manifest.
+/// Verifies a backup in any store: each archive is read, and checked against the manifest.
 pub(super) async fn verify<S: BackupStore + ?Sized>(
     store: &S,
     id: &BackupId,
@@ -116,7 +116,7 @@ pub(super) async fn verify<S: BackupStore + ?Sized>(
     })
 }
 
-/// Announces a backup, and hands out its two documents, written anew. The archives follow in the manifest's order.
+/// Announces a backup, and writes its manifest and checksums. The archives follow in the manifest's order.
 ///
 /// # Errors
 /// Those of whoever takes them.
@@ -169,7 +169,7 @@ fn unsupported(id: &BackupId, why: &str) -> StoreError {
 /// Reads an archive to its end, and passes it on where it goes somewhere.
 ///
 /// # Errors
-/// [`StoreError::Format`] where it is not what the manifest says.
+/// [`StoreError::Format`] if it does not match the manifest.
 async fn read<S: BackupStore + ?Sized>(
     store: &S,
     id: &BackupId,

@@ -63,7 +63,7 @@ impl Judge<'_> {
         }
     }
 
-    /// Detects a cluster that was formatted anew, or another cluster that kbo.toml reaches by mistake: its backups must
+    /// Detects a cluster that was reformatted, or another cluster that kbo.toml reaches by mistake: its backups must
     /// not mix with the earlier ones. If kbo.toml sets the cluster id, that decides. A restore replaces the id, so the
     /// backup's id is checked instead.
     fn changed_id(&mut self) {
@@ -83,7 +83,7 @@ impl Judge<'_> {
             self.refuse(
                 None,
                 format!(
-                    "the cluster's id is {id}, but the store's backups of this name are of {adopted}: the cluster was formatted anew, or these are not its nodes"
+                    "the cluster's id is {id}, but the store's backups of this name are of {adopted}: the cluster was reformatted, or these are not its nodes"
                 ),
                 Some(format!(
                     "if this is intended, `kbo adopt {}` switches to the new id; the backups of {adopted} are kept, and `kbo rotate --cluster-id {}` expires them",

@@ -6,7 +6,7 @@ use super::log_dirs::data;
 use super::topics::{Topics, unknown};
 use super::{Judge, Severity};
 use crate::inventory::Node;
-use crate::plan::Mode;
+use crate::machine::Mode;
 use crate::ports::node::{ContainerState, LinkProbe, NodeFacts, PartitionState};
 use crate::text::some_of;
 

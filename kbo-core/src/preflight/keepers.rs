@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::{Finding, Judge, Purpose, Severity};
 use crate::inventory::Node;
-use crate::plan::Mode;
+use crate::machine::Mode;
 use crate::ports::node::{ContainerFacts, NodeFacts, UnitFacts};
 
 /// Exit status of a Kafka that was terminated (128 + SIGTERM).

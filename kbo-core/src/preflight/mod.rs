@@ -27,8 +27,8 @@ use serde::Serialize;
 use crate::floor::FreeFloor;
 use crate::ids::{ClusterId, NodeName, RunId};
 use crate::inventory::{Cluster, Dataset, Node};
+use crate::machine::Mode;
 use crate::manifest::NodeRecord;
-use crate::plan::Mode;
 use crate::ports::node::{BrokerState, DirFacts, NodeError, NodeFacts, Owner, PartitionState};
 use crate::ports::store::Space;
 
@@ -48,7 +48,7 @@ pub enum Severity {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Finding {
-    /// Its severity.
+    /// Whether it refuses the run.
     pub severity: Severity,
     /// The node concerned; `None` for the cluster or the store.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -151,7 +151,7 @@ pub enum Purpose {
     /// A start, stop or restart.
     Power,
     /// Creation or removal of containers, any of which may be missing.
-    Run,
+    Containers,
     /// Formatting of log dirs.
     Format,
     /// A check without a run, as by `kbo status`.
@@ -282,7 +282,7 @@ impl Judge<'_> {
     fn concerns(&self, dir: &DirFacts) -> bool {
         match self.input.purpose {
             Purpose::Backup { datasets, .. } | Purpose::Restore { datasets, .. } => datasets.contains(&dir.dataset),
-            Purpose::Power | Purpose::Run | Purpose::Format | Purpose::Look => true,
+            Purpose::Power | Purpose::Containers | Purpose::Format | Purpose::Look => true,
         }
     }
 }

@@ -6,7 +6,7 @@ use super::log_dirs::is_same;
 use super::{Judge, Purpose};
 use crate::ids::RunId;
 use crate::inventory::{Dataset, Node};
-use crate::plan::Mode;
+use crate::machine::Mode;
 use crate::ports::node::{ContainerFacts, ContainerState, DirFacts, EngineMount, LinkProbe, NodeFacts, Presence};
 use crate::text::human;
 
@@ -25,7 +25,7 @@ impl Judge<'_> {
         }
         match &facts.container {
             Err(error) => self.refuse(Some(node), error.message.clone(), error.hint.clone()),
-            Ok(None) if matches!(self.input.purpose, Purpose::Run | Purpose::Format) => {}
+            Ok(None) if matches!(self.input.purpose, Purpose::Containers | Purpose::Format) => {}
             // Its unit creates it again.
             Ok(None) if node.unit.is_some() && !self.backs_up_data() => {}
             Ok(None) => self.refuse(
@@ -79,7 +79,10 @@ impl Judge<'_> {
                 Some(format!("unpause it: docker unpause {}", node.container)),
             ),
             ContainerState::Stopped
-                if !matches!(self.input.purpose, Purpose::Power | Purpose::Run | Purpose::Format) =>
+                if !matches!(
+                    self.input.purpose,
+                    Purpose::Power | Purpose::Containers | Purpose::Format
+                ) =>
             {
                 self.warn(
                     Some(node),
@@ -87,7 +90,7 @@ impl Judge<'_> {
                     None,
                 );
             }
-            // That is told by what an instant backup needs.
+            // The checks for an instant backup report this.
             ContainerState::Restarting if self.mode() == Some(Mode::Instant) => {}
             // If the operator accepts a degraded cluster, a broker need not come back.
             ContainerState::Restarting

@@ -37,7 +37,7 @@ impl Judge<'_> {
                             None => 0,
                         }
                     }
-                    Purpose::Power | Purpose::Run | Purpose::Format | Purpose::Look => 0,
+                    Purpose::Power | Purpose::Containers | Purpose::Format | Purpose::Look => 0,
                 };
                 *at += 1;
                 need.entry(dir.device).or_insert((0, dir)).0 += bytes;

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 pub use host_text::{HostText, NotAHost};
 use line::Line;
 pub use pattern::{in_list, matches};
-pub use proxy::{Way, way_in_arguments};
+pub use proxy::{Route, way_in_arguments};
 
 /// The parsed files, including those that they include.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use super::line::words;
 
 /// A route to the host that was found in arguments for ssh.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Way {
+pub enum Route {
     /// Jump hosts in the syntax of `ssh -J`.
     Jump(String),
     /// A `ProxyCommand` that does more than use a jump host.
@@ -12,7 +12,7 @@ pub enum Way {
 }
 
 /// The route in arguments for ssh: `-J HOST`, `-o ProxyJump=HOST` or `-o ProxyCommand="ssh -W %h:%p HOST"`.
-pub fn way_in_arguments(arguments: &str) -> Option<Way> {
+pub fn way_in_arguments(arguments: &str) -> Option<Route> {
     let words = words(arguments)?;
     let mut words = words.iter();
     while let Some(word) = words.next() {
@@ -21,13 +21,13 @@ pub fn way_in_arguments(arguments: &str) -> Option<Way> {
             joined => Some(joined.to_owned()),
         };
         if let Some(joined) = word.strip_prefix("-J") {
-            return value(joined).map(Way::Jump);
+            return value(joined).map(Route::Jump);
         }
         let Some(option) = word.strip_prefix("-o").and_then(&mut value) else {
             continue;
         };
         match setting(&option) {
-            (key, jump) if key == "proxyjump" => return Some(Way::Jump(jump.to_owned())),
+            (key, jump) if key == "proxyjump" => return Some(Route::Jump(jump.to_owned())),
             (key, command) if key == "proxycommand" => return Some(of_command(command)),
             _ => {}
         }
@@ -36,8 +36,8 @@ pub fn way_in_arguments(arguments: &str) -> Option<Way> {
 }
 
 /// Whether a `ProxyCommand` only uses a jump host.
-pub(super) fn of_command(command: &str) -> Way {
-    jump_of(command).map_or(Way::Command, Way::Jump)
+pub(super) fn of_command(command: &str) -> Route {
+    jump_of(command).map_or(Route::Command, Route::Jump)
 }
 
 /// Splits `KEY=VALUE` or `KEY VALUE`. The key is returned in lower case.
@@ -114,7 +114,7 @@ mod tests {
             ("/usr/bin/ssh bastion -qW [%h]:%p -l ops", "ops@bastion"),
             ("exec ssh -o StrictHostKeyChecking=no -oPort=22 -W '%h:%p' b", "b:22"),
         ] {
-            assert_eq!(of_command(command), Way::Jump(jump.to_owned()), "{command}");
+            assert_eq!(of_command(command), Route::Jump(jump.to_owned()), "{command}");
         }
         for other in [
             "nc -X 5 -x proxy:1080 %h %p",
@@ -125,13 +125,13 @@ mod tests {
             "ssh 'x",
             "",
         ] {
-            assert_eq!(of_command(other), Way::Command, "{other}");
+            assert_eq!(of_command(other), Route::Command, "{other}");
         }
     }
 
     #[test]
     fn arguments_for_ssh_tell_of_jump_hosts() {
-        let jump = |text: &str| Some(Way::Jump(text.to_owned()));
+        let jump = |text: &str| Some(Route::Jump(text.to_owned()));
         for (arguments, way) in [
             ("-J ops@b:22,c", jump("ops@b:22,c")),
             ("-C -Jb", jump("b")),
@@ -139,7 +139,7 @@ mod tests {
             ("-o \"ProxyJump b\"", jump("b")),
             (r#"-o ProxyCommand="ssh -W %h:%p -q ops@b""#, jump("ops@b")),
             (r#"-o 'ProxyCommand="ssh" -W %h:%p b'"#, jump("b")),
-            ("-o ProxyCommand='nc %h %p'", Some(Way::Command)),
+            ("-o ProxyCommand='nc %h %p'", Some(Route::Command)),
             ("-o StrictHostKeyChecking=no", None),
             ("-J", None),
             ("", None),

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use super::line::Line;
 use super::pattern::{in_list, matches};
-use super::proxy::{Way, of_command};
+use super::proxy::{Route, of_command};
 use super::{HostSettings, SshConfig};
 
 /// Settings that affect how a host is reached or identified, and that kbo does not support.
@@ -74,7 +74,7 @@ struct Search<'a> {
 }
 
 /// Whether a block applies to the host.
-enum Meant {
+enum Applies {
     Yes,
     No,
     /// This depends on something that kbo does not evaluate, such as the exit code of a command.
@@ -83,19 +83,19 @@ enum Meant {
 
 impl<'a> Search<'a> {
     fn walk(&mut self, lines: &'a [Line]) {
-        let mut meant = Meant::Yes;
+        let mut meant = Applies::Yes;
         for line in lines {
             match line.keyword.as_str() {
                 "host" => meant = self.host_block(&line.words),
                 "match" => meant = self.match_block(line),
                 keyword => match &meant {
-                    Meant::Yes => self.take(keyword, line),
-                    Meant::Unclear(what) if FOLLOWED.contains(&keyword) => {
+                    Applies::Yes => self.take(keyword, line),
+                    Applies::Unclear(what) if FOLLOWED.contains(&keyword) => {
                         let what = what.clone();
                         self.unfollowed(what);
-                        meant = Meant::No;
+                        meant = Applies::No;
                     }
-                    Meant::No | Meant::Unclear(_) => {}
+                    Applies::No | Applies::Unclear(_) => {}
                 },
             }
         }
@@ -107,22 +107,22 @@ impl<'a> Search<'a> {
         }
     }
 
-    fn host_block(&self, patterns: &[String]) -> Meant {
-        let mut meant = Meant::No;
+    fn host_block(&self, patterns: &[String]) -> Applies {
+        let mut meant = Applies::No;
         for pattern in patterns {
             match pattern.strip_prefix('!') {
-                Some(denied) if matches(denied, self.host) => return Meant::No,
+                Some(denied) if matches(denied, self.host) => return Applies::No,
                 Some(_) => {}
-                None if matches(pattern, self.host) => meant = Meant::Yes,
+                None if matches(pattern, self.host) => meant = Applies::Yes,
                 None => {}
             }
         }
         meant
     }
 
-    fn match_block(&mut self, line: &Line) -> Meant {
+    fn match_block(&mut self, line: &Line) -> Applies {
         if line.words.is_empty() {
-            return Meant::No;
+            return Applies::No;
         }
         let mut unclear = None;
         let mut words = line.words.iter();
@@ -144,7 +144,7 @@ impl<'a> Search<'a> {
                 "canonical" => false,
                 _ => {
                     let Some(value) = joined.or_else(|| words.next().map(String::as_str)) else {
-                        return Meant::No;
+                        return Applies::No;
                     };
                     let user = self.user.or(self.found.user.as_deref());
                     match name.as_str() {
@@ -160,10 +160,10 @@ impl<'a> Search<'a> {
                 }
             };
             if fits == is_denied {
-                return Meant::No;
+                return Applies::No;
             }
         }
-        unclear.map_or(Meant::Yes, Meant::Unclear)
+        unclear.map_or(Applies::Yes, Applies::Unclear)
     }
 
     /// The name or address to connect to.
@@ -225,13 +225,13 @@ impl<'a> Search<'a> {
         }
         self.proxy = Some(&line.place);
         let way = match keyword {
-            "proxyjump" => Way::Jump(line.words.first().cloned().unwrap_or_default()),
-            _ if line.rest.eq_ignore_ascii_case("none") => Way::Jump("none".to_owned()),
+            "proxyjump" => Route::Jump(line.words.first().cloned().unwrap_or_default()),
+            _ if line.rest.eq_ignore_ascii_case("none") => Route::Jump("none".to_owned()),
             _ => of_command(&line.rest),
         };
         match way {
-            Way::Jump(jump) => self.found.jump = Some(jump),
-            Way::Command => self.unfollowed(format!("ProxyCommand on {}", line.place)),
+            Route::Jump(jump) => self.found.jump = Some(jump),
+            Route::Command => self.unfollowed(format!("ProxyCommand on {}", line.place)),
         }
     }
 

@@ -11,9 +11,9 @@ use super::picture::{Picture, Topic, is_internal};
 /// Something that differs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Difference {
-    /// What it is.
+    /// The kind of thing that differs.
     pub subject: Subject,
-    /// Its name.
+    /// Name of the thing that differs.
     pub name: String,
     /// What the first picture shows; `None` if it is not there.
     pub first: Option<String>,

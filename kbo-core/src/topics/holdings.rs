@@ -36,7 +36,7 @@ pub struct TopicMetadata {
     pub id: String,
     /// Its own configuration, without the brokers' defaults.
     pub config: BTreeMap<String, String>,
-    /// Its partitions.
+    /// Replicas and leader, by partition number.
     pub partitions: BTreeMap<i32, Assigned>,
 }
 
@@ -109,9 +109,9 @@ impl fmt::Display for Acl {
 /// A replica of a partition. Times are in milliseconds since 1970.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replica {
-    /// The topic.
+    /// Name of the topic.
     pub topic: String,
-    /// The partition.
+    /// Number within the topic, from 0.
     pub partition: i32,
     /// Its directory in the archive, such as `orders-0`, or `1/orders-0` if the node has several log dirs.
     pub folder: String,
@@ -188,9 +188,9 @@ pub struct Transaction {
 /// An offset that a consumer group has committed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Committed {
-    /// The topic.
+    /// Name of the topic.
     pub topic: String,
-    /// The partition.
+    /// Number within the topic, from 0.
     pub partition: i32,
     /// The offset to read next.
     pub offset: i64,

@@ -24,7 +24,7 @@ pub struct Topic {
     pub id: Option<String>,
     /// Its own configuration, without the brokers' defaults.
     pub config: BTreeMap<String, String>,
-    /// Its partitions.
+    /// By partition number.
     pub partitions: BTreeMap<i32, Partition>,
 }
 
@@ -154,7 +154,7 @@ type Rank = (Standing, i32, i64);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Standing {
     Behind,
-    /// There are no metadata that tell.
+    /// The metadata do not say.
     Unknown,
     InSync,
     Leader,

@@ -156,7 +156,7 @@ fn no_controller_whose_container_was_replaced_stops_before_the_brokers_that_a_de
         unreachable!()
     };
     let cluster = cluster();
-    let plan = Plan::run(
+    let plan = Plan::create(
         RunId::at(at),
         |_| Some(Creation::Replacement),
         |_| false,
@@ -328,7 +328,7 @@ fn the_replaced_data_of_a_kept_restore_stay_unless_the_run_or_the_operator_has_g
 
 #[test]
 fn containers_are_taken_back_without_stopping_more_nodes_than_the_order_needs() {
-    let plan = plan_of(Operation::Run, &[]);
+    let plan = plan_of(Operation::Create, &[]);
     is_undone(
         &plan,
         "stop b2, replace b1, start b1, start b2",
@@ -346,7 +346,7 @@ fn containers_are_taken_back_without_stopping_more_nodes_than_the_order_needs() 
 #[test]
 fn a_run_that_had_done_its_work_is_not_reverted_however_often_it_is_recovered() {
     let plan = plan_of(
-        Operation::Run,
+        Operation::Create,
         &[(Phase::Starting, "start b1"), (Phase::Cleaning, "drop b1")],
     );
     is_undone(&plan, "replace b1, start b1=done, dead", "drop b1");

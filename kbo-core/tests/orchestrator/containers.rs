@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use kbo_core::container::Body;
 use kbo_core::ids::{ClusterId, NodeName};
 use kbo_core::inventory::Dataset;
-use kbo_core::orchestrator::{Formatting, Orchestrator, Prepared, Quorum, RunRequest};
+use kbo_core::orchestrator::{CreateRequest, Formatting, Orchestrator, Prepared, Quorum};
 use kbo_core::ports::node::{ContainerState, NodeErrorKind};
 use kbo_core::report::{Outcome, Report};
 use kbo_testing::{Effect, FakeCluster, Faults, MemoryStore, Moment, Recorder, Shape};
@@ -18,7 +18,7 @@ const MOMENTS: [Moment; 3] = [Moment::Before, Moment::During, Moment::After];
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Job {
     /// On a cluster without containers.
-    RunAll,
+    CreateAll,
     /// On a cluster whose containers differ from their definitions.
     Recreate,
     Remove,
@@ -40,7 +40,7 @@ fn found(shape: Shape, job: Job) -> FakeCluster {
     let cluster = FakeCluster::new(shape);
     cluster.with_all(|node| node.defined = Some(json!({ "Image": "old" })));
     match job {
-        Job::RunAll => cluster.with_all(|node| {
+        Job::CreateAll => cluster.with_all(|node| {
             node.container = ContainerState::Missing;
             node.defined = None;
         }),
@@ -57,9 +57,9 @@ fn found(shape: Shape, job: Job) -> FakeCluster {
 }
 
 async fn prepare(orchestrator: &Orchestrator, cluster: &FakeCluster, job: Job) -> Prepared {
-    let request = RunRequest::new(bodies(cluster, "new")).recreate(job == Job::Recreate);
+    let request = CreateRequest::new(bodies(cluster, "new")).recreate(job == Job::Recreate);
     match job {
-        Job::RunAll | Job::Recreate => orchestrator.prepare_run(&request).await,
+        Job::CreateAll | Job::Recreate => orchestrator.prepare_create(&request).await,
         Job::Remove => orchestrator.prepare_remove(&[], false).await,
         Job::Rolling => orchestrator.prepare_rolling(&[], false).await,
         Job::Format => orchestrator.prepare_format(&formatting(cluster)).await,
@@ -111,13 +111,13 @@ fn images(cluster: &FakeCluster, image: &str) -> usize {
 #[tokio::test]
 async fn a_run_creates_what_is_missing_and_starts_it_in_order() {
     for shape in SHAPES {
-        let cluster = found(shape, Job::RunAll);
+        let cluster = found(shape, Job::CreateAll);
         let recorder = Recorder::default();
         let orchestrator = Orchestrator {
             monitor: std::sync::Arc::new(recorder.clone()),
             ..cluster.orchestrator(&MemoryStore::default(), None)
         };
-        let report = execute(&orchestrator, &cluster, Job::RunAll).await;
+        let report = execute(&orchestrator, &cluster, Job::CreateAll).await;
         let nodes = cluster.states().len();
         assert_eq!(
             (report.outcome, up(&cluster), images(&cluster, "new")),
@@ -132,7 +132,7 @@ async fn a_run_creates_what_is_missing_and_starts_it_in_order() {
             .count();
         assert_eq!(creates, nodes);
         // A second run finds nothing to change.
-        let report = execute(&orchestrator, &cluster, Job::RunAll).await;
+        let report = execute(&orchestrator, &cluster, Job::CreateAll).await;
         assert_eq!(report.outcome, Outcome::Done);
         assert_eq!(
             recorder
@@ -149,8 +149,8 @@ async fn a_run_creates_what_is_missing_and_starts_it_in_order() {
 async fn a_container_that_is_otherwise_is_shown_and_left_alone_unless_told() {
     let cluster = found(Shape::THREE_AND_THREE, Job::Recreate);
     let orchestrator = cluster.orchestrator(&MemoryStore::default(), None);
-    let request = RunRequest::new(bodies(&cluster, "new"));
-    let prepared = orchestrator.prepare_run(&request).await;
+    let request = CreateRequest::new(bodies(&cluster, "new"));
+    let prepared = orchestrator.prepare_create(&request).await;
     assert_eq!(prepared.facts.comparisons.len(), 6);
     assert!(
         prepared
@@ -177,12 +177,12 @@ async fn a_container_that_is_otherwise_is_shown_and_left_alone_unless_told() {
 
 #[tokio::test]
 async fn a_node_without_container_and_definition_refuses_the_run() {
-    let cluster = found(Shape::THREE_AND_THREE, Job::RunAll);
+    let cluster = found(Shape::THREE_AND_THREE, Job::CreateAll);
     let orchestrator = cluster.orchestrator(&MemoryStore::default(), None);
     let mut bodies = bodies(&cluster, "new");
     bodies.pop_last();
     let report = orchestrator
-        .execute_alone(orchestrator.prepare_run(&RunRequest::new(bodies)).await)
+        .execute_alone(orchestrator.prepare_create(&CreateRequest::new(bodies)).await)
         .await;
     assert_eq!(report.outcome, Outcome::Refused);
     assert!(cluster.states().values().all(|state| *state == ContainerState::Missing));
@@ -190,11 +190,11 @@ async fn a_node_without_container_and_definition_refuses_the_run() {
 
 #[tokio::test]
 async fn created_and_not_started_waits_for_its_data() {
-    let cluster = found(Shape::THREE_AND_THREE, Job::RunAll);
+    let cluster = found(Shape::THREE_AND_THREE, Job::CreateAll);
     let orchestrator = cluster.orchestrator(&MemoryStore::default(), None);
-    let request = RunRequest::new(bodies(&cluster, "new")).start(false);
+    let request = CreateRequest::new(bodies(&cluster, "new")).start(false);
     let report = orchestrator
-        .execute_alone(orchestrator.prepare_run(&request).await)
+        .execute_alone(orchestrator.prepare_create(&request).await)
         .await;
     assert_eq!(
         (report.outcome, up(&cluster), images(&cluster, "new")),
@@ -367,8 +367,8 @@ fn check(cluster: &FakeCluster, before: &FakeCluster, job: Job, outcome: Outcome
     let nodes = cluster.states().len();
     assert!(nothing_aside(cluster) || outcome == Outcome::NeedsPerson, "{label}");
     match (job, outcome) {
-        (Job::RunAll, Outcome::Done) => assert_eq!(up(cluster), nodes, "{label}"),
-        (Job::RunAll, _) => {}
+        (Job::CreateAll, Outcome::Done) => assert_eq!(up(cluster), nodes, "{label}"),
+        (Job::CreateAll, _) => {}
         (Job::Recreate, Outcome::Done) => assert_eq!((images(cluster, "new"), up(cluster)), (nodes, nodes), "{label}"),
         (Job::Recreate, _) => assert_eq!((images(cluster, "old"), up(cluster)), (nodes, nodes), "{label}"),
         // Removed containers stay removed. The others are running only if nothing was removed.
@@ -381,7 +381,7 @@ fn check(cluster: &FakeCluster, before: &FakeCluster, job: Job, outcome: Outcome
     assert_eq!(cluster.violations(), Vec::<String>::new(), "{label}");
 }
 
-const JOBS: [Job; 5] = [Job::RunAll, Job::Recreate, Job::Remove, Job::Rolling, Job::Format];
+const JOBS: [Job; 5] = [Job::CreateAll, Job::Recreate, Job::Remove, Job::Rolling, Job::Format];
 
 async fn operations(shape: Shape, job: Job) -> usize {
     let cluster = found(shape, job);
@@ -445,7 +445,7 @@ async fn a_centre_killed_at_any_operation_is_recovered_from() {
                     Job::Recreate => images(&cluster, "new") == 6,
                     Job::Format => formatted(&cluster),
                     Job::Remove => cluster.states().values().all(|state| *state == ContainerState::Missing),
-                    Job::RunAll | Job::Rolling => false,
+                    Job::CreateAll | Job::Rolling => false,
                 };
                 let outcome = if is_done { Outcome::Done } else { Outcome::Failed };
                 check(&cluster, &before, job, outcome, &label);

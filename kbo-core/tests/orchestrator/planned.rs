@@ -5,7 +5,7 @@ use std::time::Duration;
 use kbo_core::container::Body;
 use kbo_core::ids::RunId;
 use kbo_core::manifest::BackupKind;
-use kbo_core::orchestrator::{BackupRequest, Orchestrator, Prepared, RunRequest};
+use kbo_core::orchestrator::{BackupRequest, CreateRequest, Orchestrator, Prepared};
 use kbo_core::plan::{Previous, prior_of};
 use kbo_core::ports::node::{ContainerState, FactsRequest, UnitFacts};
 use kbo_core::report::Outcome;
@@ -25,9 +25,9 @@ async fn a_plan_has_what_containers_are_made_of_and_shows_their_secrets_by_name_
     cluster.with_all(|node| (node.container, node.defined) = (ContainerState::Missing, None));
     let body = Body(json!({ "Image": "kafka", "Env": ["HEAP=2g", "KEY_PASSWORD=hunter2"] }));
     let names = cluster.states().into_keys();
-    let request = RunRequest::new(names.map(|name| (name, body.clone())).collect());
+    let request = CreateRequest::new(names.map(|name| (name, body.clone())).collect());
     let orchestrator = cluster.orchestrator(&MemoryStore::default(), None);
-    let prepared = orchestrator.prepare_run(&request).await;
+    let prepared = orchestrator.prepare_create(&request).await;
     let text = prepared.plan.to_string();
     let shown =
         "container of b1, b2 and c1:\n  image: kafka\n  environment HEAP: 2g\n  environment KEY_PASSWORD: [redacted]\n";

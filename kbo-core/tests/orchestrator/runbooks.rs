@@ -6,7 +6,7 @@ use kbo_core::container::Body;
 use kbo_core::ids::NodeName;
 use kbo_core::inventory::Dataset;
 use kbo_core::manifest::{BackupKind, Manifest};
-use kbo_core::orchestrator::{Orchestrator, RunRequest};
+use kbo_core::orchestrator::{CreateRequest, Orchestrator};
 use kbo_core::ports::node::ContainerState;
 use kbo_core::report::{Outcome, Report};
 use kbo_testing::{FakeCluster, Files, MemoryStore, NodeState, Shape};
@@ -68,8 +68,8 @@ impl Disaster {
         let orchestrator = self.orchestrator();
         let names = self.cluster.states().into_keys();
         let bodies = names.map(|name| (name, Body(json!({ "Image": "kafka" })))).collect();
-        let request = RunRequest::new(bodies).start(false);
-        let prepared = orchestrator.prepare_run(&request).await;
+        let request = CreateRequest::new(bodies).start(false);
+        let prepared = orchestrator.prepare_create(&request).await;
         done(&orchestrator.execute_alone(prepared).await);
     }
 

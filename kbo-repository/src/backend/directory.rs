@@ -1,8 +1,8 @@
 //! A repository in a directory.
 
-use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Path, PathBuf};
 
 use kbo_archive::regular;
@@ -119,21 +119,15 @@ impl Backend for Directory {
         let path = self.path(kind, name);
         let folder = path.parent().unwrap_or(&self.root);
         let temp = folder.join(format!("{UNFINISHED}{}-{name}", std::process::id()));
-        self.remove_at(&temp)?;
-        let open = || OpenOptions::new().write(true).create_new(true).mode(0o400).open(&temp);
-        let mut file = match open() {
+        let write = || kbo_archive::atomic::write(&path, &temp, 0o400, |file| file.write_all(bytes));
+        match write() {
             // Whoever else has made the repository need not have made all folders.
             Err(error) if error.kind() == io::ErrorKind::NotFound && self.root.is_dir() => {
                 DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-                open()?
+                write()?
             }
-            opened => opened?,
+            written => written?,
         };
-        let written = file.write_all(bytes).and_then(|()| file.sync_all());
-        if let Err(error) = written.and_then(|()| fs::rename(&temp, &path)) {
-            let _ = fs::remove_file(&temp);
-            return Err(error);
-        }
         // It may or may not survive a power cut: then it must not be seen now, either.
         sync(folder).inspect_err(|_| drop(fs::remove_file(&path)))
     }

@@ -16,7 +16,7 @@ use kbo_core::ids::NodeName;
 use kbo_core::inventory::{Dataset, Node};
 use kbo_core::manifest::{BackupKind, Manifest};
 use kbo_core::orchestrator::{
-    BackupRequest, Formatting, Orchestrator, Prepared, Recovered, RestoreRequest, RotationRequest, RunRequest,
+    BackupRequest, CreateRequest, Formatting, Orchestrator, Prepared, Recovered, RestoreRequest, RotationRequest,
     Settings, condition,
 };
 use kbo_core::plan::Previous;
@@ -170,10 +170,10 @@ async fn ordered(orchestrator: &Orchestrator, job: Job, lock: &dyn StoreLock) ->
             run(orchestrator, orchestrator.prepare_go_back(last.as_ref()), lock, None).await
         }
         Job::Pin => pin(orchestrator).await,
-        Job::Run { recreate } => {
+        Job::Create { recreate } => {
             let image = json!({ "Image": orchestrator.clock.now().to_string() });
-            let request = RunRequest::new(every(orchestrator, |_| Body(image.clone()))).recreate(recreate);
-            run(orchestrator, orchestrator.prepare_run(&request), lock, None).await
+            let request = CreateRequest::new(every(orchestrator, |_| Body(image.clone()))).recreate(recreate);
+            run(orchestrator, orchestrator.prepare_create(&request), lock, None).await
         }
         Job::Remove => run(orchestrator, orchestrator.prepare_remove(&[], false), lock, None).await,
         Job::Format => {

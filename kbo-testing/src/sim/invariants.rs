@@ -235,11 +235,11 @@ impl Expected {
     fn wants(&mut self, stage: &Stage, job: Job, outcome: Option<Outcome>) {
         let wanted = match (job, outcome) {
             (Job::Power(Operation::Stop) | Job::Remove, Some(Outcome::Done | Outcome::Attention)) => Some(Some(false)),
-            (Job::Power(Operation::Start) | Job::Run { .. }, Some(Outcome::Done | Outcome::Attention)) => {
+            (Job::Power(Operation::Start) | Job::Create { .. }, Some(Outcome::Done | Outcome::Attention)) => {
                 Some(Some(true))
             }
             (
-                Job::Power(Operation::Stop | Operation::Start) | Job::Remove | Job::Run { .. },
+                Job::Power(Operation::Stop | Operation::Start) | Job::Remove | Job::Create { .. },
                 None | Some(Outcome::NeedsPerson),
             ) => Some(None),
             // Removed containers do not come back.

@@ -259,7 +259,7 @@ async fn finish(stage: &Arc<Stage>, expected: &mut Expected, acts: &[Act]) -> Re
         .values()
         .any(|state| *state == ContainerState::Missing)
     {
-        true => Job::Run { recreate: false },
+        true => Job::Create { recreate: false },
         false => Job::Power(Operation::Start),
     };
     let (started, _) = commanded(stage, 101, &Act::quiet(start, 0)).await?;

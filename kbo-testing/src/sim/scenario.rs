@@ -74,7 +74,7 @@ pub enum Job {
     /// `kbo pin` of the newest backup
     Pin,
     /// `kbo run`
-    Run {
+    Create {
         /// `--recreate`
         recreate: bool,
     },
@@ -174,7 +174,7 @@ impl Job {
 
     /// Whether a person has requested the start of nodes that are down.
     pub(super) fn starts_what_is_down(self) -> bool {
-        matches!(self, Job::Run { .. } | Job::Power(Operation::Start))
+        matches!(self, Job::Create { .. } | Job::Power(Operation::Start))
     }
 }
 
@@ -351,8 +351,8 @@ fn act(dice: &mut fastrand::Rng) -> Act {
         15 => Job::Produce,
         16 | 17 => Job::GoBack,
         18 => Job::Pin,
-        19 => Job::Run { recreate: true },
-        20 => Job::Run { recreate: false },
+        19 => Job::Create { recreate: true },
+        20 => Job::Create { recreate: false },
         21 => Job::Remove,
         22 => Job::Format,
         _ => Job::Deploy,

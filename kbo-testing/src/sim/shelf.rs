@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use crate::FakeCluster;
-use kbo_core::agent::{Duty, Shelf, Slip};
+use kbo_core::agent::{Duty, LeaseName, Shelf};
 use kbo_core::ids::{NodeName, RunId};
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 
@@ -20,16 +20,16 @@ struct Lying {
 
 /// The leases on a node's disk. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Board(Arc<Mutex<BTreeMap<Slip, Lying>>>);
+pub(super) struct Board(Arc<Mutex<BTreeMap<LeaseName, Lying>>>);
 
 impl Board {
-    fn lying(&self) -> MutexGuard<'_, BTreeMap<Slip, Lying>> {
+    fn lying(&self) -> MutexGuard<'_, BTreeMap<LeaseName, Lying>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The leases on the disk, without notes.
-    pub(super) fn leases(&self) -> Vec<Slip> {
-        let is_lease = |slip: &&Slip| slip.state != kbo_core::agent::State::Undone;
+    pub(super) fn leases(&self) -> Vec<LeaseName> {
+        let is_lease = |slip: &&LeaseName| slip.state != kbo_core::agent::State::Undone;
         self.lying().keys().filter(is_lease).cloned().collect()
     }
 }
@@ -63,11 +63,11 @@ impl MemoryShelf {
 }
 
 impl Shelf for MemoryShelf {
-    fn list(&self) -> Result<Vec<Slip>, NodeError> {
+    fn list(&self) -> Result<Vec<LeaseName>, NodeError> {
         Ok(self.board.lying().keys().cloned().collect())
     }
 
-    fn put(&mut self, slip: &Slip, duty: &Duty) -> Result<bool, NodeError> {
+    fn put(&mut self, slip: &LeaseName, duty: &Duty) -> Result<bool, NodeError> {
         self.room()?;
         let lock = Arc::new(());
         let content = Arc::new(Mutex::new(Some(duty.clone())));
@@ -80,7 +80,7 @@ impl Shelf for MemoryShelf {
         Ok(true)
     }
 
-    fn append(&mut self, slip: &Slip, duty: &Duty) -> Result<(), NodeError> {
+    fn append(&mut self, slip: &LeaseName, duty: &Duty) -> Result<(), NodeError> {
         self.room()?;
         if let Some((content, _)) = self.mine.get(&slip.run) {
             *content.lock().unwrap_or_else(PoisonError::into_inner) = Some(duty.clone());
@@ -88,7 +88,7 @@ impl Shelf for MemoryShelf {
         Ok(())
     }
 
-    fn rename(&mut self, from: &Slip, to: &Slip) -> Result<bool, NodeError> {
+    fn rename(&mut self, from: &LeaseName, to: &LeaseName) -> Result<bool, NodeError> {
         let mut lying = self.board.lying();
         let Some(moved) = lying.remove(from) else {
             return Ok(false);
@@ -97,30 +97,30 @@ impl Shelf for MemoryShelf {
         Ok(true)
     }
 
-    fn read(&self, slip: &Slip) -> Result<Option<Duty>, NodeError> {
+    fn read(&self, slip: &LeaseName) -> Result<Option<Duty>, NodeError> {
         match self.board.lying().get(slip) {
             Some(lying) => Ok(lying.content.lock().unwrap_or_else(PoisonError::into_inner).clone()),
             None => Err(NodeError::new(NodeErrorKind::Io, "the lease is gone")),
         }
     }
 
-    fn is_there(&self, slip: &Slip) -> bool {
+    fn is_there(&self, slip: &LeaseName) -> bool {
         self.board.lying().contains_key(slip)
     }
 
-    fn is_locked(&self, slip: &Slip) -> bool {
+    fn is_locked(&self, slip: &LeaseName) -> bool {
         self.board
             .lying()
             .get(slip)
             .is_some_and(|lying| lying.lock.strong_count() > 0)
     }
 
-    fn remove(&mut self, slip: &Slip) -> Result<(), NodeError> {
+    fn remove(&mut self, slip: &LeaseName) -> Result<(), NodeError> {
         self.board.lying().remove(slip);
         Ok(())
     }
 
-    fn leave(&mut self, slip: &Slip) {
+    fn leave(&mut self, slip: &LeaseName) {
         self.mine.remove(&slip.run);
     }
 

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use kbo_archive::work;
-use kbo_core::agent::{Duty, Shelf, Slip, State};
+use kbo_core::agent::{Duty, LeaseName, Shelf, State};
 use kbo_core::ids::{NodeName, RunId};
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 
@@ -43,17 +43,17 @@ impl DiskShelf {
         }
     }
 
-    fn path(&self, slip: &Slip, state: &str) -> PathBuf {
+    fn path(&self, slip: &LeaseName, state: &str) -> PathBuf {
         let name = format!("lease-{}-{}.{}.{state}", slip.run, self.node, slip.holder);
         self.folder.clone().unwrap_or_default().join(name)
     }
 
-    fn place(&self, slip: &Slip) -> PathBuf {
+    fn place(&self, slip: &LeaseName) -> PathBuf {
         self.path(slip, word(slip.state))
     }
 
     /// Parses the name of a file; `None` if it is not a lease of this node.
-    fn parse(&self, name: &str) -> Option<Slip> {
+    fn parse(&self, name: &str) -> Option<LeaseName> {
         let rest = name.strip_prefix("lease-")?;
         let run: RunId = rest.get(..16)?.parse().ok()?;
         let (holder, state) = rest[16..]
@@ -64,7 +64,7 @@ impl DiskShelf {
         let state = [State::Held, State::Undoing, State::Claimed, State::Undone]
             .into_iter()
             .find(|known| word(*known) == state)?;
-        Some(Slip {
+        Some(LeaseName {
             run,
             holder: holder.to_owned(),
             state,
@@ -82,7 +82,7 @@ fn word(state: State) -> &'static str {
 }
 
 impl Shelf for DiskShelf {
-    fn list(&self) -> Result<Vec<Slip>, NodeError> {
+    fn list(&self) -> Result<Vec<LeaseName>, NodeError> {
         let Some(folder) = &self.folder else {
             return Ok(Vec::new());
         };
@@ -99,7 +99,7 @@ impl Shelf for DiskShelf {
         Ok(found)
     }
 
-    fn put(&mut self, slip: &Slip, duty: &Duty) -> Result<bool, NodeError> {
+    fn put(&mut self, slip: &LeaseName, duty: &Duty) -> Result<bool, NodeError> {
         // Missing parent directories are left to staging. Created here, only our user could access them.
         let Some(folder) = self.folder.as_ref().filter(|folder| work::has_room_for(folder)) else {
             return Ok(false);
@@ -142,7 +142,7 @@ impl Shelf for DiskShelf {
         }
     }
 
-    fn append(&mut self, slip: &Slip, duty: &Duty) -> Result<(), NodeError> {
+    fn append(&mut self, slip: &LeaseName, duty: &Duty) -> Result<(), NodeError> {
         let path = self.place(slip);
         let Some(file) = self.open.get_mut(&slip.run) else {
             let error = std::io::Error::other("this agent did not create it");
@@ -151,7 +151,7 @@ impl Shelf for DiskShelf {
         append(file, duty).map_err(|error| failed("write", &path, &error))
     }
 
-    fn rename(&mut self, from: &Slip, to: &Slip) -> Result<bool, NodeError> {
+    fn rename(&mut self, from: &LeaseName, to: &LeaseName) -> Result<bool, NodeError> {
         let path = self.place(from);
         match fs::rename(&path, self.place(to)) {
             Ok(()) => Ok(true),
@@ -160,20 +160,20 @@ impl Shelf for DiskShelf {
         }
     }
 
-    fn read(&self, slip: &Slip) -> Result<Option<Duty>, NodeError> {
+    fn read(&self, slip: &LeaseName) -> Result<Option<Duty>, NodeError> {
         let path = self.place(slip);
         last_line(&path).map_err(|error| failed("read", &path, &error))
     }
 
-    fn is_there(&self, slip: &Slip) -> bool {
+    fn is_there(&self, slip: &LeaseName) -> bool {
         fs::symlink_metadata(self.place(slip)).is_ok()
     }
 
-    fn is_locked(&self, slip: &Slip) -> bool {
+    fn is_locked(&self, slip: &LeaseName) -> bool {
         is_locked(&self.place(slip))
     }
 
-    fn remove(&mut self, slip: &Slip) -> Result<(), NodeError> {
+    fn remove(&mut self, slip: &LeaseName) -> Result<(), NodeError> {
         let path = self.place(slip);
         match fs::remove_file(&path) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(failed("remove", &path, &error)),
@@ -181,7 +181,7 @@ impl Shelf for DiskShelf {
         }
     }
 
-    fn leave(&mut self, slip: &Slip) {
+    fn leave(&mut self, slip: &LeaseName) {
         self.open.remove(&slip.run);
     }
 

@@ -1,6 +1,5 @@
 //! Connects to the engine, and turns its errors into messages with a hint.
 
-use std::error::Error as _;
 use std::io;
 
 use bollard::errors::Error;
@@ -8,6 +7,7 @@ use bollard::{API_DEFAULT_VERSION, Docker};
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 
 use super::DockerSettings;
+use crate::engine_api::{chain, io_kind};
 
 /// Connects to the engine and negotiates the API version.
 pub(crate) async fn connect(settings: &DockerSettings) -> Result<Docker, NodeError> {
@@ -73,30 +73,4 @@ fn server_hint(message: &str) -> Option<&'static str> {
     } else {
         None
     }
-}
-
-/// The kind of the underlying I/O error, if there is one.
-pub(crate) fn io_kind(error: &Error) -> Option<io::ErrorKind> {
-    let mut source: Option<&(dyn std::error::Error + 'static)> = Some(error);
-    while let Some(error) = source {
-        if let Some(error) = error.downcast_ref::<io::Error>() {
-            return Some(error.kind());
-        }
-        source = error.source();
-    }
-    None
-}
-
-/// The error and its causes in one line. A cause that the text already contains is skipped.
-pub(crate) fn chain(error: &Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        let cause_text = cause.to_string();
-        if !text.contains(&cause_text) {
-            text = format!("{text}: {cause_text}");
-        }
-        source = cause.source();
-    }
-    text
 }

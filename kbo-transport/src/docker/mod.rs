@@ -9,11 +9,9 @@
 
 mod attach;
 pub(crate) mod engine;
-pub(crate) mod files;
 mod helper;
 mod mounts;
 mod planned;
-pub(crate) mod volumes;
 
 use std::path::PathBuf;
 use std::time::Duration;

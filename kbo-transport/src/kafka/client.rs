@@ -18,7 +18,7 @@ use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind
 
 use zeroize::Zeroize;
 
-use super::messages::{self, ApiVersions, Ask, Metadata, Quorum, Registered};
+use super::messages::{self, ApiRequest, ApiVersions, Metadata, Quorum, Registered};
 use super::sasl::{self, Sasl};
 use super::tls::{self, Tls};
 use super::wire::{Malformed, Reader};
@@ -93,7 +93,7 @@ pub(crate) fn plain(error: &io::Error) -> String {
 }
 
 /// One question to one address.
-pub(crate) struct Try<'a> {
+pub(crate) struct Attempt<'a> {
     pub(crate) address: SocketAddr,
     /// For TLS: the client, and the name that the certificate must contain.
     pub(crate) tls: Option<(&'a Tls, &'a str)>,
@@ -107,7 +107,7 @@ pub(crate) struct Try<'a> {
     pub(crate) node_id: Option<i32>,
 }
 
-impl Try<'_> {
+impl Attempt<'_> {
     /// Connects, logs in, and learns which requests the listener supports.
     pub(crate) fn enter(&self) -> Result<(Connection, ApiVersions), ClientError> {
         let mut connection = self.logged_in()?;
@@ -167,7 +167,7 @@ impl Try<'_> {
     }
 
     /// Connects and logs in.
-    pub(crate) fn logged_in(&self) -> Result<Connection, ClientError> {
+    fn logged_in(&self) -> Result<Connection, ClientError> {
         match self.sasl {
             Some(sasl) => sasl::log_in(|| self.open(), sasl, self.tls.is_some()),
             None => self.open(),
@@ -190,7 +190,7 @@ impl Try<'_> {
         })?;
         // Requests are small and followed by a wait. The connection also works without this option.
         drop(stream.set_nodelay(true));
-        let stream = Deadlined {
+        let stream = DeadlineStream {
             stream,
             deadline: self.deadline,
         };
@@ -206,7 +206,7 @@ impl Try<'_> {
     }
 }
 
-pub(crate) fn common<R: Ask>(apis: &ApiVersions) -> Result<i16, ClientError> {
+pub(crate) fn common<R: ApiRequest>(apis: &ApiVersions) -> Result<i16, ClientError> {
     apis.common::<R>().ok_or_else(|| {
         ClientError::Failed(
             NodeError::new(
@@ -255,8 +255,8 @@ pub(crate) struct Connection {
 
 impl Connection {
     fn api_versions(&mut self) -> Result<ApiVersions, ClientError> {
-        let oldest = ApiVersionsRequest::SPOKEN.min;
-        let mut version = ApiVersionsRequest::SPOKEN.max;
+        let oldest = ApiVersionsRequest::VERSIONS.min;
+        let mut version = ApiVersionsRequest::VERSIONS.max;
         loop {
             let body = self.call(version, &messages::api_versions_request(version))?;
             let answer = ApiVersions::decode(&body, version)?;
@@ -269,35 +269,18 @@ impl Connection {
     }
 
     /// Sends a request and returns the body of the response.
-    pub(crate) fn call<R: Ask>(&mut self, version: i16, request: &R) -> Result<Vec<u8>, ClientError> {
+    pub(crate) fn call<R: ApiRequest>(&mut self, version: i16, request: &R) -> Result<Vec<u8>, ClientError> {
         self.call_for(MAX_FRAME, version, request)
     }
 
     /// Like [`Self::call`], with a limit of `most` bytes for the response.
-    pub(crate) fn call_for<R: Ask>(&mut self, most: u32, version: i16, request: &R) -> Result<Vec<u8>, ClientError> {
-        let response = self.exchange(most, R::API, version, request)?;
-        self.body(R::tagged_response_header(version), response)
-    }
-
-    /// Like [`Self::call`], for a request whose version is not negotiated.
-    pub(crate) fn call_fixed(
-        &mut self,
-        api: ApiKey,
-        version: i16,
-        request: &impl Encodable,
-    ) -> Result<Vec<u8>, ClientError> {
-        let response = self.exchange(MAX_FRAME, api, version, request)?;
-        self.body(api.response_header_version(version) > 0, response)
-    }
-
-    /// Sends a request and returns the response with its header.
-    fn exchange(
+    pub(crate) fn call_for<R: ApiRequest>(
         &mut self,
         most: u32,
-        api: ApiKey,
         version: i16,
-        request: &impl Encodable,
+        request: &R,
     ) -> Result<Vec<u8>, ClientError> {
+        let api = R::API;
         self.correlation += 1;
         let mut frame = self.frame(api, version, request).map_err(|error| {
             ClientError::Failed(NodeError::new(
@@ -334,7 +317,7 @@ impl Connection {
                 "closed the connection in the middle of its answer".to_owned(),
             ));
         }
-        Ok(response)
+        self.body(api.response_header_version(version) > 0, response)
     }
 
     fn frame(&self, api: ApiKey, version: i16, request: &impl Encodable) -> Result<BytesMut, String> {
@@ -366,12 +349,12 @@ impl Connection {
 }
 
 /// A socket on which every read and write ends at the deadline.
-pub(crate) struct Deadlined {
+pub(crate) struct DeadlineStream {
     pub(crate) stream: TcpStream,
     pub(crate) deadline: Instant,
 }
 
-impl Deadlined {
+impl DeadlineStream {
     fn left(&self) -> io::Result<Duration> {
         let left = self.deadline.saturating_duration_since(Instant::now());
         if left.is_zero() {
@@ -392,14 +375,14 @@ fn timed_out(error: io::Error) -> io::Error {
     }
 }
 
-impl Read for Deadlined {
+impl Read for DeadlineStream {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         self.stream.set_read_timeout(Some(self.left()?))?;
         self.stream.read(buf).map_err(timed_out)
     }
 }
 
-impl Write for Deadlined {
+impl Write for DeadlineStream {
     fn write(&mut self, buf: &[u8]) -> io::Result<usize> {
         self.stream.set_write_timeout(Some(self.left()?))?;
         match self.stream.write(buf) {

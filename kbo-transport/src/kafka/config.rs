@@ -133,7 +133,7 @@ impl NodeKafkaConfig {
         }
         // These addresses are only additional candidates, so those from an unsupported provider are omitted.
         config.advertised = match endpoints("advertised.listeners") {
-            Err(_) if told.troubles.contains_key("advertised.listeners") => vec![],
+            Err(_) if told.unresolved.contains_key("advertised.listeners") => vec![],
             advertised => advertised?.into_iter().filter(is_known).collect(),
         };
         if let Some(value) = get("listener.security.protocol.map") {

@@ -1,4 +1,4 @@
-//! What the fuzz targets feed with bytes, and nobody else sees.
+//! Entry points for the fuzz targets only.
 
 use super::{jaas, messages, sasl};
 

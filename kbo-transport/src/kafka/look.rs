@@ -7,7 +7,7 @@ use kbo_core::ports::listener::{ListenerFacts, Shown};
 use openssl::error::ErrorStack;
 use openssl::ssl::{HandshakeError, Ssl, SslContext, SslMethod, SslRef, SslVerifyMode};
 
-use super::client::{Deadlined, plain};
+use super::client::{DeadlineStream, plain};
 use super::config::{Endpoint, NodeKafkaConfig, shown};
 use super::listener::{self, Addresses, Side};
 use super::prober::{Timeouts, resolve};
@@ -56,7 +56,7 @@ pub(super) async fn look(config: &NodeKafkaConfig, addresses: &Addresses, timeou
 /// Tries the candidates in order. The first one that presents a certificate decides.
 async fn look_at(candidates: Vec<(String, u16)>, name: Option<String>, timeouts: Timeouts) -> Shown {
     let deadline = Instant::now() + timeouts.total;
-    let mut troubles = Vec::new();
+    let mut failures = Vec::new();
     for (index, (host, port)) in candidates.iter().enumerate() {
         let waiting = u32::try_from(candidates.len() - index).unwrap_or(u32::MAX);
         let left = deadline.saturating_duration_since(Instant::now());
@@ -64,8 +64,8 @@ async fn look_at(candidates: Vec<(String, u16)>, name: Option<String>, timeouts:
         let place = shown(host, *port);
         let addresses = match resolve(host, *port, connect).await {
             Ok(addresses) => addresses,
-            Err(trouble) => {
-                troubles.push(format!("{place}: {}", trouble.text()));
+            Err(error) => {
+                failures.push(format!("{place}: {}", error.text()));
                 continue;
             }
         };
@@ -74,15 +74,15 @@ async fn look_at(candidates: Vec<(String, u16)>, name: Option<String>, timeouts:
             let shaking = move || shake_hands(address, &name, connect, deadline);
             match tokio::task::spawn_blocking(shaking).await {
                 Ok(Ok(chain)) => return Shown::Chain(chain),
-                Ok(Err(why)) => troubles.push(format!("{place}: {why}")),
-                Err(_) => troubles.push(format!("{place}: the inspection itself failed")),
+                Ok(Err(why)) => failures.push(format!("{place}: {why}")),
+                Err(_) => failures.push(format!("{place}: the inspection itself failed")),
             }
         }
     }
-    if troubles.is_empty() {
-        troubles.push("it has no known address".to_owned());
+    if failures.is_empty() {
+        failures.push("it has no known address".to_owned());
     }
-    Shown::Nothing(troubles.join("; "))
+    Shown::Nothing(failures.join("; "))
 }
 
 /// Returns the peer's certificate chain. It is not verified, and the connection ends after the handshake.
@@ -92,7 +92,7 @@ fn shake_hands(address: SocketAddr, name: &str, connect: Duration, deadline: Ins
         return Err("no time left to try it".to_owned());
     }
     let stream = TcpStream::connect_timeout(&address, left).map_err(|error| plain(&error))?;
-    let stream = Deadlined { stream, deadline };
+    let stream = DeadlineStream { stream, deadline };
     let ssl = session(name).map_err(|_| "the TLS library failed".to_owned())?;
     match ssl.connect(stream) {
         Ok(stream) => chain(stream.ssl()).ok_or_else(|| "it presented no certificate".to_owned()),

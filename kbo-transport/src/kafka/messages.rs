@@ -2,8 +2,7 @@
 
 use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use kafka_protocol::messages::{
-    ApiKey, ApiVersionsRequest, DescribeClusterRequest, DescribeQuorumRequest, MetadataRequest,
-    SaslAuthenticateRequest, SaslHandshakeRequest, TopicName,
+    ApiKey, ApiVersionsRequest, DescribeClusterRequest, DescribeQuorumRequest, MetadataRequest, TopicName,
 };
 use kafka_protocol::protocol::{Encodable, StrBytes};
 use kbo_core::ports::node::{BrokerState, PartitionState, QuorumState};
@@ -17,75 +16,51 @@ pub(crate) struct Versions {
     pub(crate) max: i16,
 }
 
-/// A request, with the format of its response.
-pub(crate) trait Ask: Encodable {
+/// A request that kbo sends.
+pub(crate) trait ApiRequest: Encodable {
     /// API key.
     const API: ApiKey;
     /// Supported versions.
-    const SPOKEN: Versions;
-    /// Whether the response header has tagged fields.
-    fn tagged_response_header(version: i16) -> bool;
+    const VERSIONS: Versions;
 }
 
-/// Version 3 is as old as KRaft. If a listener does not support it, version 0 is tried next.
-impl Ask for ApiVersionsRequest {
-    const API: ApiKey = ApiKey::ApiVersions;
-    const SPOKEN: Versions = Versions { min: 0, max: 3 };
-
-    /// Never, because the client does not know yet which versions the server supports.
-    fn tagged_response_header(_: i16) -> bool {
-        false
-    }
+macro_rules! requests {
+    ($($request:ident: $api:ident, $min:literal, $max:literal;)*) => {$(
+        impl ApiRequest for kafka_protocol::messages::$request {
+            const API: ApiKey = ApiKey::$api;
+            const VERSIONS: Versions = Versions { min: $min, max: $max };
+        }
+    )*};
 }
 
-/// All versions are flexible. Version 2 was introduced by KIP-853.
-impl Ask for DescribeQuorumRequest {
-    const API: ApiKey = ApiKey::DescribeQuorum;
-    const SPOKEN: Versions = Versions { min: 0, max: 2 };
+requests! {
+    // Version 3 is as old as KRaft. If a listener does not support it, version 0 is tried next.
+    ApiVersionsRequest: ApiVersions, 0, 3;
+    // Version 2 was introduced by KIP-853.
+    DescribeQuorumRequest: DescribeQuorum, 0, 2;
+    // Version 2 was introduced in Kafka 4.0, and includes fenced brokers.
+    DescribeClusterRequest: DescribeCluster, 0, 2;
+    // Since version 1, a null array requests all topics. Version 13 belongs to Kafka 4.0.
+    MetadataRequest: Metadata, 1, 13;
+    // Version 1 is followed by SaslAuthenticate requests. With version 0, tokens are sent without a header.
+    SaslHandshakeRequest: SaslHandshake, 1, 1;
+    // Every Kafka supports version 1, and version 2 adds nothing that is needed.
+    SaslAuthenticateRequest: SaslAuthenticate, 1, 1;
 
-    fn tagged_response_header(_: i16) -> bool {
-        true
-    }
-}
-
-/// All versions are flexible. Version 2 was introduced in Kafka 4.0, and includes fenced brokers.
-impl Ask for DescribeClusterRequest {
-    const API: ApiKey = ApiKey::DescribeCluster;
-    const SPOKEN: Versions = Versions { min: 0, max: 2 };
-
-    fn tagged_response_header(_: i16) -> bool {
-        true
-    }
-}
-
-/// Since version 1, a null array requests all topics. Version 13 belongs to Kafka 4.0.
-impl Ask for MetadataRequest {
-    const API: ApiKey = ApiKey::Metadata;
-    const SPOKEN: Versions = Versions { min: 1, max: 13 };
-
-    fn tagged_response_header(version: i16) -> bool {
-        version >= 9
-    }
-}
-
-/// Version 1 is followed by SaslAuthenticate requests. With version 0, tokens are sent without a header.
-impl Ask for SaslHandshakeRequest {
-    const API: ApiKey = ApiKey::SaslHandshake;
-    const SPOKEN: Versions = Versions { min: 1, max: 1 };
-
-    fn tagged_response_header(_: i16) -> bool {
-        false
-    }
-}
-
-/// Every Kafka supports version 1, and version 2 adds nothing that is needed.
-impl Ask for SaslAuthenticateRequest {
-    const API: ApiKey = ApiKey::SaslAuthenticate;
-    const SPOKEN: Versions = Versions { min: 1, max: 1 };
-
-    fn tagged_response_header(_: i16) -> bool {
-        false
-    }
+    // The requests of `admin`, in versions that Kafka 2.8 to 4.1 support. Share groups came with 4.1.
+    AlterConfigsRequest: AlterConfigs, 2, 2;
+    CreateTopicsRequest: CreateTopics, 5, 5;
+    DeleteTopicsRequest: DeleteTopics, 6, 6;
+    DescribeConfigsRequest: DescribeConfigs, 4, 4;
+    DescribeShareGroupOffsetsRequest: DescribeShareGroupOffsets, 0, 0;
+    FetchRequest: Fetch, 10, 10;
+    FindCoordinatorRequest: FindCoordinator, 3, 3;
+    IncrementalAlterConfigsRequest: IncrementalAlterConfigs, 0, 0;
+    // Version 5 has the type of a group.
+    ListGroupsRequest: ListGroups, 4, 5;
+    ListOffsetsRequest: ListOffsets, 6, 6;
+    OffsetCommitRequest: OffsetCommit, 8, 8;
+    OffsetFetchRequest: OffsetFetch, 6, 7;
 }
 
 /// Topic of the metadata log.
@@ -201,10 +176,10 @@ impl ApiVersions {
     }
 
     /// The newest version that both sides support.
-    pub(crate) fn common<R: Ask>(&self) -> Option<i16> {
+    pub(crate) fn common<R: ApiRequest>(&self) -> Option<i16> {
         let &(_, min, max) = self.apis.iter().find(|(key, _, _)| *key == R::API as i16)?;
-        let newest = max.min(R::SPOKEN.max);
-        (newest >= min.max(R::SPOKEN.min)).then_some(newest)
+        let newest = max.min(R::VERSIONS.max);
+        (newest >= min.max(R::VERSIONS.min)).then_some(newest)
     }
 }
 

@@ -1,7 +1,7 @@
 //! A node's own Kafka: what it is configured with, and whether it is ready.
 //!
-//! This is a room with one door. What stands below is all that the rest of the crate knows of it; files, environments, TLS, SASL and
-//! Kafka's protocol stay inside. Nothing in here knows an engine, an agent or a carrier.
+//! The rest of the crate may use only what this file exports. Files, environments, TLS, SASL and Kafka's protocol stay
+//! inside, and nothing in here knows an engine, an agent or a carrier.
 //!
 //! It runs on the node (in the agent). [`NodeKafkaConfig`] says what the node's Kafka listens on, [`Credentials`] what lets kbo in, and
 //! [`Prober`] asks: one bounded try at a time. When to ask again is the caller's to decide.
@@ -33,11 +33,11 @@ mod tls;
 mod version;
 mod wire;
 
-// What it is told: by kbo.toml, and by whoever sees the container.
+// Its input, from kbo.toml and from the inspection of the container.
 pub use launch::Process;
 pub use listener::Addresses;
 pub use sasl::Sasl;
-pub use surroundings::{Lent, Surroundings};
+pub use surroundings::{EngineFiles, Surroundings};
 pub use tls::KafkaAccess;
 
 // What it is configured with.

@@ -11,7 +11,7 @@ use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind
 use kbo_core::ports::topics::{Admin, TopicsAnswer};
 
 use super::admin;
-use super::client::{ClientError, Try};
+use super::client::{Attempt, ClientError};
 use super::config::{NodeKafkaConfig, shown};
 use super::credentials::{Credentials, Login};
 use super::listener::{self, Addresses, Side, Target};
@@ -112,8 +112,8 @@ impl Prober {
         Ok(answer.unwrap_or_else(KafkaAnswer::NotYet))
     }
 
-    /// Sends an administrative request to the node's broker, once, if that belongs to `cluster`. Problems are told as by
-    /// [`Self::ask`]. The request may still take effect after the future is dropped.
+    /// Sends an administrative request to the node's broker, once, if that belongs to `cluster`. Problems are reported
+    /// as by [`Self::ask`]. The request may still take effect after the future is dropped.
     pub async fn administer(&self, cluster: ClusterId, request: Admin) -> Result<TopicsAnswer, NodeError> {
         let answer = self
             .converse(Side::Broker, move |attempt| admin::perform(attempt, &cluster, &request))
@@ -125,7 +125,7 @@ impl Prober {
     async fn converse<T: Send + 'static>(
         &self,
         side: Side,
-        talk: impl Fn(&Try<'_>) -> Result<T, ClientError> + Clone + Send + 'static,
+        talk: impl Fn(&Attempt<'_>) -> Result<T, ClientError> + Clone + Send + 'static,
     ) -> Result<Result<T, String>, NodeError> {
         let (mut target, login, tls) = self.prepare(side).await?;
         self.put_remembered_first(side, &mut target);
@@ -137,7 +137,7 @@ impl Prober {
         }
 
         let deadline = Instant::now() + self.timeouts.total;
-        let mut troubles = Troubles::new(&target.listener);
+        let mut failures = Failures::new(&target.listener);
         let mut tried = Vec::new();
         for (index, (host, port)) in target.candidates.iter().enumerate() {
             // Divide the remaining time between the candidates, so that the last one gets a chance, too.
@@ -163,7 +163,7 @@ impl Prober {
                     )
                     .await
                 }
-                Err(trouble) => Err(trouble),
+                Err(error) => Err(error),
             };
             match outcome {
                 Ok(answer) => {
@@ -171,13 +171,13 @@ impl Prober {
                     self.remember(side, host, *port);
                     return Ok(Ok(answer));
                 }
-                Err(trouble) => {
-                    tracing::debug!(?side, listener = target.listener, %place, ?trouble, "no answer");
-                    troubles.add(&place, trouble);
+                Err(error) => {
+                    tracing::debug!(?side, listener = target.listener, %place, ?error, "no answer");
+                    failures.add(&place, error);
                 }
             }
         }
-        troubles.verdict().map(Err).map_err(|mut error| {
+        failures.verdict().map(Err).map_err(|mut error| {
             if error.kind == NodeErrorKind::Refused && !login.notes.is_empty() {
                 error.message = format!("{} (not used: {})", error.message, login.notes.join("; "));
             }
@@ -207,7 +207,7 @@ impl Prober {
     /// Asks one candidate, on a thread that may block.
     async fn ask_at<T: Send + 'static>(
         &self,
-        talk: impl Fn(&Try<'_>) -> Result<T, ClientError> + Send + 'static,
+        talk: impl Fn(&Attempt<'_>) -> Result<T, ClientError> + Send + 'static,
         addresses: Vec<SocketAddr>,
         (tls, sasl): (Option<Arc<Tls>>, Option<Sasl>),
         server_name: String,
@@ -220,7 +220,7 @@ impl Prober {
             // A name may have an IPv6 and an IPv4 address, while Kafka is bound to only one of them.
             for address in addresses {
                 let tls = tls.as_deref().map(|tls| (tls, server_name.as_str()));
-                match talk(&Try {
+                match talk(&Attempt {
                     address,
                     tls,
                     sasl: sasl.as_ref(),
@@ -230,7 +230,7 @@ impl Prober {
                 }) {
                     Ok(answer) => return Ok(answer),
                     Err(failed @ ClientError::Failed(_)) => return Err(failed),
-                    Err(trouble) => last = trouble,
+                    Err(error) => last = error,
                 }
             }
             Err(last)
@@ -257,7 +257,7 @@ impl Prober {
 }
 
 /// The reasons why the candidates failed, in the order of the attempts.
-struct Troubles<'a> {
+struct Failures<'a> {
     listener: &'a str,
     /// The reasons, each with its address.
     texts: Vec<String>,
@@ -267,7 +267,7 @@ struct Troubles<'a> {
     starting: bool,
 }
 
-impl<'a> Troubles<'a> {
+impl<'a> Failures<'a> {
     fn new(listener: &'a str) -> Self {
         Self {
             listener,
@@ -277,8 +277,8 @@ impl<'a> Troubles<'a> {
         }
     }
 
-    fn add(&mut self, place: &str, trouble: ClientError) {
-        match trouble {
+    fn add(&mut self, place: &str, error: ClientError) {
+        match error {
             ClientError::Unreached(text) => self.texts.push(format!("{place}: {text}")),
             ClientError::NotYet(text) => {
                 self.texts.push(format!("{place}: {text}"));

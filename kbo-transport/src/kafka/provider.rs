@@ -9,23 +9,23 @@ use super::properties::{self, Quiet};
 use super::surroundings::Surroundings;
 
 /// The keys whose references could not be resolved, with the reason.
-pub(super) type Troubles = BTreeMap<String, NodeError>;
+pub(super) type Unresolved = BTreeMap<String, NodeError>;
 
 /// Resolves the references in `properties`. Secrets are left unchanged; [`expand`] resolves them when they are needed.
 /// References that cannot be resolved are also left unchanged, and returned with the reason.
-pub(super) fn settle(properties: &mut Quiet, around: &Surroundings) -> Troubles {
-    let mut troubles = Troubles::new();
+pub(super) fn settle(properties: &mut Quiet, around: &Surroundings) -> Unresolved {
+    let mut unresolved = Unresolved::new();
     let mut settled = Quiet::default();
     for (key, value) in properties.entries().filter(|(_, value)| value.contains("${")) {
         match expand(value, properties, around) {
             // The lookup was only necessary so that its file is requested from the engine now.
             _ if is_secret(key) => {}
             Ok(value) => settled.put(key.to_owned(), value.to_string()),
-            Err(error) => drop(troubles.insert(key.to_owned(), error)),
+            Err(error) => drop(unresolved.insert(key.to_owned(), error)),
         }
     }
     properties.overlay(settled);
-    troubles
+    unresolved
 }
 
 /// Whether the value of a key is a secret.

@@ -7,7 +7,7 @@ use kbo_core::ports::node::{NodeError, NodeErrorKind};
 
 use super::launch::{Image, Launch, Process, Starts, absolute};
 use super::properties::{self, Quiet};
-use super::provider::{self, Troubles};
+use super::provider::{self, Unresolved};
 use super::surroundings::{MAX_FILE, Surroundings, is_absence, read};
 
 /// File names that images and manuals use, the most common first.
@@ -33,7 +33,7 @@ pub(crate) struct EffectiveConfig {
     /// All properties, with references resolved except for secrets.
     pub(super) properties: Quiet,
     /// References that could not be resolved.
-    pub(super) troubles: Troubles,
+    pub(super) unresolved: Unresolved,
     /// The file that was read, if any. Its local path, or its path in the container if it came from the engine.
     pub(crate) source: Option<PathBuf>,
 }
@@ -64,7 +64,7 @@ impl EffectiveConfig {
             None => merged.overlay(env),
         }
         merged.overlay(launch.overrides.iter().cloned().collect());
-        let troubles = provider::settle(&mut merged, around);
+        let unresolved = provider::settle(&mut merged, around);
         for key in ["log.dirs", "log.dir", "metadata.log.dir"] {
             let Some(dirs) = merged.get(key).filter(|dirs| !dirs.contains("${")) else {
                 continue;
@@ -75,7 +75,7 @@ impl EffectiveConfig {
         }
         Ok(Self {
             properties: merged,
-            troubles,
+            unresolved,
             source,
         })
     }
@@ -84,7 +84,7 @@ impl EffectiveConfig {
     pub(super) fn plain(properties: Quiet, source: Option<PathBuf>) -> Self {
         Self {
             properties,
-            troubles: Troubles::new(),
+            unresolved: Unresolved::new(),
             source,
         }
     }
@@ -106,10 +106,10 @@ impl EffectiveConfig {
     /// Creates the error for an invalid value. If a reference could not be resolved, that is given as the reason.
     pub(crate) fn wrong(&self, key: &str, value: &str) -> NodeError {
         let whence = self.whence();
-        match self.troubles.get(key) {
-            Some(trouble) => NodeError {
-                message: format!("{key} in {whence} is unknown: {}", trouble.message),
-                ..trouble.clone()
+        match self.unresolved.get(key) {
+            Some(error) => NodeError {
+                message: format!("{key} in {whence} is unknown: {}", error.message),
+                ..error.clone()
             },
             None => NodeError::new(
                 NodeErrorKind::State,

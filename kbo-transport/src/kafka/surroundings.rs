@@ -24,7 +24,7 @@ pub struct Surroundings {
     /// Translates paths in the container.
     pub locate: Arc<Locate>,
     /// Files from the engine, for paths that are in no mount.
-    pub lent: Lent,
+    pub lent: EngineFiles,
 }
 
 // Implemented manually, because the environment must not be shown.
@@ -41,7 +41,7 @@ impl std::fmt::Debug for Surroundings {
 /// Reading a configuration does not wait for the engine. Missing files are noted here. A caller with access to the
 /// engine then fetches them and reads the configuration again.
 #[derive(Clone, Default)]
-pub struct Lent {
+pub struct EngineFiles {
     inner: Arc<Mutex<Inner>>,
     /// Whether there is an engine that can provide files.
     is_asked: bool,
@@ -55,7 +55,7 @@ struct Inner {
     wanted: BTreeSet<String>,
 }
 
-impl Lent {
+impl EngineFiles {
     /// Creates an empty collection for a caller that can ask an engine.
     pub fn by_engine() -> Self {
         Self {

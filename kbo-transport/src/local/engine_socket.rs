@@ -23,8 +23,7 @@ use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep};
 
 use super::engine::{Engine, Inspected};
-use crate::docker::engine::{chain, io_kind};
-use crate::docker::{files, volumes};
+use crate::engine_api::{chain, files, io_kind, volumes};
 
 /// Time limit for requests that do not wait for a container.
 const REQUEST: Duration = Duration::from_secs(60);

@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use kbo_archive::clean::MARKER;
+use kbo_archive::rules::CLEAN_SHUTDOWN;
 use kbo_core::ports::node::{
     ContainerFacts, ContainerState, EngineFacts, Incarnation, NodeError, NodeErrorKind, StartOutcome,
 };
@@ -145,7 +145,7 @@ impl Engine for FakeEngine {
         let mut inner = self.inner.lock().unwrap();
         inner.state = ContainerState::Stopped;
         if let Some(log_dir) = &inner.broker {
-            std::fs::write(log_dir.join(MARKER), r#"{"version":0,"brokerEpoch":7}"#).unwrap();
+            std::fs::write(log_dir.join(CLEAN_SHUTDOWN), r#"{"version":0,"brokerEpoch":7}"#).unwrap();
         }
         Ok(())
     }
@@ -163,7 +163,7 @@ impl Engine for FakeEngine {
         inner.state = ContainerState::Running;
         inner.starts += 1;
         if let Some(log_dir) = &inner.broker {
-            let _ = std::fs::remove_file(log_dir.join(MARKER));
+            let _ = std::fs::remove_file(log_dir.join(CLEAN_SHUTDOWN));
         }
         Ok(StartOutcome::Started)
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use kbo_archive::work::Place;
-use kbo_archive::{DirSpec, clean, snapshot};
+use kbo_archive::{DirSpec, clean, rules, snapshot};
 use kbo_core::ids::RunId;
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{
@@ -140,7 +140,7 @@ impl LocalNode {
                     let hint = Some("find it with `fuser -v` on the .lock file, and see `container` in kbo.toml");
                     return Err(kbo_archive::Error::State { what, hint });
                 }
-                let stopped_cleanly = |dir: &DirSpec| dir.path.join(clean::MARKER).exists();
+                let stopped_cleanly = |dir: &DirSpec| dir.path.join(rules::CLEAN_SHUTDOWN).exists();
                 if data.iter().all(stopped_cleanly) {
                     return snapshot::take(&of, &dirs);
                 }

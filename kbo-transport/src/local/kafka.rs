@@ -15,7 +15,7 @@ use kbo_core::ports::node::{
 use super::engine::Inspected;
 use super::{LocalNode, blocking};
 use crate::kafka::{
-    Addresses, Credentials, Lent, NodeKafkaConfig, Prober, Process, Surroundings, Timeouts, remote, version_in,
+    Addresses, Credentials, EngineFiles, NodeKafkaConfig, Prober, Process, Surroundings, Timeouts, remote, version_in,
 };
 
 /// Maximum number of passes to fetch missing files. A script may refer to a file, and that file to one of a config
@@ -68,7 +68,7 @@ impl LocalNode {
             config_dir: self.config_dir(),
             env: env.to_vec(),
             locate: Arc::new(move |path| spec.in_container(&mounts, path)),
-            lent: Lent::by_engine(),
+            lent: EngineFiles::by_engine(),
         };
         let mut rounds = 0;
         loop {

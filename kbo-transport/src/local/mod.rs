@@ -72,7 +72,8 @@ pub type ProgressSink = Arc<dyn Fn(&NodeName, &str, u64, u64) + Send + Sync>;
 
 /// A node whose directories and engine are on this machine.
 ///
-/// It takes no lease, and so it is no transport: when its process dies, nobody undoes anything. [`crate::agent`] does, around it.
+/// It takes no lease, so it is not a transport: if its process dies, nothing is undone. [`crate::agent`] adds the
+/// lease.
 pub struct LocalNode {
     spec: NodeSpec,
     engine: Arc<dyn Engine>,

@@ -1,5 +1,6 @@
-//! What a Kafka does that does not serve yet. On an instant backup's data, as after a crash, it first recovers its partitions, which may take
-//! minutes. Until then it listens to nobody, so only its log and its files tell how far it is.
+//! The progress of a Kafka that does not serve yet. On an instant backup's data, as after a crash, it first recovers
+//! its partitions, which may take minutes. Until then it opens no port, so only its log and its files show how far it
+//! is.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +23,7 @@ const SHOWN: usize = 200;
 
 /// What the log of a starting Kafka says.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Said {
+struct StartupLog {
     /// How many partitions it has loaded, and how many there are; zeros if it does not say.
     loaded: (u64, u64),
     /// What it last said that is a reason to wait.
@@ -30,11 +31,11 @@ struct Said {
 }
 
 impl LocalNode {
-    /// Why its Kafka does not serve yet, with what its log and its files say of that.
+    /// Why its Kafka does not serve yet, according to its log and its files.
     pub(super) async fn starting(&self, why: String) -> KafkaAnswer {
         let said = tokio::time::timeout(BRIEFLY, self.engine.said(&self.spec.container)).await;
         let said = said.ok().and_then(Result::ok);
-        let Said { mut loaded, reason } = said.map(|said| Said::of(&said)).unwrap_or_default();
+        let StartupLog { mut loaded, reason } = said.map(|said| StartupLog::of(&said)).unwrap_or_default();
         if loaded.1 == 0 {
             // Not every Kafka logs that, or logs to its container.
             loaded = self.loaded().await.unwrap_or_default();
@@ -61,7 +62,7 @@ impl LocalNode {
     }
 }
 
-impl Said {
+impl StartupLog {
     /// Reads the log since the last start. A later line replaces the reason of an earlier one.
     fn of(log: &str) -> Self {
         let (mut dirs, mut said) = (BTreeMap::new(), Self::default());
@@ -88,7 +89,7 @@ fn counts(line: &str) -> Option<(&str, (u64, u64))> {
     Some((after.split(')').next()?, (done.parse().ok()?, all.parse().ok()?)))
 }
 
-/// Whether its level, which stands behind the time, is one for a person.
+/// Whether the line's level, which follows the time, calls for a person's attention.
 fn is_error(line: &str) -> bool {
     let mut words = line.split_whitespace().take(4);
     words.any(|word| matches!(word, "ERROR" | "FATAL"))
@@ -110,15 +111,15 @@ mod tests {
     fn partitions_are_counted_over_all_log_dirs() {
         let mut log = loaded("1/20 completed in /data/a") + &loaded("3/18 completed in /data/b");
         log.push_str(&loaded("9/20 completed in /data/a"));
-        assert_eq!(Said::of(&log).loaded, (12, 38));
+        assert_eq!(StartupLog::of(&log).loaded, (12, 38));
         log.push_str(&loaded("18/18 completed in /data/b"));
         log.push_str(&loaded("20/20 completed in /data/a"));
-        assert_eq!(Said::of(&log).loaded, (38, 38));
+        assert_eq!(StartupLog::of(&log).loaded, (38, 38));
     }
 
     #[test]
     fn an_old_session_is_waited_for_and_an_error_is_shown_unless_it_passes() {
-        let reason = |log: &str| Said::of(log).reason.unwrap_or_default();
+        let reason = |log: &str| StartupLog::of(log).reason.unwrap_or_default();
         let duplicate = "[2026-11-28 10:00:02,000] INFO [BrokerLifecycleManager id=4] Unable to register broker 4 because the controller returned \
                          error DUPLICATE_BROKER_REGISTRATION (kafka.server.BrokerLifecycleManager)\n";
         let passing = "[2026-11-28 10:00:03,000] ERROR [ControllerApis nodeId=1] Unexpected error handling request \
@@ -128,6 +129,9 @@ mod tests {
         let fatal = "[2026-11-28 10:00:04,000] ERROR Exiting Kafka due to fatal exception (kafka.Kafka$)\n";
         let failed = reason(&format!("{duplicate}{fatal}"));
         assert!(failed.contains("fatal exception"), "{failed}");
-        assert_eq!(Said::of("no log of Kafka's, and 3/4 of a line"), Said::default());
+        assert_eq!(
+            StartupLog::of("no log of Kafka's, and 3/4 of a line"),
+            StartupLog::default()
+        );
     }
 }

@@ -27,8 +27,8 @@ impl AgentKeys {
         if !agent.keys.iter().any(|key| key_type(key.blob()) == RSA_CERTIFICATE) {
             return Ok(agent);
         }
-        let between = Between::new(socket).map_err(|_| "cannot create the proxy for the ssh-agent")?;
-        Self::connect(session, &between.path)
+        let proxy = AgentProxy::new(socket).map_err(|_| "cannot create the proxy for the ssh-agent")?;
+        Self::connect(session, &proxy.path)
     }
 
     fn connect(session: &Session, socket: &Path) -> Result<Self, &'static str> {
@@ -69,12 +69,12 @@ const RSA_CERTIFICATE: &str = "ssh-rsa-cert-v01@openssh.com";
 ///
 /// For an RSA certificate, libssh2 1.11 announces a SHA-2 signature but then asks the agent for a SHA-1 signature,
 /// which servers have refused since OpenSSH 8.8. The proxy corrects the request.
-struct Between {
+struct AgentProxy {
     folder: PathBuf,
     path: PathBuf,
 }
 
-impl Between {
+impl AgentProxy {
     fn new(agent: &Path) -> io::Result<Self> {
         let mut random = [0; 8];
         openssl::rand::rand_bytes(&mut random)?;
@@ -82,18 +82,18 @@ impl Between {
         // Accessible to this user only, like the agent's own socket.
         DirBuilder::new().mode(0o700).create(&folder)?;
         let path = folder.join("agent");
-        let between = Self { folder, path };
-        let listener = UnixListener::bind(&between.path)?;
+        let proxy = Self { folder, path };
+        let listener = UnixListener::bind(&proxy.path)?;
         let agent = UnixStream::connect(agent)?;
         thread::Builder::new().name("ssh-agent".to_owned()).spawn(move || {
             let passed = listener.accept().and_then(|(asking, _)| pass(asking, agent));
             tracing::debug!(?passed, "the proxy for the ssh-agent has ended");
         })?;
-        Ok(between)
+        Ok(proxy)
     }
 }
 
-impl Drop for Between {
+impl Drop for AgentProxy {
     /// The proxy accepts only one connection, so its socket can be removed.
     fn drop(&mut self) {
         // Wakes the thread in case nobody has connected.

@@ -183,7 +183,7 @@ fn with_password(session: &Session, settings: &SshSettings, password: &Secret) -
     let tried = if takes("password") {
         session.userauth_password(&settings.user, password.expose())
     } else if takes("keyboard-interactive") {
-        session.userauth_keyboard_interactive(&settings.user, &mut Typist(password))
+        session.userauth_keyboard_interactive(&settings.user, &mut PasswordPrompter(password))
     } else {
         let text = format!(
             "ssh {}: the host does not accept passwords; it accepts: {offered}",
@@ -212,9 +212,9 @@ fn with_password(session: &Session, settings: &SshSettings, password: &Secret) -
 }
 
 /// Answers prompts without echo with the password, and all others with an empty string.
-struct Typist<'a>(&'a Secret);
+struct PasswordPrompter<'a>(&'a Secret);
 
-impl KeyboardInteractivePrompt for Typist<'_> {
+impl KeyboardInteractivePrompt for PasswordPrompter<'_> {
     fn prompt<'a>(&mut self, _user: &str, _instructions: &str, prompts: &[Prompt<'a>]) -> Vec<String> {
         let answer = |prompt: &Prompt<'_>| match prompt.echo {
             true => String::new(),

@@ -8,12 +8,12 @@ use kbo_core::inventory::Role;
 use kbo_core::ports::node::MetaProperties;
 
 use super::{Ignored, Place, Surveyed};
-use crate::kafka::{EffectiveConfig, Image, Launch, Lent, Process, Starts, Surroundings};
+use crate::kafka::{EffectiveConfig, EngineFiles, Image, Launch, Process, Starts, Surroundings};
 
 /// A container as described by the engine. The environment may contain secrets, so only roles, ids and paths are taken
 /// from it.
 #[derive(Default)]
-pub(super) struct Seen {
+pub(super) struct InspectedContainer {
     pub(super) name: String,
     pub(super) image: String,
     pub(super) project: Option<String>,
@@ -22,16 +22,16 @@ pub(super) struct Seen {
     /// Command lines of the running processes, if the engine reports them.
     pub(super) processes: Vec<String>,
     pub(super) environment: Vec<(String, String)>,
-    pub(super) mounts: Vec<MountSeen>,
+    pub(super) mounts: Vec<InspectedMount>,
 }
 
 /// A mount of a container.
-pub(super) struct MountSeen {
+pub(super) struct InspectedMount {
     pub(super) target: String,
     pub(super) source: String,
 }
 
-impl Seen {
+impl InspectedContainer {
     fn variable(&self, name: &str) -> Option<&str> {
         let found = self.environment.iter().find(|(known, _)| known == name);
         found.map(|(_, value)| value.trim()).filter(|value| !value.is_empty())
@@ -63,7 +63,7 @@ impl Seen {
     }
 }
 
-pub(super) fn ignored(seen: &Seen, why: impl Into<String>) -> Ignored {
+pub(super) fn ignored(seen: &InspectedContainer, why: impl Into<String>) -> Ignored {
     Ignored {
         container: seen.name.clone(),
         image: seen.image.clone(),
@@ -72,7 +72,7 @@ pub(super) fn ignored(seen: &Seen, why: impl Into<String>) -> Ignored {
 }
 
 /// Determines how the container starts Kafka's server, and the evidence for it. The error tells why it is not Kafka.
-fn suspicion(seen: &Seen, around: &Surroundings) -> Result<(&'static str, Launch, Process), String> {
+fn suspicion(seen: &InspectedContainer, around: &Surroundings) -> Result<(&'static str, Launch, Process), String> {
     if seen.name.starts_with("kbo-helper-") {
         return Err("a helper container of kbo".to_owned());
     }
@@ -122,7 +122,7 @@ fn suspicion(seen: &Seen, around: &Surroundings) -> Result<(&'static str, Launch
 
 /// Derives the node's settings, or the reason why the container is not a node. Files that `lent` lacks are noted there
 /// and treated as missing.
-pub(super) fn node(seen: &Seen, lent: &Lent) -> Result<Surveyed, String> {
+pub(super) fn node(seen: &InspectedContainer, lent: &EngineFiles) -> Result<Surveyed, String> {
     let around = Surroundings {
         config_dir: None,
         env: seen.environment.clone(),
@@ -220,7 +220,7 @@ pub(super) fn node(seen: &Seen, lent: &Lent) -> Result<Surveyed, String> {
 }
 
 /// The log dirs, and the directory of the metadata log if it is a different one.
-fn data(seen: &Seen, told: &EffectiveConfig, launch: &Launch) -> Vec<Place> {
+fn data(seen: &InspectedContainer, told: &EffectiveConfig, launch: &Launch) -> Vec<Place> {
     // The default depends on the start script, because an image from a mirror may have a different name.
     let usual = match launch.starts {
         Starts::Image(Image::Confluent) => "/var/lib/kafka/data",
@@ -239,7 +239,7 @@ fn data(seen: &Seen, told: &EffectiveConfig, launch: &Launch) -> Vec<Place> {
 
 /// Path of the configuration directory, and name of the properties file on the machine. The file may be mounted on its
 /// own.
-fn configuration(seen: &Seen, path: &str) -> Option<(Place, String)> {
+fn configuration(seen: &InspectedContainer, path: &str) -> Option<(Place, String)> {
     let on_node = seen.place(path).on_node?;
     let (in_container, _) = path.rsplit_once('/')?;
     let (folder, name) = on_node.rsplit_once('/')?;

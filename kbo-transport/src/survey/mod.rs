@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::AsyncReadExt;
 
 use crate::carrier::Carrier;
-use crate::kafka::Lent;
+use crate::kafka::EngineFiles;
 use crate::ssh::{SshCarrier, SshSettings};
 
 /// Maximum number of passes to fetch missing files. A script may refer to a file, and that file to one of a config
@@ -98,7 +98,7 @@ pub async fn of_engine(host: &str) -> Result<Survey, NodeError> {
         if seen.is_running {
             seen.processes = read::processes(&docker, &seen.name).await;
         }
-        let lent = Lent::by_engine();
+        let lent = EngineFiles::by_engine();
         let mut judged = judge::node(&seen, &lent);
         for _ in 0..LOOKS {
             if !read::lend(&docker, &seen.name, &lent).await {

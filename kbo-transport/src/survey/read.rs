@@ -5,9 +5,10 @@ use bollard::models::ContainerInspectResponse;
 use bollard::query_parameters::{InspectContainerOptions, ListContainersOptions, TopOptions};
 use kbo_core::ports::node::{EngineMount, MetaProperties, NodeError};
 
-use super::judge::{MountSeen, Seen};
-use crate::docker::{DockerSettings, engine, files, volumes};
-use crate::kafka::{Lent, Process};
+use super::judge::{InspectedContainer, InspectedMount};
+use crate::docker::{DockerSettings, engine};
+use crate::engine_api::{files, volumes};
+use crate::kafka::{EngineFiles, Process};
 use crate::local::environment;
 
 pub(super) async fn connect(host: &str) -> Result<Docker, NodeError> {
@@ -15,7 +16,7 @@ pub(super) async fn connect(host: &str) -> Result<Docker, NodeError> {
 }
 
 /// Inspects all containers, including stopped ones.
-pub(super) async fn containers(docker: &Docker, host: &str) -> Result<Vec<Seen>, NodeError> {
+pub(super) async fn containers(docker: &Docker, host: &str) -> Result<Vec<InspectedContainer>, NodeError> {
     let options = ListContainersOptions {
         all: true,
         ..ListContainersOptions::default()
@@ -45,7 +46,7 @@ pub(super) async fn containers(docker: &Docker, host: &str) -> Result<Vec<Seen>,
 }
 
 /// Extracts the relevant fields from an inspected container.
-pub(super) fn seen(inspected: ContainerInspectResponse) -> Seen {
+pub(super) fn seen(inspected: ContainerInspectResponse) -> InspectedContainer {
     /// Labels that identify the project or stack of a container.
     const PROJECTS: [&str; 3] = [
         "com.docker.compose.project",
@@ -62,7 +63,7 @@ pub(super) fn seen(inspected: ContainerInspectResponse) -> Seen {
         .chain(config.cmd.unwrap_or_default())
         .collect();
     let mounts = inspected.mounts.unwrap_or_default().into_iter();
-    Seen {
+    InspectedContainer {
         name: name.trim_start_matches('/').to_owned(),
         image: config.image.unwrap_or_default(),
         project: PROJECTS.iter().find_map(|label| labels.get(*label).cloned()),
@@ -75,7 +76,7 @@ pub(super) fn seen(inspected: ContainerInspectResponse) -> Seen {
         environment: environment(config.env.unwrap_or_default(), config.hostname),
         mounts: mounts
             .filter_map(|mount| {
-                Some(MountSeen {
+                Some(InspectedMount {
                     target: mount.destination?,
                     source: mount.source.unwrap_or_default(),
                 })
@@ -95,7 +96,7 @@ pub(super) async fn processes(docker: &Docker, container: &str) -> Vec<String> {
 }
 
 /// Fetches the files that were missing in the last pass. Returns whether there were any.
-pub(super) async fn lend(docker: &Docker, container: &str, lent: &Lent) -> bool {
+pub(super) async fn lend(docker: &Docker, container: &str, lent: &EngineFiles) -> bool {
     let wanted = lent.wanted();
     for path in &wanted {
         lent.lend(path, files::file(docker, container, path).await);

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use kbo_archive::clean::MARKER;
+use kbo_archive::rules::CLEAN_SHUTDOWN;
 use kbo_core::ports::node::{
     ContainerFacts, ContainerState, EngineFacts, Incarnation, NodeError, NodeErrorKind, StartOutcome,
 };
@@ -91,7 +91,7 @@ impl Engine for FileEngine {
 
     async fn stop(&self, _container: &str, _timeout: Duration) -> Result<(), NodeError> {
         self.write("stopped", self.read().1);
-        fs::write(self.log_dir.join(MARKER), r#"{"version":0,"brokerEpoch":7}"#).unwrap();
+        fs::write(self.log_dir.join(CLEAN_SHUTDOWN), r#"{"version":0,"brokerEpoch":7}"#).unwrap();
         Ok(())
     }
 
@@ -100,7 +100,7 @@ impl Engine for FileEngine {
         if state.is_up() {
             return Ok(StartOutcome::AlreadyRunning);
         }
-        let _ = fs::remove_file(self.log_dir.join(MARKER));
+        let _ = fs::remove_file(self.log_dir.join(CLEAN_SHUTDOWN));
         self.write("running", starts + 1);
         Ok(StartOutcome::Started)
     }

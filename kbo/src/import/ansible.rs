@@ -6,13 +6,13 @@ use std::path::Path;
 
 use kbo_core::ids::NodeName;
 use kbo_core::inventory::Role;
-use kbo_core::ssh_config::{HostText, Way, way_in_arguments};
+use kbo_core::ssh_config::{HostText, Route, way_in_arguments};
 
 use super::inventory::{Host, Inventory};
 use super::keys::{guess, is_beside_kafka, role_of, role_said};
 use super::yaml::Value;
 use super::{Assumed, ImportError, Ledger, Parts, classic, cluster, line, reasons, services, template, values};
-use crate::draft::{DraftAccess, DraftNode, Said, quoted};
+use crate::draft::{Commented, DraftAccess, DraftNode, quoted};
 
 /// Variables that have a counterpart in kbo.toml, with all their names.
 const HOST: &[&str] = &["ansible_host", "ansible_ssh_host"];
@@ -174,7 +174,10 @@ pub(super) fn map(inventory: &Inventory, ledger: &mut Ledger, parts: &mut Parts)
 }
 
 /// The hosts that are Kafka nodes, with their roles.
-fn members<'a>(inventory: &'a Inventory, ledger: &mut Ledger) -> Result<Vec<(Member<'a>, Said<Role>)>, ImportError> {
+fn members<'a>(
+    inventory: &'a Inventory,
+    ledger: &mut Ledger,
+) -> Result<Vec<(Member<'a>, Commented<Role>)>, ImportError> {
     let mut known = vec![];
     let mut silent = vec![];
     for host in &inventory.hosts {
@@ -194,7 +197,7 @@ fn members<'a>(inventory: &'a Inventory, ledger: &mut Ledger) -> Result<Vec<(Mem
         if let Some((id, role)) = said {
             ledger.carry(id, "node.role");
             member.role = role;
-            known.push((host.line, member, Some(Said::plain(role))));
+            known.push((host.line, member, Some(Commented::plain(role))));
             continue;
         }
         let roles: Vec<Role> = groups.iter().filter_map(|name| role_of(name)).collect();
@@ -212,7 +215,7 @@ fn members<'a>(inventory: &'a Inventory, ledger: &mut Ledger) -> Result<Vec<(Mem
                 known.push((
                     host.line,
                     member,
-                    Some(Said::with(role, "guessed from the group's name")),
+                    Some(Commented::with(role, "guessed from the group's name")),
                 ));
             }
             None if groups.iter().any(|name| is_beside_kafka(name)) => {
@@ -254,7 +257,7 @@ fn members<'a>(inventory: &'a Inventory, ledger: &mut Ledger) -> Result<Vec<(Mem
 
 fn node(
     member: &Member<'_>,
-    role: Said<Role>,
+    role: Commented<Role>,
     ledger: &mut Ledger,
     parts: &mut Parts,
 ) -> Result<DraftNode, ImportError> {
@@ -292,9 +295,9 @@ fn node(
         role,
         host: Some(address),
         container,
-        config: config.map(Said::plain),
+        config: config.map(Commented::plain),
         other_config,
-        data: Said::plain(data),
+        data: Commented::plain(data),
         node_id,
         access: DraftAccess {
             user,
@@ -314,7 +317,7 @@ fn jump(member: &Member<'_>, ledger: &mut Ledger) -> Option<String> {
             continue;
         };
         match way_in_arguments(&text) {
-            Some(Way::Jump(jump)) if found.is_none() => {
+            Some(Route::Jump(jump)) if found.is_none() => {
                 let hops: Result<Vec<HostText>, _> = jump.split(',').map(|hop| hop.trim().parse()).collect();
                 if hops.is_err() {
                     member.lose(ledger, id, format!("`{jump}` is not a jump host: set jump = \"[USER@]HOST[:PORT]\" under [ssh]"));
@@ -323,8 +326,8 @@ fn jump(member: &Member<'_>, ledger: &mut Ledger) -> Option<String> {
                 ledger.carry(id, "ssh.jump (the rest only concerns ssh)");
                 found = Some(jump);
             }
-            Some(Way::Jump(_)) => member.lose(ledger, id, "another key sets a different jump host, which takes precedence"),
-            Some(Way::Command) => member.lose(
+            Some(Route::Jump(_)) => member.lose(ledger, id, "another key sets a different jump host, which takes precedence"),
+            Some(Route::Command) => member.lose(
                 ledger,
                 id,
                 "kbo does not support ProxyCommand: set the host that it goes through as jump = \"[USER@]HOST[:PORT]\" under [ssh]",

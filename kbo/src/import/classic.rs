@@ -7,7 +7,7 @@ use super::ini::{self, IniLine};
 use super::keys::guess;
 use super::yaml::Value;
 use super::{Assumed, ImportError, Ledger, Parts, SECTIONS, Source, line, values};
-use crate::draft::{DraftNode, Said, quoted};
+use crate::draft::{Commented, DraftNode, quoted};
 
 /// Keys without a counterpart in kbo.toml, with the reason.
 const USELESS: &[(&str, &str)] = &[
@@ -246,13 +246,13 @@ pub(super) fn defaults(ledger: &mut Ledger, parts: &mut Parts) {
         let nodes = &mut parts.nodes;
         for_all(ledger, nodes, user, "ssh.user", |node| &mut node.access.user);
         for_all(ledger, nodes, key, "ssh.key", |node| &mut node.access.key);
-        let config = config.clone().map(|(id, path)| (id, Said::plain(path)));
+        let config = config.clone().map(|(id, path)| (id, Commented::plain(path)));
         for_all(ledger, nodes, &config, "defaults.config", |node| &mut node.config);
         let Some((id, data)) = data else { continue };
         for node in nodes {
             match node.data.value.is_empty() {
                 true => {
-                    node.data = Said::plain(data.clone());
+                    node.data = Commented::plain(data.clone());
                     ledger.carry(*id, "defaults.data");
                 }
                 false => ledger.leave_for(*id, &node.name, SAID),
@@ -343,7 +343,7 @@ fn container(parts: &mut Parts, image: &str) {
             "restart" => "as in the Bash tool; \"unless-stopped\" is the better policy",
             _ => "as in the Bash tool",
         };
-        lines.push((key.to_owned(), Said::with(value, remark)));
+        lines.push((key.to_owned(), Commented::with(value, remark)));
     }
     parts.containers.push(("defaults.container".to_owned(), lines));
 }

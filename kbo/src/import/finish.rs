@@ -3,14 +3,18 @@
 use kbo_core::ids::ClusterName;
 use kbo_core::inventory::Role;
 
-use super::{Assumed, ImportError, Ledger, Parts, Wishes};
-use crate::draft::{Draft, DraftNode, Said};
+use super::{Assumed, ImportError, Ledger, Overrides, Parts};
+use crate::draft::{Commented, Draft, DraftNode};
 
 /// Data directory in the sample configuration of the Bash tool.
 const USUAL_DATA: &str = "/data/cluster/data";
 const USUAL_COLD: &str = "/backup/cold";
 
-pub(super) fn finish(file: &str, wishes: &Wishes, mut parts: Parts) -> Result<(String, Vec<Assumed>), ImportError> {
+pub(super) fn finish(
+    file: &str,
+    overrides: &Overrides,
+    mut parts: Parts,
+) -> Result<(String, Vec<Assumed>), ImportError> {
     if parts.nodes.is_empty() {
         let hint = "list the nodes under [nodes] as NAME=ADDRESS, or import the folder of the Ansible inventory that defines them";
         return Err(ImportError::new(file, None, "no node is defined", hint));
@@ -22,13 +26,13 @@ pub(super) fn finish(file: &str, wishes: &Wishes, mut parts: Parts) -> Result<(S
             value: value.to_owned(),
             why: why.to_owned(),
         });
-        Said::with(value.to_owned(), format!("ASSUMED: {why}"))
+        Commented::with(value.to_owned(), format!("ASSUMED: {why}"))
     };
-    let name = match wishes.name.clone().or(parts.name) {
+    let name = match overrides.name.clone().or(parts.name) {
         Some(name) => {
             name.parse::<ClusterName>()
                 .map_err(|error| ImportError::new(file, None, error.to_string(), "choose another with --name"))?;
-            Said::plain(name)
+            Commented::plain(name)
         }
         None => made_up(
             "cluster.name",
@@ -36,8 +40,8 @@ pub(super) fn finish(file: &str, wishes: &Wishes, mut parts: Parts) -> Result<(S
             "the files do not name the cluster; set it with --name",
         ),
     };
-    let cold = match wishes.cold.clone().or(parts.cold) {
-        Some(cold) => Said::with(cold, "backups; older archives there are left unchanged"),
+    let cold = match overrides.cold.clone().or(parts.cold) {
+        Some(cold) => Commented::with(cold, "backups; older archives there are left unchanged"),
         None => made_up(
             "storage.cold",
             USUAL_COLD,
@@ -47,7 +51,7 @@ pub(super) fn finish(file: &str, wishes: &Wishes, mut parts: Parts) -> Result<(S
     if parts.nodes.iter().any(|node| node.data.value.is_empty()) {
         let said = made_up("data", USUAL_DATA, "the files do not say where Kafka's log dirs are");
         for node in parts.nodes.iter_mut().filter(|node| node.data.value.is_empty()) {
-            node.data = Said {
+            node.data = Commented {
                 value: vec![said.value.clone()],
                 remark: said.remark.clone(),
             };
@@ -67,7 +71,7 @@ pub(super) fn finish(file: &str, wishes: &Wishes, mut parts: Parts) -> Result<(S
     let draft = Draft {
         head: head(file, &nodes),
         name,
-        id: parts.id.map(Said::plain),
+        id: parts.id.map(Commented::plain),
         cold,
         warn_free_percent: parts.warn_free_percent,
         retention: parts.retention,

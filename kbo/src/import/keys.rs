@@ -2,7 +2,7 @@
 
 use kbo_core::inventory::Role;
 
-use crate::draft::Said;
+use crate::draft::Commented;
 
 /// The role that a name suggests.
 pub(super) fn role_of(name: &str) -> Option<Role> {
@@ -67,19 +67,19 @@ pub(super) fn is_beside_kafka(name: &str) -> bool {
 
 /// Guesses roles from the names of nodes, and marks them as guessed. If some names suggest no role, they get the one
 /// that the others lack.
-pub(super) fn guess(names: &[&str]) -> Vec<Result<Said<Role>, String>> {
+pub(super) fn guess(names: &[&str]) -> Vec<Result<Commented<Role>, String>> {
     let roles: Vec<Option<Role>> = names.iter().map(|name| role_of(name)).collect();
     let has_controller = roles.iter().flatten().any(|role| role.is_controller());
     let has_broker = roles.iter().flatten().any(|role| role.is_broker());
     let guess = |name: &&str, role: Option<Role>| match role {
-        Some(role) => Ok(Said::with(role, "guessed from the name")),
+        Some(role) => Ok(Commented::with(role, "guessed from the name")),
         None => match (has_controller, has_broker) {
-            (false, false) => Ok(Said::with(
+            (false, false) => Ok(Commented::with(
                 Role::Combined,
                 "guessed: no name contains controller or broker",
             )),
-            (true, false) => Ok(Said::with(Role::Broker, "guessed: other names contain controller")),
-            (false, true) => Ok(Said::with(Role::Controller, "guessed: other names contain broker")),
+            (true, false) => Ok(Commented::with(Role::Broker, "guessed: other names contain controller")),
+            (false, true) => Ok(Commented::with(Role::Controller, "guessed: other names contain broker")),
             (true, true) => Err(format!(
                 "{name} may be a controller or a broker: its name does not tell"
             )),

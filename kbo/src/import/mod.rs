@@ -22,7 +22,7 @@ mod yaml;
 
 use serde::Serialize;
 
-use crate::draft::{DraftNode, Line, Said};
+use crate::draft::{Commented, DraftNode, Line};
 use ini::{IniLine, Unreadable};
 use yaml::Value;
 
@@ -63,7 +63,7 @@ pub enum Scope {
 /// Values set by the operator on the command line.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
-pub struct Wishes {
+pub struct Overrides {
     /// The cluster's name.
     pub name: Option<String>,
     /// Root directory of the store.
@@ -76,11 +76,11 @@ pub struct Wishes {
 pub struct Carried {
     /// The file that contains it.
     pub file: String,
-    /// The line.
+    /// Line number in that file.
     pub line: usize,
     /// The section, group or host that contains it.
     pub place: String,
-    /// The key.
+    /// The key as the older tool names it.
     pub key: String,
     /// The corresponding key in kbo.toml.
     pub to: String,
@@ -92,11 +92,11 @@ pub struct Carried {
 pub struct Left {
     /// The file that contains it.
     pub file: String,
-    /// The line.
+    /// Line number in that file.
     pub line: usize,
     /// The section, group or host that contains it.
     pub place: String,
-    /// The key.
+    /// The key as the older tool names it.
     pub key: String,
     /// Why not.
     pub why: String,
@@ -124,7 +124,7 @@ pub struct Imported {
     pub formats: Vec<&'static str>,
     /// Keys that were carried over.
     pub carried: Vec<Carried>,
-    /// What was not.
+    /// The keys that were not carried over.
     pub left: Vec<Left>,
     /// Values that were assumed.
     pub assumed: Vec<Assumed>,
@@ -135,7 +135,7 @@ pub struct Imported {
 #[error("{file}{}: {why}", line.map(|line| format!(", line {line}")).unwrap_or_default())]
 #[non_exhaustive]
 pub struct ImportError {
-    /// The file.
+    /// The file that cannot be imported.
     pub file: String,
     /// The line, if the error is in one line.
     pub line: Option<usize>,
@@ -179,7 +179,7 @@ impl ImportError {
 ///
 /// # Errors
 /// Fails if a line cannot be parsed or the files define no node.
-pub fn import(sources: &[Source], wishes: &Wishes) -> Result<Imported, ImportError> {
+pub fn import(sources: &[Source], overrides: &Overrides) -> Result<Imported, ImportError> {
     let mut ledger = Ledger::default();
     let mut parts = Parts::default();
     let mut formats = vec![];
@@ -211,7 +211,7 @@ pub fn import(sources: &[Source], wishes: &Wishes) -> Result<Imported, ImportErr
     finish::startup(&mut ledger, &parts);
     reasons::give(&mut ledger);
     let file = sources.first().map_or("", |source| source.name.as_str());
-    let (toml, assumed) = finish::finish(file, wishes, parts)?;
+    let (toml, assumed) = finish::finish(file, overrides, parts)?;
     let (carried, left) = ledger.lists();
     Ok(Imported {
         toml,
@@ -463,7 +463,7 @@ impl Ledger {
 
 /// A line in a container table.
 fn line(key: &str, value: String) -> Line {
-    (key.to_owned(), Said::plain(value))
+    (key.to_owned(), Commented::plain(value))
 }
 
 /// Lists the nodes that lose a key, grouped by reason.

@@ -42,11 +42,11 @@ pub(super) fn group(name: &str, text: &str) -> Source {
 }
 
 pub(super) fn imported(sources: &[Source]) -> Imported {
-    import(sources, &Wishes::default()).unwrap_or_else(|error| panic!("{error}"))
+    import(sources, &Overrides::default()).unwrap_or_else(|error| panic!("{error}"))
 }
 
 fn failed(text: &str) -> ImportError {
-    import(&[main("f", text)], &Wishes::default()).unwrap_err()
+    import(&[main("f", text)], &Overrides::default()).unwrap_err()
 }
 
 pub(super) fn destination<'a>(imported: &'a Imported, key: &str) -> &'a str {

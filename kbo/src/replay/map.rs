@@ -24,7 +24,7 @@ pub(super) enum Line {
     /// What is replayed.
     Replay(Selection),
     /// The topic is about to be created. These settings are changed once it has all records.
-    Create(Afterwards),
+    Create(FinalSettings),
     /// The topic before the first record.
     Topic {
         id: String,
@@ -50,7 +50,7 @@ pub(super) struct Times {
 }
 
 /// Settings of a topic; `None` for the cluster's default.
-pub(super) type Afterwards = BTreeMap<String, Option<String>>;
+pub(super) type FinalSettings = BTreeMap<String, Option<String>>;
 
 /// Everything that decides which records a partition gets, and in which order.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,7 +75,7 @@ pub(super) struct Span {
     pub(super) count: u32,
 }
 
-/// What a map says of a partition of the target.
+/// The state of a partition of the target, according to the map.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Filled {
     /// Its end before the replay.
@@ -178,7 +178,7 @@ pub(super) struct Map {
     pub(super) path: PathBuf,
     pub(super) backup: String,
     /// Set if this replay creates the topic.
-    pub(super) afterwards: Option<Afterwards>,
+    pub(super) afterwards: Option<FinalSettings>,
     pub(super) topic_id: Option<String>,
     pub(super) partitions: BTreeMap<i32, Filled>,
     pub(super) groups: BTreeSet<String>,

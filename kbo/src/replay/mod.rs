@@ -10,7 +10,7 @@
 //! # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
 //! let backup = cluster.look_into(&cluster.find("latest", kbo::Wanted::Whole).await?.id).await?;
 //! let picture = look(&*backup, &Watch { progress: &|_, _| {}, cancel: &|| false })?;
-//! let replay = Replay { topic: "orders".into(), to: Some("orders-again".into()), ..Replay::default() };
+//! let replay = Replay::of("orders").to("orders-again");
 //! let replayed = cluster.replay(backup, picture, replay, Target::of(&cluster).await?, |_| {}).await?;
 //! println!("{}", replayed.verdict());
 //! # Ok(()) }
@@ -37,7 +37,7 @@ use kbo_core::report::Outcome;
 use kbo_core::topics::{Picture, Topic, is_internal};
 use serde::Serialize;
 
-use self::run::Run;
+use self::run::Replayer;
 pub use self::target::Target;
 use crate::{Cluster, Error};
 
@@ -46,6 +46,7 @@ const START_OVER: &str = "to start over, name a new topic with --to";
 
 /// Which records to write, and where.
 #[derive(Debug, Clone, Default)]
+#[non_exhaustive]
 pub struct Replay {
     /// The topic in the backup.
     pub topic: String,
@@ -69,8 +70,26 @@ pub struct Replay {
     pub maps: Option<PathBuf>,
 }
 
+impl Replay {
+    /// Replays all records of a topic into one of the same name. The other options are fields.
+    pub fn of(topic: impl Into<String>) -> Self {
+        Self {
+            topic: topic.into(),
+            ..Self::default()
+        }
+    }
+
+    /// Writes to this topic instead.
+    #[must_use]
+    pub fn to(mut self, topic: impl Into<String>) -> Self {
+        self.to = Some(topic.into());
+        self
+    }
+}
+
 /// What a replay does with a topic that exists. An interrupted replay continues in any case.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Existing {
     /// It is used if it is empty.
     #[default]
@@ -83,10 +102,11 @@ pub enum Existing {
 
 /// What happens during a replay.
 #[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
 pub enum ReplayEvent<'a> {
     /// Progress in a partition of the backup.
     Read {
-        /// The partition.
+        /// Number of the partition in the backup.
         partition: i32,
         /// How many of its bytes are done, estimated by offsets.
         bytes: u64,
@@ -98,6 +118,7 @@ pub enum ReplayEvent<'a> {
 /// How far a replay came.
 #[derive(Debug, Default, Serialize)]
 #[must_use = "the replay may have ended early"]
+#[non_exhaustive]
 pub struct Replayed {
     /// The topic that was written to.
     pub topic: String,
@@ -130,8 +151,9 @@ pub struct Replayed {
 
 /// How far a replay came in a partition of its target.
 #[derive(Debug, Serialize)]
+#[non_exhaustive]
 pub struct Reached {
-    /// The partition.
+    /// Number of the partition in the target topic.
     pub partition: i32,
     /// Records that it has got.
     pub records: u64,
@@ -158,7 +180,7 @@ impl Cluster {
     ) -> Result<Replayed, Error> {
         let in_store = self.config().storage.cold.join(".kbo/replays");
         blocking(move || {
-            let run = Run {
+            let run = Replayer {
                 replay: &replay,
                 backup: &*backup,
                 picture: &picture,

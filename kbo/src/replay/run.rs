@@ -18,7 +18,7 @@ use crate::Error;
 /// Bytes of a batch, unless the topic allows less.
 const BATCH: i64 = 1 << 20;
 
-pub(super) struct Run<'a> {
+pub(super) struct Replayer<'a> {
     pub(super) replay: &'a Replay,
     pub(super) backup: &'a dyn Opened,
     pub(super) picture: &'a Picture,
@@ -32,7 +32,7 @@ pub(super) struct Run<'a> {
     pub(super) report: Replayed,
 }
 
-impl Run<'_> {
+impl Replayer<'_> {
     pub(super) fn run(mut self, maps: &Path) -> Result<Replayed, Error> {
         let maps = Maps::lock(maps, self.target.remote.cluster_id(), self.to)?;
         let Ready {

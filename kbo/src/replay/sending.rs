@@ -215,7 +215,7 @@ impl<'a> Sending<'a> {
 fn confirmed(delivery: Delivery, number: usize) -> Result<i64, Error> {
     match delivery.offset.map_err(of_kafka)? {
         offset @ 0.. if delivery.number == number => Ok(offset),
-        _ => Err(Error::new(Outcome::Failed, "Kafka has not told its offset")),
+        _ => Err(Error::new(Outcome::Failed, "Kafka did not report its offset")),
     }
 }
 

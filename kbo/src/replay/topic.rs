@@ -6,9 +6,9 @@ use std::time::Duration;
 use kbo_core::report::Outcome;
 use kbo_transport::kafka::remote::{Edge, LiveTopic, NewTopic, Settings};
 
-use super::map::{Afterwards, Line, Map, Maps};
+use super::map::{FinalSettings, Line, Map, Maps};
 use super::tail::Tail;
-use super::{Existing, Run, groups, of_kafka};
+use super::{Existing, Replayer, groups, of_kafka};
 use crate::Error;
 
 const TIMESTAMP_TYPE: &str = "message.timestamp.type";
@@ -27,7 +27,7 @@ pub(super) struct Ready {
     pub(super) is_resumed: bool,
 }
 
-impl Run<'_> {
+impl Replayer<'_> {
     pub(super) fn prepare(&mut self, maps: &Maps) -> Result<Ready, Error> {
         let Some(live) = self.target.remote.topic(self.to).map_err(of_kafka)? else {
             return self.create(maps);
@@ -265,7 +265,7 @@ fn begin(mut map: Map, live: LiveTopic, ends: Vec<i64>, settings: Settings) -> R
 }
 
 /// Overrides the settings with which Kafka would replace or refuse the timestamps of the backup. Returns how to take that back.
-pub(super) fn admit_timestamps(own: &mut Settings, effective: &Settings, has_future: bool) -> Afterwards {
+pub(super) fn admit_timestamps(own: &mut Settings, effective: &Settings, has_future: bool) -> FinalSettings {
     let needed = [
         (TIMESTAMP_TYPE, "CreateTime"),
         ("message.timestamp.difference.max.ms", UNLIMITED),

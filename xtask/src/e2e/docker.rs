@@ -19,7 +19,7 @@ pub(super) const CASES: &[Case] = &[
     Case::new("a_backup_killed_in_the_window_is_recovered", killed),
     Case::new(
         "brokers_that_stop_and_start_at_once_are_backed_up_and_recovered_after_a_kill",
-        at_once,
+        in_parallel,
     )
     .long(),
 ];
@@ -70,7 +70,7 @@ fn stopped_and_interrupted(world: &mut World) -> Result<()> {
     data::unchanged(&world.lab, &digest)
 }
 
-fn at_once(world: &mut World) -> Result<()> {
+fn in_parallel(world: &mut World) -> Result<()> {
     let digest = world.seeded()?;
     let before = nodes::containers(&world.lab)?;
     let [one, two, three] = [1, 2, 3].map(|number| world.broker(number));

@@ -65,6 +65,10 @@ const CASES: &[(&str, &[&str])] = &[
     ("kbo-repository/src/", &["backups_into_a_repository"]),
     ("kbo-transport/src/docker/", &["through_the_engine"]),
     ("kbo-transport/src/kafka/", &["every_mechanism"]),
+    (
+        "kbo-transport/src/kafka/admin/",
+        &["replayed_topics", "single_topics_come_back_exactly"],
+    ),
     ("kbo-transport/src/kafka/remote/", &["replayed_topics"]),
     (
         "kbo-transport/src/local/",

@@ -42,7 +42,7 @@ pub struct ProcessStore {
 
 pub(super) struct Shared {
     root: PathBuf,
-    /// Where it is no directory of archives.
+    /// Set if the store is a repository rather than a directory of archives.
     repository: Option<(Repository, ClusterName)>,
     program: StoreProgram,
     patience: Duration,

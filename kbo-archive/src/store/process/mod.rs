@@ -21,4 +21,4 @@ mod wire;
 
 pub use client::ProcessStore;
 pub use program::StoreProgram;
-pub use serve::{Means, serve};
+pub use serve::{Services, serve};

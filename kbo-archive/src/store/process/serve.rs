@@ -24,9 +24,9 @@ use crate::store::DirStore;
 use crate::store::durable::{blocking, format, io as failed};
 use crate::store::served::{Served, ServedWriter};
 
-/// What the program that serves brings along.
+/// Functions that the store's process needs from crates above this one.
 #[derive(Clone, Copy)]
-pub struct Means {
+pub struct Services {
     /// Replaces a file outside the store as a whole.
     pub replace: fn(&Path, &str) -> io::Result<()>,
     /// Makes a store of a repository, for a cluster. Nothing is touched yet.
@@ -77,7 +77,7 @@ enum Part {
 pub async fn serve(
     mut input: impl Read + Send + 'static,
     output: impl Write + Send + 'static,
-    means: Means,
+    services: Services,
 ) -> io::Result<()> {
     let (arrived, mut frames) = unbounded_channel();
     let reader = std::thread::Builder::new().name("kbo-store-input".to_owned());
@@ -95,7 +95,7 @@ pub async fn serve(
         held: Arc::new(Held::default()),
         control: None,
         store: None,
-        means,
+        services,
         out,
     };
     while let Some(frame) = frames.recv().await {
@@ -159,7 +159,7 @@ struct Server {
     /// The locks and journals; a repository has none.
     control: Option<DirStore>,
     store: Option<Arc<dyn Served>>,
-    means: Means,
+    services: Services,
     out: UnboundedSender<Frame>,
 }
 
@@ -192,7 +192,7 @@ impl Server {
                 answer(&self.out, number, &Ok(()));
             }
             Call::Repository { repository, cluster } => {
-                self.store = Some((self.means.repository)(repository, cluster));
+                self.store = Some((self.services.repository)(repository, cluster));
                 self.control = None;
                 answer(&self.out, number, &Ok(()));
             }
@@ -213,11 +213,11 @@ impl Server {
                     answer::<()>(&self.out, number, &Err(unknown()));
                     return;
                 };
-                let doing = Doing {
+                let doing = PendingCall {
                     control: self.control.clone(),
                     store,
                     held: Arc::clone(&self.held),
-                    means: self.means,
+                    services: self.services,
                     out: self.out.clone(),
                     number,
                 };
@@ -247,16 +247,16 @@ fn answer<T: Serialize>(out: &UnboundedSender<Frame>, number: u64, result: &Resu
 }
 
 /// A call being answered.
-struct Doing {
+struct PendingCall {
     control: Option<DirStore>,
     store: Arc<dyn Served>,
     held: Arc<Held>,
-    means: Means,
+    services: Services,
     out: UnboundedSender<Frame>,
     number: u64,
 }
 
-impl Doing {
+impl PendingCall {
     async fn call(self, call: Call) {
         let store = &self.store;
         match call {
@@ -279,7 +279,7 @@ impl Doing {
             Call::Folder { id } => self.answer(&store.folder(&id).await),
             Call::Files { id, archive } => self.answer(&store.files(&id, &archive).await),
             Call::Replace { path, text } => {
-                let replace = self.means.replace;
+                let replace = self.services.replace;
                 self.answer(&blocking(move || replace(&path, &text).map_err(failed("write", &path))).await);
             }
             call => match &self.control {

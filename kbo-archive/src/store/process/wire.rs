@@ -152,7 +152,7 @@ pub(super) enum Call {
         root: PathBuf,
         pid: u32,
     },
-    /// The same, where it is a repository.
+    /// As above, for a repository.
     Repository {
         repository: Repository,
         cluster: ClusterName,

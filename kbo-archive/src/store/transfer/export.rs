@@ -86,7 +86,7 @@ fn folder_of(path: &Path) -> &Path {
     }
 }
 
-/// Opens what `path` is to be written through: a new file beside it, or what stands there where that is no regular file.
+/// Opens the output for `path`: a new file beside it, or `path` itself if that exists and is not a regular file.
 fn opened(path: &Path, force: bool, need: u64) -> Result<(File, Option<Unfinished>), StoreError> {
     match fs::metadata(path) {
         Ok(meta) if meta.is_dir() => return Err(failed("write", path)(io::ErrorKind::IsADirectory.into())),
@@ -113,7 +113,7 @@ fn opened(path: &Path, force: bool, need: u64) -> Result<(File, Option<Unfinishe
     Ok((same, Some(Unfinished { file, temp })))
 }
 
-/// A tar being written of what a store hands out.
+/// Writes the files that a store exports into a tar.
 struct Tar<'a> {
     path: &'a Path,
     force: bool,

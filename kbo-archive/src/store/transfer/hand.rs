@@ -1,4 +1,4 @@
-//! What a store in a directory hands out of a backup: the very bytes of its files.
+//! Exports a backup from a directory store, byte for byte.
 
 use std::fs::{self, File};
 use std::io;
@@ -18,7 +18,7 @@ use crate::store::layout::Layout;
 use crate::store::read::FileSource;
 use crate::store::reading::{self, Reading};
 
-/// Hands a backup out, every archive compared with the manifest on its way.
+/// Exports a backup, and checks every archive against the manifest while it is read.
 pub(in crate::store) async fn hand_out(
     layout: &Layout,
     id: &BackupId,

@@ -1,5 +1,5 @@
-//! Archives on their way between a repository, where their content is not compressed, and any other place, where it is. What is in them stays
-//! the same, and each is compared with its record as it is read.
+//! Converts archives between a repository, where they are uncompressed, and any other place, where they are compressed.
+//! Their content stays the same, and each is checked against its record while it is read.
 
 use std::io::{self, BufWriter, Read, Write};
 use std::path::Path;
@@ -85,7 +85,7 @@ async fn packed(
     mut to: Option<&mut dyn ExportSink>,
 ) -> Result<Stored, StoreError> {
     let source = store.open(id, &archive.name).await?;
-    // Whoever takes it tells of its progress.
+    // The receiver reports the progress.
     let (told, transfer) = match to {
         None => (format!("{}, measured", archive.name), transfer.clone()),
         Some(_) => (String::new(), transfer.silent()),
@@ -106,7 +106,7 @@ async fn packed(
         Ok::<Stored, StoreError>(Stored { size, sha256 })
     };
     let (packed, taken) = tokio::join!(packing, taking);
-    // Where it could not be passed on, the thread only misses its reader.
+    // If the output failed, the thread's own error is only a consequence.
     let stored = taken?;
     packed.map(|()| stored)
 }
@@ -119,7 +119,7 @@ struct Reading {
     hasher: sha2::Sha256,
     done: u64,
     archive: ArchiveRecord,
-    /// The same, named as its progress is told.
+    /// The same record, under the name that progress reports use.
     told: ArchiveRecord,
     transfer: Transfer,
 }
@@ -141,11 +141,11 @@ impl Reading {
         }
     }
 
-    /// Writes it anew, to its last byte.
+    /// Rewrites the whole archive.
     fn recode(mut self, options: Options, to: &mut dyn Write) -> Result<(), StoreError> {
         let archive = self.archive.clone();
         let recoded = recode(&archive, &mut self, options, to).map_err(|error| failed(&archive, error));
-        // What an interrupted stream says of itself is a consequence.
+        // The error of an interrupted stream is only a consequence.
         self.transfer.unless_interrupted()?;
         recoded?;
         let found = Sha256(self.hasher.finalize().into());

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::hosts::NodeHosts;
 use super::shown::{self, Listening};
-use super::{Seen, reasons, seen, show_findings, show_set};
+use super::{CheckedSet, reasons, seen, show_findings, show_set};
 use crate::answer::Answer;
 use crate::args::CertsCheckArgs;
 use crate::commands::{Context, Ended, Outcome};
@@ -24,7 +24,7 @@ struct CertsCheckOutput<'a> {
 }
 
 pub(super) async fn run(context: &Context, args: &CertsCheckArgs) -> Ended {
-    let Seen {
+    let CheckedSet {
         hosts,
         mut report,
         expected,

@@ -403,7 +403,7 @@ impl Work<'_> {
     /// Reports that the files are in place but the restart failed or did not begin.
     fn not_restarted(&self, document: &mut CertsDeployOutput, outcome: Outcome, why: &str) {
         document.outcome = Some(match outcome {
-            // The files were deployed, so this is no refusal.
+            // The files were deployed, so this is not a refusal.
             Outcome::Refused => Outcome::Failed,
             other => other,
         });

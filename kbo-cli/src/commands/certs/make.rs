@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use kbo_certs::store::Content;
-use kbo_certs::{Format, Made, MakeError, Profile, Recipe};
+use kbo_certs::{Format, MadeFile, MakeError, Profile, Recipe};
 use kbo_core::config::certs::{Certs, StoreFormat};
 use kbo_core::report::chain;
 use serde::Serialize;
@@ -12,7 +12,7 @@ use zeroize::Zeroizing;
 
 use super::stores::{Passwords, content};
 use super::written::{self, Written};
-use super::{Seen, seen, show_findings, unless_refused};
+use super::{CheckedSet, seen, show_findings, unless_refused};
 use crate::answer::Answer;
 use crate::args::CertsMakeArgs;
 use crate::commands::{Context, Ended, Error, Outcome};
@@ -108,7 +108,13 @@ fn places(context: &Context) -> Vec<(String, String)> {
         .collect()
 }
 
-fn stores(seen: &Seen, certs: &Certs, alias: String, passwords: &Passwords, force: bool) -> Result<Vec<Made>, Error> {
+fn stores(
+    seen: &CheckedSet,
+    certs: &Certs,
+    alias: String,
+    passwords: &Passwords,
+    force: bool,
+) -> Result<Vec<MadeFile>, Error> {
     let formats = certs.formats.iter().map(|format| match (format, certs.legacy) {
         (StoreFormat::Pkcs12, false) => Format::Pkcs12(Profile::Modern),
         (StoreFormat::Pkcs12, true) => Format::Pkcs12(Profile::Legacy),
@@ -132,7 +138,7 @@ fn stores(seen: &Seen, certs: &Certs, alias: String, passwords: &Passwords, forc
 }
 
 /// Reads a new store back, as its users will.
-fn read_back(made: &Made, passwords: &Passwords) -> Result<(), Error> {
+fn read_back(made: &MadeFile, passwords: &Passwords) -> Result<(), Error> {
     let wrong = |why: String| Error::new(Outcome::Failed, format!("{}, read back: {why}", made.name));
     match content(&made.name, &made.bytes, passwords) {
         None => Ok(()),

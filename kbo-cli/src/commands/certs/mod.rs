@@ -34,7 +34,7 @@ pub(super) async fn run(context: &Context, action: &CertsAction) -> Ended {
 }
 
 /// A set of certificates with the results of its check.
-struct Seen {
+struct CheckedSet {
     set: WildcardSet,
     expected: Expectation,
     hosts: Vec<hosts::NodeHosts>,
@@ -42,7 +42,7 @@ struct Seen {
 }
 
 /// Loads the set and checks it against the hosts of the nodes.
-async fn seen(context: &Context, warn_days: Option<u32>, offline: bool) -> Result<Seen, Error> {
+async fn seen(context: &Context, warn_days: Option<u32>, offline: bool) -> Result<CheckedSet, Error> {
     let now = Timestamp::now();
     let set = load(context, now)?;
     let hosts = hosts::of_nodes(context, offline).await;
@@ -54,7 +54,7 @@ async fn seen(context: &Context, warn_days: Option<u32>, offline: bool) -> Resul
         pem: context.config().certs.formats.contains(&StoreFormat::Pem),
     };
     let (expected, report) = checked(context, (&set, set.has_free_name()), &hosts, template);
-    Ok(Seen {
+    Ok(CheckedSet {
         set,
         expected,
         hosts,

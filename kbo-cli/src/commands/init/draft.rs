@@ -1,6 +1,6 @@
 //! Drafts a kbo.toml from the surveys of the nodes.
 
-use kbo::draft::{Draft, DraftAccess, DraftNode, Said, one_or_many, quoted};
+use kbo::draft::{Commented, Draft, DraftAccess, DraftNode, one_or_many, quoted};
 use kbo::{Error, Outcome};
 use kbo_core::ids::{ClusterName, NodeName};
 use kbo_core::inventory::Role;
@@ -52,16 +52,17 @@ pub(super) fn of(
         name.parse::<ClusterName>()
             .map_err(|error| Error::new(Outcome::Usage, format!("--name: {error}")))?;
     }
-    let assumed = |value: &str, option: &str| Said::with(value.to_owned(), format!("ASSUMED: set it with {option}"));
+    let assumed =
+        |value: &str, option: &str| Commented::with(value.to_owned(), format!("ASSUMED: set it with {option}"));
     let engine = args.engine_socket.as_deref().filter(|socket| *socket != SOCKET);
-    let name = name.map_or_else(|| assumed("kafka", "--name"), Said::plain);
-    let cold = cold.map_or_else(|| assumed("/backup/cold", "--cold"), Said::plain);
+    let name = name.map_or_else(|| assumed("kafka", "--name"), Commented::plain);
+    let cold = cold.map_or_else(|| assumed("/backup/cold", "--cold"), Commented::plain);
     let mut draft = Draft::new(name, cold, nodes);
     draft.head = vec![
         "kbo.toml, written by `kbo init` from what it found on the nodes.".to_owned(),
         "`kbo check` tests it; docs/configuration.md describes all keys.".to_owned(),
     ];
-    draft.id = id.map(|id| Said::with(id, "as in every meta.properties; kbo checks it"));
+    draft.id = id.map(|id| Commented::with(id, "as in every meta.properties; kbo checks it"));
     draft.known_hosts = args.known_hosts.as_ref().map(|file| absolute(file));
     let of_engine = |host: &Option<String>| host.clone().filter(|host| host != LOCAL_ENGINE);
     draft.docker = args.docker.as_ref().map(of_engine);
@@ -189,7 +190,7 @@ fn node(place: &Place, found: &DiscoveredNode, is_docker: bool) -> Result<DraftN
     let data = data.ok_or_else(|| {
         let dirs: Vec<&str> = node.data.iter().map(|dir| dir.in_container.as_str()).collect();
         let text = format!(
-            "{} on {}: a log dir ({}) lies in no mount, and nothing was written",
+            "{} on {}: a log dir ({}) is not in any mount, and nothing was written",
             node.container,
             found.host,
             dirs.join(", ")
@@ -220,7 +221,7 @@ fn node(place: &Place, found: &DiscoveredNode, is_docker: bool) -> Result<DraftN
     let mut drafted = DraftNode::new(&found.name, node.role, data);
     (drafted.host, drafted.access) = (host, access);
     drafted.container = Some(node.container.clone());
-    drafted.config = config.map(Said::plain);
+    drafted.config = config.map(Commented::plain);
     drafted.node_id = node.node_id;
     Ok(drafted)
 }
@@ -241,8 +242,8 @@ fn containers(found: &[(&Place, DiscoveredNode)], is_docker: bool) -> Vec<(Strin
     let (image, properties, config, data) = first;
     // Network, ports, environment and the rest differ between containers. Only the engine knows them.
     let said = "incomplete: check the differences that `kbo run --dry-run` shows before using --recreate";
-    let mut lines = vec![("image".to_owned(), Said::with(quoted(&image), said))];
-    let mut more = |key: &str, value: String| lines.push((key.to_owned(), Said::plain(value)));
+    let mut lines = vec![("image".to_owned(), Commented::with(quoted(&image), said))];
+    let mut more = |key: &str, value: String| lines.push((key.to_owned(), Commented::plain(value)));
     if let Some(properties) = properties {
         more("properties", quoted(&properties));
     }

@@ -22,10 +22,10 @@ struct ScheduleRemoveOutput<'a> {
 
 pub(super) fn run(context: &Context, args: &RemoveArgs) -> Ended {
     let place = Place::at(args.root.root.as_deref());
-    let (installed, unclear, troubles) = place.all(&context.config().cluster_name);
-    troubles
+    let (installed, unclear, warnings) = place.all(&context.config().cluster_name);
+    warnings
         .iter()
-        .for_each(|trouble| output::error_line(&format!("warning: {trouble}")));
+        .for_each(|warning| output::error_line(&format!("warning: {warning}")));
     let chosen = chosen(&installed, &unclear, args)?;
     let files: Vec<PathBuf> = chosen
         .iter()
@@ -63,7 +63,7 @@ pub(super) fn run(context: &Context, args: &RemoveArgs) -> Ended {
         removed: names,
         files: &files,
     };
-    Ok(Answer::new(Outcome::Done, &data).warnings(troubles).verdict(verdict))
+    Ok(Answer::new(Outcome::Done, &data).warnings(warnings).verdict(verdict))
 }
 
 /// A schedule to remove.

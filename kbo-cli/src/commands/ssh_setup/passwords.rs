@@ -8,7 +8,7 @@ use kbo_core::secret::Secret;
 use kbo_transport::ssh::SshSettings;
 use kbo_transport::ssh::setup::{self, NoLogin, PublicKey};
 
-use super::Step;
+use super::Failure;
 use crate::args::SshSetupArgs;
 use crate::{output, terminal};
 
@@ -45,7 +45,7 @@ impl Passwords {
     }
 
     /// Installs the key with the first password that the host accepts. Returns false if the key was already there.
-    pub(super) async fn put_there(&mut self, settings: &SshSettings, key: &PublicKey) -> Result<bool, Step> {
+    pub(super) async fn put_there(&mut self, settings: &SshSettings, key: &PublicKey) -> Result<bool, Failure> {
         let mut known = self.accepted.get(&settings.user).or(self.given.as_ref()).cloned();
         let mut refusal = None;
         for _ in 0..TRIES + usize::from(known.is_some()) {

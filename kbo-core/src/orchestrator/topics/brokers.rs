@@ -28,7 +28,7 @@ pub(super) fn wrong(text: String, hint: &str) -> StepError {
 }
 
 fn unexpected<T>(answer: &TopicsAnswer) -> Result<T, StepError> {
-    Err(StepError::Said(format!("unexpected answer {answer:?}")))
+    Err(StepError::Other(format!("unexpected answer {answer:?}")))
 }
 
 impl Brokers<'_> {
@@ -38,7 +38,7 @@ impl Brokers<'_> {
             return Err(StepError::Interrupted(format!("interrupted while waiting: {why}")));
         }
         if self.o.clock.monotonic().saturating_sub(from) >= self.patience {
-            return Err(StepError::Said(format!("waited {} s: {why}", self.patience.as_secs())));
+            return Err(StepError::Other(format!("waited {} s: {why}", self.patience.as_secs())));
         }
         tracing::debug!("waiting: {why}");
         self.o.clock.sleep(self.o.settings.poll).await;

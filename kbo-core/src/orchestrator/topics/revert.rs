@@ -1,8 +1,8 @@
 //! Undoes what a restore of topics has changed in Kafka's metadata. That needs running brokers, so it follows the undo
 //! of the nodes.
 //!
-//! It goes by the journal and by what the brokers tell, so it can be repeated. It never deletes a topic that has
-//! records: clients may have written for hours before a dead run is recovered.
+//! It uses only the journal and the brokers' answers, so it can be repeated. It never deletes a topic that has records:
+//! clients may have written for hours before a dead run is recovered.
 
 use std::collections::BTreeMap;
 
@@ -214,7 +214,7 @@ impl Run<'_> {
         for planned in &plan.phases {
             for part in plan.parts(&planned.steps).collect::<Vec<_>>() {
                 let failed = |_| {
-                    StepError::Said(
+                    StepError::Other(
                         "the deleted partitions are not back yet; they are kept beside the log dirs".to_owned(),
                     )
                 };

@@ -26,7 +26,7 @@ impl Run<'_> {
         let plan = self.prepared.plan.topics.as_ref();
         Ok(Brokers {
             o: self.o,
-            plan: plan.ok_or_else(|| StepError::Said("the plan restores no topics".to_owned()))?,
+            plan: plan.ok_or_else(|| StepError::Other("the plan restores no topics".to_owned()))?,
             patience: self.o.settings.ready_timeout,
         })
     }

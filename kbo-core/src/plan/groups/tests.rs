@@ -343,7 +343,10 @@ fn a_plan_stops_only_nodes_that_are_chosen_and_running() {
     };
     assert_eq!(stopped(&Plan::rolling(run(), &chosen, &cluster, &prior)), ["b1"]);
     let replaced = |name: &NodeName| chosen.contains(name).then_some(crate::plan::Creation::Replacement);
-    assert_eq!(stopped(&Plan::run(run(), replaced, |_| true, &cluster, &prior)), ["b1"]);
+    assert_eq!(
+        stopped(&Plan::create(run(), replaced, |_| true, &cluster, &prior)),
+        ["b1"]
+    );
     let removal = Plan::remove(run(), &chosen, &cluster, &prior);
     assert_eq!(stopped(&removal), ["b1"]);
     assert_eq!(shown_phase(&removal, Phase::Removing).len(), 1);

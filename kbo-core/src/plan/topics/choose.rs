@@ -14,7 +14,7 @@ use crate::topics::{Committed, Picture, Topic, is_internal};
 /// Kafka's default of `retention.ms`.
 const WEEK: i64 = 7 * 24 * 3_600_000;
 
-/// What the decisions are made of.
+/// The input of the decisions.
 pub(crate) struct Choice<'a> {
     /// The backup.
     pub(crate) then: &'a Picture,

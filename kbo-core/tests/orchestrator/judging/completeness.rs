@@ -254,7 +254,7 @@ async fn a_backup_of_less_than_the_cluster_is_refused_with_the_line_to_add() {
             assert!(text.contains(said), "{name}: {said:?} is not in {text}");
         }
         // Runs that start, format or only look are not refused for this.
-        for purpose in [Purpose::Power, Purpose::Run, Purpose::Format, Purpose::Look] {
+        for purpose in [Purpose::Power, Purpose::Containers, Purpose::Format, Purpose::Look] {
             let findings = bench.judge(&purpose);
             let refused = findings.iter().any(|finding| finding.severity == Severity::Refusal);
             assert!(!refused, "{name}, {purpose:?}: {findings:#?}");

@@ -331,10 +331,12 @@ async fn a_stop_under_way_is_finished_and_then_undone() {
 
 #[tokio::test]
 async fn an_archive_under_way_is_ended_when_the_client_vanishes() {
-    struct Stuck;
+    /// Reports its first chunk, and never takes it.
+    struct Stuck(std::sync::Arc<tokio::sync::Notify>);
     #[async_trait]
     impl ByteSink for Stuck {
         async fn write(&mut self, _chunk: Bytes) -> Result<(), StreamError> {
+            self.0.notify_one();
             std::future::pending().await
         }
     }
@@ -342,6 +344,8 @@ async fn an_archive_under_way_is_ended_when_the_client_vanishes() {
     lab.fill(8_000_000);
     let node = lab.node();
     snapshot_config(&node).await;
+    let mut sink = Stuck(Default::default());
+    let under_way = sink.0.clone();
     let call = tokio::spawn(async move {
         let request = ArchiveRequest {
             run: run(),
@@ -349,9 +353,9 @@ async fn an_archive_under_way_is_ended_when_the_client_vanishes() {
             level: 1,
             threads: 1,
         };
-        node.archive(&request, &mut Stuck).await
+        node.archive(&request, &mut sink).await
     });
-    tokio::time::sleep(Duration::from_millis(300)).await;
+    under_way.notified().await;
     call.abort();
     let _ = call.await;
     lab.agents_ended().await;

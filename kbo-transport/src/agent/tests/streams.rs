@@ -181,11 +181,14 @@ async fn an_early_failure_of_the_node_stops_an_endless_source() {
     let node = lab.node();
     let (report, bytes) = archived(&lab, &node).await;
     // One request is refused immediately, the other once the data turn out not to be an archive.
-    let mut at_once = stage_request(&report);
-    at_once.dirs.clear();
+    let mut without_dirs = stage_request(&report);
+    without_dirs.dirs.clear();
     let mut no_archive = bytes.to_vec();
     no_archive[0] ^= 1;
-    for (request, bytes) in [(at_once, Bytes::new()), (stage_request(&report), no_archive.into())] {
+    for (request, bytes) in [
+        (without_dirs, Bytes::new()),
+        (stage_request(&report), no_archive.into()),
+    ] {
         let mut source = Given {
             bytes,
             end: End::Endless,
@@ -225,27 +228,21 @@ async fn the_agent_dying_in_a_stream_is_an_error_of_the_call() {
     let lab = Lab::new();
     let node = lab.node();
     let (report, bytes) = archived(&lab, &node).await;
-    let mut source = Given {
-        bytes,
-        end: End::Endless,
-    };
-    let (outcome, ()) = tokio::join!(
-        async {
-            struct Slow<'a>(&'a mut Given);
-            #[async_trait]
-            impl ByteSource for Slow<'_> {
-                async fn next(&mut self) -> Result<Option<Bytes>, StreamError> {
-                    tokio::time::sleep(Duration::from_millis(50)).await;
-                    self.0.next().await
-                }
+    /// Kills the agents before it hands out its second chunk.
+    struct Killing<'a>(Given, &'a Lab, usize);
+    #[async_trait]
+    impl ByteSource for Killing<'_> {
+        async fn next(&mut self) -> Result<Option<Bytes>, StreamError> {
+            self.2 += 1;
+            if self.2 == 2 {
+                self.1.kill_agents().await;
             }
-            node.stage(&stage_request(&report), &mut Slow(&mut source)).await
-        },
-        async {
-            tokio::time::sleep(Duration::from_millis(200)).await;
-            lab.kill_agents().await;
+            self.0.next().await
         }
-    );
+    }
+    let end = End::Endless;
+    let mut source = Killing(Given { bytes, end }, &lab, 0);
+    let outcome = node.stage(&stage_request(&report), &mut source).await;
     assert_kind(outcome, NodeErrorKind::Unreachable);
 }
 

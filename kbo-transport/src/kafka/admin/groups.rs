@@ -5,15 +5,39 @@ use std::collections::BTreeMap;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use kafka_protocol::messages::{
     DescribeShareGroupOffsetsRequest, FindCoordinatorRequest, GroupId, ListGroupsRequest, OffsetCommitRequest,
     OffsetFetchRequest,
 };
+use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::ports::topics::{LiveGroup, PartitionName};
 use kbo_core::topics::Committed;
 
-use super::{Broker, check, owned, single, structs, text, topic_name};
+use super::{Broker, address, owned, partitions, single, structs, text, topic_name};
 use crate::kafka::client::ClientError;
+use crate::kafka::wire::Reader;
+
+/// Where a group is in a partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Position {
+    /// The offset to read next.
+    pub offset: i64,
+    /// What the consumer has noted with it.
+    pub metadata: String,
+}
+
+type Positions = BTreeMap<PartitionName, Position>;
+
+impl Position {
+    pub(super) fn of(committed: &Committed) -> (PartitionName, Self) {
+        let (offset, metadata) = (committed.offset, committed.metadata.clone());
+        (
+            PartitionName::new(&committed.topic, committed.partition),
+            Self { offset, metadata },
+        )
+    }
+}
 
 impl Broker {
     /// The groups that this broker coordinates.
@@ -26,7 +50,7 @@ impl Broker {
             })?;
             Ok((code, groups))
         })?;
-        check("ListGroups", code, "")?;
+        self.check("ListGroups", code, "")?;
         let mut groups = vec![];
         for (name, state, is_share) in listed {
             groups.push(LiveGroup {
@@ -56,74 +80,75 @@ impl Broker {
                 Ok((topics, r.i16()?, owned(r)?))
             })
         })?;
-        check(&format!("DescribeShareGroupOffsets of {name}"), code, &message).map(|()| topics)
+        self.check(&format!("DescribeShareGroupOffsets of {name}"), code, &message)
+            .map(|()| topics)
     }
 
-    /// Commits offsets and reads them back.
-    pub(super) fn commit(&mut self, group: &str, offsets: &[Committed]) -> Result<(), ClientError> {
-        // This makes Kafka create `__consumer_offsets`, if no group has needed it yet.
-        let code = self.call(&FindCoordinatorRequest::default().with_key(text(group)), |r, _| r.i16())?;
-        check("FindCoordinator", code, "")?;
+    /// `host:port` of the broker that coordinates a group.
+    pub(in crate::kafka) fn coordinator(&mut self, group: &str) -> Result<String, ClientError> {
+        let request = FindCoordinatorRequest::default().with_key(text(group));
+        let (code, message, _id, address) =
+            self.call(&request, |r, _| Ok((r.i16()?, owned(r)?, r.i32()?, address(r)?)))?;
+        self.check("FindCoordinator", code, &message).map(|()| address)
+    }
 
-        let partition = |offset: &Committed| {
+    /// Commits offsets at the group's coordinator, and reads them back. Fails if the group has members.
+    pub(in crate::kafka) fn commit(&mut self, group: &str, positions: &Positions) -> Result<(), ClientError> {
+        let all: Vec<_> = positions.iter().collect();
+        let by_topic = all.chunk_by(|one, next| one.0.topic == next.0.topic);
+        let partition = |(name, position): &(&PartitionName, &Position)| {
             OffsetCommitRequestPartition::default()
-                .with_partition_index(offset.partition)
-                .with_committed_offset(offset.offset)
-                // With an epoch above the partition's, a Java consumer waits for newer metadata for ever.
+                .with_partition_index(name.number)
+                .with_committed_offset(position.offset)
+                // With an epoch above the partition's, a Java consumer waits for newer metadata forever.
                 .with_committed_leader_epoch(-1)
-                .with_committed_metadata(Some(text(&offset.metadata)))
+                .with_committed_metadata(Some(text(&position.metadata)))
         };
-        let topics = offsets.chunk_by(|one, next| one.topic == next.topic).map(|offsets| {
+        let topics = by_topic.clone().map(|of_topic| {
             OffsetCommitRequestTopic::default()
-                .with_name(topic_name(&offsets[0].topic))
-                .with_partitions(offsets.iter().map(partition).collect())
+                .with_name(topic_name(&of_topic[0].0.topic))
+                .with_partitions(of_topic.iter().map(partition).collect())
         });
         let request = OffsetCommitRequest::default()
             .with_group_id(GroupId(text(group)))
             .with_topics(topics.collect());
-        let topics = self.call(&request, |r, _| {
-            structs(r, |r| Ok((owned(r)?, structs(r, |r| Ok((r.i32()?, r.i16()?)))?)))
-        })?;
-        for (topic, partitions) in topics {
-            for (number, code) in partitions {
-                let why = if code == ResponseError::UnknownMemberId.code() {
-                    "the group has members"
-                } else {
-                    ""
-                };
-                check(&format!("OffsetCommit of {topic}-{number}"), code, why)?;
+        for (name, code) in self.call(&request, |r, _| partitions(r, Reader::i16))? {
+            if code == ResponseError::UnknownMemberId.code() {
+                let error = NodeError::new(NodeErrorKind::Refused, format!("the group {group} has members"));
+                return Err(ClientError::Failed(error.hint("stop its consumers")));
             }
+            self.check(&format!("OffsetCommit of {name}"), code, "")?;
         }
 
-        let found = self.committed(group)?;
-        for offset in offsets {
-            let name = PartitionName::new(&offset.topic, offset.partition);
-            if found.get(&name) != Some(&offset.offset) {
-                return Err(ClientError::NotYet(format!(
-                    "the offset committed in {name} is not read back"
-                )));
-            }
+        let topics = by_topic.map(|of_topic| {
+            OffsetFetchRequestTopic::default()
+                .with_name(topic_name(&of_topic[0].0.topic))
+                .with_partition_indexes(of_topic.iter().map(|(name, _)| name.number).collect())
+        });
+        let found = self.committed(group, topics.collect())?;
+        match all.iter().find(|(name, position)| found.get(*name) != Some(*position)) {
+            Some((name, _)) => Err(ClientError::NotYet(format!(
+                "the offset committed in {name} is not read back"
+            ))),
+            None => Ok(()),
         }
-        Ok(())
     }
 
-    fn committed(&mut self, group: &str) -> Result<BTreeMap<PartitionName, i64>, ClientError> {
+    fn committed(&mut self, group: &str, topics: Vec<OffsetFetchRequestTopic>) -> Result<Positions, ClientError> {
         let request = OffsetFetchRequest::default()
             .with_group_id(GroupId(text(group)))
-            .with_topics(None);
-        let (topics, code) = self.call(&request, |r, _| {
-            let topics = structs(r, |r| {
-                let topic = owned(r)?;
-                structs(r, |r| {
-                    // With an error, the offset is -1.
-                    let (number, offset, _epoch, _metadata, _code) =
-                        (r.i32()?, r.i64()?, r.i32()?, r.string()?, r.i16()?);
-                    Ok((PartitionName::new(&topic, number), offset))
-                })
-            })?;
-            Ok((topics, r.i16()?))
+            .with_topics(Some(topics));
+        let (found, code) = self.call(&request, |r, _| {
+            Ok((
+                partitions(r, |r| Ok((r.i64()?, r.i32()?, owned(r)?, r.i16()?)))?,
+                r.i16()?,
+            ))
         })?;
-        check("OffsetFetch", code, "")?;
-        Ok(topics.into_iter().flatten().collect())
+        self.check("OffsetFetch", code, "")?;
+        let positions = found.into_iter().map(|(name, (offset, _epoch, metadata, code))| {
+            self.check(&format!("OffsetFetch of {name}"), code, "")?;
+            Ok((name, Position { offset, metadata }))
+        });
+        positions.collect()
     }
 }

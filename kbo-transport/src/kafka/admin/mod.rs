@@ -1,53 +1,40 @@
-//! The administrative requests of a restore of topics.
+//! Requests about topics and groups, on one connection to a broker.
 //!
-//! Each uses one flexible version that every Kafka since 3.3 supports. Responses are decoded here, for the reason given
-//! in [`super::wire`]. All of them begin with the time for which the client is throttled.
+//! A restore of topics sends them from the nodes ([`perform`]), a replay from the central machine ([`super::remote`]).
+//! Responses are decoded here, for the reason given in [`super::wire`]. All of them begin with the time for which the
+//! client is throttled.
 
 mod groups;
 mod topics;
 
+use std::collections::BTreeMap;
+
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::{self, ApiKey, TopicName};
+use kafka_protocol::messages::TopicName;
 use kafka_protocol::protocol::StrBytes;
+use kbo_core::config::Mechanism;
 use kbo_core::ids::ClusterId;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
-use kbo_core::ports::topics::{Admin, TopicsAnswer};
+use kbo_core::ports::topics::{Admin, PartitionName, TopicsAnswer};
 
-use super::client::{ClientError, Connection, Try, common, refusal};
-use super::messages::{ApiVersions, Ask, Versions};
+use super::client::{Attempt, ClientError, Connection, common, refusal};
+use super::config::shown;
+use super::messages::{ApiRequest, ApiVersions};
 use super::wire::{Malformed, Reader};
 
-macro_rules! spoken {
-    ($($request:ident: $api:ident, $min:literal, $max:literal;)*) => {$(
-        impl Ask for messages::$request {
-            const API: ApiKey = ApiKey::$api;
-            const SPOKEN: Versions = Versions { min: $min, max: $max };
+pub use groups::Position;
+pub(super) use topics::{DEBUGGER, TOPIC};
 
-            fn tagged_response_header(_: i16) -> bool {
-                true
-            }
-        }
-    )*};
-}
-
-spoken! {
-    AlterConfigsRequest: AlterConfigs, 2, 2;
-    CreateTopicsRequest: CreateTopics, 5, 5;
-    DeleteTopicsRequest: DeleteTopics, 6, 6;
-    DescribeConfigsRequest: DescribeConfigs, 4, 4;
-    DescribeShareGroupOffsetsRequest: DescribeShareGroupOffsets, 0, 0;
-    FindCoordinatorRequest: FindCoordinator, 3, 3;
-    // Version 5 tells the type of a group.
-    ListGroupsRequest: ListGroups, 4, 5;
-    ListOffsetsRequest: ListOffsets, 6, 6;
-    OffsetCommitRequest: OffsetCommit, 8, 8;
-    OffsetFetchRequest: OffsetFetch, 7, 7;
-}
+const RESTORE_ACLS: &str =
+    "kbo's principal needs DESCRIBE, CREATE, DELETE and ALTER_CONFIGS on the topics, and READ on them and their groups";
 
 /// Performs a request on one connection.
-pub(super) fn perform(attempt: &Try<'_>, cluster: &ClusterId, request: &Admin) -> Result<TopicsAnswer, ClientError> {
-    let (connection, apis) = attempt.enter()?;
-    let mut broker = Broker { connection, apis };
+pub(super) fn perform(
+    attempt: &Attempt<'_>,
+    cluster: &ClusterId,
+    request: &Admin,
+) -> Result<TopicsAnswer, ClientError> {
+    let mut broker = Broker::connect(attempt, RESTORE_ACLS)?;
     // One of the addresses that are tried may belong to a broker of another cluster.
     broker.describe(cluster, &[])?;
     match broker.perform(cluster, request) {
@@ -58,12 +45,24 @@ pub(super) fn perform(attempt: &Try<'_>, cluster: &ClusterId, request: &Admin) -
 }
 
 /// A connection on which kbo is logged in.
-struct Broker {
+pub(super) struct Broker {
     connection: Connection,
     apis: ApiVersions,
+    /// The hint for a request that is not authorised.
+    acls: &'static str,
 }
 
 impl Broker {
+    pub(super) fn connect(attempt: &Attempt<'_>, acls: &'static str) -> Result<Self, ClientError> {
+        let (connection, apis) = attempt.enter()?;
+        Ok(Self { connection, apis, acls })
+    }
+
+    /// The SASL mechanism of the login.
+    pub(super) fn mechanism(&self) -> Option<Mechanism> {
+        self.connection.mechanism
+    }
+
     fn perform(&mut self, cluster: &ClusterId, request: &Admin) -> Result<TopicsAnswer, ClientError> {
         match request {
             Admin::Describe(topics) => return self.describe(cluster, topics).map(TopicsAnswer::Topics),
@@ -84,22 +83,41 @@ impl Broker {
             }
             Admin::Delete(id) => self.delete(id)?,
             Admin::Configure { topic, config, dry_run } => self.configure(topic, config, *dry_run)?,
-            Admin::Commit { group, offsets } => self.commit(group, offsets)?,
+            Admin::Commit { group, offsets } => {
+                // This makes Kafka create `__consumer_offsets`, if no group has needed it yet.
+                self.coordinator(group)?;
+                self.commit(group, &offsets.iter().map(Position::of).collect())?;
+            }
         }
         Ok(TopicsAnswer::Done)
     }
 
     /// Sends a request, and decodes as much of the response as `decode` needs. That gets the version too.
-    fn call<R: Ask, T>(
+    pub(super) fn call<R: ApiRequest, T>(
         &mut self,
         request: &R,
         decode: impl FnOnce(&mut Reader<'_>, i16) -> Result<T, Malformed>,
     ) -> Result<T, ClientError> {
         let version = common::<R>(&self.apis)?;
         let body = self.connection.call(version, request)?;
-        let mut reader = Reader::new(&body, true);
+        let mut reader = Reader::new(&body, R::API.response_header_version(version) > 0);
         reader.i32()?;
         Ok(decode(&mut reader, version)?)
+    }
+
+    /// Fails unless the error code is 0.
+    pub(super) fn check(&self, what: &str, code: i16, message: &str) -> Result<(), ClientError> {
+        use ResponseError::{ClusterAuthorizationFailed, GroupAuthorizationFailed, TopicAuthorizationFailed};
+        let Some(known) = ResponseError::try_from_code(code) else {
+            return Ok(());
+        };
+        let error = refusal(what, code, Some(message));
+        Err(match known {
+            ClusterAuthorizationFailed | GroupAuthorizationFailed | TopicAuthorizationFailed => {
+                ClientError::Failed(NodeError::new(NodeErrorKind::Refused, error.text()).hint(self.acls))
+            }
+            _ => error,
+        })
     }
 }
 
@@ -115,38 +133,39 @@ fn structs<'a, T>(
     })
 }
 
+/// Reads an array of topics with their partitions. `fields` reads what follows a partition's number.
+pub(super) fn partitions<'a, T>(
+    reader: &mut Reader<'a>,
+    mut fields: impl FnMut(&mut Reader<'a>) -> Result<T, Malformed>,
+) -> Result<BTreeMap<PartitionName, T>, Malformed> {
+    let topics = structs(reader, |r| {
+        let topic = owned(r)?;
+        structs(r, |r| Ok((PartitionName::new(&topic, r.i32()?), fields(r)?)))
+    })?;
+    Ok(topics.into_iter().flatten().collect())
+}
+
 /// Reads the answer to a request about a single thing.
-fn single<'a, T>(
+pub(super) fn single<'a, T>(
     reader: &mut Reader<'a>,
     fields: impl FnMut(&mut Reader<'a>) -> Result<T, Malformed>,
 ) -> Result<T, Malformed> {
     structs(reader, fields)?.pop().ok_or(Malformed("it has no result"))
 }
 
-fn owned(reader: &mut Reader<'_>) -> Result<String, Malformed> {
+pub(super) fn owned(reader: &mut Reader<'_>) -> Result<String, Malformed> {
     Ok(reader.string()?.unwrap_or_default().to_owned())
 }
 
-fn text(text: &str) -> StrBytes {
+/// Reads a host and a port as `host:port`.
+fn address(reader: &mut Reader<'_>) -> Result<String, Malformed> {
+    Ok(shown(&owned(reader)?, u16::try_from(reader.i32()?).unwrap_or(0)))
+}
+
+pub(super) fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-fn topic_name(name: &str) -> TopicName {
+pub(super) fn topic_name(name: &str) -> TopicName {
     TopicName(text(name))
-}
-
-/// Fails unless the error code is 0.
-fn check(what: &str, code: i16, message: &str) -> Result<(), ClientError> {
-    use ResponseError::{ClusterAuthorizationFailed, GroupAuthorizationFailed, TopicAuthorizationFailed};
-    let Some(error) = ResponseError::try_from_code(code) else {
-        return Ok(());
-    };
-    let trouble = refusal(what, code, Some(message));
-    Err(match error {
-        ClusterAuthorizationFailed | GroupAuthorizationFailed | TopicAuthorizationFailed => ClientError::Failed(
-            NodeError::new(NodeErrorKind::Refused, trouble.text())
-                .hint("kbo's principal needs DESCRIBE, CREATE, DELETE and ALTER_CONFIGS on the topics, and READ on them and their groups"),
-        ),
-        _ => trouble,
-    })
 }

@@ -18,67 +18,90 @@ use kafka_protocol::messages::{
     ListOffsetsRequest, MetadataRequest,
 };
 use kbo_core::ids::ClusterId;
+use kbo_core::ports::node::PartitionState;
 use kbo_core::ports::topics::{Described, Extent, PartitionName, Shape};
 
-use super::{Broker, check, owned, single, structs, text, topic_name};
+use super::{Broker, address, owned, single, structs, text, topic_name};
 use crate::kafka::client::ClientError;
 use crate::kafka::messages::partition;
 use crate::kafka::wire::Malformed;
 
 /// How long the controller may take, in milliseconds: less than the connection has.
 const TIMEOUT: i32 = 8000;
-/// Who asks for offsets. Only the leader answers a consumer, but every replica a debugger.
+/// The replica id in ListOffsets. Only the leader answers a consumer; every replica answers a debugger.
 const CONSUMER: i32 = -1;
-const DEBUGGER: i32 = -2;
+pub(in crate::kafka) const DEBUGGER: i32 = -2;
 /// The type of a resource that has a configuration.
-const TOPIC: i8 = 2;
+pub(in crate::kafka) const TOPIC: i8 = 2;
 /// The times that stand for the ends of a log.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 
+/// A Metadata response.
+pub(in crate::kafka) struct ClusterMetadata {
+    pub(in crate::kafka) id: String,
+    /// `host:port` by `node.id`.
+    pub(in crate::kafka) brokers: BTreeMap<i32, String>,
+    /// The topics that were asked for and exist, each with its id and its partitions in order.
+    pub(in crate::kafka) topics: BTreeMap<String, ([u8; 16], Vec<PartitionState>)>,
+}
+
 impl Broker {
-    /// Describes those of the topics that exist. Fails if the broker is not one of `cluster`.
-    pub(super) fn describe(
-        &mut self,
-        cluster: &ClusterId,
-        topics: &[String],
-    ) -> Result<BTreeMap<String, Described>, ClientError> {
+    /// Never creates a topic.
+    pub(in crate::kafka) fn metadata(&mut self, topics: &[String]) -> Result<ClusterMetadata, ClientError> {
         let topics = topics
             .iter()
             .map(|name| MetadataRequestTopic::default().with_name(Some(topic_name(name))));
         let request = MetadataRequest::default()
             .with_topics(Some(topics.collect()))
             .with_allow_auto_topic_creation(false);
-        let (of, topics) = self.call(&request, |r, version| {
-            // The brokers: id, host, port and rack.
-            structs(r, |r| Ok((r.i32()?, r.string()?, r.i32()?, r.string()?)))?;
-            let (of, _controller) = (owned(r)?, r.i32()?);
+        let (brokers, id, answered) = self.call(&request, |r, version| {
+            if version < 10 {
+                return Err(Malformed("it has no topic ids, which came with Kafka 2.8"));
+            }
+            let brokers = structs(r, |r| Ok((r.i32()?, address(r)?, r.string()?)))?;
+            let brokers = brokers.into_iter().map(|(id, address, _rack)| (id, address)).collect();
+            let (id, _controller) = (owned(r)?, r.i32()?);
             let topics = structs(r, |r| {
                 let (code, name, id, _is_internal) = (r.i16()?, owned(r)?, r.array::<16>()?, r.bool()?);
                 let (mut partitions, _operations) = (r.list(|r| partition(r, version, &name))?, r.i32()?);
                 partitions.sort();
-                let described = Described {
-                    id: URL_SAFE_NO_PAD.encode(id),
-                    is_whole: partitions
-                        .iter()
-                        .all(|one| one.leader >= 0 && one.isr.len() == one.replicas.len()),
-                    replicas: partitions.into_iter().map(|one| one.replicas).collect(),
-                };
-                Ok((code, name, described))
+                Ok((code, name, (id, partitions)))
             })?;
-            Ok((of, topics))
+            Ok((brokers, id, topics))
         })?;
-        if of != cluster.as_str() {
+        let mut topics = BTreeMap::new();
+        for (code, name, topic) in answered {
+            if code != ResponseError::UnknownTopicOrPartition.code() {
+                self.check(&format!("Metadata of {name}"), code, "")?;
+                topics.insert(name, topic);
+            }
+        }
+        Ok(ClusterMetadata { id, brokers, topics })
+    }
+
+    /// Describes those of the topics that exist. Fails if the broker is not one of `cluster`.
+    pub(super) fn describe(
+        &mut self,
+        cluster: &ClusterId,
+        topics: &[String],
+    ) -> Result<BTreeMap<String, Described>, ClientError> {
+        let ClusterMetadata { id, topics, .. } = self.metadata(topics)?;
+        if id != cluster.as_str() {
             return Err(ClientError::wrong(format!(
-                "it belongs to the cluster {of}, not to {cluster}"
+                "it belongs to the cluster {id}, not to {cluster}"
             )));
         }
-        let existing = topics
-            .into_iter()
-            .filter(|(code, ..)| *code != ResponseError::UnknownTopicOrPartition.code());
-        existing
-            .map(|(code, name, topic)| check(&format!("Metadata of {name}"), code, "").map(|()| (name, topic)))
-            .collect()
+        let is_whole = |one: &PartitionState| one.leader >= 0 && one.isr.len() == one.replicas.len();
+        let described = topics.into_iter().map(|(name, (id, partitions))| {
+            let topic = Described {
+                id: URL_SAFE_NO_PAD.encode(id),
+                is_whole: partitions.iter().all(is_whole),
+                replicas: partitions.into_iter().map(|one| one.replicas).collect(),
+            };
+            (name, topic)
+        });
+        Ok(described.collect())
     }
 
     /// The offsets of the broker's own replicas.
@@ -91,7 +114,7 @@ impl Broker {
         let extent = |name: &PartitionName| -> Result<Extent, ClientError> {
             let of = |offsets: &BTreeMap<PartitionName, (i16, i64)>| -> Result<i64, ClientError> {
                 let (code, offset) = *offsets.get(name).ok_or(Malformed("it lacks a partition"))?;
-                check(&format!("ListOffsets of {name}"), code, "").map(|()| offset)
+                self.check(&format!("ListOffsets of {name}"), code, "").map(|()| offset)
             };
             Ok(Extent {
                 name: name.clone(),
@@ -104,7 +127,7 @@ impl Broker {
     }
 
     /// The error code and the offset at `time` of each partition.
-    fn offsets(
+    pub(in crate::kafka) fn offsets(
         &mut self,
         partitions: &[PartitionName],
         asker: i32,
@@ -125,16 +148,12 @@ impl Broker {
             .with_replica_id(BrokerId(asker))
             .with_isolation_level(i8::from(read_committed))
             .with_topics(topics.collect());
-        let topics = self.call(&request, |r, _| {
-            structs(r, |r| {
-                let topic = owned(r)?;
-                structs(r, |r| {
-                    let (number, code, _time, offset, _epoch) = (r.i32()?, r.i16()?, r.i64()?, r.i64()?, r.i32()?);
-                    Ok((PartitionName::new(&topic, number), (code, offset)))
-                })
+        self.call(&request, |r, _| {
+            super::partitions(r, |r| {
+                let (code, _time, offset, _epoch) = (r.i16()?, r.i64()?, r.i64()?, r.i32()?);
+                Ok((code, offset))
             })
-        })?;
-        Ok(topics.into_iter().flatten().collect())
+        })
     }
 
     pub(super) fn create(&mut self, name: &str, shape: &Shape, dry_run: bool) -> Result<(), ClientError> {
@@ -143,34 +162,46 @@ impl Broker {
                 .with_partition_index(number)
                 .with_broker_ids(replicas.iter().copied().map(BrokerId).collect())
         });
-        let configs = shape.config.iter().map(|(key, value)| {
-            CreatableTopicConfig::default()
-                .with_name(text(key))
-                .with_value(Some(text(value)))
-        });
         let topic = CreatableTopic::default()
             .with_name(topic_name(name))
             .with_num_partitions(-1)
             .with_replication_factor(-1)
-            .with_assignments(assignments.collect())
-            .with_configs(configs.collect());
+            .with_assignments(assignments.collect());
+        let (code, message, _) = self.create_topic(topic, &shape.config, TIMEOUT, dry_run)?;
+        match ResponseError::try_from_code(code) {
+            Some(ResponseError::TopicAlreadyExists) => Ok(()),
+            _ => self.check(&format!("CreateTopics of {name}"), code, &message),
+        }
+    }
+
+    /// Returns the error code, its message, and the settings of the topic including the cluster's defaults.
+    pub(in crate::kafka) fn create_topic(
+        &mut self,
+        topic: CreatableTopic,
+        config: &BTreeMap<String, String>,
+        timeout_ms: i32,
+        dry_run: bool,
+    ) -> Result<(i16, String, BTreeMap<String, String>), ClientError> {
+        let configs = config.iter().map(|(key, value)| {
+            CreatableTopicConfig::default()
+                .with_name(text(key))
+                .with_value(Some(text(value)))
+        });
         let request = CreateTopicsRequest::default()
-            .with_topics(vec![topic])
-            .with_timeout_ms(TIMEOUT)
+            .with_topics(vec![topic.with_configs(configs.collect())])
+            .with_timeout_ms(timeout_ms)
             .with_validate_only(dry_run);
-        let (code, message) = self.call(&request, |r, _| {
+        self.call(&request, |r, _| {
             single(r, |r| {
                 let (_name, code, message, _partitions, _replicas) =
                     (r.string()?, r.i16()?, owned(r)?, r.i32()?, r.i16()?);
-                // Its settings: name, value and three flags.
-                structs(r, |r| Ok((r.string()?, r.string()?, r.array::<3>()?)))?;
-                Ok((code, message))
+                let settings = structs(r, |r| {
+                    let (key, value, _flags) = (owned(r)?, owned(r)?, r.array::<3>()?);
+                    Ok((key, value))
+                })?;
+                Ok((code, message, settings.into_iter().collect()))
             })
-        })?;
-        match ResponseError::try_from_code(code) {
-            Some(ResponseError::TopicAlreadyExists) => Ok(()),
-            _ => check(&format!("CreateTopics of {name}"), code, &message),
-        }
+        })
     }
 
     /// Deletes by id, so that a repeated request never hits a newer topic of the same name.
@@ -190,11 +221,15 @@ impl Broker {
         })?;
         match ResponseError::try_from_code(code) {
             Some(ResponseError::UnknownTopicId) => Ok(()),
-            _ => check(&format!("DeleteTopics of {name} ({id})"), code, &message),
+            _ => self.check(&format!("DeleteTopics of {name} ({id})"), code, &message),
         }
     }
 
-    pub(super) fn config(&mut self, name: &str, with_defaults: bool) -> Result<BTreeMap<String, String>, ClientError> {
+    pub(in crate::kafka) fn config(
+        &mut self,
+        name: &str,
+        with_defaults: bool,
+    ) -> Result<BTreeMap<String, String>, ClientError> {
         /// The source of a topic's own settings.
         const OWN: u8 = 1;
         let resource = DescribeConfigsResource::default()
@@ -214,7 +249,7 @@ impl Broker {
                 Ok((code, message, settings))
             })
         })?;
-        check(&format!("DescribeConfigs of {name}"), code, &message)?;
+        self.check(&format!("DescribeConfigs of {name}"), code, &message)?;
         Ok(settings.into_iter().flatten().collect())
     }
 
@@ -240,6 +275,6 @@ impl Broker {
         let (code, message, _type, _name) = self.call(&request, |r, _| {
             single(r, |r| Ok((r.i16()?, owned(r)?, r.array::<1>()?, owned(r)?)))
         })?;
-        check(&format!("AlterConfigs of {name}"), code, &message)
+        self.check(&format!("AlterConfigs of {name}"), code, &message)
     }
 }

@@ -9,7 +9,7 @@ use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use crate::kafka::config::{NodeKafkaConfig, shown};
 use crate::kafka::credentials::{Credentials, Login};
 use crate::kafka::listener::{self, Addresses, Side};
-use crate::kafka::surroundings::{Lent, Surroundings};
+use crate::kafka::surroundings::{EngineFiles, Surroundings};
 use crate::kafka::tls::{KafkaAccess, decrypted};
 
 /// The listeners of a broker, the best first. Blocks.
@@ -53,7 +53,7 @@ fn login_of(file: &Path) -> Result<Login, NodeError> {
         config_dir: Some(".".into()),
         env: env.collect(),
         locate: Arc::new(|path| Some(path.into())),
-        lent: Lent::default(),
+        lent: EngineFiles::default(),
     };
     let access = KafkaAccess {
         client_properties: Some(name.clone()),

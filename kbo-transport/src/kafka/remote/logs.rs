@@ -2,15 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use kafka_protocol::messages::{ApiKey, BrokerId, FetchRequest, ListOffsetsRequest};
 use kbo_core::ports::node::NodeError;
+use kbo_core::ports::topics::PartitionName;
 
-use super::{ClientError, Remote, accepted, only, partitions, topic_name};
-
-/// Kafka's `DEBUGGING_REPLICA_ID`. It is told the end of the log, a consumer only the high watermark.
-const DEBUGGER: BrokerId = BrokerId(-2);
+use super::{ClientError, Remote};
+use crate::kafka::admin::{DEBUGGER, partitions, topic_name};
+use crate::kafka::wire::Malformed;
 
 /// One end of a partition, with its number in a ListOffsets request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,27 +28,18 @@ impl Remote {
     pub fn offsets(&self, topic: &str, edge: Edge) -> Result<Vec<i64>, NodeError> {
         self.patiently(&format!("read the offsets of topic {topic}"), || {
             let leaders = self.known(topic)?.leaders;
-            let mut led: BTreeMap<String, Vec<ListOffsetsPartition>> = BTreeMap::new();
-            for (partition, leader) in &leaders {
-                let asked = ListOffsetsPartition::default().with_partition_index(*partition);
-                led.entry(leader.clone())
-                    .or_default()
-                    .push(asked.with_timestamp(edge as i64));
+            let mut led: BTreeMap<String, Vec<PartitionName>> = BTreeMap::new();
+            for (number, leader) in &leaders {
+                let name = PartitionName::new(topic, *number);
+                led.entry(leader.clone()).or_default().push(name);
             }
             let mut offsets = BTreeMap::new();
-            for (leader, asked) in led {
-                let asked = ListOffsetsTopic::default()
-                    .with_name(topic_name(topic))
-                    .with_partitions(asked);
-                let request = ListOffsetsRequest::default()
-                    .with_replica_id(DEBUGGER)
-                    .with_topics(vec![asked]);
-                self.call(&[leader], ApiKey::ListOffsets, 3, &request, |r| {
-                    for (partition, code, _time, offset) in
-                        partitions(r, |r| Ok((r.i32()?, r.i16()?, r.i64()?, r.i64()?)))?
-                    {
-                        accepted("ListOffsets", code, None)?;
-                        offsets.insert(partition, offset);
+            for (leader, names) in led {
+                self.ask(&[leader], |broker| {
+                    // A consumer would get the high watermark instead of the end of the log.
+                    for (name, (code, offset)) in broker.offsets(&names, DEBUGGER, edge as i64, false)? {
+                        broker.check("ListOffsets", code, "")?;
+                        offsets.insert(name.number, offset);
                     }
                     Ok(())
                 })?;
@@ -77,23 +67,29 @@ impl Remote {
         let request = FetchRequest::default().with_topics(vec![asked]);
         self.patiently(&format!("read {topic}-{partition} at offset {offset}"), || {
             let leader = self.known(topic)?.leaders.remove(&partition);
-            self.call(leader.as_slice(), ApiKey::Fetch, 10, &request, |r| {
-                let (code, _session) = (r.i16()?, r.i32()?);
-                accepted("Fetch", code, None)?;
-                let (code, batches) = only(partitions(r, |r| {
-                    let (_partition, code) = (r.i32()?, r.i16()?);
-                    // The high watermark, the last stable offset and the start; then the aborted transactions.
-                    r.skip(24)?;
-                    r.list(|r| r.skip(16))?;
-                    Ok((code, r.bytes()?))
-                })?)?;
-                accepted("Fetch", code, None)?;
+            self.ask(leader.as_slice(), |broker| {
+                let (code, mut fetched) = broker.call(&request, |r, _| {
+                    let (code, _session) = (r.i16()?, r.i32()?);
+                    let fetched = partitions(r, |r| {
+                        let code = r.i16()?;
+                        // The high watermark, the last stable offset and the start; then the aborted transactions.
+                        r.skip(24)?;
+                        r.list(|r| r.skip(16))?;
+                        Ok((code, r.bytes()?.to_vec()))
+                    })?;
+                    Ok((code, fetched))
+                })?;
+                broker.check("Fetch", code, "")?;
+                let asked = fetched.remove(&PartitionName::new(topic, partition));
+                let (code, mut batches) = asked.ok_or(Malformed("it lacks the partition"))?;
+                broker.check("Fetch", code, "")?;
                 let (mut length, mut next) = (0, offset);
                 while let Some((size, end)) = first_batch(&batches[length..]) {
                     (length, next) = (length + size, end);
                 }
+                batches.truncate(length);
                 match next > offset {
-                    true => Ok((batches[..length].to_vec(), next)),
+                    true => Ok((batches, next)),
                     false => Err(ClientError::NotYet("the records are not replicated".to_owned())),
                 }
             })

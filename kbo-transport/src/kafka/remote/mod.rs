@@ -1,45 +1,44 @@
 //! A running cluster as a client on the central machine sees it. Everything here blocks.
 //!
-//! librdkafka writes the records ([`Producer`]). The few requests around that use the connection of the probes, because rdkafka's
-//! interface has no topic ids, no log end offsets, and drops the reason that a broker gives for a refusal. Each request has one version,
-//! which Kafka 2.8 to 4.1 understand.
+//! librdkafka writes the records ([`Producer`]). The few requests around that are those of `admin`, because rdkafka's
+//! interface has no topic ids, no log end offsets, and drops the reason that a broker gives for a refusal. This module finds the right
+//! broker for each, and repeats it as long as waiting may help.
 
 mod entrances;
-mod groups;
 mod logs;
 mod producer;
+#[cfg(test)]
+mod tests;
 mod topics;
 
 use std::collections::BTreeMap;
 use std::net::ToSocketAddrs;
 use std::time::{Duration, Instant};
 
-use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kafka_protocol::messages::{ApiKey, MetadataRequest, TopicName};
-use kafka_protocol::protocol::{Encodable, StrBytes};
 use kbo_core::cancel::Cancel;
 use kbo_core::ports::entrance::Entrance;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use kbo_core::ports::topics::PartitionName;
 
 pub use entrances::entrances_at;
 pub(crate) use entrances::of_broker;
-pub use groups::Position;
 pub use logs::Edge;
 pub use producer::{Delivery, Producer};
 pub use topics::{NewTopic, Settings};
 
-use super::client::{ClientError, Connection, Try, refusal};
-use super::config::shown;
+use super::admin::Broker;
+pub use super::admin::Position;
+use super::client::{Attempt, ClientError};
 use super::sasl::Sasl;
 use super::tls::{KafkaAccess, Tls};
-use super::wire::{Malformed, Reader};
 
 /// Time limits for connecting, for one request, and for all its attempts.
 const CONNECT: Duration = Duration::from_secs(5);
 const REQUEST: Duration = Duration::from_secs(40);
 const PATIENCE: Duration = Duration::from_secs(120);
 
-const UNKNOWN_TOPIC: i16 = 3;
+const REPLAY_ACLS: &str =
+    "the principal needs CREATE, WRITE, READ, DESCRIBE_CONFIGS and ALTER_CONFIGS on the topic, and READ on its groups";
 
 /// A cluster that has let kbo in.
 pub struct Remote {
@@ -88,21 +87,21 @@ impl Remote {
     }
 
     fn introduce(&mut self) -> Result<(), ClientError> {
-        let metadata = self.metadata(None)?;
-        self.cluster_id = metadata.cluster_id;
+        let metadata = self.ask(&self.brokers, |broker| broker.metadata(&[]))?;
+        self.cluster_id = metadata.id;
         self.brokers = metadata.brokers.into_values().collect();
         // From now on only the addresses count that the brokers advertise.
-        let (_, connection) = self.connect(&self.brokers).map_err(|trouble| {
+        let (_, broker) = self.connect(&self.brokers).map_err(|error| {
             about(
                 &format!(
                     "{} advertises brokers that cannot be used from here",
                     self.entrance.address
                 ),
-                trouble,
+                error,
             )
         })?;
         if let Some(user) = &mut self.entrance.sasl {
-            user.mechanisms = connection.mechanism.into_iter().collect();
+            user.mechanisms = broker.mechanism().into_iter().collect();
         }
         Ok(())
     }
@@ -122,23 +121,44 @@ impl Remote {
     /// # Errors
     /// Fails if Kafka refuses or does not answer, like all requests.
     pub fn topic(&self, name: &str) -> Result<Option<LiveTopic>, NodeError> {
-        self.patiently(&format!("describe topic {name}"), || {
-            Ok(self.metadata(Some(name))?.topic)
+        self.patiently(&format!("describe topic {name}"), || self.describe(name))
+    }
+
+    /// Commits offsets by partition, and reads them back.
+    ///
+    /// # Errors
+    /// Also fails if the group has members.
+    pub fn commit(&self, group: &str, topic: &str, positions: &BTreeMap<i32, Position>) -> Result<(), NodeError> {
+        let named = |(number, position): (&i32, &Position)| (PartitionName::new(topic, *number), position.clone());
+        let positions = positions.iter().map(named).collect();
+        self.patiently(&format!("set the offsets of group {group}"), || {
+            let coordinator = self.ask(&self.brokers, |broker| broker.coordinator(group))?;
+            self.ask(&[coordinator], |broker| broker.commit(group, &positions))
         })
     }
 
     /// A topic that has to exist. Brokers learn of a new one with a delay.
     fn known(&self, name: &str) -> Result<LiveTopic, ClientError> {
-        let topic = self.metadata(Some(name))?.topic;
+        let topic = self.describe(name)?;
         topic.ok_or_else(|| ClientError::NotYet("the topic does not exist".to_owned()))
     }
 
-    fn metadata(&self, topic: Option<&str>) -> Result<Metadata, ClientError> {
-        let topics = topic.map(|name| MetadataRequestTopic::default().with_name(Some(topic_name(name))));
-        let request = MetadataRequest::default()
-            .with_topics(Some(topics.into_iter().collect()))
-            .with_allow_auto_topic_creation(false);
-        self.call(&self.brokers, ApiKey::Metadata, 10, &request, Metadata::decode)
+    fn describe(&self, name: &str) -> Result<Option<LiveTopic>, ClientError> {
+        let metadata = self.ask(&self.brokers, |broker| broker.metadata(&[name.to_owned()]))?;
+        let Some((id, partitions)) = metadata.topics.get(name) else {
+            return Ok(None);
+        };
+        let leaders = partitions.iter().map(|one| match metadata.brokers.get(&one.leader) {
+            Some(address) => Ok((one.partition, address.clone())),
+            None => Err(ClientError::NotYet(format!(
+                "partition {} has no leader",
+                one.partition
+            ))),
+        });
+        Ok(Some(LiveTopic {
+            id: hex::encode(id),
+            leaders: leaders.collect::<Result<_, _>>()?,
+        }))
     }
 
     /// Repeats an attempt as long as waiting may help.
@@ -150,42 +170,34 @@ impl Remote {
                     tracing::debug!("cannot {doing} yet: {why}");
                     std::thread::sleep((begun.elapsed() / 4).clamp(Duration::from_millis(50), Duration::from_secs(1)));
                 }
-                ended => return ended.map_err(|trouble| given_up(about(&format!("cannot {doing}"), trouble))),
+                ended => return ended.map_err(|error| given_up(about(&format!("cannot {doing}"), error))),
             }
         }
         Err(NodeError::new(NodeErrorKind::Interrupted, "interrupted"))
     }
 
-    /// Sends a request to the first of these brokers that can be reached. `decode` gets the response behind its throttle time.
-    fn call<T>(
+    /// Asks the first of these brokers that can be reached.
+    fn ask<T>(
         &self,
         brokers: &[String],
-        api: ApiKey,
-        version: i16,
-        request: &impl Encodable,
-        decode: impl FnOnce(&mut Reader<'_>) -> Result<T, ClientError>,
+        question: impl FnOnce(&mut Broker) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
-        let (broker, mut connection) = self.connect(brokers)?;
-        let answer = connection.call_fixed(api, version, request).and_then(|body| {
-            let mut reader = Reader::new(&body, api.response_header_version(version) > 0);
-            reader.i32()?;
-            decode(&mut reader)
-        });
-        answer.map_err(|trouble| about(broker, trouble))
+        let (address, mut broker) = self.connect(brokers)?;
+        question(&mut broker).map_err(|error| about(address, error))
     }
 
-    fn connect<'a>(&self, brokers: &'a [String]) -> Result<(&'a str, Connection), ClientError> {
+    fn connect<'a>(&self, brokers: &'a [String]) -> Result<(&'a str, Broker), ClientError> {
         let mut last = ClientError::NotYet("no broker is registered".to_owned());
         for broker in brokers {
             match self.connect_to(broker) {
                 Ok(connection) => return Ok((broker, connection)),
-                Err(trouble) => last = about(broker, trouble),
+                Err(error) => last = about(broker, error),
             }
         }
         Err(last)
     }
 
-    fn connect_to(&self, broker: &str) -> Result<Connection, ClientError> {
+    fn connect_to(&self, broker: &str) -> Result<Broker, ClientError> {
         let host = broker
             .rsplit_once(':')
             .map_or(broker, |(host, _)| host)
@@ -199,7 +211,7 @@ impl Remote {
         });
         let mut last = ClientError::Unreached("the name does not resolve".to_owned());
         for address in broker.to_socket_addrs().into_iter().flatten() {
-            let attempt = Try {
+            let attempt = Attempt {
                 address,
                 tls: self.tls.as_ref().map(|tls| (tls, host)),
                 sasl: sasl.as_ref(),
@@ -207,8 +219,8 @@ impl Remote {
                 deadline: Instant::now() + REQUEST,
                 node_id: None,
             };
-            match attempt.logged_in() {
-                Err(trouble @ (ClientError::NotYet(_) | ClientError::Unreached(_))) => last = trouble,
+            match Broker::connect(&attempt, REPLAY_ACLS) {
+                Err(error @ (ClientError::NotYet(_) | ClientError::Unreached(_))) => last = error,
                 ended => return ended,
             }
         }
@@ -216,107 +228,16 @@ impl Remote {
     }
 }
 
-/// A Metadata response about one topic at most.
-struct Metadata {
-    cluster_id: String,
-    brokers: BTreeMap<i32, String>,
-    topic: Option<LiveTopic>,
-}
-
-impl Metadata {
-    fn decode(r: &mut Reader<'_>) -> Result<Self, ClientError> {
-        let brokers = BTreeMap::from_iter(r.list(|r| {
-            let (id, address, _rack) = (r.i32()?, address(r)?, r.string()?);
-            r.tags().map(|()| (id, address))
-        })?);
-        let (cluster_id, _controller) = (text(r)?, r.i32()?);
-        let mut topics = r.list(|r| {
-            let (code, _name) = (r.i16()?, r.string()?);
-            let (id, _is_internal) = (format!("{:016x}{:016x}", r.i64()?, r.i64()?), r.bool()?);
-            let leaders = r.list(|r| {
-                let (_code, partition, leader, _epoch) = (r.i16()?, r.i32()?, r.i32()?, r.i32()?);
-                // All replicas, those in sync, and those offline.
-                (0..3).try_for_each(|_| r.list(Reader::i32).map(drop))?;
-                r.tags().map(|()| (partition, leader))
-            })?;
-            let _operations = r.i32()?;
-            r.tags().map(|()| (code, id, leaders))
-        })?;
-        let topic = match topics.pop() {
-            None | Some((UNKNOWN_TOPIC, ..)) => None,
-            Some((code, id, leaders)) => {
-                accepted("Metadata", code, None)?;
-                let leaders = leaders
-                    .into_iter()
-                    .map(|(partition, leader)| match brokers.get(&leader) {
-                        Some(address) => Ok((partition, address.clone())),
-                        None => Err(ClientError::NotYet(format!("partition {partition} has no leader"))),
-                    });
-                let leaders = leaders.collect::<Result<_, _>>()?;
-                Some(LiveTopic { id, leaders })
-            }
-        };
-        Ok(Self {
-            cluster_id,
-            brokers,
-            topic,
-        })
-    }
-}
-
-fn text(r: &mut Reader<'_>) -> Result<String, Malformed> {
-    Ok(r.string()?.unwrap_or_default().to_owned())
-}
-
-fn address(r: &mut Reader<'_>) -> Result<String, Malformed> {
-    Ok(shown(&text(r)?, u16::try_from(r.i32()?).unwrap_or(0)))
-}
-
-/// The only element of a list.
-fn only<T>(mut list: Vec<T>) -> Result<T, Malformed> {
-    list.pop()
-        .filter(|_| list.is_empty())
-        .ok_or(Malformed("it is not about what was asked"))
-}
-
-/// Reads the partitions in a response about one topic.
-fn partitions<'a, T>(
-    r: &mut Reader<'a>,
-    mut partition: impl FnMut(&mut Reader<'a>) -> Result<T, Malformed>,
-) -> Result<Vec<T>, Malformed> {
-    let topics = r.list(|r| r.string().and_then(|_| r.list(&mut partition)))?;
-    Ok(topics.into_iter().flatten().collect())
-}
-
-fn word(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
-}
-
-fn topic_name(name: &str) -> TopicName {
-    TopicName(word(name))
-}
-
-/// Checks an error code.
-fn accepted(request: &str, code: i16, message: Option<&str>) -> Result<(), ClientError> {
-    match (code != 0).then(|| refusal(request, code, message)) {
-        None => Ok(()),
-        Some(ClientError::Failed(error)) if error.kind == NodeErrorKind::Refused => Err(ClientError::Failed(error.hint(
-            "the principal needs CREATE, WRITE, READ, DESCRIBE_CONFIGS and ALTER_CONFIGS on the topic, and READ on its groups",
-        ))),
-        Some(trouble) => Err(trouble),
-    }
-}
-
-fn about(what: &str, mut trouble: ClientError) -> ClientError {
+fn about(what: &str, mut error: ClientError) -> ClientError {
     let (ClientError::Unreached(text)
     | ClientError::NotYet(text)
-    | ClientError::Failed(NodeError { message: text, .. })) = &mut trouble;
+    | ClientError::Failed(NodeError { message: text, .. })) = &mut error;
     *text = format!("{what}: {text}");
-    trouble
+    error
 }
 
-fn given_up(trouble: ClientError) -> NodeError {
-    match trouble {
+fn given_up(error: ClientError) -> NodeError {
+    match error {
         ClientError::Failed(error) => error,
         ClientError::Unreached(text) | ClientError::NotYet(text) => NodeError::new(NodeErrorKind::Unreachable, text),
     }

@@ -25,7 +25,7 @@ pub struct Producer {
 pub struct Delivery {
     /// The number that it was sent with.
     pub number: usize,
-    /// Its partition.
+    /// The partition of the target topic.
     pub partition: i32,
     /// Its offset, once all replicas in sync have it. After an error it may have been written or not.
     pub offset: Result<i64, NodeError>,
@@ -184,7 +184,7 @@ type Report = (usize, i32, Result<i64, KafkaError>);
 #[derive(Default)]
 struct Reports {
     deliveries: Mutex<Vec<Report>>,
-    /// The last trouble with a connection, which explains a timeout.
+    /// The last error of a connection, which explains a timeout.
     complaint: Mutex<Option<String>>,
 }
 

@@ -15,7 +15,7 @@ use kbo_core::secret::{REDACTED, Secret};
 use zeroize::Zeroizing;
 
 use super::client::{ClientError, Connection, refusal};
-use super::messages::{Ask, SaslAuthenticated, SaslOffer};
+use super::messages::{ApiRequest, SaslAuthenticated, SaslOffer};
 use scram::{Rejected, Scram};
 
 #[cfg(feature = "fuzzing")]
@@ -73,8 +73,8 @@ enum Denied {
 }
 
 impl From<ClientError> for Denied {
-    fn from(trouble: ClientError) -> Self {
-        Self::Other(trouble)
+    fn from(error: ClientError) -> Self {
+        Self::Other(error)
     }
 }
 
@@ -112,7 +112,7 @@ pub(crate) fn log_in(
             continue;
         }
         tried.push(mechanism.name());
-        let whose = |trouble| match trouble {
+        let whose = |error| match error {
             ClientError::Failed(mut error) => {
                 error.message = format!("{} as user {}: {}", tried.join(", "), sasl.username, error.message);
                 ClientError::Failed(error)
@@ -124,8 +124,8 @@ pub(crate) fn log_in(
                 connection.mechanism = Some(mechanism);
                 return Ok(connection);
             }
-            Err(Denied::Other(trouble)) => return Err(whose(trouble)),
-            Err(Denied::Credentials(trouble)) => denied = Some(whose(trouble)),
+            Err(Denied::Other(error)) => return Err(whose(error)),
+            Err(Denied::Credentials(error)) => denied = Some(whose(error)),
         }
     }
     Err(denied.unwrap_or_else(|| not_offered(&suitable, &offered.unwrap_or_default(), sasl, is_encrypted)))
@@ -134,7 +134,7 @@ pub(crate) fn log_in(
 /// Requests a mechanism.
 fn shake_hands(connection: &mut Connection, mechanism: Mechanism) -> Result<SaslOffer, ClientError> {
     let request = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(mechanism.name()));
-    let body = connection.call_for(LONGEST, SaslHandshakeRequest::SPOKEN.max, &request)?;
+    let body = connection.call_for(LONGEST, SaslHandshakeRequest::VERSIONS.max, &request)?;
     let offer = SaslOffer::decode(&body)?;
     match offer.error {
         0 | UNSUPPORTED_SASL_MECHANISM => Ok(offer),
@@ -174,7 +174,7 @@ fn scrammed(connection: &mut Connection, scram: &Scram, sasl: &Sasl) -> Result<(
 /// Sends one message and returns the answer.
 fn authenticate(connection: &mut Connection, message: Zeroizing<Vec<u8>>, sasl: &Sasl) -> Result<Vec<u8>, Denied> {
     let request = SaslAuthenticateRequest::default().with_auth_bytes(Bytes::from_owner(message));
-    let body = connection.call_for(LONGEST, SaslAuthenticateRequest::SPOKEN.max, &request)?;
+    let body = connection.call_for(LONGEST, SaslAuthenticateRequest::VERSIONS.max, &request)?;
     let answer = SaslAuthenticated::decode(&body).map_err(ClientError::from)?;
     match answer.error {
         0 => Ok(answer.bytes),

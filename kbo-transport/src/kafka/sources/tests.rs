@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::super::config::{Endpoint, NodeKafkaConfig};
-use super::super::surroundings::Lent;
+use super::super::surroundings::EngineFiles;
 use super::*;
 
 const BROKER: &str = "process.roles=broker\nnode.id=4\nlisteners=PLAINTEXT://:9092,SSL://[::1]:9093\n\
@@ -31,7 +31,7 @@ fn around(dir: Option<&Path>, env: &[(String, String)]) -> Surroundings {
         config_dir: dir.map(Path::to_owned),
         env: env.to_vec(),
         locate: Arc::new(|_| None),
-        lent: Lent::default(),
+        lent: EngineFiles::default(),
     }
 }
 
@@ -53,7 +53,7 @@ fn within(
     let mount = dir.to_owned();
     let around = Surroundings {
         locate: Arc::new(move |path| Some(mount.join(Path::new(path).strip_prefix("/m").ok()?))),
-        lent: Lent::by_engine(),
+        lent: EngineFiles::by_engine(),
         ..around(None, env)
     };
     let process = Process {

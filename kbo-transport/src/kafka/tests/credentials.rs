@@ -11,7 +11,7 @@ use kbo_core::secret::Secret;
 
 use super::super::credentials::{Credentials, Login};
 use super::super::listener::Protocol;
-use super::super::{Addresses, KafkaAccess, Lent, NodeKafkaConfig, Prober, Surroundings, parse_properties};
+use super::super::{Addresses, EngineFiles, KafkaAccess, NodeKafkaConfig, Prober, Surroundings, parse_properties};
 use super::certs::Identity;
 use super::fake::{self, Reply, Request, api_versions, frame};
 use super::{TIMEOUTS, tls::answering_with};
@@ -51,7 +51,7 @@ impl Node {
             config_dir: Some(dir.clone()),
             env: self.env.clone(),
             locate: Arc::new(move |path: &str| Some(dir.join(Path::new(path).strip_prefix("/c").ok()?))),
-            lent: Lent::default(),
+            lent: EngineFiles::default(),
         };
         Credentials::gather(access, surroundings)
     }

@@ -3,12 +3,12 @@
 mod borrowed;
 mod certs;
 mod credentials;
+mod failures;
 mod fake;
 mod look;
 mod questions;
 mod sasl;
 mod tls;
-mod troubles;
 
 use super::{Addresses, KafkaAccess, NodeKafkaConfig, Prober, Timeouts, parse_properties};
 use std::time::Duration;

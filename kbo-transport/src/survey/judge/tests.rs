@@ -19,13 +19,13 @@ fn container(name: &str, image: &str, command: &[&str], environment: &[&str], mo
     })
 }
 
-fn seen(inspected: &Value) -> Seen {
+fn seen(inspected: &Value) -> InspectedContainer {
     read::seen(serde_json::from_value(inspected.clone()).unwrap())
 }
 
 /// Uses Kafka 4's default file in the image, which defines node 1.
-fn judged_with(seen: &Seen, files: &[(&str, &str)]) -> Result<Surveyed, String> {
-    let lent = Lent::by_engine();
+fn judged_with(seen: &InspectedContainer, files: &[(&str, &str)]) -> Result<Surveyed, String> {
+    let lent = EngineFiles::by_engine();
     let own = (
         "/opt/kafka/config/server.properties",
         "process.roles=broker,controller\nnode.id=1\nlog.dirs=/tmp/x\n",
@@ -207,7 +207,7 @@ fn a_program_of_somebodys_own_is_judged_by_what_comes_of_it() {
         &["KAFKA_PROCESS_ROLES=broker"],
         &[],
     ));
-    let why = |seen: &Seen| judged_with(seen, &[]).map(|node| node.node_id);
+    let why = |seen: &InspectedContainer| judged_with(seen, &[]).map(|node| node.node_id);
     own.processes = vec![
         "/launcher".to_owned(),
         "java -cp /x kafka.Kafka config/node.properties --override node.id=5".to_owned(),
