@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use serde_json::Value;
 
+use super::Cell;
 use super::phases::Of;
 use super::stage::Stage;
 use crate::e2e::kbo::Ran;
@@ -30,13 +32,17 @@ pub(super) struct Seen {
     pub(super) down: Vec<String>,
     /// Time until the nodes recovered on their own, if kbo was killed.
     pub(super) alone: Option<Duration>,
+    /// How long the affected broker was frozen, in an instant backup.
+    pub(super) frozen: Option<Duration>,
 }
 
 /// Checks exit code, nodes, records and backups. Returns a description of the cluster after the run.
-pub(super) fn judge(stage: &mut Stage, of: Of, before: &Before, seen: &Seen) -> Result<String> {
-    let mut after = outage(seen)?;
+pub(super) fn judge(stage: &mut Stage, cell: &Cell, before: &Before, seen: &Seen) -> Result<String> {
+    // What a fault ends after kbo has brought it back is not kbo's outage.
+    let foreign = (cell.fault.ends_kafka && !cell.phase.owes_a_start()).then(|| stage.node.clone());
+    let mut after = outage(seen, foreign.as_deref())?;
     let recovered = recover(stage)?;
-    let is_named = |node: &String| recovered.tells(node) || seen.ran.tells(node);
+    let is_named = |node: &String| reports(&recovered, node) || reports(&seen.ran, node);
     let limit = match stage.down().iter().all(is_named) {
         true => NAMED,
         false => ENGINES,
@@ -46,55 +52,68 @@ pub(super) fn judge(stage: &mut Stage, of: Of, before: &Before, seen: &Seen) -> 
         false => stage.down(),
     };
     for node in &down {
-        if !is_named(node) {
+        if !is_named(node) && foreign.as_ref() != Some(node) {
             bail!("{node} is down after `kbo recover`, and kbo did not report it");
         }
         stage.world.lab.start(node)?;
     }
     if !down.is_empty() {
-        after.push_str(&format!(
-            "; left down and reported by `kbo recover`: {}",
-            down.join(", ")
-        ));
+        after.push_str(&format!("; left down by `kbo recover`: {}", down.join(", ")));
+    }
+    if let Some(time) = seen.frozen {
+        after.push_str(&format!("; thawed after {} ms", time.as_millis()));
     }
     stage.wait_ready().context("the cluster is not fully replicated")?;
-    records(stage, of, seen)?;
-    backups(stage, of, before, seen)?;
+    records(stage, cell.phase.of, seen)?;
+    backups(stage, cell.phase.of, before, seen)?;
     clean(stage)?;
     Ok(after)
 }
 
-/// There must be no silent outage. kbo reports every node that is down. If kbo was killed, the nodes recover on their
-/// own.
-fn outage(seen: &Seen) -> Result<String> {
+/// There must be no silent outage. kbo reports every node that is down, except a `foreign` one. If kbo was killed, the
+/// nodes recover on their own.
+fn outage(seen: &Seen, foreign: Option<&str>) -> Result<String> {
     if seen.down.is_empty() {
         return Ok("up".to_owned());
     }
     let (count, names) = (seen.down.len(), seen.down.join(", "));
-    match seen.ran.code() {
-        Some(code) => {
-            if let Some(untold) = seen.down.iter().find(|node| !seen.ran.tells(node)) {
-                bail!("exit code {code}, but kbo did not report that {untold} is down");
-            }
-            if code == 4 && !seen.ran.tells("kbo recover") {
-                bail!("exit code 4, but the output does not mention `kbo recover`");
-            }
-            Ok(format!("down and reported: {names}"))
-        }
-        None => match seen.alone {
-            Some(time) => Ok(format!(
-                "{count} down, recovered on their own {} s later",
-                time.as_secs()
-            )),
-            None => bail!("kbo was killed, and these nodes did not recover on their own: {names}"),
-        },
+    let Some(code) = seen.ran.code() else {
+        let time = seen.alone.map(|time| time.as_secs());
+        let time =
+            time.with_context(|| format!("kbo was killed, and these nodes did not recover on their own: {names}"))?;
+        return Ok(format!("{count} down, recovered on their own {time} s later"));
+    };
+    let untold: Vec<&String> = seen.down.iter().filter(|node| !reports(&seen.ran, node)).collect();
+    if let Some(node) = untold.iter().find(|node| foreign != Some(node.as_str())) {
+        bail!("exit code {code}, but kbo did not report that {node} is down");
     }
+    if code == 4 && !reports(&seen.ran, "kbo recover") {
+        bail!("exit code 4, but the report does not mention `kbo recover`");
+    }
+    Ok(match untold.is_empty() {
+        true => format!("down and reported: {names}"),
+        false => format!("down by the fault itself, outside the window: {names}"),
+    })
+}
+
+/// Whether a run that did not simply succeed says `text` where people look for what is wrong. Its log does not count: that
+/// names every node.
+fn reports(ran: &Ran, text: &str) -> bool {
+    !ran.is_done() && ran.document().is_ok_and(|document| complains(&document["data"], text))
+}
+
+fn complains(report: &Value, text: &str) -> bool {
+    let list = |key: &str| report[key].as_array().into_iter().flatten();
+    let refusals = list("findings").filter(|finding| finding["severity"] == "refusal");
+    let complaints = ["verdict", "hint", "attention", "failures", "not_back"].map(|key| &report[key]);
+    let mut complaints = complaints.into_iter().chain(refusals);
+    complaints.any(|complaint| complaint.to_string().contains(text)) || list("runs").any(|run| complains(run, text))
 }
 
 /// Runs `kbo recover`. If the store's process is still waiting for its disk, it holds the lock for another moment.
 fn recover(stage: &Stage) -> Result<Ran> {
     for _ in 0..15 {
-        let ran = stage.kbo.run(&["recover"])?;
+        let ran = stage.kbo.run(&["--json", "recover"])?;
         match ran.code() {
             Some(0 | 7) => return Ok(ran),
             Some(6) => std::thread::sleep(Duration::from_secs(1)),
@@ -160,5 +179,30 @@ fn clean(stage: &Stage) -> Result<()> {
             bail!("left on the nodes: {}", left.join("; "));
         }
         std::thread::sleep(Duration::from_millis(500));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::complains;
+
+    #[test]
+    fn a_node_counts_as_reported_only_where_a_report_says_what_is_wrong() {
+        let routine = json!({
+            "nodes": [{"name": "b3"}],
+            "findings": [{"severity": "note", "node": "b3"}],
+            "verdict": "undone",
+        });
+        assert!(!complains(&routine, "b3"));
+        for report in [
+            json!({"attention": ["b3 stays down"]}),
+            json!({"failures": [{"node": "b3"}]}),
+            json!({"findings": [{"severity": "refusal", "node": "b3"}]}),
+            json!({"runs": [{"verdict": "b3 is down"}]}),
+        ] {
+            assert!(complains(&report, "b3"), "{report}");
+        }
     }
 }

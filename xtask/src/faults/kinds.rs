@@ -22,6 +22,8 @@ pub(super) struct Fault {
     pub(super) env: Option<(&'static str, &'static str)>,
     /// Whether to suspend kbo while the fault is injected, so that the run cannot leave the phase.
     pub(super) held: bool,
+    /// Whether the fault itself takes the affected broker down.
+    pub(super) ends_kafka: bool,
     /// Prepares the fault before the run starts.
     pub(super) prepare: fn(&Stage) -> Result<()>,
     /// Injects the fault.
@@ -88,6 +90,7 @@ const NONE: Fault = Fault {
     phases: &["preflight", "staging"],
     env: None,
     held: false,
+    ends_kafka: false,
     prepare: |_| Ok(()),
     plant: |_, _| Ok(()),
     lift: |_| Ok(()),
@@ -226,7 +229,20 @@ pub(super) const FAULTS: &[Fault] = &[
         what: "a broker's Java process killed (SIGKILL); the engine starts it again",
         phases: RUNS,
         held: true,
+        ends_kafka: true,
         plant: |stage, _| stage.inside("pkill -KILL -x java"),
+        ..NONE
+    },
+    Fault {
+        name: "first-broker-killed",
+        what: "the Java process of the broker that stops last and starts first killed in the window (SIGKILL)",
+        phases: &["stopping", "joining", "rejoining"],
+        held: true,
+        plant: |stage, _| {
+            // A container that has just been started runs its script first.
+            let kill = "for i in $(seq 100); do pkill -KILL -x java && exit 0; sleep 0.1; done; exit 1";
+            inside(&stage.world, &stage.world.broker(1), kill)
+        },
         ..NONE
     },
     Fault {
@@ -241,6 +257,7 @@ pub(super) const FAULTS: &[Fault] = &[
         name: "stopped-by-others",
         what: "somebody else stops a running broker",
         phases: RUNS,
+        ends_kafka: true,
         plant: |stage, _| stage.world.lab.stop(&stage.node),
         ..NONE
     },
@@ -259,6 +276,7 @@ pub(super) const FAULTS: &[Fault] = &[
         name: "engine-restarted",
         what: "a node's engine restarted",
         phases: NODE,
+        ends_kafka: true,
         plant: |stage, _| stage.world.lab.restart_engine(&stage.node),
         ..NONE
     },
@@ -273,8 +291,9 @@ pub(super) const FAULTS: &[Fault] = &[
     },
     Fault {
         name: "node-rebooted",
-        what: "a node loses power and boots again",
+        what: "a node reboots: all its processes killed, and those of a boot started",
         phases: NODE,
+        ends_kafka: true,
         plant: reboot,
         ..NONE
     },
@@ -320,7 +339,7 @@ pub(super) const FAULTS: &[Fault] = &[
         what: "the store's disk full",
         phases: STORE,
         held: true,
-        plant: |stage, _| system(&["sh", "-ec", &full(&stage.store, 200_000)]),
+        plant: |stage, _| system(&["sh", "-ec", &to_the_brim(&stage.store)]),
         lift: |stage| system(&["rm", "-f", &format!("{}/filler", stage.store)]),
         ..NONE
     },
@@ -412,6 +431,12 @@ fn full(mount: &str, left: u64) -> String {
     )
 }
 
+/// Returns a script that fills a disk to its last block, and fails if it could still be written to.
+fn to_the_brim(mount: &str) -> String {
+    let filled = full(mount, 200_000);
+    format!("{filled}; if head -c 64M /dev/zero >> {mount}/filler 2>/dev/null; then exit 1; fi")
+}
+
 /// Returns a script that freezes a filesystem. A background process thaws it after 300 s, in case the matrix is
 /// killed.
 fn freeze(mount: &str) -> String {
@@ -440,13 +465,15 @@ fn start_engine(stage: &Stage) -> Result<()> {
     )
 }
 
-/// Simulates a power failure: takes the network down, kills all processes, and starts what the machine would start at
-/// boot.
+/// Takes the network down, kills all processes, and starts what the machine would start at boot. The page cache survives
+/// that. Cgroups would not survive a real boot, and those of version 1 keep even a killed process while they are frozen.
 fn reboot(stage: &Stage, _: &Running) -> Result<()> {
     stage.inside(
         "tr '\\0' ' ' < /proc/$(pgrep -x dockerd)/cmdline > /tmp/dockerd\n\
+         cgroup=$(sed -n 's/.*:freezer://p' /proc/$(pgrep -nx java)/cgroup 2>/dev/null || true)\n\
          ip link set eth0 down\n\
          kill -9 -1 || true\n\
+         (echo THAWED > /sys/fs/cgroup/freezer$cgroup/freezer.state) 2>/dev/null || true\n\
          sleep 3\n\
          umount /run/docker/netns/* 2>/dev/null || true\n\
          rm -rf /run/docker* /run/containerd /run/sshd.pid\n\

@@ -1,5 +1,6 @@
 //! `cargo xtask faults`: injects faults in every phase of a run, on the real cluster of VMs.
 
+mod frozen;
 mod judge;
 mod kinds;
 mod network;
@@ -35,6 +36,9 @@ pub struct Args {
     /// Only these cells: PHASE/FAULT
     #[arg(long, num_args = 1..)]
     cell: Vec<String>,
+    /// The whole matrix instead of the usual cells: takes hours
+    #[arg(long)]
+    all: bool,
     /// Only cells that have not passed yet
     #[arg(long)]
     rest: bool,
@@ -53,6 +57,52 @@ pub struct Args {
 /// and the undo.
 const ALONE: Duration = Duration::from_secs(120);
 
+/// The faults that run without further arguments, by phase. Every fault and every phase is among them, and they take less than an hour.
+const USUAL: &[(&str, &str)] = &[
+    (
+        "start",
+        "node-disk-full node-denied store-denied stopped-by-others broker-killed",
+    ),
+    ("preflight", "centre-killed interrupted store-denied"),
+    (
+        "stopping",
+        "centre-killed centre-gone centre-frozen interrupted interrupted-twice hangup first-broker-killed store-denied store-frozen",
+    ),
+    (
+        "snapshot",
+        "centre-killed agent-killed reset started-by-others cable-pulled",
+    ),
+    ("starting", "centre-killed interrupted agent-killed"),
+    ("joining", "first-broker-killed"),
+    ("archiving", "centre-killed store-full slow agent-corrupt one-way"),
+    ("committing", "centre-killed store-full"),
+    (
+        "freezing",
+        "centre-killed interrupted agent-killed engine-gone engine-restarted engine-hung node-rebooted cable-pulled reset",
+    ),
+    ("rotation", "interrupted clock-days"),
+    (
+        "staging",
+        "centre-killed interrupted hangup node-disk-full node-denied store-denied store-frozen lossy delayed",
+    ),
+    (
+        "swapping",
+        "centre-killed interrupted-twice node-disk-frozen node-disk-readonly",
+    ),
+    ("restarting", "agent-killed"),
+    ("rejoining", "first-broker-killed"),
+    ("settling", "broker-killed"),
+    ("cleaning", "centre-killed"),
+    (
+        "undo",
+        "centre-killed centre-frozen interrupted interrupted-twice agent-killed reset engine-restarted node-rebooted store-full store-frozen",
+    ),
+    (
+        "recover",
+        "interrupted interrupted-twice clock-hour clock-days clock-behind agent-killed reset engine-restarted node-rebooted",
+    ),
+];
+
 /// A combination of fault and phase.
 struct Cell {
     phase: &'static Phase,
@@ -62,6 +112,11 @@ struct Cell {
 impl Cell {
     fn name(&self) -> String {
         format!("{}/{}", self.phase.name, self.fault.name)
+    }
+
+    fn is_usual(&self) -> bool {
+        let mut of_phase = USUAL.iter().filter(|(phase, _)| *phase == self.phase.name);
+        of_phase.any(|(_, faults)| faults.split(' ').any(|fault| fault == self.fault.name))
     }
 }
 
@@ -98,8 +153,13 @@ pub fn run(args: &Args) -> Result<ExitCode> {
         conclude(&table)?;
         return Ok(ExitCode::SUCCESS);
     }
+    let is_chosen = args.all
+        || [&args.phase, &args.fault, &args.cell]
+            .iter()
+            .any(|names| !names.is_empty());
     cells.retain(|cell| {
-        is_wanted(&args.phase, cell.phase.name)
+        (is_chosen || cell.is_usual())
+            && is_wanted(&args.phase, cell.phase.name)
             && is_wanted(&args.fault, cell.fault.name)
             && is_wanted(&args.cell, &cell.name())
             && !(args.rest && table.holds(cell))
@@ -193,7 +253,7 @@ fn play(stage: &mut Stage, cell: &Cell) -> Result<(Row, Duration)> {
                 .ran
                 .code()
                 .map_or_else(|| "killed".to_owned(), |code| code.to_string());
-            (exit, judge::judge(stage, cell.phase.of, &before, &seen))
+            (exit, judge::judge(stage, cell, &before, &seen))
         }
         Err(error) => (String::new(), Err(error)),
     };
@@ -238,11 +298,11 @@ fn befall(stage: &mut Stage, cell: &Cell) -> Result<(Before, Seen)> {
         None => stage.kbo.clone(),
     };
     (cell.fault.prepare)(stage)?;
-    let run = cell
+    let (run, frozen) = cell
         .phase
         .reach(stage, &kbo)
         .inspect_err(|_| drop((cell.fault.lift)(stage)))?;
-    let hold = |name: &str| match cell.fault.held {
+    let hold = |name: &str| match cell.fault.held || frozen.is_some() {
         true => run.signal(name),
         false => Ok(()),
     };
@@ -261,7 +321,14 @@ fn befall(stage: &mut Stage, cell: &Cell) -> Result<(Before, Seen)> {
     let lifted = (cell.fault.lift)(stage).context("cannot remove the fault");
     let ran = ended?;
     lifted?;
-    Ok((before, Seen { ran, down, alone }))
+    let frozen = frozen.map(frozen::Frozen::end).transpose()?;
+    let seen = Seen {
+        ran,
+        down,
+        alone,
+        frozen,
+    };
+    Ok((before, seen))
 }
 
 #[cfg(test)]
@@ -275,6 +342,17 @@ mod tests {
         let named: usize = FAULTS.iter().map(|fault| fault.phases.len()).sum();
         let names: BTreeSet<String> = matrix().iter().map(Cell::name).collect();
         assert_eq!(names.len(), named);
-        assert!(named >= 80, "{named} cells");
+    }
+
+    #[test]
+    fn the_usual_cells_exist_and_have_every_fault_and_every_phase() {
+        let usual: Vec<Cell> = matrix().into_iter().filter(Cell::is_usual).collect();
+        let listed: usize = USUAL.iter().map(|(_, faults)| faults.split(' ').count()).sum();
+        assert_eq!(usual.len(), listed);
+        assert!(listed >= 80, "{listed} cells");
+        let faults: BTreeSet<&str> = usual.iter().map(|cell| cell.fault.name).collect();
+        let phases: BTreeSet<&str> = usual.iter().map(|cell| cell.phase.name).collect();
+        // All but the fault `none`.
+        assert_eq!((faults.len(), phases.len()), (FAULTS.len() - 1, PHASES.len()));
     }
 }

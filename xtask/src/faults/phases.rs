@@ -2,6 +2,7 @@
 
 use anyhow::{Result, bail};
 
+use super::frozen::{self, Cgroup, Frozen};
 use super::stage::Stage;
 use crate::e2e::kbo::{Kbo, Running};
 
@@ -45,28 +46,66 @@ pub(super) const PHASES: &[Phase] = &[
     phase("stopping", Of::Backup, " step=stop kafka-broker-3 seconds="),
     phase("snapshot", Of::Backup, "phase phase=snapshotting"),
     phase("starting", Of::Backup, " step=start kafka-controller-1 seconds="),
+    phase("joining", Of::Backup, " step=start kafka-broker-1 seconds="),
     phase("archiving", Of::Backup, "phase phase=archiving"),
     phase("committing", Of::Backup, "phase phase=committing"),
-    phase("freezing", Of::Instant, "phase phase=freezing"),
+    // The log would tell of the freeze too late. From this line on the kernel is asked.
+    phase("freezing", Of::Instant, "phase phase=linking"),
     phase("rotation", Of::Rotation, "phase phase=cleaning"),
     phase("staging", Of::Restore, "phase phase=staging"),
     phase("swapping", Of::Restore, "phase phase=swapping"),
     phase("restarting", Of::Restore, " step=start kafka-controller-1 seconds="),
+    phase("rejoining", Of::Restore, " step=start kafka-broker-1 seconds="),
     phase("settling", Of::Restore, "phase phase=settling"),
     phase("cleaning", Of::Restore, "phase phase=cleaning"),
     phase("undo", Of::Undo, "phase phase=undoing"),
     phase("recover", Of::Recover, "phase phase=undoing"),
 ];
 
+/// Backups that may be needed until one is caught while it has the nodes frozen.
+const CATCHES: usize = 5;
+
 impl Phase {
-    /// Starts a run and waits until it reaches this phase.
-    pub(super) fn reach(&self, stage: &Stage, kbo: &Kbo) -> Result<Running> {
+    /// Starts a run and waits until it reaches this phase. An instant backup is suspended there, with the nodes frozen.
+    pub(super) fn reach(&self, stage: &Stage, kbo: &Kbo) -> Result<(Running, Option<Frozen>)> {
+        if self.of != Of::Instant {
+            return Ok((self.begin(stage, kbo)?, None));
+        }
+        let (cgroup, before) = (Cgroup::of(stage)?, stage.listed()?);
+        for _ in 0..CATCHES {
+            let mut run = self.begin(stage, kbo)?;
+            if let Some(frozen) = cgroup.catch(&mut run)? {
+                return Ok((run, Some(frozen)));
+            }
+            run.end()?;
+            stage
+                .listed()?
+                .difference(&before)
+                .try_for_each(|id| stage.forget(id))?;
+        }
+        bail!("{CATCHES} backups had thawed the nodes before they could be suspended")
+    }
+
+    /// Whether the run has yet to bring nodes back. Otherwise it never stops them, or has seen them ready again.
+    pub(super) fn owes_a_start(&self) -> bool {
+        let others = [
+            "archiving",
+            "committing",
+            "freezing",
+            "rotation",
+            "settling",
+            "cleaning",
+        ];
+        !others.contains(&self.name)
+    }
+
+    fn begin(&self, stage: &Stage, kbo: &Kbo) -> Result<Running> {
         let mut run = match self.of {
             Of::Backup => kbo.spawn(&["--json", "backup"])?,
-            // The nodes stay frozen for as long as they may, unless kbo thaws them before the fault comes.
-            Of::Instant => kbo
-                .with("KBO_LIMITS_FREEZE_MS", "1000")
-                .spawn(&["--json", "backup", "--instant"])?,
+            Of::Instant => {
+                kbo.with("KBO_LIMITS_FREEZE_MS", frozen::LIMIT_MS)
+                    .spawn(&["--json", "backup", "--instant"])?
+            }
             Of::Rotation => kbo.with("KBO_RETENTION_DAYS", "30").spawn(&["--json", "backup"])?,
             Of::Restore => kbo.spawn(&["--json", "restore", &stage.backup, "--yes"])?,
             Of::Undo => {

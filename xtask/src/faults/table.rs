@@ -64,7 +64,7 @@ impl Table {
         }
         if !others.is_empty() {
             let count: usize = others.values().map(Vec::len).sum();
-            text.push_str(&format!("\nNot run yet ({count}):\n\n"));
+            text.push_str(&format!("\nNot in this table ({count}); `--all` runs them too:\n\n"));
         }
         for (fault, phases) in others {
             text.push_str(&format!("- `{fault}`: {}\n", phases.join(", ")));
