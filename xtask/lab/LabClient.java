@@ -125,6 +125,8 @@ public final class LabClient {
             case "list" -> list();
             case "describe" -> describe();
             case "configure" -> configure();
+            case "hurry-cleaner" -> hurryCleaner();
+            case "quorum" -> quorum();
             case "trim" -> trim();
             case "raise-epochs" -> raiseEpochs();
             case "read-group" -> readGroup();
@@ -232,6 +234,22 @@ public final class LabClient {
             }
         }
         print(Map.of("topics", topics));
+    }
+
+    /** Lets all brokers compact twice a second instead of four times a minute. */
+    private void hurryCleaner() throws Exception {
+        AlterConfigOp set = new AlterConfigOp(new ConfigEntry("log.cleaner.backoff.ms", "500"), AlterConfigOp.OpType.SET);
+        try (Admin admin = admin()) {
+            admin.incrementalAlterConfigs(Map.of(new ConfigResource(ConfigResource.Type.BROKER, ""), List.of(set))).all().get();
+        }
+        print(Map.of("cleaner", "hurried"));
+    }
+
+    /** Prints the node.id of the active controller. */
+    private void quorum() throws Exception {
+        try (Admin admin = admin()) {
+            print(Map.of("leader", admin.describeMetadataQuorum().quorumInfo().get().leaderId()));
+        }
     }
 
     // ---- data
@@ -978,7 +996,8 @@ public final class LabClient {
                 }
                 Map<TopicPartition, OffsetAndMetadata> offsets = new HashMap<>();
                 consumer.assignment().forEach(partition -> offsets.put(partition, new OffsetAndMetadata(consumer.position(partition))));
-                consumer.commitSync(offsets);
+                // The cluster may be down for a backup meanwhile.
+                consumer.commitSync(offsets, Duration.ofMinutes(10));
                 long now = micros();
                 offsets.forEach((partition, offset) -> log.println("c " + partition.partition() + " " + offset.offset() + " " + now));
                 Thread.sleep(20);
@@ -1009,7 +1028,7 @@ public final class LabClient {
     private void createDerived(String topic) throws Exception {
         short replication = 3;
         List<NewTopic> topics = new ArrayList<>();
-        derived(topic).forEach(name -> topics.add(new NewTopic(name, 3, replication)));
+        derived(topic).forEach(name -> topics.add(new NewTopic(name, 3, replication).configs(Map.of("segment.ms", "3000"))));
         Map<String, String> compacted = Map.of("cleanup.policy", "compact", "segment.ms", "2000", "min.cleanable.dirty.ratio", "0.01");
         topics.add(new NewTopic(latest(topic), 3, replication).configs(compacted));
         try (Admin admin = admin()) {

@@ -3,13 +3,14 @@
 
 use std::fs;
 use std::process::ExitCode;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
 
+use crate::e2e::kbo::Running;
 use crate::e2e::{World, data};
+use crate::instant::clients::{Clients, Work, at_rest, now};
 use crate::lab::{Kind, Lab};
 use crate::{print, reliability, say};
 
@@ -24,31 +25,42 @@ pub struct Args {
     seed: u64,
 }
 
-/// Topic that gets the same number of records in each round, while nothing else is running.
-const ROUNDS: &str = "soak-rounds";
-/// Topic for the load.
-const LOAD: &str = "soak-load";
-/// Latest time at which a run is killed or interrupted, in milliseconds.
-const LONGEST: u64 = 40_000;
+/// Latest time at which a run is killed or interrupted, in milliseconds: about as long as one takes.
+const LONGEST: u64 = 25_000;
 /// Number of rounds between two restores.
 const BETWEEN_RESTORES: usize = 4;
 
-const HEAD: &str = "| Run | Backups | killed | interrupted | Restores, all as backed up | Producers that completed 40 transactions meanwhile | Memory of kbo, first and last third |";
+const HEAD: &str = "| Run | Runs that ended by themselves | killed | interrupted | Backups, all restored | Acknowledged records found in them | Memory of kbo, first and last third |";
 
 /// What happens to a run.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Fate {
     Done,
-    Killed,
-    Interrupted,
+    Killed(Duration),
+    Interrupted(Duration),
 }
 
-/// A backup, with the number of records in [`ROUNDS`] at the time.
-struct Good {
+/// The fates of one run after the other: half of them are left alone.
+struct Fates(u64);
+
+impl Fates {
+    fn draw(&mut self) -> Fate {
+        self.0 = (self.0.wrapping_mul(6_364_136_223_846_793_005)).wrapping_add(1_442_695_040_888_963_407);
+        let moment = Duration::from_millis((self.0 >> 20) % LONGEST);
+        match (self.0 >> 60) % 4 {
+            0 => Fate::Killed(moment),
+            1 => Fate::Interrupted(moment),
+            _ => Fate::Done,
+        }
+    }
+}
+
+/// A backup that has not been restored yet, with the clients that were at work while it was made.
+struct Unproven {
     id: String,
-    records: u64,
-    /// It has been restored, and had what it should.
-    is_proven: bool,
+    work: Work,
+    /// When its run began, in microseconds since 1970.
+    begun: i64,
 }
 
 #[derive(Default)]
@@ -56,10 +68,10 @@ struct Figures {
     done: usize,
     killed: usize,
     interrupted: usize,
-    restores: usize,
-    /// Peak memory of kbo in each round, in KiB.
+    backups: usize,
+    records: usize,
+    /// Peak memory of kbo in each backup that ended by itself, in KiB.
     memory: Vec<u64>,
-    producers: u64,
 }
 
 /// Runs the test and prints a table of the results.
@@ -75,6 +87,12 @@ pub fn run(args: &Args) -> Result<ExitCode> {
         drop(world);
         Lab::down(Kind::Ssh)?;
     }
+    if figures.memory.len() < 3 {
+        bail!(
+            "only {} backups ended by themselves: give it more --minutes",
+            figures.memory.len()
+        );
+    }
     let third = figures.memory.len().div_ceil(3);
     let most = |part: &[u64]| part.iter().max().copied().unwrap_or_default() / 1024;
     let (first, last) = (
@@ -83,7 +101,7 @@ pub fn run(args: &Args) -> Result<ExitCode> {
     );
     let row = format!(
         "| {} min, `--seed {}` | {} | {} | {} | {} | {} | {first} MiB, {last} MiB |",
-        args.minutes, args.seed, figures.done, figures.killed, figures.interrupted, figures.restores, figures.producers
+        args.minutes, args.seed, figures.done, figures.killed, figures.interrupted, figures.backups, figures.records
     );
     print(&format!("{HEAD}\n{row}"));
     reliability::record_rows("soak", HEAD, &[row])?;
@@ -94,121 +112,84 @@ pub fn run(args: &Args) -> Result<ExitCode> {
 }
 
 fn soak(world: &mut World, args: &Args) -> Result<Figures> {
-    let quiet = world.seeded()?;
-    for topic in [ROUNDS, LOAD] {
-        if data::count(&world.lab, topic)?.is_none() {
-            world.lab.client_run(["create", "--topic", topic])?;
-        }
-    }
-    let (mut figures, mut good) = (Figures::default(), vec![]);
-    let mut moments = args.seed;
+    data::seed(&world.lab)?;
+    let quiet = at_rest(|args| world.lab.client_run(args))?;
+    let (mut figures, mut unproven, mut fates) = (Figures::default(), vec![], Fates(args.seed));
     let end = Instant::now() + Duration::from_secs(args.minutes * 60);
     for round in 1.. {
-        world
-            .lab
-            .client_run(["produce", "--topic", ROUNDS, "--records", "100"])?;
-        let records = data::count(&world.lab, ROUNDS)?.context("the topic of the rounds is missing")?;
-        moments = moments
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1_442_695_040_888_963_407);
-        let (fate, moment) = match (moments >> 60) % 4 {
-            0 => (Fate::Killed, (moments >> 20) % LONGEST),
-            1 => (Fate::Interrupted, (moments >> 20) % LONGEST),
-            _ => (Fate::Done, u64::MAX),
-        };
-        backup(world, fate, Duration::from_millis(moment), &mut figures).with_context(|| format!("round {round}"))?;
-        world.is_whole().with_context(|| format!("round {round}"))?;
-        let listed = world.kbo.json(&["list"])?;
-        for id in listed["data"]
-            .as_array()
-            .into_iter()
-            .flatten()
-            .filter_map(|row| row["id"].as_str())
-        {
-            if !good.iter().any(|known: &Good| known.id == id) {
-                let id = id.to_owned();
-                good.push(Good {
-                    id,
-                    records,
-                    is_proven: false,
-                });
-            }
-        }
-        say(&format!("soak: round {round}, {} backups", good.len()));
+        let made = backup(world, fates.draw(), &mut figures).with_context(|| format!("round {round}"))?;
+        figures.backups += usize::from(made.is_some());
+        unproven.extend(made);
+        say(&format!("soak: round {round}, {} backups", figures.backups));
         if Instant::now() >= end {
             break;
         }
-        if let (0, Some(last)) = (round % BETWEEN_RESTORES, good.last_mut()) {
-            restore(world, last, &quiet, &mut figures)?;
-            last.is_proven = true;
+        if let Some(last) = unproven.pop_if(|_| round % BETWEEN_RESTORES == 0) {
+            restore(world, &last, fates.draw(), &quiet, &mut figures)?;
         }
     }
-    // What has been restored before is looked at once more, and need not be restored again.
     world.kbo.expect(0, &["verify", "--all"])?;
-    for backup in good.iter().filter(|backup| !backup.is_proven) {
-        restore(world, backup, &quiet, &mut figures)?;
+    for backup in &unproven {
+        restore(world, backup, Fate::Done, &quiet, &mut figures)?;
     }
+    world.is_whole()?;
     Ok(figures)
 }
 
-/// Makes one backup under load. A killed run is recovered. It must leave either a complete backup or none.
-fn backup(world: &World, fate: Fate, moment: Duration, figures: &mut Figures) -> Result<()> {
-    let (stop, producers) = (AtomicBool::new(false), AtomicU64::new(0));
-    let lab = &world.lab;
-    std::thread::scope(|scope| {
-        scope.spawn(|| {
-            while !stop.load(Ordering::Relaxed) {
-                let load = [
-                    "produce",
-                    "--topic",
-                    LOAD,
-                    "--records",
-                    "20000",
-                    "--size",
-                    "200",
-                    "--transactional",
-                ];
-                // Ignore errors: a stop may interrupt a transaction, and the client has to repeat it.
-                if lab.client_run(load).is_ok() {
-                    producers.fetch_add(1, Ordering::Relaxed);
-                }
-            }
-        });
-        let came = under_load(world, fate, moment, figures);
-        stop.store(true, Ordering::Relaxed);
-        came
-    })?;
-    figures.producers += producers.into_inner();
-    Ok(())
+/// Makes one backup under load. A run that is ended must leave either a complete backup or none.
+fn backup(world: &World, fate: Fate, figures: &mut Figures) -> Result<Option<Unproven>> {
+    let before = newest(world)?;
+    let clients = Clients::begin(&world.lab, world.kbo.scratch(), true)?;
+    let begun = now()?;
+    let memory = meet(world, world.kbo.spawn(&["backup"])?, fate, figures)?;
+    let work = clients.finish()?;
+    world.is_whole()?;
+    let id = newest(world)?.filter(|id| before.as_ref() != Some(id));
+    if memory.is_some() && id.is_none() {
+        bail!("kbo reported success, but lists no new backup");
+    }
+    figures.memory.extend(memory);
+    Ok(id.map(|id| Unproven { id, work, begun }))
 }
 
-fn under_load(world: &World, fate: Fate, moment: Duration, figures: &mut Figures) -> Result<()> {
-    let mut running = world.kbo.spawn(&["backup"])?;
+fn newest(world: &World) -> Result<Option<String>> {
+    let listed = world.kbo.json(&["list"])?;
+    let rows = listed["data"].as_array().into_iter().flatten();
+    Ok(rows.filter_map(|row| row["id"].as_str()).max().map(str::to_owned))
+}
+
+/// Lets a run meet its fate, and recovers after a kill. Returns its peak memory in KiB if it ended by itself.
+fn meet(world: &World, mut running: Running, fate: Fate, figures: &mut Figures) -> Result<Option<u64>> {
     let (begun, mut most) = (Instant::now(), 0);
-    while !running.has_ended()? && (fate == Fate::Done || begun.elapsed() < moment) {
-        most = most.max(memory(running.pid()));
+    while !running.has_ended()? {
+        match fate {
+            Fate::Killed(moment) if begun.elapsed() > moment => {
+                running.kill()?;
+                figures.killed += 1;
+                let recovered = world.kbo.run(&["recover"])?;
+                // A restore that had been accepted is closed, and asks for a look.
+                if recovered.code() != Some(7) {
+                    recovered.expect(0)?;
+                }
+                return Ok(None);
+            }
+            Fate::Interrupted(moment) if begun.elapsed() > moment => {
+                running.interrupt()?;
+                figures.interrupted += 1;
+                let ran = running.end()?;
+                // Past its commit a run goes on to its end.
+                if !ran.is_done() {
+                    ran.expect(130)?;
+                }
+                return Ok(None);
+            }
+            _ => most = most.max(memory(running.pid())),
+        }
         std::thread::sleep(Duration::from_millis(100));
     }
-    figures.memory.push(most);
-    if running.has_ended()? {
-        running.end()?.expect(0)?;
-        figures.done += 1;
-        return Ok(());
-    }
-    match fate {
-        Fate::Killed => {
-            running.kill()?;
-            figures.killed += 1;
-            world.kbo.expect(0, &["recover"])?;
-        }
-        Fate::Interrupted => {
-            running.interrupt()?;
-            running.end()?.expect(130)?;
-            figures.interrupted += 1;
-        }
-        Fate::Done => bail!("the run has ended, but is still in progress"),
-    }
-    Ok(())
+    running.end()?.expect(0)?;
+    figures.done += 1;
+    Ok(Some(most))
 }
 
 /// Returns the peak memory of a process, in KiB.
@@ -219,17 +200,24 @@ fn memory(pid: u32) -> u64 {
     number.and_then(|number| number.parse().ok()).unwrap_or_default()
 }
 
-fn restore(world: &World, backup: &Good, quiet: &Value, figures: &mut Figures) -> Result<()> {
-    world.kbo.expect(0, &["restore", &backup.id, "--yes"])?;
-    data::unchanged(&world.lab, quiet).with_context(|| format!("after restoring {}", backup.id))?;
-    let records = data::count(&world.lab, ROUNDS)?;
-    if records != Some(backup.records) {
-        bail!(
-            "{} was made with {} records in {ROUNDS}, but the restore returned {records:?}",
-            backup.id,
-            backup.records
-        );
+/// Restores a backup, a second time if the first run was ended. It must have all that had been acknowledged when it began.
+fn restore(world: &World, backup: &Unproven, fate: Fate, quiet: &Value, figures: &mut Figures) -> Result<()> {
+    let restore = ["restore", &backup.id, "--yes", "--parallel", "3"];
+    if meet(world, world.kbo.spawn(&restore)?, fate, figures)?.is_none() {
+        world.lab.wait_ready(crate::e2e::WHOLE)?;
+        meet(world, world.kbo.spawn(&restore)?, Fate::Done, figures)?;
     }
-    figures.restores += 1;
+    let mut client = world.lab.client_serving()?;
+    let after = || format!("after restoring {}", backup.id);
+    data::same(quiet, &at_rest(|args| client.run(args))?).with_context(after)?;
+    let checked = backup
+        .work
+        .check(|args| client.run(args), backup.begun)
+        .with_context(after)?;
+    if !checked.violations.is_empty() {
+        bail!("{}: {}", after(), checked.violations.join("; "));
+    }
+    figures.records += checked.records;
+    say(&format!("soak: {} has its {} records", backup.id, checked.records));
     Ok(())
 }

@@ -90,7 +90,7 @@ impl<'a> Bench<'a> {
         let lab = Lab::up_as(&shape, None)?;
         Ok(Self {
             begun,
-            kbo: Kbo::of_the_tests(&lab)?,
+            kbo: Kbo::release(&lab)?,
             lab,
             table,
             times,

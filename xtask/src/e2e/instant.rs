@@ -9,9 +9,14 @@ use anyhow::{Context, Result, bail};
 use super::world::text;
 use super::{Case, World, data, nodes};
 
-pub(super) const CASES: &[Case] = &[Case::new(
+pub(super) const SSH_CASES: &[Case] = &[Case::new(
     "an_instant_backup_restarts_no_node_and_holds_what_was_acknowledged",
     under_load,
+)];
+
+pub(super) const DOCKER_CASES: &[Case] = &[Case::new(
+    "an_instant_backup_has_every_acknowledged_record_and_transaction_exactly_once",
+    crate::instant::sample,
 )];
 
 /// Longest time in milliseconds that a client may wait for an answer. The cluster is frozen for at most half a

@@ -1,6 +1,6 @@
 //! What befalls the cluster while its nodes are about to be frozen.
 
-use anyhow::{Result, anyhow};
+use anyhow::{Context, Result, anyhow};
 
 use crate::e2e::kbo::Ran;
 use crate::e2e::{WHOLE, World};
@@ -16,6 +16,8 @@ pub(super) enum Around {
     Start,
     /// A broker is killed
     Kill,
+    /// The active controller is killed
+    Controller,
     /// Partitions get other leaders, again and again
     Elect,
     /// Topics are made and deleted, again and again
@@ -30,6 +32,7 @@ impl Around {
             Around::Stop => ", a broker stopping",
             Around::Start => ", a broker starting",
             Around::Kill => ", a broker killed",
+            Around::Controller => ", the active controller killed",
             Around::Elect => ", leaders changing",
             Around::Topic => ", topics made and deleted",
         }
@@ -41,7 +44,15 @@ impl Around {
         if self == Around::None {
             return world.kbo.run(&["--json", "backup", "--instant"]);
         }
-        let (lab, broker) = (&world.lab, world.broker(2));
+        let lab = &world.lab;
+        let node = match self {
+            Around::Controller => {
+                let quorum = lab.client_run(["quorum"])?;
+                let leader = lab.nodes().iter().find(|node| quorum["leader"] == node.id);
+                leader.context("the quorum has no leader")?.name.clone()
+            }
+            _ => world.broker(2),
+        };
         let disturb = |how| {
             let topics = topics.iter().map(String::as_str);
             lab.client_begin(["disturb", "--how", how, "--topic"].into_iter().chain(topics))
@@ -53,7 +64,7 @@ impl Around {
             _ => None,
         };
         if self == Around::Start {
-            lab.stop(&broker)?;
+            lab.stop(&node)?;
         }
         let mut running = world
             .kbo
@@ -62,9 +73,9 @@ impl Around {
         let is_linking = running.says("phase phase=linking")?;
         let ran = std::thread::scope(|scope| {
             let deed = scope.spawn(|| match self {
-                Around::Stop if is_linking => lab.stop(&broker),
-                Around::Kill if is_linking => lab.kill(&broker),
-                Around::Start => lab.start(&broker),
+                Around::Stop if is_linking => lab.stop(&node),
+                Around::Kill | Around::Controller if is_linking => lab.kill(&node),
+                Around::Start => lab.start(&node),
                 _ => Ok(()),
             });
             let ran = running.end();
@@ -74,7 +85,7 @@ impl Around {
         if let Some(client) = client {
             client.finish()?;
         }
-        lab.start(&broker)?;
+        lab.start(&node)?;
         lab.wait_ready(WHOLE)?;
         Ok(ran)
     }

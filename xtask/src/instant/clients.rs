@@ -9,10 +9,12 @@ use serde_json::Value;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
+use super::history::{self, Acks, Checked, TopicContents};
+use crate::e2e::data;
 use crate::lab::{Lab, Probe};
 
 /// Prefix of the topics and groups whose acknowledgements are logged.
-pub(super) const LOGGED: &str = "acknowledged-";
+const LOGGED: &str = "acknowledged-";
 
 /// What the name of the compacted topic ends with that is derived of such a one.
 pub(super) const COMPACTED: &str = "-latest";
@@ -43,7 +45,7 @@ pub(crate) struct Clients {
 /// What clients have written, and been told.
 pub(crate) struct Work {
     /// The topic that they write to, and the group that reads it.
-    pub(super) topic: String,
+    topic: String,
     derives: bool,
     /// Where their acknowledgements are.
     log: PathBuf,
@@ -63,8 +65,9 @@ impl Clients {
     /// The same with another library.
     pub(super) fn begin_with(library: Library, lab: &Lab, folder: &Path, derives: bool) -> Result<Self> {
         let topic = format!("{LOGGED}{}", now()?);
-        let log = folder.join(format!("acknowledged-{library:?}.log"));
-        lab.client_run(["create", "--topic", &topic])?;
+        let log = folder.join(format!("{topic}.log"));
+        // Segments roll all the time, and so also while their files are being linked.
+        lab.client_run(["create", "--topic", &topic, "--config", "segment.ms=3000"])?;
         let file = log.display().to_string();
         let args = ["--topic", &topic, "--group", &topic, "--log", &file];
         let running = match library {
@@ -93,9 +96,21 @@ impl Clients {
 }
 
 impl Work {
-    /// The file with the acknowledgements.
-    pub(super) fn log(&self) -> &Path {
-        &self.log
+    /// Compares what the clients had been told by `instant` with what the lab's `client` finds now.
+    pub(crate) fn check(&self, client: impl FnOnce(&[&str]) -> Result<Value>, instant: i64) -> Result<Checked> {
+        let there = self.log.with_extension("restored");
+        let (topic, file) = (self.topic.as_str(), there.display().to_string());
+        client(&[
+            "log-records",
+            "--topic",
+            topic,
+            "--group",
+            topic,
+            "--log",
+            &file,
+            "--derive",
+        ])?;
+        history::check(&Acks::read(&self.log)?, &TopicContents::read(&there)?, instant)
     }
 
     /// All topics.
@@ -124,6 +139,15 @@ impl Work {
             std::thread::sleep(Duration::from_millis(100));
         }
     }
+}
+
+/// Returns a digest of the topics that these clients do not write to, and the offsets of their groups.
+pub(crate) fn at_rest(client: impl FnOnce(&[&str]) -> Result<Value>) -> Result<Value> {
+    let mut digest = data::digest_by(client)?;
+    if let Some(groups) = digest["groups"].as_object_mut() {
+        groups.retain(|name, _| !name.starts_with(LOGGED));
+    }
+    Ok(digest)
 }
 
 /// Deletes what clients have left that were ended.

@@ -35,13 +35,13 @@ pub(super) struct TopicContents {
 
 /// Result of the comparison.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Checked {
+pub(crate) struct Checked {
     /// Records that had been acknowledged when all nodes were frozen.
-    pub(super) records: usize,
+    pub(crate) records: usize,
     /// Further records: those that were in flight at that time and were kept.
     pub(super) on_their_way: usize,
     /// Everything that is wrong, as text.
-    pub(super) violations: Vec<String>,
+    pub(crate) violations: Vec<String>,
 }
 
 impl Checked {

@@ -11,7 +11,7 @@ mod table;
 
 use std::process::ExitCode;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 
 use crate::e2e::World;
 use crate::lab::{self, Kind, Lab, Shape};
@@ -66,12 +66,19 @@ pub fn run(args: &Args) -> Result<ExitCode> {
         Kind::Ssh => Lab::up(kind),
         Kind::Docker => Lab::up_as(&args.shape, args.kafka.as_deref()),
     };
-    let world = World::new(lab.context("the cluster did not start")?, program)?;
-    let mut rounds = Rounds::begin(args, world)?;
+    let mut world = World::new(lab.context("the cluster did not start")?, program)?;
+    world.lab.client_run(["hurry-cleaner"])?;
+    let mut rounds = Rounds::begin(args, &mut world)?;
     let mut broken = 0;
-    for number in 1..=args.rounds {
+    let mut number = 1;
+    // Only backups count as rounds. kbo may give up on a disturbed cluster, but not more often than it succeeds.
+    for _ in 0..2 * args.rounds {
+        if number > args.rounds {
+            break;
+        }
         let round = rounds.play(number);
         say(&format!("round {number} of {} ... {round}", args.rounds));
+        number += u32::from(round.gave_up.is_none());
         let is_broken = round.violations().next().is_some();
         table.note(round)?;
         if is_broken {
@@ -87,10 +94,37 @@ pub fn run(args: &Args) -> Result<ExitCode> {
         Lab::down(kind)?;
     }
     conclude(&table)?;
-    Ok(match broken {
-        0 => ExitCode::SUCCESS,
-        _ => ExitCode::FAILURE,
+    Ok(match broken == 0 && number > args.rounds {
+        true => ExitCode::SUCCESS,
+        false => ExitCode::FAILURE,
     })
+}
+
+/// Plays two rounds on the running cluster, restores the second, and records nothing.
+///
+/// # Errors
+/// Fails if one of them does not hold.
+pub(crate) fn sample(world: &mut World) -> Result<()> {
+    let args = Args {
+        rounds: 2,
+        every: 2,
+        ssh: false,
+        kafka: None,
+        shape: Shape::default(),
+        librdkafka: false,
+        around: Around::None,
+        table: false,
+    };
+    let mut rounds = Rounds::begin(&args, world)?;
+    let played: Vec<_> = (1..=args.rounds).map(|number| rounds.play(number)).collect();
+    drop(rounds);
+    for round in played {
+        if round.violations().next().is_some() {
+            bail!("{round}");
+        }
+        world.note(round.to_string());
+    }
+    Ok(())
 }
 
 /// The table of all rounds so far, for the person and for the document.

@@ -8,9 +8,9 @@ use serde_json::Value;
 
 use super::Args;
 use super::around::Around;
-use super::clients::{Clients, Fenced, LOGGED, Library, Work, clear, now};
+use super::clients::{Clients, Fenced, Library, Work, at_rest, clear, now};
 use super::cut;
-use super::history::{self, Acks, Checked, TopicContents};
+use super::history::{Acks, Checked};
 use super::table::Round;
 use crate::e2e::{WHOLE, World, data, nodes, text};
 use crate::lab::Served;
@@ -25,7 +25,7 @@ const SHARE: u64 = 5;
 /// The cluster and its clients, from one round to the next.
 pub(super) struct Rounds<'a> {
     args: &'a Args,
-    world: World,
+    world: &'a mut World,
     /// What the table calls the cluster.
     cluster: String,
     /// A client that stays: Java takes longer to start than most of its work.
@@ -48,7 +48,7 @@ struct Made {
 
 impl<'a> Rounds<'a> {
     /// Fills a cluster.
-    pub(super) fn begin(args: &'a Args, world: World) -> Result<Self> {
+    pub(super) fn begin(args: &'a Args, world: &'a mut World) -> Result<Self> {
         let cluster = format!(
             "{}, Kafka {}{}{}{}",
             world.lab.kind().name(),
@@ -104,7 +104,7 @@ impl<'a> Rounds<'a> {
             say(&format!(
                 "the cluster cannot be used any more ({error:#}): starting a new one"
             ));
-            self.world = World::anew(self.world.lab.again()?, self.world.kbo.clone());
+            *self.world = World::anew(self.world.lab.again()?, self.world.kbo.clone());
             self.client = self.world.lab.client_serving()?;
             self.fill()?;
         }
@@ -122,6 +122,7 @@ impl<'a> Rounds<'a> {
         std::thread::sleep(Duration::from_micros(left));
         let made = match self.back_up()? {
             Ok(made) => made,
+            Err(why) if self.args.around == Around::None => bail!("kbo gave up on an undisturbed cluster: {why}"),
             Err(why) => {
                 round.gave_up = Some(why);
                 self.next = now()? + REST;
@@ -164,7 +165,7 @@ impl<'a> Rounds<'a> {
         let before = nodes::containers(lab)?;
         let topics: Vec<String> = self.working.iter().flat_map(Clients::topics).collect();
         let begun = now()?;
-        let ran = around.back_up(&self.world, &topics)?;
+        let ran = around.back_up(self.world, &topics)?;
         let ended = now()?;
         if around == Around::None {
             nodes::untouched(lab, &before).context("an instant backup must not restart nodes")?;
@@ -203,7 +204,7 @@ impl<'a> Rounds<'a> {
         self.client(&["ready", "--timeout", &WHOLE.as_secs().to_string()])?;
         let mut checked = Checked::default();
         for work in &works {
-            checked.add(self.check(work, made.fenced.instant)?);
+            checked.add(work.check(|args| self.client(args), made.fenced.instant)?);
         }
         let at_rest = self.digest()?;
         if let Err(error) = data::same(&self.at_rest, &at_rest) {
@@ -221,22 +222,8 @@ impl<'a> Rounds<'a> {
         Ok(checked)
     }
 
-    /// Compares what clients have been told with what is there now.
-    fn check(&mut self, work: &Work, instant: i64) -> Result<Checked> {
-        let there = work.log().with_extension("restored");
-        let file = there.display().to_string();
-        let (topic, command) = (work.topic.as_str(), "log-records");
-        self.client(&[command, "--topic", topic, "--group", topic, "--log", &file, "--derive"])?;
-        history::check(&Acks::read(work.log())?, &TopicContents::read(&there)?, instant)
-    }
-
-    /// Returns a digest of the topics without producers, and the offsets of their groups.
     fn digest(&mut self) -> Result<Value> {
-        let mut digest = data::digest_by(|args| self.client(args))?;
-        if let Some(groups) = digest["groups"].as_object_mut() {
-            groups.retain(|name, _| !name.starts_with(LOGGED));
-        }
-        Ok(digest)
+        at_rest(|args| self.client(args))
     }
 
     fn client(&mut self, args: &[&str]) -> Result<Value> {
