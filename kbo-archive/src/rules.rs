@@ -138,11 +138,12 @@ pub enum AtAnInstant {
 }
 
 /// The rule for a regular file. `last` is the base offset of the partition's last segment: its indexes are written in
-/// place, and every recovery rebuilds them.
-pub fn at_an_instant(name: &str, last: Option<i64>) -> AtAnInstant {
+/// place, and every recovery rebuilds them. `cleaning` is what [`cleaning_from`] says of its directory.
+pub fn at_an_instant(name: &str, last: Option<i64>, cleaning: Option<i64>) -> AtAnInstant {
+    let is_complete = |swap| segment_file(swap).is_none_or(|(base, _)| cleaning.is_none_or(|from| base < from));
     match (leftovers(name), segment_file(name)) {
         // A complete log with its indexes: Kafka installs them at the next start.
-        (Some(Rule::CopyAndWarn), _) if name.ends_with(".swap") => AtAnInstant::Link,
+        (Some(_), _) if name.strip_suffix(".swap").is_some_and(is_complete) => AtAnInstant::Link,
         (Some(_), _) => AtAnInstant::Skip,
         (None, Some((base, extension))) if extension != "log" && last.is_none_or(|last| base >= last) => {
             match extension {
@@ -155,6 +156,16 @@ pub fn at_an_instant(name: &str, last: Option<i64>) -> AtAnInstant {
         (None, None) if name.ends_with(".checkpoint") && name != "bootstrap.checkpoint" => AtAnInstant::Link,
         (None, None) => AtAnInstant::Copy,
     }
+}
+
+/// The lowest base offset of the `.cleaned` files in a partition's directory.
+///
+/// Compaction renames them to `.swap` one by one, the highest first. So from this offset on `.swap` files are incomplete,
+/// and Kafka deletes them at its next start (`LogLoader.removeTempFilesAndCollectSwapFiles`). Without the `.cleaned` files
+/// beside them it would install them instead.
+pub fn cleaning_from<'a>(names: impl Iterator<Item = &'a str>) -> Option<i64> {
+    let cleaned = names.filter_map(|name| segment_file(name.strip_suffix(".cleaned")?));
+    cleaned.map(|(base, _)| base).min()
 }
 
 /// The rules for all regular files of a partition's directory, given the names of all of them.
@@ -344,7 +355,7 @@ mod tests {
             ("leader-epoch-checkpoint", AtAnInstant::Copy),
             ("quorum-state", AtAnInstant::Copy),
         ] {
-            assert_eq!(at_an_instant(name, Some(90)), rule, "{name}");
+            assert_eq!(at_an_instant(name, Some(90), None), rule, "{name}");
         }
     }
 

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{BackupId, ClusterName, ScheduleName};
-use crate::manifest::{BackupKind, Manifest};
+use crate::manifest::{BackupKind, FenceProof, Manifest};
 use crate::report::Outcome;
 
 /// A completed `kbo backup`, whatever its outcome.
@@ -29,6 +29,9 @@ pub struct RunRecord {
     pub id: Option<BackupId>,
     /// Length of the window in seconds; `None` if nothing was stopped.
     pub window_seconds: Option<f64>,
+    /// For an instant backup: the longest freeze of any node, in milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub frozen_ms: Option<u64>,
     /// Total size of the archived files in bytes.
     pub raw_bytes: u64,
     /// Total size of the archives in bytes.
@@ -63,6 +66,7 @@ impl RunRecord {
             exit_code: Outcome::Done.exit_code(),
             id: Some(manifest.id.clone()),
             window_seconds: manifest.window.map(|window| window.seconds),
+            frozen_ms: manifest.consistency.fence().map(FenceProof::longest_ms),
             raw_bytes: manifest.raw_bytes(),
             stored_bytes: manifest.stored_bytes(),
             good: true,
@@ -149,6 +153,7 @@ mod tests {
             exit_code: outcome.exit_code(),
             id: None,
             window_seconds: None,
+            frozen_ms: None,
             raw_bytes: 0,
             stored_bytes: 0,
             good: true,

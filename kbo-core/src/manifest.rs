@@ -91,6 +91,7 @@ pub struct Manifest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub damage: Option<Vec<String>>,
     /// Partitions that were degraded before the backup: no leader, or a replica on a dead broker or an offline log dir.
+    /// In an instant backup also those that had no leader, or were below `min.insync.replicas`, when the nodes were frozen.
     /// All other partitions are backed up completely.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub degraded: Vec<String>,

@@ -60,6 +60,11 @@ const LAST_SUCCESS: &[(&str, &str, Number)] = &[
         |run, _| Some(run.window_seconds.unwrap_or(0.0)),
     ),
     (
+        "last_success_frozen_seconds",
+        "Longest freeze of any node for the last good backup; absent unless that was an instant one.",
+        |run, _| Some(run.frozen_ms? as f64 / 1000.0),
+    ),
+    (
         "last_success_raw_bytes",
         "Size of the files in the last good backup, uncompressed.",
         |run, _| Some(run.raw_bytes as f64),
@@ -152,6 +157,7 @@ mod tests {
             exit_code: outcome.exit_code(),
             id: None,
             window_seconds: (kind == BackupKind::Cluster).then_some(8.25),
+            frozen_ms: None,
             raw_bytes: 1_234_567,
             stored_bytes: 456,
             good: true,

@@ -68,7 +68,7 @@ pub(super) fn of(
             true => Err(NodeError::new(NodeErrorKind::State, "its containers cannot be frozen")),
             false => Ok(()),
         }),
-        frozen_by: None,
+        frozen_by: node.frozen_by.clone(),
         topics: request.datasets.contains(&Dataset::Data).then(|| {
             Ok(TopicSettings {
                 end: 1000,

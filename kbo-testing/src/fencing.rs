@@ -10,7 +10,8 @@ use super::state::{Image, NodeState};
 use kbo_core::ids::{NodeName, RunId};
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{
-    ContainerState, Fence, FenceReport, FenceRequest, LinkProbe, NodeError, NodeErrorKind, SnapshotReport, Thawed,
+    ContainerState, Fence, FenceReport, FenceRequest, LinkProbe, NodeError, NodeErrorKind, Replication, SnapshotReport,
+    Thawed, TopicSettings,
 };
 
 /// Minimum pause between two freezes of the cluster by the same run.
@@ -167,6 +168,8 @@ impl FakeHost {
         }
         let now = self.cluster.clock().elapsed();
         let mut world = self.world();
+        let mut short = world.partitions_at(now);
+        short.retain(|one| one.leader < 0 || one.isr.len() < one.replicas.len());
         let node = self.node(&mut world);
         let Some(fencing) = node
             .fencing
@@ -184,7 +187,14 @@ impl FakeHost {
             .frozen_at
             .as_ref()
             .is_some_and(|(of, last)| of == run && now.saturating_sub(*last) < REST);
-        let taken = take(node, run, &fencing.datasets)?;
+        let settings = TopicSettings {
+            end: 0,
+            topics: node.topics.clone(),
+        };
+        let taken = SnapshotReport {
+            replication: Some(Replication { settings, short }),
+            ..take(node, run, &fencing.datasets)?
+        };
         node.frozen_at = Some((run.clone(), now));
         let stage = Stage::Frozen {
             since: now,
@@ -254,6 +264,7 @@ pub(super) fn take(node: &mut NodeState, run: &RunId, datasets: &[Dataset]) -> R
         copied_bytes: 0,
         bytes: vec![],
         warnings: vec![],
+        replication: None,
     };
     for dataset in datasets {
         let live = node.live.get(dataset).cloned().unwrap_or_default();

@@ -91,7 +91,7 @@ impl World {
         own.chain(self.strangers.iter().cloned()).collect()
     }
 
-    fn partitions_at(&self, now: Duration) -> Vec<PartitionState> {
+    pub(super) fn partitions_at(&self, now: Duration) -> Vec<PartitionState> {
         let in_sync = |id: &i32| {
             self.nodes.values().any(|node| {
                 let joined = node

@@ -21,6 +21,7 @@ pub fn run_record(ended: Timestamp, outcome: Outcome) -> RunRecord {
         exit_code: outcome.exit_code(),
         id: None,
         window_seconds: None,
+        frozen_ms: None,
         raw_bytes: 0,
         stored_bytes: 0,
         good: true,

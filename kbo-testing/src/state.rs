@@ -88,6 +88,8 @@ pub struct NodeState {
     pub unclean_elections: bool,
     /// Topic settings in its metadata log.
     pub topics: Vec<(String, TopicSetup)>,
+    /// The run that has left the container frozen, because its agent and its switch were both killed.
+    pub frozen_by: Option<RunId>,
     /// `cluster.id` in its `meta.properties`.
     pub cluster_id: ClusterId,
     /// State of its container.

@@ -139,6 +139,19 @@ impl Cluster {
         self.0.orchestrator.states().await
     }
 
+    /// The nodes that a dead run has frozen and not thawed, with that run. [`Cluster::recover`] thaws them.
+    ///
+    /// ```no_run
+    /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
+    /// if !cluster.left_frozen().await.is_empty() {
+    ///     cluster.recover().await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn left_frozen(&self) -> BTreeMap<NodeName, RunId> {
+        self.0.orchestrator.left_frozen().await
+    }
+
     /// Data that restores have replaced and the nodes still keep, and the nodes for which this is unknown.
     ///
     /// ```no_run

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use kbo_core::ports::node::{Holders, TopicSettings, TopicSetup};
+use kbo_core::ports::node::{Holders, PartitionState, Replication, TopicSettings, TopicSetup};
 use kbo_core::topics::{Acl, Assigned, Metadata, TopicMetadata};
 
 pub use held::{Held, Holding, check};
@@ -60,6 +60,28 @@ impl Image {
             brokers: partitions
                 .flat_map(|partition| partition.replicas.iter().copied())
                 .collect(),
+        }
+    }
+
+    /// The partitions that lack a leader or a replica in sync, with the settings by which that is judged.
+    pub fn replication(&self) -> Replication {
+        let short = self.topics.values().flat_map(|topic| {
+            let short =
+                (topic.partitions.iter()).filter(|(_, one)| one.leader < 0 || one.isr.len() < one.replicas.len());
+            short.map(|(number, one)| PartitionState {
+                topic: topic.name.clone(),
+                partition: *number,
+                leader: one.leader,
+                replicas: one.replicas.clone(),
+                isr: one.isr.clone(),
+                offline: vec![],
+            })
+        });
+        let mut short: Vec<PartitionState> = short.collect();
+        short.sort();
+        Replication {
+            settings: self.topic_settings(),
+            short,
         }
     }
 

@@ -39,6 +39,9 @@ const TICK: Duration = Duration::from_millis(20);
 /// The same for filesystems with timestamps in whole seconds.
 const COARSE_TICK: Duration = Duration::from_secs(2);
 
+/// Passes over log dirs that never stop changing. What the last one leaves is collected during the freeze.
+const PASSES: usize = 5;
+
 /// File with the leader epochs of a partition.
 const EPOCHS: &str = "leader-epoch-checkpoint";
 
@@ -69,10 +72,18 @@ impl Fence {
             .map(|spec| LogDir::new(run, spec))
             .collect::<Result<_, _>>()?;
         let mut fence = Self { run: run.clone(), dirs };
-        // The first pass takes long enough for Kafka to change files in the meantime.
-        for _ in 0..2 {
+        // A pass takes long enough for Kafka to change files in the meantime. Each one that follows has less to do.
+        for pass in 0..PASSES {
+            let mut listed = 0;
             for dir in &mut fence.dirs {
-                dir.look(Kafka::Running)?;
+                listed += dir.look(Kafka::Running)?;
+                if pass == 0 {
+                    // Threads of Kafka that sync a file would have to write all these links too, and could not be frozen meanwhile.
+                    work::sync_dir(&dir.layout.links())?;
+                }
+            }
+            if listed == 0 {
+                break;
             }
         }
         Ok(fence)
@@ -83,7 +94,9 @@ impl Fence {
     /// # Errors
     /// As for [`Fence::link`].
     pub fn take(&mut self) -> Result<(), Error> {
-        self.dirs.iter_mut().try_for_each(|dir| dir.look(Kafka::Frozen))
+        self.dirs
+            .iter_mut()
+            .try_for_each(|dir| dir.look(Kafka::Frozen).map(drop))
     }
 
     /// Turns the result into a snapshot. Kafka may run again. A record batch that was only partly written is left out.
@@ -92,9 +105,11 @@ impl Fence {
     /// [`Error::Changed`] where a log was truncated since it was taken; those of reading and writing.
     pub fn keep(self) -> Result<SnapshotReport, Error> {
         let mut total = Holder::empty_report();
+        let specs: Vec<DirSpec> = self.dirs.iter().map(|dir| dir.spec.clone()).collect();
         for dir in self.dirs {
             super::merge(&mut total, dir.keep(&self.run)?);
         }
+        total.replication = super::whole::image_in(&self.run, &specs).map(|image| image.replication());
         Ok(total)
     }
 }
@@ -150,15 +165,15 @@ impl LogDir {
         })
     }
 
-    /// Collects what is new or has changed since the last pass.
-    fn look(&mut self, kafka: Kafka) -> Result<(), Error> {
+    /// Collects what is new or has changed since the last pass. Returns how many directories of replicas had to be listed.
+    fn look(&mut self, kafka: Kafka) -> Result<usize, Error> {
         let now = SystemTime::now();
         let live = self.place.live.clone();
         let found = tree::list(&live).at("read", &live)?;
         let is_replica =
             |found: &DirEntry| matches!(found.text().map(rules::dir_class), Some(DirClass::Partition { .. }));
         let is_loaded = found.iter().any(is_replica);
-        let mut known = std::mem::take(&mut self.replicas);
+        let (mut known, mut listed) = (std::mem::take(&mut self.replicas), 0);
         if kafka == Kafka::Frozen {
             let root = fs::metadata(&live).at("access", &live)?;
             // A take that failed may have left some.
@@ -199,11 +214,14 @@ impl LogDir {
                     }
                     replica
                 }
-                before => self.hold(name, found, before, now, kafka)?,
+                before => {
+                    listed += 1;
+                    self.hold(name, found, before, now, kafka)?
+                }
             };
             self.replicas.insert(name.to_owned(), replica);
         }
-        Ok(())
+        Ok(listed)
     }
 
     fn foreign(&self, name: &str) -> Error {
@@ -244,6 +262,7 @@ impl LogDir {
         // Every start of Kafka rewrites all indexes of the metadata log, so they would have changed before they are
         // archived.
         let indexed = last.filter(|_| rules::dir_class(name) != DirClass::Metadata);
+        let cleaning = rules::cleaning_from(inside.iter().filter_map(DirEntry::text));
         for file in &inside {
             let path = format!("{name}/{}", file.name.to_string_lossy());
             let Some(file_name) = file.text().filter(|_| file.meta.is_file()) else {
@@ -251,7 +270,7 @@ impl LogDir {
             };
             let segment = rules::segment_file(file_name);
             let records = matches!(segment, Some((_, "log")));
-            let kind = match rules::at_an_instant(file_name, indexed) {
+            let kind = match rules::at_an_instant(file_name, indexed, cleaning) {
                 AtAnInstant::Skip => continue,
                 AtAnInstant::Empty => Some(Kind::File {
                     link: None,

@@ -60,6 +60,7 @@ impl<'a> Holder<'a> {
 
     pub(crate) fn empty_report() -> SnapshotReport {
         SnapshotReport {
+            replication: None,
             linked_files: 0,
             linked_bytes: 0,
             copied_files: 0,

@@ -226,6 +226,7 @@ pub fn merge(total: &mut SnapshotReport, report: SnapshotReport) {
     total.linked_bytes += report.linked_bytes;
     total.copied_files += report.copied_files;
     total.copied_bytes += report.copied_bytes;
+    total.replication = total.replication.take().or(report.replication);
     for warning in report.warnings {
         if !total.warnings.contains(&warning) {
             total.warnings.push(warning);

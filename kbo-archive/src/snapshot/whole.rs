@@ -119,9 +119,14 @@ pub fn prove_whole(run: &RunId, dirs: &[DirSpec], role: Role) -> Result<Whole, E
 
 /// The cluster's metadata in the run's snapshot, for the index of its archive; `None` if it has none that can be read.
 pub(crate) fn metadata_in(run: &RunId, dirs: &[DirSpec]) -> Option<Metadata> {
+    Some(image_in(run, dirs)?.metadata())
+}
+
+/// The state at the end of the metadata log in the run's snapshot; `None` if it has none that can be read.
+pub(super) fn image_in(run: &RunId, dirs: &[DirSpec]) -> Option<Image> {
     let shots = shots(run, dirs).ok()?;
     let shot = shots.iter().find(|shot| shot.parts().next().is_some())?;
-    Some(shot.image().ok()?.metadata())
+    shot.image().ok()
 }
 
 fn shots(run: &RunId, dirs: &[DirSpec]) -> Result<Vec<Shot>, Error> {

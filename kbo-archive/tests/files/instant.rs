@@ -225,3 +225,16 @@ fn records_below_the_high_watermark_that_are_gone_fail_the_backup() {
     truncate(&machine, 30 * BATCH);
     refused(archive(&machine.dirs));
 }
+
+#[test]
+fn a_compaction_that_was_frozen_between_its_renames_leaves_no_half_of_its_segment() {
+    let machine = running();
+    let compacting = |machine: &Machine| {
+        for name in ["000.log.swap", "500.log.swap", "500.index.swap", "500.txnindex.cleaned"] {
+            put(&machine.data(), &format!("orders-0/00000000000000000{name}"), b"");
+        }
+    };
+    let (held, ..) = taken(&machine, compacting, |_| ()).unwrap();
+    let swaps: Vec<&String> = held.keys().filter(|path| path.ends_with(".swap")).collect();
+    assert_eq!(swaps, ["orders-0/00000000000000000000.log.swap"]);
+}

@@ -14,6 +14,7 @@ use kbo_core::config::hooks::{Hooks, Moment};
 use kbo_core::ids::{BackupId, ClusterId, ClusterName, ScheduleName};
 use kbo_core::last_run::RunRecord;
 use kbo_core::manifest::BackupKind;
+use kbo_core::plan::Mode;
 use kbo_core::ports::control::Control;
 use kbo_core::preflight::Severity;
 use kbo_core::report::chain;
@@ -65,6 +66,8 @@ pub(super) struct Attended {
     global: Global,
     deed: Deed,
     kind: BackupKind,
+    /// How a backup of data is made, if kbo.toml could be read.
+    mode: Option<Mode>,
     schedule: Option<ScheduleName>,
     started: Timestamp,
     /// A prompt was not answered with yes. This is no failure that has to be reported.
@@ -86,6 +89,7 @@ impl Attended {
             global: global.clone(),
             deed: Deed::Backup,
             kind: kind_of(args.only),
+            mode: None,
             schedule: args.schedule.clone(),
             started: kbo_core::ports::clock::now(),
             unanswered: AtomicBool::new(false),
@@ -98,6 +102,7 @@ impl Attended {
         Self {
             // The store connection of the run itself. If it has hung, it is not waited for again.
             store: Some(context.cluster.store().clone()),
+            mode: (kind_of(args.only) != BackupKind::Config).then_some(context.config().settings.mode),
             ..Self::backup(context.config().into(), &context.file, &context.global, cancel, args)
         }
     }
@@ -107,6 +112,7 @@ impl Attended {
         Self {
             deed: Deed::Restore(backup.id.clone()),
             kind: only.map_or(backup.kind, |only| kind_of(Some(only))),
+            mode: None,
             ..Self::of_backup(context, &BackupArgs::default())
         }
     }
@@ -275,6 +281,7 @@ impl Attended {
             exit_code: said.outcome.exit_code(),
             id: report.and_then(|report| report.id.clone()).or(restored),
             window_seconds: report.and_then(|report| report.window_seconds),
+            frozen_ms: report.and_then(|report| report.frozen_ms),
             raw_bytes: report.map_or(0, |report| report.raw_bytes),
             stored_bytes: report.map_or(0, |report| report.stored_bytes),
             good: report.is_none_or(|report| report.unclean.is_empty()),
@@ -295,11 +302,16 @@ impl Attended {
         let of = |shown: fn(&RunRecord) -> String| record.map(shown).unwrap_or_default();
         let schedule = self.schedule.as_ref().map(ToString::to_string);
         let store = self.audience.store.display().to_string();
+        let mode = self.mode.map(|mode| match mode {
+            Mode::Cold => "cold",
+            Mode::Instant => "instant",
+        });
         let variables = vec![
             ("KBO_CONFIG", self.file.clone()),
             ("KBO_RUN_OPERATION", command.to_owned()),
             ("KBO_RUN_CLUSTER", self.audience.cluster.to_string()),
             ("KBO_RUN_KIND", self.kind.to_string()),
+            ("KBO_RUN_MODE", mode.unwrap_or_default().to_owned()),
             ("KBO_RUN_SCHEDULE", schedule.clone().unwrap_or_default()),
             ("KBO_RUN_STORE", store.clone()),
             ("KBO_RUN_STARTED", self.started.to_string()),
@@ -321,6 +333,10 @@ impl Attended {
                         .unwrap_or_default()
                 }),
             ),
+            (
+                "KBO_RUN_FROZEN_MS",
+                of(|record| record.frozen_ms.map(|ms| ms.to_string()).unwrap_or_default()),
+            ),
             ("KBO_RUN_RAW_BYTES", of(|record| record.raw_bytes.to_string())),
             ("KBO_RUN_STORED_BYTES", of(|record| record.stored_bytes.to_string())),
         ];
@@ -335,7 +351,7 @@ impl Attended {
         };
         tell(json!({
             "hook": moment, "command": command, "cluster": self.audience.cluster, "kind": self.kind, "schedule": schedule,
-            "store": store, "started": self.started, "id": id,
+            "mode": mode, "store": store, "started": self.started, "id": id,
         }));
         if let Some(record) = record {
             tell(json!({

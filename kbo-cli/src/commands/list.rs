@@ -160,7 +160,7 @@ fn show(rows: &[Row]) {
             row.nodes.to_string(),
             match (row.window_seconds, row.frozen_ms) {
                 (Some(seconds), _) => format!("{seconds:.1} s"),
-                (None, Some(frozen)) => format!("{frozen} ms"),
+                (None, Some(frozen)) => format!("instant, {frozen} ms"),
                 (None, None) => "-".to_owned(),
             },
             size(row.raw_bytes),

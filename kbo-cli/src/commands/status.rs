@@ -21,6 +21,9 @@ use crate::args::ScheduleRoot;
 use crate::output;
 use crate::paint::Tone;
 
+/// The state of a node that a dead run has frozen and not thawed.
+const FROZEN: &str = "frozen";
+
 #[derive(Serialize)]
 struct Status {
     cluster: String,
@@ -61,7 +64,8 @@ pub(super) async fn run(context: &Context, args: &ScheduleRoot) -> Ended {
     let (nodes, kept, unseen) = nodes(context).await;
     let listed = cluster.backups().await?;
     let identity = cluster.identity(&listed).await?;
-    let needs_recovery = cluster.needs_recovery().await?;
+    let is_frozen = nodes.iter().any(|node| node.state.as_deref() == Some(FROZEN));
+    let needs_recovery = cluster.needs_recovery().await? || is_frozen;
     let now = Timestamp::now();
     let last = LastGood::of(&listed, &identity, now);
     let looks = looks(context, args.root.as_deref()).await;
@@ -102,7 +106,8 @@ async fn nodes(context: &Context) -> (Vec<NodeStatus>, Vec<Kept>, Vec<String>) {
     let asking = context
         .progress
         .task(format!("asking {} nodes", cluster.nodes().len()), 0);
-    let ((states, errors), (kept, unknown)) = tokio::join!(cluster.states(), cluster.kept());
+    let ((states, errors), frozen, (kept, unknown)) =
+        tokio::join!(cluster.states(), cluster.left_frozen(), cluster.kept());
     drop(asking);
     let errors: BTreeMap<NodeName, String> = errors
         .into_iter()
@@ -114,7 +119,10 @@ async fn nodes(context: &Context) -> (Vec<NodeStatus>, Vec<Kept>, Vec<String>) {
     let nodes = context.config().cluster.start_order().iter().map(|node| NodeStatus {
         node: node.name.clone(),
         role: node.role.to_string(),
-        state: states.get(&node.name).map(ToString::to_string),
+        state: match frozen.contains_key(&node.name) {
+            true => Some(FROZEN.to_owned()),
+            false => states.get(&node.name).map(ToString::to_string),
+        },
         error: errors.get(&node.name).cloned(),
     });
     // Nodes that did not answer at all are already reported.

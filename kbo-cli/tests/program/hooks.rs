@@ -71,6 +71,7 @@ fn a_refused_backup_runs_before_on_failure_and_always_with_facts_and_one_documen
         "KBO_RUN_ID=",
         "KBO_RUN_RAW_BYTES=0",
         "KBO_RUN_WINDOW_SECONDS=",
+        "KBO_RUN_FROZEN_MS=",
     ] {
         assert!(env.lines().any(|is| is == line), "{line} is not in {env}");
     }

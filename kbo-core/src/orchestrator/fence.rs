@@ -17,6 +17,7 @@ use crate::plan::Step;
 use crate::planted::{self, Planted};
 use crate::ports::monitor::{MonitorEvent, Waiting};
 use crate::ports::node::{FenceReport, FenceRequest, NodeError, NodeErrorKind, Thawed};
+use crate::preflight::{Topics, is_leaderless};
 use crate::text::some_of;
 
 /// Maximum number of attempts.
@@ -31,8 +32,10 @@ type Answer = (Result<FenceReport, NodeError>, Timestamp);
 /// Result of one attempt.
 enum Fenced {
     Proven(FenceProof),
-    /// The nodes may not all have been frozen at the same time, for this reason.
+    /// The nodes may not all have been frozen at the same time, or a follower has truncated a log since.
     Void(String),
+    /// At that instant, these partitions had a replica outside their ISR that an unclean election could make their leader.
+    AtRisk(Vec<String>),
 }
 
 impl Run<'_> {
@@ -54,35 +57,86 @@ impl Run<'_> {
 
     /// Freezes all nodes at once, and repeats this until it has been proven.
     pub(super) async fn fence(&self) -> Result<StepOutcome, StepError> {
-        let mut why = String::new();
-        for attempt in 1..=TRIES {
-            if attempt > 1 {
-                self.warn(format!("the cluster was frozen for nothing, trying again: {why}"));
-                let seconds = REST.as_secs();
-                self.o.monitor.event(MonitorEvent::Waiting(Waiting::Rest { seconds }));
-                self.o.clock.sleep(REST).await;
-                if self.o.cancel.is_asked() {
-                    return Err(StepError::Interrupted("interrupted between two fences".to_owned()));
+        let mut attempt = 1;
+        loop {
+            let (why, hint) = match self.attempt().await? {
+                Fenced::Proven(proof) => {
+                    self.tell_who_went_down(&proof);
+                    self.results().fence = Some(proof);
+                    return Ok(StepOutcome::Done);
                 }
-                self.link_again().await?;
+                Fenced::Void(why) => (
+                    why,
+                    "a node that is busy freezes late: try again when there is less load, raise limits.freeze_ms (at most 1000), or stop the cluster for it: kbo backup --cold",
+                ),
+                Fenced::AtRisk(partitions) => (
+                    format!(
+                        "replicas were out of sync, and unclean.leader.election.enable could make one of them leader after a restore: {}",
+                        some_of(&partitions)
+                    ),
+                    "wait until all are in sync, or stop the cluster for it: kbo backup --cold",
+                ),
+            };
+            if attempt == TRIES {
+                let text = format!("the nodes could not be frozen at one instant in {TRIES} tries: {why}");
+                return Err(NodeError::new(NodeErrorKind::TimedOut, text).hint(hint).into());
             }
-            match self.freeze_all().await? {
-                Fenced::Proven(proof) => match self.keep_taken().await {
-                    Ok(()) => {
-                        self.tell_who_went_down(&proof);
-                        self.results().fence = Some(proof);
-                        return Ok(StepOutcome::Done);
-                    }
-                    // A follower has truncated a log before its end could be copied.
-                    Err(StepError::Node(error)) if error.kind == NodeErrorKind::Damaged => why = error.to_string(),
-                    Err(error) => return Err(error),
-                },
-                Fenced::Void(reason) => why = reason,
+            attempt += 1;
+            self.warn(format!("the cluster was frozen for nothing, trying again: {why}"));
+            let seconds = REST.as_secs();
+            self.o.monitor.event(MonitorEvent::Waiting(Waiting::Rest { seconds }));
+            self.o.clock.sleep(REST).await;
+            if self.o.cancel.is_asked() {
+                return Err(StepError::Interrupted("interrupted between two fences".to_owned()));
             }
+            self.link_again().await?;
         }
-        let text = format!("the nodes could not be frozen at one instant in {TRIES} tries: {why}");
-        let hint = "a node that is busy freezes late: try again when there is less load, raise limits.freeze_ms (at most 1000), or stop the cluster for it: kbo backup --cold";
-        Err(NodeError::new(NodeErrorKind::TimedOut, text).hint(hint).into())
+    }
+
+    /// Freezes the nodes, makes snapshots of what they have captured, and judges the state that is in them.
+    async fn attempt(&self) -> Result<Fenced, StepError> {
+        let fenced = self.freeze_all().await?;
+        if !matches!(fenced, Fenced::Proven(_)) {
+            return Ok(fenced);
+        }
+        match self.keep_taken().await {
+            Ok(()) => Ok(self.judge_replicas().unwrap_or(fenced)),
+            // A follower has truncated a log before its end could be copied.
+            Err(StepError::Node(error)) if error.kind == NodeErrorKind::Damaged => Ok(Fenced::Void(error.to_string())),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Replicas may have fallen behind since preflight. What counts is the longest metadata log in the snapshots, because a
+    /// restored cluster starts from that. Returns the objection, or records the partitions that have become degraded.
+    fn judge_replicas(&self) -> Option<Fenced> {
+        let newest = {
+            let results = self.results();
+            let told = results.snapshots.values().filter_map(|one| one.replication.as_ref());
+            told.max_by_key(|replication| replication.settings.end)?.clone()
+        };
+        let facts = &self.prepared.facts;
+        let topics = Topics::according_to(Some(&newest.settings), &facts.nodes);
+        let at_risk = newest.short.iter().filter(|one| topics.elects_uncleanly(one));
+        let at_risk: Vec<String> = at_risk.map(ToString::to_string).collect();
+        if !at_risk.is_empty() {
+            return Some(Fenced::AtRisk(at_risk));
+        }
+        let degraded = (newest.short.iter())
+            .filter(|one| is_leaderless(one, &self.o.settings.retired) || topics.is_under_min_isr(one))
+            .map(ToString::to_string);
+        let degraded: Vec<String> = degraded
+            .filter(|one| !facts.degraded.partitions.contains(one))
+            .collect();
+        if !degraded.is_empty() {
+            self.warn(format!(
+                "when the cluster was frozen, {} partitions had no leader, or fewer replicas in sync than min.insync.replicas: {}",
+                degraded.len(),
+                some_of(&degraded)
+            ));
+        }
+        self.results().degraded = degraded;
+        None
     }
 
     /// After a failed fence, the files linked before are outdated, and some may have been captured while Kafka was
@@ -97,7 +151,7 @@ impl Run<'_> {
         linked.into_iter().try_for_each(|linked| linked.map(drop))
     }
 
-    /// One attempt: wait until every node reports that it is frozen, then tell all to thaw.
+    /// Waits until every node reports that it is frozen, then tells all to thaw.
     async fn freeze_all(&self) -> Result<Fenced, StepError> {
         let nodes: Vec<&NodeName> = self.o.cluster.start_order().iter().map(|node| &node.name).collect();
         let freeze = FenceRequest::Freeze { run: self.id().clone() };

@@ -366,7 +366,8 @@ impl Orchestrator {
         let like_it =
             |backup: &&Listed| identity.owns(backup) && backup.kind.datasets() == datasets && backup.missing.is_none();
         let like_it: Vec<&Listed> = listed.iter().rev().filter(like_it).collect();
-        let manifests = like_it.iter().filter_map(|backup| backup.manifest.as_ref().ok());
+        let manifests = listed.iter().filter(|backup| identity.owns(backup));
+        let manifests = manifests.filter_map(|backup| backup.manifest.as_ref().ok());
         let ratio = |dataset: &Dataset| {
             let mut ratios = like_it.iter().filter_map(|backup| backup.ratio(*dataset));
             Some((*dataset, ratios.next()?))

@@ -69,7 +69,9 @@ impl Run<'_> {
         }
         let degraded = match kind {
             BackupKind::Config => vec![],
-            BackupKind::Cluster | BackupKind::Data => self.prepared.facts.degraded.partitions.clone(),
+            BackupKind::Cluster | BackupKind::Data => {
+                [&self.prepared.facts.degraded.partitions[..], &results.degraded].concat()
+            }
         };
         Ok(Manifest {
             format: FORMAT,

@@ -1,5 +1,7 @@
 //! Recovery: undoes the runs of dead processes.
 
+use std::collections::BTreeMap;
+
 use super::execute::HURRIED_UNDO;
 use super::refused::{Refusal, RefusedJournal, entries_of};
 use super::run::Run;
@@ -11,7 +13,7 @@ use crate::plan::{Plan, Prior, Step};
 use crate::planted::{self, Planted};
 use crate::ports::journal::Journal;
 use crate::ports::monitor::MonitorEvent;
-use crate::ports::node::{CleanRequest, NodeError};
+use crate::ports::node::{CleanRequest, FactsRequest, NodeError};
 use crate::ports::store::StoreError;
 use crate::report::{Outcome, Report};
 use crate::undo::forgotten;
@@ -266,5 +268,15 @@ impl Orchestrator {
             }
         }
         (states, errors)
+    }
+
+    /// The nodes that a dead run has frozen and not thawed, with that run. Their engines call them running.
+    pub async fn left_frozen(&self) -> BTreeMap<NodeName, RunId> {
+        let looks =
+            self.on_all(|_, transport| async move { transport.facts(&FactsRequest { datasets: vec![] }).await });
+        let looks = looks.await.into_iter();
+        looks
+            .filter_map(|(name, facts)| Some((name, facts.ok()?.left_frozen()?.clone())))
+            .collect()
     }
 }

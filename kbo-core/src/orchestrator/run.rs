@@ -89,6 +89,8 @@ pub(super) struct Results {
     pub(super) window: Option<Window>,
     /// Proof that all nodes were frozen at the same instant.
     pub(super) fence: Option<FenceProof>,
+    /// Partitions that were degraded at that instant, besides those that preflight knew of.
+    pub(super) degraded: Vec<String>,
     pub(super) entries: Vec<Entry>,
     pub(super) phases: Vec<PhaseTime>,
     pub(super) first_stop: Option<(Timestamp, Duration)>,

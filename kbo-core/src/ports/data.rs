@@ -12,7 +12,7 @@ use crate::manifest::{ArchiveRecord, CleanStopProof, DirRecord, FileList, Sha256
 use crate::ports::facts::{DirSpace, FactsRequest, NodeFacts};
 #[cfg(doc)]
 use crate::ports::node::NodeErrorKind;
-use crate::ports::node::{Named, NodeError};
+use crate::ports::node::{Named, NodeError, PartitionState, TopicSettings};
 #[cfg(doc)]
 use crate::ports::store::BackupStore;
 use crate::ports::stream::{ByteSink, ByteSource};
@@ -89,6 +89,18 @@ pub struct SnapshotReport {
     pub bytes: Vec<(Dataset, u64)>,
     /// Irregularities that do not prevent the backup.
     pub warnings: Vec<String>,
+    /// For an instant backup: what the snapshot's metadata log says about the replicas, if it can be read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication: Option<Replication>,
+}
+
+/// The state of the cluster's replicas, according to one node's metadata log.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replication {
+    /// The settings of topics, and how far that log reaches.
+    pub settings: TopicSettings,
+    /// The partitions that lack a leader, or have a replica outside their ISR.
+    pub short: Vec<PartitionState>,
 }
 
 /// A request for an archive of a snapshot.

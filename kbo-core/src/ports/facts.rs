@@ -53,6 +53,14 @@ pub struct NodeFacts {
     pub topics: Option<Result<TopicSettings, NodeError>>,
 }
 
+impl NodeFacts {
+    /// The dead run that has frozen the container and not thawed it.
+    pub fn left_frozen(&self) -> Option<&RunId> {
+        let is_alive = |run: &RunId| self.leases.iter().any(|lease| lease.is_alive && lease.run == *run);
+        self.frozen_by.as_ref().filter(|run| !is_alive(run))
+    }
+}
+
 /// Topic settings that were changed while Kafka ran and are in no configuration file. They come from the node's copy of
 /// the metadata log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

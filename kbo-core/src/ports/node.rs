@@ -9,7 +9,7 @@ pub use crate::ports::container::{
 };
 pub use crate::ports::data::{
     ArchiveReport, ArchiveRequest, CleanReport, CleanRequest, FormatReport, FormatRequest, Holders, NodeData,
-    SnapshotReport, SnapshotRequest, StageReport, StageRequest, SwapOutcome, SwapRequest,
+    Replication, SnapshotReport, SnapshotRequest, StageReport, StageRequest, SwapOutcome, SwapRequest,
 };
 pub use crate::ports::facts::{
     ContainerFacts, ContainerNow, ContainerState, DirFacts, DirSpace, EngineFacts, EngineMount, FactsRequest, FileId,

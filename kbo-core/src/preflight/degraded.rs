@@ -162,7 +162,7 @@ fn is_unclean(facts: &NodeFacts) -> bool {
 }
 
 /// Whether the partition has no leader although not all its brokers are retired.
-fn is_leaderless(partition: &PartitionState, retired: &BTreeSet<i32>) -> bool {
+pub(crate) fn is_leaderless(partition: &PartitionState, retired: &BTreeSet<i32>) -> bool {
     let candidates = if partition.isr.is_empty() {
         &partition.replicas
     } else {

@@ -121,9 +121,7 @@ impl Judge<'_> {
     /// leader.
     fn unclean_elections(&mut self, topics: &Topics<'_>) {
         let partitions = self.input.partitions.unwrap_or_default().iter();
-        let allows =
-            |partition: &&PartitionState| topics.get(&partition.topic, |setup| setup.unclean_elections) == Some(true);
-        let allowing: Vec<&PartitionState> = partitions.filter(allows).collect();
+        let allowing: Vec<&PartitionState> = partitions.filter(|one| topics.elects_uncleanly(one)).collect();
         let mut names: Vec<String> = allowing.iter().map(|partition| partition.topic.clone()).collect();
         names.dedup();
         if names.is_empty() {
@@ -135,7 +133,7 @@ impl Judge<'_> {
         match short.is_empty() {
             true => self.warn(
                 None,
-                format!("{allowed}; this does no harm, since every replica is in sync"),
+                format!("{allowed}; this does no harm while every replica is in sync"),
                 None,
             ),
             false => self.refuse(
@@ -152,12 +150,9 @@ impl Judge<'_> {
     /// Records that such a partition has lost since were never acknowledged, but the backup would be of a cluster that
     /// does not accept records.
     fn under_min_isr(&mut self, topics: &Topics<'_>) {
-        let partitions = self.input.partitions.unwrap_or_default();
-        let is_under = |partition: &&PartitionState| {
-            let wanted = topics.get(&partition.topic, |setup| setup.min_isr);
-            wanted.is_some_and(|wanted| partition.isr.len() < wanted.min(partition.replicas.len()))
-        };
-        let under: Vec<String> = partitions.iter().filter(is_under).map(ToString::to_string).collect();
+        let partitions = self.input.partitions.unwrap_or_default().iter();
+        let under = partitions.filter(|one| topics.is_under_min_isr(one));
+        let under: Vec<String> = under.map(ToString::to_string).collect();
         if under.is_empty() {
             return;
         }
@@ -177,10 +172,7 @@ impl Judge<'_> {
 
     /// A node thaws by itself within a second. If even that has failed, the operator has to know.
     pub(super) fn left_frozen(&mut self, node: &Node, facts: &NodeFacts) {
-        let Some(run) = &facts.frozen_by else { return };
-        if facts.leases.iter().any(|lease| lease.is_alive && lease.run == *run) {
-            return;
-        }
+        let Some(run) = facts.left_frozen() else { return };
         let message = format!(
             "run {run} has frozen the container {} and not thawed it",
             node.container

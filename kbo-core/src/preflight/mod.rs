@@ -14,10 +14,11 @@ mod space;
 mod topics;
 
 pub use degraded::Degraded;
-pub(crate) use degraded::broken_partitions;
+pub(crate) use degraded::{broken_partitions, is_leaderless};
 pub(crate) use keepers::{kept_by_another, removed_when_stopped};
 pub(crate) use members::retired_partitions;
 pub(crate) use nodes::{CLOCK_SKEW, COPY_RATE};
+pub(crate) use topics::Topics;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use crate::ids::NodeName;
-use crate::ports::node::{NodeError, NodeFacts, TopicSetup};
+use crate::ports::node::{NodeError, NodeFacts, PartitionState, TopicSettings, TopicSetup};
 
 /// The known settings of all topics.
-pub(super) struct Topics<'a> {
+pub(crate) struct Topics<'a> {
     own: BTreeMap<&'a str, TopicSetup>,
     /// Settings of topics without their own.
     others: TopicSetup,
@@ -20,8 +20,15 @@ impl<'a> Topics<'a> {
             .values()
             .flatten()
             .filter_map(|facts| facts.topics.as_ref()?.as_ref().ok());
-        let newest = told.max_by_key(|settings| settings.end);
-        let topics = newest.into_iter().flat_map(|settings| &settings.topics);
+        Self::according_to(told.max_by_key(|settings| settings.end), facts)
+    }
+
+    /// Uses this copy of the metadata log.
+    pub(crate) fn according_to(
+        settings: Option<&'a TopicSettings>,
+        facts: &BTreeMap<NodeName, Result<NodeFacts, NodeError>>,
+    ) -> Self {
+        let topics = settings.into_iter().flat_map(|settings| &settings.topics);
         let mut own: BTreeMap<&str, TopicSetup> = topics.map(|(name, setup)| (name.as_str(), *setup)).collect();
         let live = own.remove("").unwrap_or_default();
         let files = || {
@@ -40,8 +47,19 @@ impl<'a> Topics<'a> {
         Self { own, others }
     }
 
+    /// Whether a replica outside the partition's ISR may become its leader.
+    pub(crate) fn elects_uncleanly(&self, partition: &PartitionState) -> bool {
+        self.get(&partition.topic, |setup| setup.unclean_elections) == Some(true)
+    }
+
+    /// Whether the partition has fewer replicas in sync than `min.insync.replicas`.
+    pub(crate) fn is_under_min_isr(&self, partition: &PartitionState) -> bool {
+        let wanted = self.get(&partition.topic, |setup| setup.min_isr);
+        wanted.is_some_and(|wanted| partition.isr.len() < wanted.min(partition.replicas.len()))
+    }
+
     /// The effective setting of a topic.
-    pub(super) fn get<T>(&self, topic: &str, setting: impl Fn(&TopicSetup) -> Option<T>) -> Option<T> {
+    fn get<T>(&self, topic: &str, setting: impl Fn(&TopicSetup) -> Option<T>) -> Option<T> {
         let own = self.own.get(topic).and_then(&setting);
         own.or_else(|| setting(&self.others))
     }

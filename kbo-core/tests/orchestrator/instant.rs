@@ -6,7 +6,7 @@ use std::time::Duration;
 use kbo_core::manifest::BackupKind;
 use kbo_core::plan::Mode;
 use kbo_core::ports::node::{ContainerState, NodeErrorKind, TopicSetup};
-use kbo_core::report::Outcome;
+use kbo_core::report::{Outcome, Report};
 use kbo_testing::{Effect, Faults, Moment, Shape};
 
 use crate::scene::{Alone, Job, SHAPES, Scene};
@@ -207,6 +207,81 @@ async fn a_node_that_dies_before_it_is_frozen_is_in_the_backup_as_it_lies_and_th
     for told in [&report.attention, &manifest.caveats] {
         assert!(told.iter().any(|text| text.contains("b2 went down")), "{told:?}");
     }
+}
+
+/// Gives all topics these settings, and makes a backup in which b2 dies after preflight.
+async fn with_a_late_death(setup: TopicSetup) -> (Scene, Report) {
+    let shape = Shape::THREE_AND_THREE;
+    let operations = Scene::operations(shape, INSTANT).await;
+    let link = operations.iter().position(|what| what == "b2: link").expect("a link");
+    let scene = Scene::new(shape, INSTANT).await;
+    for node in scene.cluster.cluster().start_order() {
+        let topics = vec![(String::new(), setup)];
+        scene.cluster.with(node.name.as_str(), |node| node.topics = topics);
+    }
+    let cluster = scene.cluster.clone();
+    let dies = move || cluster.with("b2", |node| node.container = ContainerState::Stopped);
+    let faults = Faults::none(scene.cluster.clock());
+    let faults = faults.and(link, Moment::Before, Effect::Call(std::sync::Arc::new(dies)));
+    let report = scene.run(&scene.orchestrator(Some(&faults))).await;
+    (scene, report)
+}
+
+#[tokio::test]
+async fn there_is_no_backup_in_which_an_unclean_election_could_choose_a_replica_that_fell_behind_after_preflight() {
+    let (_, report) = with_a_late_death(TopicSetup {
+        unclean_elections: Some(true),
+        ..TopicSetup::default()
+    })
+    .await;
+    assert_eq!((report.outcome, &report.id), (Outcome::Failed, &None), "{report:#?}");
+    assert!(
+        report.failures[0].message.contains("unclean.leader.election.enable"),
+        "{report:#?}"
+    );
+}
+
+#[tokio::test]
+async fn partitions_that_fall_below_their_minimum_after_preflight_are_recorded() {
+    let (scene, report) = with_a_late_death(TopicSetup {
+        min_isr: Some(3),
+        ..TopicSetup::default()
+    })
+    .await;
+    let warned = report.warnings.iter().any(|text| text.contains("min.insync.replicas"));
+    assert!(warned, "{report:#?}");
+    let manifest = scene.store.manifest_of(&report.id.expect("an id"));
+    assert_ne!(manifest.expect("its manifest").degraded, Vec::<String>::new());
+}
+
+#[tokio::test]
+async fn a_backup_of_another_kind_may_not_freeze_the_cluster_again_within_ten_seconds() {
+    let scene = Scene::new(Shape::THREE_AND_THREE, INSTANT).await;
+    let orchestrator = scene.orchestrator(None);
+    assert_eq!(scene.run(&orchestrator).await.outcome, Outcome::Done);
+    let request = kbo_core::orchestrator::BackupRequest { kind: BackupKind::Data };
+    let findings = orchestrator.prepare_backup(request).await.findings;
+    let refused = findings
+        .iter()
+        .any(|one| one.message.contains("was frozen for a backup"));
+    assert!(refused, "{findings:#?}");
+}
+
+#[tokio::test]
+async fn a_node_that_a_dead_run_has_left_frozen_is_named_and_refuses_the_next_backup() {
+    let scene = Scene::new(Shape::THREE_AND_THREE, INSTANT).await;
+    let orchestrator = scene.orchestrator(None);
+    let dead = scene.run(&orchestrator).await.run;
+    scene.cluster.clock().advance(Duration::from_secs(60));
+    scene.cluster.with("b2", |node| node.frozen_by = Some(dead));
+    let frozen = orchestrator.left_frozen().await;
+    assert_eq!(frozen.keys().map(|name| name.as_str()).collect::<Vec<_>>(), ["b2"]);
+    let report = scene.run(&orchestrator).await;
+    let told = report
+        .findings
+        .iter()
+        .any(|one| one.message.contains("and not thawed it"));
+    assert!(told && report.outcome == Outcome::Refused, "{report:#?}");
 }
 
 #[tokio::test]

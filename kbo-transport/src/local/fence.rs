@@ -51,7 +51,8 @@ pub(super) struct Held {
 }
 
 enum Container {
-    Running(Switch),
+    /// With the path of the note that says which run freezes it.
+    Running(Switch, Option<PathBuf>),
     /// As it was before the last of its files was read.
     Down(ContainerNow),
 }
@@ -180,15 +181,14 @@ impl LocalNode {
             let freezer = Freezer::find(&roots, &found.facts.id)?;
             let taken = snapshot::take(&run, &others)?;
             let files = snapshot::Fence::link(&run, &data)?;
-            if let Some(first) = data.first() {
-                note(&Place::of(first)?, &run, &freezer)?;
-            }
+            let noted = data.first().map(|first| note(&Place::of(first)?, &run, &freezer));
+            let noted = noted.transpose()?;
             let switch = Switch::arm(&switch, freezer, limit)?;
             Ok::<_, NodeError>(Held {
                 run,
                 taken,
                 files: Some(files),
-                container: Container::Running(switch),
+                container: Container::Running(switch, noted),
             })
         })
         .await
@@ -200,13 +200,16 @@ impl LocalNode {
         }
         let (held, frozen) = blocking(move || {
             let frozen = match (&mut held.container, &mut held.files) {
-                (Container::Running(switch), Some(files)) => take_frozen(switch, files),
+                (Container::Running(switch, note), Some(files)) => {
+                    take_frozen(switch, files).inspect_err(|_| retract(note))
+                }
                 _ => Ok(()),
             };
             Ok::<_, NodeError>((held, frozen))
         })
         .await?;
-        let has_ended = matches!(&held.container, Container::Running(switch) if frozen.is_err() && switch.has_ended());
+        let has_ended =
+            matches!(&held.container, Container::Running(switch, _) if frozen.is_err() && switch.has_ended());
         match frozen {
             Ok(()) => Ok(held),
             Err(_) if has_ended => self.take_ended(held).await,
@@ -247,7 +250,11 @@ impl LocalNode {
         }
         blocking(move || {
             let thawed = match &mut held.container {
-                Container::Running(switch) => switch.thaw(),
+                Container::Running(switch, note) => {
+                    let thawed = switch.thaw();
+                    retract(note);
+                    thawed
+                }
                 Container::Down(_) => Thawed {
                     held: true,
                     frozen: None,
@@ -335,9 +342,18 @@ fn take_frozen(switch: &mut Switch, files: &mut snapshot::Fence) -> Result<(), N
 
 /// Records in the run's work folder which cgroup it freezes, so that a later clean-up can thaw it. A restart of the
 /// machine also ends the freeze.
-fn note(place: &Place, run: &RunId, freezer: &Freezer) -> Result<(), NodeError> {
+fn note(place: &Place, run: &RunId, freezer: &Freezer) -> Result<PathBuf, NodeError> {
     let path = place.folder(run).join(NOTE);
     let written = serde_json::to_vec(freezer).map_err(std::io::Error::from);
     let written = written.and_then(|text| std::fs::write(&path, text));
-    written.map_err(|error| NodeError::new(NodeErrorKind::Io, format!("cannot write {}: {error}", path.display())))
+    written.map_err(|error| NodeError::new(NodeErrorKind::Io, format!("cannot write {}: {error}", path.display())))?;
+    Ok(path)
+}
+
+/// Removes that note once the run has nothing frozen. Whoever freezes the container from now on is somebody else. If
+/// this fails, the note goes with the work folder.
+fn retract(note: &mut Option<PathBuf>) {
+    if let Some(path) = note.take() {
+        let _ = std::fs::remove_file(path);
+    }
 }

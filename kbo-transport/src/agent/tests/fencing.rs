@@ -104,6 +104,23 @@ async fn what_a_dead_agent_and_its_switch_have_left_frozen_is_told_and_thawed_by
 }
 
 #[tokio::test]
+async fn what_somebody_else_freezes_after_the_thaw_is_not_thawed_by_the_clean_up() {
+    for container in Frozen::each("foreign") {
+        let lab = lab(&container);
+        let node = local(&lab, container.roots(), switch());
+        node.fence(&link()).await.unwrap();
+        freeze(&node).await.unwrap();
+        assert!(thaw(&node).await.held);
+        let freezer = Freezer::find(&container.roots(), container.id()).unwrap();
+        freezer.freeze(Instant::now() + NEVER).unwrap();
+        node.clean(&CleanRequest::Run(run())).await.unwrap();
+        let stands = container.stands();
+        freezer.thaw();
+        assert!(stands);
+    }
+}
+
+#[tokio::test]
 async fn a_kafka_that_ends_between_the_links_and_the_freeze_counts_as_down() {
     type End = fn(&Scripted);
     let ends: [End; 2] = [
