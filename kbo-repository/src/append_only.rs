@@ -46,6 +46,14 @@ impl Backend for AppendOnly {
         self.0.write(kind, name, bytes)
     }
 
+    fn read_only_at(&self, kind: Kind, name: &str, at: u64, length: usize) -> io::Result<Vec<u8>> {
+        self.0.read_only_at(kind, name, at, length)
+    }
+
+    fn write_pack(&self, name: &str, bytes: Vec<u8>) -> io::Result<()> {
+        self.0.write_pack(name, bytes)
+    }
+
     fn remove(&self, kind: Kind, name: &str) -> io::Result<()> {
         match kind {
             Kind::Lock => self.0.remove(kind, name),

@@ -96,11 +96,27 @@ pub trait Backend: Send + Sync {
     /// Fails if it cannot be read or is too short.
     fn read_at(&self, kind: Kind, name: &str, at: u64, length: usize) -> io::Result<Vec<u8>>;
 
+    /// The same for a reader that reads ahead by itself: nothing else is fetched.
+    ///
+    /// # Errors
+    /// As for [`Backend::read_at`].
+    fn read_only_at(&self, kind: Kind, name: &str, at: u64, length: usize) -> io::Result<Vec<u8>> {
+        self.read_at(kind, name, at, length)
+    }
+
     /// Writes a file.
     ///
     /// # Errors
     /// Fails if it cannot be written. It does not exist then.
     fn write(&self, kind: Kind, name: &str, bytes: &[u8]) -> io::Result<()>;
+
+    /// Writes a pack, without a second copy of it in memory.
+    ///
+    /// # Errors
+    /// As for [`Backend::write`].
+    fn write_pack(&self, name: &str, bytes: Vec<u8>) -> io::Result<()> {
+        self.write(Kind::Pack, name, &bytes)
+    }
 
     /// Removes a file. Succeeds if there is none.
     ///

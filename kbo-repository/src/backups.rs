@@ -80,6 +80,22 @@ impl Backup {
             .try_for_each(|(name, _)| remove(repository, *name))
     }
 
+    /// Its snapshot for another repository, to which it has added so many bytes. What a check has found here does not hold there.
+    pub(crate) fn copied(&self, added: u64) -> Snapshot {
+        let mut copy = self.snapshot().clone();
+        copy.tags.retain(|tag| tag != DAMAGED);
+        // By this, `restic copy` knows that it is there.
+        copy.original = copy.original.or(Some(self.snapshots[0].0));
+        if let Some(summary) = copy
+            .others
+            .get_mut("summary")
+            .and_then(|summary| summary.as_object_mut())
+        {
+            summary.insert("data_added_packed".to_owned(), added.into());
+        }
+        copy
+    }
+
     /// Bytes that it added to the repository, if recorded.
     pub(crate) fn added(&self) -> Option<u64> {
         self.snapshot()

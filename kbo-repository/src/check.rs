@@ -246,6 +246,7 @@ impl Repository {
     /// Fails if the repository cannot be listed, or if it was interrupted. Damage is part of the result.
     pub fn check(&self, part: Option<Part>, told: &mut dyn FnMut(u64, u64) -> bool) -> Result<Checked, Error> {
         self.refresh()?;
+        self.remembered.forget();
         let mut checked = Checked::default();
         for name in self.names(Kind::Index)? {
             match self.load::<IndexFile>(Kind::Index, name) {

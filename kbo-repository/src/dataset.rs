@@ -296,7 +296,9 @@ fn read(
         let item = item.ok_or_else(|| Error::damaged(&shown, "its type cannot be in an archive"))?;
         out.entry(&item)?;
         let mut left = next.node.size();
-        for id in next.node.content.iter().flatten() {
+        let content = next.node.content.as_deref().unwrap_or_default();
+        for (at, id) in content.iter().enumerate() {
+            out.expect(&content[at..]);
             let length = out.chunk(*id).map_err(|error| within(&shown, error))?;
             left = left
                 .checked_sub(length)

@@ -26,6 +26,14 @@ pub struct Created {
 /// # Errors
 /// Fails if there is a repository already, or if a file cannot be written.
 pub fn create(settings: &Settings) -> Result<Created, Error> {
+    create_like(settings, None)
+}
+
+/// The same for a second repository, which cuts files where the `first` does.
+///
+/// # Errors
+/// As for [`create`].
+pub fn create_like(settings: &Settings, first: Option<&Repository>) -> Result<Created, Error> {
     let mut created = Created { password_file: None };
     if let Password::File(file) = &settings.password
         && !file.exists()
@@ -37,8 +45,8 @@ pub fn create(settings: &Settings) -> Result<Created, Error> {
     let password = password(&settings.password)?;
     let text = text(&settings.path, &settings.password);
     match &settings.bucket {
-        Some(bucket) => in_bucket(&Arc::new(Bucket::new(bucket)), &password, &text)?,
-        None => in_folder(&settings.path, &password, &text)?,
+        Some(bucket) => in_bucket(&Arc::new(Bucket::new(bucket)), &password, &text, first)?,
+        None => in_folder(&settings.path, &password, &text, first)?,
     }
     Ok(created)
 }
@@ -60,20 +68,20 @@ fn vacant(settings: &Settings, file: &Path) -> Result<(), Error> {
     }
 }
 
-fn in_folder(path: &Path, password: &Secret, text: &str) -> Result<(), Error> {
+fn in_folder(path: &Path, password: &Secret, text: &str, first: Option<&Repository>) -> Result<(), Error> {
     let directory = Directory::new(path);
     directory
         .create()
         .map_err(Error::io("make the folders of", path.display()))?;
-    Repository::init(Arc::new(directory), password)?;
+    Repository::init_like(Arc::new(directory), password, first)?;
     let readme = path.join(README);
     fs::write(&readme, text).map_err(Error::io("write", readme.display()))
 }
 
-fn in_bucket(bucket: &Arc<Bucket>, password: &Secret, text: &str) -> Result<(), Error> {
+fn in_bucket(bucket: &Arc<Bucket>, password: &Secret, text: &str, first: Option<&Repository>) -> Result<(), Error> {
     let backend: Arc<dyn Backend> = Arc::clone(bucket) as _;
     let at = bucket.path(Kind::Config, "").display().to_string();
-    Repository::init(Arc::clone(&backend), password)?;
+    Repository::init_like(Arc::clone(&backend), password, first)?;
     let config = bucket.read(Kind::Config, "").map_err(Error::io("read", &at))?;
     if !bucket.refuses_to_overwrite(&config).map_err(Error::io("write", &at))? {
         tracing::warn!(

@@ -8,6 +8,7 @@ use kbo_core::manifest::Sha256;
 
 use crate::backend::Kind;
 use crate::crypto::OVERHEAD;
+use crate::downloads::Reader;
 use crate::error::Error;
 use crate::format::{Blob, BlobKind};
 use crate::index::Known;
@@ -16,9 +17,17 @@ use crate::repository::{Repository, compressed};
 /// Bytes of a chunk in its pack, unless somebody has damaged the index.
 const USUAL: std::ops::RangeInclusive<usize> = OVERHEAD..=9 << 20;
 
+/// Whether a chunk can be passed on as it is stored.
+pub(crate) fn is_usual(blob: &Blob) -> bool {
+    blob.uncompressed_length.is_some() && USUAL.contains(&(blob.length as usize))
+}
+
 /// Takes the parts of an archive, in its order.
 pub(crate) trait Output {
     fn entry(&mut self, item: &Item) -> Result<(), Error>;
+
+    /// These chunks of the file come next. It is told before each of them.
+    fn expect(&mut self, _coming: &[Sha256]) {}
 
     /// The next chunk of the file or the list that has begun last. Returns its length.
     fn chunk(&mut self, id: Sha256) -> Result<u64, Error>;
@@ -67,13 +76,18 @@ impl<W: Write> Output for InBytes<'_, W> {
 /// Its chunks, without decompressing them.
 pub(crate) struct InChunks<'a, W: Write> {
     repository: &'a Repository,
+    reader: Reader<'a>,
     archive: Writer<W>,
 }
 
 impl<'a, W: Write> InChunks<'a, W> {
     pub(crate) fn new(repository: &'a Repository, out: W) -> Result<Self, Error> {
         let archive = Writer::new(out).map_err(unwritten)?;
-        Ok(Self { repository, archive })
+        Ok(Self {
+            repository,
+            reader: Reader::new(repository),
+            archive,
+        })
     }
 
     /// Ends the archive, which has this size and hash.
@@ -87,8 +101,12 @@ impl<W: Write> Output for InChunks<'_, W> {
         self.archive.entry(item).map_err(unwritten)
     }
 
+    fn expect(&mut self, coming: &[Sha256]) {
+        self.reader.expect(coming);
+    }
+
     fn chunk(&mut self, id: Sha256) -> Result<u64, Error> {
-        let (chunk, frame) = stored(self.repository, id)?;
+        let (chunk, frame) = stored(self.repository, &mut self.reader, id)?;
         self.archive.chunk(chunk, &frame).map_err(unwritten)?;
         Ok(u64::from(chunk.length))
     }
@@ -99,10 +117,15 @@ impl<W: Write> Output for InChunks<'_, W> {
 }
 
 /// A chunk as it is stored: one frame. The node checks its content.
-fn stored(repository: &Repository, id: Sha256) -> Result<(Chunk, Vec<u8>), Error> {
+pub(crate) fn stored(repository: &Repository, reader: &mut Reader<'_>, id: Sha256) -> Result<(Chunk, Vec<u8>), Error> {
+    if let Some((blob, frame)) = reader.next(id)
+        && let Some(length) = blob.uncompressed_length
+    {
+        return Ok((Chunk { id, length }, frame));
+    }
     let places: Vec<(Known, Blob)> = repository.index().find(BlobKind::Data, id).collect();
     for (pack, blob) in places {
-        let (Some(length), true) = (blob.uncompressed_length, USUAL.contains(&(blob.length as usize))) else {
+        let (Some(length), true) = (blob.uncompressed_length, is_usual(&blob)) else {
             continue;
         };
         let (name, at) = (pack.id.to_string(), u64::from(blob.offset));

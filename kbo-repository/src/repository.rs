@@ -13,10 +13,12 @@ use serde::de::DeserializeOwned;
 
 use crate::backend::{Backend, Kind};
 use crate::crypto::{Key, OVERHEAD, hash};
+use crate::downloads::Downloads;
 use crate::error::Error;
 use crate::format::{Blob, BlobKind, Config, IndexFile, Pack, Snapshot, VERSION};
 use crate::index::{Index, Known};
 use crate::keys::{self, KeyInfo};
+use crate::remembered::Remembered;
 
 /// A snapshot with the id of its file, or why it cannot be read.
 pub(crate) type Named = (Sha256, Result<Snapshot, Error>);
@@ -44,6 +46,8 @@ pub struct Repository {
     is_rewritten: AtomicBool,
     /// kbo.toml, as new backups carry it.
     definition: Option<String>,
+    pub(crate) downloads: Downloads,
+    pub(crate) remembered: Remembered,
 }
 
 /// Compresses into a single frame, even if that saves nothing, because restic expects every blob compressed.
@@ -57,6 +61,11 @@ impl Repository {
     /// # Errors
     /// Fails if there is a repository already, or if its files cannot be read or written.
     pub fn init(backend: Arc<dyn Backend>, password: &Secret) -> Result<Self, Error> {
+        Self::init_like(backend, password, None)
+    }
+
+    /// The same for one that cuts files where `model` does, so that its own backups share their chunks with copies from there.
+    pub(crate) fn init_like(backend: Arc<dyn Backend>, password: &Secret, model: Option<&Self>) -> Result<Self, Error> {
         let path = backend.root().display().to_string();
         match backend.read(Kind::Config, "") {
             Ok(_) => {
@@ -67,7 +76,10 @@ impl Repository {
             // The repository may exist and contain backups.
             Err(error) => return Err(Error::io("read", backend.path(Kind::Config, "").display())(error)),
         }
-        let config = Config::random()?;
+        let mut config = Config::random()?;
+        if let Some(model) = model {
+            config.chunker_polynomial.clone_from(&model.config.chunker_polynomial);
+        }
         let json = serde_json::to_vec(&config).map_err(|error| Error::damaged(&path, error))?;
         // If the password already opens a key, an earlier attempt died after writing it. That key is used: restic tries the
         // first one that the password opens, and would not find a second one.
@@ -88,15 +100,7 @@ impl Repository {
             }
             return Err(Error::io("create", path)(error));
         }
-        Ok(Self {
-            backend,
-            key,
-            key_name,
-            config,
-            index: RwLock::default(),
-            is_rewritten: AtomicBool::new(false),
-            definition: None,
-        })
+        Ok(Self::of(backend, key, key_name, config))
     }
 
     /// Opens a repository.
@@ -142,7 +146,11 @@ impl Repository {
                 config.version
             )));
         }
-        Ok(Self {
+        Ok(Self::of(backend, key, key_name, config))
+    }
+
+    fn of(backend: Arc<dyn Backend>, key: Key, key_name: String, config: Config) -> Self {
+        Self {
             backend,
             key,
             key_name,
@@ -150,7 +158,13 @@ impl Repository {
             index: RwLock::default(),
             is_rewritten: AtomicBool::new(false),
             definition: None,
-        })
+            downloads: Downloads::default(),
+            remembered: Remembered::default(),
+        }
+    }
+
+    pub(crate) fn config(&self) -> &Config {
+        &self.config
     }
 
     /// Puts this kbo.toml into every new backup.
@@ -276,16 +290,6 @@ impl Repository {
         Ok(listed.iter().filter_map(|entry| entry.name.parse().ok()).collect())
     }
 
-    /// All snapshots with their ids, and for unreadable ones the reason.
-    pub(crate) fn snapshots(&self) -> Result<Vec<Named>, Error> {
-        let read = |id| match self.load(Kind::Snapshot, id) {
-            // It was removed after it had been listed.
-            Err(error) if error.is_missing() => None,
-            read => Some((id, read)),
-        };
-        Ok(self.names(Kind::Snapshot)?.into_iter().filter_map(read).collect())
-    }
-
     /// Reads new index files, or the whole index if files have disappeared.
     ///
     /// A prune rewrites index files. If one disappears between listing and reading, the index is listed again. Without that file,
@@ -335,19 +339,20 @@ impl Repository {
         is_gone: bool,
     ) -> Result<bool, Error> {
         let mut damaged = vec![];
-        for name in names {
-            if more.files.contains(name) {
-                continue;
-            }
-            match self.load::<IndexFile>(Kind::Index, *name) {
-                Ok(file) => more.add(*name, file.packs),
-                Err(error) if error.is_missing() => return Ok(false),
-                // Its packs say themselves what is in them. So it costs neither the backups before nor the next one.
-                Err(error) if error.is_damage() => {
-                    tracing::warn!("{error}; `kbo repository check` writes it anew");
-                    damaged.push(*name);
+        let names: Vec<&Sha256> = names.filter(|name| !more.files.contains(name)).collect();
+        for names in names.chunks(self.width()) {
+            let files = self.each(names, |name| self.load::<IndexFile>(Kind::Index, **name))?;
+            for (name, file) in names.iter().copied().zip(files) {
+                match file {
+                    Ok(file) => more.add(*name, file.packs),
+                    Err(error) if error.is_missing() => return Ok(false),
+                    // Its packs say themselves what is in them. So it costs neither the backups before nor the next one.
+                    Err(error) if error.is_damage() => {
+                        tracing::warn!("{error}; `kbo repository check` writes it anew");
+                        damaged.push(*name);
+                    }
+                    Err(error) => return Err(error),
                 }
-                Err(error) => return Err(error),
             }
         }
         if !damaged.is_empty() {

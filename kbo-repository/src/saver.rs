@@ -8,14 +8,14 @@ use kbo_archive::Error as ArchiveError;
 use kbo_archive::chunked::{Chunk, decompress, is_common};
 use kbo_core::manifest::Sha256;
 
-use crate::backend::Kind;
 use crate::check::Lost;
 use crate::crypto::hash;
 use crate::dataset::passed;
 use crate::error::Error;
 use crate::format::{BlobKind, Pack};
-use crate::pack::Packing;
+use crate::pack::{self, Packing};
 use crate::repository::{Repository, compressed};
+use crate::uploads::Uploads;
 
 /// Number of packs per index file.
 const INDEXED: usize = 64;
@@ -25,6 +25,7 @@ pub(crate) struct Saver {
     pub(crate) repository: Arc<Repository>,
     /// Indexed packs that are missing or truncated. Their blobs are saved again.
     lost: Lost,
+    uploads: Uploads,
     state: Mutex<State>,
 }
 
@@ -46,6 +47,7 @@ impl Saver {
         Self {
             repository,
             lost,
+            uploads: Uploads::default(),
             state: Mutex::default(),
         }
     }
@@ -56,7 +58,7 @@ impl Saver {
     }
 
     /// Whether an intact pack already contains the blob.
-    fn has(&self, kind: BlobKind, id: Sha256) -> bool {
+    pub(crate) fn has(&self, kind: BlobKind, id: Sha256) -> bool {
         let index = self.repository.index();
         index.find(kind, id).any(|(pack, _)| !self.lost.contains_key(&pack.id))
     }
@@ -155,13 +157,17 @@ impl Saver {
         }
     }
 
-    /// Writes a pack, and an index file once there are enough packs. The state is not locked during writes.
+    /// Writes a pack. The state is not locked during writes.
     fn write(&self, packing: Packing) -> Result<(), Error> {
-        let (pack, bytes) = packing.finish(self.repository.key())?;
-        self.repository.put(Kind::Pack, pack.id, &bytes)?;
+        let durable = self.uploads.add(&self.repository, packing)?;
+        durable.map_or(Ok(()), |pack| self.note(pack))
+    }
+
+    /// Notes a pack that is durable, and writes an index file once there are enough.
+    fn note(&self, pack: Pack) -> Result<(), Error> {
         let indexed = {
             let mut state = self.state();
-            state.added += bytes.len() as u64;
+            state.added += pack::size(&pack);
             state.written.push(pack);
             (state.written.len() >= INDEXED).then(|| std::mem::take(&mut state.written))
         };
@@ -193,6 +199,9 @@ impl Saver {
             if !packing.is_empty() {
                 self.write(packing)?;
             }
+        }
+        while let Some(pack) = self.uploads.next(&self.repository)? {
+            self.note(pack)?;
         }
         let packs = std::mem::take(&mut self.state().written);
         if !packs.is_empty() {

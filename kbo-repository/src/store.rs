@@ -261,8 +261,8 @@ fn listing(repository: &Repository) -> Result<Vec<Listed>, Error> {
         false => check::lost(repository)?,
     };
     let mut whole = HashSet::new();
-    let listed = |backup: Backup| {
-        let manifest = backups::manifest(repository, &backup);
+    let manifests = repository.manifests(&backups)?;
+    let listed = |(backup, manifest): (Backup, Result<Manifest, Error>)| {
         let missing = match &manifest {
             Ok(_) if backup.is_suspect() => check::first_damage(repository, backup.snapshot().tree, &lost, &mut whole),
             Ok(_) => check::missing(repository, backup.snapshot().tree, &lost, &mut whole),
@@ -278,7 +278,7 @@ fn listing(repository: &Repository) -> Result<Vec<Listed>, Error> {
             kind: backup.kind,
         }
     };
-    Ok(backups.into_iter().map(listed).collect())
+    Ok(backups.into_iter().zip(manifests).map(listed).collect())
 }
 
 /// Opens an archive.

@@ -226,7 +226,11 @@ impl Bucket {
     }
 
     fn put(&self, place: &str, bytes: &[u8], mode: &PutMode) -> io::Result<()> {
-        let (object, all) = (self.object(place), Bytes::copy_from_slice(bytes));
+        self.put_shared(place, &Bytes::copy_from_slice(bytes), mode)
+    }
+
+    fn put_shared(&self, place: &str, all: &Bytes, mode: &PutMode) -> io::Result<()> {
+        let object = self.object(place);
         let pieces = (0..all.len()).step_by(PIECE);
         let payload: PutPayload = pieces.map(|at| all.slice(at..all.len().min(at + PIECE))).collect();
         self.ask(|to| {
@@ -278,6 +282,13 @@ impl Bucket {
     }
 }
 
+fn exactly(found: Bytes, length: usize) -> io::Result<Vec<u8>> {
+    match found.len() == length {
+        true => Ok(found.into()),
+        false => Err(io::ErrorKind::UnexpectedEof.into()),
+    }
+}
+
 impl Backend for Bucket {
     fn root(&self) -> &Path {
         &self.root
@@ -315,10 +326,15 @@ impl Backend for Bucket {
         let found = self
             .ahead
             .read(name, at, length, |from, length| self.range(&object, from, length))?;
-        match found.len() == length {
-            true => Ok(found.into()),
-            false => Err(io::ErrorKind::UnexpectedEof.into()),
-        }
+        exactly(found, length)
+    }
+
+    fn read_only_at(&self, kind: Kind, name: &str, at: u64, length: usize) -> io::Result<Vec<u8>> {
+        exactly(self.range(&self.object(&kind.place(name)), at, length)?, length)
+    }
+
+    fn write_pack(&self, name: &str, bytes: Vec<u8>) -> io::Result<()> {
+        self.put_shared(&Kind::Pack.place(name), &bytes.into(), &PutMode::Overwrite)
     }
 
     fn write(&self, kind: Kind, name: &str, bytes: &[u8]) -> io::Result<()> {

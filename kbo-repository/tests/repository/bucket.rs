@@ -1,5 +1,8 @@
 //! A repository in a bucket of a real server, with a proxy in between that cuts, delays, refuses and lies.
 
+mod reaching;
+mod traffic;
+
 use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,8 +14,8 @@ use kbo_core::secret::Secret;
 use kbo_repository::{Backend, Bucket, Kind, Part, Repository, Store};
 
 use crate::backends::conforms;
-use crate::server::{BUCKET, FAULTS, Fault, Proxy, Server};
-use crate::support::{PASSWORD, Scene, backup, dev, has, id, ids, is_whole};
+use crate::server::{BUCKET, Fault, Proxy, Server, documented, stormy};
+use crate::support::{PASSWORD, Scene, backup, content, dev, has, id, ids, is_restored, is_whole};
 
 const PREFIX: &str = "kafka/dev";
 
@@ -74,25 +77,24 @@ fn a_bucket_keeps_the_contract_of_a_backend() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn backups_are_written_verified_rotated_and_pruned_whatever_the_network_does() {
+async fn backups_are_written_verified_rotated_pruned_restored_and_copied_whatever_the_network_does() {
     let Some(server) = Server::start() else { return };
-    // Every third request meets a fault, and each fault its turn.
-    let judge = |number: usize, _: &str| match number % 3 {
-        2 => FAULTS[number / 3 % FAULTS.len()],
-        _ => Fault::None,
-    };
-    let proxy = Proxy::before(&server, judge);
+    let proxy = Proxy::before(&server, stormy);
     let (scene, one) = (Scene::new(), dev());
     let backend = bucket(&server, format!("http://{}", proxy.address));
     let store = stored(&scene, Arc::clone(&backend));
-    for second in [1, 2] {
-        backup(&store, &scene, &one, second).await.unwrap();
-    }
+    backup(&store, &scene, &one, 1).await.unwrap();
+    scene.grow("since");
+    backup(&store, &scene, &one, 2).await.unwrap();
     assert_eq!(ids(&store).await, [id(1), id(2)]);
     assert!(is_whole(&store, &id(1)).await && is_whole(&store, &id(2)).await);
     store.remove(&id(1)).await.unwrap();
-    store.prune().await.unwrap();
-    assert!(is_whole(&store, &id(2)).await);
+    assert!(store.prune().await.unwrap().files > 0);
+    assert!(is_restored(&store, &id(2)).await);
+    let second = Bucket::new(&settings(&server, format!("http://{}", proxy.address), "second"));
+    let second = stored(&scene, Arc::new(second));
+    second.copy_from(&store, &id(2), &mut |_| true).unwrap();
+    assert!(is_restored(&second, &id(2)).await);
     let findings = store
         .opened()
         .unwrap()
@@ -102,10 +104,14 @@ async fn backups_are_written_verified_rotated_and_pruned_whatever_the_network_do
     let requests = backend.requests().unwrap();
     assert!(requests.repeated > 10 && requests.uploaded > 9_000_000, "{requests}");
     if has("restic", &["version"]) {
-        let told = restic(&server, &["check", "--read-data"]);
-        assert!(told.contains("no errors were found"), "{told}");
+        for prefix in [PREFIX, "second"] {
+            let told = restic(&server, &["check", "--read-data", "-r", &place(&server, prefix)]);
+            assert!(told.contains("no errors were found"), "{told}");
+        }
         let target = scene.temp.path().join("restored").display().to_string();
         restic(&server, &["restore", "latest", "--target", &target]);
+        let restored = std::path::Path::new(&target).join("nodes/b1/data/orders-0");
+        assert!(content(&restored) == content(&scene.node("b1").join("orders-0")));
     }
 }
 
@@ -204,7 +210,7 @@ async fn a_backup_that_a_check_has_found_damaged_is_listed_so_until_it_is_whole_
     let largest = packs.iter().max_by_key(|pack| pack.size).unwrap();
     // This one shares the data of that pack, and has its manifest in another.
     backup(&store, &scene, &one, 2).await.unwrap();
-    let content = backend.read(Kind::Pack, &largest.name).unwrap();
+    let whole = backend.read(Kind::Pack, &largest.name).unwrap();
     backend.remove(Kind::Pack, &largest.name).unwrap();
     // A store of its own knows no more than another process would.
     let is_good = async || {
@@ -215,7 +221,7 @@ async fn a_backup_that_a_check_has_found_damaged_is_listed_so_until_it_is_whole_
     assert!(is_good().await, "only a check looks at the packs");
     store.clone().append_only().inspect(None, &mut |_, _| true).unwrap();
     assert!(!is_good().await);
-    backend.write(Kind::Pack, &largest.name, &content).unwrap();
+    backend.write(Kind::Pack, &largest.name, &whole).unwrap();
     assert!(is_good().await);
     store.inspect(None, &mut |_, _| true).unwrap();
     assert!(!restic(&server, &["snapshots"]).contains("damaged"));
@@ -302,24 +308,16 @@ fn a_refusal_says_what_to_do_and_nobody_waits_for_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_an_attacker_deletes_and_overwrites_comes_back_by_the_documents_program() {
-    const DOCUMENT: &str = include_str!("../../../docs/object-storage.md");
     let Some(server) = Server::start() else { return };
     if !has("aws", &["--version"]) || !has("python3", &["--version"]) {
         return;
     }
-    server.aws(&["put-bucket-versioning", "--versioning-configuration", "Status=Enabled"]);
-    let block = |kind: &str| {
-        let block = DOCUMENT.split(&format!("```{kind}\n")).nth(1).unwrap();
-        block.split("```").next().unwrap().to_owned()
-    };
-    let of_kbo = server.limited(&block("json"));
+    let of_kbo = server.protected();
     let mut settings = settings(&server, server.endpoint(), PREFIX);
-    if let Some(path) = of_kbo.clone() {
-        settings.credentials = Credentials::File {
-            path: Some(path),
-            profile: None,
-        };
-    }
+    settings.credentials = Credentials::File {
+        path: Some(of_kbo.clone()),
+        profile: None,
+    };
     let (scene, one) = (Scene::new(), dev());
     let backend: Arc<dyn Backend> = Arc::new(Bucket::new(&settings));
     let store = stored(&scene, Arc::clone(&backend));
@@ -337,15 +335,48 @@ async fn what_an_attacker_deletes_and_overwrites_comes_back_by_the_documents_pro
     let open = || Repository::open(Arc::clone(&backend), &Secret::new(PASSWORD));
     open().err().unwrap();
 
-    let file = scene.temp.path().join("undelete.py");
-    std::fs::write(&file, block("python")).unwrap();
-    let mut command = Command::new("python3");
-    let command = server.introduced(command.arg(&file).args([BUCKET, PREFIX]));
-    if of_kbo.is_some() {
-        let denied = command.env("AWS_ACCESS_KEY_ID", "kbo").output().unwrap();
-        assert!(!denied.status.success(), "kbo's key must not reach earlier versions");
+    let is_refused = |command: &mut Command| {
+        let command = server.introduced(command).env("AWS_SHARED_CREDENTIALS_FILE", &of_kbo);
+        let output = command.env_remove("AWS_ACCESS_KEY_ID").output().unwrap();
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).contains("AccessDenied")
+    };
+    let config = format!("{PREFIX}/config");
+    let version = server.aws(&[
+        "head-object",
+        "--key",
+        &config,
+        "--query",
+        "VersionId",
+        "--output",
+        "text",
+    ]);
+    let version = version.trim();
+    let several = format!(r#"{{"Objects":[{{"Key":"{config}","VersionId":"{version}"}}]}}"#);
+    for attempt in [
+        &["delete-object", "--key", &config, "--version-id", version][..],
+        &["delete-objects", "--delete", &several],
+        &[
+            "put-bucket-versioning",
+            "--versioning-configuration",
+            "Status=Suspended",
+        ],
+        &["delete-bucket-policy"],
+    ] {
+        assert!(is_refused(&mut server.aws_command(attempt)), "{attempt:?}");
     }
-    let output = server.introduced(command).output().unwrap();
+
+    let file = scene.temp.path().join("undelete.py");
+    std::fs::write(&file, documented("python")).unwrap();
+    let undelete = || {
+        let mut command = Command::new("python3");
+        command.arg(&file).args([BUCKET, PREFIX]);
+        command
+    };
+    assert!(
+        is_refused(&mut undelete()),
+        "it must not report a success with kbo's key"
+    );
+    let output = server.introduced(&mut undelete()).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let store = scene.store_of(one, Arc::clone(&backend));
     assert!(is_whole(&store, &id(1)).await);

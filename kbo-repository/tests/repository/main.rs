@@ -11,6 +11,8 @@ mod by_hand;
 #[cfg(test)]
 mod conforming;
 #[cfg(test)]
+mod copies;
+#[cfg(test)]
 mod crashes;
 #[cfg(test)]
 mod damage;

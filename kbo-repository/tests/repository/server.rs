@@ -16,6 +16,15 @@ use tempfile::TempDir;
 const KEY: &str = "kbo-test";
 const SECRET: &str = "of-the-tests";
 pub(crate) const BUCKET: &str = "backups";
+/// A name that the server answers to, also with a bucket's name before it. Only a proxy finds it.
+pub(crate) const DOMAIN: &str = "s3.invalid";
+
+/// The first block of docs/object-storage.md in this language.
+pub(crate) fn documented(language: &str) -> &'static str {
+    let document = include_str!("../../../docs/object-storage.md");
+    let block = document.split(&format!("```{language}\n")).nth(1).unwrap();
+    block.split("```").next().unwrap()
+}
 
 /// A server with one empty bucket.
 pub(crate) struct Server {
@@ -28,6 +37,11 @@ pub(crate) struct Server {
 impl Server {
     /// Starts one. `None` if no program is named.
     pub(crate) fn start() -> Option<Self> {
+        Self::start_with(None)
+    }
+
+    /// The same, with TLS if there is a folder with `public.crt` and `private.key`.
+    pub(crate) fn start_with(certificates: Option<&Path>) -> Option<Self> {
         let Some(program) = std::env::var_os("KBO_TEST_S3") else {
             // Written past the test harness, which would hide it.
             let why = "KBO_TEST_S3 names no S3 server; `cargo xtask test --suite s3` does";
@@ -44,8 +58,15 @@ impl Server {
         let address = free();
         let mut command = Command::new(&program);
         match Path::new(&program).file_name().is_some_and(|name| name == "minio") {
-            true => command.args(["server", "--quiet", "--address", &address]).arg(&data),
+            true => {
+                command.args(["server", "--quiet", "--address", &address, "--certs-dir"]);
+                command.arg(certificates.unwrap_or(&users)).arg(&data)
+            }
             false => {
+                if let Some(folder) = certificates {
+                    command.arg("--cert").arg(folder.join("public.crt"));
+                    command.arg("--key").arg(folder.join("private.key"));
+                }
                 command.args(["--port", &address, "--iam-dir"]).arg(&users);
                 command.args(["posix", "--versioning-dir"]).arg(&versions).arg(&data)
             }
@@ -53,6 +74,11 @@ impl Server {
         let process = command
             .envs([("ROOT_ACCESS_KEY", KEY), ("ROOT_SECRET_KEY", SECRET)])
             .envs([("MINIO_ROOT_USER", KEY), ("MINIO_ROOT_PASSWORD", SECRET)])
+            .envs([
+                ("VGW_VIRTUAL_DOMAIN", DOMAIN),
+                ("MINIO_DOMAIN", DOMAIN),
+                ("MINIO_BROWSER", "off"),
+            ])
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()
@@ -63,7 +89,7 @@ impl Server {
             address,
             temp,
         };
-        server.write("credentials", KEY);
+        server.write("credentials", &[KEY, SECRET]);
         let begun = Instant::now();
         while TcpStream::connect(&server.address).is_err() {
             assert!(
@@ -86,53 +112,74 @@ impl Server {
         self.temp.path().join("credentials")
     }
 
-    /// Writes an access key to a file that only its owner may read.
-    fn write(&self, file: &str, key: &str) -> PathBuf {
+    /// Writes an access key, its secret and perhaps a token to a file that only its owner may read.
+    fn write(&self, file: &str, key: &[&str]) -> PathBuf {
         let path = self.temp.path().join(file);
-        let text = format!("[default]\naws_access_key_id = {key}\naws_secret_access_key = {SECRET}\n");
-        fs::write(&path, text).unwrap();
+        let names = ["aws_access_key_id", "aws_secret_access_key", "aws_session_token"];
+        let lines = names.iter().zip(key).map(|(name, value)| format!("{name} = {value}\n"));
+        fs::write(&path, format!("[default]\n{}", lines.collect::<Vec<_>>().concat())).unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
         path
     }
 
-    /// A file with the access key of a user `kbo`, who may do no more than a policy of the bucket says. `None` on MinIO, which has other
-    /// commands for that.
-    pub(crate) fn limited(&self, policy: &str) -> Option<PathBuf> {
+    /// Turns on versions, and returns a file with an access key that may do what the policy of the document says.
+    pub(crate) fn protected(&self) -> PathBuf {
+        self.aws(&["put-bucket-versioning", "--versioning-configuration", "Status=Enabled"]);
+        let (policy, endpoint) = (documented("json"), self.endpoint());
         if self.is_minio() {
-            return None;
+            // It has policies of users only. Temporary keys with one need no other program than `aws`.
+            let policy: String = policy.lines().filter(|line| !line.contains("Principal")).collect();
+            let mut command = Command::new("aws");
+            command.args(["--endpoint-url", &endpoint, "sts", "assume-role", "--policy", &policy]);
+            command.args(["--role-arn", "arn:aws:iam::0:role/of-kbo", "--role-session-name", "kbo"]);
+            command.args(["--query", "Credentials.[AccessKeyId,SecretAccessKey,SessionToken]"]);
+            let key = self.done(command.args(["--output", "text"]));
+            return self.write("credentials-of-kbo", &key.split_whitespace().collect::<Vec<_>>());
         }
-        let user = ["create-user", "--access", "kbo", "--secret", SECRET, "--role", "user"];
-        self.done(
-            Command::new(&self.program)
-                .args([
-                    "admin",
-                    "--access",
-                    KEY,
-                    "--secret",
-                    SECRET,
-                    "--endpoint-url",
-                    &self.endpoint(),
-                ])
-                .args(user),
-        );
+        let mut command = Command::new(&self.program);
+        command.args([
+            "admin",
+            "--access",
+            KEY,
+            "--secret",
+            SECRET,
+            "--endpoint-url",
+            &endpoint,
+        ]);
+        self.done(command.args([
+            "create-user",
+            "--access",
+            "kbo",
+            "--secret",
+            "of-kbo-alone",
+            "--role",
+            "user",
+        ]));
         self.aws(&["put-bucket-policy", "--policy", policy]);
-        Some(self.write("credentials-of-kbo", "kbo"))
+        self.write("credentials-of-kbo", &["kbo", "of-kbo-alone"])
     }
 
-    /// Does something with the bucket by the AWS command line. Older versions learn the server by this option only.
-    pub(crate) fn aws(&self, arguments: &[&str]) {
+    /// The AWS command line for the bucket. Older versions learn the server by this option only.
+    pub(crate) fn aws_command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new("aws");
         command.args(["--endpoint-url", &self.endpoint(), "s3api"]);
-        self.done(command.args(arguments).args(["--bucket", BUCKET]));
+        command.args(arguments).args(["--bucket", BUCKET]);
+        command
     }
 
-    fn done(&self, command: &mut Command) {
+    /// Does something with the bucket as its owner. Returns what is printed.
+    pub(crate) fn aws(&self, arguments: &[&str]) -> String {
+        self.done(&mut self.aws_command(arguments))
+    }
+
+    fn done(&self, command: &mut Command) -> String {
         let output = self.introduced(command).output().unwrap();
         assert!(
             output.status.success(),
             "{command:?}: {}",
             String::from_utf8_lossy(&output.stderr)
         );
+        String::from_utf8(output.stdout).unwrap()
     }
 
     fn is_minio(&self) -> bool {
@@ -181,7 +228,7 @@ pub(crate) enum Fault {
 }
 
 /// Every fault there is.
-pub(crate) const FAULTS: [Fault; 7] = [
+const FAULTS: [Fault; 7] = [
     Fault::Cut,
     Fault::CutAnswer,
     Fault::Silent,
@@ -190,6 +237,14 @@ pub(crate) const FAULTS: [Fault; 7] = [
     Fault::Half,
     Fault::Late,
 ];
+
+/// Has every third request meet a fault, and each fault its turn.
+pub(crate) fn stormy(number: usize, _request: &str) -> Fault {
+    match number % 3 {
+        2 => FAULTS[number / 3 % FAULTS.len()],
+        _ => Fault::None,
+    }
+}
 
 /// Stands before a server. `judge` gets the number of a request and its first line.
 pub(crate) struct Proxy {
@@ -251,6 +306,11 @@ fn one(
         }
         _ => from.read_exact(&mut body)?,
     }
+    // A client that knows of the proxy names the server in the first line.
+    let named = first.split_once(" http://").and_then(|(_, rest)| rest.split_once('/'));
+    let head = named.map_or(head.clone(), |(server, _)| {
+        head.replacen(&format!("http://{server}"), "", 1)
+    });
     let mut server = TcpStream::connect(upstream)?;
     // Each connection has one request, so that the end of the answer is the end of the connection.
     server.write_all(head.replacen("\r\n", "\r\nConnection: close\r\n", 1).as_bytes())?;

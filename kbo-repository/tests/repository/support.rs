@@ -15,8 +15,8 @@ use kbo_archive::chunked::{self, Receiver};
 use kbo_archive::{DirSpec, snapshot};
 use kbo_core::ids::{BackupId, ClusterName, RunId};
 use kbo_core::inventory::Dataset;
-use kbo_core::manifest::{ArchiveRecord, BackupKind, Consistency, FORMAT, Manifest, Sha256};
-use kbo_core::ports::node::CleanRequest;
+use kbo_core::manifest::{ArchiveRecord, BackupKind, Consistency, DirRecord, FORMAT, Manifest, Sha256};
+use kbo_core::ports::node::{CleanRequest, StageRequest};
 use kbo_core::ports::store::{ArchiveWriter, BackupStore, BackupWriter, StoreError};
 use kbo_core::ports::whole::{Depth, VerifyProgress};
 use kbo_core::secret::Secret;
@@ -183,6 +183,7 @@ pub(crate) enum Access {
 /// A directory whose accesses fail if `before` does: a disk that is full, or another process in between.
 struct Watched<F> {
     directory: Directory,
+    is_near: bool,
     before: F,
 }
 
@@ -192,7 +193,24 @@ pub(crate) fn watched(
     before: impl Fn(Access, Kind) -> io::Result<()> + Send + Sync + 'static,
 ) -> Arc<dyn Backend> {
     let directory = Directory::new(scene.path());
-    Arc::new(Watched { directory, before })
+    Arc::new(Watched {
+        directory,
+        is_near: true,
+        before,
+    })
+}
+
+/// The same, taken for a bucket.
+pub(crate) fn far(
+    scene: &Scene,
+    before: impl Fn(Access, Kind) -> io::Result<()> + Send + Sync + 'static,
+) -> Arc<dyn Backend> {
+    let directory = Directory::new(scene.path());
+    Arc::new(Watched {
+        directory,
+        is_near: false,
+        before,
+    })
 }
 
 impl<F: Fn(Access, Kind) -> io::Result<()> + Send + Sync> Backend for Watched<F> {
@@ -201,6 +219,9 @@ impl<F: Fn(Access, Kind) -> io::Result<()> + Send + Sync> Backend for Watched<F>
     }
     fn path(&self, kind: Kind, name: &str) -> PathBuf {
         self.directory.path(kind, name)
+    }
+    fn is_near(&self) -> bool {
+        self.is_near
     }
     fn list(&self, kind: Kind) -> io::Result<Vec<Entry>> {
         (self.before)(Access::List, kind)?;
@@ -412,6 +433,39 @@ pub(crate) async fn is_whole(store: &Store, id: &BackupId) -> bool {
     // Shown if the test fails.
     println!("{id}: {report:?}");
     report.is_ok_and(|report| report.is_ok() && report.archives.len() == 2)
+}
+
+/// Stages every archive of a backup as the nodes of a restore do. They compare each byte with the manifest.
+pub(crate) async fn is_restored(store: &Store, id: &BackupId) -> bool {
+    for archive in store.manifest(id).await.unwrap().archives {
+        let (mut source, mut sent) = (store.open_for_node(id, &archive.name).await.unwrap(), vec![]);
+        while let Ok(Some(piece)) = source.next().await {
+            sent.extend(piece);
+        }
+        let node = tempfile::tempdir().unwrap();
+        let spec = |(number, dir): (usize, &DirRecord)| DirSpec {
+            dataset: archive.dataset,
+            label: dir.path.clone(),
+            path: node.path().join(number.to_string()),
+            name: None,
+        };
+        let dirs: Vec<DirSpec> = archive.dirs.iter().enumerate().map(spec).collect();
+        dirs.iter().for_each(|dir| fs::create_dir(&dir.path).unwrap());
+        let request = StageRequest {
+            run: id.as_str().parse().unwrap(),
+            dataset: archive.dataset,
+            sha256: archive.sha256,
+            dirs: archive.dirs,
+            raw_size: archive.raw_size,
+            partitions: vec![],
+        };
+        if let Err(error) = kbo_archive::stage::unpack(&request, &dirs, &mut &sent[..], &|_| {}, &|| false) {
+            // Shown if the test fails.
+            println!("{id}: {error}");
+            return false;
+        }
+    }
+    true
 }
 
 pub(crate) async fn ids(store: &Store) -> Vec<BackupId> {

@@ -1,0 +1,131 @@
+//! Copies a backup from one repository into another, which has a key of its own. Only the chunks that the target lacks are read.
+//!
+//! Each chunk is compared with its name on the way, so damage does not spread. The snapshot is written last, as for any backup.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use kbo_archive::Error as ArchiveError;
+use kbo_core::ids::BackupId;
+use kbo_core::manifest::Sha256;
+use kbo_core::ports::store::StoreError;
+
+use crate::backups::{self, Backup};
+use crate::check;
+use crate::downloads::Reader;
+use crate::error::Error;
+use crate::format::BlobKind;
+use crate::locks::Guard;
+use crate::output::stored;
+use crate::repository::Repository;
+use crate::saver::Saver;
+use crate::store::{Store, find, reading};
+use crate::walk::{Visited, walk};
+
+/// Gets the bytes copied so far. The copy ends once it says no.
+type Told<'a> = &'a mut dyn FnMut(u64) -> bool;
+
+impl Store {
+    /// Copies a backup from `source`. If it is here already, only what it has lost is copied. Returns the bytes added. Blocks.
+    ///
+    /// # Errors
+    /// There is no such backup, it is damaged, a repository cannot be used, or `told` has said no. No backup is added then.
+    pub fn copy_from(&self, source: &Self, id: &BackupId, told: Told<'_>) -> Result<u64, StoreError> {
+        let (from, to) = (source.opened()?, self.opened()?);
+        // Both locks keep prunes away, and nothing else: backups go on meanwhile.
+        let read = reading(&from, source.wait())?;
+        let copied = Guard::shared(&to, None, self.wait())
+            .map_err(StoreError::from)
+            .and_then(|written| {
+                let copied = find(&from, source.cluster(), id).and_then(|backup| Ok(copy(&from, &to, &backup, told)?));
+                written.release();
+                copied
+            });
+        if let Some(read) = read {
+            read.release();
+        }
+        copied
+    }
+
+    /// Whether this is the same repository as `other`, or began as a copy of its files. Blocks.
+    ///
+    /// # Errors
+    /// One of them cannot be opened.
+    pub fn is_same_as(&self, other: &Self) -> Result<bool, Error> {
+        Ok(self.opened()?.config().id == other.opened()?.config().id)
+    }
+}
+
+fn copy(from: &Repository, to: &Arc<Repository>, backup: &Backup, told: Told<'_>) -> Result<u64, Error> {
+    to.refresh()?;
+    let mut all = backups::list(to)?.into_iter();
+    let there = all.find(|other| other.id == backup.id && other.cluster == backup.cluster);
+    let lost = || match there {
+        Some(_) => check::listed_as_lost(to),
+        None => check::lost(to),
+    };
+    let saver = Saver::new(Arc::clone(to), lost()?);
+    let (chunks, trees) = lacking(from, &saver, backup.snapshot().tree)?;
+    let (mut reader, mut done) = (Reader::new(from), 0);
+    for (at, id) in chunks.iter().enumerate() {
+        if !told(done) {
+            // The next copy goes on from here.
+            saver.flush()?;
+            return Err(Error::Interrupted);
+        }
+        reader.expect(&chunks[at..]);
+        let (chunk, frame) = stored(from, &mut reader, *id)?;
+        match saver.receive(chunk, &frame) {
+            Ok(()) => {}
+            Err(ArchiveError::Stream { source, .. }) => {
+                return Err(Error::io("copy to", to.backend().root().display())(source));
+            }
+            // restic may have compressed it in another way. If it is damaged, this says where.
+            Err(_) => drop(saver.save(BlobKind::Data, &from.blob(BlobKind::Data, *id)?)?),
+        }
+        done += frame.len() as u64;
+    }
+    for id in trees {
+        saver.save(BlobKind::Tree, &from.blob(BlobKind::Tree, id)?)?;
+    }
+    let added = saver.flush()?;
+    to.refresh()?;
+    let missing = match &there {
+        Some(there) => check::first_damage(to, there.snapshot().tree, &lost()?, &mut HashSet::new()),
+        None => check::missing(to, backup.snapshot().tree, &lost()?, &mut HashSet::new()),
+    };
+    if let Some(why) = missing {
+        let what = format!("backup {} in {}", backup.id, to.backend().root().display());
+        return Err(Error::damaged(what, why));
+    }
+    if there.is_none() {
+        backups::put(to, &backup.copied(added))?;
+    }
+    Ok(added)
+}
+
+/// The chunks and the directories below `top` that the target lacks, each in the order in which the source has stored them.
+///
+/// A directory that the target has is searched as well: a prune may have removed what is in it.
+fn lacking(from: &Repository, to: &Saver, top: Sha256) -> Result<(Vec<Sha256>, Vec<Sha256>), Error> {
+    let (mut chunks, mut trees) = (HashSet::new(), HashSet::new());
+    walk(from, top, &mut HashSet::new(), &mut |found| {
+        match found {
+            Visited::Tree(id) => trees.extend(Some(id).filter(|id| !to.has(BlobKind::Tree, *id))),
+            Visited::File(_, content) => chunks.extend(content.iter().filter(|id| !to.has(BlobKind::Data, **id))),
+        }
+        Ok(())
+    })?;
+    let index = from.index();
+    // Packs follow each other as the index names them. That keeps the chunks of a file together.
+    let numbers: HashMap<Sha256, usize> = index.packs().iter().map(|pack| pack.id).zip(0..).collect();
+    let ordered = |kind, ids: HashSet<Sha256>| {
+        let mut ids = Vec::from_iter(ids);
+        ids.sort_by_cached_key(|id| {
+            let place = index.find(kind, *id).next();
+            place.map(|(pack, blob)| (numbers.get(&pack.id).copied(), blob.offset))
+        });
+        ids
+    };
+    Ok((ordered(BlobKind::Data, chunks), ordered(BlobKind::Tree, trees)))
+}
