@@ -68,6 +68,11 @@ fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(error) => return misused(&error),
     };
+    if cli.global.second && !cli.command.works_on_second() {
+        let refused = kbo::Error::new(Outcome::Usage, "--second is for commands that work on existing backups")
+            .hint("leave it out; `kbo copy --all` brings new backups to the second repository");
+        return ExitCode::from(Answer::from(refused).told(cli.global.json));
+    }
     if let Command::Agent(args) = &cli.command {
         return commands::agent::run(args);
     }
@@ -93,7 +98,7 @@ fn main() -> ExitCode {
     };
     let code = match cli.command {
         Command::Menu => menu::run(runtime.handle(), &cli.global),
-        _ if apart::concerns(&cli.command) => runtime.block_on(apart::run(&cli.global)),
+        _ if apart::concerns(&cli.command, &cli.global) => runtime.block_on(apart::run(&cli.global)),
         _ => runtime.block_on(commands::run(cli)),
     };
     canvas::clear();

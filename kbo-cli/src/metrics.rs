@@ -6,9 +6,9 @@ use anyhow::Context;
 use jiff::Timestamp;
 use kbo_core::belonging::identity;
 use kbo_core::ids::{ClusterId, ClusterName};
-use kbo_core::last_run::{LastRuns, RunRecord, from_the_future};
+use kbo_core::last_run::{LastRuns, RunKind, RunRecord, from_the_future};
 use kbo_core::manifest::BackupKind;
-use kbo_core::metrics::textfile;
+use kbo_core::metrics::{of_copies, textfile};
 use kbo_core::orchestrator::condition;
 use kbo_core::ports::control::Control;
 use kbo_core::ports::store::BackupStore;
@@ -25,10 +25,11 @@ pub(crate) async fn write(
     cluster: &ClusterName,
     configured: Option<&ClusterId>,
     run: &RunRecord,
+    has_second: bool,
 ) -> anyhow::Result<()> {
     let now = kbo_core::ports::clock::now();
-    let mut runs = vec![];
-    for kind in BackupKind::ALL {
+    let (mut runs, mut copies) = (vec![], String::new());
+    for kind in RunKind::ALL {
         let mut known = store.last_runs(cluster, kind).await.unwrap_or_else(|error| {
             tracing::warn!("the results of earlier runs cannot be read: {}", chain(&error));
             LastRuns::default()
@@ -39,12 +40,16 @@ pub(crate) async fn write(
         if run.kind == kind {
             known.take(run);
         }
-        runs.push((kind, known));
+        match kind.backup() {
+            Some(kind) => runs.push((kind, known)),
+            None if has_second => copies = of_copies(cluster.as_str(), &known, run.uncopied),
+            None => {}
+        }
     }
     if runs.iter().any(|(_, runs)| runs.last_success.is_none()) {
         from_backups(&mut runs, store, (cluster, configured), now).await;
     }
-    let text = textfile(cluster.as_str(), &runs, now);
+    let text = textfile(cluster.as_str(), &runs, now) + &copies;
     // This disk may hang too, and the store's process may be gone already, so a new one writes the file.
     let path = std::path::absolute(path).context("the current directory is unknown")?;
     store

@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 
-use crate::manifest::BackupKind;
+use crate::last_run::RunKind;
 
 /// A text that is not a valid identifier.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -174,7 +174,7 @@ impl RunId {
 
 impl ScheduleName {
     /// Default name for a schedule of this kind.
-    pub fn of(kind: BackupKind) -> Self {
+    pub fn of(kind: RunKind) -> Self {
         Self(kind.as_str().to_owned())
     }
 }

@@ -1,4 +1,4 @@
-//! Results of the last runs of each kind of backup, stored for `kbo schedule show` and the metrics.
+//! Results of the last runs of each kind of backup and of the copies, stored for `kbo schedule show` and the metrics.
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -7,13 +7,58 @@ use crate::ids::{BackupId, ClusterName, ScheduleName};
 use crate::manifest::{BackupKind, Manifest};
 use crate::report::Outcome;
 
-/// A completed `kbo backup`, whatever its outcome.
+/// What a recorded or scheduled run does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum RunKind {
+    /// A backup of configuration and data.
+    Cluster,
+    /// A backup of the configuration.
+    Config,
+    /// A backup of the data.
+    Data,
+    /// It copies backups to the second repository.
+    Copy,
+}
+
+impl RunKind {
+    /// All kinds.
+    pub const ALL: [Self; 4] = [Self::Cluster, Self::Config, Self::Data, Self::Copy];
+
+    /// The kind of backup that it makes, if it makes one.
+    pub fn backup(self) -> Option<BackupKind> {
+        BackupKind::ALL.into_iter().find(|kind| Self::from(*kind) == self)
+    }
+
+    /// Its name.
+    pub fn as_str(self) -> &'static str {
+        self.backup().map_or("copy", BackupKind::as_str)
+    }
+}
+
+impl From<BackupKind> for RunKind {
+    fn from(kind: BackupKind) -> Self {
+        match kind {
+            BackupKind::Cluster => Self::Cluster,
+            BackupKind::Config => Self::Config,
+            BackupKind::Data => Self::Data,
+        }
+    }
+}
+
+impl std::fmt::Display for RunKind {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+/// A completed `kbo backup` or `kbo copy --all`, whatever its outcome.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RunRecord {
     /// Cluster that was to be backed up.
     pub cluster: ClusterName,
-    /// Kind of backup.
-    pub kind: BackupKind,
+    /// What it was to do.
+    pub kind: RunKind,
     /// Schedule that started the run; `None` for a run by hand.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<ScheduleName>,
@@ -37,6 +82,9 @@ pub struct RunRecord {
     /// Records of kbo 0.1.0 lack this field and count as good.
     #[serde(default = "yes")]
     pub good: bool,
+    /// Backups that the second repository lacked when the run ended; `None` if there is none, or nothing is known of it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uncopied: Option<u32>,
     /// One-line summary for people.
     pub verdict: String,
 }
@@ -55,7 +103,7 @@ impl RunRecord {
     pub fn of(manifest: &Manifest) -> Self {
         Self {
             cluster: manifest.cluster.clone(),
-            kind: manifest.kind,
+            kind: manifest.kind.into(),
             schedule: None,
             started: manifest.created,
             ended: manifest.committed,
@@ -66,6 +114,7 @@ impl RunRecord {
             raw_bytes: manifest.raw_bytes(),
             stored_bytes: manifest.stored_bytes(),
             good: true,
+            uncopied: None,
             verdict: format!("backup {} done", manifest.id),
         }
     }
@@ -141,7 +190,7 @@ mod tests {
         let at = |second| Timestamp::from_second(second).unwrap();
         RunRecord {
             cluster: "dev".parse().unwrap(),
-            kind: BackupKind::Config,
+            kind: RunKind::Config,
             schedule: schedule.map(|name| name.parse().unwrap()),
             started: at(ended - 5),
             ended: at(ended),
@@ -152,6 +201,7 @@ mod tests {
             raw_bytes: 0,
             stored_bytes: 0,
             good: true,
+            uncopied: None,
             verdict: String::new(),
         }
     }

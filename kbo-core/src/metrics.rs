@@ -94,7 +94,7 @@ pub fn textfile(cluster: &str, runs: &[(BackupKind, LastRuns)], now: Timestamp) 
                 .iter()
                 .filter_map(|(kind, runs)| Some((kind, number(chosen(runs)?, now)?)));
             let lines = values.map(|(kind, value)| format!("kbo_backup_{name}{{{}}} {value}\n", labels(kind)));
-            metric(&mut text, name, help, &lines.collect::<Vec<_>>());
+            metric(&mut text, &format!("backup_{name}"), help, &lines.collect::<Vec<_>>());
         }
     };
     group(LAST_RUN, |runs| runs.last.as_ref());
@@ -113,7 +113,45 @@ pub fn textfile(cluster: &str, runs: &[(BackupKind, LastRuns)], now: Timestamp) 
         })
     });
     let help = "1 for the outcome of the last run, 0 for all others.";
-    metric(&mut text, "last_run_outcome", help, &states.collect::<Vec<_>>());
+    metric(&mut text, "backup_last_run_outcome", help, &states.collect::<Vec<_>>());
+    text
+}
+
+/// Renders the metrics of the copies to the second repository, which lacks so many backups.
+pub fn of_copies(cluster: &str, runs: &LastRuns, uncopied: Option<u32>) -> String {
+    let (last, success) = (runs.last.as_ref(), runs.last_success.as_ref());
+    let metrics = [
+        (
+            "pending_backups",
+            "Backups that the second repository lacked after the last copy, and those made since.",
+            uncopied.map(f64::from),
+        ),
+        (
+            "last_success_timestamp_seconds",
+            "End of the last copy that succeeded; 0 if none has.",
+            Some(success.map_or(0.0, |run| seconds(run.ended))),
+        ),
+        (
+            "last_run_timestamp_seconds",
+            "End of the last copy, whatever its outcome.",
+            last.map(|run| seconds(run.ended)),
+        ),
+        (
+            "last_run_exit_code",
+            "Exit code of the last copy; 0 means success.",
+            last.map(|run| f64::from(run.exit_code)),
+        ),
+        (
+            "last_run_duration_seconds",
+            "Duration of the last copy.",
+            last.map(RunRecord::duration_seconds),
+        ),
+    ];
+    let (mut text, cluster) = (String::new(), escaped(cluster));
+    for (name, help, value) in metrics {
+        let line = value.map(|value| format!("kbo_copy_{name}{{cluster=\"{cluster}\"}} {value}\n"));
+        metric(&mut text, &format!("copy_{name}"), help, line.as_slice());
+    }
     text
 }
 
@@ -121,7 +159,7 @@ fn metric(text: &mut String, name: &str, help: &str, lines: &[String]) {
     if !lines.is_empty() {
         let _ = write!(
             text,
-            "# HELP kbo_backup_{name} {help}\n# TYPE kbo_backup_{name} gauge\n{}",
+            "# HELP kbo_{name} {help}\n# TYPE kbo_{name} gauge\n{}",
             lines.concat()
         );
     }
@@ -144,7 +182,7 @@ mod tests {
         let ended: Timestamp = ended.parse().unwrap();
         RunRecord {
             cluster: "dev".parse().unwrap(),
-            kind,
+            kind: kind.into(),
             schedule: None,
             started: ended - jiff::SignedDuration::from_millis(12_500),
             ended,
@@ -155,6 +193,7 @@ mod tests {
             raw_bytes: 1_234_567,
             stored_bytes: 456,
             good: true,
+            uncopied: None,
             verdict: String::new(),
         }
     }

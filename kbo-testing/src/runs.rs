@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 use kbo_core::ids::BackupId;
-use kbo_core::last_run::RunRecord;
+use kbo_core::last_run::{RunKind, RunRecord};
 use kbo_core::manifest::{BackupKind, Consistency, FORMAT, Manifest};
 use kbo_core::report::Outcome;
 
@@ -13,7 +13,7 @@ use kbo_core::report::Outcome;
 pub fn run_record(ended: Timestamp, outcome: Outcome) -> RunRecord {
     RunRecord {
         cluster: "dev".parse().expect("a name"),
-        kind: BackupKind::Config,
+        kind: RunKind::Config,
         schedule: None,
         started: ended,
         ended,
@@ -24,6 +24,7 @@ pub fn run_record(ended: Timestamp, outcome: Outcome) -> RunRecord {
         raw_bytes: 0,
         stored_bytes: 0,
         good: true,
+        uncopied: None,
         verdict: String::new(),
     }
 }

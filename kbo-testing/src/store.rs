@@ -17,7 +17,7 @@ use super::packing::sha256;
 use super::stream::BytesSource;
 use kbo_core::ids::{BackupId, ClusterId, ClusterName, RunId};
 use kbo_core::journal::Entry;
-use kbo_core::last_run::LastRuns;
+use kbo_core::last_run::{LastRuns, RunKind};
 use kbo_core::manifest::{BackupKind, Manifest};
 use kbo_core::ports::node::NodeErrorKind;
 use kbo_core::ports::store::{ArchiveWriter, BackupStore, BackupWriter, Listed, Pin, Place, Space, StoreError, Stored};
@@ -54,7 +54,7 @@ struct Content {
     journals: BTreeMap<RunId, JournalState>,
     locks: BTreeMap<String, Locks>,
     adopted: BTreeMap<ClusterName, ClusterId>,
-    last: BTreeMap<(ClusterName, BackupKind), LastRuns>,
+    last: BTreeMap<(ClusterName, RunKind), LastRuns>,
     written: u64,
     room: Option<u64>,
     /// Whether the next chunk is written incompletely without an error.

@@ -56,7 +56,8 @@ pub fn load(given: Option<&Path>) -> Result<(Config, PathBuf), Error> {
     let figment = Figment::from(Toml::string(&text)).merge(environment());
     let raw: Raw = figment.extract().map_err(|error| describe(&error, &file))?;
     let mut config = checked(&raw, home.as_deref()).map_err(|error| error.of(file.display()))?;
-    if let Some(repository) = &mut config.storage.repository {
+    let second = config.storage.second.iter_mut().map(|second| &mut second.repository);
+    for repository in config.storage.repository.iter_mut().chain(second) {
         repository.definition = without_secrets(&text);
     }
     Ok((config, file))
@@ -173,8 +174,8 @@ pub const SECTIONS: [&str; 15] = [
     "log",
 ];
 
-/// Sections that describe nodes. Environment variables cannot set their keys.
-const OF_THE_FILE: [&str; 3] = ["defaults", "order", "node"];
+/// Sections that describe the second repository or the nodes. Environment variables cannot set their keys.
+const OF_THE_FILE: [&str; 4] = ["second", "defaults", "order", "node"];
 
 /// The environment variables that are set and take precedence over the file.
 pub fn variables() -> Vec<String> {

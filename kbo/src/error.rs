@@ -53,6 +53,12 @@ impl Error {
         self
     }
 
+    /// kbo.toml has no `[second]`.
+    pub fn no_second() -> Self {
+        Self::usage("kbo.toml names no second repository")
+            .hint("write repository and password_file under [second] (docs/second-repository.md), then kbo --second repository init")
+    }
+
     /// An error in usage or configuration.
     pub(crate) fn usage(message: impl Into<String>) -> Self {
         Self::new(Outcome::Usage, message)

@@ -55,6 +55,8 @@ struct Shared {
     has_removed: AtomicBool,
     /// Whether nothing is removed from the repository.
     append_only: bool,
+    /// Whether the repository is the second one. The backups of the store are left out then.
+    is_on_second: bool,
 }
 
 /// Makes a store of a repository, for the process that works on it.
@@ -74,6 +76,7 @@ impl Stores {
                 told: Mutex::default(),
                 has_removed: AtomicBool::new(false),
                 append_only: repository.is_some_and(|repository| repository.append_only),
+                is_on_second: storage.is_on_second,
             }),
         }
     }
@@ -167,6 +170,7 @@ impl Stores {
     fn all(&self) -> impl Iterator<Item = (Which, &ProcessStore)> {
         let both = [Which::Repository, Which::Store];
         both.into_iter()
+            .filter(|which| *which == Which::Repository || !self.shared.is_on_second)
             .filter_map(move |which| Some((which, self.get(which)?)))
     }
 
@@ -248,6 +252,9 @@ impl BackupStore for Stores {
         let Some(repository) = &self.repository else {
             return self.cold.list().await;
         };
+        if self.shared.is_on_second {
+            return repository.list().await;
+        }
         // If one of them failed silently, `latest` would be an older backup.
         let (of_store, of_repository) = tokio::join!(self.cold.list(), repository.list());
         Ok(merged(of_store?, of_repository?))

@@ -2,8 +2,7 @@
 
 use async_trait::async_trait;
 use kbo_core::ids::{ClusterId, ClusterName, RunId};
-use kbo_core::last_run::{LastRuns, RunRecord};
-use kbo_core::manifest::BackupKind;
+use kbo_core::last_run::{LastRuns, RunKind, RunRecord};
 use kbo_core::ports::control::{Control, LockOwner, StoreLock};
 use kbo_core::ports::journal::Journal;
 use kbo_core::ports::store::StoreError;
@@ -66,7 +65,7 @@ impl Control for DirStore {
         blocking(move || Ok(Box::new(journal::begin(&layout, &cluster, &run)?) as Box<dyn Journal>)).await
     }
 
-    async fn last_runs(&self, cluster: &ClusterName, kind: BackupKind) -> Result<LastRuns, StoreError> {
+    async fn last_runs(&self, cluster: &ClusterName, kind: RunKind) -> Result<LastRuns, StoreError> {
         let (layout, cluster) = (self.layout.clone(), cluster.clone());
         blocking(move || last::read(&layout, &cluster, kind)).await
     }

@@ -5,8 +5,7 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use kbo_core::ids::ClusterName;
-use kbo_core::last_run::{LastRuns, RunRecord, from_the_future};
-use kbo_core::manifest::BackupKind;
+use kbo_core::last_run::{LastRuns, RunKind, RunRecord, from_the_future};
 use kbo_core::ports::store::StoreError;
 
 use super::DirStore;
@@ -26,7 +25,7 @@ impl DirStore {
 }
 
 /// Reads the last runs; empty if none has been recorded.
-pub(super) fn read(layout: &Layout, cluster: &ClusterName, kind: BackupKind) -> Result<LastRuns, StoreError> {
+pub(super) fn read(layout: &Layout, cluster: &ClusterName, kind: RunKind) -> Result<LastRuns, StoreError> {
     let path = layout.last_runs(cluster, kind);
     let file = match crate::regular::open(&path) {
         Ok(file) => file,

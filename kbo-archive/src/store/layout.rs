@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
 use kbo_core::ids::{BackupId, ClusterName};
+use kbo_core::last_run::RunKind;
 use kbo_core::manifest::BackupKind;
 use kbo_core::ports::store::StoreError;
 use serde::{Deserialize, Serialize};
@@ -147,7 +148,7 @@ impl Layout {
     }
 
     /// The file with the results of the last runs of a kind.
-    pub(super) fn last_runs(&self, cluster: &ClusterName, kind: BackupKind) -> PathBuf {
+    pub(super) fn last_runs(&self, cluster: &ClusterName, kind: RunKind) -> PathBuf {
         let folder = self.root.join(CONTROL).join("last").join(cluster.as_str());
         folder.join(format!("{kind}.json"))
     }

@@ -69,7 +69,7 @@ pub(crate) async fn write_notes_anew(store: &DirStore) {
         }
     }
     for kind in [BackupKind::Cluster, BackupKind::Config] {
-        let last = store.last_runs(&dev, kind).await.unwrap().last.unwrap();
+        let last = store.last_runs(&dev, kind.into()).await.unwrap().last.unwrap();
         store.note_run(&last).await.unwrap();
     }
     // A lock's record stays if its owner dies.

@@ -3,8 +3,7 @@
 use std::fs;
 
 use kbo_archive::store::DirStore;
-use kbo_core::last_run::RunRecord;
-use kbo_core::manifest::BackupKind;
+use kbo_core::last_run::{RunKind, RunRecord};
 use kbo_core::ports::control::Control;
 use kbo_core::ports::store::BackupStore;
 use kbo_core::report::Outcome;
@@ -23,23 +22,23 @@ async fn a_run_is_noted_durably_and_a_damaged_note_is_begun_anew() {
     let temp = tempfile::tempdir().unwrap();
     let store = DirStore::new(temp.path().join("cold"));
     let dev = "dev".parse().unwrap();
-    assert_eq!(store.last_runs(&dev, BackupKind::Config).await.unwrap().last, None);
+    assert_eq!(store.last_runs(&dev, RunKind::Config).await.unwrap().last, None);
     assert!(!store.root().exists(), "reading creates nothing");
     store.note_run(&run(100, Outcome::Done)).await.unwrap();
     store.note_run(&run(200, Outcome::Refused)).await.unwrap();
-    let runs = store.last_runs(&dev, BackupKind::Config).await.unwrap();
+    let runs = store.last_runs(&dev, RunKind::Config).await.unwrap();
     assert_eq!(
         (runs.last, runs.last_success),
         (Some(run(200, Outcome::Refused)), Some(run(100, Outcome::Done)))
     );
-    assert_eq!(store.last_runs(&dev, BackupKind::Data).await.unwrap().last, None);
+    assert_eq!(store.last_runs(&dev, RunKind::Data).await.unwrap().last, None);
 
     let path = store.root().join(".kbo/last/dev/config.json");
     fs::write(&path, "{").unwrap();
-    assert!(store.last_runs(&dev, BackupKind::Config).await.is_err());
+    assert!(store.last_runs(&dev, RunKind::Config).await.is_err());
     store.note_run(&run(300, Outcome::Done)).await.unwrap();
     assert_eq!(
-        store.last_runs(&dev, BackupKind::Config).await.unwrap().last,
+        store.last_runs(&dev, RunKind::Config).await.unwrap().last,
         Some(run(300, Outcome::Done))
     );
     let names: Vec<_> = fs::read_dir(path.parent().unwrap())
@@ -62,10 +61,7 @@ async fn runs_noted_at_once_all_count_and_the_store_is_as_before_to_everybody_el
     for noted in noting.join_all().await {
         noted.unwrap();
     }
-    let runs = store
-        .last_runs(&"dev".parse().unwrap(), BackupKind::Config)
-        .await
-        .unwrap();
+    let runs = store.last_runs(&"dev".parse().unwrap(), RunKind::Config).await.unwrap();
     assert_eq!(runs.last.unwrap().ended.as_second(), 1020);
     assert_eq!(runs.last_success.unwrap().ended.as_second(), 1013);
     assert!(store.list().await.unwrap().is_empty() && store.sweep().await.unwrap().is_empty());

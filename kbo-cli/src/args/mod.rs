@@ -22,7 +22,7 @@ pub(crate) use certs::{CertsAction, CertsArgs, CertsCheckArgs, CertsDeployArgs, 
 pub(crate) use containers::{FormatArgs, OrderArgs, PowerArgs, RestartArgs, RunArgs};
 pub(crate) use generate::{CompletionsArgs, GenerateArgs, Generated};
 pub(crate) use previous::{PreviousAction, PreviousArgs, ReplacedArgs};
-pub(crate) use repository::{CopyArgs, KeyAction, RepositoryAction, RepositoryArgs, RepositoryCheckArgs};
+pub(crate) use repository::{CopyArgs, CopyTarget, KeyAction, RepositoryAction, RepositoryArgs, RepositoryCheckArgs};
 pub(crate) use schedule::{InstallArgs, Kind, RemoveArgs, ScheduleAction, ScheduleArgs, ScheduleRoot};
 pub(crate) use setup::{ImportConfigArgs, InitArgs, SshSetupArgs, SurveyArgs};
 pub(crate) use store::{AdoptArgs, ExportArgs, ImportArgs, PinArgs, RotateArgs, UnpinArgs, VerifyArgs};
@@ -49,6 +49,9 @@ pub(crate) struct Global {
     /// Configuration file [default: ./kbo.toml, ~/.config/kbo/kbo.toml, /etc/kbo/kbo.toml]
     #[arg(long, global = true, env = "KBO_CONFIG", value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
+    /// Work on the backups of the second repository
+    #[arg(long, global = true)]
+    pub(crate) second: bool,
     /// Print the result as one JSON document on stdout; progress goes to stderr
     #[arg(long, global = true)]
     pub(crate) json: bool,
@@ -112,7 +115,7 @@ pub(crate) enum Command {
     Export(ExportArgs),
     /// Import an exported backup into the repository, or into the store if there is none
     Import(ImportArgs),
-    /// Copy backups between the store and the repository
+    /// Copy backups to the second repository, or between the store and the repository
     Copy(CopyArgs),
     /// Create, check and maintain the deduplicating repository
     Repository(RepositoryArgs),
@@ -165,6 +168,18 @@ pub(crate) enum Command {
 }
 
 impl Command {
+    /// Whether `--second` means anything to it. New backups always go to the first repository.
+    pub(crate) fn works_on_second(&self) -> bool {
+        match self {
+            Command::List | Command::Show { .. } | Command::Verify(_) | Command::Repository(_) => true,
+            Command::Topics(_) | Command::Cat(_) | Command::Diff(_) | Command::Replay(_) => true,
+            Command::Rotate(_) | Command::Pin(_) | Command::Unpin(_) | Command::Export(_) => true,
+            Command::Restore(_) | Command::Run(_) => true,
+            Command::Copy(args) => args.to != CopyTarget::Second,
+            _ => false,
+        }
+    }
+
     /// The value of `--parallel`, for commands that have it.
     pub(crate) fn parallel(&self) -> Option<usize> {
         let order = match self {

@@ -6,6 +6,7 @@ use std::str::FromStr;
 use clap::{Args, Subcommand, ValueEnum};
 use kbo::Which;
 use kbo::kbo_repository::Part;
+use kbo_core::ids::ScheduleName;
 
 #[derive(Debug, Args)]
 pub(crate) struct RepositoryArgs {
@@ -83,8 +84,29 @@ pub(crate) struct CopyArgs {
     #[arg(long, conflicts_with = "backup")]
     pub(crate) all: bool,
     /// Where to copy them; the source is kept
-    #[arg(long, value_enum)]
-    pub(crate) to: CopyTo,
+    #[arg(long, value_enum, default_value = "second")]
+    pub(crate) to: CopyTarget,
+    /// Schedule that started this run
+    #[arg(long, value_name = "NAME", hide = true, requires = "all")]
+    pub(crate) schedule: Option<ScheduleName>,
+}
+
+impl CopyArgs {
+    /// Whether it brings the second repository up to date. Only such a run is recorded, and told to hooks and metrics.
+    pub(crate) fn is_recorded(&self) -> bool {
+        self.all && self.to == CopyTarget::Second
+    }
+}
+
+/// Where `kbo copy` copies to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum CopyTarget {
+    /// The second repository (second.repository), from the first
+    Second,
+    /// The store of archives (storage.cold)
+    Store,
+    /// The deduplicating repository (storage.repository), from the store; with --second, from the second repository
+    Repository,
 }
 
 /// One of the two stores.

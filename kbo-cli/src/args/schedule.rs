@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use kbo_core::ids::ScheduleName;
-use kbo_core::manifest::BackupKind;
+use kbo_core::last_run::RunKind;
 
 use crate::schedule::{Calendar, Cron, Times};
 use crate::scheduler::Scheduler;
@@ -37,7 +37,7 @@ pub(crate) struct ScheduleRoot {
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("when").required(true).args(["at", "calendar", "cron"])))]
 pub(crate) struct InstallArgs {
-    /// What to back up; configuration alone needs no stop
+    /// What to back up, or `copy` for copies to the second repository; configuration alone needs no stop
     #[arg(long, value_enum)]
     pub(crate) kind: Kind,
     /// Daily at this time, or at several: 03:00,15:00
@@ -101,7 +101,7 @@ pub(crate) struct RemoveArgs {
     pub(crate) dry_run: bool,
 }
 
-/// Kind of backup.
+/// What a schedule does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Kind {
     /// Configuration and data.
@@ -110,14 +110,17 @@ pub(crate) enum Kind {
     Config,
     /// Data alone.
     Data,
+    /// No backup: copies to the second repository.
+    Copy,
 }
 
-impl From<Kind> for BackupKind {
+impl From<Kind> for RunKind {
     fn from(kind: Kind) -> Self {
         match kind {
-            Kind::Cluster => BackupKind::Cluster,
-            Kind::Config => BackupKind::Config,
-            Kind::Data => BackupKind::Data,
+            Kind::Cluster => RunKind::Cluster,
+            Kind::Config => RunKind::Config,
+            Kind::Data => RunKind::Data,
+            Kind::Copy => RunKind::Copy,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Hooks, run records and metrics of a backup or restore. None of them changes the outcome of the run, except for a
+//! Hooks, run records and metrics of a backup, restore or copy. None of them changes the outcome of the run, except for a
 //! `before` hook that refuses it.
 
 use std::path::{Path, PathBuf};
@@ -12,8 +12,7 @@ use kbo_core::cancel::Urgency;
 use kbo_core::config::Config;
 use kbo_core::config::hooks::{Hooks, Moment};
 use kbo_core::ids::{BackupId, ClusterId, ClusterName, ScheduleName};
-use kbo_core::last_run::RunRecord;
-use kbo_core::manifest::BackupKind;
+use kbo_core::last_run::{RunKind, RunRecord};
 use kbo_core::ports::control::Control;
 use kbo_core::preflight::Severity;
 use kbo_core::report::chain;
@@ -21,7 +20,7 @@ use serde_json::{Map, Value, json};
 
 use super::{Context, Error, Outcome, conduct, kind_of};
 use crate::answer::Answer;
-use crate::args::{BackupArgs, Global, Only};
+use crate::args::{BackupArgs, CopyArgs, Global, Only};
 use crate::hooks::{Facts, HookRun};
 use crate::{hooks, metrics, open, output};
 
@@ -30,6 +29,8 @@ use crate::{hooks, metrics, open, output};
 enum Deed {
     Backup,
     Restore(BackupId),
+    /// To the second repository, which lacks so many backups afterwards, if that is known.
+    Copy(Option<u32>),
 }
 
 /// The parts of kbo.toml that are needed to report a run.
@@ -41,6 +42,8 @@ pub(super) struct Audience {
     pub(super) patience: Duration,
     pub(super) hooks: Hooks,
     pub(super) metrics: Option<PathBuf>,
+    /// Whether there is a second repository.
+    pub(super) has_second: bool,
 }
 
 impl From<&Config> for Audience {
@@ -52,6 +55,7 @@ impl From<&Config> for Audience {
             patience: config.settings.store_timeout,
             hooks: config.hooks.clone(),
             metrics: config.metrics_textfile.clone(),
+            has_second: config.storage.second.is_some(),
         }
     }
 }
@@ -64,7 +68,7 @@ pub(super) struct Attended {
     cancel: Cancel,
     global: Global,
     deed: Deed,
-    kind: BackupKind,
+    kind: RunKind,
     schedule: Option<ScheduleName>,
     started: Timestamp,
     /// A prompt was not answered with yes. This is no failure that has to be reported.
@@ -85,7 +89,7 @@ impl Attended {
             cancel,
             global: global.clone(),
             deed: Deed::Backup,
-            kind: kind_of(args.only),
+            kind: kind_of(args.only).into(),
             schedule: args.schedule.clone(),
             started: kbo_core::ports::clock::now(),
             unanswered: AtomicBool::new(false),
@@ -106,9 +110,25 @@ impl Attended {
     pub(super) fn of_restore(context: &Context, only: Option<Only>, backup: &Backup) -> Self {
         Self {
             deed: Deed::Restore(backup.id.clone()),
-            kind: only.map_or(backup.kind, |only| kind_of(Some(only))),
+            kind: only.map_or(backup.kind, |only| kind_of(Some(only))).into(),
             ..Self::of_backup(context, &BackupArgs::default())
         }
+    }
+
+    /// A copy to the second repository.
+    pub(super) fn copy(audience: Audience, file: &Path, global: &Global, cancel: Cancel, args: &CopyArgs) -> Self {
+        Self {
+            deed: Deed::Copy(None),
+            kind: RunKind::Copy,
+            schedule: args.schedule.clone(),
+            ..Self::backup(audience, file, global, cancel, &BackupArgs::default())
+        }
+    }
+
+    /// Does everything that follows a copy, after which the second repository lacks so many backups. Returns warnings.
+    pub(super) async fn copied(mut self, outcome: Outcome, verdict: String, uncopied: usize) -> Vec<String> {
+        self.deed = Deed::Copy(u32::try_from(uncopied).ok());
+        self.afterwards(&Said { outcome, verdict }, None).await.1
     }
 
     /// Records that the operator is being asked for confirmation.
@@ -191,10 +211,10 @@ impl Attended {
     /// Records the run, writes the metrics and runs the hooks. Returns the hooks that ran, and warnings for
     /// everything that failed.
     async fn afterwards(&self, said: &Said, report: Option<&Report>) -> (Vec<HookRun>, Vec<String>) {
-        let record = self.record(said, report);
+        let mut record = self.record(said, report);
         let mut warnings = vec![];
-        if self.deed == Deed::Backup {
-            warnings.extend(self.noted(&record).await);
+        if !matches!(self.deed, Deed::Restore(_)) {
+            warnings.extend(self.noted(&mut record).await);
         }
         let mut runs = self
             .before
@@ -210,7 +230,9 @@ impl Attended {
             Urgency::None => Urgency::Gentle,
             Urgency::Gentle | Urgency::Hurry => Urgency::Hurry,
         };
-        for moment in [moment, Moment::Always] {
+        // The other hooks may tell a monitor that there is a new backup, or undo what a `before` hook has done.
+        let is_told = |moment: &Moment| self.kind != RunKind::Copy || *moment == Moment::OnFailure;
+        for moment in [moment, Moment::Always].into_iter().filter(is_told) {
             let facts = self.facts(moment, Some(&record), report);
             let ran = hooks::run(&self.audience.hooks, moment, &facts, &self.cancel, end_at).await;
             warnings.extend(ran.iter().filter(|run| run.failure.is_some()).map(ToString::to_string));
@@ -222,7 +244,7 @@ impl Attended {
         (runs, warnings)
     }
 
-    async fn noted(&self, record: &RunRecord) -> Vec<String> {
+    async fn noted(&self, record: &mut RunRecord) -> Vec<String> {
         let mut warnings = vec![];
         let Some(store) = &self.store else {
             return vec!["the result of this run cannot be recorded: the running program cannot be found".to_owned()];
@@ -230,7 +252,12 @@ impl Attended {
         // Nothing is recorded if there is no store. After a refusal by a `before` hook, its disk may not be mounted.
         let noting = async {
             match store.is_there().await {
-                Ok(true) => store.note_run(record).await.map(drop),
+                Ok(true) => {
+                    if self.audience.has_second && record.uncopied.is_none() {
+                        record.uncopied = uncopied(store, record).await;
+                    }
+                    store.note_run(record).await.map(drop)
+                }
                 Ok(false) => Ok(()),
                 Err(error) => Err(error),
             }
@@ -250,10 +277,13 @@ impl Attended {
             }
         }
         let Audience {
-            cluster, cluster_id, ..
+            cluster,
+            cluster_id,
+            has_second,
+            ..
         } = &self.audience;
         if let Some(path) = &self.audience.metrics
-            && let Err(error) = metrics::write(path, store, cluster, cluster_id.as_ref(), record).await
+            && let Err(error) = metrics::write(path, store, cluster, cluster_id.as_ref(), record, *has_second).await
         {
             warnings.push(format!("{error:#}"));
         }
@@ -261,9 +291,10 @@ impl Attended {
     }
 
     fn record(&self, said: &Said, report: Option<&Report>) -> RunRecord {
-        let restored = match &self.deed {
-            Deed::Restore(id) => Some(id.clone()),
-            Deed::Backup => None,
+        let (restored, uncopied) = match &self.deed {
+            Deed::Restore(id) => (Some(id.clone()), None),
+            Deed::Backup => (None, None),
+            Deed::Copy(uncopied) => (None, *uncopied),
         };
         RunRecord {
             cluster: self.audience.cluster.clone(),
@@ -278,6 +309,7 @@ impl Attended {
             raw_bytes: report.map_or(0, |report| report.raw_bytes),
             stored_bytes: report.map_or(0, |report| report.stored_bytes),
             good: report.is_none_or(|report| report.unclean.is_empty()),
+            uncopied,
             verdict: said.verdict.clone(),
         }
     }
@@ -287,6 +319,7 @@ impl Attended {
         let command = match &self.deed {
             Deed::Backup => "backup",
             Deed::Restore(_) => "restore",
+            Deed::Copy(_) => "copy",
         };
         let id = match (&self.deed, record) {
             (Deed::Restore(id), None) => Some(id.to_string()),
@@ -349,6 +382,19 @@ impl Attended {
             document: Value::Object(document).to_string() + "\n",
         }
     }
+}
+
+/// What the second repository lacks after a run that has not asked it: what it lacked before, and the backup of this run. A backup must
+/// not wait for another place.
+async fn uncopied(store: &open::Store, run: &RunRecord) -> Option<u32> {
+    let mut runs = vec![];
+    for kind in RunKind::ALL {
+        let known = store.last_runs(&run.cluster, kind).await.unwrap_or_default();
+        runs.extend(known.last.filter(|last| last.ended <= run.ended));
+    }
+    let before = runs.iter().filter_map(|run| Some((run.ended, run.uncopied?))).max();
+    let is_new = run.id.is_some() && run.outcome.is_done();
+    before.map(|(_, uncopied)| uncopied.saturating_add(is_new.into()))
 }
 
 /// The outcome of a run and its verdict.

@@ -8,13 +8,17 @@ use kbo_core::manifest::ArchiveRecord;
 use kbo_core::ports::store::Place;
 use serde_json::json;
 
-use super::{Context, Ended, Error, Outcome, show};
+use super::{Context, Ended, Error, Outcome, second, show};
 use crate::answer::Answer;
-use crate::args::CopyArgs;
+use crate::args::{CopyArgs, CopyTarget};
 use crate::output;
 
 pub(super) async fn run(context: &Context, args: &CopyArgs) -> Ended {
-    let to = Which::from(args.to);
+    let to = match args.to {
+        CopyTarget::Store => Which::Store,
+        CopyTarget::Repository if !context.global.second => Which::Repository,
+        CopyTarget::Repository | CopyTarget::Second => return second::copy(context, args).await,
+    };
     let chosen = match &args.backup {
         Some(backup) => vec![show::found(context, backup, Wanted::WholeOrAny).await?.id],
         None => all(context, to).await?,

@@ -27,6 +27,7 @@ mod repository;
 mod restore;
 mod rotate;
 mod schedule;
+mod second;
 mod show;
 mod ssh_setup;
 mod status;
@@ -201,11 +202,18 @@ async fn begin(cli: &Cli, needs: Needs) -> Result<Context, Box<Answer>> {
             let attended = attended::Attended::backup((&config).into(), &file, &cli.global, cancel, args);
             attended.failed(error).await
         }
+        Command::Copy(args) if args.is_recorded() => {
+            let attended = attended::Attended::copy((&config).into(), &file, &cli.global, cancel, args);
+            attended.failed(error).await
+        }
         _ => error.into(),
     }))
 }
 
 async fn prepare(cli: &Cli, needs: Needs, mut config: Config, file: PathBuf, cancel: Cancel) -> Result<Context, Error> {
+    if cli.global.second {
+        config = config.on_second().ok_or_else(Error::no_second)?;
+    }
     if let Command::Backup(args) = &cli.command {
         config.settings.allow_unclean = args.allow_unclean;
         config.settings.allow_degraded |= args.allow_degraded;

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use kbo::kbo_repository::{Inspected, Part, Repaired, Repository, Store, create, new_password, password};
+use kbo::kbo_repository::{Inspected, Part, Repaired, Repository, Store, create_like, new_password, password};
 use kbo_archive::store::Served;
 use kbo_core::config::repository::{Password, Repository as Settings};
 use kbo_core::text::{human, one_line};
@@ -21,7 +21,7 @@ pub(super) async fn run(context: &Context, action: &RepositoryAction) -> Ended {
         )
     })?;
     match action {
-        RepositoryAction::Init => init(settings).await,
+        RepositoryAction::Init => init(context, settings).await,
         RepositoryAction::Check(args) => check(context, args).await,
         RepositoryAction::Stats => stats(context).await,
         RepositoryAction::Prune => prune(context).await,
@@ -45,9 +45,21 @@ pub(super) async fn with<T: Send + 'static>(
     Ok(terminal::blocking(move || work(store.opened()?)).await??)
 }
 
-async fn init(settings: Settings) -> Ended {
+async fn init(context: &Context, settings: Settings) -> Ended {
     let (path, from) = (settings.path.clone(), settings.password.clone());
-    let created = terminal::blocking(move || create(&settings)).await??;
+    // With --second the two are exchanged.
+    let first = context
+        .config()
+        .storage
+        .second
+        .as_ref()
+        .filter(|_| context.global.second);
+    let first = first.map(|first| Store::new(&first.repository, context.cluster.name().clone()));
+    let created = terminal::blocking(move || {
+        let first = first.map(|first| first.opened()).transpose()?;
+        create_like(&settings, first.as_deref())
+    });
+    let created = created.await??;
     let place = path.display();
     match (&created.password_file, &from) {
         // An attempt before this one may have written the file, and failed.
@@ -62,7 +74,11 @@ async fn init(settings: Settings) -> Ended {
         (_, Password::Command(_)) => {}
     }
     let data = json!({ "repository": path, "password_file": created.password_file });
-    Ok(Answer::new(Outcome::Done, &data).verdict(format!("repository {place} created; new backups go there")))
+    let next = match context.global.second {
+        true => "`kbo copy --all` copies the backups there",
+        false => "new backups go there",
+    };
+    Ok(Answer::new(Outcome::Done, &data).verdict(format!("repository {place} created; {next}")))
 }
 
 /// Checks the repository, and repairs what can be repaired without the brokers. Says what came of that.

@@ -15,6 +15,7 @@ use serde::Serialize;
 use super::list::Row;
 use super::schedule::local;
 use super::schedule::look::{Look, Looks, Next, from_the_future, looks};
+use super::second::SecondStatus;
 use super::{Context, Ended, Outcome};
 use crate::answer::Answer;
 use crate::args::ScheduleRoot;
@@ -32,6 +33,9 @@ struct Status {
     late: Option<bool>,
     /// The next scheduled backup; null if there is none, or if only systemd knows its time.
     next_backup: Option<Next>,
+    /// The second repository, if there is one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    second: Option<SecondStatus>,
     needs_recovery: bool,
     /// Data that restores have replaced and the nodes still keep.
     kept: Vec<Kept>,
@@ -69,7 +73,8 @@ pub(super) async fn run(context: &Context, args: &ScheduleRoot) -> Ended {
     let Looks { schedules, warnings } = looks;
     let misdated = from_the_future(&listed, cluster.name(), now);
     let misdated = misdated.into_iter().filter(|text| !warnings.contains(text)).collect();
-    let warnings = [unseen, misdated, warnings].concat();
+    let mut warnings = [unseen, misdated, warnings].concat();
+    let second = SecondStatus::of(context, now, &mut warnings).await;
     let outcome = match needs_recovery || nodes.iter().any(|node| node.error.is_some()) {
         true => Outcome::Failed,
         false => Outcome::Done,
@@ -81,6 +86,7 @@ pub(super) async fn run(context: &Context, args: &ScheduleRoot) -> Ended {
         last_backup_age_seconds: last.created.map(|created| now.duration_since(created).as_secs()),
         late,
         next_backup,
+        second,
         needs_recovery,
         kept,
         schedules,
@@ -181,7 +187,11 @@ impl Status {
             [one] => format!("; WARNING: {one}"),
             [first, more @ ..] => format!("; WARNING: {first}; and {} more", more.len()),
         };
-        format!("{up} of {all} nodes run; {last}; {next}{recovery}{warned}")
+        let second = self
+            .second
+            .as_ref()
+            .map_or_else(String::new, |second| format!("; {}", second.summary()));
+        format!("{up} of {all} nodes run; {last}; {next}{second}{recovery}{warned}")
     }
 
     /// Prints it: a table of the nodes, the last backup and the next one, and what nodes keep of restores.
@@ -217,6 +227,9 @@ impl Status {
             None => "no schedule".to_owned(),
         };
         output::line(&format!("next backup       {next}"));
+        if let Some(second) = &self.second {
+            second.show(now);
+        }
         for kept in &self.kept {
             let until = match kept.until_ready {
                 true => "kept until all its nodes have been ready",

@@ -1,4 +1,4 @@
-//! Reports the failure of a scheduled backup whose kbo.toml cannot be read. Nobody watches such a run, so hooks and
+//! Reports the failure of a scheduled backup or copy whose kbo.toml cannot be read. Nobody watches such a run, so hooks and
 //! metrics have to tell.
 //!
 //! Every section that can be read counts, whatever is wrong with the others. The schedule's own files provide the
@@ -21,10 +21,12 @@ use crate::scheduler::Place;
 
 /// Reports the failure of a scheduled backup. Errors while doing so are noted in the answer.
 pub(super) async fn told(cli: &Cli, error: Error) -> Answer {
-    let (Command::Backup(args), Some(file)) = (&cli.command, &cli.global.config) else {
-        return error.into();
+    let schedule = match &cli.command {
+        Command::Backup(args) if !args.dry_run => args.schedule.as_ref(),
+        Command::Copy(args) => args.schedule.as_ref(),
+        _ => None,
     };
-    let Some(schedule) = args.schedule.as_ref().filter(|_| !args.dry_run) else {
+    let (Some(schedule), Some(file)) = (schedule, &cli.global.config) else {
         return error.into();
     };
     let known = Place::of_environment().scheduled(schedule, file);
@@ -53,8 +55,15 @@ pub(super) async fn told(cli: &Cli, error: Error) -> Answer {
         patience: Settings::default().store_timeout,
         hooks,
         metrics: metrics.or(of_schedule),
+        // The fault may be in that section.
+        has_second: matches!(cli.command, Command::Copy(_))
+            || text.lines().any(|line| line.trim().starts_with("[second")),
     };
-    let attended = Attended::backup(audience, file, &cli.global, Cancel::default(), args);
+    let attended = match &cli.command {
+        Command::Backup(args) => Attended::backup(audience, file, &cli.global, Cancel::default(), args),
+        Command::Copy(args) => Attended::copy(audience, file, &cli.global, Cancel::default(), args),
+        _ => return error.into(),
+    };
     attended.failed(error).await
 }
 

@@ -109,7 +109,10 @@ fn glance(backup: &Listed) -> VerifyReport {
 async fn every_one(context: &Context, args: &VerifyArgs) -> Ended {
     // The store's own record may be damaged while its backups are intact.
     let store = context.cluster.local_store().whatever_its_state();
-    let listed = store.list().await?;
+    let listed = match context.global.second {
+        true => vec![],
+        false => store.list().await?,
+    };
     let has_repository = context.config().storage.repository.is_some();
     if listed.is_empty() && !store.is_there() && !has_repository {
         let text = format!("there is no store in {} yet", store.root().display());

@@ -168,6 +168,7 @@ pub(super) const ENTRIES: &[Entry] = &[
     entry(Group::Backup, "Import", "add an exported backup to the store", &["import"],
         &[file("File to read", ""), Ask::Choice("Pin it?", &[("No, let it expire", &[]), ("Yes", &["--pin"])])], Consent::Free),
     entry(Group::Backup, "Copy to the repository", "every backup of the store that is not there yet", &["copy", "--all", "--to", "repository"], &[], Consent::Question),
+    entry(Group::Backup, "Copy to the second repository", "every backup that is not there yet", &["copy", "--all"], &[], Consent::Question),
     entry(Group::Backup, "Check the repository", "everything that the backups need is there", &["repository", "check"], &[], Consent::Free),
     entry(Group::Backup, "Replay a topic", "its records into the running cluster", &["replay"],
         &[ANY, option("Topic", "--topic", "", false), option("Into which topic? (optional)", "--to", "", true)], Consent::Question),

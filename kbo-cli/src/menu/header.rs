@@ -296,7 +296,7 @@ impl Seen {
 
 #[cfg(test)]
 mod tests {
-    use kbo_core::manifest::BackupKind;
+    use kbo_core::last_run::RunKind;
     use kbo_core::report::Outcome;
     use kbo_testing::run_record;
 
@@ -369,7 +369,7 @@ mod tests {
     #[test]
     fn the_newest_run_is_told_where_it_has_come_to_nothing_and_the_next_one_where_it_is_known() {
         let run = |ended: &str, outcome| RunRecord {
-            kind: BackupKind::Cluster,
+            kind: RunKind::Cluster,
             verdict: "b1 is away".to_owned(),
             ..run_record(ended.parse().unwrap(), outcome)
         };

@@ -136,7 +136,8 @@ impl Look {
         let seen = Arc::clone(&self.seen);
         // Calling systemd takes a moment.
         self.tasks.push(runtime.spawn_blocking(move || {
-            let (installed, _) = Place::of_environment().installed(&cluster);
+            let (mut installed, _) = Place::of_environment().installed(&cluster);
+            installed.retain(|found| found.schedule.kind.backup().is_some());
             let now = kbo_core::ports::clock::now();
             let next = installed
                 .iter()
@@ -211,7 +212,7 @@ async fn read(
     let mut runs = vec![];
     for kind in BackupKind::ALL {
         // An unreadable record must not hide everything else.
-        let known = store.last_runs(cluster, kind).await.unwrap_or_default();
+        let known = store.last_runs(cluster, kind.into()).await.unwrap_or_default();
         runs.extend(known.last);
     }
     Ok(Read {

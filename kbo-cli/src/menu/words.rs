@@ -123,6 +123,7 @@ mod tests {
     fn the_commands_are_given_what_the_menu_was_given() {
         let global = |config: Option<&str>, verbose, quiet| Global {
             config: config.map(Into::into),
+            second: false,
             json: false,
             verbose,
             quiet,

@@ -12,7 +12,7 @@ use std::str::FromStr;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use kbo_core::ids::{ClusterName, ScheduleName};
-use kbo_core::manifest::BackupKind;
+use kbo_core::last_run::RunKind;
 use kbo_core::plan::Mode;
 use serde::{Deserialize, Serialize};
 
@@ -205,8 +205,8 @@ pub(crate) struct Schedule {
     pub(crate) name: ScheduleName,
     /// Cluster to back up.
     pub(crate) cluster: ClusterName,
-    /// Kind of backup.
-    pub(crate) kind: BackupKind,
+    /// What it does.
+    pub(crate) kind: RunKind,
     /// How its backups get consistent data. Without it, kbo.toml says so at each run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) mode: Option<Mode>,

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use kbo_core::manifest::BackupKind;
+use kbo_core::last_run::RunKind;
 use kbo_core::plan::Mode;
 
 use super::Schedule;
@@ -64,10 +64,6 @@ CapabilityBoundingSet=CAP_CHOWN CAP_DAC_OVERRIDE CAP_DAC_READ_SEARCH CAP_FOWNER 
 
 impl Job {
     fn arguments(&self, options: &[&str]) -> Result<Vec<String>, Unrenderable> {
-        let only = match self.schedule.kind {
-            BackupKind::Cluster => None,
-            kind => Some(kind.as_str()),
-        };
         let mode = self.schedule.mode.map(|mode| match mode {
             Mode::Instant => "--instant",
             Mode::Cold => "--cold",
@@ -76,10 +72,16 @@ impl Job {
         let wait = WAIT_SECONDS.to_string();
         let mut arguments = vec![utf8(&self.program)?, "--config", config];
         arguments.extend(options);
-        arguments.push("backup");
-        arguments.extend(only.iter().flat_map(|only| ["--only", only]));
+        match self.schedule.kind {
+            RunKind::Cluster => arguments.push("backup"),
+            RunKind::Copy => arguments.extend(["copy", "--all"]),
+            only => arguments.extend(["backup", "--only", only.as_str()]),
+        }
         arguments.extend(mode);
-        arguments.extend(["--wait", &wait, "--schedule", self.schedule.name.as_str()]);
+        if self.schedule.kind != RunKind::Copy {
+            arguments.extend(["--wait", &wait]);
+        }
+        arguments.extend(["--schedule", self.schedule.name.as_str()]);
         Ok(arguments.into_iter().map(str::to_owned).collect())
     }
 
@@ -117,9 +119,10 @@ impl Job {
 
     fn title(&self) -> String {
         let what = match self.schedule.kind {
-            BackupKind::Cluster => "Backup",
-            BackupKind::Config => "Backup of the configuration",
-            BackupKind::Data => "Backup of the data",
+            RunKind::Cluster => "Backup",
+            RunKind::Config => "Backup of the configuration",
+            RunKind::Data => "Backup of the data",
+            RunKind::Copy => "Copy of the backups",
         };
         format!("{what} of Kafka cluster {}", self.schedule.cluster)
     }

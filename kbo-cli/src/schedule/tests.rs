@@ -1,6 +1,6 @@
 use super::*;
 
-fn schedule(kind: BackupKind, when: When) -> Schedule {
+fn schedule(kind: RunKind, when: When) -> Schedule {
     Schedule {
         name: ScheduleName::of(kind),
         cluster: "dev".parse().unwrap(),
@@ -17,7 +17,7 @@ fn schedule(kind: BackupKind, when: When) -> Schedule {
 
 fn job(when: When) -> Job {
     Job {
-        schedule: schedule(BackupKind::Config, when),
+        schedule: schedule(RunKind::Config, when),
         program: "/usr/bin/kbo".into(),
         writable: vec!["/backup/cold".into(), "/var/log".into()],
         readable: vec![],
@@ -91,7 +91,7 @@ fn names_are_fit_for_files_of_cron_and_systemd() {
     for text in ["", ".hidden", "a.b", "a/b", "-a", "a b", "é", "a@b", &"x".repeat(65)] {
         assert!(text.parse::<ScheduleName>().is_err(), "{text:?}");
     }
-    let mut dotted = schedule(BackupKind::Data, at("03:00"));
+    let mut dotted = schedule(RunKind::Data, at("03:00"));
     dotted.cluster = "dev.eu-1".parse().unwrap();
     assert_eq!(dotted.stem(), "kbo-dev_eu-1-data");
 }
@@ -136,7 +136,7 @@ fn a_crontab_has_a_line_for_each_time_with_user_and_command() {
 #[test]
 fn a_schedule_of_instant_backups_stays_one_whatever_kbo_toml_says() {
     let mut often = job(cron("*/15 * * * *"));
-    often.schedule = schedule(BackupKind::Cluster, cron("*/15 * * * *"));
+    often.schedule = schedule(RunKind::Cluster, cron("*/15 * * * *"));
     assert!(often.crontab().unwrap().contains(" --quiet backup --wait 3600 "));
     for (mode, option) in [(Mode::Instant, "--instant"), (Mode::Cold, "--cold")] {
         often.schedule.mode = Some(mode);
@@ -210,7 +210,7 @@ fn is_late(schedule: &Schedule, last_good: Option<&str>, now: &str) -> bool {
 
 #[test]
 fn a_backup_is_late_when_its_time_and_the_grace_are_over() {
-    let nightly = schedule(BackupKind::Cluster, at("03:00"));
+    let nightly = schedule(RunKind::Cluster, at("03:00"));
     let late = |last: &str, now: &str| is_late(&nightly, Some(last), now);
     assert!(!late("2026-11-26T03:00:00Z", "2026-11-27T04:59:00Z"));
     assert!(late("2026-11-26T03:00:00Z", "2026-11-27T05:00:01Z"));
@@ -231,11 +231,11 @@ fn a_backup_is_late_when_its_time_and_the_grace_are_over() {
 
 #[test]
 fn an_hourly_backup_is_late_after_an_hour_and_one_of_every_minute_after_ten() {
-    let hourly = schedule(BackupKind::Config, cron("@hourly"));
+    let hourly = schedule(RunKind::Config, cron("@hourly"));
     let late = |schedule: &Schedule, now: &str| is_late(schedule, Some("2026-11-26T10:00:00Z"), now);
     assert!(!late(&hourly, "2026-11-26T11:59:00Z"));
     assert!(late(&hourly, "2026-11-26T12:00:01Z"));
-    let minutely = schedule(BackupKind::Config, cron("* * * * *"));
+    let minutely = schedule(RunKind::Config, cron("* * * * *"));
     assert!(!late(&minutely, "2026-11-26T10:10:00Z"));
     assert!(late(&minutely, "2026-11-26T10:11:01Z"));
 }
@@ -258,7 +258,7 @@ fn systemd_is_given_no_program_that_it_would_not_run() {
 #[test]
 fn the_packaged_units_are_those_that_are_rendered() {
     let mut nightly = job(at("03:00"));
-    nightly.schedule = schedule(BackupKind::Cluster, at("03:00"));
+    nightly.schedule = schedule(RunKind::Cluster, at("03:00"));
     // Otherwise an agent on this machine would end together with the service that started it.
     assert!(nightly.service().unwrap().contains("\nKillMode=process\n"));
     let plain = |text: &str| -> Vec<String> {

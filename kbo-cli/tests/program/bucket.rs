@@ -3,10 +3,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use serde_json::Value;
+use serde_json::json;
 
+use crate::repository::done;
 use crate::scene::{ID, Scene};
-use crate::server::{BUCKET, Server};
+use crate::server::{BUCKET, Proxy, Server, stormy};
 
 /// The golden store, whose kbo.toml names a repository in the server's bucket.
 fn with_bucket(server: &Server) -> Scene {
@@ -24,12 +25,6 @@ fn with_bucket(server: &Server) -> Scene {
     );
     fs::write(&file, text.replace("[storage]\n", &storage) + &s3).unwrap();
     scene
-}
-
-fn done(scene: &Scene, arguments: &[&str]) -> Value {
-    let (code, document) = scene.json(arguments);
-    assert_eq!(code, 0, "{arguments:?}: {document}");
-    document
 }
 
 #[test]
@@ -62,6 +57,49 @@ fn every_command_of_the_repository_works_on_a_bucket() {
     }
     let stats = done(&scene, &["repository", "stats"]);
     assert_eq!(stats["data"]["backups"], 1);
+}
+
+#[test]
+fn a_second_bucket_has_its_own_server_key_and_password_and_is_enough_whatever_the_network_does() {
+    let (Some(near), Some(far)) = (Server::start(), Server::start()) else {
+        return;
+    };
+    let scene = with_bucket(&near);
+    let at = |name: &str| scene.temp.path().join(name);
+    let endpoint = format!("http://{}", Proxy::before(&far, stormy).address);
+    // Only the server tells the two apart.
+    let second = format!(
+        "[second]\nrepository = \"s3://{BUCKET}/kafka\"\npassword_file = {:?}\n[second.s3]\nendpoint = {endpoint:?}\ncredentials_file = {:?}\n",
+        at("second.password"),
+        far.protected()
+    );
+    fs::write(at("kbo.toml"), fs::read_to_string(at("kbo.toml")).unwrap() + &second).unwrap();
+    done(&scene, &["repository", "init"]);
+    done(&scene, &["--second", "repository", "init"]);
+    done(&scene, &["copy", ID, "--to", "repository"]);
+    let copied = &done(&scene, &["copy", "--all"])["data"];
+    assert_eq!(copied["copied"], json!([ID]));
+    assert!(copied["target_requests"]["repeated"].as_u64().unwrap() > 0, "{copied}");
+    assert_eq!(scene.json(&["status"]).1["data"]["second"]["backups"], json!([ID]));
+    for command in [
+        &["verify", "--all", "--server"][..],
+        &["rotate"],
+        &["repository", "prune"],
+    ] {
+        done(&scene, &[&["--second"], command].concat());
+    }
+
+    drop(near);
+    fs::remove_dir_all(scene.store()).unwrap();
+    for file in ["kbo.toml", "password"] {
+        fs::remove_file(at(file)).unwrap();
+    }
+    let init = format!("init --from s3://{BUCKET}/kafka --password-file second.password --out kbo.toml");
+    let mut command = scene.command(&init.split(' ').collect::<Vec<_>>());
+    let command = far.introduced(command.current_dir(scene.temp.path()));
+    let output = command.env("KBO_S3_ENDPOINT", &endpoint).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    done(&scene, &["verify", "latest", "--deep"]);
 }
 
 /// All files below a folder, with their content.

@@ -19,6 +19,7 @@ mod repository;
 mod retention;
 mod schedule;
 mod scripts;
+mod second;
 mod setup;
 mod ssh;
 mod store_process;
@@ -30,7 +31,7 @@ mod upgrade;
 mod authority;
 #[path = "../scene/mod.rs"]
 mod scene;
-#[expect(dead_code, reason = "the tests of the repository use the proxy")]
+#[expect(dead_code, reason = "the tests of the repository use the rest")]
 #[path = "../../../kbo-repository/tests/repository/server.rs"]
 mod server;
 #[expect(dead_code, reason = "the carrier's own tests use the rest")]

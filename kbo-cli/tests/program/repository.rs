@@ -29,7 +29,7 @@ use serde_json::{Value, json};
 use crate::scene::{ID, Scene};
 
 /// The golden store, whose kbo.toml names a repository.
-fn with_repository() -> Scene {
+pub(crate) fn with_repository() -> Scene {
     naming_repository(Scene::of("lists"))
 }
 
@@ -45,7 +45,7 @@ fn naming_repository(scene: Scene) -> Scene {
     scene
 }
 
-fn repository(scene: &Scene) -> PathBuf {
+pub(crate) fn repository(scene: &Scene) -> PathBuf {
     scene.temp.path().join("repository")
 }
 
@@ -58,7 +58,7 @@ fn served(scene: &Scene) -> ProcessStore {
     cold.repository(&settings, &"dev".parse().unwrap())
 }
 
-fn done(scene: &Scene, arguments: &[&str]) -> Value {
+pub(crate) fn done(scene: &Scene, arguments: &[&str]) -> Value {
     let (code, document) = scene.json(arguments);
     assert_eq!(code, 0, "{arguments:?}: {document}");
     document
@@ -242,7 +242,7 @@ fn a_backup_of_kbo_0_1_0_is_imported_into_the_store_only() {
 }
 
 /// Changes a byte in the largest pack. Returns its name.
-fn damage(scene: &Scene) -> String {
+pub(crate) fn damage(scene: &Scene) -> String {
     let folders = fs::read_dir(repository(scene).join("data")).unwrap();
     let packs = folders.flat_map(|folder| fs::read_dir(folder.unwrap().path()).unwrap());
     let packs = packs.map(|pack| pack.unwrap().path());
@@ -308,7 +308,7 @@ fn of_two_copies_the_whole_one_is_read() {
 }
 
 /// Puts the golden backup into the repository under another id.
-async fn add(scene: &Scene, id: &str) {
+pub(crate) async fn add(scene: &Scene, id: &str) {
     let document = fs::read(scene.backup().join("manifest.json")).unwrap();
     let mut manifest: Manifest = serde_json::from_slice(&document).unwrap();
     manifest.id = id.parse().unwrap();

@@ -547,7 +547,7 @@ fn backup_of(scene: &Scene, time: jiff::Timestamp) -> PathBuf {
 }
 
 /// Changes a schedule's file so that it was installed at the beginning of 2026.
-fn installed_long_ago(file: &Path) {
+pub(crate) fn installed_long_ago(file: &Path) {
     let text = fs::read_to_string(file).unwrap();
     let (before, after) = text.split_once("\"installed\":\"").unwrap();
     let aged = format!("{before}\"installed\":\"2026-01-01T00:00:00Z{}", &after[20..]);

@@ -9,7 +9,7 @@ impl Config {
     /// Files that runs read: keys, passwords and certificates. Some may not exist, such as a file of known hosts.
     pub fn files(&self) -> Vec<PathBuf> {
         let mut files = self.ssh_config_files.clone();
-        if let Some(repository) = &self.storage.repository {
+        for repository in self.storage.repositories() {
             if let Password::File(file) = &repository.password {
                 files.push(file.clone());
             }

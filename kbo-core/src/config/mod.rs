@@ -9,6 +9,7 @@ mod kafka;
 pub mod raw;
 pub mod repository;
 pub mod retention;
+pub mod second;
 mod ssh;
 mod validate;
 
@@ -18,6 +19,7 @@ use std::path::PathBuf;
 use crate::config::certs::Certs;
 use crate::config::hooks::Hooks;
 use crate::config::repository::Repository;
+use crate::config::second::Second;
 use crate::container::Definition;
 use crate::ids::{ClusterId, ClusterName, NodeName};
 use crate::inventory::{Cluster, InvalidCluster};
@@ -70,6 +72,18 @@ pub struct Storage {
     pub cold: PathBuf,
     /// `storage.repository`: where new backups go instead, where there is one.
     pub repository: Option<Repository>,
+    /// `second`: where `kbo copy` copies the backups of the repository.
+    pub second: Option<Second>,
+    /// Whether the two repositories are exchanged: [`Config::on_second`].
+    pub is_on_second: bool,
+}
+
+impl Storage {
+    /// The repositories, the one for new backups first.
+    pub fn repositories(&self) -> impl Iterator<Item = &Repository> {
+        let second = self.second.iter().map(|second| &second.repository);
+        self.repository.iter().chain(second)
+    }
 }
 
 /// How kbo reaches a node.

@@ -9,6 +9,7 @@ use super::certs::RawCerts;
 use super::container::{RawContainer, RawNodeContainer, RawRole};
 use super::hooks::{RawHooks, RawMetrics};
 use super::retention::RawRetention;
+use super::second::RawSecond;
 use crate::inventory::Role;
 use crate::plan::Mode;
 
@@ -50,6 +51,9 @@ pub struct Raw {
     /// `[retention]`: how long backups are kept
     #[serde(default)]
     pub retention: RawRetention,
+    /// `[second]`: a second repository in another place
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub second: Option<RawSecond>,
     /// `[hooks]`: commands before and after a backup or a restore
     #[serde(default)]
     pub hooks: RawHooks,

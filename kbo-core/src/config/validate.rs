@@ -59,6 +59,7 @@ impl Config {
         }
         let names: Vec<NodeName> = nodes.iter().map(|node| node.name.clone()).collect();
         let certs = super::certs::certs(raw, &names, home)?;
+        let repository = super::repository::repository(raw, home)?;
         Ok(Self {
             cluster_name: id::<ClusterName>("cluster.name", name)?,
             cluster_id: raw
@@ -72,7 +73,9 @@ impl Config {
             ssh_config_files: ssh_config.files().to_vec(),
             storage: Storage {
                 cold: expand(cold, home),
-                repository: super::repository::repository(raw, home)?,
+                second: super::second::second(raw, repository.as_ref(), retention, home)?,
+                repository,
+                is_on_second: false,
             },
             containers,
             retention,

@@ -5,8 +5,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{ClusterId, ClusterName, RunId};
-use crate::last_run::{LastRuns, RunRecord};
-use crate::manifest::BackupKind;
+use crate::last_run::{LastRuns, RunKind, RunRecord};
 use crate::ports::journal::Journal;
 use crate::ports::store::StoreError;
 
@@ -63,7 +62,7 @@ pub trait Control: Send + Sync {
     async fn adopt(&self, cluster: &ClusterName, id: &ClusterId) -> Result<(), StoreError>;
 
     /// Results of the last runs of this kind.
-    async fn last_runs(&self, cluster: &ClusterName, kind: BackupKind) -> Result<LastRuns, StoreError>;
+    async fn last_runs(&self, cluster: &ClusterName, kind: RunKind) -> Result<LastRuns, StoreError>;
 
     /// Records the result of a run. This needs no lock, so a run that was locked out can be recorded while another one
     /// runs.

@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use kbo_core::ids::{ClusterName, RunId};
 use kbo_core::journal::Entry;
-use kbo_core::manifest::BackupKind;
+use kbo_core::last_run::RunKind;
 use kbo_core::ports::control::{Control, StoreLock};
 use kbo_core::ports::store::StoreError;
 use kbo_core::report::Outcome;
@@ -160,8 +160,8 @@ async fn the_last_runs_are_known_by_kind(here: &dyn Control, there: &dyn Control
     for run in [&done, &failed] {
         here.note_run(run).await.expect("a note");
     }
-    let runs = there.last_runs(&dev, BackupKind::Config).await.expect("the last runs");
+    let runs = there.last_runs(&dev, RunKind::Config).await.expect("the last runs");
     assert_eq!((runs.last, runs.last_success), (Some(failed), Some(done)));
-    let others = there.last_runs(&dev, BackupKind::Data).await.expect("none");
+    let others = there.last_runs(&dev, RunKind::Data).await.expect("none");
     assert_eq!(others.last, None);
 }

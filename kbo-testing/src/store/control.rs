@@ -5,8 +5,7 @@ use std::sync::{Arc, Weak};
 use async_trait::async_trait;
 use kbo_core::ids::{ClusterId, ClusterName, RunId};
 use kbo_core::journal::Entry;
-use kbo_core::last_run::{LastRuns, RunRecord};
-use kbo_core::manifest::BackupKind;
+use kbo_core::last_run::{LastRuns, RunKind, RunRecord};
 use kbo_core::ports::control::{Control, LockOwner, StoreLock};
 use kbo_core::ports::journal::Journal;
 use kbo_core::ports::store::StoreError;
@@ -107,7 +106,7 @@ impl Control for MemoryStore {
         Err(StoreError::Taken(run.to_string()))
     }
 
-    async fn last_runs(&self, cluster: &ClusterName, kind: BackupKind) -> Result<LastRuns, StoreError> {
+    async fn last_runs(&self, cluster: &ClusterName, kind: RunKind) -> Result<LastRuns, StoreError> {
         let of = (cluster.clone(), kind);
         self.around("last_runs", |content| {
             content.last.get(&of).cloned().unwrap_or_default()

@@ -2,8 +2,7 @@
 
 use async_trait::async_trait;
 use kbo_core::ids::{ClusterId, ClusterName, RunId};
-use kbo_core::last_run::{LastRuns, RunRecord};
-use kbo_core::manifest::BackupKind;
+use kbo_core::last_run::{LastRuns, RunKind, RunRecord};
 use kbo_core::ports::control::{Control, LockOwner, StoreLock};
 use kbo_core::ports::journal::Journal;
 use kbo_core::ports::store::StoreError;
@@ -75,7 +74,7 @@ impl Control for ProcessStore {
         Ok(Box::new(ProcessJournal::new(connection, begun)))
     }
 
-    async fn last_runs(&self, cluster: &ClusterName, kind: BackupKind) -> Result<LastRuns, StoreError> {
+    async fn last_runs(&self, cluster: &ClusterName, kind: RunKind) -> Result<LastRuns, StoreError> {
         let cluster = cluster.clone();
         self.call(Call::LastRuns { cluster, kind }).await
     }

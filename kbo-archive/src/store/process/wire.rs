@@ -12,7 +12,7 @@ use bytes::Bytes;
 use kbo_core::config::repository::Repository;
 use kbo_core::ids::{BackupId, ClusterId, ClusterName, RunId};
 use kbo_core::journal::Entry;
-use kbo_core::last_run::RunRecord;
+use kbo_core::last_run::{RunKind, RunRecord};
 use kbo_core::manifest::{BackupKind, Manifest, Sha256};
 use kbo_core::ports::store::Pin;
 use serde::{Deserialize, Serialize};
@@ -270,7 +270,7 @@ pub(super) enum Call {
     },
     LastRuns {
         cluster: ClusterName,
-        kind: BackupKind,
+        kind: RunKind,
     },
     Replace {
         path: PathBuf,

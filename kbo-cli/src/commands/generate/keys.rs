@@ -28,7 +28,11 @@ pub(super) fn document(schema: &Value) -> String {
         } else {
             format!("[{name}]")
         };
-        let table = tables.resolve(section).clone();
+        if let Some(of) = reference(section) {
+            tables.shown.entry(of.to_owned()).or_insert_with(|| heading.clone());
+        }
+        let optional = alternatives(section).find(|inner| reference(inner).is_some());
+        let table = tables.resolve(optional.unwrap_or(section)).clone();
         tables.table(&heading, name, about, &table);
     }
     tables.text

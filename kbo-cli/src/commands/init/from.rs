@@ -46,7 +46,14 @@ pub(super) async fn run(place: &str, args: &InitArgs, global: &Global) -> Ended 
             Error::new(Outcome::Failed, text).hint("write one with `kbo init --host`, and name the repository in it")
         );
     };
-    let text = definition::with_repository(text, place, endpoint.as_deref())?;
+    let alone = definition::with_second_alone(text, place, endpoint.as_deref());
+    if alone.is_some() {
+        told(
+            global,
+            "this was the second repository: in the new kbo.toml it takes the place of the first, and there is no second",
+        );
+    }
+    let text = definition::with_repository(alone.as_ref().unwrap_or(text), place, endpoint.as_deref())?;
     let secrets = definition::left_out(&text);
     let mut document = InitFromOutput {
         file: args.out.display().to_string(),

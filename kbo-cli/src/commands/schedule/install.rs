@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use jiff::Timestamp;
 use kbo::config::{load_for, variables};
 use kbo_archive::work::written_for;
-use kbo_core::config::bucket::{Bucket, Credentials};
-use kbo_core::config::repository::Password;
+use kbo_core::config::bucket::Credentials;
+use kbo_core::config::repository::{Password, Repository};
 use kbo_core::config::{Access, Config};
 use kbo_core::ids::ScheduleName;
 use kbo_core::inventory::Node;
@@ -61,7 +61,7 @@ pub(super) fn run(context: &Context, args: &InstallArgs) -> Ended {
     let changed = files
         .iter()
         .any(|(path, text)| std::fs::read_to_string(path).ok().as_ref() != Some(text));
-    warnings.extend(surprises(&config, &context.file, &place, scheduler));
+    warnings.extend(surprises(&config, args.kind, &context.file, &place, scheduler));
     if !place.of_run(&job.program).is_file() {
         warnings.push(format!(
             "the program {} does not exist: scheduled runs fail until it does",
@@ -176,8 +176,9 @@ fn mode(args: &InstallArgs) -> Result<Option<Mode>, Error> {
         (false, false) => return Ok(None),
     };
     match args.kind {
-        Kind::Config => {
-            let why = "--instant and --cold are about data: a backup of the configuration stops nothing";
+        Kind::Config | Kind::Copy => {
+            let why =
+                "--instant and --cold are about data: a backup of the configuration stops nothing, nor does a copy";
             Err(Error::new(Outcome::Usage, why).hint("leave the option out"))
         }
         Kind::Cluster | Kind::Data => Ok(Some(mode)),
@@ -279,6 +280,9 @@ fn config(context: &Context, args: &InstallArgs, owner: &Owner) -> Result<Config
         usage(format!("the scheduled run cannot read its configuration: {error}"))
             .hint("variables that are set here do not apply to it")
     })?;
+    if args.kind == Kind::Copy && config.storage.second.is_none() {
+        return Err(Error::no_second());
+    }
     let paths = [
         Some(&config.storage.cold),
         config.log_file.as_ref(),
@@ -312,14 +316,18 @@ fn job(config: &Config, file: &Path, args: &InstallArgs, when: When, warnings: &
     let store = absolute(&config.storage.cold)?;
     let parent = |path: &Path| Ok::<_, Error>(absolute(path)?.parent().unwrap_or(Path::new("/")).to_owned());
     let mut writable = vec![store.clone()];
-    if let Some(repository) = config
-        .storage
-        .repository
-        .as_ref()
-        .filter(|found| found.bucket.is_none())
-    {
-        writable.push(absolute(&repository.path)?);
+    let mut secrets = vec![];
+    for repository in repositories(config, args.kind) {
+        if repository.bucket.is_none() {
+            writable.push(absolute(&repository.path)?);
+        }
+        if let Password::File(file) = &repository.password
+            && !file.starts_with("~")
+        {
+            secrets.push(absolute(file)?);
+        }
     }
+    secrets.dedup();
     for file in config.log_file.iter().chain(&config.metrics_textfile) {
         writable.push(parent(file)?);
     }
@@ -328,18 +336,8 @@ fn job(config: &Config, file: &Path, args: &InstallArgs, when: When, warnings: &
     }
     let mut readable = vec![program.clone()];
     readable.extend(config.files());
-    let mut secrets = vec![];
-    if let Some(Password::File(file)) = config
-        .storage
-        .repository
-        .as_ref()
-        .map(|repository| &repository.password)
-        && !file.starts_with("~")
-    {
-        secrets.push(absolute(file)?);
-    }
     let mut has_local_node = false;
-    for (name, access) in &config.access {
+    for (name, access) in config.access.iter().filter(|_| args.kind != Kind::Copy) {
         match access {
             Access::Local => {
                 has_local_node = true;
@@ -388,8 +386,12 @@ fn job(config: &Config, file: &Path, args: &InstallArgs, when: When, warnings: &
     })
 }
 
-fn bucket(config: &Config) -> Option<&Bucket> {
-    config.storage.repository.as_ref()?.bucket.as_deref()
+/// The repositories that the runs of a schedule open. A backup must not depend on the second one's disk.
+fn repositories(config: &Config, kind: Kind) -> impl Iterator<Item = &Repository> {
+    config
+        .storage
+        .repositories()
+        .take(if kind == Kind::Copy { 2 } else { 1 })
 }
 
 fn now_in_seconds() -> Timestamp {
@@ -440,7 +442,7 @@ fn ours(place: &Place, scheduler: Scheduler, schedule: &Schedule) -> Result<Opti
 
 /// Warnings about differences between this shell and the scheduled run, which has no terminal, no ssh-agent and none
 /// of the shell's variables.
-fn surprises(config: &Config, file: &Path, place: &Place, scheduler: Scheduler) -> Vec<String> {
+fn surprises(config: &Config, kind: Kind, file: &Path, place: &Place, scheduler: Scheduler) -> Vec<String> {
     let mut warnings = vec![];
     let variables = variables();
     if !variables.is_empty() {
@@ -451,12 +453,20 @@ fn surprises(config: &Config, file: &Path, place: &Place, scheduler: Scheduler) 
         ));
     }
     let has_key_here = std::env::var_os("AWS_ACCESS_KEY_ID").is_some();
-    if has_key_here && bucket(config).is_some_and(|bucket| bucket.credentials == Credentials::Usual) {
-        let text = "AWS_ACCESS_KEY_ID is set here but not for the scheduled run: set credentials_file under [s3]";
-        warnings.push(text.to_owned());
+    for (repository, section) in repositories(config, kind).zip(["s3", "second.s3"]) {
+        if has_key_here
+            && repository
+                .bucket
+                .as_ref()
+                .is_some_and(|bucket| bucket.credentials == Credentials::Usual)
+        {
+            warnings.push(format!(
+                "AWS_ACCESS_KEY_ID is set here but not for the scheduled run: set credentials_file under [{section}]"
+            ));
+        }
     }
     let hosts = config.access.values().filter_map(|access| match access {
-        Access::Ssh(ssh) => Some(ssh.way()),
+        Access::Ssh(ssh) if kind != Kind::Copy => Some(ssh.way()),
         _ => None,
     });
     let (mut agent, mut locked) = (false, vec![]);

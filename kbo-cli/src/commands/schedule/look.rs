@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use jiff::Timestamp;
 use kbo_core::belonging::{Identity, identity};
 use kbo_core::ids::{BackupId, ClusterName, ScheduleName};
-use kbo_core::last_run::{self, LastRuns, RunRecord};
+use kbo_core::last_run::{self, LastRuns, RunKind, RunRecord};
 use kbo_core::manifest::BackupKind;
 use kbo_core::orchestrator::condition;
 use kbo_core::plan::Mode;
@@ -24,7 +24,7 @@ use crate::scheduler::{self, Installed, Place, Scheduler};
 #[derive(Debug, Serialize)]
 pub(in crate::commands) struct Look {
     pub(super) name: ScheduleName,
-    pub(super) kind: BackupKind,
+    pub(super) kind: RunKind,
     /// `None` if kbo.toml decides at each run.
     pub(super) mode: Option<Mode>,
     pub(super) scheduler: Scheduler,
@@ -43,7 +43,7 @@ pub(in crate::commands) struct Look {
     pub(super) last_good: Option<Good>,
     /// The first time after the last good backup at which the next one was or will be due.
     due_since: Option<Timestamp>,
-    /// Whether a backup is overdue.
+    /// Whether a backup, or a copy, is overdue.
     late: bool,
 }
 
@@ -66,14 +66,18 @@ pub(in crate::commands) struct Looks {
 #[derive(Debug, Clone, Serialize)]
 pub(in crate::commands) struct Next {
     pub(in crate::commands) schedule: ScheduleName,
-    pub(in crate::commands) kind: BackupKind,
+    pub(in crate::commands) kind: RunKind,
     pub(in crate::commands) at: Timestamp,
 }
 
 impl Looks {
+    fn of_backups(&self) -> impl Iterator<Item = &Look> {
+        self.schedules.iter().filter(|look| look.kind != RunKind::Copy)
+    }
+
     /// The next backup, if its time is known.
     pub(in crate::commands) fn next(&self) -> Option<Next> {
-        let known = self.schedules.iter().filter_map(|look| Some((look, look.next_run?)));
+        let known = self.of_backups().filter_map(|look| Some((look, look.next_run?)));
         let (look, at) = known.min_by_key(|(_, at)| *at)?;
         Some(Next {
             schedule: look.name.clone(),
@@ -84,10 +88,7 @@ impl Looks {
 
     /// Whether a backup is overdue; `None` without schedules.
     pub(in crate::commands) fn is_late(&self) -> Option<bool> {
-        match self.schedules.is_empty() {
-            true => None,
-            false => Some(self.schedules.iter().any(|look| look.late)),
-        }
+        self.of_backups().map(|look| look.late).max()
     }
 }
 
@@ -199,9 +200,16 @@ async fn look(found: Installed, known: &Known, now: Timestamp, warnings: &mut Ve
             schedule.name
         ));
     }
-    let last_good = last_good(listed, identity, schedule.kind, now);
+    let last_good = schedule
+        .kind
+        .backup()
+        .and_then(|kind| last_good(listed, identity, kind, now));
+    let since = match schedule.kind {
+        RunKind::Copy => runs.last_success.as_ref().map(|run| run.started),
+        _ => last_good.as_ref().map(|good| good.created),
+    };
     let next = |after: Timestamp| scheduler::next(&schedule.when, after);
-    let due = due(&schedule, last_good.as_ref().map(|good| good.created), now, next);
+    let due = due(&schedule, since, now, next);
     Look {
         next_run: next(now),
         last_run: runs.of_schedule(&schedule.name).cloned(),
@@ -263,6 +271,9 @@ impl Look {
             None => "there is no good one".to_owned(),
         };
         let since = self.due_since.map_or_else(String::new, |since| since.to_string());
+        if self.kind == RunKind::Copy {
+            return format!("the copy of schedule {} is late: it was due at {since}", self.name);
+        }
         format!(
             "the {} backup of schedule {} is late: it was due at {since}, and {last}",
             self.kind, self.name

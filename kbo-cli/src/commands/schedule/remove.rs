@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use kbo_core::ids::ScheduleName;
-use kbo_core::manifest::BackupKind;
+use kbo_core::last_run::RunKind;
 use serde::Serialize;
 
 use super::super::{Context, Ended, Error, Outcome};
@@ -94,7 +94,7 @@ fn chosen<'a>(installed: &'a [Installed], unclear: &'a [Unclear], args: &RemoveA
     if !is_choice && !args.all && (all.len() > 1 || !unclear.is_empty()) {
         return Err(usage(format!("which schedule? {there}")).hint("give its name, or use --all"));
     }
-    let kind: Option<BackupKind> = args.kind.map(Into::into);
+    let kind: Option<RunKind> = args.kind.map(Into::into);
     let clear = installed
         .iter()
         .filter(|found| {
