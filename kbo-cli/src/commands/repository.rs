@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use kbo::kbo_repository::{
-    Inspected, Part, Repaired, Repository, Store, create, new_password, password, write_password,
+    Inspected, Part, Repaired, Repository, Store, create_like, new_password, password, write_password,
 };
 use kbo_archive::store::Served;
 use kbo_core::config::repository::{Password, Repository as Settings};
@@ -50,12 +50,24 @@ pub(super) async fn with<T: Send + 'static>(
 
 async fn init(context: &Context, settings: Settings) -> Ended {
     let (path, from) = (settings.path.clone(), settings.password.clone());
-    let created = terminal::blocking(move || create(&settings)).await??;
+    // With --second the two are exchanged.
+    let first = context
+        .config()
+        .storage
+        .second
+        .as_ref()
+        .filter(|_| context.global.second);
+    let first = first.map(|first| Store::new(&first.repository, context.cluster.name().clone()));
+    let created = terminal::blocking(move || {
+        let first = first.map(|first| first.opened()).transpose()?;
+        create_like(&settings, first.as_deref())
+    });
+    let created = created.await??;
     let place = path.display();
     match (&created.password_file, &from) {
         // An attempt before this one may have written the file, and failed.
         (new, Password::File(file)) => output::error_line(&format!(
-            "{} is in {}: keep a copy away from this machine, for without a password nobody can read the backups",
+            "{} is in {}: keep a copy away from this machine, because the backups cannot be read without it",
             new.as_ref().map_or("the password", |_| "a new password"),
             file.display()
         )),
@@ -69,7 +81,11 @@ async fn init(context: &Context, settings: Settings) -> Ended {
         from => add_offline(context, &from).await,
     };
     let data = json!({ "repository": path, "password_file": created.password_file, "offline_password_file": offline });
-    Ok(Answer::new(Outcome::Done, &data).verdict(format!("repository {place} created; new backups go there")))
+    let next = match context.global.second {
+        true => "`kbo copy --all` copies the backups there",
+        false => "new backups go there",
+    };
+    Ok(Answer::new(Outcome::Done, &data).verdict(format!("repository {place} created; {next}")))
 }
 
 /// Adds a second password, and returns its file. It is not printed, because the output of a setup often goes into a log.
@@ -120,7 +136,7 @@ pub(super) async fn inspect(context: &Context, part: Option<Part>) -> Result<Ins
                 lost,
             } = repaired;
             output::error_line(&format!(
-                "repaired: {index_files} index files written anew, {packs} damaged packs replaced; {kept} of their chunks are whole, {lost} are lost"
+                "repaired: {index_files} index files rewritten, {packs} damaged packs replaced; {kept} of their chunks are whole, {lost} are lost"
             ));
         }
         Some(Err(why)) => output::error_line(&format!("the repository was not repaired: {}", one_line(why))),
@@ -146,7 +162,7 @@ async fn check(context: &Context, args: &RepositoryCheckArgs) -> Ended {
         more => (
             Outcome::Damaged,
             format!(
-                "DAMAGED: {more} findings; the next backup stores anew what the brokers still have (docs/repository.md)"
+                "DAMAGED: {more} findings; the next backup stores again what the brokers still have (docs/repository.md)"
             ),
         ),
     };
@@ -184,7 +200,7 @@ async fn unlock(context: &Context, all: bool) -> Ended {
     }
     let verdict = match left.len() {
         0 => format!("{removed} locks removed, none is left"),
-        more => format!("{removed} locks removed, {more} are of processes at work"),
+        more => format!("{removed} locks removed, {more} belong to running processes"),
     };
     Ok(Answer::new(Outcome::Done, &json!({ "removed": removed, "left": left.len() })).verdict(verdict))
 }

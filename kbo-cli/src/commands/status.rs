@@ -15,11 +15,15 @@ use serde::Serialize;
 use super::list::Row;
 use super::schedule::local;
 use super::schedule::look::{Look, Looks, Next, from_the_future, looks};
+use super::second::SecondStatus;
 use super::{Context, Ended, Outcome};
 use crate::answer::Answer;
 use crate::args::ScheduleRoot;
 use crate::output;
 use crate::paint::Tone;
+
+/// The state of a node that a dead run has frozen and not thawed.
+const FROZEN: &str = "frozen";
 
 #[derive(Serialize)]
 struct Status {
@@ -32,6 +36,9 @@ struct Status {
     late: Option<bool>,
     /// The next scheduled backup; null if there is none, or if only systemd knows its time.
     next_backup: Option<Next>,
+    /// The second repository, if there is one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    second: Option<SecondStatus>,
     needs_recovery: bool,
     /// Data that restores have replaced and the nodes still keep.
     kept: Vec<Kept>,
@@ -61,7 +68,8 @@ pub(super) async fn run(context: &Context, args: &ScheduleRoot) -> Ended {
     let (nodes, kept, unseen) = nodes(context).await;
     let listed = cluster.backups().await?;
     let identity = cluster.identity(&listed).await?;
-    let needs_recovery = cluster.needs_recovery().await?;
+    let is_frozen = nodes.iter().any(|node| node.state.as_deref() == Some(FROZEN));
+    let needs_recovery = cluster.needs_recovery().await? || is_frozen;
     let now = Timestamp::now();
     let last = LastGood::of(&listed, &identity, now);
     let looks = looks(context, args.root.as_deref()).await;
@@ -69,7 +77,8 @@ pub(super) async fn run(context: &Context, args: &ScheduleRoot) -> Ended {
     let Looks { schedules, warnings } = looks;
     let misdated = from_the_future(&listed, cluster.name(), now);
     let misdated = misdated.into_iter().filter(|text| !warnings.contains(text)).collect();
-    let warnings = [unseen, misdated, warnings].concat();
+    let mut warnings = [unseen, misdated, warnings].concat();
+    let second = SecondStatus::of(context, now, &mut warnings).await;
     let outcome = match needs_recovery || nodes.iter().any(|node| node.error.is_some()) {
         true => Outcome::Failed,
         false => Outcome::Done,
@@ -81,6 +90,7 @@ pub(super) async fn run(context: &Context, args: &ScheduleRoot) -> Ended {
         last_backup_age_seconds: last.created.map(|created| now.duration_since(created).as_secs()),
         late,
         next_backup,
+        second,
         needs_recovery,
         kept,
         schedules,
@@ -102,7 +112,8 @@ async fn nodes(context: &Context) -> (Vec<NodeStatus>, Vec<Kept>, Vec<String>) {
     let asking = context
         .progress
         .task(format!("asking {} nodes", cluster.nodes().len()), 0);
-    let ((states, errors), (kept, unknown)) = tokio::join!(cluster.states(), cluster.kept());
+    let ((states, errors), frozen, (kept, unknown)) =
+        tokio::join!(cluster.states(), cluster.left_frozen(), cluster.kept());
     drop(asking);
     let errors: BTreeMap<NodeName, String> = errors
         .into_iter()
@@ -114,7 +125,10 @@ async fn nodes(context: &Context) -> (Vec<NodeStatus>, Vec<Kept>, Vec<String>) {
     let nodes = context.config().cluster.start_order().iter().map(|node| NodeStatus {
         node: node.name.clone(),
         role: node.role.to_string(),
-        state: states.get(&node.name).map(ToString::to_string),
+        state: match frozen.contains_key(&node.name) {
+            true => Some(FROZEN.to_owned()),
+            false => states.get(&node.name).map(ToString::to_string),
+        },
         error: errors.get(&node.name).cloned(),
     });
     // Nodes that did not answer at all are already reported.
@@ -181,7 +195,11 @@ impl Status {
             [one] => format!("; WARNING: {one}"),
             [first, more @ ..] => format!("; WARNING: {first}; and {} more", more.len()),
         };
-        format!("{up} of {all} nodes run; {last}; {next}{recovery}{warned}")
+        let second = self
+            .second
+            .as_ref()
+            .map_or_else(String::new, |second| format!("; {}", second.summary()));
+        format!("{up} of {all} nodes run; {last}; {next}{second}{recovery}{warned}")
     }
 
     /// Prints it: a table of the nodes, the last backup and the next one, and what nodes keep of restores.
@@ -217,6 +235,9 @@ impl Status {
             None => "no schedule".to_owned(),
         };
         output::line(&format!("next backup       {next}"));
+        if let Some(second) = &self.second {
+            second.show(now);
+        }
         for kept in &self.kept {
             let until = match kept.until_ready {
                 true => "kept until all its nodes have been ready",

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kbo::kbo_repository::Part;
 use kbo::{Wanted, Which};
-use kbo_archive::store::{DirStore, verify_store};
+use kbo_archive::store::verify_store;
 use kbo_core::ids::BackupId;
 use kbo_core::manifest::Manifest;
 use kbo_core::ports::store::{BackupStore, Listed, StoreError};
@@ -109,7 +109,10 @@ fn glance(backup: &Listed) -> VerifyReport {
 async fn every_one(context: &Context, args: &VerifyArgs) -> Ended {
     // The store's own record may be damaged while its backups are intact.
     let store = context.cluster.local_store().whatever_its_state();
-    let listed = store.list().await?;
+    let listed = match context.global.second {
+        true => vec![],
+        false => store.list().await?,
+    };
     let has_repository = context.config().storage.repository.is_some();
     if listed.is_empty() && !store.is_there() && !has_repository {
         let text = format!("there is no store in {} yet", store.root().display());
@@ -157,7 +160,7 @@ fn is_ours(context: &Context, backup: &Listed) -> bool {
 async fn one_by_one(
     context: &Context,
     args: &VerifyArgs,
-    store: DirStore,
+    store: impl BackupStore + 'static,
     of_store: Vec<Listed>,
     task: &Task,
     backups: &mut Vec<VerifyReport>,

@@ -9,6 +9,7 @@ mod kafka;
 pub mod raw;
 pub mod repository;
 pub mod retention;
+pub mod second;
 mod ssh;
 mod validate;
 
@@ -18,14 +19,16 @@ use std::path::PathBuf;
 use crate::config::certs::Certs;
 use crate::config::hooks::Hooks;
 use crate::config::repository::Repository;
+use crate::config::second::Second;
 use crate::container::Definition;
 use crate::ids::{ClusterId, ClusterName, NodeName};
 use crate::inventory::{Cluster, InvalidCluster};
 use crate::retention::Policies;
 use crate::settings::Settings;
 
-pub use kafka::{Kafka, Login, Mechanism, UnknownMechanism};
-pub use ssh::{NoWay, Ssh, WantedSsh};
+pub use crate::sasl::{Mechanism, UnknownMechanism};
+pub use kafka::{Kafka, Login};
+pub use ssh::{InvalidJump, Ssh, WantedSsh};
 pub use validate::clear_tcp;
 
 /// A valid configuration.
@@ -68,8 +71,20 @@ pub struct Config {
 pub struct Storage {
     /// `storage.cold`: root directory of the store.
     pub cold: PathBuf,
-    /// `storage.repository`: where new backups go instead, where there is one.
+    /// `storage.repository`: if set, new backups go there instead.
     pub repository: Option<Repository>,
+    /// `second`: where `kbo copy` copies the backups of the repository.
+    pub second: Option<Second>,
+    /// Whether the two repositories are exchanged: [`Config::on_second`].
+    pub is_on_second: bool,
+}
+
+impl Storage {
+    /// The repositories, the one for new backups first.
+    pub fn repositories(&self) -> impl Iterator<Item = &Repository> {
+        let second = self.second.iter().map(|second| &second.repository);
+        self.repository.iter().chain(second)
+    }
 }
 
 /// How kbo reaches a node.

@@ -70,7 +70,7 @@ impl Facts {
     }
 }
 
-/// A look for a plan: what was found, what speaks against the run, and what the plan is made of besides.
+/// The input of a plan: facts, the findings against the run, and what else the plan needs.
 pub(super) struct Look {
     pub(super) facts: Facts,
     pub(super) findings: Vec<Finding>,
@@ -217,7 +217,7 @@ impl Orchestrator {
         }
     }
 
-    /// The journals that are open in the store; none where that cannot be told.
+    /// The journals that are open in the store; empty if they cannot be listed.
     async fn open_journals(&self) -> Vec<Box<dyn Journal>> {
         let open = self.control.open_journals(&self.name).await;
         open.unwrap_or_else(|error| {
@@ -366,7 +366,8 @@ impl Orchestrator {
         let like_it =
             |backup: &&Listed| identity.owns(backup) && backup.kind.datasets() == datasets && backup.missing.is_none();
         let like_it: Vec<&Listed> = listed.iter().rev().filter(like_it).collect();
-        let manifests = like_it.iter().filter_map(|backup| backup.manifest.as_ref().ok());
+        let manifests = listed.iter().filter(|backup| identity.owns(backup));
+        let manifests = manifests.filter_map(|backup| backup.manifest.as_ref().ok());
         let ratio = |dataset: &Dataset| {
             let mut ratios = like_it.iter().filter_map(|backup| backup.ratio(*dataset));
             Some((*dataset, ratios.next()?))

@@ -53,6 +53,14 @@ pub struct NodeFacts {
     pub topics: Option<Result<TopicSettings, NodeError>>,
 }
 
+impl NodeFacts {
+    /// The dead run that has frozen the container and not thawed it.
+    pub fn left_frozen(&self) -> Option<&RunId> {
+        let is_alive = |run: &RunId| self.leases.iter().any(|lease| lease.is_alive && lease.run == *run);
+        self.frozen_by.as_ref().filter(|run| !is_alive(run))
+    }
+}
+
 /// Topic settings that were changed while Kafka ran and are in no configuration file. They come from the node's copy of
 /// the metadata log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,7 +93,7 @@ pub struct TopicSetup {
 pub struct KeptDir {
     /// The run whose swap replaced it. Its id tells when.
     pub run: RunId,
-    /// The dataset.
+    /// The dataset that was replaced.
     pub dataset: Dataset,
     /// Its original path, as configured.
     pub dir: String,
@@ -181,14 +189,14 @@ pub struct ContainerFacts {
     pub id: String,
     /// Name of its image.
     pub image: String,
-    /// Its state.
+    /// Whether it runs, according to the engine.
     pub state: ContainerState,
     /// Its restart policy (`no`, `always`, `unless-stopped`, `on-failure`).
     pub restart_policy: String,
     /// `HostConfig`, `Config` and network settings from the engine's inspect. Environment variables with names that
     /// suggest a secret are redacted.
     pub definition: serde_json::Value,
-    /// Its mounts.
+    /// What the engine has mounted into it.
     pub mounts: Vec<Mount>,
     /// Identifies this run of the container.
     #[serde(default)]
@@ -223,7 +231,7 @@ impl Incarnation {
 /// State of a container at the time of the request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerNow {
-    /// Its state.
+    /// Whether it runs, according to the engine.
     pub state: ContainerState,
     /// Identifies this run of the container; `None` if there is none.
     pub incarnation: Option<Incarnation>,
@@ -294,7 +302,7 @@ impl std::fmt::Display for ContainerState {
 /// State of one directory of a dataset.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DirFacts {
-    /// The dataset.
+    /// The dataset that the directory belongs to.
     pub dataset: Dataset,
     /// The path as configured.
     pub path: String,
