@@ -274,10 +274,10 @@ impl Cluster {
     ///
     /// ```no_run
     /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
-    /// use kbo::kbo_core::orchestrator::RunRequest;
+    /// use kbo::kbo_core::orchestrator::CreateRequest;
     ///
-    /// let request = RunRequest::new(kbo::containers::bodies(cluster.config())?);
-    /// println!("{}", cluster.plan_run(&request).await?);
+    /// let request = CreateRequest::new(kbo::containers::bodies(cluster.config())?);
+    /// println!("{}", cluster.plan_create(&request).await?);
     /// # Ok(()) }
     /// ```
     ///

@@ -125,10 +125,10 @@ impl DraftNode {
 /// The whole file.
 ///
 /// ```
-/// use kbo::draft::{Draft, DraftNode, Said};
+/// use kbo::draft::{Commented, Draft, DraftNode};
 /// use kbo::kbo_core::inventory::Role;
 ///
-/// let data = Said::with(vec!["/var/lib/kafka".to_owned()], "its log dirs");
+/// let data = Commented::with(vec!["/var/lib/kafka".to_owned()], "its log dirs");
 /// let mut node = DraftNode::new("k1", Role::Combined, data);
 /// node.host = Some("10.0.0.1".to_owned());
 /// let draft = Draft::new("dev".to_owned(), "/backup".to_owned(), vec![node]);

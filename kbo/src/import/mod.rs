@@ -168,11 +168,11 @@ impl ImportError {
 /// Converts the files into a kbo.toml.
 ///
 /// ```
-/// use kbo::import::{Scope, Source, Wishes, import};
+/// use kbo::import::{Overrides, Scope, Source, import};
 ///
 /// let text = "[nodes]\nkafka-controller-1=10.0.0.1\nkafka-broker-1=10.0.0.2\n";
 /// let file = Source::new("config.ini", text, Scope::Main);
-/// let imported = import(&[file], &Wishes::default())?;
+/// let imported = import(&[file], &Overrides::default())?;
 /// assert!(imported.toml.contains("kafka-broker-1"));
 /// # Ok::<(), kbo::import::ImportError>(())
 /// ```
