@@ -46,22 +46,22 @@ pub(crate) struct Walked {
 /// The replicas in an archive, by topic and partition.
 pub(crate) type Replicas = Vec<((String, i32), Replica)>;
 
-/// Reports where replicas of the same partition differ. `replicas` has one element per archive.
-pub(crate) fn differing(archives: &[ArchiveRecord], replicas: Vec<Replicas>) -> Vec<String> {
+/// Reports where replicas of the same partition differ. `archives` has the node and the replicas of each archive.
+///
+/// Every pair is compared: a replica that lags, or whose start is deleted, says nothing about the offsets that it lacks.
+pub(crate) fn differing<'a>(archives: impl IntoIterator<Item = (&'a NodeName, Replicas)>) -> Vec<String> {
     let mut findings = vec![];
-    let mut known: BTreeMap<(String, i32), (&NodeName, Replica)> = BTreeMap::new();
-    for (archive, replicas) in archives.iter().zip(replicas) {
-        for (name, replica) in replicas {
-            let (topic, partition) = &name;
-            match known.get(&name) {
-                None => drop(known.insert(name, (&archive.node, replica))),
-                Some((node, other)) => findings.extend(difference(other, &replica).map(|(from, to)| {
-                    format!(
-                        "{topic}-{partition}: the replicas of {node} and {} differ between offset {from} and {to}",
-                        archive.node
-                    )
-                })),
-            }
+    let mut known: BTreeMap<(String, i32), Vec<(&NodeName, Replica)>> = BTreeMap::new();
+    for (node, replicas) in archives {
+        for ((topic, partition), replica) in replicas {
+            let others = known.entry((topic.clone(), partition)).or_default();
+            findings.extend(others.iter().filter_map(|(earlier, other)| {
+                let (from, to) = difference(other, &replica)?;
+                Some(format!(
+                    "{topic}-{partition}: the replicas of {earlier} and {node} differ between offset {from} and {to}"
+                ))
+            }));
+            others.push((node, replica));
         }
     }
     findings
@@ -227,5 +227,41 @@ impl Text {
             text if text.len() == LONGEST_TEXT => Err("the file is longer than any that Kafka writes"),
             text => String::from_utf8(text).map_err(|_| "the file is not UTF-8 text"),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::segment::Passed;
+
+    /// A replica with one batch for each letter.
+    fn replica(letters: &str) -> Replicas {
+        let mut replica = Replica::new(0);
+        for (offset, header) in (0..).zip(letters.as_bytes().chunks(1)) {
+            replica.passes(&Passed {
+                at: 0,
+                first: offset,
+                last: offset,
+                epoch: 0,
+                max_timestamp: None,
+                is_compacted: false,
+                header,
+                content: &[],
+                is_sound: true,
+            });
+        }
+        vec![(("orders".to_owned(), 0), replica.end(letters.len().try_into().unwrap()))]
+    }
+
+    #[test]
+    fn replicas_are_compared_beyond_the_end_of_one_that_lags() {
+        let nodes: [NodeName; 3] = ["b1", "b2", "b3"].map(|name| name.parse().unwrap());
+        let compared = |logs: [&str; 3]| differing(nodes.iter().zip(logs.map(replica)));
+        assert_eq!(compared(["ab", "abcde", "abcde"]), [""; 0]);
+        assert_eq!(
+            compared(["ab", "abcde", "abcXe"]),
+            ["orders-0: the replicas of b2 and b3 differ between offset 3 and 4"]
+        );
     }
 }

@@ -293,8 +293,9 @@ fn verify_archives(
         work();
     });
     let verdicts = verdicts.into_inner().unwrap_or_else(PoisonError::into_inner);
-    let (verdicts, replicas) = verdicts.into_values().unzip();
-    (verdicts, deep::differing(archives, replicas))
+    let (verdicts, replicas): (_, Vec<_>) = verdicts.into_values().unzip();
+    let nodes = archives.iter().map(|archive| &archive.node);
+    (verdicts, deep::differing(nodes.zip(replicas)))
 }
 
 fn verify_archive(
