@@ -44,6 +44,9 @@ const PLACES: [(&str, &str); 11] = [
     (".kbo/lock-", "lock records of crashed runs"),
 ];
 
+/// The kinds of file that [`is_restored`] tries.
+const RESTORED: [&str; 2] = ["/manifest.json", ".tar.zst"];
+
 /// Whether `kbo verify --all` would find the flip, in its backup or in the store itself.
 async fn is_found(store: &DirStore, flip: &Flip) -> bool {
     let of_store = verify_store(store).await.map_or(true, |findings| !findings.is_empty());
@@ -173,7 +176,7 @@ async fn every_flipped_bit_is_found_and_none_is_restored() {
 /// Formats the results as a Markdown table.
 fn shown(table: &Table) -> String {
     let mut text = "| A bit in | Files | Bytes | Flips | Found | Restored |\n|---|---|---|---|---|---|\n".to_owned();
-    for (_, place) in PLACES {
+    for (part, place) in PLACES {
         if let Some(came) = table.get(place) {
             let Came {
                 files,
@@ -182,6 +185,10 @@ fn shown(table: &Table) -> String {
                 found,
                 restored,
             } = came;
+            let restored = match RESTORED.contains(&part) {
+                true => restored.to_string(),
+                false => "-".to_owned(),
+            };
             writeln!(text, "| {place} | {files} | {bytes} | {flips} | {found} | {restored} |").unwrap();
         }
     }

@@ -201,11 +201,13 @@ fn look(place: &Place, damage: Damage, whole: &BTreeMap<&str, Restored>, foreign
     let file = scene.temp.path().join("exported.tar");
     let exported = run(&scene, &["export", of, file.to_str().unwrap()], &mut wrong);
     let imported = run(&scene, &["import", foreign], &mut wrong);
+    let before = staged::files(&scene.store());
     let rotated = run(&scene, &["rotate", "--yes"], &mut wrong);
     let is_there = |id: &str| whole[id].is_some() && restored(&scene.store(), id) == whole[id];
     let stays = is_there(NEWEST) || is_there(BEFORE);
-    if !stays && place.name != "`kbo-store.json`" {
-        wrong.push("no good backup is left after a rotation".to_owned());
+    // In a store that cannot be opened no backup is good, until somebody repairs it.
+    if !stays && (rotated == 0 || staged::files(&scene.store()) != before) {
+        wrong.push("a rotation went on although no good backup is left".to_owned());
     }
     let code = |code: i32| match code {
         0 => "goes on".to_owned(),
