@@ -1,5 +1,6 @@
 //! The result of a run: for people, for `--json`, and as exit code.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -239,10 +240,23 @@ pub struct Report {
     /// Nodes that were archived without a clean stop. The backup exists but does not count as good.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unclean: Vec<NodeName>,
+    /// If the outcome is [`Outcome::NeedsPerson`]: the nodes that the run has stopped and has not seen ready again.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub not_back: Vec<NodeName>,
     /// Findings of preflight.
     pub findings: Vec<Finding>,
     /// What went wrong, in order; failures of the undo come last.
     pub failures: Vec<Failure>,
     /// One-line summary for the operator.
     pub verdict: String,
+}
+
+/// The part of a verdict that names the nodes that are [not back](Report::not_back) after these runs. Empty if there are none.
+pub fn not_back(reports: &[Report]) -> String {
+    let names: BTreeSet<&NodeName> = reports.iter().flat_map(|report| &report.not_back).collect();
+    let names: Vec<&str> = names.into_iter().map(NodeName::as_str).collect();
+    match names.is_empty() {
+        true => String::new(),
+        false => format!("; down, or not seen ready: {}", names.join(", ")),
+    }
 }

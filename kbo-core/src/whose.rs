@@ -42,6 +42,8 @@ pub enum Whose {
 struct Trail {
     /// The container as the run last saw it.
     mark: Option<ContainerNow>,
+    /// The run has stopped it, or was about to.
+    stopped: bool,
     /// The run has started it again after stopping it.
     started: bool,
     /// A start was requested, but its result is not in the journal.
@@ -103,6 +105,7 @@ impl Trail {
                 if let Some(container) = container {
                     self.mark = Some(container.clone());
                 }
+                self.stopped = true;
                 (self.started, self.starting, self.ready, self.stayed_down) = (false, false, false, false);
             }
             Step::Start { .. } => self.starting = true,
@@ -252,6 +255,19 @@ pub fn whose(entries: &[Entry], node: &Node, now: &ContainerNow) -> Whose {
         return Whose::Ours;
     }
     Trail::of(entries, node).judge(now)
+}
+
+/// The same for a start whose intent is in the journal, but which has not been requested yet.
+pub(crate) fn whose_before_start(entries: &[Entry], node: &Node, now: &ContainerNow) -> Whose {
+    let mut trail = Trail::of(entries, node);
+    trail.starting &= planted::is(Planted::IntentTakenForStart);
+    trail.judge(now)
+}
+
+/// Whether the run has stopped the node, or may have, and has not seen it ready since.
+pub(crate) fn is_not_back(entries: &[Entry], node: &Node) -> bool {
+    let trail = Trail::of(entries, node);
+    trail.stopped && !trail.ready && !planted::is(Planted::DownUnnamed)
 }
 
 /// The container as the run last saw it.

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use kbo_core::manifest::BackupKind;
 use kbo_core::plan::Mode;
 use kbo_core::planted::Planted;
-use kbo_testing::sim::{Act, Job, Scenario, breaks, play, search};
+use kbo_testing::sim::{Act, Job, Scenario, breaks, play, recorded_seed, search};
 use kbo_testing::{Shape, sha256};
 
 /// A search names up to this many failing seeds, and explains the first.
@@ -117,7 +117,11 @@ fn faults(count: u64, names: &[&str]) -> ExitCode {
     println!("| Planted fault | Found by seed | As |\n|---|---|---|");
     let is_wanted = |fault: &&Planted| names.is_empty() || names.contains(&format!("{fault:?}").as_str());
     for fault in Planted::ALL.iter().filter(is_wanted) {
-        match search(0..count, Some(*fault), 1, |_| ()).first() {
+        eprintln!("{fault:?}");
+        let first = |seeds| search(seeds, Some(*fault), 1, |_| ()).pop();
+        // A search may take thousands of seeds, so the one that is known is tried first.
+        let again = recorded_seed(*fault).and_then(|seed| first(seed..seed + 1));
+        match again.or_else(|| first(0..count)) {
             Some(found) if breaks(&Scenario::seeking(*fault, found.seed)).is_some() => {
                 all = false;
                 println!(

@@ -18,6 +18,7 @@ use super::fencing::take;
 use super::lease::swap_back;
 use super::packing::{pack, sha256, size_of, unpack};
 use super::previous::Keep;
+use super::sim::Seat;
 use super::state::{NodeState, Work};
 use super::stream::CHUNK;
 use kbo_core::agent::Host;
@@ -41,6 +42,8 @@ pub struct FakeHost {
     pub(super) alone: Arc<AtomicBool>,
     /// Whether the disk has caused a delay, so that the caller may have given up since.
     pub(super) is_late: Arc<AtomicBool>,
+    /// The agent that calls, in the simulation.
+    pub(super) seat: Option<Seat>,
 }
 
 impl FakeHost {
@@ -77,14 +80,15 @@ impl FakeHost {
         }
     }
 
-    /// Records an action.
+    /// Records an action, and checks that it was the caller's turn.
     fn did(&self, world: &mut World, what: &str) {
-        let alone = match self.alone.load(Ordering::Relaxed) {
-            true => " alone",
-            false => "",
-        };
+        let is_alone = self.alone.load(Ordering::Relaxed);
+        let alone = if is_alone { " alone" } else { "" };
         let now = self.cluster.clock().elapsed();
         world.deeds.push((now, format!("    {} {what}{alone}", self.name)));
+        if let Some(objection) = self.seat.as_ref().and_then(|seat| seat.objection(is_alone)) {
+            world.violate(format!("{} {what} {objection}", self.name));
+        }
     }
 
     pub(super) fn node<'a>(&self, world: &'a mut World) -> &'a mut NodeState {

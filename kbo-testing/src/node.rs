@@ -39,6 +39,7 @@ impl FakeNode {
                 cluster,
                 alone: Arc::default(),
                 is_late: Arc::default(),
+                seat: None,
             },
             session: Mutex::default(),
         }

@@ -61,7 +61,7 @@ fn seeds_that_once_found_a_fault_find_none() {
         ),
         (86_007, "a swap on a hanging disk took effect after its undo"),
     ];
-    let again = |(seed, what)| Some(format!("{seed}, {what}: {}", breaks(&Scenario::played(seed))?));
+    let again = |(seed, what)| Some(format!("{seed}, {what}: {}", breaks(&Scenario::basic(seed))?));
     assert_eq!(found.into_iter().filter_map(again).collect::<Vec<_>>(), [""; 0]);
 }
 

@@ -40,6 +40,7 @@ impl Recovery {
             (_, 0) => format!("nothing to recover; {} work folders removed", details.swept.len()),
             (_, runs) => format!("{runs} unfinished runs undone; the cluster is as they found it"),
         };
+        verdict += &kbo_core::report::not_back(&details.runs);
         if let Some(error) = &details.cut_short {
             verdict += &format!(
                 "; then the store failed: {}; run `kbo recover` again",

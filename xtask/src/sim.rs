@@ -16,7 +16,7 @@ pub struct Args {
     /// First seed; with `--seeds 1`, only this one is run, and a failure is explained
     #[arg(long, default_value_t = 0)]
     first: u64,
-    /// Search for the planted faults instead, and print the table for docs/reliability.md
+    /// Search for the planted faults instead, and write their table into docs/reliability.md
     #[arg(long)]
     faults: bool,
     /// Instead, measure two backups and a restore of a cluster with this many nodes
@@ -50,25 +50,18 @@ pub fn run(args: &Args) -> Result<ExitCode> {
         (None, true) => command.args(["faults", &args.seeds.to_string()]),
         (None, false) => command.args(["seeds", &args.first.to_string(), &args.seeds.to_string()]),
     };
-    if args.faults || args.nodes.is_some() {
-        // The table of the faults grows line by line, for an hour.
-        let status = command.status().context("cannot run cargo")?;
-        return Ok(if status.success() {
-            ExitCode::SUCCESS
-        } else {
-            ExitCode::FAILURE
-        });
-    }
     let output = command.stderr(Stdio::inherit()).output().context("cannot run cargo")?;
     let told = String::from_utf8_lossy(&output.stdout);
     print(told.trim_end());
-    if output.status.success() && args.seeds >= MANY {
+    if !output.status.success() {
+        return Ok(ExitCode::FAILURE);
+    }
+    if args.faults {
+        reliability::record("sim --faults", &told)?;
+    } else if args.nodes.is_none() && args.seeds >= MANY {
         let (first, last) = (args.first, args.first + args.seeds - 1);
         let row = format!("| {first} to {last} | {} |", told.trim());
         reliability::record_rows("sim", "| Seeds | Result |", &[row])?;
     }
-    Ok(match output.status.success() {
-        true => ExitCode::SUCCESS,
-        false => ExitCode::FAILURE,
-    })
+    Ok(ExitCode::SUCCESS)
 }

@@ -37,6 +37,7 @@ impl<H: Host> Agent<H> {
             return Ok(vec![]);
         }
         let adopted = self.leases.adopt_dead(&self.claimant(None)).await?;
+        self.await_inherited_stop().await;
         let mut undone = vec![];
         for duty in self
             .leases

@@ -60,7 +60,7 @@ pub struct Claimant {
 }
 
 /// Extra time that the engine may need for a stop beyond the timeout.
-const STOP_MARGIN: Duration = Duration::from_secs(60);
+pub(super) const STOP_MARGIN: Duration = Duration::from_secs(60);
 
 /// Interval for checking whether another agent's stop has ended.
 const LOOK: Duration = Duration::from_millis(100);
@@ -263,6 +263,9 @@ impl Leases {
         if let Some(duty) = duty {
             let noted = self.note(&found.run, duty.grace, |ours| {
                 ours.start |= duty.start;
+                if duty.stopping && !planted::is(Planted::StopOfTheDeadForgotten) {
+                    (ours.stopping, ours.stop_within) = (true, duty.stop_within);
+                }
                 ours.agreed |= duty.agreed;
                 ours.fired |= duty.fired;
                 ours.swapped.extend(&duty.swapped);

@@ -3,9 +3,11 @@
 
 use super::duty::Duty;
 use super::host::Host;
+use super::leases::STOP_MARGIN;
 use super::session::Agent;
 use crate::planted::{self, Planted};
-use crate::ports::node::{NodeError, StartOutcome, StopOutcome, StopRequest};
+use crate::ports::node::{ContainerNow, NodeError, StartOutcome, StopOutcome, StopRequest};
+use crate::whose::is_started_since;
 
 impl<H: Host> Agent<H> {
     /// [`NodeContainer::stop`](crate::ports::node::NodeContainer::stop).
@@ -17,7 +19,7 @@ impl<H: Host> Agent<H> {
         let Some(lease) = &request.lease else {
             // A stop that is meant to last overrides the restart that a vanished run would have required.
             self.leases.note_all(|duty| duty.start = false)?;
-            return self.node.stop(request).await;
+            return self.stop_for_good(request).await;
         };
         let before = self.node.look().await?;
         let is_up = before.state.is_up();
@@ -57,6 +59,41 @@ impl<H: Host> Agent<H> {
             }
         })?;
         outcome
+    }
+
+    /// A stop after which the agent starts nothing. The run may still be undone, so its lease tells that the stop is under way.
+    async fn stop_for_good(&mut self, request: &StopRequest) -> Result<StopOutcome, NodeError> {
+        let before = self.glance().await;
+        self.note_if_possible(|duty| {
+            (duty.stopping, duty.stop_within) = (true, request.timeout);
+            duty.left.clone_from(&before);
+        });
+        let outcome = self.node.stop(request).await;
+        self.note_if_possible(|duty| duty.stopping = false);
+        outcome
+    }
+
+    /// Waits for a stop that came with a lease of a dead agent. The engine completes it all the same. Until then the container
+    /// looks as if it needed no start.
+    pub(super) async fn await_inherited_stop(&mut self) {
+        let Some(duty) = self.leases.duties().into_iter().find(|duty| duty.stopping) else {
+            return;
+        };
+        let until = self.clock.monotonic() + duty.stop_within + STOP_MARGIN;
+        let is_over = |now: ContainerNow| {
+            !now.state.is_up() || duty.left.as_ref().is_some_and(|left| is_started_since(left, &now))
+        };
+        while !self.glance().await.is_some_and(is_over) && self.clock.monotonic() < until {
+            self.clock.sleep(self.times.undo.poll).await;
+        }
+        self.note_if_possible(|duty| duty.stopping = false);
+    }
+
+    /// For notes about a stop without which the run can go on, if the disk is full.
+    fn note_if_possible(&mut self, change: impl Fn(&mut Duty)) {
+        if let Err(error) = self.leases.note_all(change) {
+            tracing::warn!(%error, "cannot record whether the container is being stopped");
+        }
     }
 
     /// [`NodeContainer::start`](crate::ports::node::NodeContainer::start).

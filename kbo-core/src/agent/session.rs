@@ -177,7 +177,10 @@ impl<H: Host> Agent<H> {
         }
         match self.leases.take(&self.claimant(Some(&run))).await? {
             Taken::ByAnother(duty) => Err(self.taken(&duty)),
-            _ => self.still_holds(),
+            _ => {
+                self.await_inherited_stop().await;
+                self.still_holds()
+            }
         }
     }
 
@@ -221,7 +224,10 @@ impl<H: Host> Agent<H> {
         let deadline = self.clock.monotonic() + self.times.patience;
         loop {
             match self.leases.take(&claimant).await? {
-                Taken::Done => return self.still_holds(),
+                Taken::Done => {
+                    self.await_inherited_stop().await;
+                    return self.still_holds();
+                }
                 Taken::ByAnother(duty) => return Err(self.taken(&duty)),
                 Taken::Busy => {}
             }

@@ -21,6 +21,7 @@ use crate::ports::store::{BackupWriter, StoreError, StoreLock};
 use crate::ports::stream::StreamError;
 use crate::preflight::refuses;
 use crate::report::{Failure, Outcome, PhaseTime, Report, chain};
+use crate::whose::is_not_back;
 
 impl Orchestrator {
     /// Does what the plan says, under the lock of the cluster's runs. It is shared once the run only makes archives.
@@ -339,7 +340,10 @@ impl Run<'_> {
             }
         };
         self.o.monitor.event(MonitorEvent::Ended);
-        let results = self.results.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let mut results = self.results.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let nodes = self.o.cluster.start_order().iter();
+        let not_back = nodes.filter(|node| is_not_back(&results.entries, node));
+        results.not_back = not_back.map(|node| node.name.clone()).collect();
         Report {
             rotation,
             ..report(self.prepared, results, phase)

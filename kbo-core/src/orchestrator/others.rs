@@ -14,7 +14,7 @@ use crate::machine::Operation;
 use crate::plan::Step;
 use crate::ports::node::{ContainerNow, NodeError, NodeErrorKind, StopOutcome};
 use crate::preflight::Finding;
-use crate::whose::{Whose, called, is_started_since, whose};
+use crate::whose::{Whose, called, is_started_since, whose, whose_before_start};
 
 /// Deadline for an inspection that only provides information.
 const BRIEFLY: Duration = Duration::from_secs(10);
@@ -192,15 +192,16 @@ impl Run<'_> {
         if self.is_undoing() || !self.has_stopped(name) {
             return Ok(());
         }
-        match self.whose(name).await {
-            Ok(Whose::Theirs(what)) => {
-                let text = format!("{} {what} since this run stopped it; it stays down", called(name));
-                Err(NodeError::new(NodeErrorKind::State, text)
-                    .hint("find out what does that, then run the command again"))
-            }
-            // The start itself says what is wrong with the node.
-            Ok(_) | Err(_) => Ok(()),
-        }
+        // The start itself says what is wrong with a node that does not answer.
+        let now = self.look_once(name).await.ok().filter(|now| !now.state.is_up());
+        let judged = (self.o.cluster.node(name).zip(now))
+            .map(|(node, now)| whose_before_start(&self.results().entries, node, &now));
+        let Some(Whose::Theirs(what)) = judged else {
+            return Ok(());
+        };
+        self.withdraw_intent(&Step::Start { node: name.clone() });
+        let text = format!("{} {what} since this run stopped it; it stays down", called(name));
+        Err(NodeError::new(NodeErrorKind::State, text).hint("find out what does that, then run the command again"))
     }
 
     /// Checked before a start in an undo. If somebody else has stopped the container, this is reported once.

@@ -8,7 +8,7 @@ use crate::machine::{Operation, Phase};
 use crate::manifest::{ArchiveRecord, FenceProof};
 use crate::plan::Plan;
 use crate::planted::{self, Planted};
-use crate::report::{Failure, NodeReport, Outcome, Report};
+use crate::report::{Failure, NodeReport, Outcome, Report, not_back};
 use crate::text::{human, some_of};
 
 pub(super) fn refused(prepared: Prepared) -> Report {
@@ -97,6 +97,10 @@ pub(super) fn report(prepared: Prepared, results: Results, phase: Phase) -> Repo
             .filter(|(name, proof)| !proof.clean && !results.accepted.contains(*name))
             .map(|(name, _)| name.clone())
             .collect(),
+        not_back: match outcome {
+            Outcome::NeedsPerson => results.not_back,
+            _ => vec![],
+        },
         findings: prepared.findings,
         failures: results.failures,
         verdict: String::new(),
@@ -173,6 +177,8 @@ fn verdict(
         (None, None) => String::new(),
     };
     let first = report.failures.first().map(ToString::to_string).unwrap_or_default();
+    let last = report.failures.last().map(ToString::to_string).unwrap_or_default();
+    let last = last + &not_back(std::slice::from_ref(report));
     match report.outcome {
         Outcome::Done | Outcome::Attention => {
             let size = match report.operation {
@@ -215,16 +221,13 @@ fn verdict(
             attention(report)
         ),
         Outcome::NeedsPerson if kept => {
-            let last = report.failures.last().map(ToString::to_string).unwrap_or_default();
             format!("{what}: the new data are in place and stay, but THE CLUSTER NEEDS MANUAL INTERVENTION: {last}")
         }
         // The run is over, so there is nothing to recover.
         Outcome::NeedsPerson if forsaken => {
-            let last = report.failures.last().map(ToString::to_string).unwrap_or_default();
             format!("{what} failed and THE CLUSTER NEEDS MANUAL INTERVENTION: {last}")
         }
         Outcome::NeedsPerson => {
-            let last = report.failures.last().map(ToString::to_string).unwrap_or_default();
             format!(
                 "{what} failed and THE CLUSTER NEEDS MANUAL INTERVENTION: {last}; run `kbo status`, then `kbo recover`"
             )

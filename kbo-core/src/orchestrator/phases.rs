@@ -213,7 +213,7 @@ impl Run<'_> {
 
     /// Removes the intent of a step that was not begun, so that later changes on the node are attributed to others. The
     /// journal on disk may still contain it, for a recovery that knows less.
-    fn withdraw_intent(&self, step: &Step) {
+    pub(super) fn withdraw_intent(&self, step: &Step) {
         let is_it = |entry: &Entry| matches!(entry, Entry::Intent { step: intended, .. } if intended == step);
         let mut results = self.results();
         if let Some(at) = results.entries.iter().rposition(is_it) {

@@ -97,6 +97,8 @@ pub(super) struct Results {
     /// Brokers that this run has stopped stay down because somebody else has stopped their controllers. Or topics
     /// cannot be put back. No recovery would mend either.
     pub(super) forsaken: bool,
+    /// Nodes that the run has stopped and has not seen ready again, known at its end.
+    pub(super) not_back: Vec<NodeName>,
     /// Nodes have undone their part of the run on their own while the run went on.
     pub(super) lost: bool,
     /// Replaced data that nodes keep after the run, from this or earlier runs.

@@ -17,6 +17,7 @@ use super::{Plan, Prior, Step, was_up};
 use crate::ids::NodeName;
 use crate::inventory::{Cluster, Node, Role};
 use crate::machine::{Operation, Phase};
+use crate::planted::{self, Planted};
 use crate::text::some_of;
 
 /// Limits for stopping and starting several nodes at the same time.
@@ -141,7 +142,7 @@ impl Plan {
             _ if overlap.nodes > 1 => self.group(overlap, cluster, prior),
             _ => {}
         }
-        if self.groups.is_empty() {
+        if self.groups.is_empty() && !planted::is(Planted::LastVotersOneByOne) {
             self.last_voters = self.last_to_stop(cluster, prior);
         }
     }

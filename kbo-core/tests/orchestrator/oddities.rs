@@ -126,6 +126,17 @@ async fn a_node_that_never_comes_up_again_needs_a_person_and_the_others_run() {
 }
 
 #[tokio::test]
+async fn brokers_that_stay_down_for_lack_of_a_quorum_are_named_by_the_verdict() {
+    let scene = Scene::with(Shape::THREE_AND_THREE, BACKUP, |cluster| {
+        cluster.with_all(|node| node.exits = node.role.is_controller());
+    })
+    .await;
+    let report = scene.run(&scene.orchestrator(None)).await;
+    let named = "; down, or not seen ready: b1, b2, b3, c1, c2, c3; run `kbo status`";
+    assert!(report.verdict.contains(named), "{}", report.verdict);
+}
+
+#[tokio::test]
 async fn work_folders_of_a_run_that_is_not_recovered_are_not_swept() {
     let scene = Scene::with(Shape::THREE_AND_THREE, RESTORE, |cluster| {
         cluster.with("b1", |node| node.exits_on_restored = true);

@@ -1,6 +1,7 @@
 //! Scenarios for planted faults that only show when several faults coincide, which random scenarios rarely arrange. The
 //! command and the kinds of fault are fixed. The seed chooses the cluster, the nodes, the moments and the order of tasks.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use kbo_core::agent::Operation as At;
@@ -21,7 +22,7 @@ impl Scenario {
         if matches!(fault, BarrierByClocks | SwitchNeverFires | ThawedEarly | VoidFenceKept) {
             return scenario.instantly();
         }
-        match Aim(fastrand::Rng::with_seed(!seed)).acts(fault) {
+        match Aim(fastrand::Rng::with_seed(!seed)).acts(fault, scenario.nodes()) {
             Some(acts) => Self {
                 acts: [vec![Act::quiet(BACKUP, 60), Act::quiet(Job::Produce, 60)], acts].concat(),
                 ..scenario
@@ -35,18 +36,20 @@ struct Aim(fastrand::Rng);
 
 impl Aim {
     /// `None` if random scenarios find the fault.
-    fn acts(&mut self, fault: Planted) -> Option<Vec<Act>> {
+    fn acts(&mut self, fault: Planted, nodes: u64) -> Option<Vec<Act>> {
         use FaultKind::{
-            AgentsKilled, CentreDies, CentreFrozen, Interrupt, OperatorStartsAndStops, OperatorStops, RefusesToStart,
+            AgentsKilled, CentreDies, CentreFrozen, Interrupt, OperatorStartsAndStops, OperatorStops,
+            OperatorStopsInView, RefusesToStart,
         };
         let meddled = [(At::Snapshot, OperatorStartsAndStops), (At::Snapshot, CentreDies)];
         Some(match fault {
-            Planted::UndoUnbound => {
-                vec![self.act(RESTORE, &[(At::Swap, Interrupt), (At::SwapBack, CentreFrozen(LONG))])]
-            }
+            Planted::UndoUnbound => vec![self.among(
+                RESTORE,
+                [(At::Start, 0..1, Interrupt), (At::Look, 0..100, CentreFrozen(LONG))],
+            )],
             Planted::RunsByName => vec![Act {
                 beside: Some(Beside { after: 0, job: BACKUP }),
-                ..self.act(RESTORE, &[])
+                ..self.act(BACKUP, &[])
             }],
             Planted::TwoUndoers => vec![
                 self.act(RESTORE, &[(At::Start, CentreDies)]),
@@ -62,7 +65,7 @@ impl Aim {
             Planted::LeaseOutlivesItsEnd | Planted::NoPointOfNoReturn => {
                 vec![self.act(RESTORE, &[(At::Clean, OperatorStops), (At::Clean, CentreDies)])]
             }
-            Planted::AgreementForgotten => vec![self.act(RESTORE, &[(At::EndLease, CentreDies)])],
+            Planted::AgreementForgotten => vec![self.act(RESTORE, &[(At::EndLease, FaultKind::Away(LONG))])],
             Planted::DeadAreLeft | Planted::ControllersStopForTheDead => vec![Act {
                 beside: Some(Beside {
                     after: 900,
@@ -70,10 +73,32 @@ impl Aim {
                 }),
                 ..self.act(RESTORE, &[(At::Start, AgentsKilled), (At::Start, CentreDies)])
             }],
-            Planted::VoidSnapshotKept => vec![self.act(BACKUP, &[(At::Snapshot, OperatorStartsAndStops)])],
-            Planted::EndedAgainUntold => {
-                vec![self.act(BACKUP, &[(At::Snapshot, Interrupt), (At::Start, RefusesToStart(LONG))])]
+            // A node that is still down when its start comes would fail the run anyway.
+            Planted::VoidSnapshotKept => vec![self.act(
+                BACKUP,
+                &[
+                    (At::Snapshot, OperatorStartsAndStops),
+                    (At::Start, FaultKind::OperatorStarts),
+                ],
+            )],
+            Planted::EndedAgainUntold => vec![self.among(
+                BACKUP,
+                [(At::Snapshot, 0..1, Interrupt), (At::Clean, 0..1, OperatorStopsInView)],
+            )],
+            // The second round of starts is that of the undo.
+            Planted::ReadyForgotten => vec![self.among(
+                BACKUP,
+                [
+                    (At::Archive, 0..1, Interrupt),
+                    (At::Start, nodes..2 * nodes, OperatorStopsInView),
+                ],
+            )],
+            Planted::StopOfTheDeadForgotten => {
+                let killed = FaultKind::AgentsKilledAfter(Duration::from_millis(500));
+                vec![self.act(Job::Rolling, &[(At::Stop, killed)])]
             }
+            Planted::IntentTakenForStart => vec![self.act(BACKUP, &[(At::Start, OperatorStartsAndStops)])],
+            Planted::DownUnnamed => vec![self.act(BACKUP, &[(At::Stop, RefusesToStart(10 * LONG))])],
             Planted::RollingWithoutQuorum => vec![
                 self.act(Job::Recover, &[(At::Claim, OperatorStops)]),
                 self.act(Job::Rolling, &[]),
@@ -96,6 +121,18 @@ impl Aim {
             ],
             _ => return None,
         })
+    }
+
+    /// A command whose faults each strike any node, at one of these operations of a kind.
+    fn among(&mut self, job: Job, faults: [(At, Range<u64>, FaultKind); 2]) -> Act {
+        let drawn = |(at, among, what): (At, Range<u64>, FaultKind)| {
+            let who = Who::Node(self.0.usize(..9));
+            (When::Nth(at, self.0.u64(among)), Fault { who, what })
+        };
+        Act {
+            troubles: faults.map(drawn).into(),
+            ..Act::quiet(job, 30)
+        }
     }
 
     /// A command whose faults all strike one node.

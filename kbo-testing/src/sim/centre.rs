@@ -1,6 +1,7 @@
 //! Runs a command like kbo: take the lock, recover dead runs, plan, and run. Corresponds to `conduct.rs` in kbo-cli.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 
 use serde_json::json;
@@ -24,16 +25,18 @@ use kbo_core::ports::monitor::Silent;
 use kbo_core::ports::node::NodeTransport;
 use kbo_core::ports::store::{Pin, StoreError, StoreLock};
 use kbo_core::punctual::PunctualNode;
-use kbo_core::report::{Outcome, Report};
+use kbo_core::report::{Outcome, Report, not_back};
 use kbo_core::retention::{Condition, Policies};
 
 /// The result of a command.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub(super) struct Ended {
     pub(super) outcome: Outcome,
     pub(super) report: Option<Report>,
     /// Messages that need the attention of a person.
     pub(super) attention: Vec<String>,
+    /// What the verdict says about nodes that are not back. Unlike `attention`, this does not excuse a later recovery.
+    pub(super) not_back: String,
     /// The backup that was restored or pinned.
     pub(super) source: Option<Manifest>,
 }
@@ -44,8 +47,30 @@ impl Ended {
             outcome,
             report: None,
             attention: vec![],
+            not_back: String::new(),
             source: None,
         }
+    }
+
+    fn of_recovery(recovered: &Recovered) -> Self {
+        Self {
+            attention: told_of(recovered),
+            not_back: not_back(&recovered.runs),
+            ..Self::with(recovered.outcome())
+        }
+    }
+
+    /// Whether the run failed because a node was no longer held for it.
+    pub(super) fn has_lost_a_lease(&self) -> bool {
+        let mut failures = self.report.iter().flat_map(|report| &report.failures);
+        failures.any(|failure| failure.message.contains("is no longer held for run"))
+    }
+}
+
+/// The trace has the details.
+impl fmt::Debug for Ended {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.outcome.fmt(f)
     }
 }
 
@@ -108,10 +133,7 @@ pub(super) async fn command(orchestrator: &Orchestrator, job: Job) -> Ended {
 async fn under_lock(orchestrator: &Orchestrator, job: Job, lock: &dyn StoreLock) -> Ended {
     if job == Job::Recover {
         return match orchestrator.recover().await {
-            Ok(recovered) => Ended {
-                attention: told_of(&recovered),
-                ..Ended::with(recovered.outcome())
-            },
+            Ok(recovered) => Ended::of_recovery(&recovered),
             Err(_) => Ended::with(Outcome::Failed),
         };
     }
@@ -227,10 +249,7 @@ async fn undo_the_dead(orchestrator: &Orchestrator) -> Result<Vec<String>, Ended
     }
     match orchestrator.recover().await {
         Ok(recovered) if recovered.outcome().is_done() => Ok(told_of(&recovered)),
-        Ok(recovered) => Err(Ended {
-            attention: told_of(&recovered),
-            ..Ended::with(recovered.outcome())
-        }),
+        Ok(recovered) => Err(Ended::of_recovery(&recovered)),
         Err(_) => Err(Ended::with(Outcome::Failed)),
     }
 }
@@ -272,6 +291,7 @@ async fn run(
     Ended {
         outcome: report.outcome,
         attention: told(&report),
+        not_back: not_back(std::slice::from_ref(&report)),
         report: Some(report),
         source,
     }

@@ -49,6 +49,11 @@ fn up(stage: &Stage) -> BTreeMap<NodeName, bool> {
     states.into_iter().map(|(name, state)| (name, state.is_up())).collect()
 }
 
+fn names(text: &str, node: &NodeName) -> bool {
+    text.split(|c: char| !c.is_alphanumeric())
+        .any(|word| word == node.as_str())
+}
+
 /// The cluster after a return to the newest data that are kept; `None` if some node has none.
 fn kept(stage: &Stage) -> Option<Content> {
     let mut content = stage.cluster.content();
@@ -264,13 +269,20 @@ impl Expected {
     /// Accepts any state for nodes that were reported to a person.
     fn told(&mut self, attention: &[String]) {
         for (name, wanted) in &mut self.wanted {
-            let is_named = |text: &String| {
-                text.split(|c: char| !c.is_alphanumeric())
-                    .any(|word| word == name.as_str())
-            };
-            if attention.iter().any(is_named) {
+            if attention.iter().any(|text| names(text, name)) {
                 *wanted = None;
             }
+        }
+    }
+
+    /// Checks that a command that calls for a person has named every node that is down and should be up.
+    pub(super) fn down_are_named(&self, stage: &Stage, job: Job, ended: &Ended) -> Result<(), String> {
+        let is_missed = |name: &NodeName| self.wanted[name] == Some(true) && !names(&ended.not_back, name);
+        match up(stage).into_iter().find(|(name, up)| !up && is_missed(name)) {
+            Some((name, _)) if ended.outcome == Outcome::NeedsPerson => {
+                Err(format!("{job:?} needs a person, and does not say that {name} is down"))
+            }
+            _ => Ok(()),
         }
     }
 

@@ -184,8 +184,9 @@ async fn serve(
 ) {
     let clock = Arc::new(stage.clock());
     let shelf = MemoryShelf::new(stage.board(&node), stage.cluster.clone(), node.clone());
-    let leases = Leases::new(Box::new(shelf), stage.new_holder(), clock.clone());
-    let host = stage.host(&node);
+    let holder = stage.new_holder();
+    let leases = Leases::new(Box::new(shelf), holder.clone(), clock.clone());
+    let host = stage.host(&node, holder);
     let alone = Arc::clone(&host.alone);
     let mut agent = Agent::new(host, leases, standing, AgentTimes::default(), clock);
     let begun = agent.come_again().await;

@@ -298,6 +298,17 @@ impl NodeData for Link {
     }
 }
 
+/// A stop whose intent is in the journal. If it fails, or its centre dies, nobody can tell who has stopped the container.
+struct UnansweredStop<'l>(Option<&'l Link>);
+
+impl Drop for UnansweredStop<'_> {
+    fn drop(&mut self) {
+        if let Some(link) = self.0 {
+            link.stage.cluster.with(link.node.as_str(), |node| node.fell = true);
+        }
+    }
+}
+
 #[async_trait]
 impl NodeContainer for Link {
     async fn look(&self) -> Result<ContainerNow, NodeError> {
@@ -306,11 +317,9 @@ impl NodeContainer for Link {
 
     async fn stop(&self, request: &StopRequest) -> Result<StopOutcome, NodeError> {
         let takes = request.lease.is_some().then_some(&request.run);
+        let mut unanswered = UnansweredStop(Some(self));
         let outcome = asks!(self, Stop, takes, |agent, request| agent.stop(&request)).await;
-        if outcome.is_err() {
-            // From now on, nobody can tell who has stopped the container.
-            self.stage.cluster.with(self.node.as_str(), |node| node.fell = true);
-        }
+        unanswered.0.take_if(|_| outcome.is_ok());
         outcome
     }
 

@@ -23,8 +23,10 @@ mod scenario;
 mod search;
 mod shelf;
 mod stage;
+mod window;
 
 pub use play::{Played, breaks, play, shrink};
 pub use scenario::{Act, Beside, Fault, FaultKind, Job, Scenario, StoreFault, When, Who};
 #[cfg(feature = "planted")]
-pub use search::{FailingSeed, search};
+pub use search::{FailingSeed, recorded_seed, search};
+pub(crate) use shelf::Seat;

@@ -10,6 +10,7 @@ use super::executor::{Executor, Tasks};
 use super::invariants::Expected;
 use super::scenario::{Act, Job, Scenario};
 use super::stage::{CENTRES, Centre, Side, Stage};
+use super::window::Running;
 use crate::{FakeCluster, MemoryStore};
 use kbo_core::cancel::Cancel;
 use kbo_core::machine::Operation;
@@ -99,6 +100,9 @@ fn smaller(scenario: &Scenario) -> Vec<Scenario> {
     if scenario.shape.parallel > 1 {
         all.push(without(&|less| less.shape.parallel = 1));
     }
+    if scenario.on_mounts {
+        all.push(without(&|less| less.on_mounts = false));
+    }
     for act in 0..scenario.acts.len() {
         all.push(without(&|less| drop(less.acts.remove(act))));
         for trouble in 0..scenario.acts[act].troubles.len() {
@@ -124,13 +128,22 @@ async fn drive(stage: &Arc<Stage>, acts: &[Act]) -> Result<(), String> {
             continue;
         }
         let before = expected.before(stage);
-        stage.cluster.is_calm(acts[..=number].iter().all(Act::is_calm));
+        let running = acts[..=number].iter().all(Act::is_calm).then(|| Running::now(stage));
+        stage.cluster.is_calm(running.is_some());
         // A run may have to recover others first.
         let is_alone = !before.is_dirty && act.beside.is_none() && stage.store.open_runs().is_empty();
         stage.cluster.is_making(act.job.makes_backup().filter(|_| is_alone));
         let (ended, beside) = commanded(stage, number, act).await?;
         expected.beside(stage, act, &before, beside.as_ref())?;
         expected.after(stage, act.job, &before, ended.as_ref())?;
+        running.map_or(Ok(()), |running| running.were_back_in_time(stage))?;
+        // A second centre may have stopped nodes since.
+        if let (Some(ended), None) = (&ended, act.beside) {
+            expected.down_are_named(stage, act.job, ended)?;
+        }
+        if acts[..=number].iter().all(Act::is_faultless) && ended.iter().chain(&beside).any(Ended::has_lost_a_lease) {
+            return Err(format!("without any faults, a run lost its lease during {:?}", act.job));
+        }
         let has_failed = ended.is_some_and(|ended| ended.report.is_some() && ended.outcome == Outcome::Failed);
         let is_calm = acts[..number].iter().all(Act::leaves_nodes_alone);
         if is_calm && act.must_succeed() && !before.is_dirty && has_failed {
@@ -139,6 +152,7 @@ async fn drive(stage: &Arc<Stage>, acts: &[Act]) -> Result<(), String> {
                 act.job
             ));
         }
+        stage.timers().await;
     }
     finish(stage, &mut expected, acts).await
 }
@@ -214,6 +228,9 @@ async fn awaited(stage: &Arc<Stage>, job: Job, ended: oneshot::Receiver<Ended>) 
             for failure in ended.report.iter().flat_map(|report| &report.failures) {
                 stage.say(format_args!("   {failure}"));
             }
+            if !ended.not_back.is_empty() {
+                stage.say(format_args!("   {}", ended.not_back));
+            }
             for text in &ended.attention {
                 stage.say(format_args!("   attention: {text}"));
             }
@@ -271,11 +288,13 @@ async fn finish(stage: &Arc<Stage>, expected: &mut Expected, acts: &[Act]) -> Re
     stage.clock().sleep(CALM).await;
     let backup = Act::quiet(Job::Backup(BackupKind::Cluster), 0);
     let before = expected.before(stage);
+    let running = Running::now(stage);
     let (ended, _) = commanded(stage, 102, &backup).await?;
     match ended.as_ref().map(|ended| ended.outcome) {
         Some(Outcome::Done | Outcome::Attention) => {}
         other => return Err(format!("without any faults, a backup ends with {other:?}")),
     }
     expected.after(stage, backup.job, &before, ended.as_ref())?;
+    running.were_back_in_time(stage)?;
     expected.at_the_end(stage)
 }

@@ -17,7 +17,7 @@ pub struct Scenario {
     pub policy: &'static str,
     /// Time that Kafka takes after a start until it listens.
     pub boots_in: Duration,
-    /// Whether the log dirs are mount points. Seeds never select this, because it would change all other choices.
+    /// Whether the log dirs are mount points.
     pub on_mounts: bool,
     /// Mode of the backups.
     pub mode: Mode,
@@ -88,13 +88,17 @@ pub enum Job {
     Produce,
 }
 
-/// The operation of the act at which a fault occurs.
+/// The operation of the act at which a fault occurs, or its time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum When {
     /// By its number among all operations, counted from 0.
     Number(u64),
     /// By its number among operations of one kind, counted from 0.
     Nth(Asked, u64),
+    /// This long after the command began, whatever anybody is waiting for then.
+    After(Duration),
+    /// This long after the first fault of the act. The centre may be dead by then, and the agents on their own.
+    AfterFault(Duration),
 }
 
 /// A fault and its target.
@@ -109,7 +113,7 @@ pub struct Fault {
 /// The target of a fault.
 #[derive(Debug, Clone, Copy)]
 pub enum Who {
-    /// The node of the current operation.
+    /// The node of the current operation; the first node if the fault is timed.
     OfTheOperation,
     /// A fixed node, by its number.
     Node(usize),
@@ -139,6 +143,8 @@ pub enum FaultKind {
     OperatorStops,
     OperatorStarts,
     OperatorStartsAndStops,
+    /// Only for moments after which kbo looks at the node again. It has to report the stop, and to respect it.
+    OperatorStopsInView,
     StoreFull,
     Interrupt,
     CentreDies,
@@ -192,7 +198,12 @@ impl Act {
 
     /// Whether there are no faults and no second centre.
     pub(super) fn is_calm(&self) -> bool {
-        self.troubles.is_empty() && self.store_fails.is_empty() && self.beside.is_none()
+        self.is_faultless() && self.beside.is_none()
+    }
+
+    /// Whether there are no faults.
+    pub(super) fn is_faultless(&self) -> bool {
+        self.troubles.is_empty() && self.store_fails.is_empty()
     }
 
     /// Whether the store hangs and a container does not come up.
@@ -261,8 +272,13 @@ impl Scenario {
 }
 
 impl Scenario {
-    /// The scenario that `cargo xtask sim` plays for a seed. One in four has instant backups.
+    /// The scenario that `cargo xtask sim` plays for a seed.
     pub fn played(seed: u64) -> Self {
+        Self::basic(seed).widened(seed)
+    }
+
+    /// The same with faults only at operations, and without `kbo start` and mount points. One in four has instant backups.
+    pub fn basic(seed: u64) -> Self {
         let scenario = Self::of(seed).in_groups(seed);
         match seed % 4 {
             3 => scenario.instantly(),
@@ -270,12 +286,41 @@ impl Scenario {
         }
     }
 
+    /// Adds mount points, `kbo start`, and faults between the operations, each to some scenarios. They have dice of their
+    /// own, so that [`Scenario::basic`] stays what it is for every seed.
+    fn widened(mut self, seed: u64) -> Self {
+        let mut dice = fastrand::Rng::with_seed(seed.rotate_left(32) ^ 0x5eed);
+        self.on_mounts = dice.u8(..4) == 0;
+        if dice.u8(..8) == 0 {
+            let start = Act {
+                job: Job::Power(Operation::Start),
+                ..act(&mut dice)
+            };
+            // Otherwise it finds what the acts before it have left down, if anything.
+            let stop = dice.bool().then(|| Act::quiet(Job::Power(Operation::Stop), 30));
+            let at = dice.usize(1..=self.acts.len());
+            self.acts.splice(at..at, stop.into_iter().chain([start]));
+        }
+        // Two central machines do not survive all of these: docs/reliability.md says which.
+        if self.acts.iter().any(|act| act.beside.is_some()) {
+            return self;
+        }
+        for act in self.acts.iter_mut().skip(1).filter(|act| act.job != Job::Produce) {
+            act.troubles.extend(between_operations(&mut dice));
+        }
+        self
+    }
+
+    pub(super) fn nodes(&self) -> u64 {
+        (self.shape.controllers + self.shape.combined + self.shape.brokers) as u64
+    }
+
     /// The same with instant backups. Faults at a stop, a proof, a snapshot or a start of a backup occur while its nodes
     /// are linked, frozen, thawed or kept instead. Faults of stops and starts become those of a freeze.
     #[must_use]
     pub fn instantly(mut self) -> Self {
         self.mode = Mode::Instant;
-        let nodes = (self.shape.controllers + self.shape.combined + self.shape.brokers) as u64;
+        let nodes = self.nodes();
         let backups = self
             .acts
             .iter_mut()
@@ -375,6 +420,45 @@ fn act(dice: &mut fastrand::Rng) -> Act {
         troubles,
         store_fails,
         beside: (dice.u8(..8) == 0).then(|| beside(dice)),
+    }
+}
+
+/// More faults for an act, mostly none.
+fn between_operations(dice: &mut fastrand::Rng) -> Vec<(When, Fault)> {
+    let millis = |dice: &mut fastrand::Rng, seconds: u64| Duration::from_millis(dice.u64(..seconds * 1000));
+    let on_a_node = |dice: &mut fastrand::Rng, what| Fault {
+        who: Who::Node(dice.usize(..9)),
+        what,
+    };
+    let timed = |dice: &mut fastrand::Rng| {
+        let what = match befallen(dice).what {
+            // These need a request.
+            FaultKind::Slow(_) | FaultKind::BitFlips => FaultKind::OperatorStartsAndStops,
+            FaultKind::AnswerLost => FaultKind::AgentsKilled,
+            what => what,
+        };
+        on_a_node(dice, what)
+    };
+    match dice.u8(..20) {
+        0 | 1 => vec![(When::After(millis(dice, 60)), timed(dice))],
+        2 | 3 => {
+            let kinds = [Asked::Stop, Asked::Snapshot, Asked::Swap, Asked::Start, Asked::Agree];
+            let at = When::Nth(kinds[dice.usize(..kinds.len())], dice.u64(..4));
+            // The agents wait for the grace period, and take some seconds for their undo.
+            let undoing = Duration::from_secs(115) + millis(dice, 40);
+            vec![
+                (at, on_a_node(dice, FaultKind::CentreDies)),
+                (When::AfterFault(undoing), timed(dice)),
+            ]
+        }
+        4 => vec![(when(dice), on_a_node(dice, FaultKind::OperatorStartsAndStops))],
+        5 => {
+            let at = When::Nth([Asked::Stop, Asked::Swap][dice.usize(..2)], dice.u64(..4));
+            let what = FaultKind::AgentsKilledAfter(millis(dice, 2));
+            let who = Who::OfTheOperation;
+            vec![(at, Fault { who, what })]
+        }
+        _ => vec![],
     }
 }
 

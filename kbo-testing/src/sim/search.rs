@@ -33,6 +33,13 @@ impl FailingSeed {
     }
 }
 
+/// The seed that finds a planted fault, according to the table in docs/reliability.md.
+pub fn recorded_seed(fault: Planted) -> Option<u64> {
+    let document = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reliability.md")).ok()?;
+    let (_, row) = document.split_once(&format!("\n| {} | ", fault.what()))?;
+    row.split_once(' ')?.0.parse().ok()
+}
+
 /// Plays the seeds, with a planted fault if given, until `enough` of them have violated an invariant. Returns the lowest
 /// failing seeds, in order. `told` hears of each as soon as it is found.
 pub fn search(

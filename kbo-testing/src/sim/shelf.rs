@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use crate::FakeCluster;
-use kbo_core::agent::{Duty, Shelf, Slip};
+use kbo_core::agent::{Duty, Shelf, Slip, State};
 use kbo_core::ids::{NodeName, RunId};
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 
@@ -29,8 +29,39 @@ impl Board {
 
     /// The leases on the disk, without notes.
     pub(super) fn leases(&self) -> Vec<Slip> {
-        let is_lease = |slip: &&Slip| slip.state != kbo_core::agent::State::Undone;
+        let is_lease = |slip: &&Slip| slip.state != State::Undone;
         self.lying().keys().filter(is_lease).cloned().collect()
+    }
+}
+
+/// An agent among the others of its node.
+#[derive(Debug, Clone)]
+pub(crate) struct Seat {
+    pub(super) board: Board,
+    pub(super) holder: String,
+}
+
+impl Seat {
+    /// Why this agent must not change the node now. A node has one undoer: an agent without a client needs a lease that
+    /// it has seized, and nobody acts while another living agent has seized one that concerns the container or its data.
+    pub(crate) fn objection(&self, is_alone: bool) -> Option<&'static str> {
+        let (mut has_seized, mut is_anothers) = (false, false);
+        for (slip, lying) in self
+            .board
+            .lying()
+            .iter()
+            .filter(|(slip, _)| slip.state == State::Undoing)
+        {
+            let duty = lying.content.lock().unwrap_or_else(PoisonError::into_inner);
+            match slip.holder == self.holder {
+                true => has_seized = true,
+                false => is_anothers |= lying.lock.strong_count() > 0 && duty.as_ref().is_some_and(Duty::is_grave),
+            }
+        }
+        match is_anothers {
+            true => Some("while another agent undoes a run there"),
+            false => (is_alone && !has_seized).then_some("by an agent that has not seized the lease"),
+        }
     }
 }
 

@@ -11,7 +11,7 @@ use jiff::SignedDuration;
 use super::executor::{Group, Tasks};
 use super::line::{SILENCE, Wire};
 use super::scenario::{Fault, FaultKind, When, Who};
-use super::shelf::Board;
+use super::shelf::{Board, Seat};
 use crate::{FakeClock, FakeCluster, FakeHost, MemoryStore};
 use kbo_core::agent::Operation;
 use kbo_core::cancel::Cancel;
@@ -25,6 +25,9 @@ const NATURE: Group = 0;
 /// The group of the first node. Each centre has its own group, starting with [`CENTRES`].
 const NODES: Group = 1;
 pub(super) const CENTRES: Group = 1000;
+
+/// Time from the end of a stop to kbo's look at the container. What others do in between counts as part of that stop.
+const UNTIL_THE_LOOK: Duration = Duration::from_millis(2);
 
 /// The machine of a node.
 #[derive(Default)]
@@ -71,6 +74,8 @@ pub(super) struct Stage {
     centre: Mutex<Centre>,
     /// Faults that are still to occur.
     planned: Mutex<Vec<(When, Fault)>>,
+    /// Time of the last fault that waits for the clock.
+    last_due: Mutex<Duration>,
     /// Number of requests in this act, by operation.
     asked: Mutex<BTreeMap<Operation, u64>>,
     operations: AtomicU64,
@@ -106,6 +111,7 @@ impl Stage {
             tasks,
             centre: Mutex::default(),
             planned: Mutex::default(),
+            last_due: Mutex::default(),
             asked: Mutex::default(),
             operations: AtomicU64::new(0),
             holders: AtomicU64::new(0),
@@ -132,12 +138,14 @@ impl Stage {
         locked(&self.premises)[node].board.clone()
     }
 
-    pub(super) fn host(&self, node: &NodeName) -> FakeHost {
+    pub(super) fn host(&self, node: &NodeName, holder: String) -> FakeHost {
+        let board = self.board(node);
         FakeHost {
             name: node.clone(),
             cluster: self.cluster.clone(),
             alone: Arc::default(),
             is_late: Arc::default(),
+            seat: Some(Seat { board, holder }),
         }
     }
 
@@ -187,13 +195,46 @@ impl Stage {
     }
 
     /// Starts an act: this centre works from now on, and these faults occur at its operations.
-    pub(super) fn begins(&self, centre: Centre, troubles: &[(When, Fault)]) {
+    pub(super) fn begins(self: &Arc<Self>, centre: Centre, troubles: &[(When, Fault)]) {
         *locked(&self.centre) = centre;
         self.store.cuts_short(false);
         self.operations.store(0, Ordering::Relaxed);
         self.voided.store(false, Ordering::Relaxed);
         locked(&self.asked).clear();
         *locked(&self.planned) = troubles.to_vec();
+        self.set_timers(|when| match when {
+            When::After(time) => Some(time),
+            _ => None,
+        });
+    }
+
+    /// Hands the planned faults for which `delay` has an answer over to the clock.
+    fn set_timers(self: &Arc<Self>, delay: fn(When) -> Option<Duration>) {
+        locked(&self.planned).retain(|(when, befallen)| {
+            let Some(time) = delay(*when) else { return true };
+            let (stage, clock, befallen) = (Arc::clone(self), self.clock(), befallen.clone());
+            let mut last_due = locked(&self.last_due);
+            *last_due = last_due.max(clock.elapsed() + time + Duration::from_millis(1));
+            self.tasks.spawn(NATURE, async move {
+                clock.sleep(time).await;
+                stage.strike(&befallen, &stage.numbered(0), &mut Fate::default());
+            });
+            false
+        });
+    }
+
+    /// Waits until the timed faults of this act have occurred.
+    pub(super) async fn timers(&self) {
+        let left = locked(&self.last_due).saturating_sub(self.clock().elapsed());
+        if !left.is_zero() {
+            self.clock().sleep(left).await;
+        }
+    }
+
+    fn numbered(&self, number: usize) -> NodeName {
+        let premises = locked(&self.premises);
+        let names: Vec<&NodeName> = premises.keys().collect();
+        names[number % names.len()].clone()
     }
 
     /// Registers the start of an operation, and triggers the faults planned for it.
@@ -234,12 +275,12 @@ impl Stage {
     pub(super) fn strike(self: &Arc<Self>, befallen: &Fault, at: &NodeName, fate: &mut Fate) {
         let node = match &befallen.who {
             Who::OfTheOperation => at.clone(),
-            Who::Node(number) => {
-                let premises = locked(&self.premises);
-                let names: Vec<&NodeName> = premises.keys().collect();
-                names[number % names.len()].clone()
-            }
+            Who::Node(number) => self.numbered(*number),
         };
+        self.set_timers(|when| match when {
+            When::AfterFault(time) => Some(time),
+            _ => None,
+        });
         self.say(format_args!("!! {node}: {:?}", befallen.what));
         let now = self.clock().elapsed();
         let name = node.as_str();
@@ -253,16 +294,12 @@ impl Stage {
             FaultKind::Slow(time) => fate.slow = time,
             FaultKind::AnswerLost => fate.loses_answer = true,
             FaultKind::Reboot(time) => self.reboot(&node, time),
-            FaultKind::AgentsKilled => {
-                self.tasks.kill(self.group_of(&node));
-                self.each_wire(&node, |wire| wire.cut());
-            }
+            FaultKind::AgentsKilled => self.kill_agents(&node),
             FaultKind::AgentsKilledAfter(time) => {
                 let (stage, clock) = (Arc::clone(self), self.clock());
                 self.tasks.spawn(NATURE, async move {
                     clock.sleep(time).await;
-                    stage.tasks.kill(stage.group_of(&node));
-                    stage.each_wire(&node, |wire| wire.cut());
+                    stage.kill_agents(&node);
                 });
             }
             FaultKind::EngineRestarts(time) => {
@@ -297,6 +334,7 @@ impl Stage {
                 self.cluster.operator_starts(name);
             }
             FaultKind::OperatorStartsAndStops => self.operator_starts_and_stops(&node),
+            FaultKind::OperatorStopsInView => self.stop_in_view(&node),
             FaultKind::LinksRefused => self.cluster.with(name, |node| {
                 node.link = LinkProbe::Fails("no links here".to_owned());
             }),
@@ -374,6 +412,11 @@ impl Stage {
         wires.iter().for_each(deed);
     }
 
+    fn kill_agents(&self, node: &NodeName) {
+        self.tasks.kill(self.group_of(node));
+        self.each_wire(node, |wire| wire.cut());
+    }
+
     fn away(&self, node: &NodeName, until: Duration) {
         if let Some(premises) = locked(&self.premises).get_mut(node) {
             premises.away_until = premises.away_until.max(until);
@@ -406,11 +449,23 @@ impl Stage {
         });
     }
 
-    /// The node does not count as meddled with: kbo can tell what happened, so it has to report it.
+    /// A node that was down does not count as meddled with: kbo can tell what happened, so it has to report it.
     fn operator_starts_and_stops(&self, node: &NodeName) {
-        self.was_meddled.store(true, Ordering::Relaxed);
+        if self.cluster.with(node.as_str(), |node| node.container.is_up()) {
+            return self.operator_stops(node);
+        }
         self.note_void(node);
+        let now = self.clock().elapsed();
+        let is_unseen = self
+            .cluster
+            .with(node.as_str(), |node| now < node.since + UNTIL_THE_LOOK);
         self.cluster.operator_starts(node.as_str());
+        self.stop_in_view(node);
+        self.cluster.with(node.as_str(), |node| node.fell |= is_unseen);
+    }
+
+    fn stop_in_view(&self, node: &NodeName) {
+        self.was_meddled.store(true, Ordering::Relaxed);
         self.cluster.operator_stops(node.as_str());
     }
 
