@@ -10,7 +10,7 @@ mod archive;
 mod dirs;
 
 pub use archive::{ArchiveRecord, FileKind, FileList, FileRecord, on_disk};
-pub use dirs::{DirRecord, Misfit, pair};
+pub use dirs::{DirMismatch, DirRecord, pair};
 
 /// Manifest format that this version writes. In format 1 the manifest itself listed all files.
 pub const FORMAT: u32 = 2;
@@ -91,6 +91,7 @@ pub struct Manifest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub damage: Option<Vec<String>>,
     /// Partitions that were degraded before the backup: no leader, or a replica on a dead broker or an offline log dir.
+    /// In an instant backup also those that had no leader, or were below `min.insync.replicas`, when the nodes were frozen.
     /// All other partitions are backed up completely.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub degraded: Vec<String>,
@@ -152,7 +153,7 @@ pub struct FenceProof {
 /// One node's part of a [`FenceProof`]. Times are by the clock of the machine that ran the backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FrozenNode {
-    /// The node.
+    /// The node that was frozen.
     pub node: NodeName,
     /// Time of the node's report that it was frozen.
     pub frozen: Timestamp,
@@ -175,7 +176,7 @@ impl FenceProof {
 pub struct NodeRecord {
     /// The node's name.
     pub name: NodeName,
-    /// Its role.
+    /// Its role when the backup was taken.
     pub role: Role,
     /// Kafka's `node.id`, from `meta.properties`.
     pub node_id: Option<i32>,

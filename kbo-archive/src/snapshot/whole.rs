@@ -25,7 +25,7 @@ const COMPARE: &str =
 const SMALL: u64 = 1 << 20;
 
 /// The snapshot of a directory, reduced to the entries that [`tells`] selects.
-struct Shot {
+struct DirSnapshot {
     layout: Layout,
     entries: Vec<Entry>,
 }
@@ -119,24 +119,29 @@ pub fn prove_whole(run: &RunId, dirs: &[DirSpec], role: Role) -> Result<Whole, E
 
 /// The cluster's metadata in the run's snapshot, for the index of its archive; `None` if it has none that can be read.
 pub(crate) fn metadata_in(run: &RunId, dirs: &[DirSpec]) -> Option<Metadata> {
-    let shots = shots(run, dirs).ok()?;
-    let shot = shots.iter().find(|shot| shot.parts().next().is_some())?;
-    Some(shot.image().ok()?.metadata())
+    Some(image_in(run, dirs)?.metadata())
 }
 
-fn shots(run: &RunId, dirs: &[DirSpec]) -> Result<Vec<Shot>, Error> {
+/// The state at the end of the metadata log in the run's snapshot; `None` if it has none that can be read.
+pub(super) fn image_in(run: &RunId, dirs: &[DirSpec]) -> Option<Image> {
+    let shots = shots(run, dirs).ok()?;
+    let shot = shots.iter().find(|shot| shot.parts().next().is_some())?;
+    shot.image().ok()
+}
+
+fn shots(run: &RunId, dirs: &[DirSpec]) -> Result<Vec<DirSnapshot>, Error> {
     let shot = |spec: &DirSpec| {
         let layout = Layout::new(&Place::of(spec)?.folder(run));
         let (_, entries) = index::read(&layout)?;
         let entries = entries
             .filter(|entry| entry.as_ref().map_or(true, tells))
             .collect::<Result<_, _>>()?;
-        Ok(Shot { layout, entries })
+        Ok(DirSnapshot { layout, entries })
     };
     dirs.iter().map(shot).collect()
 }
 
-impl Shot {
+impl DirSnapshot {
     /// The state at the end of the metadata log.
     fn image(&self) -> Result<Image, String> {
         let opens: Vec<_> = self

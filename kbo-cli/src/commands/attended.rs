@@ -1,4 +1,4 @@
-//! Hooks, run records and metrics of a backup or restore. None of them changes the outcome of the run, except for a
+//! Hooks, run records and metrics of a backup, restore or copy. None of them changes the outcome of the run, except for a
 //! `before` hook that refuses it.
 
 use std::path::{Path, PathBuf};
@@ -12,8 +12,9 @@ use kbo_core::cancel::Urgency;
 use kbo_core::config::Config;
 use kbo_core::config::hooks::{Hooks, Moment};
 use kbo_core::ids::{BackupId, ClusterId, ClusterName, ScheduleName};
-use kbo_core::last_run::RunRecord;
+use kbo_core::last_run::{RunKind, RunRecord};
 use kbo_core::manifest::BackupKind;
+use kbo_core::plan::Mode;
 use kbo_core::ports::control::Control;
 use kbo_core::preflight::Severity;
 use kbo_core::report::chain;
@@ -21,15 +22,17 @@ use serde_json::{Map, Value, json};
 
 use super::{Context, Error, Outcome, conduct, kind_of};
 use crate::answer::Answer;
-use crate::args::{BackupArgs, Global, Only};
+use crate::args::{BackupArgs, CopyArgs, Global, Only};
 use crate::hooks::{Facts, HookRun};
 use crate::{hooks, metrics, open, output};
 
-/// The kind of run.
+/// What a run is for.
 #[derive(Clone, PartialEq, Eq)]
-enum Deed {
+enum Purpose {
     Backup,
     Restore(BackupId),
+    /// To the second repository, which lacks so many backups afterwards, if that is known.
+    Copy(Option<u32>),
 }
 
 /// The parts of kbo.toml that are needed to report a run.
@@ -41,6 +44,8 @@ pub(super) struct Audience {
     pub(super) patience: Duration,
     pub(super) hooks: Hooks,
     pub(super) metrics: Option<PathBuf>,
+    /// Whether there is a second repository.
+    pub(super) has_second: bool,
 }
 
 impl From<&Config> for Audience {
@@ -52,6 +57,7 @@ impl From<&Config> for Audience {
             patience: config.settings.store_timeout,
             hooks: config.hooks.clone(),
             metrics: config.metrics_textfile.clone(),
+            has_second: config.storage.second.is_some(),
         }
     }
 }
@@ -63,11 +69,13 @@ pub(super) struct Attended {
     store: Option<open::Store>,
     cancel: Cancel,
     global: Global,
-    deed: Deed,
-    kind: BackupKind,
+    purpose: Purpose,
+    kind: RunKind,
+    /// How a backup of data is made, if kbo.toml could be read.
+    mode: Option<Mode>,
     schedule: Option<ScheduleName>,
     started: Timestamp,
-    /// A prompt was not answered with yes. This is no failure that has to be reported.
+    /// A prompt was not answered with yes. This is not reported as a failure.
     unanswered: AtomicBool,
     before: Mutex<Vec<HookRun>>,
 }
@@ -84,8 +92,9 @@ impl Attended {
             audience,
             cancel,
             global: global.clone(),
-            deed: Deed::Backup,
-            kind: kind_of(args.only),
+            purpose: Purpose::Backup,
+            kind: kind_of(args.only).into(),
+            mode: None,
             schedule: args.schedule.clone(),
             started: kbo_core::ports::clock::now(),
             unanswered: AtomicBool::new(false),
@@ -98,6 +107,7 @@ impl Attended {
         Self {
             // The store connection of the run itself. If it has hung, it is not waited for again.
             store: Some(context.cluster.store().clone()),
+            mode: (kind_of(args.only) != BackupKind::Config).then_some(context.config().settings.mode),
             ..Self::backup(context.config().into(), &context.file, &context.global, cancel, args)
         }
     }
@@ -105,10 +115,27 @@ impl Attended {
     /// A restore of a backup or of one of its datasets.
     pub(super) fn of_restore(context: &Context, only: Option<Only>, backup: &Backup) -> Self {
         Self {
-            deed: Deed::Restore(backup.id.clone()),
-            kind: only.map_or(backup.kind, |only| kind_of(Some(only))),
+            purpose: Purpose::Restore(backup.id.clone()),
+            kind: only.map_or(backup.kind, |only| kind_of(Some(only))).into(),
+            mode: None,
             ..Self::of_backup(context, &BackupArgs::default())
         }
+    }
+
+    /// A copy to the second repository.
+    pub(super) fn copy(audience: Audience, file: &Path, global: &Global, cancel: Cancel, args: &CopyArgs) -> Self {
+        Self {
+            purpose: Purpose::Copy(None),
+            kind: RunKind::Copy,
+            schedule: args.schedule.clone(),
+            ..Self::backup(audience, file, global, cancel, &BackupArgs::default())
+        }
+    }
+
+    /// Does everything that follows a copy, after which the second repository lacks so many backups. Returns warnings.
+    pub(super) async fn copied(mut self, outcome: Outcome, verdict: String, uncopied: usize) -> Vec<String> {
+        self.purpose = Purpose::Copy(u32::try_from(uncopied).ok());
+        self.afterwards(&Conclusion { outcome, verdict }, None).await.1
     }
 
     /// Records that the operator is being asked for confirmation.
@@ -151,11 +178,11 @@ impl Attended {
             Ok(report) => report,
             Err(error) => return self.failed(error).await,
         };
-        let said = Said {
+        let conclusion = Conclusion {
             outcome: report.outcome,
             verdict: conduct::verdict(&report),
         };
-        let (runs, warnings) = self.afterwards(&said, Some(&report)).await;
+        let (runs, warnings) = self.afterwards(&conclusion, Some(&report)).await;
         report.warnings.extend(warnings);
         let is_scheduled = self.schedule.is_some() && self.global.quiet && !self.global.json;
         // cron mails all output of a job. A successful run is not worth a mail; anything else is, including a
@@ -176,11 +203,11 @@ impl Attended {
         if self.unanswered.load(Ordering::Relaxed) {
             return error.into();
         }
-        let said = Said {
+        let conclusion = Conclusion {
             outcome: error.outcome,
             verdict: error.message.clone(),
         };
-        let (hooks, warnings) = self.afterwards(&said, None).await;
+        let (hooks, warnings) = self.afterwards(&conclusion, None).await;
         let answer = Answer::from(error).warnings(warnings);
         match &hooks[..] {
             [] => answer,
@@ -190,18 +217,18 @@ impl Attended {
 
     /// Records the run, writes the metrics and runs the hooks. Returns the hooks that ran, and warnings for
     /// everything that failed.
-    async fn afterwards(&self, said: &Said, report: Option<&Report>) -> (Vec<HookRun>, Vec<String>) {
-        let record = self.record(said, report);
+    async fn afterwards(&self, conclusion: &Conclusion, report: Option<&Report>) -> (Vec<HookRun>, Vec<String>) {
+        let mut record = self.record(conclusion, report);
         let mut warnings = vec![];
-        if self.deed == Deed::Backup {
-            warnings.extend(self.noted(&record).await);
+        if !matches!(self.purpose, Purpose::Restore(_)) {
+            warnings.extend(self.noted(&mut record).await);
         }
         let mut runs = self
             .before
             .lock()
             .unwrap_or_else(std::sync::PoisonError::into_inner)
             .clone();
-        let moment = match said.outcome {
+        let moment = match conclusion.outcome {
             outcome if outcome.is_done() => Moment::AfterSuccess,
             _ => Moment::OnFailure,
         };
@@ -210,7 +237,9 @@ impl Attended {
             Urgency::None => Urgency::Gentle,
             Urgency::Gentle | Urgency::Hurry => Urgency::Hurry,
         };
-        for moment in [moment, Moment::Always] {
+        // The other hooks may tell a monitor that there is a new backup, or undo what a `before` hook has done.
+        let is_told = |moment: &Moment| self.kind != RunKind::Copy || *moment == Moment::OnFailure;
+        for moment in [moment, Moment::Always].into_iter().filter(is_told) {
             let facts = self.facts(moment, Some(&record), report);
             let ran = hooks::run(&self.audience.hooks, moment, &facts, &self.cancel, end_at).await;
             warnings.extend(ran.iter().filter(|run| run.failure.is_some()).map(ToString::to_string));
@@ -222,7 +251,7 @@ impl Attended {
         (runs, warnings)
     }
 
-    async fn noted(&self, record: &RunRecord) -> Vec<String> {
+    async fn noted(&self, record: &mut RunRecord) -> Vec<String> {
         let mut warnings = vec![];
         let Some(store) = &self.store else {
             return vec!["the result of this run cannot be recorded: the running program cannot be found".to_owned()];
@@ -230,7 +259,12 @@ impl Attended {
         // Nothing is recorded if there is no store. After a refusal by a `before` hook, its disk may not be mounted.
         let noting = async {
             match store.is_there().await {
-                Ok(true) => store.note_run(record).await.map(drop),
+                Ok(true) => {
+                    if self.audience.has_second && record.uncopied.is_none() {
+                        record.uncopied = uncopied(store, record).await;
+                    }
+                    store.note_run(record).await.map(drop)
+                }
                 Ok(false) => Ok(()),
                 Err(error) => Err(error),
             }
@@ -250,20 +284,24 @@ impl Attended {
             }
         }
         let Audience {
-            cluster, cluster_id, ..
+            cluster,
+            cluster_id,
+            has_second,
+            ..
         } = &self.audience;
         if let Some(path) = &self.audience.metrics
-            && let Err(error) = metrics::write(path, store, cluster, cluster_id.as_ref(), record).await
+            && let Err(error) = metrics::write(path, store, cluster, cluster_id.as_ref(), record, *has_second).await
         {
             warnings.push(format!("{error:#}"));
         }
         warnings
     }
 
-    fn record(&self, said: &Said, report: Option<&Report>) -> RunRecord {
-        let restored = match &self.deed {
-            Deed::Restore(id) => Some(id.clone()),
-            Deed::Backup => None,
+    fn record(&self, conclusion: &Conclusion, report: Option<&Report>) -> RunRecord {
+        let (restored, uncopied) = match &self.purpose {
+            Purpose::Restore(id) => (Some(id.clone()), None),
+            Purpose::Backup => (None, None),
+            Purpose::Copy(uncopied) => (None, *uncopied),
         };
         RunRecord {
             cluster: self.audience.cluster.clone(),
@@ -271,35 +309,43 @@ impl Attended {
             schedule: self.schedule.clone(),
             started: self.started,
             ended: kbo_core::ports::clock::now(),
-            outcome: said.outcome,
-            exit_code: said.outcome.exit_code(),
+            outcome: conclusion.outcome,
+            exit_code: conclusion.outcome.exit_code(),
             id: report.and_then(|report| report.id.clone()).or(restored),
             window_seconds: report.and_then(|report| report.window_seconds),
+            frozen_ms: report.and_then(|report| report.frozen_ms),
             raw_bytes: report.map_or(0, |report| report.raw_bytes),
             stored_bytes: report.map_or(0, |report| report.stored_bytes),
             good: report.is_none_or(|report| report.unclean.is_empty()),
-            verdict: said.verdict.clone(),
+            uncopied,
+            verdict: conclusion.verdict.clone(),
         }
     }
 
     /// The facts for a hook: about the planned run, or about the one that has ended.
     fn facts(&self, moment: Moment, record: Option<&RunRecord>, report: Option<&Report>) -> Facts {
-        let command = match &self.deed {
-            Deed::Backup => "backup",
-            Deed::Restore(_) => "restore",
+        let command = match &self.purpose {
+            Purpose::Backup => "backup",
+            Purpose::Restore(_) => "restore",
+            Purpose::Copy(_) => "copy",
         };
-        let id = match (&self.deed, record) {
-            (Deed::Restore(id), None) => Some(id.to_string()),
+        let id = match (&self.purpose, record) {
+            (Purpose::Restore(id), None) => Some(id.to_string()),
             (_, record) => record.and_then(|record| record.id.as_ref().map(ToString::to_string)),
         };
         let of = |shown: fn(&RunRecord) -> String| record.map(shown).unwrap_or_default();
         let schedule = self.schedule.as_ref().map(ToString::to_string);
         let store = self.audience.store.display().to_string();
+        let mode = self.mode.map(|mode| match mode {
+            Mode::Cold => "cold",
+            Mode::Instant => "instant",
+        });
         let variables = vec![
             ("KBO_CONFIG", self.file.clone()),
             ("KBO_RUN_OPERATION", command.to_owned()),
             ("KBO_RUN_CLUSTER", self.audience.cluster.to_string()),
             ("KBO_RUN_KIND", self.kind.to_string()),
+            ("KBO_RUN_MODE", mode.unwrap_or_default().to_owned()),
             ("KBO_RUN_SCHEDULE", schedule.clone().unwrap_or_default()),
             ("KBO_RUN_STORE", store.clone()),
             ("KBO_RUN_STARTED", self.started.to_string()),
@@ -321,6 +367,10 @@ impl Attended {
                         .unwrap_or_default()
                 }),
             ),
+            (
+                "KBO_RUN_FROZEN_MS",
+                of(|record| record.frozen_ms.map(|ms| ms.to_string()).unwrap_or_default()),
+            ),
             ("KBO_RUN_RAW_BYTES", of(|record| record.raw_bytes.to_string())),
             ("KBO_RUN_STORED_BYTES", of(|record| record.stored_bytes.to_string())),
         ];
@@ -335,7 +385,7 @@ impl Attended {
         };
         tell(json!({
             "hook": moment, "command": command, "cluster": self.audience.cluster, "kind": self.kind, "schedule": schedule,
-            "store": store, "started": self.started, "id": id,
+            "mode": mode, "store": store, "started": self.started, "id": id,
         }));
         if let Some(record) = record {
             tell(json!({
@@ -351,8 +401,21 @@ impl Attended {
     }
 }
 
+/// What the second repository lacks after a run that has not asked it: what it lacked before, and the backup of this run. A backup must
+/// not wait for another place.
+async fn uncopied(store: &open::Store, run: &RunRecord) -> Option<u32> {
+    let mut runs = vec![];
+    for kind in RunKind::ALL {
+        let known = store.last_runs(&run.cluster, kind).await.unwrap_or_default();
+        runs.extend(known.last.filter(|last| last.ended <= run.ended));
+    }
+    let before = runs.iter().filter_map(|run| Some((run.ended, run.uncopied?))).max();
+    let is_new = run.id.is_some() && run.outcome.is_done();
+    before.map(|(_, uncopied)| uncopied.saturating_add(is_new.into()))
+}
+
 /// The outcome of a run and its verdict.
-struct Said {
+struct Conclusion {
     outcome: Outcome,
     verdict: String,
 }

@@ -20,7 +20,7 @@ use crate::paint::{Tone, state_tone};
 pub(super) struct Row {
     id: String,
     kind: BackupKind,
-    /// Where it lies: store, repository, or both.
+    /// Where it is stored: store, repository, or both.
     store: &'static str,
     pinned: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -160,7 +160,7 @@ fn show(rows: &[Row]) {
             row.nodes.to_string(),
             match (row.window_seconds, row.frozen_ms) {
                 (Some(seconds), _) => format!("{seconds:.1} s"),
-                (None, Some(frozen)) => format!("{frozen} ms"),
+                (None, Some(frozen)) => format!("instant, {frozen} ms"),
                 (None, None) => "-".to_owned(),
             },
             size(row.raw_bytes),

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use kbo::kbo_repository::{Inspected, Part, Repaired, Repository, Store, create, new_password, password};
+use kbo::kbo_repository::{Inspected, Part, Repaired, Repository, Store, create_like, new_password, password};
 use kbo_archive::store::Served;
 use kbo_core::config::repository::{Password, Repository as Settings};
 use kbo_core::text::{human, one_line};
@@ -21,7 +21,7 @@ pub(super) async fn run(context: &Context, action: &RepositoryAction) -> Ended {
         )
     })?;
     match action {
-        RepositoryAction::Init => init(settings).await,
+        RepositoryAction::Init => init(context, settings).await,
         RepositoryAction::Check(args) => check(context, args).await,
         RepositoryAction::Stats => stats(context).await,
         RepositoryAction::Prune => prune(context).await,
@@ -45,14 +45,26 @@ pub(super) async fn with<T: Send + 'static>(
     Ok(terminal::blocking(move || work(store.opened()?)).await??)
 }
 
-async fn init(settings: Settings) -> Ended {
+async fn init(context: &Context, settings: Settings) -> Ended {
     let (path, from) = (settings.path.clone(), settings.password.clone());
-    let created = terminal::blocking(move || create(&settings)).await??;
+    // With --second the two are exchanged.
+    let first = context
+        .config()
+        .storage
+        .second
+        .as_ref()
+        .filter(|_| context.global.second);
+    let first = first.map(|first| Store::new(&first.repository, context.cluster.name().clone()));
+    let created = terminal::blocking(move || {
+        let first = first.map(|first| first.opened()).transpose()?;
+        create_like(&settings, first.as_deref())
+    });
+    let created = created.await??;
     let place = path.display();
     match (&created.password_file, &from) {
         // An attempt before this one may have written the file, and failed.
         (new, Password::File(file)) => output::error_line(&format!(
-            "{} is in {}: keep a copy away from this machine, for without it nobody can read the backups",
+            "{} is in {}: keep a copy away from this machine, because the backups cannot be read without it",
             new.as_ref().map_or("the password", |_| "a new password"),
             file.display()
         )),
@@ -62,7 +74,11 @@ async fn init(settings: Settings) -> Ended {
         (_, Password::Command(_)) => {}
     }
     let data = json!({ "repository": path, "password_file": created.password_file });
-    Ok(Answer::new(Outcome::Done, &data).verdict(format!("repository {place} created; new backups go there")))
+    let next = match context.global.second {
+        true => "`kbo copy --all` copies the backups there",
+        false => "new backups go there",
+    };
+    Ok(Answer::new(Outcome::Done, &data).verdict(format!("repository {place} created; {next}")))
 }
 
 /// Checks the repository, and repairs what can be repaired without the brokers. Says what came of that.
@@ -85,7 +101,7 @@ pub(super) async fn inspect(context: &Context, part: Option<Part>) -> Result<Ins
                 lost,
             } = repaired;
             output::error_line(&format!(
-                "repaired: {index_files} index files written anew, {packs} damaged packs replaced; {kept} of their chunks are whole, {lost} are lost"
+                "repaired: {index_files} index files rewritten, {packs} damaged packs replaced; {kept} of their chunks are whole, {lost} are lost"
             ));
         }
         Some(Err(why)) => output::error_line(&format!("the repository was not repaired: {}", one_line(why))),
@@ -111,7 +127,7 @@ async fn check(context: &Context, args: &RepositoryCheckArgs) -> Ended {
         more => (
             Outcome::Damaged,
             format!(
-                "DAMAGED: {more} findings; the next backup stores anew what the brokers still have (docs/repository.md)"
+                "DAMAGED: {more} findings; the next backup stores again what the brokers still have (docs/repository.md)"
             ),
         ),
     };
@@ -149,7 +165,7 @@ async fn unlock(context: &Context, all: bool) -> Ended {
     }
     let verdict = match left.len() {
         0 => format!("{removed} locks removed, none is left"),
-        more => format!("{removed} locks removed, {more} are of processes at work"),
+        more => format!("{removed} locks removed, {more} belong to running processes"),
     };
     Ok(Answer::new(Outcome::Done, &json!({ "removed": removed, "left": left.len() })).verdict(verdict))
 }

@@ -9,7 +9,7 @@ pub use crate::ports::container::{
 };
 pub use crate::ports::data::{
     ArchiveReport, ArchiveRequest, CleanReport, CleanRequest, FormatReport, FormatRequest, Holders, NodeData,
-    SnapshotReport, SnapshotRequest, StageReport, StageRequest, SwapOutcome, SwapRequest,
+    Replication, SnapshotReport, SnapshotRequest, StageReport, StageRequest, SwapOutcome, SwapRequest,
 };
 pub use crate::ports::facts::{
     ContainerFacts, ContainerNow, ContainerState, DirFacts, DirSpace, EngineFacts, EngineMount, FactsRequest, FileId,
@@ -17,7 +17,7 @@ pub use crate::ports::facts::{
     TopicSetup, UnitFacts,
 };
 pub use crate::ports::fence::{Fence, FenceReport, FenceRequest, Thawed};
-pub use crate::ports::files::{FilesReport, FilesRequest, KeptOf, NewFile, NodeFiles, PlacedFile};
+pub use crate::ports::files::{FilesReport, FilesRequest, NewFile, NodeFiles, PlacedFile, RollbackOrigin};
 pub use crate::ports::kafka::{
     BrokerState, KafkaAnswer, KafkaQuestion, NodeKafka, PartitionState, QuorumSetup, QuorumState,
 };
