@@ -121,7 +121,7 @@ mod tests {
         ] {
             assert!(has_place(RELIABILITY, task), "{task}");
         }
-        for task in ["bench --instant", "bench repository", "bench load"] {
+        for task in ["bench --instant", "bench repository", "bench bucket", "bench load"] {
             assert!(has_place(PERFORMANCE, task), "{task}");
         }
     }

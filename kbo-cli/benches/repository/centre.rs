@@ -32,7 +32,7 @@ use crate::sshd::{Sshd, user};
 /// Makes the benchmark's program carry out the [`Order`] that follows.
 pub(crate) const FLAG: &str = "--centre";
 
-const KBO: &str = env!("CARGO_BIN_EXE_kbo");
+pub(crate) const KBO: &str = env!("CARGO_BIN_EXE_kbo");
 
 /// How nodes and store are reached.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,13 +86,18 @@ pub(crate) struct Order {
     pub(crate) way: Way,
     /// Has the log dir of each node.
     pub(crate) nodes: PathBuf,
-    pub(crate) store: PathBuf,
+    /// Of a store of archives, only the path counts.
+    pub(crate) store: Repository,
     pub(crate) is_repository: bool,
 }
 
 /// The published password is checked and used like any other.
 pub(crate) fn settings(path: &Path) -> Repository {
     Repository::in_folder(path, Password::Published)
+}
+
+fn dev() -> ClusterName {
+    "dev".parse().unwrap()
 }
 
 impl Order {
@@ -102,14 +107,13 @@ impl Order {
         command
     }
 
-    fn store(&self) -> Box<dyn BackupStore> {
-        let (settings, cluster): (_, ClusterName) = (settings(&self.store), "dev".parse().unwrap());
+    /// The store through its process, which starts when it is first used.
+    fn served(&self) -> ProcessStore {
         let program = StoreProgram::new(KBO, ["store-agent".into()]);
-        let cold = ProcessStore::new(&self.store, program, Duration::from_secs(60), Cancel::default());
-        match (&self.way, self.is_repository) {
-            (Way::InProcess, _) => Box::new(Store::new(&settings, cluster)),
-            (_, true) => Box::new(cold.repository(&settings, &cluster)),
-            (_, false) => Box::new(cold),
+        let cold = ProcessStore::new(&self.store.path, program, Duration::from_secs(60), Cancel::default());
+        match self.is_repository {
+            true => cold.repository(&self.store, &dev()),
+            false => cold,
         }
     }
 
@@ -137,11 +141,15 @@ impl Order {
     }
 }
 
-/// Carries out an order, and prints how much memory that took.
+/// Carries out an order, and prints how much memory and how many requests that took.
 #[tokio::main]
 pub(crate) async fn run(order: &str) {
     let order: Order = serde_json::from_str(order).unwrap();
-    let (store, nodes) = (order.store(), NODES.map(|name| order.node(name)));
+    let (served, nodes) = (order.served(), NODES.map(|name| order.node(name)));
+    let store: Box<dyn BackupStore> = match order.way {
+        Way::InProcess => Box::new(Store::new(&order.store, dev())),
+        _ => Box::new(served.clone()),
+    };
     let (Action::Backup(number) | Action::Restore(number)) = order.action;
     let id = BackupId::at(jiff::Timestamp::from_second(1_700_000_000 + i64::try_from(number).unwrap()).unwrap());
     let run: RunId = id.as_str().parse().unwrap();
@@ -161,7 +169,7 @@ pub(crate) async fn run(order: &str) {
     for node in &nodes {
         node.data.clean(&CleanRequest::Run(run.clone())).await.unwrap();
     }
-    println!("{}", json!(processes::memory()));
+    println!("{}", json!((processes::memory(), served.requests().await)));
 }
 
 struct Node {

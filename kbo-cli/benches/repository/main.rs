@@ -2,6 +2,8 @@
 //!
 //! `cargo bench -p kbo-cli --bench repository -- [MB_A_BROKER] [NIGHTS] [FOLDER]`
 //!
+//! With `--bucket ENDPOINT CREDENTIALS MB_A_BROKER FOLDER` it measures a bucket instead.
+//!
 //! `KBO_RESTIC` names the restic to compare with, or several, separated by colons.
 #![expect(
     clippy::unwrap_used,
@@ -11,6 +13,7 @@
 )]
 
 mod brokers;
+mod bucket;
 mod centre;
 #[path = "../../../kbo-archive/benches/data/mod.rs"]
 mod data;
@@ -42,6 +45,18 @@ fn main() {
         && flag == centre::FLAG
     {
         return centre::run(order);
+    }
+    if let [flag, endpoint, credentials, megabytes, work] = &arguments[..]
+        && flag == bucket::FLAG
+    {
+        processes::adopt_orphans();
+        let work = Path::new(work);
+        return bucket::Bench {
+            endpoint,
+            credentials,
+            work,
+        }
+        .run(megabytes.parse().unwrap());
     }
     let number = |at: usize, default: usize| arguments.get(at).map_or(default, |text| text.parse().unwrap());
     let (megabytes, nights) = (number(0, 1000), number(1, 30));

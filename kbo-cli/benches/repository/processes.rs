@@ -5,6 +5,7 @@ use std::process::Command;
 use std::time::Instant;
 use std::{fmt, fs};
 
+use kbo_core::report::Requests;
 use serde::{Deserialize, Serialize};
 
 /// Of one backup or restore.
@@ -15,6 +16,8 @@ pub(crate) struct Cost {
     pub(crate) processor: f64,
     /// Known for kbo only.
     pub(crate) memory: Memory,
+    /// Known for kbo with a bucket only.
+    pub(crate) requests: Option<Requests>,
 }
 
 impl fmt::Display for Cost {
@@ -45,15 +48,16 @@ pub(crate) fn adopt_orphans() {
     rustix::process::set_child_subreaper(Some(rustix::process::getpid())).unwrap();
 }
 
-/// Runs a program, and measures it. kbo prints its [`Memory`].
+/// Runs a program, and measures it. kbo prints its [`Memory`] and its requests.
 pub(crate) fn measure(command: &mut Command) -> Cost {
     let processor = || below(std::process::id()).values().sum::<f64>();
     let (before, begun) = (processor(), Instant::now());
-    let printed = run(command);
+    let (memory, requests) = serde_json::from_str(&run(command)).unwrap_or_default();
     Cost {
         seconds: begun.elapsed().as_secs_f64(),
         processor: processor() - before,
-        memory: serde_json::from_str(&printed).unwrap_or_default(),
+        memory,
+        requests,
     }
 }
 

@@ -55,7 +55,7 @@ pub(crate) struct Tool {
 }
 
 /// Bytes of all files below a folder.
-fn size(folder: &Path) -> u64 {
+pub(crate) fn size(folder: &Path) -> u64 {
     let size = |path: PathBuf| match path.is_dir() {
         true => size(&path),
         false => fs::metadata(path).unwrap().len(),
@@ -120,7 +120,7 @@ impl Tool {
             action,
             way: way.clone(),
             nodes: nodes.to_owned(),
-            store: self.store(),
+            store: centre::settings(&self.store()),
             is_repository: matches!(self.kind, Kind::Repository(_)),
         };
         order.command()

@@ -57,6 +57,8 @@ pub struct Args {
 enum Only {
     /// Compare the repository with restic, borg and tar, and write the tables into docs/performance.md
     Repository(repository::Args),
+    /// Compare a bucket with a folder, and uploads with rclone and the AWS command line; write the tables into docs/performance.md
+    Bucket(repository::BucketArgs),
     /// Back up and restore brokers with very many files and partitions, and write the table into docs/performance.md
     Load(load::Args),
 }
@@ -69,6 +71,7 @@ enum Only {
 pub fn run(args: &Args) -> Result<ExitCode> {
     match &args.only {
         Some(Only::Repository(args)) => return repository::run(args),
+        Some(Only::Bucket(args)) => return repository::bucket(args),
         Some(Only::Load(args)) => return load::run(args),
         None => {}
     }

@@ -1,11 +1,13 @@
-//! The repository beside restic, borg and tar. Runs the benchmark of kbo-cli, which prints the tables.
+//! The repository beside restic, borg and tar, and in a bucket. Runs the benchmark of kbo-cli, which prints the tables.
 
+use std::fs;
 use std::path::PathBuf;
-use std::process::{ExitCode, Stdio};
+use std::process::{Command, ExitCode, Stdio};
 
 use anyhow::{Context, Result, bail};
 
 use super::table::machine;
+use crate::s3::Running;
 use crate::test::cargo_command;
 use crate::{lab, reliability, restic};
 
@@ -41,11 +43,47 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
         programs += &format!(":{}", program.display());
     }
     crate::say("bench: the repository, restic, borg and tar in turn");
-    let output = cargo_command()?
-        .args(["bench", "-p", "kbo-cli", "--bench", "repository", "--"])
-        .args([args.mb.to_string(), args.nights.to_string()])
-        .arg(crate::target_dir()?)
-        .env("KBO_RESTIC", programs)
+    let mut bench = benchmark()?;
+    bench.args([args.mb.to_string(), args.nights.to_string()]);
+    recorded(
+        "bench repository",
+        bench.arg(crate::target_dir()?).env("KBO_RESTIC", programs),
+    )
+}
+
+/// `cargo xtask bench bucket ...`
+#[derive(Debug, clap::Args)]
+pub(super) struct BucketArgs {
+    /// Data on each of three brokers, in MB; the run needs eight times that on the disk
+    #[arg(long, default_value_t = 3334)]
+    mb: u64,
+}
+
+pub(super) fn bucket(args: &BucketArgs) -> Result<ExitCode> {
+    lab::install(&[("aws", "awscli"), ("rclone", "rclone")])?;
+    let work = crate::target_dir()?.join("bench-bucket");
+    // Of a run that was interrupted.
+    let _ = fs::remove_dir_all(&work);
+    let server = Running::start(&work.join("server"))?;
+    crate::say("bench: a bucket beside a folder, then kbo, rclone and the AWS command line in turn");
+    let mut bench = benchmark()?;
+    bench.args(["--bucket", &server.endpoint()]).arg(server.credentials());
+    let ended = recorded("bench bucket", bench.arg(args.mb.to_string()).arg(&work));
+    drop(server);
+    fs::remove_dir_all(&work).with_context(|| format!("cannot remove {}", work.display()))?;
+    ended
+}
+
+/// The benchmark's program, before its arguments.
+fn benchmark() -> Result<Command> {
+    let mut command = cargo_command()?;
+    command.args(["bench", "-p", "kbo-cli", "--bench", "repository", "--"]);
+    Ok(command)
+}
+
+/// Runs it, and writes its tables into docs/performance.md.
+fn recorded(task: &str, bench: &mut Command) -> Result<ExitCode> {
+    let output = bench
         .stderr(Stdio::inherit())
         .output()
         .context("cannot run cargo bench")?;
@@ -55,6 +93,6 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
     }
     let text = format!("{}\n\n{}", machine()?, String::from_utf8_lossy(&output.stdout).trim());
     crate::print(&text);
-    reliability::record_figures("bench repository", &text)?;
+    reliability::record_figures(task, &text)?;
     Ok(ExitCode::SUCCESS)
 }
