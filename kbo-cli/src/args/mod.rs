@@ -185,7 +185,7 @@ impl Command {
             Command::List | Command::Show { .. } | Command::Verify(_) | Command::Repository(_) => true,
             Command::Topics(_) | Command::Cat(_) | Command::Diff(_) | Command::Replay(_) => true,
             Command::Rotate(_) | Command::Pin(_) | Command::Unpin(_) | Command::Export(_) => true,
-            Command::Restore(_) | Command::Run(_) => true,
+            Command::Restore(_) | Command::Create(_) => true,
             Command::Copy(args) => args.to != CopyTarget::Second,
             _ => false,
         }

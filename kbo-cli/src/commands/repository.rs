@@ -67,7 +67,7 @@ async fn init(context: &Context, settings: Settings) -> Ended {
     match (&created.password_file, &from) {
         // An attempt before this one may have written the file, and failed.
         (new, Password::File(file)) => output::error_line(&format!(
-            "{} is in {}: keep a copy away from this machine, because the backups cannot be read without it",
+            "{} is in {}: keep a copy away from this machine, because the backups cannot be read without a password",
             new.as_ref().map_or("the password", |_| "a new password"),
             file.display()
         )),
@@ -90,7 +90,8 @@ async fn init(context: &Context, settings: Settings) -> Ended {
 
 /// Adds a second password, and returns its file. It is not printed, because the output of a setup often goes into a log.
 async fn add_offline(context: &Context, first: &Password) -> Option<PathBuf> {
-    let remedy = "`kbo repository key add` makes a second password, to keep away from this machine";
+    let kbo = if context.global.second { "kbo --second" } else { "kbo" };
+    let remedy = &format!("`{kbo} repository key add` makes a second password, to keep away from this machine");
     let Password::File(first) = first else {
         output::error_line(remedy);
         return None;
