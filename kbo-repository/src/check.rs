@@ -7,6 +7,7 @@ use kbo_core::ids::BackupId;
 use kbo_core::manifest::Sha256;
 
 use crate::backend::Kind;
+use crate::backups::Backup;
 use crate::crypto::hash;
 use crate::error::{Error, may_pass};
 use crate::format::{Blob, BlobKind, IndexFile, Snapshot};
@@ -97,6 +98,15 @@ pub(crate) fn listed_as_lost(repository: &Repository) -> Result<Lost, Error> {
         .iter()
         .filter_map(|pack| Some((pack.id, why(pack)?)))
         .collect())
+}
+
+/// The packs to do without. Once a check has found damage in one of `backups`, that is worth a listing of all packs: the index
+/// of a repository that is append-only still names those that are gone.
+pub(crate) fn known_lost(repository: &Repository, backups: &[Backup]) -> Result<Lost, Error> {
+    match backups.iter().any(Backup::is_suspect) {
+        true => listed_as_lost(repository),
+        false => lost(repository),
+    }
 }
 
 /// Why a blob is not available; `None` if it is.

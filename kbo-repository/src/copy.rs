@@ -9,6 +9,7 @@ use kbo_archive::Error as ArchiveError;
 use kbo_core::ids::BackupId;
 use kbo_core::manifest::Sha256;
 use kbo_core::ports::store::StoreError;
+use kbo_core::report::chain;
 
 use crate::backups::{self, Backup};
 use crate::check;
@@ -58,14 +59,21 @@ impl Store {
 
 fn copy(from: &Repository, to: &Arc<Repository>, backup: &Backup, told: Told<'_>) -> Result<u64, Error> {
     to.refresh()?;
-    let mut all = backups::list(to)?.into_iter();
-    let there = all.find(|other| other.id == backup.id && other.cluster == backup.cluster);
+    let all = backups::list(to)?;
+    let there = all
+        .iter()
+        .find(|other| other.id == backup.id && other.cluster == backup.cluster);
     let lost = || match there {
         Some(_) => check::listed_as_lost(to),
-        None => check::lost(to),
+        None => check::known_lost(to, &all),
+    };
+    // What the source has lost for good is damage of this backup, and does not keep others from being copied.
+    let of_source = |error: Error| match error {
+        Error::Io { .. } if !error.may_pass() => Error::damaged(format!("backup {}", backup.id), chain(&error)),
+        error => error,
     };
     let saver = Saver::new(Arc::clone(to), lost()?);
-    let (chunks, trees) = lacking(from, &saver, backup.snapshot().tree)?;
+    let (chunks, trees) = lacking(from, &saver, backup.snapshot().tree).map_err(of_source)?;
     let (mut reader, mut done) = (Reader::new(from), 0);
     for (at, id) in chunks.iter().enumerate() {
         if !told(done) {
@@ -74,19 +82,19 @@ fn copy(from: &Repository, to: &Arc<Repository>, backup: &Backup, told: Told<'_>
             return Err(Error::Interrupted);
         }
         reader.expect(&chunks[at..]);
-        let (chunk, frame) = stored(from, &mut reader, *id)?;
+        let (chunk, frame) = stored(from, &mut reader, *id).map_err(of_source)?;
         match saver.receive(chunk, &frame) {
             Ok(()) => {}
             Err(ArchiveError::Stream { source, .. }) => {
                 return Err(Error::io("copy to", to.backend().root().display())(source));
             }
             // restic may have compressed it in another way. If it is damaged, this says where.
-            Err(_) => drop(saver.save(BlobKind::Data, &from.blob(BlobKind::Data, *id)?)?),
+            Err(_) => drop(saver.save(BlobKind::Data, &from.blob(BlobKind::Data, *id).map_err(of_source)?)?),
         }
         done += frame.len() as u64;
     }
     for id in trees {
-        saver.save(BlobKind::Tree, &from.blob(BlobKind::Tree, id)?)?;
+        saver.save(BlobKind::Tree, &from.blob(BlobKind::Tree, id).map_err(of_source)?)?;
     }
     let added = saver.flush()?;
     to.refresh()?;

@@ -256,10 +256,7 @@ fn replacing<T>(
 /// All backups, each with what is missing from it.
 fn listing(repository: &Repository) -> Result<Vec<Listed>, Error> {
     let backups = backups::list(repository)?;
-    let lost = match backups.iter().any(Backup::is_suspect) {
-        true => check::listed_as_lost(repository)?,
-        false => check::lost(repository)?,
-    };
+    let lost = check::known_lost(repository, &backups)?;
     let mut whole = HashSet::new();
     let manifests = repository.manifests(&backups)?;
     let listed = |(backup, manifest): (Backup, Result<Manifest, Error>)| {

@@ -73,11 +73,15 @@ impl Writer {
                 .iter()
                 .filter(|(_, lock)| lock.kbo.as_ref() == Some(&claim))
                 .count();
-            let mut there = backups::list(repository)?.into_iter();
-            if claims > 1 || there.any(|backup| backup.id == *id && backup.cluster == cluster.as_str()) {
+            let there = backups::list(repository)?;
+            if claims > 1
+                || there
+                    .iter()
+                    .any(|backup| backup.id == *id && backup.cluster == cluster.as_str())
+            {
                 return Err(StoreError::Taken(id.to_string()));
             }
-            Ok(check::lost(repository)?)
+            Ok(check::known_lost(repository, &there)?)
         };
         let lock = Guard::shared(repository, Some(&claim), wait)?;
         let lost = match prepared() {

@@ -50,7 +50,8 @@ pub(crate) struct Global {
     #[arg(long, global = true, env = "KBO_CONFIG", value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// Work on the backups of the second repository
-    #[arg(long, global = true)]
+    // `kbo diff` has an argument with the id `second`.
+    #[arg(id = "on_second", long = "second", global = true)]
     pub(crate) second: bool,
     /// Print the result as one JSON document on stdout; progress goes to stderr
     #[arg(long, global = true)]

@@ -50,17 +50,16 @@ pub(super) async fn with<T: Send + 'static>(
 
 async fn init(context: &Context, settings: Settings) -> Ended {
     let (path, from) = (settings.path.clone(), settings.password.clone());
-    // With --second the two are exchanged.
-    let first = context
-        .config()
-        .storage
-        .second
-        .as_ref()
-        .filter(|_| context.global.second);
-    let first = first.map(|first| Store::new(&first.repository, context.cluster.name().clone()));
+    // Both repositories must cut files alike, or copies would share no chunks with backups. With --second the two are exchanged.
+    let (other, is_second) = (context.config().storage.second.as_ref(), context.global.second);
+    let other = other.map(|other| Store::new(&other.repository, context.cluster.name().clone()));
     let created = terminal::blocking(move || {
-        let first = first.map(|first| first.opened()).transpose()?;
-        create_like(&settings, first.as_deref())
+        let other = match other.map(|other| other.opened()).transpose() {
+            // The first repository comes first, unless it replaces one that was lost.
+            Err(_) if !is_second => None,
+            other => other?,
+        };
+        create_like(&settings, other.as_deref())
     });
     let created = created.await??;
     let place = path.display();

@@ -79,6 +79,9 @@ async fn work(context: &Context, args: &CopyArgs) -> Result<Copied, Error> {
         ..Copied::default()
     };
     let before = copier.copies().await?;
+    // Afterwards the newest backup there is always recent, even if a clock has jumped.
+    let rotates = args.all && !context.global.second && !before.pending.is_empty();
+    let doubt = if rotates { doubt(context).await } else { None };
     if let Some(backup) = &args.backup {
         let id = show::found(context, backup, Wanted::WholeOrAny).await?.id;
         if !before.backups.contains(&id) && !done.copies(context, &copier, &id).await? {
@@ -117,7 +120,7 @@ async fn work(context: &Context, args: &CopyArgs) -> Result<Copied, Error> {
     copier.pin(&after).await?;
     [done.source_requests, done.target_requests] = copier.requests();
     if args.all {
-        done.looks_back(context, &after).await?;
+        done.looks_back(context, &after, doubt).await?;
     }
     done.pending = after.pending;
     Ok(done)
@@ -134,8 +137,8 @@ impl Copied {
         Ok(added.is_some())
     }
 
-    /// Names what a copy of all has left out, and rotates the second repository.
-    async fn looks_back(&mut self, context: &Context, copies: &Copies) -> Result<(), Error> {
+    /// Names what a copy of all has left out, and rotates the second repository unless there is a `doubt`.
+    async fn looks_back(&mut self, context: &Context, copies: &Copies, doubt: Option<String>) -> Result<(), Error> {
         for id in &copies.damaged {
             let text = format!("backup {id} is damaged in the repository, and cannot be copied: see `kbo verify {id}`");
             self.failure.get_or_insert(Error::new(Outcome::Damaged, &text));
@@ -158,6 +161,10 @@ impl Copied {
             return Ok(());
         }
         let of_second = |text: String| format!("second repository: {text}; see `kbo --second rotate`");
+        if let Some(why) = doubt {
+            self.warnings.push(of_second(format!("nothing is removed: {why}")));
+            return Ok(());
+        }
         match rotate(context).await {
             Ok(None) => {}
             Ok(Some(rotation)) => {
@@ -201,17 +208,28 @@ impl Copied {
     }
 }
 
-/// Rotates the second repository, as `kbo --second rotate` does. The cluster's lock is taken only if something has expired.
-async fn rotate(context: &Context) -> Result<Option<Rotation>, Error> {
+/// Opens the second repository for a rotation; `None` if it is append-only.
+async fn rotatable(context: &Context) -> Result<Option<kbo::Cluster>, Error> {
     let config = context.config().clone().on_second().ok_or_else(Error::no_second)?;
     if config.settings.append_only {
         return Ok(None);
     }
     let cancel = context.cluster.cancel().clone();
-    let second = open::kbo(config, &context.global, &context.progress, cancel)
-        .store_alone()
-        .open()
-        .await?;
+    let second = open::kbo(config, &context.global, &context.progress, cancel).store_alone();
+    Ok(Some(second.open().await?))
+}
+
+/// Why a rotation of the second repository would be withheld now. If it cannot be asked, the rotation itself says so.
+async fn doubt(context: &Context) -> Option<String> {
+    let second = rotatable(context).await.ok()??;
+    second.plan_rotation(&RotationRequest::default()).await.ok()?.withheld
+}
+
+/// Rotates the second repository, as `kbo --second rotate` does. The cluster's lock is taken only if something has expired.
+async fn rotate(context: &Context) -> Result<Option<Rotation>, Error> {
+    let Some(second) = rotatable(context).await? else {
+        return Ok(None);
+    };
     let request = RotationRequest::default();
     if second
         .plan_rotation(&request)

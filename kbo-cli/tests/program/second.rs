@@ -122,6 +122,21 @@ async fn each_repository_keeps_backups_by_its_own_retention() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_copy_after_a_jump_of_the_clock_deletes_nothing_in_the_second_repository() {
+    let scene = with_second("");
+    for id in [OLDER, OLD] {
+        add(&scene, id).await;
+        done(&scene, &["copy", id]);
+    }
+    let (code, copied) = scene.json(&["copy", "--all"]);
+    assert!(
+        code == 7 && copied["warnings"].to_string().contains("nothing is removed"),
+        "{copied}"
+    );
+    assert_eq!(in_second(&scene), [OLDER, OLD, ID]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_rotation_of_the_second_repository_deletes_nothing_elsewhere_and_nothing_if_it_is_append_only() {
     let scene = with_second("append_only = true\n");
     add(&scene, OLD).await;
@@ -234,15 +249,15 @@ fn a_schedule_copies_in_silence_and_is_late_until_it_has() {
             "--root",
             &image,
         ];
-        done(&scene, &[&["schedule", "install"], &how[..]].concat())["data"]["files"][0].clone()
+        done(&scene, &[&["schedule", "install"], &how[..]].concat())["data"]["files"].clone()
     };
     for (kind, has_it) in [("copy", true), ("cluster", false)] {
-        let service = install(kind, "systemd")["text"].to_string();
+        let service = install(kind, "systemd").to_string();
         assert_eq!(service.contains("LoadCredential=second.password"), has_it, "{service}");
         assert_eq!(service.contains("/elsewhere"), has_it, "{service}");
     }
     done(&scene, &["schedule", "remove", "--kind", "cluster", "--root", &image]);
-    let file = PathBuf::from(install("copy", "cron")["path"].as_str().unwrap());
+    let file = PathBuf::from(install("copy", "cron")[0]["path"].as_str().unwrap());
     crate::schedule::installed_long_ago(&file);
     let status = || scene.json(&["status", "--root", &image]).1;
     let before = status();

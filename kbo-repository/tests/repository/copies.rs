@@ -58,6 +58,14 @@ async fn damage_is_named_and_not_copied() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_pack_that_the_source_has_lost_is_damage_of_that_backup() {
+    let (first, second) = two().await;
+    fs::remove_file(largest_pack(&first)).unwrap();
+    let failed = second.store().copy_from(&first.store(), &id(1), &mut |_| true);
+    assert!(matches!(failed, Err(StoreError::Format { .. })), "{failed:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_copy_that_fails_at_any_write_leaves_no_backup_and_the_next_one_completes_it() {
     let (first, empty) = two().await;
     let source = first.store();
