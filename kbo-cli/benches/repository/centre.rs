@@ -7,6 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use kbo::kbo_repository::Store;
 use kbo_archive::store::{ProcessStore, StoreProgram};
 use kbo_archive::{DirSpec, snapshot, swap};
 use kbo_core::cancel::Cancel;
@@ -16,7 +17,6 @@ use kbo_core::inventory::{Dataset, Role};
 use kbo_core::manifest::{ArchiveRecord, BackupKind, FORMAT};
 use kbo_core::ports::node::{ArchiveRequest, CleanRequest, NodeData, StageRequest};
 use kbo_core::ports::store::{BackupStore, BackupWriter};
-use kbo_repository::Store;
 use kbo_transport::agent::RemoteNode;
 use kbo_transport::kafka::KafkaAccess;
 use kbo_transport::local::{LocalNode, NodeSpec};
