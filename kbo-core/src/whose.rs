@@ -30,20 +30,22 @@ fn lifetime(container: &Incarnation) -> Option<SignedDuration> {
 pub enum Whose {
     /// This run, as far as can be known.
     Ours,
-    /// Probably this run, with the reason for the doubt. Either a start failed while nobody was watching. Or the
-    /// journal is from kbo 0.1.0, which recorded too little, and the container ended later than the run had stopped it.
+    /// Probably this run, with the reason for the doubt: a failed start and an operator's stop look the same, or the
+    /// journal is from kbo 0.1.0, which recorded too little. kbo starts the container, and says so.
     OursPerhaps(String),
     /// Somebody else. The text says what happened, as a clause about the container.
     Theirs(String),
 }
 
 /// What the journal says about one container.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 struct Trail {
     /// The container as the run last saw it.
     mark: Option<ContainerNow>,
     /// The run has stopped it, or was about to.
     stopped: bool,
+    /// A stop was requested, but its result is not in the journal.
+    stopping: bool,
     /// The run has started it again after stopping it.
     started: bool,
     /// A start was requested, but its result is not in the journal.
@@ -58,14 +60,27 @@ struct Trail {
     taken_over: bool,
     /// Time at which the run stopped it.
     stopped_at: Option<Timestamp>,
+    /// The container that the run was about to replace, until the journal names the new one.
+    replaced: Option<Incarnation>,
+    /// What others may have done to a container that this run found down when it wanted to stop it.
+    found_down: Option<String>,
+    /// The run has put the previous container back in the place of its own, and has not started it since.
+    taken_back: bool,
 }
 
 impl Trail {
     fn of(entries: &[Entry], node: &Node) -> Self {
         let mut trail = Self::default();
+        let mut before_stop = Self::default();
         for entry in entries {
+            if let Some(what) = before_stop.doubt_of(entry, node) {
+                trail.found_down.get_or_insert(what);
+            }
             match entry {
                 Entry::Intent { step, container, .. } if step.node() == Some(&node.name) => {
+                    if matches!(step, Step::Stop { .. }) && !trail.stopping {
+                        before_stop.clone_from(&trail);
+                    }
                     trail.intend(step, container.as_ref());
                 }
                 Entry::Done {
@@ -85,7 +100,7 @@ impl Trail {
                     ..
                 } if *name == node.name => {
                     trail.mark = Some(container.clone());
-                    (trail.started, trail.starting) = (true, false);
+                    (trail.started, trail.starting, trail.stopping) = (true, false, false);
                     // The agent waits for the outcome: either it has seen the node ready, or the node failed to become
                     // so.
                     (trail.ready, trail.stayed_down) = (*ready, !ready);
@@ -99,19 +114,40 @@ impl Trail {
         trail
     }
 
+    /// If the entry says that a stop found the container down already: what others may have done to it.
+    fn doubt_of(&self, entry: &Entry, node: &Node) -> Option<String> {
+        let Entry::Done {
+            step: Step::Stop { node: name },
+            outcome: StepOutcome::Stop(StopOutcome::AlreadyStopped),
+            container: Some(found),
+            ..
+        } = entry
+        else {
+            return None;
+        };
+        match (*name == node.name).then(|| self.judge_container(found))? {
+            Whose::Ours => None,
+            Whose::OursPerhaps(what) | Whose::Theirs(what) => Some(what),
+        }
+    }
+
     fn intend(&mut self, step: &Step, container: Option<&ContainerNow>) {
         match step {
             Step::Stop { .. } => {
                 if let Some(container) = container {
                     self.mark = Some(container.clone());
                 }
-                self.stopped = true;
+                (self.stopped, self.stopping) = (true, true);
                 (self.started, self.starting, self.ready, self.stayed_down) = (false, false, false, false);
             }
             Step::Start { .. } => self.starting = true,
             Step::Swap { .. } => self.on_trial = true,
             // The run itself determines which container has the name now.
-            Step::Create { .. } | Step::TakeBack { .. } => self.mark = None,
+            Step::Create { .. } => {
+                self.replaced = self.mark.take().and_then(|mark| mark.incarnation);
+                self.found_down = None;
+            }
+            Step::TakeBack { .. } => (self.mark, self.taken_back) = (None, true),
             _ => {}
         }
     }
@@ -130,6 +166,9 @@ impl Trail {
         if step.node() != Some(&node.name) {
             return;
         }
+        if matches!(step, Step::Stop { .. } | Step::Start { .. }) {
+            self.stopping = false;
+        }
         match (step, outcome) {
             // The container was already down: left that way, or ended since the run last saw it.
             (Step::Stop { .. }, StepOutcome::Stop(StopOutcome::AlreadyStopped)) => {}
@@ -146,8 +185,10 @@ impl Trail {
             (Step::Start { .. }, _) => {
                 (self.started, self.starting, self.ready, self.stayed_down) = (true, false, false, false);
                 self.mark = container.cloned().or(self.mark.take());
+                self.taken_back = false;
             }
-            (Step::Create { .. } | Step::TakeBack { .. }, _) => self.mark = container.cloned(),
+            (Step::Create { .. } | Step::TakeBack { .. }, _) => (self.mark, self.replaced) = (container.cloned(), None),
+            (Step::SwapBack { .. }, _) => self.on_trial = false,
             _ => {}
         }
     }
@@ -167,8 +208,25 @@ impl Trail {
 
     /// Decides for a container that is down.
     fn judge(&self, now: &ContainerNow) -> Whose {
+        match (self.judge_container(now), &self.found_down) {
+            // The previous container is as this run left it, but the operator's stop was meant for the node.
+            (Whose::Ours, Some(what)) if self.taken_back => {
+                Whose::OursPerhaps(format!("is back in place of a new one that {what}"))
+            }
+            (whose, _) => whose,
+        }
+    }
+
+    /// The same without regard to other containers that the node has had.
+    fn judge_container(&self, now: &ContainerNow) -> Whose {
         let Some(mark) = &self.mark else {
-            return self.by_the_clock(now);
+            return match (&self.replaced, &now.incarnation) {
+                // Whether it is the old container or the new one, this run has not started it.
+                (Some(old), Some(now)) if !self.taken_back && now.has_run() && !now.is_unstarted_since(old) => {
+                    started_by_another(now)
+                }
+                _ => self.by_the_clock(now),
+            };
         };
         let (before, now) = match (&mark.incarnation, &now.incarnation) {
             (None, None) => return Whose::Ours,
@@ -196,6 +254,10 @@ impl Trail {
             true if is_unproven && lifetime(now).is_some_and(|ran| ran >= COMES_UP) => {
                 Whose::OursPerhaps(format!("ended at {}, before this run had seen it ready", now.finished))
             }
+            true if !now.is_unstarted_since(before) && !self.starting && !self.on_trial => Whose::OursPerhaps(format!(
+                "was started again at {}, by its engine or by somebody else, and ended at {}",
+                now.started, now.finished
+            )),
             true => Whose::Ours,
             // kbo died before it saw the outcome of the start. A container that ended this soon has most likely failed
             // to start.
@@ -210,10 +272,7 @@ impl Trail {
             false if now.is_unstarted_since(before) => {
                 Whose::Theirs(format!("ended at {}, after this run had started it", now.finished))
             }
-            false => Whose::Theirs(format!(
-                "was started by somebody else at {} and stopped at {}",
-                now.started, now.finished
-            )),
+            false => started_by_another(now),
         }
     }
 
@@ -229,6 +288,13 @@ impl Trail {
             _ => Whose::Ours,
         }
     }
+}
+
+fn started_by_another(now: &Incarnation) -> Whose {
+    let Incarnation { started, finished, .. } = now;
+    Whose::Theirs(format!(
+        "was started by somebody else at {started} and stopped at {finished}"
+    ))
 }
 
 /// Whether the step waits until the node is ready.
@@ -267,7 +333,14 @@ pub(crate) fn whose_before_start(entries: &[Entry], node: &Node, now: &Container
 /// Whether the run has stopped the node, or may have, and has not seen it ready since.
 pub(crate) fn is_not_back(entries: &[Entry], node: &Node) -> bool {
     let trail = Trail::of(entries, node);
-    trail.stopped && !trail.ready && !planted::is(Planted::DownUnnamed)
+    trail.stopped && !trail.ready
+}
+
+/// Whether the journal lacks the result of a stop of this very container. If the container still runs, the engine may be
+/// stopping it; if it is down, only the node's lease tells whether the stop was this run's.
+pub(crate) fn is_stop_in_doubt(entries: &[Entry], node: &Node, now: &ContainerNow) -> bool {
+    let trail = Trail::of(entries, node);
+    trail.stopping && !trail.mark.is_some_and(|mark| is_started_since(&mark, now))
 }
 
 /// The container as the run last saw it.

@@ -421,6 +421,7 @@ fn running(node: &Node, id: i32, shape: Shape) -> NodeState {
         fencing: None,
         frozen_at: None,
         stopped_by_kbo: false,
+        is_new: false,
         fell: false,
         ran_on_restored: false,
         lease: None,

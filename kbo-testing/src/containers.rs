@@ -48,7 +48,7 @@ pub(super) fn container(
         }
         ContainerRequest::TakeBack(run) => match node.aside.take_if(|(aside, _)| aside == run) {
             Some((_, before)) => {
-                node.defined = before;
+                (node.defined, node.is_new) = (before, false);
                 node.made += 1;
                 node.container = ContainerState::Stopped;
                 true
@@ -77,7 +77,7 @@ fn create(node: &mut NodeState, body: serde_json::Value) {
     node.container = ContainerState::Stopped;
     node.made += 1;
     node.defined = Some(body);
-    node.stopped_by_kbo = true;
+    (node.stopped_by_kbo, node.is_new) = (true, true);
 }
 
 fn compare(node: &NodeState, wanted: &serde_json::Value) -> ContainerReport {

@@ -149,6 +149,7 @@ pub(super) fn run_container(node: &mut NodeState, now: std::time::Duration) {
     let restored = node.work.values().any(|work| !work.replaced.is_empty());
     (node.since, node.started_at) = (now, now);
     node.starts += 1;
+    node.is_new = false;
     node.stopped_by_hand = false;
     node.started_by_another = false;
     node.fell = false;

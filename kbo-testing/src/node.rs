@@ -337,7 +337,11 @@ impl NodeLease for FakeNode {
         }
         Ok(ClaimReport {
             fired: false,
-            holds: begins.is_some(),
+            holds: begins.is_some()
+                || node
+                    .lease
+                    .as_ref()
+                    .is_some_and(|lease| Some(&lease.run) == claim.run.as_ref()),
             undone: vec![],
             started: node.started_alone(claim, self.host.cluster.clock().elapsed()),
         })

@@ -45,7 +45,7 @@ impl FakeCluster {
     ///
     /// # Panics
     /// Panics if there is no such node.
-    pub fn operator_makes_anew(&self, name: &str) {
+    pub fn operator_recreates(&self, name: &str) {
         self.operator_removes(name);
         self.with(name, |node| {
             node.container = ContainerState::Stopped;

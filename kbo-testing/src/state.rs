@@ -190,6 +190,8 @@ pub struct NodeState {
     /// The last run that froze the container, and when.
     pub(super) frozen_at: Option<(RunId, Duration)>,
     pub(super) stopped_by_kbo: bool,
+    /// Whether its container has been created and never started.
+    pub(super) is_new: bool,
     /// Whether it ended without a recognisable cause.
     pub(super) fell: bool,
     /// Whether its last start was on data that can still be swapped back.
@@ -217,7 +219,10 @@ impl NodeState {
     pub(super) fn incarnation(&self, name: &NodeName) -> Option<Incarnation> {
         (self.container != ContainerState::Missing).then(|| Incarnation {
             container: format!("id-{name}-{}", self.made),
-            started: told_at(self.started_at, self.starts),
+            started: match self.is_new {
+                true => Incarnation::NEVER.to_owned(),
+                false => told_at(self.started_at, self.starts),
+            },
             finished: told_at(self.ended_at, self.ends),
         })
     }

@@ -66,6 +66,36 @@ fn seeds_that_once_found_a_fault_find_none() {
 }
 
 #[test]
+fn seeds_that_once_found_a_fault_with_faults_at_random_times_find_none() {
+    let found = [
+        (
+            31_606,
+            "a broker whose stop took minutes stayed down, and was not named",
+        ),
+        (91_122, "the same in a recovery"),
+        (
+            14_039,
+            "an operator had stopped a new container, and the old one was started without a word",
+        ),
+        (97_574, "the same if the journal lacks the new container"),
+        (67_680, "the same after an undo without a journal"),
+        (
+            15_361,
+            "a node that somebody had started and stopped again counted as a failed start",
+        ),
+        (35_107, "an undo waited for controllers that it had stopped itself"),
+        (36_413, "a stop that nobody had recorded counted as kbo's"),
+        (45_017, "a broker that its own agent had stopped was not named"),
+        (
+            77_539,
+            "a node that had its own data back counted as running on restored data",
+        ),
+    ];
+    let again = |(seed, what)| Some(format!("{seed}, {what}: {}", breaks(&Scenario::played(seed))?));
+    assert_eq!(found.into_iter().filter_map(again).collect::<Vec<_>>(), [""; 0]);
+}
+
+#[test]
 fn a_seed_plays_the_same_way_every_time() {
     for seed in 0..if MANY { 40 } else { 5 } {
         let scenario = Scenario::played(seed);

@@ -9,7 +9,7 @@ use super::outcome::{refused, report, unstarted};
 use super::run::Run;
 use super::{Orchestrator, Prepared, Rotation};
 use crate::cancel::Urgency;
-use crate::ids::RunId;
+use crate::ids::{NodeName, RunId};
 use crate::journal::Entry;
 use crate::machine::{Event, Operation, Phase, next};
 use crate::plan::{Plan, Step};
@@ -340,14 +340,26 @@ impl Run<'_> {
             }
         };
         self.o.monitor.event(MonitorEvent::Ended);
+        let not_back = self.not_back();
         let mut results = self.results.into_inner().unwrap_or_else(PoisonError::into_inner);
-        let nodes = self.o.cluster.start_order().iter();
-        let not_back = nodes.filter(|node| is_not_back(&results.entries, node));
-        results.not_back = not_back.map(|node| node.name.clone()).collect();
+        results.not_back = not_back;
         Report {
             rotation,
             ..report(self.prepared, results, phase)
         }
+    }
+
+    /// The nodes that the run has stopped and has not seen ready since, and those that it has last seen down. The journal
+    /// does not know of a stop by a node's own agent.
+    fn not_back(&self) -> Vec<NodeName> {
+        let is_lost =
+            |name: &NodeName| self.was_up(name) && self.seen().get(name).is_some_and(|now| !now.state.is_up());
+        let nodes = self.o.cluster.start_order().iter();
+        nodes
+            .filter(|node| is_not_back(&self.results().entries, node) || is_lost(&node.name))
+            .filter(|_| !planted::is(Planted::DownUnnamed))
+            .map(|node| node.name.clone())
+            .collect()
     }
 
     async fn close_journal(&self, phase: Phase) {

@@ -93,8 +93,14 @@ impl Run<'_> {
         for (name, report) in claims.await {
             match report {
                 Ok(ClaimReport {
-                    undone, started, fired, ..
+                    undone,
+                    started,
+                    fired,
+                    holds,
                 }) => {
+                    if !holds {
+                        self.results().unleased.insert(name.clone());
+                    }
                     // The node has returned to its previous state or is about to, so this process's knowledge of it is
                     // outdated.
                     self.results().lost |= fired && !planted::is(Planted::UndoneAloneUnknown);

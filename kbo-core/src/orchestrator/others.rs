@@ -14,7 +14,7 @@ use crate::machine::Operation;
 use crate::plan::Step;
 use crate::ports::node::{ContainerNow, NodeError, NodeErrorKind, StopOutcome};
 use crate::preflight::Finding;
-use crate::whose::{Whose, called, is_started_since, whose, whose_before_start};
+use crate::whose::{Whose, called, is_started_since, is_stop_in_doubt, whose, whose_before_start};
 
 /// Deadline for an inspection that only provides information.
 const BRIEFLY: Duration = Duration::from_secs(10);
@@ -180,10 +180,23 @@ impl Run<'_> {
     /// Who stopped the container. One that is running counts as ours.
     pub(super) async fn whose(&self, name: &NodeName) -> Result<Whose, NodeError> {
         let now = self.look_once(name).await?;
-        match self.o.cluster.node(name) {
-            Some(node) if !now.state.is_up() => Ok(whose(&self.results().entries, node, &now)),
-            _ => Ok(Whose::Ours),
+        let Some(node) = self.o.cluster.node(name).filter(|_| !now.state.is_up()) else {
+            return Ok(Whose::Ours);
+        };
+        let whose = whose(&self.results().entries, node, &now);
+        // An agent that stops a container keeps the lease until it has started it again.
+        let is_unleased = self.results().unleased.contains(name) && self.lease().is_some();
+        if whose == Whose::Ours && is_unleased && self.is_stop_in_doubt(name, &now) {
+            let doubt = "is down, and neither the journal nor the node has a record of who stopped it";
+            return Ok(Whose::OursPerhaps(doubt.to_owned()));
         }
+        Ok(whose)
+    }
+
+    /// See [`is_stop_in_doubt`].
+    pub(super) fn is_stop_in_doubt(&self, name: &NodeName, now: &ContainerNow) -> bool {
+        let node = self.o.cluster.node(name);
+        node.is_some_and(|node| is_stop_in_doubt(&self.results().entries, node, now))
     }
 
     /// Checked before a planned start: if somebody else has started and stopped the container since this run stopped
@@ -230,8 +243,8 @@ impl Run<'_> {
         })
     }
 
-    /// Finds the nodes that are down, although the undo does not have to start them: something else has stopped them.
-    /// They do not count towards a quorum.
+    /// Finds the nodes that are down, or that the undo stops, although it does not have to start them: something else has
+    /// stopped them, during the run or before it. They do not count towards a quorum.
     pub(super) fn leave_what_others_stopped(&self, steps: &[Step], looks: &Looks) {
         for node in self.up_with_away() {
             let is_started = |step: &Step| matches!(step, Step::Start { node: started } if *started == node.name);
@@ -245,6 +258,12 @@ impl Run<'_> {
                     called(&node.name)
                 );
                 self.attend(text);
+            } else if !self.was_up(&node.name)
+                && steps.contains(&Step::Stop {
+                    node: node.name.clone(),
+                })
+            {
+                self.left_alone().insert(node.name.clone());
             }
         }
     }

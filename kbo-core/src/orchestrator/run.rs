@@ -101,6 +101,8 @@ pub(super) struct Results {
     pub(super) forsaken: bool,
     /// Nodes that the run has stopped and has not seen ready again, known at its end.
     pub(super) not_back: Vec<NodeName>,
+    /// Nodes that had no lease of the run when its undo began.
+    pub(super) unleased: BTreeSet<NodeName>,
     /// Nodes have undone their part of the run on their own while the run went on.
     pub(super) lost: bool,
     /// Replaced data that nodes keep after the run, from this or earlier runs.
@@ -259,12 +261,11 @@ impl<'a> Run<'a> {
                 .any(|step| matches!(step, Step::Start { node } if node == name))
         };
         let left_alone = self.left_alone().clone();
-        let was_up = |name: &NodeName| self.prepared.facts.prior.get(name).is_some_and(|state| state.is_up());
         self.o
             .cluster
             .start_order()
             .iter()
-            .filter(|node| was_up(&node.name) || starts(&node.name))
+            .filter(|node| self.was_up(&node.name) || starts(&node.name))
             .filter(|node| !left_alone.contains(&node.name))
             .collect()
     }

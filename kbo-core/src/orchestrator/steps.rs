@@ -181,7 +181,7 @@ impl Run<'_> {
     }
 
     /// A stop that is meant to last takes no lease.
-    fn lease(&self) -> Option<Lease> {
+    pub(super) fn lease(&self) -> Option<Lease> {
         let lasting = matches!(self.prepared.plan.operation, Operation::Stop | Operation::Remove);
         (!lasting).then_some(Lease {
             grace: self.o.settings.lease_grace,

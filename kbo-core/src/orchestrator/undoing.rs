@@ -31,7 +31,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 
 /// How often an undo may start over because it was suspended for longer than the nodes' grace period. After that the
 /// operator is called.
-const BEGUN_ANEW: usize = 5;
+const RESTARTS: usize = 5;
 
 /// Progress of an undo.
 #[derive(Default)]
@@ -83,7 +83,7 @@ impl Run<'_> {
         let mut tries = 1;
         loop {
             let event = self.undo_once().await;
-            if event == Event::UndoDone || !self.results().lost || tries == BEGUN_ANEW {
+            if event == Event::UndoDone || !self.results().lost || tries == RESTARTS {
                 return event;
             }
             tries += 1;
@@ -458,8 +458,14 @@ impl Run<'_> {
         let looks = self.look_at(brokers.iter().copied()).await;
         let mut forsaken = vec![];
         for node in brokers {
-            let is_down = looks.of(node).is_some_and(|now| !now.state.is_up());
-            if is_down && !self.is_stopped_by_another(node).await.unwrap_or(true) {
+            // A broker is left out only if that is known to be right. Without a quorum its stop takes minutes, during which it
+            // looks as if it ran.
+            let needs_start = match looks.of(node) {
+                None => !self.left_alone().contains(node),
+                Some(now) if now.state.is_up() => self.is_stop_in_doubt(node, now),
+                Some(_) => !self.is_stopped_by_another(node).await.unwrap_or(false),
+            };
+            if needs_start {
                 forsaken.push(node.to_string());
             }
         }

@@ -238,7 +238,7 @@ impl Run<'_> {
         self.look(name).await.is_ok_and(|now| now.state.is_up())
     }
 
-    fn was_up(&self, name: &NodeName) -> bool {
+    pub(super) fn was_up(&self, name: &NodeName) -> bool {
         self.prepared.facts.prior.get(name).is_some_and(|state| state.is_up())
     }
 

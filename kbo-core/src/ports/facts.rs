@@ -222,6 +222,14 @@ pub struct Incarnation {
 }
 
 impl Incarnation {
+    /// The engine's time for what has not happened.
+    pub const NEVER: &str = "0001-01-01T00:00:00Z";
+
+    /// Whether the container has ever been started.
+    pub fn has_run(&self) -> bool {
+        self.started != Self::NEVER
+    }
+
     /// Whether it is still the same container and has not been started since `earlier`.
     pub fn is_unstarted_since(&self, earlier: &Incarnation) -> bool {
         self.container == earlier.container && self.started == earlier.started

@@ -100,7 +100,7 @@ fn what_is_down_as_the_run_left_it_is_its_own_and_what_was_started_since_is_not(
 }
 
 #[test]
-fn what_was_removed_or_made_anew_is_told_as_that() {
+fn what_was_removed_or_recreated_is_told_as_that() {
     let gone = ContainerNow {
         state: ContainerState::Missing,
         incarnation: None,
@@ -130,7 +130,8 @@ fn a_start_that_failed_is_tried_again_and_what_was_ready_was_stopped_by_somebody
         done(start(), Some(now(ContainerState::Running, "a", 2))),
     ]);
     assert!(is_ours(&entries, &down(2)), "it has exited before it was ready");
-    assert!(is_ours(&entries, &down(5)), "its engine has tried some more times");
+    let again = whose(&entries, &node(Role::Broker), &down(5));
+    assert!(matches!(again, Whose::OursPerhaps(what) if what.contains("by its engine or by somebody else")));
     let mut recovered = entries.clone();
     recovered.push(taken_over());
     assert!(!is_ours(&recovered, &down(2)), "it ran when the run died");
@@ -254,4 +255,70 @@ fn a_container_at_rest_is_disturbed_by_a_start_whether_it_still_runs_or_not() {
     assert!(disturbance(&down(1), &down(2)).is_some());
     assert!(disturbance(&down(1), &now(ContainerState::Running, "a", 2)).is_some());
     assert!(disturbance(&down(1), &now(ContainerState::Stopped, "b", 1)).is_some());
+}
+
+#[test]
+fn a_node_that_was_ready_on_its_own_data_again_is_stopped_by_somebody_else() {
+    let name = || "b1".parse().unwrap();
+    let swap = Step::Swap {
+        node: name(),
+        datasets: vec![],
+        previous_of: None,
+    };
+    let swap_back = Step::SwapBack {
+        node: name(),
+        datasets: vec![],
+    };
+    let mut entries = stopped();
+    entries.extend([intent(swap, None), done(swap_back, None)]);
+    assert!(is_ours(&entries, &down(1)));
+    entries.extend([
+        done(start(), Some(now(ContainerState::Running, "a", 2))),
+        done(ready(), None),
+    ]);
+    assert!(matches!(
+        whose(&entries, &node(Role::Broker), &down(2)),
+        Whose::Theirs(_)
+    ));
+}
+
+#[test]
+fn what_others_did_to_a_new_container_is_told_when_the_old_one_is_started() {
+    let name = || "b1".parse().unwrap();
+    let new = |starts| Some(now(ContainerState::Stopped, "new", starts));
+    let create = || Step::Create {
+        node: name(),
+        replace: true,
+    };
+    let recovered = |found| {
+        let mut entries = stopped();
+        entries.extend([
+            intent(create(), None),
+            done(create(), new(0)),
+            taken_over(),
+            intent(stop(), None),
+            Entry::Done {
+                at: Timestamp::UNIX_EPOCH,
+                step: stop(),
+                outcome: StepOutcome::Stop(StopOutcome::AlreadyStopped),
+                container: found,
+            },
+            intent(Step::TakeBack { node: name() }, None),
+            done(Step::TakeBack { node: name() }, Some(down(1))),
+        ]);
+        whose(&entries, &node(Role::Broker), &down(1))
+    };
+    assert_eq!(recovered(new(0)), Whose::Ours);
+    assert!(matches!(recovered(new(1)), Whose::OursPerhaps(what) if what.contains("started by somebody else")));
+}
+
+#[test]
+fn a_stop_is_in_doubt_until_its_result_is_recorded_or_the_container_starts_again() {
+    let in_doubt = |entries: &[Entry], starts| {
+        is_stop_in_doubt(entries, &node(Role::Broker), &now(ContainerState::Running, "a", starts))
+    };
+    assert!(in_doubt(&stopped()[..1], 1));
+    assert!(!in_doubt(&stopped()[..1], 2));
+    assert!(!in_doubt(&stopped(), 1));
+    assert!(!in_doubt(&[], 1));
 }

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use serde_json::json;
 
 use super::deploying;
 use super::link::Link;
 use super::scenario::{Job, StoreFault};
-use super::stage::{Centre, Side, Stage};
+use super::stage::{Centre, Side, Stage, locked};
 use crate::{Effect, FakeCluster, Faults, MemoryStore, Moment};
 use kbo_core::cancel::Urgency;
 use kbo_core::container::Body;
@@ -21,7 +21,7 @@ use kbo_core::orchestrator::{
     Settings, condition,
 };
 use kbo_core::plan::Previous;
-use kbo_core::ports::monitor::Silent;
+use kbo_core::ports::monitor::{Monitor, MonitorEvent, Silent};
 use kbo_core::ports::node::NodeTransport;
 use kbo_core::ports::store::{Pin, StoreError, StoreLock};
 use kbo_core::punctual::PunctualNode;
@@ -74,6 +74,32 @@ impl fmt::Debug for Ended {
     }
 }
 
+/// The lines that ask for a person's attention, which kbo prints as soon as it knows of them.
+#[derive(Default)]
+pub(super) struct Screen(Mutex<Vec<String>>);
+
+impl Screen {
+    pub(super) fn lines(&self) -> Vec<String> {
+        locked(&self.0).clone()
+    }
+
+    pub(super) fn clear(&self) {
+        locked(&self.0).clear();
+    }
+}
+
+impl Monitor for Screen {
+    fn event(&self, event: MonitorEvent) {
+        if let MonitorEvent::Warning {
+            message,
+            attention: true,
+        } = event
+        {
+            locked(&self.0).push(message);
+        }
+    }
+}
+
 /// The store, with the faults of this act.
 pub(super) fn store(stage: &Stage, fails: &[(usize, StoreFault)]) -> MemoryStore {
     let mut faults = Faults::none(&stage.clock());
@@ -103,8 +129,9 @@ pub(super) fn orchestrator(stage: &Arc<Stage>, centre: &Centre, store: MemorySto
     };
     orchestrator.nodes = names.into_iter().map(node).collect::<BTreeMap<_, _>>();
     orchestrator.cancel = centre.cancel.clone();
-    orchestrator.monitor = Arc::new(Silent);
+    orchestrator.monitor = stage.screen.clone();
     if centre.side == Side::Beside {
+        orchestrator.monitor = Arc::new(Silent);
         orchestrator.owner.host = "beside".to_owned();
     }
     // Poll less often, because nothing changes between two polls.
@@ -116,11 +143,11 @@ pub(super) fn orchestrator(stage: &Arc<Stage>, centre: &Centre, store: MemorySto
 /// Carries out a job from beginning to end.
 pub(super) async fn command(orchestrator: &Orchestrator, job: Job) -> Ended {
     let purpose = format!("{job:?}");
-    let locked = match job {
+    let lock = match job {
         Job::Backup(BackupKind::Config) => orchestrator.control.lock_beside(&orchestrator.name, &purpose).await,
         _ => orchestrator.control.lock(&orchestrator.name, &purpose).await,
     };
-    let lock = match locked {
+    let lock = match lock {
         Ok(lock) => lock,
         Err(StoreError::Locked { .. } | StoreError::Waits { .. }) => return Ended::with(Outcome::Locked),
         Err(_) => return Ended::with(Outcome::Failed),

@@ -162,7 +162,8 @@ impl Expected {
         before: &Before,
         ended: Option<&Ended>,
     ) -> Result<(), String> {
-        forgive_what_is_told(stage, ended.map(|ended| ended.attention.as_slice()).unwrap_or_default());
+        let told = ended.map_or_else(|| stage.screen.lines(), |ended| ended.attention.clone());
+        forgive_what_is_told(stage, &told);
         self.no_violation(stage)?;
         self.backups(stage, job, before, ended)?;
         deploying::judge(job == Job::Deploy, &before.key_stores, &deploying::stores(stage), ended)?;
@@ -213,7 +214,7 @@ impl Expected {
             }
         }
         self.is_dirty = !is_over || self.beside == Some(true);
-        self.told(ended.map(|ended| ended.attention.as_slice()).unwrap_or_default());
+        self.told(&told);
         if is_over {
             self.up_as_wanted(stage, &format!("{job:?} ended {outcome:?}"))?;
         }

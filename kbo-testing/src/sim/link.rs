@@ -324,6 +324,7 @@ impl NodeContainer for Link {
     }
 
     async fn start(&self) -> Result<StartOutcome, NodeError> {
+        let _under_way = self.stage.start_under_way(&self.node);
         asks!(self, Start, None, |agent| agent.start()).await
     }
 

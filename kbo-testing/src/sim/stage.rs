@@ -1,6 +1,6 @@
 //! The environment of a simulation: the cluster, the wires, and the faults that affect them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use jiff::SignedDuration;
 
+use super::centre::Screen;
 use super::executor::{Group, Tasks};
 use super::line::{SILENCE, Wire};
 use super::scenario::{Fault, FaultKind, When, Who};
@@ -15,7 +16,7 @@ use super::shelf::{Board, Seat};
 use crate::{FakeClock, FakeCluster, FakeHost, MemoryStore};
 use kbo_core::agent::Operation;
 use kbo_core::cancel::Cancel;
-use kbo_core::ids::NodeName;
+use kbo_core::ids::{BackupId, NodeName};
 use kbo_core::ports::clock::Clock;
 use kbo_core::ports::node::LinkProbe;
 
@@ -87,9 +88,24 @@ pub(super) struct Stage {
     was_meddled: AtomicBool,
     /// Whether a stopped node was started before all snapshots had been taken.
     voided: AtomicBool,
+    /// The backups that earlier acts have left unfinished.
+    abandoned: Mutex<Vec<BackupId>>,
+    /// Nodes to which kbo has sent a start that has not been answered.
+    starting: Mutex<BTreeSet<NodeName>>,
+    /// What the first centre has printed in this act for a person's attention. It stays there if the centre dies.
+    pub(super) screen: Arc<Screen>,
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+/// A start on its way to a node.
+pub(super) struct StartUnderWay<'a>(&'a Stage, &'a NodeName);
+
+impl Drop for StartUnderWay<'_> {
+    fn drop(&mut self) {
+        locked(&self.0.starting).remove(self.1);
+    }
+}
+
+pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -119,6 +135,9 @@ impl Stage {
             meddled: Mutex::default(),
             was_meddled: AtomicBool::new(false),
             voided: AtomicBool::new(false),
+            abandoned: Mutex::default(),
+            starting: Mutex::default(),
+            screen: Arc::default(),
         })
     }
 
@@ -200,6 +219,8 @@ impl Stage {
         self.store.cuts_short(false);
         self.operations.store(0, Ordering::Relaxed);
         self.voided.store(false, Ordering::Relaxed);
+        *locked(&self.abandoned) = self.store.unfinished();
+        self.screen.clear();
         locked(&self.asked).clear();
         *locked(&self.planned) = troubles.to_vec();
         self.set_timers(|when| match when {
@@ -249,7 +270,12 @@ impl Stage {
         self.comes(node, Some(When::Nth(operation, nth)))
     }
 
-    /// The same in the middle of a stream.
+    pub(super) fn start_under_way<'a>(&'a self, node: &'a NodeName) -> StartUnderWay<'a> {
+        locked(&self.starting).insert(node.clone());
+        StartUnderWay(self, node)
+    }
+
+    /// Like [`Stage::operation`], in the middle of a stream.
     pub(super) fn moment(self: &Arc<Self>, node: &NodeName) -> Fate {
         self.comes(node, None)
     }
@@ -374,6 +400,11 @@ impl Stage {
     /// Called before a node is started by others. If the node is stopped for snapshots that are not complete, the
     /// backup is void.
     fn note_void(&self, node: &NodeName) {
+        // Until its backup has begun, the act recovers earlier runs.
+        let is_old = |id: &BackupId| locked(&self.abandoned).contains(id);
+        if self.store.unfinished().iter().all(is_old) {
+            return;
+        }
         let world = self.cluster.world();
         let is_at_rest = world.nodes[node].stopped_by_kbo && !world.nodes[node].container.is_up();
         let has_snapshot = |node: &crate::NodeState| node.work.values().any(|work| !work.snapshot.is_empty());
@@ -459,6 +490,8 @@ impl Stage {
         let is_unseen = self
             .cluster
             .with(node.as_str(), |node| now < node.since + UNTIL_THE_LOOK);
+        // No engine starts a container on condition that nobody has touched it since the last look.
+        let is_unseen = is_unseen || locked(&self.starting).contains(node);
         self.cluster.operator_starts(node.as_str());
         self.stop_in_view(node);
         self.cluster.with(node.as_str(), |node| node.fell |= is_unseen);
