@@ -5,6 +5,7 @@ use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, Stdio};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
@@ -76,7 +77,9 @@ pub(crate) fn tests(server: Server) -> Result<()> {
 }
 
 /// The program of a server. It is built if nobody has done so yet.
-fn built(server: Server) -> Result<PathBuf> {
+pub(crate) fn built(server: Server) -> Result<PathBuf> {
+    static ONE_BUILD: Mutex<()> = Mutex::new(());
+    let _building = ONE_BUILD.lock();
     let folder = crate::target_dir()?.join("servers");
     let usual = std::env::home_dir().unwrap_or_default().join("go/bin");
     let found = [&folder, &usual].map(|folder| folder.join(server.program()));
@@ -93,13 +96,14 @@ fn built(server: Server) -> Result<PathBuf> {
         );
     }
     say(&format!("building {}, which takes minutes", server.package()));
-    let status = Command::new("go")
+    let built = Command::new("go")
         .args(["install", server.package()])
         .env("GOBIN", &folder)
-        .status()
+        .output()
         .context("cannot run go")?;
-    if !status.success() {
-        bail!("{} cannot be built", server.package());
+    if !built.status.success() {
+        let said = String::from_utf8_lossy(&built.stderr);
+        bail!("{} cannot be built: {}", server.package(), said.trim());
     }
     Ok(folder.join(server.program()))
 }

@@ -1,9 +1,11 @@
 //! `cargo xtask test`: runs all test suites and prints a summary.
 
+mod ahead;
 mod near;
 
 use std::path::PathBuf;
 use std::process::{Command, ExitCode, Stdio};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
@@ -14,21 +16,30 @@ use serde_json::Value;
 use crate::e2e::{self, Choice, Tally};
 use crate::lab::{self, Kind};
 use crate::{dist, reference, restic, s3, say, tidy, unit};
+use ahead::Ahead;
 use near::Near;
 
 /// Every test there is. Those that take long or need what is not on every machine are behind a feature, `thorough`: plain `cargo test` leaves
 /// them out.
 pub(crate) const EVERYTHING: [&str; 3] = ["test", "--workspace", "--all-features"];
 
-/// A test suite.
+/// The lints, and the documentation.
+const CLIPPY: [&str; 7] = [
+    "clippy",
+    "--workspace",
+    "--all-targets",
+    "--all-features",
+    "--",
+    "-D",
+    "warnings",
+];
+const DOC: [&str; 4] = ["doc", "--workspace", "--no-deps", "--all-features"];
+
+/// A test suite. They run in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Suite {
     /// Formatting.
     Fmt,
-    /// Lints.
-    Clippy,
-    /// Documentation of the code, without warnings.
-    Doc,
     /// kbo-core alone, without features.
     Core,
     /// Rules for architecture and files.
@@ -37,16 +48,20 @@ pub enum Suite {
     Reference,
     /// Unit, property and conformance tests, including those that need sshd and a container engine.
     Unit,
+    /// kbo on six containers on one engine (needs root).
+    Docker,
+    /// kbo on six VMs, over SSH (needs root).
+    Ssh,
+    /// Lints.
+    Clippy,
+    /// Documentation of the code, without warnings.
+    Doc,
     /// Repositories in a bucket, on a real S3 server. `cargo xtask s3` has other servers.
     S3,
     /// The package, installed in a clean container (needs root).
     Dist,
     /// The repository's tests with a newer restic, which is built from source (needs Go).
     Restic,
-    /// kbo on six VMs, over SSH (needs root).
-    Ssh,
-    /// kbo on six containers on one engine (needs root).
-    Docker,
 }
 
 impl Suite {
@@ -165,14 +180,20 @@ pub fn run(args: &Args) -> Result<ExitCode> {
         true => !matches!(suite, Suite::Core | Suite::Restic) || args.all,
         false => args.suite.contains(suite),
     };
-    BUILDS_ALL.store(args.suite.is_empty() && !args.fast, Ordering::Relaxed);
+    let is_whole = args.suite.is_empty() && !args.fast;
+    BUILDS_ALL.store(is_whole, Ordering::Relaxed);
     let choice = Choice {
         names: args.case.clone(),
         all: args.all,
         again: ci,
     };
     let mut summary = Summary::default();
+    let mut ahead = None;
     for suite in Suite::value_variants().iter().copied().filter(wanted) {
+        if suite == Suite::Docker && is_whole {
+            ahead = Some(Ahead::begin());
+        }
+        let due = ahead.take_if(|_| suite.cluster().is_none());
         summary.stage(suite, |tally| match suite.cluster() {
             Some(_) if args.fast => Ended::NotRun("skipped by --fast".to_owned()),
             Some(kind) => end_to_end(kind, &choice, tally),
@@ -180,7 +201,10 @@ pub fn run(args: &Args) -> Result<ExitCode> {
                 Ended::NotRun("skipped by --fast".to_owned())
             }
             None if suite == Suite::Dist => packages(),
-            None => outcome(plain(suite, ci)),
+            None => {
+                due.into_iter().for_each(Ahead::end);
+                outcome(plain(suite, ci))
+            }
         });
     }
     Ok(summary.conclude(ci))
@@ -238,16 +262,8 @@ fn outcome(result: Result<()>) -> Ended {
 fn plain(suite: Suite, ci: bool) -> Result<()> {
     match suite {
         Suite::Fmt => cargo(&["fmt", "--all", "--check"]),
-        Suite::Clippy => cargo(&[
-            "clippy",
-            "--workspace",
-            "--all-targets",
-            "--all-features",
-            "--",
-            "-D",
-            "warnings",
-        ]),
-        Suite::Doc => cargo(&["doc", "--workspace", "--no-deps", "--all-features"]),
+        Suite::Clippy => cargo(&CLIPPY),
+        Suite::Doc => cargo(&DOC),
         Suite::Core => cargo(&["check", "-p", "kbo-core"]),
         Suite::Tidy => tidy::check(),
         Suite::Reference => reference::check(),
@@ -358,12 +374,14 @@ pub(crate) fn cargo_command() -> Result<Command> {
     Ok(command)
 }
 
+fn cargo_with(args: &[&str]) -> Result<Command> {
+    let mut command = cargo_command()?;
+    command.args(args).env("RUSTDOCFLAGS", "-Dwarnings");
+    Ok(command)
+}
+
 fn cargo(args: &[&str]) -> Result<()> {
-    let status = cargo_command()?
-        .args(args)
-        .env("RUSTDOCFLAGS", "-Dwarnings")
-        .status()
-        .context("cannot run cargo")?;
+    let status = cargo_with(args)?.status().context("cannot run cargo")?;
     if !status.success() {
         bail!("cargo {} ended with {status}", args[0]);
     }
@@ -375,14 +393,20 @@ pub(crate) fn kbo_program() -> Result<PathBuf> {
     kbo_with(&[])
 }
 
+/// The program that KBO_UNDER_TEST names.
+pub(crate) fn under_test() -> Option<PathBuf> {
+    let program = std::env::var_os("KBO_UNDER_TEST").filter(|program| !program.is_empty());
+    program.map(PathBuf::from)
+}
+
 /// Whether to build kbo together with all tests. If the tests run too, this avoids compiling most dependencies twice
 /// with different features.
 static BUILDS_ALL: AtomicBool = AtomicBool::new(false);
 
 /// Builds kbo with additional features, which releases do not have.
 pub(crate) fn kbo_with(features: &[&str]) -> Result<PathBuf> {
-    if let Some(program) = std::env::var_os("KBO_UNDER_TEST").filter(|program| !program.is_empty()) {
-        return Ok(program.into());
+    if let Some(program) = under_test() {
+        return Ok(program);
     }
     built(&["-p", "kbo-cli", "--features", &features.join(",")], "kbo")
 }
@@ -390,7 +414,7 @@ pub(crate) fn kbo_with(features: &[&str]) -> Result<PathBuf> {
 /// Builds an example of the library and returns its path. kbo is built in the same command, so that both use the same
 /// features of their dependencies.
 pub(crate) fn example(name: &str) -> Result<PathBuf> {
-    let beside = std::env::var_os("KBO_UNDER_TEST").map(|program| PathBuf::from(program).with_file_name("examples"));
+    let beside = under_test().map(|program| program.with_file_name("examples"));
     if let Some(built) = beside.map(|folder| folder.join(name)).filter(|built| built.is_file()) {
         return Ok(built);
     }
@@ -399,10 +423,28 @@ pub(crate) fn example(name: &str) -> Result<PathBuf> {
 
 /// Runs `cargo build` with these arguments, and returns the path of the program called `name`.
 fn built(selection: &[&str], name: &str) -> Result<PathBuf> {
-    let selection = match BUILDS_ALL.load(Ordering::Relaxed) {
-        true => &["--workspace", "--all-features", "--bin", "kbo", "--tests", "--examples"],
-        false => selection,
+    /// Cargo is asked only once, because it would wait for the lints that run beside the clusters.
+    static ALL: OnceLock<String> = OnceLock::new();
+    let text = match (BUILDS_ALL.load(Ordering::Relaxed), ALL.get()) {
+        (true, Some(text)) => text.clone(),
+        (true, None) => {
+            let text = build(
+                &["--workspace", "--all-features", "--bin", "kbo", "--tests", "--examples"],
+                name,
+            )?;
+            ALL.get_or_init(|| text).clone()
+        }
+        (false, _) => build(selection, name)?,
     };
+    let messages = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+    let mut programs =
+        messages.filter(|message| message["target"]["name"] == name && message["profile"]["test"] == false);
+    let program = programs.find_map(|message| message["executable"].as_str().map(PathBuf::from));
+    program.with_context(|| format!("cargo did not report a program {name}"))
+}
+
+/// Runs `cargo build`, and returns its messages.
+fn build(selection: &[&str], name: &str) -> Result<String> {
     let output = cargo_command()?
         .args(["build", "--message-format=json-render-diagnostics"])
         .args(selection)
@@ -412,12 +454,7 @@ fn built(selection: &[&str], name: &str) -> Result<PathBuf> {
     if !output.status.success() {
         bail!("{name} does not build ({})", output.status);
     }
-    let text = String::from_utf8_lossy(&output.stdout);
-    let messages = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-    let mut programs =
-        messages.filter(|message| message["target"]["name"] == name && message["profile"]["test"] == false);
-    let program = programs.find_map(|message| message["executable"].as_str().map(PathBuf::from));
-    program.with_context(|| format!("cargo did not report a program {name}"))
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 #[cfg(test)]

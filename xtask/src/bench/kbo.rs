@@ -38,8 +38,11 @@ impl Kbo {
         }
     }
 
-    /// Uses a release build, on a cluster of the lab.
+    /// Uses a release build, or the program that KBO_UNDER_TEST names, on a cluster of the lab.
     pub(super) fn release(lab: &Lab) -> Result<Self> {
+        if let Some(program) = crate::test::under_test() {
+            return Ok(Self::new(program, lab));
+        }
         crate::say("bench: building kbo (release)");
         let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
         let output = Command::new(cargo)

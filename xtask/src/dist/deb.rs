@@ -6,13 +6,13 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use super::{Target, output, tree};
+use super::{For, Target, output, tree};
 use crate::{lab, say, test};
 
 /// Version to install if cargo-deb is missing.
 const CARGO_DEB: &str = "3.8.0";
 
-pub(super) fn make(folder: &Path, from: &Path, target: &Target, epoch: u64) -> Result<PathBuf> {
+pub(super) fn make(folder: &Path, from: &Path, target: &Target, epoch: u64, purpose: For) -> Result<PathBuf> {
     let tool = cargo_deb()?;
     // The file paths in Cargo.toml are fixed, so copy the files for this machine type there.
     let stage = folder.join("stage");
@@ -31,6 +31,7 @@ pub(super) fn make(folder: &Path, from: &Path, target: &Target, epoch: u64) -> R
         "--no-strip",
         "--compress-system",
     ]);
+    command.args((purpose == For::Trying).then_some("--fast"));
     command.args(["--target", target.triple, "--output"]).arg(&deb);
     command
         .env("SOURCE_DATE_EPOCH", epoch.to_string())
@@ -41,7 +42,7 @@ pub(super) fn make(folder: &Path, from: &Path, target: &Target, epoch: u64) -> R
 }
 
 /// Returns the path of cargo-deb. Installs it below `target` if it is not in PATH.
-fn cargo_deb() -> Result<PathBuf> {
+pub(crate) fn cargo_deb() -> Result<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let own = crate::target_dir()?.join("tools");
     let mut folders: Vec<PathBuf> = std::env::split_paths(&path).collect();
@@ -71,6 +72,6 @@ fn cargo_deb() -> Result<PathBuf> {
         "--debug",
         "--root",
     ]);
-    output(command.arg(&own))?;
+    output(command.arg(&own).env("CARGO_PROFILE_DEV_DEBUG", "false"))?;
     find().context("cargo-deb is still missing after its installation")
 }

@@ -13,6 +13,7 @@ use std::process::{Command, ExitCode};
 use anyhow::{Context, Result, bail};
 
 use crate::{lab, say, test};
+pub(crate) use deb::cargo_deb;
 
 /// `cargo xtask dist`
 #[derive(Debug, clap::Args)]
@@ -110,8 +111,8 @@ fn make(purpose: For) -> Result<Made> {
             For::Trying => stripped(&folder)?,
         };
         let tree = tree::make(&folder, target, &program)?;
-        let archive = tree::pack(&tree, epoch)?;
-        let deb = deb::make(&folder, &tree, target, epoch)?;
+        let archive = tree::pack(&tree, epoch, purpose)?;
+        let deb = deb::make(&folder, &tree, target, epoch, purpose)?;
         for file in [&archive, &deb] {
             let bytes = fs::metadata(file)
                 .with_context(|| format!("cannot read the size of {}", file.display()))?

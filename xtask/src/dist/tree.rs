@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-use super::{Target, output};
+use super::{For, Target, output};
 use crate::{lab, reference, test};
 
 /// Files from the repository and their place in the release.
@@ -70,7 +70,11 @@ fn has_loader(elf: &[u8]) -> bool {
 }
 
 /// Packs the folder. The same content and timestamp result in the same archive.
-pub(super) fn pack(tree: &Path, epoch: u64) -> Result<PathBuf> {
+pub(super) fn pack(tree: &Path, epoch: u64, purpose: For) -> Result<PathBuf> {
+    let zstd = match purpose {
+        For::HandingOut => "zstd -15 -T0 -q",
+        For::Trying => "zstd -1 -T0 -q",
+    };
     let name = tree.file_name().context("the folder has no name")?.to_string_lossy();
     let folder = tree.parent().context("the folder has no parent directory")?;
     let archive = folder.join(format!("{name}.tar.zst"));
@@ -83,7 +87,7 @@ pub(super) fn pack(tree: &Path, epoch: u64) -> Result<PathBuf> {
         "--mode=go=rX,u+rw",
     ]);
     tar.arg(format!("--mtime=@{epoch}"))
-        .args(["--use-compress-program", "zstd -15 -T0 -q"]);
+        .args(["--use-compress-program", zstd]);
     tar.arg("-C").arg(folder).arg("-cf").arg(&archive).arg(&*name);
     output(&mut tar)?;
     Ok(archive)

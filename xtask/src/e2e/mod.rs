@@ -72,6 +72,11 @@ impl Case {
     }
 }
 
+/// Marks cases that every run plays on the other cluster, and in which the carrier matters little.
+fn long(cases: &[Case]) -> Vec<Case> {
+    cases.iter().copied().map(Case::long).collect()
+}
+
 /// Returns the cases for a cluster, in the order in which they run. Later cases reuse what earlier ones have created,
 /// or create it themselves.
 fn cases(kind: Kind) -> Vec<Case> {
@@ -82,10 +87,10 @@ fn cases(kind: Kind) -> Vec<Case> {
             backup::CASES,
             instant::SSH_CASES,
             by_hand::CASES,
-            topics::CASES,
-            replay::CASES,
+            &long(topics::CASES),
+            &long(replay::CASES),
             restore::CASES,
-            topic_restore::CASES,
+            &long(topic_restore::CASES),
             repository::SSH_CASES,
             store::CASES,
             retention::CASES,
@@ -276,7 +281,7 @@ impl World {
         if let Err(error) = mended {
             crate::say(&format!("the cluster cannot be repaired ({error:#}); recreating it"));
             let transcripts = self.kbo.clone();
-            *self = World::anew(self.lab.again()?, transcripts);
+            *self = World::with(self.lab.again()?, transcripts);
         }
         Ok(())
     }

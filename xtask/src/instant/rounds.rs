@@ -87,6 +87,12 @@ impl<'a> Rounds<'a> {
         let is_restored = number.is_multiple_of(self.args.every) || number == self.args.rounds;
         if let Err(error) = self.attempt(is_restored, &mut round) {
             say(self.world.kbo.told_since(seen).trim_end());
+            // The containers are gone by the time somebody reads this.
+            for node in self.world.lab.nodes() {
+                for error in self.world.lab.last_errors(&node.name).unwrap_or_default() {
+                    say(&format!("{}: {error}", node.name));
+                }
+            }
             round.broken = Some(format!("{error:#}").replace('\n', " "));
         }
         round.seconds = begun.elapsed().as_secs();
@@ -104,7 +110,7 @@ impl<'a> Rounds<'a> {
             say(&format!(
                 "the cluster cannot be used any more ({error:#}): starting a new one"
             ));
-            *self.world = World::anew(self.world.lab.again()?, self.world.kbo.clone());
+            *self.world = World::with(self.world.lab.again()?, self.world.kbo.clone());
             self.client = self.world.lab.client_serving()?;
             self.fill()?;
         }

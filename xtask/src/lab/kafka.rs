@@ -161,6 +161,10 @@ pub(crate) fn with_values(text: &str, values: &[(&str, String)]) -> String {
         .collect()
 }
 
+/// Bytes for the log cleaner's map of keys. Kafka's default is 128 MiB, a third of the lab's heap. It is allocated at every start, and
+/// once more when a setting of the cleaner changes, for which there is no room.
+const CLEANER_BUFFER: u32 = 8 << 20;
+
 fn server_properties(node: &Node, nodes: &[Node], shape: &Shape, log_dir: &str) -> String {
     let controllers = |address: fn(&Node) -> String| addresses(nodes, Role::is_controller, address);
     let quorum = match shape.dynamic_quorum {
@@ -205,6 +209,7 @@ fn server_properties(node: &Node, nodes: &[Node], shape: &Shape, log_dir: &str) 
          transaction.state.log.min.isr=2\n\
          group.initial.rebalance.delay.ms=0\n\
          num.recovery.threads.per.data.dir=2\n\
+         log.cleaner.dedupe.buffer.size={CLEANER_BUFFER}\n\
          message.max.bytes=4194304\n",
         match role {
             Role::Combined => "broker,controller",
@@ -255,10 +260,11 @@ fn format_options(kind: Kind, shape: &Shape) -> (String, String) {
     (before, options)
 }
 
-/// Returns the Java options for Kafka, chosen for frequent starts and little data.
+/// Returns the Java options for Kafka, chosen for frequent starts and little data. A Kafka that runs out of memory exits: otherwise it
+/// goes on without whatever it was doing, and a test fails much later for no visible reason.
 pub(super) fn java() -> String {
-    "-Xms128m -Xmx384m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Dlog4j2.configurationFile=/etc/kafka/log4j2.properties \
-     -Dlog4j.configuration=file:/etc/kafka/log4j.properties"
+    "-Xms128m -Xmx384m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:+ExitOnOutOfMemoryError \
+     -Dlog4j2.configurationFile=/etc/kafka/log4j2.properties -Dlog4j.configuration=file:/etc/kafka/log4j.properties"
         .to_owned()
 }
 

@@ -165,6 +165,22 @@ impl Lab {
         self.docker(node)?.args(["kill", &node.name]).run()
     }
 
+    /// Returns the last errors that a node's Kafka has logged, each with the line after it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the engine reports an error.
+    pub fn last_errors(&self, node: &str) -> Result<Vec<String>> {
+        const MOST: usize = 10;
+        let node = self.node(node)?;
+        let log = self.docker(node)?.args(["logs", &node.name]).output()?;
+        let lines: Vec<&str> = log.lines().collect();
+        let errors = lines.windows(2).rev().filter(|pair| pair[0].contains(" ERROR "));
+        let mut errors: Vec<String> = errors.take(MOST).map(|pair| pair.join("\n  ")).collect();
+        errors.reverse();
+        Ok(errors)
+    }
+
     /// Whether the lab may restart the engine. For the cluster of containers, this is only allowed if the lab started
     /// the engine.
     ///

@@ -1,6 +1,7 @@
 //! System tools that the lab needs. Missing ones are installed if possible.
 
 use std::path::Path;
+use std::sync::Mutex;
 
 use anyhow::{Result, bail};
 
@@ -43,6 +44,9 @@ pub(super) const IMAGE: &[Need] = &[("debootstrap", "debootstrap"), ("mvn", "mav
 ///
 /// Installs missing packages on Debian and Ubuntu. On other systems, the error names them.
 pub(super) fn ensure(needs: &[Need]) -> Result<()> {
+    // apt does not wait for another apt.
+    static ONE_APT: Mutex<()> = Mutex::new(());
+    let _installing = ONE_APT.lock();
     let missing: Vec<&Need> = needs.iter().filter(|(program, _)| !present(program)).collect();
     if missing.is_empty() {
         return Ok(());
