@@ -18,7 +18,7 @@ mod replica;
 use std::collections::BTreeMap;
 
 use kbo_core::ids::NodeName;
-use kbo_core::manifest::{ArchiveRecord, NodeRecord};
+use kbo_core::manifest::{ArchiveRecord, Manifest};
 
 use crate::error::Error;
 use crate::reader::Handler;
@@ -70,14 +70,25 @@ pub(crate) fn differing<'a>(archives: impl IntoIterator<Item = (&'a NodeName, Re
 /// A walk through a data archive, file by file.
 pub(crate) struct Walk<'a> {
     archive: &'a ArchiveRecord,
-    /// Whether the node stopped cleanly.
-    is_clean: bool,
+    ending: Ending,
     dirs: Vec<LogDir>,
     /// The partition whose files are being read.
     partition: Option<Partition>,
     passing: Passing,
     findings: Findings,
     replicas: Vec<((String, i32), Replica)>,
+}
+
+/// How a node's Kafka left its files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Ending {
+    /// It stopped cleanly: all files fit together.
+    Clean,
+    /// It was frozen. The segments have only whole batches, and the indexes of closed ones are final. Checkpoints lag behind, and a
+    /// producer snapshot may be half written.
+    Frozen,
+    /// It crashed, or nobody knows.
+    Unclean,
 }
 
 /// What consumes the content of the current file.
@@ -89,8 +100,11 @@ enum Passing {
 }
 
 impl<'a> Walk<'a> {
-    /// Walks through an archive of the node that `node` describes.
-    pub(crate) fn new(archive: &'a ArchiveRecord, node: Option<&NodeRecord>) -> Self {
+    /// Walks through an archive of this manifest.
+    pub(crate) fn new(archive: &'a ArchiveRecord, manifest: &Manifest) -> Self {
+        let node = manifest.nodes.iter().find(|node| node.name == archive.node);
+        let mut frozen = manifest.consistency.fence().into_iter().flat_map(|proof| &proof.nodes);
+        let was_frozen = frozen.any(|one| one.node == archive.node && one.frozen_ms.is_some());
         let proof = node.and_then(|node| node.clean_stop.as_ref());
         let dir = |path: &str| {
             let proven = proof.and_then(|proof| proof.dirs.iter().find(|dir| dir.path == path));
@@ -98,7 +112,11 @@ impl<'a> Walk<'a> {
         };
         Self {
             archive,
-            is_clean: proof.is_some_and(|proof| proof.clean),
+            ending: match proof {
+                Some(proof) if proof.clean => Ending::Clean,
+                None if was_frozen => Ending::Frozen,
+                _ => Ending::Unclean,
+            },
             dirs: archive.dirs.iter().map(|record| dir(&record.path)).collect(),
             partition: None,
             passing: Passing::Nobody,
@@ -111,7 +129,7 @@ impl<'a> Walk<'a> {
     pub(crate) fn finish(mut self) -> Walked {
         self.leave();
         for dir in &self.dirs {
-            dir.finish(self.is_clean, &mut self.findings);
+            dir.finish(self.ending == Ending::Clean, &mut self.findings);
         }
         let high_watermark =
             |dir: usize, (topic, partition): &(String, i32)| self.dirs[dir].high_watermark(topic, *partition);
@@ -130,7 +148,7 @@ impl<'a> Walk<'a> {
     fn leave(&mut self) {
         if let Some(partition) = self.partition.take() {
             let dir = partition.dir;
-            let left = partition.finish(self.is_clean, &mut self.findings);
+            let left = partition.finish(self.ending, &mut self.findings);
             if let Some(name) = left.name {
                 self.dirs[dir].ends(name.clone(), left.end);
                 self.replicas.extend(left.replica.map(|replica| (name, replica)));
@@ -181,7 +199,7 @@ impl Handler for Walk<'_> {
     fn end(&mut self, _: &Item) -> Result<(), Error> {
         match (self.passing, &mut self.partition) {
             (Passing::LogDir(dir), _) => self.dirs[dir].end(&mut self.findings),
-            (Passing::Partition, Some(partition)) => partition.end(self.is_clean, &mut self.findings),
+            (Passing::Partition, Some(partition)) => partition.end(self.ending, &mut self.findings),
             _ => {}
         }
         Ok(())

@@ -1,5 +1,6 @@
 //! The files of a partition, in the order of their names.
 
+use super::Ending;
 use super::checkpoints::Epochs;
 use super::indexes::{OffsetIndex, TimeIndex, Times};
 use super::producers::Producers;
@@ -156,7 +157,7 @@ impl Partition {
         }
     }
 
-    pub(super) fn end(&mut self, is_clean: bool, findings: &mut Findings) {
+    pub(super) fn end(&mut self, ending: Ending, findings: &mut Findings) {
         let path = std::mem::take(&mut self.file);
         let finding = match self.passing.take() {
             None | Some(File::Index) => None,
@@ -167,9 +168,9 @@ impl Partition {
             }) => {
                 let last = verifier.last_offset();
                 self.end = last.map_or(self.end, |last| self.end.max(last.saturating_add(1)));
-                let damage = finished(*verifier, is_clean);
+                let damage = finished(*verifier, ending);
                 // The batches of a damaged log cannot be located, and after an unclean stop Kafka rebuilds the indexes.
-                let is_comparable = is_clean && damage.is_none();
+                let is_comparable = ending != Ending::Unclean && damage.is_none();
                 if let Some((_, index, mismatch)) = self.index.take().filter(|(of, ..)| *of == base && is_comparable)
                     && let Some(what) = mismatch.finish(base, last)
                 {
@@ -179,9 +180,9 @@ impl Partition {
                     |end| format!("the segment begins at offset {base}, but the previous one ends before {end}");
                 damage.or_else(|| overlaps.map(overlap))
             }
-            Some(File::Snapshot(verifier)) => finished(*verifier, is_clean),
-            Some(File::TimeIndex(index)) => index.finish().filter(|_| is_clean),
-            Some(File::Producers(producers)) => producers.finish().filter(|_| is_clean),
+            Some(File::Snapshot(verifier)) => finished(*verifier, ending),
+            Some(File::TimeIndex(index)) => index.finish().filter(|_| ending != Ending::Unclean),
+            Some(File::Producers(producers)) => producers.finish().filter(|_| ending == Ending::Clean),
             Some(File::Epochs(mut text)) => {
                 match text.take().map_err(str::to_owned).and_then(|text| Epochs::parse(&text)) {
                     Ok(epochs) => {
@@ -197,9 +198,11 @@ impl Partition {
         }
     }
 
-    pub(super) fn finish(self, is_clean: bool, findings: &mut Findings) -> PartitionSummary {
+    pub(super) fn finish(self, ending: Ending, findings: &mut Findings) -> PartitionSummary {
         if let Some((path, epochs)) = &self.epochs
-            && let Some(what) = epochs.mismatch(self.end, self.epoch).filter(|_| is_clean)
+            && let Some(what) = epochs
+                .mismatch(self.end, self.epoch)
+                .filter(|_| ending == Ending::Clean)
         {
             findings.add(format!("{path}: {what}"));
         }
@@ -211,9 +214,9 @@ impl Partition {
     }
 }
 
-fn finished(verifier: Verifier, is_clean: bool) -> Option<String> {
-    match is_clean {
-        true => verifier.finish(),
-        false => verifier.finish_unclean(),
+fn finished(verifier: Verifier, ending: Ending) -> Option<String> {
+    match ending {
+        Ending::Clean | Ending::Frozen => verifier.finish(),
+        Ending::Unclean => verifier.finish_unclean(),
     }
 }

@@ -99,10 +99,20 @@ impl Fence {
             .try_for_each(|dir| dir.look(Kafka::Frozen).map(drop))
     }
 
+    /// The same for a Kafka that has ended, and writes nothing afterwards.
+    ///
+    /// # Errors
+    /// As for [`Fence::link`].
+    pub fn take_stopped(&mut self) -> Result<(), Error> {
+        self.dirs.iter_mut().for_each(|dir| dir.is_stopped = true);
+        self.take()
+    }
+
     /// Turns the result into a snapshot. Kafka may run again. A record batch that was only partly written is left out.
     ///
     /// # Errors
-    /// [`Error::Changed`] where a log was truncated since it was taken; those of reading and writing.
+    /// [`Error::Changed`] where a log was truncated since it was taken; [`Error::State`] where one is preallocated; those of
+    /// reading and writing.
     pub fn keep(self) -> Result<SnapshotReport, Error> {
         let mut total = Holder::empty_report();
         let specs: Vec<DirSpec> = self.dirs.iter().map(|dir| dir.spec.clone()).collect();
@@ -124,6 +134,8 @@ struct LogDir {
     replicas: BTreeMap<String, Replica>,
     /// The log dir itself and the files directly in it, as of the freeze.
     top: Vec<Entry>,
+    /// Whether its Kafka was not frozen, but had ended.
+    is_stopped: bool,
     warnings: Vec<String>,
 }
 
@@ -160,6 +172,7 @@ impl LogDir {
             layout,
             links: 0,
             replicas: BTreeMap::new(),
+            is_stopped: false,
             top: Vec::new(),
             warnings: Vec::new(),
         })

@@ -262,9 +262,8 @@ fn verify_archives(
         while let Some((index, archive)) =
             Some(next.fetch_add(1, Ordering::Relaxed)).and_then(|i| Some((i, archives.get(i)?)))
         {
-            let node = manifest.nodes.iter().find(|node| node.name == archive.node);
             let is_deep = depth == Depth::Records && archive.dataset == Dataset::Data;
-            let mut walk = is_deep.then(|| deep::Walk::new(archive, node));
+            let mut walk = is_deep.then(|| deep::Walk::new(archive, manifest));
             let mut findings = verify_archive(files, archive, walk.as_mut(), progress, cancelled);
             // The files of a damaged archive are not worth checking.
             let walked = walk

@@ -119,6 +119,19 @@ fn a_batch_that_was_just_being_written_is_left_out_and_told() {
 }
 
 #[test]
+fn a_preallocated_segment_is_refused_unless_its_kafka_has_ended() {
+    let machine = running();
+    let error = taken(&machine, |machine| append(machine, ACTIVE, &[0; 4096]), |_| ()).unwrap_err();
+    assert!(
+        error.to_string().contains(&format!("{ACTIVE} is preallocated")),
+        "{error}"
+    );
+    let mut fence = Fence::link(&run(), &machine.dirs).unwrap();
+    fence.take_stopped().unwrap();
+    fence.keep().unwrap();
+}
+
+#[test]
 fn no_marker_of_a_clean_stop_is_in_the_image() {
     let machine = Machine::broker();
     let (held, ..) = taken(&machine, |_| (), |_| ()).unwrap();

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use kbo_archive::store::{DirStore, VerifyReport, verify_backup, verify_deep};
 use kbo_archive::{DirSpec, snapshot, writer};
 use kbo_core::ids::RunId;
-use kbo_core::manifest::{FORMAT, Manifest};
+use kbo_core::manifest::{Consistency, FORMAT, FenceProof, FrozenNode, Manifest};
 use kbo_core::ports::store::BackupStore;
 
 use crate::golden::{NEWEST, copy, scratch, stage_one};
@@ -277,4 +277,35 @@ async fn what_an_unclean_stop_leaves_is_no_disorder() {
         (proof.dirs[0].marker, proof.dirs[0].broker_epoch) = (false, None);
     };
     assert_eq!(findings(&changed(&cut, &unclean).await), [""; 0]);
+}
+
+#[tokio::test]
+async fn the_closed_segments_and_indexes_of_a_frozen_node_are_checked() {
+    let instant = |manifest: &mut Manifest| {
+        let at = manifest.created;
+        let frozen = manifest.nodes.iter_mut().map(|node| {
+            node.clean_stop = None;
+            FrozenNode {
+                node: node.name.clone(),
+                frozen: at,
+                thawed: at,
+                frozen_ms: Some(20),
+            }
+        });
+        let nodes = frozen.collect();
+        manifest.consistency = Consistency::Instant(FenceProof { barrier: at, nodes });
+    };
+    assert_eq!(findings(&changed(&|_| {}, &instant).await), [""; 0]);
+    let cut = |node: &Path| edit(node.join(FIRST), |log| log.truncate(log.len() - 1));
+    let misplaced = |node: &Path| {
+        let entry = [1_u32, 3].map(u32::to_be_bytes).concat();
+        fs::write(node.join(FIRST).with_extension("index"), entry).unwrap();
+    };
+    for (change, told) in [
+        (&cut as &dyn Fn(&Path), "ends inside a record batch"),
+        (&misplaced, "00.index"),
+    ] {
+        let report = changed(change, &instant).await;
+        assert!(findings(&report).iter().any(|one| one.contains(told)), "{report:?}");
+    }
 }

@@ -173,4 +173,7 @@ fn show(rows: &[Row]) {
         1 => state_tone(cell),
         _ => Tone::Plain,
     });
+    if rows.iter().any(|row| row.frozen_ms.is_some()) {
+        output::line("instant: the nodes were frozen, not stopped; Kafka recovers from such a backup as after a crash");
+    }
 }

@@ -67,8 +67,14 @@ fn pinned(pin: Option<&Pin>) -> String {
 fn frozen(proof: &FenceProof, name: &NodeName) -> String {
     match proof.nodes.iter().find(|node| node.node == *name) {
         Some(FrozenNode {
-            frozen_ms: Some(time), ..
-        }) => format!("frozen for {time} ms"),
+            frozen_ms: Some(time),
+            frozen,
+            thawed,
+            ..
+        }) => {
+            let [from, to] = [frozen, thawed].map(|at| at.strftime("%H:%M:%S%.3f"));
+            format!("frozen for {time} ms, reported at {from}, thawed at {to}")
+        }
         _ => "was down".to_owned(),
     }
 }
@@ -101,10 +107,12 @@ fn show(manifest: &Manifest, folder: &std::path::Path, listed: Option<&Listed>, 
     ));
     if let Some(proof) = manifest.consistency.fence() {
         output::line(&format!(
-            "instant    all nodes frozen at {}, for {} ms at most: the data are from that instant, and Kafka recovers from them as after a crash, without losing acknowledged records",
+            "instant    all nodes frozen at {}, for {} ms at most: the data are from that instant, and Kafka recovers from them as after a crash, with every record that was acknowledged with acks=all",
             proof.barrier,
             proof.longest_ms()
         ));
+    } else if manifest.window.is_some() {
+        output::line("cold       the nodes were stopped in order: the data are from a cluster at rest");
     }
     if let Some(window) = &manifest.window {
         output::line(&format!(

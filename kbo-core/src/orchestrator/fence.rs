@@ -67,7 +67,7 @@ impl Run<'_> {
                 }
                 Fenced::Void(why) => (
                     why,
-                    "a node that is busy freezes late: try again when there is less load, raise limits.freeze_ms (at most 1000), or stop the cluster for it: kbo backup --cold",
+                    "a busy node is slow to freeze: retry under less load, raise limits.freeze_ms (at most 1000), or stop the cluster for it: kbo backup --cold",
                 ),
                 Fenced::AtRisk(partitions) => (
                     format!(
@@ -166,6 +166,14 @@ impl Run<'_> {
                 (frozen, barrier, self.parts(&nodes, &thaw).await)
             }
         };
+        // A node's switch thaws it, unless it was killed together with the agent. The next agent makes up for both.
+        let is_cut_off = |(thawed, _): &&Answer| {
+            thawed
+                .as_ref()
+                .is_err_and(|error| error.kind != NodeErrorKind::TimedOut)
+        };
+        let cut_off = nodes.iter().zip(&thawed).filter(|(_, answer)| is_cut_off(answer));
+        join_all(cut_off.map(|(name, _)| self.part(name, &thaw))).await;
 
         let (mut proof, mut void) = (vec![], vec![]);
         for ((name, (frozen, frozen_at)), (thawed, thawed_at)) in nodes.into_iter().zip(frozen).zip(thawed) {
@@ -188,7 +196,6 @@ impl Run<'_> {
                     })
                 }
                 Ok(_) => void.push(format!("{name} had to thaw before all others were frozen")),
-                // The switch on the node itself thaws it.
                 Err(error) => void.push(format!("{name} could not be told to thaw: {error}")),
             }
         }
@@ -220,9 +227,8 @@ impl Run<'_> {
 
     /// A node that has gone down since preflight is backed up as it is.
     fn tell_who_went_down(&self, proof: &FenceProof) {
-        let was_up = |name: &NodeName| self.prepared.facts.prior.get(name).is_some_and(|state| state.is_up());
         for FrozenNode { node, frozen_ms, .. } in &proof.nodes {
-            if frozen_ms.is_none() && was_up(node) {
+            if frozen_ms.is_none() && self.was_up(node) {
                 let text = format!("{node} went down before the cluster was frozen: its data are as it left them");
                 self.results().caveats.push(text.clone());
                 self.attend(text);

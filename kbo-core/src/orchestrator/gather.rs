@@ -376,9 +376,9 @@ impl Orchestrator {
             ratios: datasets.iter().filter_map(ratio).collect(),
             adopted_id: identity.id.clone(),
             unusable: None,
-            barrier: manifests
+            barriers: manifests
                 .filter_map(|manifest| Some(manifest.consistency.fence()?.barrier))
-                .max(),
+                .collect(),
             backups: Some((listed, identity)),
         }
     }
@@ -404,8 +404,8 @@ struct Past {
     adopted_id: Option<ClusterId>,
     /// Why the store cannot take a backup: it is damaged, or was written by a newer kbo.
     unusable: Option<String>,
-    /// Time of the last fence.
-    barrier: Option<Timestamp>,
+    /// Times of their fences. The latest may be from a wrong clock, so all count.
+    barriers: Vec<Timestamp>,
     /// All of them, and what tells this cluster's own.
     backups: Option<(Vec<Listed>, Identity)>,
 }
@@ -422,8 +422,8 @@ impl Past {
                 ..
             }
         );
-        let barrier = self.barrier.filter(|_| is_instant);
-        let frozen = barrier.and_then(|barrier| just_frozen(barrier, now));
+        let mut barriers = self.barriers.iter().filter(|_| is_instant);
+        let frozen = barriers.find_map(|barrier| just_frozen(*barrier, now));
         unusable.into_iter().chain(frozen).collect()
     }
 }

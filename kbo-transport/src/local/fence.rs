@@ -64,6 +64,7 @@ impl Fence for LocalNode {
             FenceRequest::Link { run, datasets, limit } => {
                 // This ends an earlier, failed fence of the same run.
                 drop(self.held());
+                self.thaw_for(&CleanRequest::Run(run.clone())).await;
                 let held = self.link(run, datasets, *limit).await?;
                 self.hold(held);
                 Ok(FenceReport::Linked)
@@ -75,6 +76,8 @@ impl Fence for LocalNode {
             }
             FenceRequest::Thaw { run } => {
                 let Ok(held) = self.held_for(run) else {
+                    // The agent that froze the container is gone, and its switch may have been killed with it.
+                    self.thaw_for(&CleanRequest::Run(run.clone())).await;
                     return Ok(FenceReport::Thawed(Thawed {
                         held: false,
                         frozen: None,
@@ -149,7 +152,7 @@ impl LocalNode {
                 // copy them. Instead, they are linked and read up to their current length.
                 let mut taken = snapshot::take(&of, &others)?;
                 let mut files = snapshot::Fence::link(&of, &data)?;
-                files.take()?;
+                files.take_stopped()?;
                 snapshot::merge(&mut taken, files.keep()?);
                 Ok(taken)
             })
@@ -231,7 +234,7 @@ impl LocalNode {
         }
         held.container = Container::Down(now);
         blocking(move || {
-            held.files.iter_mut().try_for_each(snapshot::Fence::take)?;
+            held.files.iter_mut().try_for_each(snapshot::Fence::take_stopped)?;
             Ok::<_, kbo_archive::Error>(held)
         })
         .await

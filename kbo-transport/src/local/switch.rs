@@ -237,9 +237,8 @@ impl Switch {
 impl Drop for Switch {
     /// Closing the socket tells the switch to thaw the container and exit.
     fn drop(&mut self) {
-        if self.is_frozen {
-            self.thaw_myself();
-        }
+        // The switch knows whether it has thawed the container long ago. Somebody else may have paused it since.
+        self.thaw();
         let _ = self.socket.shutdown(std::net::Shutdown::Both);
         let _ = self.child.try_wait();
     }
@@ -292,10 +291,24 @@ pub(crate) mod tests {
         for container in Frozen::each("fired") {
             let mut switch = armed(&container, 100);
             switch.freeze().unwrap();
-            std::thread::sleep(Duration::from_millis(150));
             assert!(container.runs());
             let thawed = switch.thaw();
             assert!(!thawed.held && thawed.frozen.is_some(), "{thawed:?}");
+        }
+    }
+
+    #[test]
+    fn what_somebody_else_pauses_after_the_switch_has_fired_stays_paused() {
+        for container in Frozen::each("paused-later") {
+            let mut switch = armed(&container, 100);
+            switch.freeze().unwrap();
+            assert!(container.runs());
+            let theirs = Freezer::find(&container.roots(), container.id()).unwrap();
+            theirs.freeze(Instant::now() + Duration::from_secs(5)).unwrap();
+            drop(switch);
+            let stands = container.stands();
+            theirs.thaw();
+            assert!(stands);
         }
     }
 

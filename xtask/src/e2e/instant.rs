@@ -1,9 +1,6 @@
 //! Instant backups under load. No node restarts, clients notice only one slow answer, and a restore has everything
 //! that was acknowledged before the backup.
 
-use std::thread::sleep;
-use std::time::Duration;
-
 use anyhow::{Context, Result, bail};
 
 use super::world::text;
@@ -32,9 +29,10 @@ fn under_load(world: &mut World) -> Result<()> {
         .says("freeze all nodes at once")?;
 
     let probe = world.lab.probe(data::LOADED)?;
-    sleep(Duration::from_secs(2));
     let acked = data::count(&world.lab, data::LOADED)?.unwrap_or(0);
-    let report = world.kbo.json(&["backup", "--instant"])?;
+    // This case also shows that the lab's sudoers rule is enough for a backup and a restore.
+    let by_sudo = world.kbo.with("KBO_SSH_USER", "ops").with("KBO_SSH_BECOME", "true");
+    let report = by_sudo.json(&["backup", "--instant"])?;
     let probed = probe.finish()?;
     nodes::untouched(&world.lab, &before).context("an instant backup must not restart nodes")?;
     let wait = probed["longest_gap_ms"].as_u64().unwrap_or(u64::MAX);
@@ -52,7 +50,7 @@ fn under_load(world: &mut World) -> Result<()> {
     let written = data::count(&world.lab, data::LOADED)?.unwrap_or(0);
 
     data::write_since(&world.lab, 1_000_000)?;
-    let report = world.kbo.json(&["restore", &id, "--yes"])?;
+    let report = by_sudo.json(&["restore", &id, "--yes"])?;
     world.note_window("restore", &report);
     world.lab.wait_ready(super::WHOLE)?;
     data::unchanged(&world.lab, &digest).context("after the restore")?;

@@ -84,7 +84,19 @@ impl LogDir {
             .at("read", &path)
             .map_err(unless_truncated)?
         else {
-            // Messages older than the record batch format.
+            // Kafka writes into a preallocated segment without changing its length, so nothing tells what it held at the freeze.
+            if !self.is_stopped && ends_with_zeros(&file, link.len) {
+                return Err(Error::State {
+                    what: format!(
+                        "{} is preallocated, which an instant backup cannot capture",
+                        live.display()
+                    ),
+                    hint: Some(
+                        "turn `preallocate` off and wait until the segment has rolled, or use `kbo backup --cold`",
+                    ),
+                });
+            }
+            // Messages older than the record batch format, or damage.
             *pack = Some(self.pack.append(&file, link.len, &path)?);
             link.len = 0;
             return Ok(());
@@ -133,6 +145,12 @@ const NOTHING: Stable = Stable {
     tail_at: 0,
     tail: [0; HEADER],
 };
+
+fn ends_with_zeros(file: &File, len: u64) -> bool {
+    let mut end = [1; HEADER];
+    let at = len.checked_sub(HEADER as u64);
+    at.is_some_and(|at| file.read_exact_at(&mut end, at).is_ok()) && end == [0; HEADER]
+}
 
 /// Whether a segment still ends as it did. If not, somebody has truncated it.
 fn still_ends(file: &File, whole: &Stable) -> bool {

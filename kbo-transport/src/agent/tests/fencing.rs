@@ -104,6 +104,23 @@ async fn what_a_dead_agent_and_its_switch_have_left_frozen_is_told_and_thawed_by
 }
 
 #[tokio::test]
+async fn what_a_dead_agent_and_its_switch_have_left_frozen_is_thawed_by_the_next_step_of_the_run() {
+    for container in Frozen::each("next") {
+        let lab = lab(&container);
+        let local = || local(&lab, container.roots(), switch());
+        for request in [FenceRequest::Thaw { run: run() }, link()] {
+            local().fence(&link()).await.unwrap();
+            let freezer = Freezer::find(&container.roots(), container.id()).unwrap();
+            freezer.freeze(Instant::now() + NEVER).unwrap();
+            local().fence(&request).await.unwrap();
+            let runs = container.runs();
+            freezer.thaw();
+            assert!(runs, "{request:?}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn what_somebody_else_freezes_after_the_thaw_is_not_thawed_by_the_clean_up() {
     for container in Frozen::each("foreign") {
         let lab = lab(&container);
