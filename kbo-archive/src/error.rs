@@ -98,7 +98,7 @@ impl Error {
             },
             // Nobody else shortens a segment or puts other records into it.
             Self::Changed { .. } => Some(
-                "Kafka cuts a replica back that has to follow a new leader: let the partitions come to rest (kbo status), then back up again",
+                "Kafka truncates a replica after a leader change: wait until the partitions are in sync (kbo status), then back up again",
             ),
             Self::Stream { .. } | Self::Damaged(_) | Self::Interrupted => None,
         }

@@ -30,7 +30,7 @@ use crate::work::{DirSpec, Place};
 
 /// What carries the entries of a snapshot away, one after the other: as a tar, or in chunks. At the other end a
 /// [`Handler`](crate::reader::Handler) takes them.
-pub(crate) trait Carrier {
+pub(crate) trait EntrySink {
     /// An entry begins. Of a file as many bytes follow as it says.
     fn begin(&mut self, item: &Item) -> Result<(), Error>;
 
@@ -159,9 +159,9 @@ impl Snapshots {
         })
     }
 
-    /// Reads all their entries into a carrier.
-    pub(crate) fn pack(self, carrier: &mut impl Carrier) -> Result<PackSummary, Error> {
-        Packer::new(carrier, self.list).run(self.sources, self.metadata)
+    /// Reads all their entries into a sink.
+    pub(crate) fn pack(self, sink: &mut impl EntrySink) -> Result<PackSummary, Error> {
+        Packer::new(sink, self.list).run(self.sources, self.metadata)
     }
 }
 

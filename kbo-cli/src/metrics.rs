@@ -1,5 +1,7 @@
 //! Writes the Prometheus textfile.
 
+mod text;
+
 use std::path::Path;
 
 use anyhow::Context;
@@ -8,7 +10,6 @@ use kbo_core::belonging::identity;
 use kbo_core::ids::{ClusterId, ClusterName};
 use kbo_core::last_run::{LastRuns, RunKind, RunRecord, from_the_future};
 use kbo_core::manifest::BackupKind;
-use kbo_core::metrics::{of_copies, textfile};
 use kbo_core::orchestrator::condition;
 use kbo_core::ports::control::Control;
 use kbo_core::ports::store::BackupStore;
@@ -16,6 +17,7 @@ use kbo_core::report::chain;
 use kbo_core::retention::Condition;
 
 use kbo_archive::store::ProcessStore as Store;
+use text::{of_copies, textfile};
 
 /// Rewrites the textfile after a run, even if the run could not be recorded in the store. The other kinds of backup
 /// are written as the store knows them.

@@ -7,8 +7,6 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 
-use crate::last_run::RunKind;
-
 /// A text that is not a valid identifier.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{text}` is not a valid {what}: {why}")]
@@ -173,9 +171,9 @@ impl RunId {
 }
 
 impl ScheduleName {
-    /// Default name for a schedule of this kind.
-    pub fn of(kind: RunKind) -> Self {
-        Self(kind.as_str().to_owned())
+    /// A name that kbo has chosen itself, and that needs no check.
+    pub(crate) fn fixed(name: &'static str) -> Self {
+        Self(name.to_owned())
     }
 }
 

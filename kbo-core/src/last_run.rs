@@ -36,6 +36,13 @@ impl RunKind {
     }
 }
 
+impl ScheduleName {
+    /// Default name for a schedule of this kind.
+    pub fn of(kind: RunKind) -> Self {
+        Self::fixed(kind.as_str())
+    }
+}
+
 impl From<BackupKind> for RunKind {
     fn from(kind: BackupKind) -> Self {
         match kind {

@@ -17,7 +17,6 @@ pub mod kept;
 pub mod last_run;
 pub mod machine;
 pub mod manifest;
-pub mod metrics;
 pub mod orchestrator;
 pub mod plan;
 pub mod planted;

@@ -85,7 +85,7 @@ impl PlannedRotation {
     /// A line for each backup that is deleted, and one for the others.
     pub(crate) fn lines(&self) -> Vec<String> {
         if let Some(why) = &self.withheld {
-            return vec![format!("delete nothing before somebody has looked: {why}")];
+            return vec![format!("delete no backups until this is checked: {why}")];
         }
         let delete = |decision: &Decision| {
             let Decision { id, kind, reasons, .. } = decision;

@@ -24,21 +24,22 @@ use crate::store::{Store, find, reading};
 use crate::walk::{Visited, walk};
 
 /// Gets the bytes copied so far. The copy ends once it says no.
-type Told<'a> = &'a mut dyn FnMut(u64) -> bool;
+type OnProgress<'a> = &'a mut dyn FnMut(u64) -> bool;
 
 impl Store {
     /// Copies a backup from `source`. If it is here already, only what it has lost is copied. Returns the bytes added. Blocks.
     ///
     /// # Errors
-    /// There is no such backup, it is damaged, a repository cannot be used, or `told` has said no. No backup is added then.
-    pub fn copy_from(&self, source: &Self, id: &BackupId, told: Told<'_>) -> Result<u64, StoreError> {
+    /// There is no such backup, it is damaged, a repository cannot be used, or `progress` has said no. No backup is added then.
+    pub fn copy_from(&self, source: &Self, id: &BackupId, progress: OnProgress<'_>) -> Result<u64, StoreError> {
         let (from, to) = (source.opened()?, self.opened()?);
         // Both locks keep prunes away, and nothing else: backups go on meanwhile.
         let read = reading(&from, source.wait())?;
         let copied = Guard::shared(&to, None, self.wait())
             .map_err(StoreError::from)
             .and_then(|written| {
-                let copied = find(&from, source.cluster(), id).and_then(|backup| Ok(copy(&from, &to, &backup, told)?));
+                let copied =
+                    find(&from, source.cluster(), id).and_then(|backup| Ok(copy(&from, &to, &backup, progress)?));
                 written.release();
                 copied
             });
@@ -57,7 +58,7 @@ impl Store {
     }
 }
 
-fn copy(from: &Repository, to: &Arc<Repository>, backup: &Backup, told: Told<'_>) -> Result<u64, Error> {
+fn copy(from: &Repository, to: &Arc<Repository>, backup: &Backup, progress: OnProgress<'_>) -> Result<u64, Error> {
     to.refresh()?;
     let all = backups::list(to)?;
     let there = all
@@ -76,7 +77,7 @@ fn copy(from: &Repository, to: &Arc<Repository>, backup: &Backup, told: Told<'_>
     let (chunks, trees) = lacking(from, &saver, backup.snapshot().tree).map_err(of_source)?;
     let (mut reader, mut done) = (Reader::new(from), 0);
     for (at, id) in chunks.iter().enumerate() {
-        if !told(done) {
+        if !progress(done) {
             // The next copy goes on from here.
             saver.flush()?;
             return Err(Error::Interrupted);

@@ -137,7 +137,7 @@ fn used(repository: &Repository) -> Result<Blobs, Error> {
     Ok(used)
 }
 
-/// Writes those files of the index anew that name packs which do not stay. Gives these packs.
+/// Rewrites the index files that name packs to be removed. Returns these packs.
 pub(crate) fn rewrite_index(repository: &Repository, stays: &dyn Fn(Sha256) -> bool) -> Result<HashSet<Sha256>, Error> {
     let (mut goes, mut changed) = (HashSet::new(), vec![]);
     for name in repository.names(Kind::Index)? {

@@ -24,7 +24,7 @@ use crate::saver::Saver;
 /// What a repair has done.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct Repaired {
-    /// Files of the index that were written anew.
+    /// Files of the index that were rewritten.
     pub index_files: usize,
     /// Damaged packs that the index does not name any more.
     pub packs: usize,
@@ -92,7 +92,7 @@ fn repaired(repository: &Arc<Repository>, damaged: &[Sha256]) -> Result<Repaired
     Ok(repaired)
 }
 
-/// Writes damaged files of the index anew, from what the packs say of themselves. Returns how many there were. Nobody else may be at work.
+/// Rewrites damaged index files from the headers of the packs. Returns how many there were. Nobody else may be at work.
 pub(crate) fn repair_index(repository: &Repository) -> Result<usize, Error> {
     let (mut named, mut damaged) = (HashSet::new(), vec![]);
     for name in repository.names(Kind::Index)? {

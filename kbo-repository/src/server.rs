@@ -55,7 +55,7 @@ impl Repository {
         if self.backend().is_near() {
             return Err(Error::Unusable {
                 path: self.backend().root().display().to_string(),
-                why: "only the server of a bucket knows checksums; verify a folder without --server".to_owned(),
+                why: "--server works only with a bucket; omit it for a local repository".to_owned(),
             });
         }
         self.refresh()?;

@@ -379,7 +379,7 @@ impl BackupStore for Store {
         let space = tokio::task::spawn_blocking(move || space_at(&root).map(Some)).await;
         space.unwrap_or_else(|join| {
             Err(StoreError::Io {
-                action: "tell the free space of",
+                action: "read the free space of",
                 path: "the repository".to_owned(),
                 source: std::io::Error::other(join),
             })

@@ -85,6 +85,14 @@ pub fn repository_at(place: &str) -> Result<Arc<dyn Backend>, Error> {
 /// Loads a file as a scheduled run does: `~` is the home directory of the schedule's user, and the variables of this
 /// shell are ignored.
 ///
+/// ```no_run
+/// use std::path::Path;
+///
+/// let config = kbo::config::load_for(Path::new("/etc/kbo/kbo.toml"), Some(Path::new("/home/backup")))?;
+/// println!("{}", config.storage.cold.display());
+/// # Ok::<(), kbo::Error>(())
+/// ```
+///
 /// # Errors
 /// As for [`load`].
 pub fn load_for(file: &Path, home: Option<&Path>) -> Result<Config, Error> {

@@ -10,6 +10,7 @@ use kbo_core::inventory::Role;
 
 /// A value with an optional comment.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Commented<T> {
     /// What is written to kbo.toml.
     pub value: T,

@@ -62,6 +62,11 @@
 //!
 //! [`Power`] also starts and restarts, some nodes or all, and one after the other while the cluster serves.
 //!
+//! # Topics and copies
+//!
+//! [`Cluster::look_into`] reads the topics and records of a backup, and [`Cluster::replay`] writes them into a running cluster.
+//! [`Cluster::copier`] copies backups to a second repository. None of them needs the lock.
+//!
 //! # The program `kbo`
 //!
 //! Two processes do work outside your program: an agent that is copied to the nodes, and one that accesses the

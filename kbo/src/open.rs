@@ -78,6 +78,13 @@ impl Kbo {
 
     /// Reads the kbo.toml that `kbo` itself would use: `./kbo.toml`, the user's, or the system's.
     ///
+    /// ```no_run
+    /// # async fn example() -> Result<(), kbo::Error> {
+    /// let cluster = kbo::Kbo::find()?.open().await?;
+    /// println!("{}", cluster.name());
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// Fails if there is none, or if it is not valid.
     pub fn find() -> Result<Self, Error> {

@@ -104,6 +104,14 @@ pub struct Copier {
 impl Cluster {
     /// Asks both repositories what the second one lacks. `None` if kbo.toml names no second one.
     ///
+    /// ```no_run
+    /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
+    /// if let Some(copies) = cluster.copies().await? {
+    ///     println!("{} backups have no copy yet", copies.pending.len());
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// Fails if one of them cannot be listed.
     pub async fn copies(&self) -> Result<Option<Copies>, Error> {
@@ -126,6 +134,15 @@ impl Cluster {
     }
 
     /// Opens both repositories for copies.
+    ///
+    /// ```no_run
+    /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
+    /// let copier = cluster.copier().await?;
+    /// for id in &copier.copies().await?.pending {
+    ///     copier.copy(id, |_bytes| {}).await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// Fails if kbo.toml names no second repository, if one cannot be opened, or if the two are one.

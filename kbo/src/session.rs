@@ -127,7 +127,7 @@ impl Session {
             plan.refuse("the plan was made for another `Cluster` than that of this session");
         }
         if self.beside_archives && plan.steps().operation != Operation::HotBackup {
-            plan.refuse("a session beside another run's archives permits backups of configuration only");
+            plan.refuse("only configuration backups are allowed while another run is archiving");
         }
         let Plan { prepared, adopts, .. } = plan;
         let mut report = self.0.orchestrator.execute(prepared, &*self.lock).await;

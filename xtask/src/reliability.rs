@@ -56,7 +56,7 @@ fn change(document: &str, task: &str, new: impl FnOnce(&str) -> String) -> Resul
     Ok(())
 }
 
-/// The document with a task's part made anew.
+/// The document with a task's part replaced.
 fn replaced(text: &str, task: &str, new: impl FnOnce(&str) -> String) -> Option<String> {
     let mark = text.find(&format!("<!-- cargo xtask {task} "))?;
     let begin = mark + text[mark..].find('\n')? + 1;

@@ -14,7 +14,7 @@ use super::sum::Sum;
 use crate::chunk::{CutKey, Cutter, UNCUT, has_batches};
 use crate::error::Error;
 use crate::tarfmt::Item;
-use crate::writer::Carrier;
+use crate::writer::EntrySink;
 
 /// Bytes of a batch, not counting its last chunk. One is being cut while another is being sent, and an agent should use little memory.
 const BATCH: usize = 8 << 20;
@@ -160,7 +160,7 @@ impl<F: Iterator<Item = String>> Cutting<F> {
     }
 }
 
-impl<F: Iterator<Item = String>> Carrier for Cutting<F> {
+impl<F: Iterator<Item = String>> EntrySink for Cutting<F> {
     fn begin(&mut self, item: &Item) -> Result<(), Error> {
         self.cutter = match item.size() > 0 && has_batches(&item.path) {
             true => Cutter::new(self.key, &item.path).hinted(self.next_hints()?),

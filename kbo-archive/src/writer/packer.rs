@@ -9,7 +9,7 @@ use kbo_core::manifest::{DirRecord, FileKind, FileRecord, Sha256, on_disk};
 use kbo_core::ports::node::ArchiveReport;
 use kbo_core::topics::Metadata;
 
-use super::{Carrier, failed_to_write};
+use super::{EntrySink, failed_to_write};
 use crate::error::{At, Error};
 use crate::file_list::Growing;
 use crate::records;
@@ -91,7 +91,7 @@ impl Damage {
 
 /// Reads snapshots into entries, whatever carries those away.
 pub(super) struct Packer<'a, C> {
-    carrier: &'a mut C,
+    sink: &'a mut C,
     found: PackSummary,
     /// The pack that was read last. Most files come from the same one.
     pack: Option<(PathBuf, File)>,
@@ -101,10 +101,10 @@ pub(super) struct Packer<'a, C> {
     gatherer: Gatherer,
 }
 
-impl<'a, C: Carrier> Packer<'a, C> {
-    pub(super) fn new(carrier: &'a mut C, list: Growing) -> Self {
+impl<'a, C: EntrySink> Packer<'a, C> {
+    pub(super) fn new(sink: &'a mut C, list: Growing) -> Self {
         Self {
-            carrier,
+            sink,
             found: PackSummary {
                 raw_size: 0,
                 dirs: Vec::new(),
@@ -121,7 +121,7 @@ impl<'a, C: Carrier> Packer<'a, C> {
     /// Packs every source, and ends what carries them as it has gone. `metadata` are those of the cluster, for the archive's index.
     pub(super) fn run(mut self, sources: Vec<Source>, metadata: Option<Metadata>) -> Result<PackSummary, Error> {
         let packed = sources.into_iter().try_for_each(|source| self.source(source));
-        self.carrier.finish(packed.is_ok())?;
+        self.sink.finish(packed.is_ok())?;
         packed?;
         self.found.list.set_index(&self.gatherer.finish(metadata));
         Ok(self.found)
@@ -151,19 +151,19 @@ impl<'a, C: Carrier> Packer<'a, C> {
         };
         let kind = match entry.kind {
             Kind::Dir => {
-                self.carrier.begin(&item)?;
-                self.carrier.end(&item)?;
+                self.sink.begin(&item)?;
+                self.sink.end(&item)?;
                 FileKind::Dir
             }
             Kind::Symlink { target } => {
                 item.kind = ItemKind::Symlink { target: target.clone() };
-                self.carrier.begin(&item)?;
-                self.carrier.end(&item)?;
+                self.sink.begin(&item)?;
+                self.sink.end(&item)?;
                 FileKind::Symlink { target }
             }
             Kind::File { link, pack, records } => {
                 item.kind = ItemKind::File { size };
-                self.carrier.begin(&item)?;
+                self.sink.begin(&item)?;
                 let name = format!("{}/{}", dir.path, entry.path);
                 self.gatherer.begin(&item.path, size);
                 let mut verifier = records.then(|| self.verifier(&name));
@@ -184,7 +184,7 @@ impl<'a, C: Carrier> Packer<'a, C> {
                 }
                 FileKind::File {
                     size,
-                    sha256: self.carrier.end(&item)?,
+                    sha256: self.sink.end(&item)?,
                 }
             }
         };
@@ -293,7 +293,7 @@ impl<'a, C: Carrier> Packer<'a, C> {
         verifier: &mut Option<Verifier>,
     ) -> Result<Option<()>, Error> {
         while left > 0 {
-            let room = self.carrier.room()?;
+            let room = self.sink.room()?;
             let most = room.len().min(usize::try_from(left).unwrap_or(usize::MAX));
             let count = match file.read_at(&mut room[..most], at) {
                 Ok(0) => return Ok(None),
@@ -301,7 +301,7 @@ impl<'a, C: Carrier> Packer<'a, C> {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Err(error) => return Err(error).at("read", path),
             };
-            let bytes = self.carrier.fill(count);
+            let bytes = self.sink.fill(count);
             match verifier {
                 Some(verifier) => verifier.feed_each(bytes, &mut |batch| self.gatherer.batch(&batch)),
                 None => self.gatherer.text(bytes),

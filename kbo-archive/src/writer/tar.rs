@@ -5,7 +5,7 @@ use std::io;
 use kbo_core::manifest::Sha256;
 use sha2::Digest;
 
-use super::Carrier;
+use super::EntrySink;
 use crate::error::Error;
 use crate::pipe::{Buffer, Filler};
 use crate::tarfmt::{BLOCK, Item, padding};
@@ -49,7 +49,7 @@ impl Tar {
     }
 }
 
-impl Carrier for Tar {
+impl EntrySink for Tar {
     fn begin(&mut self, item: &Item) -> Result<(), Error> {
         self.bytes(&item.header())
     }

@@ -14,7 +14,7 @@ use kbo_core::ids::BackupId;
 use kbo_core::ports::store::BackupStore;
 
 use crate::bits::{Flip, flips, setting};
-use crate::golden::{copy, scratch, stage_one, twin, write_notes_anew};
+use crate::golden::{copy, rewrite_notes, scratch, stage_one, twin};
 use crate::sample::{files, sample_backup};
 
 /// The backup that contains the file.
@@ -144,7 +144,7 @@ async fn try_all(store: &DirStore, flips: &[Flip], table: &mut Table) -> Vec<Str
 #[tokio::test]
 async fn every_flipped_bit_is_found_and_none_is_restored() {
     let (temp, store) = copy("v2");
-    write_notes_anew(&store).await;
+    rewrite_notes(&store).await;
     // Add files as this version writes them; those of the golden store are older.
     sample_backup(&store, &temp.path().join("nodes")).await;
     let sizes = files(store.root())

@@ -48,7 +48,7 @@ pub(crate) fn twin(of: &Path) -> (TempDir, DirStore) {
 
 /// Rewrites what kbo 0.1.0 left without checksums in the format of this version: journals, results of the last runs, and
 /// the lock's record.
-pub(crate) async fn write_notes_anew(store: &DirStore) {
+pub(crate) async fn rewrite_notes(store: &DirStore) {
     let dev = "dev".parse().unwrap();
     let journals = store.root().join(".kbo/journal/dev");
     for (folder, has_ended) in [(journals.clone(), false), (journals.join("done"), true)] {

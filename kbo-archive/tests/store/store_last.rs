@@ -18,7 +18,7 @@ pub(crate) fn run(ended: i64, outcome: Outcome) -> RunRecord {
 }
 
 #[tokio::test]
-async fn a_run_is_noted_durably_and_a_damaged_note_is_begun_anew() {
+async fn a_run_is_noted_durably_and_a_damaged_note_is_replaced() {
     let temp = tempfile::tempdir().unwrap();
     let store = DirStore::new(temp.path().join("cold"));
     let dev = "dev".parse().unwrap();

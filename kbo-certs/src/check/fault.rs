@@ -10,7 +10,7 @@ pub(super) struct Fault {
 
 pub(super) const INTERMEDIATES: &str =
     "add the authority's intermediate certificates to the folder (the ACME client's ca or fullchain file)";
-const ANEW: &str = "request a new certificate, and use the chain that comes with it";
+const REISSUE: &str = "request a new certificate, and use the chain that comes with it";
 const OTHER_AUTHORITY: &str =
     "request the certificate from an authority that may issue it; ask its operator about the restrictions";
 
@@ -23,7 +23,7 @@ pub(super) const NEVER: Fault = Fault {
 /// The chain could not be parsed.
 pub(super) const MALFORMED: Fault = Fault {
     what: "one of its certificates is malformed (for details, try `openssl x509 -in FILE -noout -text`)",
-    remedy: ANEW,
+    remedy: REISSUE,
 };
 
 impl From<VerifyFailure> for Fault {
@@ -68,7 +68,7 @@ impl From<VerifyFailure> for Fault {
             // UNABLE_TO_DECRYPT_CERT_SIGNATURE, CERT_SIGNATURE_FAILURE, SIGNATURE_ALGORITHM_MISMATCH, ..._INCONSISTENCY
             4 | 7 | 77 | 78 => (
                 "one of its signatures does not match the issuer: a certificate was altered, or the authority has changed its key",
-                ANEW,
+                REISSUE,
             ),
             // UNABLE_TO_GET_ISSUER_CERT, ..._LOCALLY, UNABLE_TO_VERIFY_LEAF_SIGNATURE, and the self-signed ones
             2 | 18..=21 => ("it does not lead to a trusted authority", INTERMEDIATES),

@@ -254,7 +254,7 @@ fn a_form_that_is_not_read_is_named_with_the_command_that_makes_one_that_is() {
     };
     let explicit = |arguments: &str| openssl(&arguments.split(' ').collect::<Vec<_>>(), &key);
     let old = openssl(&["ec", "-camellia256", "-passout", "pass:sesame"], &key);
-    let anew = [
+    let advice = [
         "pkcs8",
         "-topk8",
         "-v2",
@@ -269,11 +269,15 @@ fn a_form_that_is_not_read_is_named_with_the_command_that_makes_one_that_is() {
         (
             encrypted("-v1 PBE-SHA1-3DES"),
             "the private key's encryption",
-            &anew[..],
+            &advice[..],
         ),
-        (encrypted("-v2 camellia256"), "the private key's encryption", &anew[..]),
-        (encrypted("-v2 aria256"), "the private key's encryption", &anew[..]),
-        (old, "the private key's cipher CAMELLIA-256-CBC", &anew[..]),
+        (
+            encrypted("-v2 camellia256"),
+            "the private key's encryption",
+            &advice[..],
+        ),
+        (encrypted("-v2 aria256"), "the private key's encryption", &advice[..]),
+        (old, "the private key's cipher CAMELLIA-256-CBC", &advice[..]),
         (
             explicit("ec -param_enc explicit"),
             "explicit curve parameters",

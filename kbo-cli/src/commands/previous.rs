@@ -92,7 +92,7 @@ async fn discarded(context: &Context, session: &Session, args: &ReplacedArgs) ->
     let (kept, mut failures) = chosen(context, args.run.as_ref()).await?;
     if !args.yes {
         show(&kept);
-        agreed(context, "Delete these data for good?".to_owned()).await?;
+        agreed(context, "Delete these data permanently?".to_owned()).await?;
     }
     for kept in &kept {
         let failed = session.discard(kept).await;

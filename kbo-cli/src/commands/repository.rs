@@ -136,7 +136,7 @@ pub(super) async fn inspect(context: &Context, part: Option<Part>) -> Result<Ins
                 lost,
             } = repaired;
             output::error_line(&format!(
-                "repaired: {index_files} index files rewritten, {packs} damaged packs replaced; {kept} of their chunks are whole, {lost} are lost"
+                "repaired: {index_files} index files rewritten, {packs} damaged packs replaced; {kept} of their chunks are intact, {lost} are lost"
             ));
         }
         Some(Err(why)) => output::error_line(&format!("the repository was not repaired: {}", one_line(why))),
@@ -153,12 +153,12 @@ async fn check(context: &Context, args: &RepositoryCheckArgs) -> Ended {
     let findings: Vec<String> = found.lines().iter().map(|line| one_line(line).into_owned()).collect();
     findings.iter().for_each(|finding| output::error_line(finding));
     let read = match (part, args.part) {
-        (None, _) => "every chunk is in a pack that is there",
+        (None, _) => "no chunk is missing",
         (Some(_), None) => "every byte was read",
         (Some(_), Some(_)) => "every byte of this part was read",
     };
     let (outcome, verdict) = match findings.len() {
-        0 => (Outcome::Done, format!("the repository is whole: {read}")),
+        0 => (Outcome::Done, format!("the repository is intact: {read}")),
         more => (
             Outcome::Damaged,
             format!(

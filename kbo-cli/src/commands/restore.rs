@@ -112,9 +112,9 @@ async fn agreed(
         for finding in &moved {
             output::error_line(&format!("making a new plan: {}", finding.message));
         }
-        let anew = session.plan_restore(restore.clone()).await?;
-        let is_same = anew.steps().phases == plan.steps().phases && topics(&anew) == topics(&plan);
-        plan = anew;
+        let replanned = session.plan_restore(restore.clone()).await?;
+        let is_same = replanned.steps().phases == plan.steps().phases && topics(&replanned) == topics(&plan);
+        plan = replanned;
         if is_same || plan.is_refused() {
             return Ok(plan);
         }

@@ -288,10 +288,7 @@ impl<H: Host> Agent<H> {
             self.shows(run, claim.grace.max(self.times.grace)).await?;
         }
         report.started = self.started_alone(&claim).await?;
-        report.holds = claim
-            .run
-            .as_ref()
-            .is_some_and(|run| self.holds_anew(run, claim.undoing));
+        report.holds = claim.run.as_ref().is_some_and(|run| self.renew(run, claim.undoing));
         self.standing.is_answered(&report);
         Ok(report)
     }
@@ -321,7 +318,7 @@ impl<H: Host> Agent<H> {
 
     /// Whether the run holds its lease. If the lease had expired, the answer to an undo's claim reports this. From then
     /// on it is a normal lease again.
-    fn holds_anew(&mut self, run: &RunId, undoing: bool) -> bool {
+    fn renew(&mut self, run: &RunId, undoing: bool) -> bool {
         let Some(duty) = self.leases.duties().into_iter().find(|duty| duty.run == *run) else {
             return false;
         };

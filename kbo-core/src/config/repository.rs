@@ -95,7 +95,7 @@ pub fn repository(raw: &Raw, home: Option<&Path>) -> Result<Option<Repository>, 
     }
     if let (Some(first), Some(second)) = (first, second) {
         let key = format!("storage.{second}");
-        let why = format!("{first} says already what opens the repository");
+        let why = format!("{first} already sets the repository's password");
         return Err(value(&key, "...", &why, "only one of the two"));
     }
     let password = match (&raw.password_file, &raw.password_command, raw.encryption.as_deref()) {

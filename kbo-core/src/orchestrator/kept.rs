@@ -313,6 +313,6 @@ impl Previous {
     pub(super) fn note(self, plan: &Plan) -> Option<String> {
         let starts = plan.steps().any(|step| matches!(step, Step::Start { .. }));
         (self == Previous::Discard && !starts && plan.operation == Operation::Restore)
-            .then(|| "replaced data are removed at once (--discard-previous): there is no way back to them".to_owned())
+            .then(|| "replaced data are deleted immediately (--discard-previous) and cannot be recovered".to_owned())
     }
 }

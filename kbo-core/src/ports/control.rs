@@ -107,7 +107,7 @@ impl LockOwner {
     pub(super) fn note(&self) -> &'static str {
         match self.archiving {
             true => {
-                "; it makes archives, the cluster runs, and until it ends only `kbo backup --only config` and commands that read run beside it"
+                "; it is archiving and the cluster is up; until it ends, only `kbo backup --only config` and read-only commands can run"
             }
             false => "",
         }

@@ -137,16 +137,16 @@ impl fmt::Display for Waiting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Waiting::Claim { node } => {
-                write!(
-                    f,
-                    "{node}: the way there, and what a dead run may have left there to be undone"
-                )
+                write!(f, "{node} to connect and undo any dead run")
             }
             Waiting::Start { node, why } => write!(f, "{node} to start its container: {why}"),
             Waiting::Quorum { why } => write!(f, "the controllers to be operational: {why}"),
             Waiting::Broker { node, why } => write!(f, "{node} to be ready: {why}"),
             Waiting::Partitions { short, leaderless } => {
-                write!(f, "{short} partitions to be whole again, {leaderless} without a leader")
+                write!(
+                    f,
+                    "{short} partitions to be in sync again, {leaderless} without a leader"
+                )
             }
             Waiting::Rest { seconds } => write!(f, "the cluster to rest for {seconds} s before it is frozen again"),
             Waiting::NextTry { node, why, seconds } => write!(f, "{node} ({why}), next try in {seconds} s"),

@@ -92,7 +92,7 @@ pub(super) async fn verify<S: BackupStore + ?Sized>(
     progress: &VerifyProgress,
 ) -> Result<VerifyReport, StoreError> {
     if depth == Depth::Records {
-        let why = "its store tells whether every byte is there, not whether Kafka's files fit each other";
+        let why = "its store can verify checksums, but not the consistency of Kafka's files";
         return Err(unsupported(id, why));
     }
     let manifest = store.manifest(id).await?;

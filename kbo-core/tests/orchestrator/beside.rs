@@ -200,7 +200,7 @@ async fn beside_archives_nothing_else_runs_and_the_refusal_names_them() {
         .map(drop)
         .expect_err("the lock is held");
     let text = error.to_string();
-    for part in ["backup of pid 1", "it makes archives", "kbo backup --only config"] {
+    for part in ["backup of pid 1", "it is archiving", "kbo backup --only config"] {
         assert!(text.contains(part), "{text}");
     }
     let second = store

@@ -198,17 +198,17 @@ async fn brokers_whose_controllers_an_operator_keeps_down_need_a_person_whether_
 }
 
 #[tokio::test]
-async fn a_container_that_was_removed_or_made_anew_since_is_told_and_left_alone() {
-    for anew in [false, true] {
+async fn a_container_that_was_removed_or_recreated_since_is_told_and_left_alone() {
+    for is_recreated in [false, true] {
         let operations = Scene::operations(Shape::THREE_AND_THREE, BACKUP).await;
         let at = operations
             .iter()
             .position(|operation| operation.ends_with("snapshot"))
             .expect("a snapshot");
         let scene = killed(Shape::THREE_AND_THREE, BACKUP, at, Moment::After).await;
-        match anew {
+        match is_recreated {
             false => scene.cluster.operator_removes("b2"),
-            true => scene.cluster.operator_makes_anew("b2"),
+            true => scene.cluster.operator_recreates("b2"),
         }
         let recovered = scene.orchestrator(None).recover().await.expect("a recovery");
         assert_eq!(down(&scene), ["b2".parse().unwrap()], "{recovered:#?}");
@@ -494,17 +494,17 @@ async fn data_on_trial_are_taken_back_from_a_node_that_its_engine_has_started() 
 
 #[tokio::test]
 async fn a_plan_that_others_have_made_wrong_while_it_waited_is_refused_and_nothing_is_touched() {
-    for anew in [false, true] {
+    for is_recreated in [false, true] {
         let scene = Scene::new(Shape::THREE_AND_THREE, BACKUP).await;
         let orchestrator = scene.orchestrator(None);
         let kind = kbo_core::manifest::BackupKind::Cluster;
         let request = kbo_core::orchestrator::BackupRequest { kind };
         let prepared = orchestrator.prepare_backup(request).await;
         assert!(orchestrator.moved(&prepared).await.is_empty());
-        match anew {
+        match is_recreated {
             false => scene.cluster.operator_stops("b2"),
             true => {
-                scene.cluster.operator_makes_anew("b2");
+                scene.cluster.operator_recreates("b2");
                 scene.cluster.operator_starts("b2");
             }
         }

@@ -450,7 +450,7 @@ async fn a_full_store_refuses() {
 }
 
 #[tokio::test]
-async fn a_cluster_that_was_formatted_anew_is_refused_until_its_id_is_adopted_and_loses_no_backup_of_the_old_id() {
+async fn a_cluster_that_was_reformatted_is_refused_until_its_id_is_adopted_and_loses_no_backup_of_the_old_id() {
     const NEW: &str = "BBBBBBBBBBBBBBBBBBBBBB";
     let scene = Scene::new(Shape::THREE_AND_THREE, BACKUP).await;
     let first = scene.run(&scene.orchestrator(None)).await;

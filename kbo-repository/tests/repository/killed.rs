@@ -26,7 +26,7 @@ async fn a_process_killed_at_any_change_loses_no_backup_and_is_in_nobodys_way() 
             let scene = prepared.twin();
             work.damage(&scene);
             let place = scene.temp.path().display();
-            // It is there even if the file was built anew meanwhile.
+            // It is there even if the file was rebuilt meanwhile.
             let output = Command::new("/proc/self/exe")
                 .args([
                     "--exact",

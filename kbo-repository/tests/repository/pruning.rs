@@ -149,7 +149,7 @@ async fn a_full_disk_can_be_pruned() {
     for second in [1, 2] {
         store.remove(&id(second)).await.unwrap();
     }
-    // There is room for the lock and one more file. Two files of the index have to be written anew.
+    // There is room for the lock and one more file. Two files of the index have to be rewritten.
     let room = AtomicUsize::new(2);
     let backend = watched(&scene, move |access, _| match access {
         Access::List | Access::Read => Ok(()),

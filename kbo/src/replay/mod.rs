@@ -168,6 +168,19 @@ pub struct Reached {
 impl Cluster {
     /// Writes records of one of this cluster's backups to `target`, or continues to. `picture` is that of the backup.
     ///
+    /// ```no_run
+    /// use kbo::kbo_archive::topics::{Watch, look};
+    /// use kbo::replay::{Replay, Target};
+    ///
+    /// # async fn example(cluster: kbo::Cluster) -> Result<(), Box<dyn std::error::Error>> {
+    /// let id = cluster.find("latest", kbo::Wanted::Whole).await?.id;
+    /// let backup = cluster.look_into(&id).await?;
+    /// let picture = look(&*backup, &Watch { progress: &|_, _| {}, cancel: &|| false })?;
+    /// let (replay, target) = (Replay::of("orders").to("orders-yesterday"), Target::of(&cluster).await?);
+    /// println!("{}", cluster.replay(backup, picture, replay, target, |_| {}).await?.verdict());
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// Fails if the replay is refused, or its topic cannot be prepared. Later failures are in [`Replayed::failure`].
     pub async fn replay(

@@ -82,7 +82,7 @@ impl Tail {
             return Ok(());
         };
         let text = format!(
-            "Kafka has removed records from offset {offset} on, so it is unknown how far the interrupted replay came"
+            "Kafka has removed records from offset {offset} on, so the progress of the interrupted replay is unknown"
         );
         Err(Error::new(Outcome::Failed, text).hint(super::START_OVER))
     }

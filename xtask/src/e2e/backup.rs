@@ -46,7 +46,7 @@ fn beside_archives(world: &mut World) -> Result<()> {
     let so_far = listed(world);
     signal(&store, "-CONT")?;
     beside?.expect(0)?;
-    restore?.expect(6)?.says("it makes archives")?;
+    restore?.expect(6)?.says("it is archiving")?;
     if so_far? != earlier + 1 {
         bail!("the configuration backup is not the only one listed while archives are being made");
     }

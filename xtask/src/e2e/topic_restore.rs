@@ -148,7 +148,7 @@ fn combined(world: &mut World) -> Result<()> {
     let version = world.lab.kafka_version().to_owned();
     let reshape = |world: &mut World, shape: Shape| -> Result<()> {
         Lab::down(Kind::Docker)?;
-        *world = World::anew(Lab::up_as(&shape, Some(&version))?, world.kbo.clone());
+        *world = World::with(Lab::up_as(&shape, Some(&version))?, world.kbo.clone());
         Ok(())
     };
     let outcome = reshape(

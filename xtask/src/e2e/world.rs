@@ -34,11 +34,11 @@ impl World {
     pub(crate) fn new(lab: Lab, program: PathBuf) -> Result<Self> {
         let transcripts = lab.dir().with_file_name(format!("{}-runs", lab.kind().name()));
         let kbo = Kbo::new(program, lab.config_path(), transcripts)?;
-        Ok(Self::anew(lab, kbo))
+        Ok(Self::with(lab, kbo))
     }
 
     /// Creates the state for a new cluster, without earlier backups.
-    pub(crate) fn anew(lab: Lab, kbo: Kbo) -> Self {
+    pub(crate) fn with(lab: Lab, kbo: Kbo) -> Self {
         Self {
             lab,
             kbo,

@@ -156,7 +156,7 @@ fn backups(stage: &Stage, of: Of, before: &Before, seen: &Seen) -> Result<()> {
         (Of::Backup | Of::Instant | Of::Rotation, Some(0 | 5 | 7)) => made.len() == 1,
         (Of::Backup | Of::Instant | Of::Rotation, None | Some(4)) => made.len() <= 1,
         // The disk hung in the one call that makes the backup exist, and kbo has said that it cannot know.
-        (_, Some(1)) if seen.ran.tells("may exist all the same") => made.len() <= 1,
+        (_, Some(1)) if seen.ran.tells("may still exist") => made.len() <= 1,
         _ => made.is_empty(),
     };
     if !is_told {

@@ -51,7 +51,7 @@ impl Stage {
         let stale = runs.join("store");
         while crate::e2e::system(&["umount", &stale.display().to_string()]).is_ok() {}
         let kbo = Kbo::new(program, lab.config_path(), runs)?;
-        let world = World::anew(lab, kbo);
+        let world = World::with(lab, kbo);
         nodes::clear_away(&world.lab)?;
         let node = world.broker(3);
         if inside(&world, &node, "mountpoint -q /data/disk").is_err() {

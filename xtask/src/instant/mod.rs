@@ -84,7 +84,7 @@ pub fn run(args: &Args) -> Result<ExitCode> {
         if is_broken {
             broken += 1;
             if let Err(error) = rounds.mend() {
-                say(&format!("no more rounds: the cluster cannot be made anew: {error:#}"));
+                say(&format!("no more rounds: the cluster cannot be recreated: {error:#}"));
                 break;
             }
         }

@@ -1,6 +1,6 @@
 //! `cargo xtask mutants`: small changes of the code, one at a time, each of which a test should find.
 //!
-//! cargo-mutants says where and what; it would build all anew for each of them. Here all are compiled into one program, which is told at
+//! cargo-mutants says where and what; it would rebuild everything for each of them. Here all are compiled into one program, which is told at
 //! its start which one is at work (`rewrite.rs`, `switch.rs`), and only the tests that come by it are run.
 
 mod build;

@@ -1,5 +1,6 @@
 //! Rules for the dependencies between crates, and for their manifests.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -118,6 +119,49 @@ pub(super) fn check(metadata: &Value) -> Result<Vec<String>> {
     Ok(findings)
 }
 
+/// Compares the arrows between crates in docs/ARCHITECTURE.md with the manifests. Each arrow is a dependency, and each dependency can be
+/// reached along the arrows.
+pub(super) fn diagram(document: &str, metadata: &Value) -> Vec<String> {
+    let packages = || metadata["packages"].as_array().into_iter().flatten();
+    // The diagram describes the tools and the fuzz targets in words.
+    let is_drawn = |name: &&str| name.starts_with("kbo") && *name != "kbo-fuzz";
+    let mut real = BTreeSet::new();
+    for package in packages() {
+        let dependencies = package["dependencies"].as_array().into_iter().flatten();
+        let names = dependencies
+            .filter(|on| on["kind"] != "dev")
+            .filter_map(|on| on["name"].as_str());
+        let name = package["name"].as_str().filter(is_drawn);
+        real.extend(names.filter(is_drawn).filter_map(|on| Some((name?, on))));
+    }
+    let mut drawn = BTreeSet::new();
+    let lines = document
+        .lines()
+        .filter(|line| line.starts_with("    ") && line.contains("kbo"));
+    for chain in lines.flat_map(|line| line.split("   ")) {
+        let links: Vec<&str> = chain.trim().split(" -> ").collect();
+        for pair in links.windows(2).filter(|pair| is_drawn(&pair[1])) {
+            drawn.extend(pair[0].split(", ").filter(is_drawn).map(|from| (from, pair[1])));
+        }
+    }
+    let wrong = drawn.difference(&real);
+    let wrong = wrong.map(|(from, to)| format!("the diagram of the crates has {from} -> {to}, which no manifest has"));
+    let missing = real.iter().filter(|(from, to)| !reaches(&drawn, from, to));
+    let missing = missing.map(|(from, to)| format!("the diagram of the crates has no way from {from} to {to}"));
+    wrong.chain(missing).collect()
+}
+
+fn reaches(arrows: &BTreeSet<(&str, &str)>, from: &str, to: &str) -> bool {
+    let mut reached = BTreeSet::from([from]);
+    while let Some((_, next)) = arrows
+        .iter()
+        .find(|(one, other)| reached.contains(one) && !reached.contains(other))
+    {
+        reached.insert(next);
+    }
+    reached.contains(to)
+}
+
 /// Returns forbidden dependencies.
 fn edges(metadata: &Value) -> Vec<String> {
     let mut findings = vec![];
@@ -199,6 +243,23 @@ mod tests {
         );
         let net = json!([{"name": "tokio", "kind": null, "features": ["net"]}]);
         assert_eq!(found(net), ["kbo-core must not use the feature net of tokio"]);
+    }
+
+    #[test]
+    fn the_diagram_has_the_dependencies_of_the_manifests_and_no_others() {
+        let on = |names: &[&str]| Value::from_iter(names.iter().map(|name| json!({"name": name, "kind": null})));
+        let metadata = json!({"packages": [
+            {"name": "kbo-cli", "dependencies": on(&["kbo", "kbo-core", "clap"])},
+            {"name": "kbo", "dependencies": on(&["kbo-core"])},
+        ]});
+        assert_eq!(diagram("    kbo-cli -> kbo -> kbo-core", &metadata), [""; 0]);
+        assert_eq!(
+            diagram("    kbo-cli -> kbo     kbo-cli, kbo-certs -> kbo-core", &metadata),
+            [
+                "the diagram of the crates has kbo-certs -> kbo-core, which no manifest has",
+                "the diagram of the crates has no way from kbo to kbo-core"
+            ]
+        );
     }
 
     #[test]

@@ -22,6 +22,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
+    #[cfg_attr(not(feature = "thorough"), ignore = "takes seconds")]
     async fn while_this_process_is_held_still_nobody_is_late() {
         let limit = Duration::from_millis(300);
         let waiting = expired(limit);

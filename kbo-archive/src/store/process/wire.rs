@@ -299,9 +299,7 @@ impl Call {
             Call::Finish { .. } => "sync an archive",
             Call::Publish { .. } => "commit the backup",
             // This one may still take effect when the disk answers, after the run has failed.
-            Call::Confirm { .. } => {
-                "commit the backup, which may exist all the same (if `kbo list` shows it, it is complete)"
-            }
+            Call::Confirm { .. } => "commit the backup, which may still exist (if `kbo list` shows it, it is complete)",
             Call::Abandon { .. } => "remove the unfinished backup",
             Call::List => "list the backups",
             Call::Manifest { .. } => "read a manifest",

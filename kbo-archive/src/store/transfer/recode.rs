@@ -58,7 +58,7 @@ pub async fn recode_with_list(
     Ok((into(from, options, end, to).await?, list))
 }
 
-/// Writes an archive anew, followed by `end`.
+/// Rewrites an archive, followed by `end`.
 async fn into(from: Reading, options: Options, end: Vec<u8>, to: Box<dyn ArchiveWriter>) -> Result<Stored, StoreError> {
     let runtime = Handle::current();
     blocking(move || {

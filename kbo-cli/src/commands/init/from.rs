@@ -50,7 +50,7 @@ pub(super) async fn run(place: &str, args: &InitArgs, global: &Global) -> Ended 
     if alone.is_some() {
         told(
             global,
-            "this was the second repository: in the new kbo.toml it takes the place of the first, and there is no second",
+            "this was the second repository: the new kbo.toml uses it as the only repository",
         );
     }
     let text = definition::with_repository(alone.as_ref().unwrap_or(text), place, endpoint.as_deref())?;

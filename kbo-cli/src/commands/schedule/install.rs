@@ -482,7 +482,7 @@ fn surprises(config: &Config, kind: Kind, file: &Path, place: &Place, scheduler:
     locked.dedup();
     for key in locked {
         warnings.push(format!(
-            "{key} has a passphrase, and the scheduled run has nobody to ask: set ssh.passphrase_file"
+            "{key} has a passphrase, and a scheduled run cannot prompt for it: set ssh.passphrase_file"
         ));
     }
     if scheduler == Scheduler::Cron && !place.is_image() && !scheduler::has_cron() {

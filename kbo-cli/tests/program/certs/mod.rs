@@ -473,7 +473,7 @@ fn what_a_folder_was_made_with_and_is_made_without_goes() {
 }
 
 #[test]
-fn files_that_others_may_read_are_made_anew_and_a_folder_that_all_may_write_to_is_refused() {
+fn files_that_others_may_read_are_recreated_and_a_folder_that_all_may_write_to_is_refused() {
     let scene = Scene::new((-1, 60));
     scene.make(&[]);
     let store = scene.path("out/keystore.p12");

@@ -160,7 +160,9 @@ impl Choice<'_> {
         });
         let Some((epoch, replica, (node, is_clean))) = found else {
             let text = format!("the backup holds no replica of {name} that was in sync: records may be missing");
-            return Err(Finding::refusal(text).hint("choose another backup, or read what there is with `kbo cat`"));
+            return Err(
+                Finding::refusal(text).hint("choose another backup, or read the available records with `kbo cat`")
+            );
         };
         // Even under the same id the epoch can be lower today, after a restore of the whole cluster.
         let same = kept

@@ -413,7 +413,7 @@ async fn a_run_that_stopped_nothing_leaves_no_work_folder() {
 }
 
 #[tokio::test]
-async fn a_forgone_lease_undoes_nothing_and_the_connection_stays() {
+async fn an_ended_lease_undoes_nothing_and_the_connection_stays() {
     let lab = Lab::new();
     let carrier = lab.carrier();
     let opened = carrier.opened.clone();
@@ -436,7 +436,7 @@ async fn a_forgone_lease_undoes_nothing_and_the_connection_stays() {
 }
 
 #[tokio::test]
-async fn forgoing_and_releasing_reach_an_agent_whose_connection_broke() {
+async fn ending_a_lease_and_releasing_reach_an_agent_whose_connection_broke() {
     for ends_lease in [true, false] {
         let lab = Lab::new();
         let node = lab.node();
@@ -454,7 +454,7 @@ async fn forgoing_and_releasing_reach_an_agent_whose_connection_broke() {
 }
 
 #[tokio::test]
-async fn another_process_can_forgo_for_a_dead_one() {
+async fn another_process_can_end_the_lease_of_a_dead_one() {
     let lab = Lab::new();
     let node = lab.node();
     node.stop(&lab.stop(1000)).await.unwrap();

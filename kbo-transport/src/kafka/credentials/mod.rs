@@ -165,7 +165,7 @@ impl Credentials {
             ..self.access.clone()
         };
         if let Some(client) = &self.client {
-            tls.verify_hostname &= !client.forgoes_host_names()?;
+            tls.verify_hostname &= !client.skips_hostname_check()?;
         }
         if tls.ca_pem.is_none() {
             tls.ca_pem = match &self.client {
@@ -181,7 +181,7 @@ impl Credentials {
                     // Client properties for TLS also decide on the check of host names, even if they do not mention it.
                     let theirs = self.client_protocol()?;
                     if trusted.is_some() && !matches!(theirs.as_deref(), Some("SSL" | "SASL_SSL")) {
-                        tls.verify_hostname &= !server.forgoes_host_names()?;
+                        tls.verify_hostname &= !server.skips_hostname_check()?;
                     }
                     tls.ca_pem = trusted;
                 }

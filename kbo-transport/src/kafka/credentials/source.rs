@@ -85,7 +85,7 @@ impl Source {
     }
 
     /// Whether the check of host names is disabled, which means that the key is present but empty.
-    pub(super) fn forgoes_host_names(&self) -> Result<bool, NodeError> {
+    pub(super) fn skips_hostname_check(&self) -> Result<bool, NodeError> {
         const KEY: &str = "ssl.endpoint.identification.algorithm";
         Ok(self.has(KEY) && self.get(KEY)?.is_none())
     }

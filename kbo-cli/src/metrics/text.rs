@@ -3,10 +3,9 @@
 use std::fmt::Write;
 
 use jiff::Timestamp;
-
-use crate::last_run::{LastRuns, RunRecord};
-use crate::manifest::BackupKind;
-use crate::report::Outcome;
+use kbo_core::last_run::{LastRuns, RunRecord};
+use kbo_core::manifest::BackupKind;
+use kbo_core::report::Outcome;
 
 /// Computes the value of a metric; `None` if the run has none.
 type Number = fn(&RunRecord, Timestamp) -> Option<f64>;
@@ -89,7 +88,7 @@ const OUTCOMES: [Outcome; 9] = [
 ];
 
 /// Renders the complete textfile.
-pub fn textfile(cluster: &str, runs: &[(BackupKind, LastRuns)], now: Timestamp) -> String {
+pub(super) fn textfile(cluster: &str, runs: &[(BackupKind, LastRuns)], now: Timestamp) -> String {
     let mut text = String::new();
     let cluster = escaped(cluster);
     let labels = |kind: &BackupKind| format!("cluster=\"{cluster}\",kind=\"{kind}\"");
@@ -123,7 +122,7 @@ pub fn textfile(cluster: &str, runs: &[(BackupKind, LastRuns)], now: Timestamp) 
 }
 
 /// Renders the metrics of the copies to the second repository, which lacks so many backups.
-pub fn of_copies(cluster: &str, runs: &LastRuns, uncopied: Option<u32>) -> String {
+pub(super) fn of_copies(cluster: &str, runs: &LastRuns, uncopied: Option<u32>) -> String {
     let (last, success) = (runs.last.as_ref(), runs.last_success.as_ref());
     let metrics = [
         (
@@ -217,7 +216,7 @@ mod tests {
             (BackupKind::Data, LastRuns::default()),
         ];
         let text = textfile("dev", &runs, "2026-11-26T04:00:02Z".parse().unwrap());
-        assert_eq!(text, include_str!("../testdata/metrics.prom"));
+        assert_eq!(text, include_str!("../../testdata/metrics.prom"));
     }
 
     #[test]
