@@ -5,11 +5,11 @@
 //! | Suite | the fake, plain and decorated | the node itself | its agent over a pair of streams | as a child process | over SSH | through Docker |
 //! |---|---|---|---|---|---|---|
 //! | [`data`], [`container()`], [`kafka()`], [`files()`] | yes | yes | yes | yes | yes | yes |
-//! | [`fence`] | yes | yes | yes | | | |
+//! | [`fence`] | yes | yes | yes | yes | yes | yes |
 //! | [`lease`] | yes | has none | yes | yes | yes | yes |
 //! | tests | `kbo-core/tests/orchestrator/conforming.rs` | `kbo-transport/src/agent/tests/conforming.rs` | the same | `kbo-transport/tests/agent_process/` | the same | the same |
 //!
-//! A fence needs a container in a cgroup of its own: over the carriers `cargo xtask instant` tries it on real clusters.
+//! A fence needs a cgroup of its own. Through Docker it freezes a real container; on the other real nodes, a process in a cgroup.
 //!
 //! | Suite | in memory | a directory | a directory, through a separate process | a repository |
 //! |---|---|---|---|---|

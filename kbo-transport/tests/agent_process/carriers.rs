@@ -20,6 +20,8 @@ use tempfile::TempDir;
 
 use crate::docker_node::{self, docker};
 use crate::engine::left;
+use crate::freezing::id_of;
+use crate::freezing::testing::Frozen;
 use crate::sshd::Sshd;
 use crate::{container, until};
 
@@ -47,15 +49,53 @@ async fn conforms(name: &'static str, way: Option<Way>) {
     let place = way.as_ref().and_then(Place::new);
     if let (Some(way), Some(place)) = (way, place) {
         let place = Mutex::new(Arc::new(place));
-        conformance::transport(&Carried { way, place }).await;
+        let carried = Carried {
+            way,
+            place,
+            freezes: false,
+        };
+        conformance::transport(&carried).await;
         println!("a transport over {name} conforms: ok");
+        fences(
+            name,
+            Carried {
+                freezes: true,
+                ..carried
+            },
+        )
+        .await;
     }
+}
+
+/// Freezes a real cgroup: that of the container, or that of a process where the container is a file.
+async fn fences(name: &str, carried: Carried) {
+    let process = match carried.way.cgroup().map(|test| Frozen::each(test).pop()) {
+        // No cgroup can be created here, which has been said.
+        Some(None) => return,
+        process => process.flatten(),
+    };
+    conformance::fence(&carried).await;
+    if let Some(process) = process {
+        assert!(process.runs(), "{name}: it stays frozen");
+    }
+    println!("a fence over {name} conforms: ok");
 }
 
 enum Way {
     Child,
     Ssh(Sshd),
     Docker,
+}
+
+impl Way {
+    /// The name of the cgroup that its test creates. A real container has its own.
+    fn cgroup(&self) -> Option<&'static str> {
+        match self {
+            Self::Child => Some("child"),
+            Self::Ssh(_) => Some("ssh"),
+            Self::Docker => None,
+        }
+    }
 }
 
 /// A node's directories, and its container where that is a real one.
@@ -130,6 +170,8 @@ fn broker_in(dir: &Path) -> Option<docker_node::Node> {
 struct Carried {
     way: Way,
     place: Mutex<Arc<Place>>,
+    /// Whether its agent may freeze the container, as in an instant backup.
+    freezes: bool,
 }
 
 impl Carried {
@@ -163,6 +205,7 @@ impl Carried {
                 let mut settings = DockerSettings::new(docker_node::engine(), &spec.container, dirs);
                 settings.extra_dirs = vec![self.certs()];
                 settings.agent_binary = own;
+                settings.freezes = self.freezes;
                 Arc::new(RemoteNode::new(spec, DockerCarrier::new(settings)))
             }
         }
@@ -173,6 +216,9 @@ impl Carried {
 impl Harness for Carried {
     async fn node(&self) -> Ports {
         let place = Place::new(&self.way).expect("what was there a moment ago");
+        if let Some(test) = self.way.cgroup().filter(|_| self.freezes) {
+            fs::write(place.dir.path().join("id"), id_of(test)).unwrap();
+        }
         *self.place.lock().unwrap() = Arc::new(place);
         self.again().await
     }

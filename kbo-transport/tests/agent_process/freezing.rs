@@ -12,7 +12,13 @@ use super::{lives, node, node_dir, until};
 
 #[expect(dead_code, reason = "the tests of the library use the rest")]
 #[path = "../../src/local/freezer/testing.rs"]
-mod testing;
+pub(crate) mod testing;
+
+/// The container id by which an agent finds the process of `Frozen::each(test)`. It names the group around it, because
+/// other tests have containers with the same id.
+pub(crate) fn id_of(test: &str) -> String {
+    format!("kbo-test-{}-{test}", std::process::id())
+}
 
 /// Long enough to see that the container stands still.
 const LIMIT: Duration = Duration::from_secs(3);
@@ -39,9 +45,7 @@ pub(crate) async fn a_frozen_node_runs_again_whoever_is_gone() {
             return;
         };
         let dir = node_dir();
-        // The group around it, because other tests have containers with the same id.
-        let id = format!("kbo-test-{}-gone", std::process::id());
-        std::fs::write(dir.path().join("id"), id).unwrap();
+        std::fs::write(dir.path().join("id"), id_of("gone")).unwrap();
         let mut centre = Command::new(std::env::current_exe().unwrap())
             .arg("freezing")
             .arg(dir.path())
