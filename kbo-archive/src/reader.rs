@@ -3,6 +3,7 @@
 //! The caller's thread reads, hashes and decompresses the source. A second thread parses the tar and hashes the files.
 
 mod checker;
+mod tar;
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -11,10 +12,36 @@ use kbo_core::manifest::{ArchiveRecord, FileRecord, Sha256};
 use sha2::Digest;
 
 use self::checker::Checker;
+use self::tar::Tar;
 use crate::chunked::{self, MAGIC};
 use crate::error::Error;
 use crate::pipe::{Drain, Feed, Filler, pipe};
-use crate::tarfmt::{self, HeaderError, Item};
+use crate::tarfmt::{HeaderError, Item};
+
+/// Yields the entries of an archive, one after the other, for a [`Handler`]. It mirrors the writer's
+/// [`EntrySink`](crate::writer::EntrySink).
+trait EntrySource {
+    /// Begins the next entry; `None` after the last one.
+    fn begin(&mut self) -> Result<Option<Item>, HeaderError>;
+
+    /// After [`HeaderError::Bad`], goes on as if `item` had begun. Returns false if its content cannot be located.
+    fn resume(&mut self, item: &Item) -> io::Result<bool>;
+
+    /// At least one and up to `most` bytes of the entry. They stay until they are consumed.
+    fn content(&mut self, most: u64) -> io::Result<&[u8]>;
+
+    /// Drops so many bytes of those that `content` has returned.
+    fn consume(&mut self, count: usize);
+
+    /// Ends an entry whose bytes have all been consumed.
+    fn end(&mut self, item: &Item) -> io::Result<()>;
+
+    /// Ends an entry of which no byte has been consumed.
+    fn skip(&mut self, item: &Item) -> io::Result<()>;
+
+    /// Reads what follows the last entry. Returns false if there are unexpected data.
+    fn finish(&mut self) -> io::Result<bool>;
+}
 
 /// Refuse frames that need a window larger than 2^n bytes to decompress. zstd level 19 uses 23.
 pub(crate) const MAX_WINDOW_LOG: u32 = 25;
@@ -74,7 +101,7 @@ pub(crate) fn verify_archive_with(
 ) -> Result<Vec<Finding>, Error> {
     let fill = |filler| decompress(source, Damage::ReadOn, &filler, progress, cancel);
     let (checked, size, sha256) = piped(fill, |drain| {
-        let mut checker = Checker::new(drain, archive, entries, handler)?;
+        let mut checker = Checker::new(Tar::new(drain), archive, entries, handler)?;
         checker.run().map(|()| checker.into_findings())
     })?;
     let of_all = if size != archive.size {
@@ -149,7 +176,7 @@ pub(crate) fn unpack_received(
 }
 
 fn unpack_by(wanted: Sha256, handler: &mut dyn Handler, fill: impl FnOnce(Filler) -> Filled) -> Result<(), Error> {
-    let ((), _, sha256) = piped(fill, |drain| hand_over(&mut tarfmt::Reader::new(drain), handler))?;
+    let ((), _, sha256) = piped(fill, |drain| hand_over(&mut Tar::new(drain), handler))?;
     match sha256 == wanted {
         true => Ok(()),
         false => Err(Error::Damaged(format!(
@@ -158,13 +185,13 @@ fn unpack_by(wanted: Sha256, handler: &mut dyn Handler, fill: impl FnOnce(Filler
     }
 }
 
-/// Passes on the entries of a tar without comparing them with records.
-fn hand_over(tar: &mut tarfmt::Reader, handler: &mut dyn Handler) -> Result<(), Error> {
+/// Passes on the entries of an archive without comparing them with records.
+fn hand_over(input: &mut impl EntrySource, handler: &mut dyn Handler) -> Result<(), Error> {
     let mut last = "its beginning".to_owned();
     let damaged =
         |last: &str, why: &dyn fmt::Display| Err(Error::Damaged(format!("the archive is damaged at {last}: {why}")));
     loop {
-        let item = match tar.header() {
+        let item = match input.begin() {
             Ok(Some(item)) => item,
             Ok(None) => break,
             Err(HeaderError::Stream(error)) => return damaged(&last, &error),
@@ -174,21 +201,21 @@ fn hand_over(tar: &mut tarfmt::Reader, handler: &mut dyn Handler) -> Result<(), 
         last.clone_from(&item.path);
         let mut left = item.size();
         while left > 0 {
-            let bytes = match tar.content(left) {
+            let bytes = match input.content(left) {
                 Ok(bytes) => bytes,
                 Err(error) => return damaged(&last, &error),
             };
             handler.content(bytes)?;
             let count = bytes.len();
-            tar.consume(count);
+            input.consume(count);
             left -= count as u64;
         }
         handler.end(&item)?;
-        if let Err(error) = tar.skip(tarfmt::padding(item.size()) as u64) {
+        if let Err(error) = input.end(&item) {
             return damaged(&last, &error);
         }
     }
-    match tar.only_zeros_follow() {
+    match input.finish() {
         Ok(true) => Ok(()),
         Ok(false) => damaged("its end", &"unexpected data follow"),
         Err(error) => damaged("its end", &error),

@@ -7,11 +7,10 @@ use std::io;
 use kbo_core::manifest::{ArchiveRecord, FileKind, FileRecord, Sha256};
 use sha2::Digest;
 
-use super::{Entries, Finding, Handler};
+use super::{Entries, EntrySource, Finding, Handler};
 use crate::error::Error;
-use crate::pipe::Drain;
 use crate::records;
-use crate::tarfmt::{self, HeaderError, Item};
+use crate::tarfmt::{HeaderError, Item};
 
 /// Findings per archive that are reported. Further ones are only counted.
 const MOST_FINDINGS: usize = 100;
@@ -77,9 +76,9 @@ impl<'a, 'e> Recorded<'a, 'e> {
     }
 }
 
-/// Compares a tar with its records.
-pub(super) struct Checker<'a, 'e> {
-    input: tarfmt::Reader,
+/// Compares the entries of an archive with their records.
+pub(super) struct Checker<'a, 'e, S> {
+    input: S,
     recorded: Recorded<'a, 'e>,
     handler: &'a mut dyn Handler,
     findings: Vec<Finding>,
@@ -87,15 +86,15 @@ pub(super) struct Checker<'a, 'e> {
     uncounted: usize,
 }
 
-impl<'a, 'e> Checker<'a, 'e> {
+impl<'a, 'e, S: EntrySource> Checker<'a, 'e, S> {
     pub(super) fn new(
-        drain: Drain,
+        input: S,
         archive: &'a ArchiveRecord,
         entries: &'a mut Entries<'e>,
         handler: &'a mut dyn Handler,
     ) -> Result<Self, Error> {
         Ok(Self {
-            input: tarfmt::Reader::new(drain),
+            input,
             recorded: Recorded::new(archive, entries)?,
             handler,
             findings: Vec::new(),
@@ -116,22 +115,20 @@ impl<'a, 'e> Checker<'a, 'e> {
     /// Reads the archive to its end, or as far as possible.
     pub(super) fn run(&mut self) -> Result<(), Error> {
         loop {
-            let began = self.input.position;
-            let item = match self.input.header() {
+            let item = match self.input.begin() {
                 Ok(Some(item)) => item,
                 Ok(None) => break,
                 Err(HeaderError::Stream(error)) => {
                     self.unreadable(&error);
                     return Ok(());
                 }
-                Err(HeaderError::Bad(what)) => match self.guess(began, &what)? {
+                Err(HeaderError::Bad(what)) => match self.guess(&what)? {
                     Some(item) => item,
                     None => return Ok(()),
                 },
             };
             let Some(record) = self.expect(&item)? else {
-                let size = item.size();
-                if let Err(error) = self.input.skip(size + tarfmt::padding(size) as u64) {
+                if let Err(error) = self.input.skip(&item) {
                     self.unreadable(&error);
                     return Ok(());
                 }
@@ -147,7 +144,7 @@ impl<'a, 'e> Checker<'a, 'e> {
         while let Some(missing) = self.recorded.take()? {
             self.find(Some(&missing.path), "is missing from the archive");
         }
-        match self.input.only_zeros_follow() {
+        match self.input.finish() {
             Ok(true) => {}
             Ok(false) => self.find(None, "unexpected data follow the archive's end"),
             Err(error) => self.find(None, &format!("the archive is damaged after its last file: {error}")),
@@ -184,22 +181,20 @@ impl<'a, 'e> Checker<'a, 'e> {
     }
 
     /// Replaces a damaged header with the recorded one, if reading can continue after it.
-    fn guess(&mut self, began: u64, what: &str) -> Result<Option<Item>, Error> {
+    fn guess(&mut self, what: &str) -> Result<Option<Item>, Error> {
         let Some(record) = self.recorded.peek() else {
             self.find(None, &format!("the end of the archive is damaged: {what}"));
             return Ok(None);
         };
         let item = Item::of(record);
         self.find(Some(&item.path), &format!("has {what}"));
-        let length = item.header().len() as u64;
-        let read = self.input.position - began;
-        match length.checked_sub(read).map(|left| self.input.skip(left)) {
-            Some(Ok(())) => Ok(Some(item)),
-            Some(Err(error)) => {
+        match self.input.resume(&item) {
+            Ok(true) => Ok(Some(item)),
+            Err(error) => {
                 self.unreadable(&error);
                 Ok(None)
             }
-            None => {
+            Ok(false) => {
                 self.recorded.take()?;
                 while let Some(behind) = self.recorded.take()? {
                     self.find(Some(&behind.path), "cannot be located after the damage");
@@ -279,6 +274,6 @@ impl<'a, 'e> Checker<'a, 'e> {
             }
         }
         self.handler.end(item)?;
-        Ok(self.input.skip(tarfmt::padding(item.size()) as u64))
+        Ok(self.input.end(item))
     }
 }
