@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kbo_archive::store::{DirStore, ProcessStore};
+use kbo_archive::store::ProcessStore;
 use kbo_archive::writer::Options;
 use kbo_core::belonging::Identity;
 use kbo_core::cancel::{Cancel, Urgency};
@@ -25,6 +25,7 @@ use kbo_core::text::human;
 use crate::backup::Restore;
 use crate::error::Error;
 use crate::event::{Event, Watch};
+use crate::local_store::LocalStore;
 use crate::plan::Plan;
 use crate::stores::Stores;
 
@@ -75,8 +76,8 @@ impl Cluster {
     }
 
     /// The same store, accessed by this process, for reading or writing whole backups.
-    pub fn local_store(&self) -> DirStore {
-        DirStore::new(self.0.config.storage.cold.clone())
+    pub fn local_store(&self) -> LocalStore {
+        LocalStore::new(&self.0.config.storage.cold)
     }
 
     /// The repository, if there is one, accessed by this process as [`local_store`](Self::local_store) is.

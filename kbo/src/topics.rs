@@ -34,7 +34,7 @@ impl Cluster {
     /// Fails if there is no such backup, or its manifest cannot be read.
     pub async fn look_into(&self, id: &BackupId) -> Result<Arc<dyn Opened>, Error> {
         let (which, id) = (self.stores().which(id).await?, id.clone());
-        let store = self.local_store();
+        let store = self.local_store().0;
         let config = self.config();
         let repository = config.storage.repository.clone();
         let name = config.cluster_name.clone();

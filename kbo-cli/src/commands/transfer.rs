@@ -7,11 +7,10 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use kbo::{Wanted, Which, new_pin};
-use kbo_archive::store::{Transfer, export, export_to_file, import as import_from};
+use kbo_archive::store::{Transfer, export, export_to_file};
 use kbo_core::belonging::Belonging;
 use kbo_core::cancel::Urgency;
 use kbo_core::manifest::{ArchiveRecord, Manifest};
-use kbo_core::ports::control::Control;
 use kbo_core::ports::store::{BackupStore, StoreError};
 use kbo_core::ports::stream::StreamError;
 use kbo_core::text::human;
@@ -42,12 +41,12 @@ pub(super) async fn export_backup(context: &Context, args: &ExportArgs) -> Ended
         return Err(Error::new(Outcome::Usage, why));
     }
     let cluster = &context.cluster;
-    let (store, how, bytes): (Box<dyn BackupStore>, Transfer, u64) = match cluster.stores().which(&id).await? {
-        Which::Store => (Box::new(cluster.local_store()), transfer(context), bytes),
+    let (store, how, bytes): (Arc<dyn BackupStore>, Transfer, u64) = match cluster.stores().which(&id).await? {
+        Which::Store => (cluster.local_store().backups(), transfer(context), bytes),
         // Its archives are compressed during the export, so their size is not known in advance.
         Which::Repository => {
             let how = transfer(context).compressed(cluster.compression());
-            (Box::new(repository::store(context)?), how, 0)
+            (Arc::new(repository::store(context)?), how, 0)
         }
     };
     let task = context.progress.task(format!("exporting {id}"), bytes);
@@ -75,7 +74,7 @@ pub(super) async fn export_backup(context: &Context, args: &ExportArgs) -> Ended
 }
 
 pub(super) async fn import(context: &Context, args: &ImportArgs) -> Ended {
-    let store = &context.cluster.local_store();
+    let store = context.cluster.local_store();
     let to = match (args.to, &context.config().storage.repository) {
         (Some(to), _) => to.into(),
         (None, Some(_)) => Which::Repository,
@@ -86,9 +85,9 @@ pub(super) async fn import(context: &Context, args: &ImportArgs) -> Ended {
     // Without a recorded cluster id, the newest backup determines it. An imported backup must not do that.
     let cluster = &context.cluster;
     if let Some(id) = cluster.identity(&cluster.backups().await?).await?.id
-        && store.adopted_id(cluster.name()).await?.is_none()
+        && store.control().adopted_id(cluster.name()).await?.is_none()
     {
-        store.adopt(cluster.name(), &id).await?;
+        store.control().adopt(cluster.name(), &id).await?;
     }
     // The size of a pipe is unknown.
     let bytes = std::fs::metadata(&args.file).map_or(0, |file| file.len());
@@ -97,7 +96,7 @@ pub(super) async fn import(context: &Context, args: &ImportArgs) -> Ended {
         .task(format!("importing {}", args.file.display()), bytes);
     let from = input(&args.file)?;
     let imported = match to {
-        Which::Store => unless_hurried(context, import_from(store, from, pin.as_ref(), &how)).await,
+        Which::Store => unless_hurried(context, store.import(from, pin.as_ref(), &how)).await,
         Which::Repository => {
             let repository = repository::store(context)?;
             unless_hurried(context, repository.import(from, pin.as_ref(), &how)).await

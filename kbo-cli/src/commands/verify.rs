@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use kbo::kbo_repository::Part;
 use kbo::{Wanted, Which};
-use kbo_archive::store::verify_store;
 use kbo_core::ids::BackupId;
 use kbo_core::manifest::Manifest;
 use kbo_core::ports::store::{BackupStore, Listed, StoreError};
@@ -57,7 +56,7 @@ async fn one(context: &Context, args: &VerifyArgs) -> Ended {
         glance(listed.ok_or_else(|| StoreError::NoSuchBackup(id.clone()))?)
     } else {
         let held: Arc<dyn BackupStore> = match context.cluster.stores().which(&id).await? {
-            Which::Store => Arc::new(context.cluster.local_store()),
+            Which::Store => context.cluster.local_store().backups(),
             Which::Repository => Arc::new(repository::store(context)?),
         };
         let _task = context.progress.task(format!("verifying {id}"), found.stored_bytes);
@@ -111,7 +110,7 @@ async fn every_one(context: &Context, args: &VerifyArgs) -> Ended {
     let store = context.cluster.local_store().whatever_its_state();
     let listed = match context.global.second {
         true => vec![],
-        false => store.list().await?,
+        false => store.backups().list().await?,
     };
     let has_repository = context.config().storage.repository.is_some();
     if listed.is_empty() && !store.is_there() && !has_repository {
@@ -121,7 +120,7 @@ async fn every_one(context: &Context, args: &VerifyArgs) -> Ended {
     }
     let warnings = super::readers(context).await;
     let mut all = Verified {
-        store: verify_store(&store).await?,
+        store: store.verify().await?,
         ..Verified::default()
     };
     for finding in &all.store {
@@ -138,7 +137,7 @@ async fn every_one(context: &Context, args: &VerifyArgs) -> Ended {
         let bytes = |backup: &Listed| backup.manifest.as_ref().map_or(0, Manifest::stored_bytes);
         let chosen: Vec<Listed> = chosen.collect();
         let task = context.progress.task("verifying", chosen.iter().map(bytes).sum());
-        one_by_one(context, args, store, chosen, &task, &mut all.backups).await?;
+        one_by_one(context, args, store.backups(), chosen, &task, &mut all.backups).await?;
         if has_repository && !args.deep {
             task.is_now("verifying the repository".to_owned());
             whole_repository(context, args.part, &mut all).await?;
@@ -160,14 +159,13 @@ fn is_ours(context: &Context, backup: &Listed) -> bool {
 async fn one_by_one(
     context: &Context,
     args: &VerifyArgs,
-    store: impl BackupStore + 'static,
+    store: Arc<dyn BackupStore>,
     of_store: Vec<Listed>,
     task: &Task,
     backups: &mut Vec<VerifyReport>,
 ) -> Result<(), Error> {
     let mut ids: Vec<BackupId> = of_store.into_iter().map(|backup| backup.id).collect();
     ids.dedup();
-    let store: Arc<dyn BackupStore> = Arc::new(store);
     let mut held: Vec<_> = ids.into_iter().map(|id| (Arc::clone(&store), id)).collect();
     if let (Some(repository), true) = (context.cluster.local_repository(), args.deep) {
         let listed = repository.list().await?.into_iter();
