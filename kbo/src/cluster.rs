@@ -249,7 +249,9 @@ impl Cluster {
             previous,
         };
         let mut plan = self.planned(self.0.orchestrator.prepare_restore(request)).await?;
-        plan.adopts = adopts;
+        if let Some(id) = adopts {
+            plan.adopt(id);
+        }
         plan.replaces_by = Some(replaces_by);
         plan.prepared.plan.about = backup.lines();
         plan.prepared.plan.about[0] = format!("restore {names}: {}", backup.about);

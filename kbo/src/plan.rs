@@ -38,7 +38,11 @@ pub struct Plan {
 }
 
 impl Plan {
-    pub(crate) fn new(cluster: &Cluster, prepared: Prepared) -> Self {
+    pub(crate) fn new(cluster: &Cluster, mut prepared: Prepared) -> Self {
+        if may_prune(cluster, &prepared.plan) {
+            let note = "after the run, the repository is pruned if a deleted backup was in it";
+            prepared.plan.notes.push(note.to_owned());
+        }
         Self {
             prepared,
             of: std::sync::Arc::downgrade(&cluster.0),
@@ -81,10 +85,24 @@ impl Plan {
         std::ptr::eq(self.of.as_ptr(), std::sync::Arc::as_ptr(&cluster.0))
     }
 
+    /// Makes the store use this cluster id after the run, and says so.
+    pub(crate) fn adopt(&mut self, id: ClusterId) {
+        let note = format!("after the restore, the store uses the cluster id {id}");
+        self.prepared.plan.notes.push(note);
+        self.adopts = Some(id);
+    }
+
     /// Adds a finding that refuses the run.
     pub(crate) fn refuse(&mut self, message: &str) {
         self.prepared.findings.push(Finding::refusal(message));
     }
+}
+
+/// Whether the run may delete backups from a repository, whose space [`Session::run`](crate::Session::run) then frees.
+fn may_prune(cluster: &Cluster, steps: &Steps) -> bool {
+    let (repository, rotation) = (cluster.config().storage.repository.as_ref(), steps.rotation.as_ref());
+    repository.is_some_and(|repository| !repository.append_only)
+        && rotation.is_some_and(|rotation| rotation.withheld.is_none() && !rotation.deletes.is_empty())
 }
 
 impl fmt::Display for Plan {

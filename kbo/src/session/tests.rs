@@ -7,6 +7,7 @@ use kbo_core::cancel::Cancel;
 use kbo_core::inventory::Dataset;
 use kbo_core::manifest::BackupKind;
 use kbo_core::orchestrator::Orchestrator;
+use kbo_core::retention::Policies;
 use kbo_testing::{FakeCluster, MemoryStore, MockNodeTransport, Shape};
 
 use super::*;
@@ -37,12 +38,12 @@ fn opened(fake: &FakeCluster, store: &MemoryStore) -> (Cluster, EventLog) {
         };
         heard.lock().unwrap_or_else(PoisonError::into_inner).push(word);
     };
-    (opened_with(fake.orchestrator(store, None), watch), told)
+    (opened_with(CONFIG, fake.orchestrator(store, None), watch), told)
 }
 
-fn opened_with(orchestrator: Orchestrator, watch: impl Fn(Event) + Send + Sync + 'static) -> Cluster {
+fn opened_with(config: &str, orchestrator: Orchestrator, watch: impl Fn(Event) + Send + Sync + 'static) -> Cluster {
     let program = StoreProgram::new("/nowhere", []);
-    let config = config::parse(CONFIG).unwrap();
+    let config = config::parse(config).unwrap();
     let nowhere = ProcessStore::new("/nowhere", program, Duration::from_secs(1), Cancel::default());
     Cluster(Arc::new(Inner {
         stores: Stores::new(nowhere.clone(), &config.storage, &config.cluster_name),
@@ -60,7 +61,7 @@ fn untouchable(fake: &FakeCluster, store: &MemoryStore) -> Cluster {
     for node in orchestrator.nodes.values_mut() {
         *node = Arc::new(MockNodeTransport::new());
     }
-    opened_with(orchestrator, |_| ())
+    opened_with(CONFIG, orchestrator, |_| ())
 }
 
 #[tokio::test]
@@ -95,6 +96,54 @@ async fn a_backup_and_its_restore_each_take_a_session_and_leave_the_cluster_free
     assert_eq!(report.outcome, Outcome::Done, "{report:#?}");
     assert!(data() == backed_up);
     cluster.lock("next").await.unwrap().release().await;
+}
+
+#[tokio::test]
+async fn a_plan_names_the_cluster_id_that_the_store_uses_after_it() {
+    let (fake, store) = (FakeCluster::new(Shape::SINGLE), MemoryStore::default());
+    let (cluster, _) = opened(&fake, &store);
+    let plan = cluster.plan_backup(BackupKind::Cluster).await.unwrap();
+    let id = cluster.lock("backup").await.unwrap().run(plan).await.id.unwrap();
+    let backup = cluster.find("latest", Wanted::Whole).await.unwrap();
+    let other: ClusterId = "BkU3OEVBNTcwNTJENDM2Qk".parse().unwrap();
+    store.change_manifest(&id, |manifest| manifest.cluster_id = Some(other.clone()));
+    let note = format!("note: after the restore, the store uses the cluster id {other}");
+    for (dataset, adopts) in [(Dataset::Data, true), (Dataset::Config, false)] {
+        let restore = Restore::of(backup.clone()).only(&[dataset]).other_cluster(true);
+        let plan = cluster.plan_restore(restore).await.unwrap();
+        assert_eq!(plan.to_string().contains(&note), adopts, "{plan}");
+    }
+}
+
+#[tokio::test]
+async fn a_plan_that_deletes_backups_says_that_the_repository_is_pruned() {
+    const DAY: Duration = Duration::from_secs(86_400);
+    const REPOSITORY: &str = "repository = '/elsewhere'\nencryption = 'none'\n";
+    let (fake, store) = (FakeCluster::new(Shape::SINGLE), MemoryStore::default());
+    let (cluster, _) = opened(&fake, &store);
+    for _ in 0..4 {
+        let plan = cluster.plan_backup(BackupKind::Cluster).await.unwrap();
+        let report = cluster.lock("backup").await.unwrap().run(plan).await;
+        assert_eq!(report.outcome, Outcome::Done, "{report:#?}");
+        fake.clock().advance(DAY);
+    }
+    let append_only = format!("{REPOSITORY}append_only = true\n");
+    let cases = [
+        (REPOSITORY, 2, true),
+        (REPOSITORY, 30, false),
+        (append_only.as_str(), 2, false),
+        ("", 2, false),
+    ];
+    for (storage, days, prunes) in cases {
+        let mut policies = Policies::default();
+        policies.cluster.days = days;
+        let mut orchestrator = fake.orchestrator(&store, None);
+        orchestrator.settings.retention = Some(policies);
+        let config = CONFIG.replace("[defaults]", &format!("{storage}[defaults]"));
+        let cluster = opened_with(&config, orchestrator, |_| ());
+        let plan = cluster.plan_backup(BackupKind::Cluster).await.unwrap();
+        assert_eq!(plan.to_string().contains("the repository is pruned"), prunes, "{plan}");
+    }
 }
 
 #[tokio::test]
