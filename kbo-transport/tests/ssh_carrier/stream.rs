@@ -402,12 +402,32 @@ async fn an_idle_connection_takes_no_processor_time() {
     let idle = open(&["echo"]).await;
     // This connection is blocked by a full queue, which must not cause a busy loop, either.
     let stalled = open(&["endless"]).await;
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    until_stalled(&sshd).await;
     let before = processor_ticks();
     tokio::time::sleep(Duration::from_secs(3)).await;
     let used = processor_ticks() - before;
     assert!(used < 20, "{used} ticks of 10 ms in 3 s");
     drop((idle, stalled));
+}
+
+/// Waits until the endless stand-in has filled all buffers, and gets no more bytes written.
+async fn until_stalled(sshd: &Sshd) {
+    let written = |pid: &String| -> Option<usize> {
+        let read = |file: &str| std::fs::read_to_string(format!("/proc/{pid}/{file}")).ok();
+        read("cmdline").filter(|line| line.contains("/dev/zero"))?;
+        let io = read("io")?;
+        io.lines().find_map(|line| line.strip_prefix("wchar: ")?.parse().ok())
+    };
+    let (begun, mut before) = (Instant::now(), 0);
+    loop {
+        let now = connection(sshd).iter().find_map(written).unwrap_or(0);
+        if now >= MIB && now == before {
+            return;
+        }
+        assert!(begun.elapsed() < LONG, "it has not stalled after {now} bytes");
+        before = now;
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
 }
 
 /// CPU time of the threads for connections to localhost, in ticks.

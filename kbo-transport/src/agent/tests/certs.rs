@@ -29,12 +29,22 @@ fn committing(dir: &str) -> FilesRequest {
     }
 }
 
+/// How often this process has the directory open. An agent opens it before it waits for the lock.
+fn handles(lab: &Lab) -> usize {
+    let dir = dir_of(lab).canonicalize().unwrap();
+    let open = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
+    open.filter(|fd| std::fs::read_link(fd.path()).is_ok_and(|target| target == dir))
+        .count()
+}
+
 /// Sends a request while another process works in the directory, and kills the agent while it is waiting.
 async fn cut_off(lab: &Lab, node: &RemoteNode<TaskCarrier>, request: &FilesRequest) -> Result<FilesReport, NodeError> {
+    // The thread of an agent that was killed earlier still carries out its request.
+    until("nobody works in the directory", || handles(lab) == 0).await;
     let other = std::fs::File::open(dir_of(lab)).unwrap();
     flock(&other, FlockOperation::LockExclusive).unwrap();
     let (result, ()) = tokio::join!(node.files(request), async {
-        tokio::time::sleep(Duration::from_millis(200)).await;
+        until("the agent waits for the lock", || handles(lab) > 1).await;
         lab.kill_agents().await;
         drop(other);
     });
