@@ -16,7 +16,7 @@ pub enum Error {
         doing: &'static str,
         /// The path it was attempted on.
         path: PathBuf,
-        /// The underlying error.
+        /// What the operating system reported.
         #[source]
         source: io::Error,
     },
@@ -25,7 +25,7 @@ pub enum Error {
     Stream {
         /// `read` or `write`.
         doing: &'static str,
-        /// The underlying error.
+        /// What the stream reported.
         #[source]
         source: io::Error,
     },
@@ -35,7 +35,7 @@ pub enum Error {
     /// What a snapshot holds by a link to the live file was changed before it was archived.
     #[error("{path} was changed after the snapshot ({how}): what was to be archived is gone")]
     Changed {
-        /// The file.
+        /// The changed file, by its path on the node or in the archive.
         path: String,
         /// What was seen of the change.
         how: &'static str,

@@ -17,7 +17,7 @@ pub enum Rule {
     Link,
     /// Hardlink up to the high watermark, since a clean election never truncates below it. Copy the rest.
     LinkStable,
-    /// Copy.
+    /// Copy the whole file.
     Copy,
     /// Copy and warn: the file should not exist after a clean stop.
     CopyAndWarn,
@@ -30,9 +30,9 @@ pub enum Rule {
 pub enum DirClass {
     /// A replica of a partition: current, `-future` or `-stray`.
     Partition {
-        /// The topic name.
+        /// From the directory's name, `<topic>-<partition>`.
         topic: String,
-        /// The partition number.
+        /// Counted from 0.
         partition: i32,
     },
     /// The log of the metadata quorum. Every start rewrites all its indexes in place.

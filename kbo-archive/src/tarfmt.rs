@@ -40,14 +40,14 @@ pub struct Item {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ItemKind {
-    /// A regular file.
+    /// A regular file. Its content follows the header.
     File {
-        /// Its bytes.
+        /// Length of the content in bytes, without padding.
         size: u64,
     },
-    /// A directory.
+    /// A directory. Its entries are items of their own.
     Dir,
-    /// A symbolic link.
+    /// A symbolic link, which is not followed.
     Symlink {
         /// The target as written in the link.
         target: String,

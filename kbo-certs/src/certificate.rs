@@ -57,7 +57,7 @@ impl Facts {
     }
 }
 
-/// A parsed certificate.
+/// A certificate in DER, with the properties and the public key that were read from it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Parsed {
     der: Certificate,
@@ -177,7 +177,7 @@ impl Parsed {
         }
     }
 
-    /// The parsed properties.
+    /// Subject, issuer, validity and the other properties that reports show.
     pub fn facts(&self) -> &Facts {
         &self.facts
     }
@@ -187,7 +187,7 @@ impl Parsed {
         &self.der
     }
 
-    /// Its public key.
+    /// The subject's key, in a form that can be compared with other keys.
     pub fn public_key(&self) -> &PublicKey {
         &self.public_key
     }

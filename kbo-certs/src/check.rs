@@ -24,7 +24,7 @@ pub use times::warned_ahead;
 pub struct Expectation {
     /// Hosts for which it must be valid.
     pub hosts: Vec<Host>,
-    /// The current time.
+    /// The time at which the certificates must be valid.
     pub now: Timestamp,
     /// Warn this many days before a certificate expires. `None` depends on its lifetime: see [`warned_ahead`].
     pub warn_days: Option<u32>,
@@ -81,19 +81,19 @@ pub struct Report {
     now: Timestamp,
 }
 
-/// A single finding.
+/// One thing that [`check()`] has to say about a set.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Finding {
     /// Whether the set can still be used.
     pub severity: Severity,
-    /// Its type.
+    /// The kind of problem, for programs; in snake case in JSON.
     pub code: Code,
     /// The node concerned, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
     /// Description of the problem.
     pub text: String,
-    /// Suggested remedy.
+    /// What to do about it; `None` if there is no advice.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remedy: Option<String>,
 }
@@ -254,7 +254,7 @@ impl Report {
     }
 }
 
-/// Checks a set.
+/// Checks a set against what is expected of it. Every problem becomes a finding of the report.
 pub fn check(set: &WildcardSet, expected: &Expectation) -> Report {
     let leaf = set.leaf();
     let facts = |parsed: &Parsed| parsed.facts().clone();

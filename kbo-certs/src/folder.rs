@@ -54,7 +54,7 @@ pub enum FolderError {
     Read {
         /// The folder, a folder in it, or an explicitly named file.
         path: PathBuf,
-        /// The underlying error.
+        /// What the operating system reported.
         #[source]
         source: io::Error,
     },
@@ -77,7 +77,7 @@ pub enum FolderError {
     Several {
         /// The folder that was searched.
         folder: PathBuf,
-        /// The domains found.
+        /// The domains that have a set there, sorted.
         domains: Vec<String>,
     },
     /// The folder has sets, but not of this domain.
@@ -87,7 +87,7 @@ pub enum FolderError {
         folder: PathBuf,
         /// The requested domain.
         domain: String,
-        /// The domains found.
+        /// The domains that do have a set there.
         domains: Vec<String>,
     },
     /// The pattern for file names is invalid.

@@ -19,7 +19,7 @@ pub struct Recipe {
     pub password: Secret,
     /// Password of the truststore. Not used for PEM.
     pub truststore_password: Secret,
-    /// Formats to create.
+    /// The formats in which the stores are created.
     pub formats: Vec<Format>,
 }
 
@@ -36,7 +36,7 @@ pub enum Format {
 }
 
 impl Format {
-    /// The file extension.
+    /// The file extension without the dot: `p12`, `jks` or `pem`.
     pub fn extension(self) -> &'static str {
         match self {
             Self::Pkcs12(_) => "p12",
@@ -46,12 +46,12 @@ impl Format {
     }
 }
 
-/// A created file.
+/// A keystore or a truststore in memory, ready to be written.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MadeFile {
     /// File name: `keystore` or `truststore` with the extension of the format.
     pub name: String,
-    /// Its content.
+    /// The whole file. It is wiped from memory when dropped.
     pub bytes: Zeroizing<Vec<u8>>,
     /// Whether it contains a private key.
     pub is_secret: bool,
@@ -69,7 +69,7 @@ pub enum MakeError {
     Store {
         /// File name of the store.
         name: String,
-        /// The underlying error.
+        /// Why the store could not be encoded.
         #[source]
         source: StoreError,
     },

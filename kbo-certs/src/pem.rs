@@ -19,13 +19,13 @@ const LENIENT: GeneralPurpose = GeneralPurpose::new(
     GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true),
 );
 
-/// A PEM block.
+/// What a PEM file holds between one BEGIN line and its END line.
 pub struct Block {
     /// The label after BEGIN, such as `CERTIFICATE`.
     pub label: String,
     /// `Proc-Type` and `DEK-Info`, used by OpenSSL's older format of encrypted keys.
     pub headers: Vec<(String, String)>,
-    /// The decoded data.
+    /// The body, decoded from Base64. It is wiped from memory when dropped.
     pub data: Zeroizing<Vec<u8>>,
     /// Line number of its BEGIN, from 1.
     pub line: usize,

@@ -38,7 +38,7 @@ pub enum Algorithm {
     P384,
     /// ECDSA on NIST P-521.
     P521,
-    /// Ed25519.
+    /// EdDSA on Curve25519.
     Ed25519,
     /// Any other algorithm, as an object identifier.
     Other(String),

@@ -50,7 +50,7 @@ pub struct WildcardSet {
 pub struct Note {
     /// The file that contains it.
     pub file: String,
-    /// The explanation.
+    /// What was noticed, as a text for the operator.
     pub text: String,
 }
 
@@ -81,7 +81,7 @@ pub enum SetError {
     Key {
         /// The file with the key.
         file: String,
-        /// The reason.
+        /// Why the key cannot be read.
         #[source]
         source: KeyError,
     },
@@ -102,7 +102,7 @@ pub enum SetError {
     TooMany {
         /// `certificates` or `private keys`.
         what: &'static str,
-        /// The maximum number.
+        /// How many of them a set may have.
         most: usize,
     },
     /// A certificate in [`Options::roots`] cannot be read.
@@ -149,7 +149,7 @@ impl WildcardSet {
         self.key.as_ref()
     }
 
-    /// The leaf certificate.
+    /// The server's own certificate: the first of [`Self::served`].
     pub fn leaf(&self) -> &Parsed {
         &self.chain.served[0]
     }

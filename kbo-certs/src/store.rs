@@ -28,12 +28,12 @@ pub struct Entry {
 pub enum Content {
     /// A private key with its certificate chain, the leaf first.
     Key {
-        /// The private key.
+        /// The key that belongs to the first certificate of the chain.
         key: PrivateKey,
         /// The leaf, then each issuer.
         chain: Vec<Certificate>,
     },
-    /// A trusted certificate.
+    /// A certificate without a key, as in a truststore.
     Trusted(Certificate),
 }
 

@@ -38,7 +38,7 @@ impl Cancel {
         self.0.risen.notify_waiters();
     }
 
-    /// The current urgency.
+    /// The highest urgency that has been requested so far.
     pub fn urgency(&self) -> Urgency {
         match self.0.asked.load(Ordering::Acquire) {
             0 => Urgency::None,

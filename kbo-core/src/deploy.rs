@@ -29,7 +29,7 @@ pub struct Deployment {
     pub run: RunId,
     /// The directory; the same path on every node.
     pub dir: String,
-    /// The nodes.
+    /// The nodes that receive files.
     pub targets: Vec<Target>,
     /// Number of nodes to work on at the same time.
     pub parallel: usize,

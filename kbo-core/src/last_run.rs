@@ -30,7 +30,7 @@ impl RunKind {
         BackupKind::ALL.into_iter().find(|kind| Self::from(*kind) == self)
     }
 
-    /// Its name.
+    /// `copy`, or the name of the kind of backup.
     pub fn as_str(self) -> &'static str {
         self.backup().map_or("copy", BackupKind::as_str)
     }

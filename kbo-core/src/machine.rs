@@ -95,7 +95,7 @@ pub enum Operation {
     HotBackup,
     /// A backup that freezes all nodes for an instant instead of stopping them.
     InstantBackup,
-    /// A restore.
+    /// Replace the data or the configuration of nodes with those of a backup.
     Restore,
     /// Stop nodes, and leave them stopped.
     Stop,

@@ -174,7 +174,7 @@ impl FenceProof {
 /// State of one node at the time of the backup.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NodeRecord {
-    /// The node's name.
+    /// Its name in kbo.toml when the backup was taken.
     pub name: NodeName,
     /// Its role when the backup was taken.
     pub role: Role,

@@ -213,7 +213,7 @@ pub struct Report {
     pub frozen_ms: Option<u64>,
     /// The completed phases, in order.
     pub phases: Vec<PhaseTime>,
-    /// The nodes.
+    /// One entry for each node that preflight examined, ordered by name.
     pub nodes: Vec<NodeReport>,
     /// Total size of the files in bytes.
     pub raw_bytes: u64,

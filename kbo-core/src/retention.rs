@@ -112,7 +112,7 @@ pub(crate) const APPEND_ONLY: &str = "its repository is append-only";
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Decision {
-    /// The backup.
+    /// The backup that is kept or deleted.
     pub id: BackupId,
     /// The kind whose policy decided.
     pub kind: BackupKind,

@@ -25,7 +25,7 @@ pub enum Kind {
     Config,
     /// A password's key file.
     Key,
-    /// A lock.
+    /// The lock of one running process, in `locks/`.
     Lock,
     /// A snapshot, which is a backup.
     Snapshot,
@@ -60,7 +60,7 @@ impl Kind {
 /// A file in a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// Its name.
+    /// Its name without the folder that holds it.
     pub name: String,
     /// Its size in bytes.
     pub size: u64,

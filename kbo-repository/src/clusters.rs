@@ -11,7 +11,7 @@ use crate::repository::Repository;
 /// A cluster that has backups in a repository.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KnownCluster {
-    /// Its name.
+    /// `cluster.name` of its backups.
     pub name: String,
     /// How many backups there are.
     pub backups: usize,

@@ -171,7 +171,6 @@ fn is_past(folder: &str, next: &str) -> bool {
     }
 }
 
-/// Saves a directory.
 pub(crate) fn save_tree(saver: &Saver, mut nodes: Vec<Node>) -> Result<Sha256, Error> {
     nodes.sort_by(|one, other| one.name.cmp(&other.name));
     let bytes = Tree { nodes }
@@ -208,7 +207,6 @@ impl Parts for Saving<'_> {
     }
 }
 
-/// Reads a directory.
 pub(crate) fn load_tree(repository: &Repository, id: Sha256) -> Result<Tree, Error> {
     let bytes = repository.blob(BlobKind::Tree, id)?;
     serde_json::from_slice(&bytes).map_err(|error| Error::damaged(format!("directory {id}"), error))

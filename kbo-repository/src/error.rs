@@ -15,9 +15,9 @@ pub enum Error {
     Io {
         /// The operation, as a verb.
         doing: &'static str,
-        /// The path.
+        /// The file or folder that the operation was for.
         path: String,
-        /// The reason.
+        /// What the disk or the bucket reported.
         #[source]
         source: io::Error,
     },
@@ -34,7 +34,7 @@ pub enum Error {
     Unusable {
         /// Directory of the repository.
         path: String,
-        /// The reason.
+        /// What is wrong, as a text for the operator.
         why: String,
     },
     /// Another process holds a conflicting lock.

@@ -72,7 +72,7 @@ fn is_irreducible(polynomial: u64) -> bool {
 pub struct Snapshot {
     /// When it was made.
     pub time: Timestamp,
-    /// The root directory.
+    /// Id of the blob that lists the root directory.
     pub tree: Sha256,
     /// The paths that were backed up.
     #[serde(default, deserialize_with = "or_none")]
@@ -102,7 +102,7 @@ fn or_none<'de, D: serde::Deserializer<'de>, T: Deserialize<'de>>(deserializer: 
 pub enum BlobKind {
     /// A chunk of a file.
     Data,
-    /// A directory.
+    /// The entries of a directory, in JSON.
     Tree,
 }
 
@@ -111,7 +111,7 @@ pub enum BlobKind {
 pub struct Blob {
     /// SHA-256 of its uncompressed content.
     pub id: Sha256,
-    /// Its kind.
+    /// Whether it is a chunk or a directory; `type` in JSON.
     #[serde(rename = "type")]
     pub kind: BlobKind,
     /// Its offset in the pack.

@@ -14,7 +14,7 @@ use crate::error::Error;
 use crate::password::{PUBLISHED, new_password, password};
 use crate::repository::Repository;
 
-/// A new repository.
+/// What the operator must know about a repository that was just created.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Created {
     /// The file of a new password; `None` if the password existed already.

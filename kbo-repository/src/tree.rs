@@ -12,7 +12,7 @@ const DIR: u32 = 1 << 31;
 const SYMLINK: u32 = 1 << 27;
 const SPECIAL: [(u32, u32); 3] = [(0o4000, 1 << 23), (0o2000, 1 << 22), (0o1000, 1 << 20)];
 
-/// A directory.
+/// A directory as restic stores it, in a blob of its own.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tree {
     /// Its entries, sorted by name.
@@ -22,7 +22,7 @@ pub struct Tree {
 /// A file, directory or link in a directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
-    /// Its name.
+    /// Its name in the directory, without a path.
     #[serde(serialize_with = "quoted", deserialize_with = "unquoted")]
     pub name: String,
     /// `file`, `dir` or `symlink`. restic knows more types, which kbo does not write.
@@ -174,7 +174,7 @@ impl Tree {
 /// [`Tree`] does not accept.
 #[derive(Debug, Clone, Deserialize)]
 pub struct Followed {
-    /// Its entries.
+    /// The entries of the directory, with the blobs that they refer to.
     pub nodes: Vec<Link>,
 }
 

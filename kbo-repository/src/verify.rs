@@ -14,7 +14,7 @@ use crate::store::{Store, reading};
 /// What was found in a repository, and what was done about it.
 #[derive(Debug)]
 pub struct Inspected {
-    /// What was found.
+    /// The result of the check, before any repair.
     pub found: Checked,
     /// The repair, or why there was none. `None` if there is nothing that kbo can repair.
     pub repaired: Option<Result<Repaired, String>>,

@@ -46,19 +46,19 @@ impl<T> From<T> for Commented<T> {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DraftAccess {
-    /// The user.
+    /// The SSH login name; `None` if the draft names none.
     pub user: Option<String>,
     /// Port, if it is not 22.
     pub port: Option<u16>,
-    /// The private key.
+    /// Path of the private key; `None` if the draft names none.
     pub key: Option<String>,
-    /// The jump hosts.
+    /// Jump hosts in the syntax of `ssh -J`; `None` if the draft names none.
     pub jump: Option<String>,
     /// Whether the agent runs with sudo.
     pub r#become: Option<bool>,
 }
 
-/// A node.
+/// One `[[node]]` of the draft.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DraftNode {

@@ -45,7 +45,7 @@ pub enum Event {
     NotRecovered,
     /// A node had to undo a dead run of another store, or of a store that is lost.
     Settled {
-        /// The node.
+        /// The node that undid it.
         node: NodeName,
         /// The run, its owner and the result.
         left: LeftUndone,

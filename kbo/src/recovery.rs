@@ -12,7 +12,7 @@ use kbo_core::text::some_of;
 pub struct Recovery {
     /// Results by run and node.
     pub details: Recovered,
-    /// The overall outcome.
+    /// The worst outcome among the details.
     pub outcome: Outcome,
     /// The outcome in one sentence.
     pub verdict: String,

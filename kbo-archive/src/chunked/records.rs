@@ -43,14 +43,14 @@ pub enum Record {
     List(u32),
     /// The archive is complete.
     End {
-        /// Its bytes.
+        /// Size in bytes of the archive that the entries and the list make up.
         size: u64,
-        /// Its SHA-256.
+        /// SHA-256 of that archive.
         sha256: Sha256,
     },
 }
 
-/// Writes records.
+/// Encodes the records of one archive into an output.
 pub struct Writer<W: Write> {
     out: W,
 }

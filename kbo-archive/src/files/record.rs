@@ -23,7 +23,6 @@ pub(super) struct Record {
     version: u32,
     /// The run that staged the files.
     pub(super) run: RunId,
-    /// The new files.
     pub(super) files: Vec<New>,
     /// Whether the previous files are back in place and the new ones in the folder.
     pub(super) rolled_back: bool,

@@ -11,9 +11,9 @@ const MAX_BATCH: usize = 64 << 20;
 
 /// A file of `__cluster_metadata-0`.
 pub struct Part<'a> {
-    /// The file name.
+    /// Without the directory, such as `<end offset>-<epoch>.checkpoint` for a snapshot.
     pub name: &'a str,
-    /// Opens the file.
+    /// Returns a reader from the file's first byte. Only called if the file is needed.
     pub open: &'a dyn Fn() -> io::Result<Box<dyn Read>>,
 }
 

@@ -144,7 +144,7 @@ pub struct Topic {
     pub partitions: BTreeMap<i32, Partition>,
 }
 
-/// A partition.
+/// Where the replicas of a partition are, and which one leads.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Partition {
     /// `node.id` of each replica.
@@ -155,7 +155,7 @@ pub struct Partition {
     pub eligible: Vec<i32>,
     /// `node.id` of the leader; negative if there is none.
     pub leader: i32,
-    /// The leader epoch.
+    /// The leader epoch, which rises with every change of the leader.
     pub epoch: i32,
     /// The log dir of each replica (KIP-858), in the order of `replicas`; empty before metadata.version 3.7.
     pub directories: Vec<Uuid>,

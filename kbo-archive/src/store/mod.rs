@@ -106,7 +106,7 @@ impl DirStore {
         }
     }
 
-    /// The root directory.
+    /// The directory that holds the whole store.
     pub fn root(&self) -> &Path {
         self.layout.root()
     }

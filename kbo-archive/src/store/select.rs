@@ -28,7 +28,7 @@ pub enum Wanted<'a> {
     Whole,
     /// Like `Whole`, but any good backup will do if none has data. For commands that replace nothing.
     WholeOrAny,
-    /// These datasets.
+    /// A backup that holds all of these datasets.
     Datasets(&'a [Dataset]),
     /// The container definitions of these nodes, or of any node if the list is empty.
     Containers(&'a [NodeName]),
@@ -91,7 +91,7 @@ pub struct Selected<'a> {
 /// A backup that `latest` skipped.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PassedOver {
-    /// The backup.
+    /// The backup that was skipped.
     pub id: BackupId,
     /// What it covers: configuration, data or both.
     pub kind: BackupKind,
@@ -184,15 +184,15 @@ pub enum SelectError {
     /// Several ids begin with this text.
     #[error("{prefix} is ambiguous, it matches several ids: {}", ids.iter().map(BackupId::as_str).collect::<Vec<_>>().join(", "))]
     Ambiguous {
-        /// The given text.
+        /// The beginning of an id, as the operator gave it.
         prefix: String,
-        /// The matching ids.
+        /// All ids that begin with it; at least two.
         ids: Vec<BackupId>,
     },
     /// The named backup belongs to another cluster.
     #[error("backup {id} belongs to cluster {of}, not {wanted}")]
     OtherCluster {
-        /// The backup.
+        /// The backup that was asked for.
         id: BackupId,
         /// The cluster it belongs to.
         of: ClusterName,
@@ -202,7 +202,7 @@ pub enum SelectError {
     /// The named backup lacks a requested dataset.
     #[error("backup {id} holds no {dataset}")]
     Lacks {
-        /// The backup.
+        /// The backup that was asked for.
         id: BackupId,
         /// The missing dataset.
         dataset: Dataset,
@@ -210,9 +210,9 @@ pub enum SelectError {
     /// The manifest of the named backup is unusable.
     #[error("backup {id} is damaged: {why}")]
     Damaged {
-        /// The backup.
+        /// The backup that was asked for.
         id: BackupId,
-        /// The reason.
+        /// What is wrong with its manifest.
         why: String,
     },
 }

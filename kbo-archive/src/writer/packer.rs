@@ -61,7 +61,6 @@ impl PackSummary {
     }
 }
 
-/// Damaged segments.
 #[derive(Default)]
 struct Damage {
     named: Vec<String>,

@@ -116,7 +116,6 @@ struct Parts<'a> {
     /// The data covered by the checksum.
     body: &'a [u8],
     version: u32,
-    /// The checksum.
     sum: &'a [u8],
     /// Position of the first entry.
     position: usize,

@@ -46,7 +46,6 @@ pub(super) fn open(protected: &[u8], password: &Secret) -> Result<Zeroizing<Vec<
     Ok(key)
 }
 
-/// Protects a key.
 pub(super) fn protect(key: &[u8], password: &Secret) -> Result<Vec<u8>, StoreError> {
     let mut salt = [0; SIZE];
     getrandom::fill(&mut salt)

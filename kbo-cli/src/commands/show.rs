@@ -55,7 +55,6 @@ fn document(manifest: &Manifest, lists: Vec<Vec<FileRecord>>) -> Value {
     document
 }
 
-/// Describes a pin.
 fn pinned(pin: Option<&Pin>) -> String {
     let Some(pin) = pin else { return "by hand".to_owned() };
     let by = pin.by.as_ref().map(|by| format!(" by {by}")).unwrap_or_default();

@@ -8,7 +8,6 @@ use super::groups::Group;
 pub(super) struct Entry {
     /// The group that lists it.
     pub(super) group: Group,
-    /// Its name.
     pub(super) title: &'static str,
     /// What it does, in a few words. Shown beside the title.
     pub(super) about: &'static str,
@@ -20,7 +19,6 @@ pub(super) struct Entry {
     pub(super) consent: Consent,
 }
 
-/// A question.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Ask {
     /// One of the cluster's backups.
@@ -47,7 +45,6 @@ pub(super) enum Which {
 /// A question for a line of text.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Text {
-    /// The question.
     pub(super) label: &'static str,
     /// The option that takes the text; `None` for a positional argument.
     pub(super) option: Option<&'static str>,

@@ -73,7 +73,6 @@ fn refusal(global: &Global) -> Option<&'static str> {
     }
 }
 
-/// The open menu.
 struct Menu<'a> {
     runtime: &'a Handle,
     screen: Screen,

@@ -49,7 +49,6 @@ struct Task {
 }
 
 impl RunProgress {
-    /// Begins a run.
     pub(super) fn begins(&mut self, plan: &Plan) {
         self.has_window = matches!(plan.operation, Operation::ColdBackup | Operation::Restore);
         self.plan.clone_from(&plan.phases);

@@ -172,7 +172,6 @@ impl fmt::Display for Times {
 pub(crate) struct Calendar(String);
 
 impl Calendar {
-    /// The text.
     pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
@@ -201,7 +200,6 @@ impl FromStr for Calendar {
 /// A schedule as stored in its files.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Schedule {
-    /// Its name.
     pub(crate) name: ScheduleName,
     /// Cluster to back up.
     pub(crate) cluster: ClusterName,
@@ -210,7 +208,6 @@ pub(crate) struct Schedule {
     /// How its backups get consistent data. Without it, kbo.toml says so at each run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) mode: Option<Mode>,
-    /// When.
     pub(crate) when: When,
     /// The kbo.toml that it uses.
     pub(crate) config: PathBuf,
@@ -219,7 +216,6 @@ pub(crate) struct Schedule {
     /// The metrics textfile in that kbo.toml. A run that can no longer read kbo.toml reports this there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) metrics: Option<PathBuf>,
-    /// As whom.
     pub(crate) user: String,
     /// Time of installation. A backup that was due earlier does not count as late.
     pub(crate) installed: Timestamp,

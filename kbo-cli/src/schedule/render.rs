@@ -15,7 +15,6 @@ pub(crate) struct Unrenderable(pub(super) String);
 /// A schedule, with the details of this machine that its files need.
 #[derive(Debug, Clone)]
 pub(crate) struct Job {
-    /// The schedule.
     pub(crate) schedule: Schedule,
     /// Path of the kbo program.
     pub(crate) program: PathBuf,

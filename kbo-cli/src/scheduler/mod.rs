@@ -59,7 +59,6 @@ pub(crate) struct Place {
     is_image: bool,
 }
 
-/// An installed schedule.
 #[derive(Debug, Clone)]
 pub(crate) struct Installed {
     pub(crate) schedule: Schedule,

@@ -113,7 +113,7 @@ pub enum ConfigError {
         key: String,
         /// The invalid value.
         value: String,
-        /// The reason.
+        /// What is wrong with the value.
         why: String,
         /// A valid example.
         instead: String,

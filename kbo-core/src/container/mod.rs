@@ -29,9 +29,9 @@ pub struct Definition {
     pub environment: BTreeMap<String, String>,
     /// File on this machine with more variables.
     pub environment_file: Option<PathBuf>,
-    /// Published ports.
+    /// The container's ports that are reachable on the node.
     pub ports: Vec<Port>,
-    /// Mounts.
+    /// What is mounted in the container, and where.
     pub volumes: Vec<Volume>,
     /// Name of the network.
     pub network: String,
@@ -41,7 +41,7 @@ pub struct Definition {
     pub hostname: Option<String>,
     /// User of the process; `None` for the image's.
     pub user: Option<String>,
-    /// Restart policy.
+    /// Restart policy: `no`, `always`, `unless-stopped` or `on-failure`.
     pub restart: String,
     /// Memory limit in bytes.
     pub memory: Option<i64>,
@@ -49,7 +49,7 @@ pub struct Definition {
     pub nano_cpus: Option<i64>,
     /// Soft and hard limit by name.
     pub ulimits: BTreeMap<String, (i64, i64)>,
-    /// Labels.
+    /// Labels by name, in addition to those of the image.
     pub labels: BTreeMap<String, String>,
     /// Additional entries for /etc/hosts, as `name:address`.
     pub extra_hosts: Vec<String>,
@@ -61,7 +61,7 @@ pub struct Definition {
     pub data: Vec<String>,
 }
 
-/// A published port.
+/// A port of the container that the engine publishes on the node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Port {
     /// Address on the node; `None` for all addresses.

@@ -22,7 +22,7 @@ fn first_format() -> u32 {
 /// What a journal's first line says in every format, also in those to come.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
-    /// The format.
+    /// Version of the journal's format; 1 if the line names none.
     #[serde(default = "first_format")]
     pub format: u32,
     /// The kbo that began the journal; empty in format 1.
@@ -48,13 +48,13 @@ impl Head {
 pub enum Entry {
     /// The run begins. See [`Head`] for what stays as it is in every format.
     Begin {
-        /// The journal's format.
+        /// Version of the journal's format; 1 if the line names none.
         #[serde(default = "first_format")]
         format: u32,
         /// The kbo that runs; empty in format 1.
         #[serde(default)]
         kbo_version: String,
-        /// When.
+        /// Start of the run, by the central machine's clock like all times of entries.
         at: Timestamp,
         /// The planned phases and steps.
         plan: Box<Plan>,
@@ -63,7 +63,7 @@ pub enum Entry {
     },
     /// A step is about to be taken.
     Intent {
-        /// When.
+        /// Time just before the step began.
         at: Timestamp,
         /// The step, as in the plan.
         step: Step,
@@ -73,11 +73,11 @@ pub enum Entry {
     },
     /// A step was completed.
     Done {
-        /// When.
+        /// Time at which the step was seen to be complete.
         at: Timestamp,
         /// The step, as in the plan.
         step: Step,
-        /// Its result.
+        /// What the step reported.
         outcome: StepOutcome,
         /// For a stop, a start or a new container: the container after the step. Missing in journals of kbo 0.1.0, or
         /// if the container could not be inspected.
@@ -86,7 +86,7 @@ pub enum Entry {
     },
     /// A step failed.
     Failed {
-        /// When.
+        /// Time at which the failure was seen.
         at: Timestamp,
         /// The step, as in the plan.
         step: Step,
@@ -96,17 +96,17 @@ pub enum Entry {
     /// Every node has agreed to keep the swapped data. This alone does not keep them. If the store hangs on this line,
     /// the run is undone, and the line may still be written later.
     Keeping {
-        /// When.
+        /// Time after the last node had agreed.
         at: Timestamp,
     },
     /// A restored cluster is up and no node will revert on its own. From here on the run is cleaned up, not undone.
     Kept {
-        /// When.
+        /// Time of the decision to keep the data.
         at: Timestamp,
     },
     /// Another process takes over the run to undo it. Nodes may have acted on their own since the last entry.
     TakenOver {
-        /// When.
+        /// Time of the takeover.
         at: Timestamp,
         /// Whether the nodes hold nothing of the run any more: they have swapped back themselves what was swapped.
         nothing_left: bool,
@@ -116,7 +116,7 @@ pub enum Entry {
     StartedAlone {
         /// Time of the report.
         at: Timestamp,
-        /// The node.
+        /// The node whose container was started.
         node: NodeName,
         /// The container as that start left it.
         container: ContainerNow,
@@ -127,12 +127,12 @@ pub enum Entry {
     },
     /// The undo begins; the entries that follow are its steps.
     UndoStarted {
-        /// When.
+        /// Time before the first step of the undo.
         at: Timestamp,
     },
     /// The run ended.
     End {
-        /// When.
+        /// End of the run, including any undo.
         at: Timestamp,
         /// The phase in which it ended.
         phase: Phase,

@@ -70,14 +70,14 @@ pub struct FileRecord {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
 pub enum FileKind {
-    /// A regular file.
+    /// A regular file, with what is needed to verify its content.
     File {
         /// Size in bytes.
         size: u64,
         /// SHA-256 of the content.
         sha256: Sha256,
     },
-    /// A directory.
+    /// A directory. Its entries have records of their own.
     Dir,
     /// A symbolic link with a target inside the directory.
     Symlink {

@@ -103,7 +103,7 @@ pub struct Prepared {
 /// A request for a backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BackupRequest {
-    /// Kind of backup.
+    /// Which datasets to back up: configuration, data or both.
     pub kind: crate::manifest::BackupKind,
 }
 

@@ -107,7 +107,7 @@ impl Orchestrator {
         kept.collect()
     }
 
-    /// Prepares a backup.
+    /// Runs the preflight of a backup and plans it. No node is stopped yet.
     pub async fn prepare_backup(&self, request: BackupRequest) -> Prepared {
         self.monitor.event(MonitorEvent::Phase(Phase::Preflight));
         let datasets = request.kind.datasets().to_vec();
@@ -133,7 +133,7 @@ impl Orchestrator {
         self.prepared(plan, look)
     }
 
-    /// Prepares a restore.
+    /// Runs the preflight of a restore and plans it. No node is stopped yet.
     pub async fn prepare_restore(&self, request: RestoreRequest) -> Prepared {
         self.monitor.event(MonitorEvent::Phase(Phase::Preflight));
         let RestoreRequest {

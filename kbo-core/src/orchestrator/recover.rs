@@ -54,7 +54,7 @@ impl Recovered {
         of_runs.chain(of_nodes).chain(of_journals).collect()
     }
 
-    /// Overall outcome.
+    /// The worst outcome among all runs, nodes and journals.
     pub fn outcome(&self) -> Outcome {
         let needs_person = self.runs.iter().any(|report| report.outcome == Outcome::NeedsPerson)
             || self.refused.iter().any(RefusedJournal::needs_person);

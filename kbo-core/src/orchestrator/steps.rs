@@ -28,7 +28,6 @@ const START_AGAIN: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_secs(2);
 
 impl Run<'_> {
-    /// Performs a step.
     pub(super) async fn perform(&self, step: &Step) -> Result<StepOutcome, StepError> {
         match step {
             Step::Stop { node } => self.stop(node).await,

@@ -17,7 +17,7 @@ pub enum Step {
     Stop { node: NodeName },
     /// Check that Kafka stopped cleanly.
     ProveClean { node: NodeName },
-    /// Take a snapshot.
+    /// Link or copy the files of a node's datasets into the run's work folder.
     Snapshot { node: NodeName, datasets: Vec<Dataset> },
     /// Link and copy a node's files while its Kafka runs, in preparation for [`Step::Fence`].
     Link { node: NodeName, datasets: Vec<Dataset> },
@@ -45,7 +45,7 @@ pub enum Step {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         previous_of: Option<RunId>,
     },
-    /// Undo a swap.
+    /// Put back the directories that a swap has replaced.
     SwapBack { node: NodeName, datasets: Vec<Dataset> },
     /// Remove the run's work folder with its snapshot, staged data and replaced data.
     Clean {

@@ -39,7 +39,7 @@ pub trait NodeContainer: Named {
     async fn container(&self, request: &ContainerRequest) -> Result<ContainerReport, NodeError>;
 }
 
-/// A stop.
+/// How to stop a container, and for which run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StopRequest {
     /// The run that stops the container.
@@ -71,7 +71,7 @@ pub enum StopOutcome {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StartOutcome {
-    /// It was started.
+    /// It was not running, and the engine has started it.
     Started,
     /// It ran already.
     AlreadyRunning,

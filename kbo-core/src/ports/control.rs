@@ -84,9 +84,9 @@ pub trait StoreLock: Send + Sync {
 /// The process that holds the lock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockOwner {
-    /// Host name.
+    /// Name of the machine on which the process runs.
     pub host: String,
-    /// Process id.
+    /// Its process id on that machine.
     pub pid: u32,
     /// Boot id of the host. It prevents confusion with a process that had the same pid before a reboot.
     pub boot_id: String,

@@ -65,7 +65,7 @@ pub trait NodeData: Named {
     async fn clean(&self, request: &CleanRequest) -> Result<CleanReport, NodeError>;
 }
 
-/// A snapshot.
+/// Which datasets to put into a snapshot, and for which run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotRequest {
     /// The run whose work folder receives the files.
@@ -81,7 +81,7 @@ pub struct SnapshotReport {
     pub linked_files: u64,
     /// Bytes that did not have to be copied.
     pub linked_bytes: u64,
-    /// Files copied.
+    /// Number of files that were copied instead of hardlinked.
     pub copied_files: u64,
     /// Bytes copied.
     pub copied_bytes: u64,
@@ -108,7 +108,7 @@ pub struct Replication {
 pub struct ArchiveRequest {
     /// Whose snapshot.
     pub run: RunId,
-    /// Dataset to archive.
+    /// The dataset of that snapshot that goes into the archive.
     pub dataset: Dataset,
     /// zstd level, 1 to 19; 0 does not compress.
     pub level: i32,
@@ -125,7 +125,7 @@ pub struct ArchiveReport {
     pub sha256: Sha256,
     /// Total size of the archived files in bytes.
     pub raw_size: u64,
-    /// The directories.
+    /// The directories that the archive holds.
     pub dirs: Vec<DirRecord>,
     /// Disk space in bytes that each directory needs.
     pub dir_sizes: Vec<u64>,
@@ -176,7 +176,7 @@ pub struct Holders {
 pub struct StageRequest {
     /// The run whose work folder receives the files.
     pub run: RunId,
-    /// Which dataset.
+    /// The dataset that the archive holds.
     pub dataset: Dataset,
     /// Expected SHA-256 of the archive.
     pub sha256: Sha256,
@@ -193,18 +193,18 @@ pub struct StageRequest {
 /// A dataset as staged.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StageReport {
-    /// Files written.
+    /// Number of files that were unpacked.
     pub files: u64,
-    /// Bytes written.
+    /// Their total size in bytes.
     pub bytes: u64,
 }
 
-/// A swap.
+/// Which directories to exchange for staged or kept ones, or to put back.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SwapRequest {
     /// The run that staged the datasets.
     pub run: RunId,
-    /// Which.
+    /// The datasets whose directories are exchanged.
     pub datasets: Vec<Dataset>,
     /// If set, swap in the data that this earlier run replaced and kept, instead of what `run` has staged.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -54,7 +54,7 @@ pub struct KeyPair {
 pub struct User {
     /// Mechanisms that may be used on this listener, the best first.
     pub mechanisms: Vec<Mechanism>,
-    /// User name.
+    /// The name with which to log in.
     pub name: String,
     /// Password of the user.
     #[serde(serialize_with = "exposed")]

@@ -22,7 +22,7 @@ pub struct NodeFacts {
     pub clock: Timestamp,
     /// Number of CPUs that the agent may use.
     pub cpus: u32,
-    /// The container engine.
+    /// The container engine, or why it could not be queried.
     pub engine: Result<EngineFacts, NodeError>,
     /// The container; `Ok(None)` if the engine has none of that name.
     pub container: Result<Option<ContainerFacts>, NodeError>,
@@ -182,7 +182,7 @@ pub struct EngineFacts {
     pub api: String,
 }
 
-/// A container.
+/// A container as its engine describes it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ContainerFacts {
     /// Id assigned by the engine.
@@ -273,7 +273,7 @@ pub enum EngineMount {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ContainerState {
-    /// Running.
+    /// Its process runs. Kafka may not be ready yet.
     Running,
     /// The engine is about to restart it according to its restart policy.
     Restarting,

@@ -56,7 +56,7 @@ pub enum FilesRequest {
         /// Absolute path of the directory. It is created with mode 0750 if only the last component is missing. Its
         /// owner is that of the first file, else that of Kafka's data.
         dir: String,
-        /// The files.
+        /// The files to stage for that directory.
         files: Vec<NewFile>,
     },
     /// Put the run's staged files in place, each by one rename. The previous files are kept for

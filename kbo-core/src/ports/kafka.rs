@@ -93,12 +93,12 @@ pub struct BrokerState {
     pub fenced: bool,
 }
 
-/// The metadata quorum.
+/// Who leads the metadata quorum, and how far its members have got.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuorumState {
     /// `node.id` of the leader; negative if there is none.
     pub leader_id: i32,
-    /// The leader's epoch.
+    /// The leader's epoch, which rises with every election.
     pub epoch: i32,
     /// High watermark; negative until a majority has caught up.
     pub high_watermark: i64,

@@ -130,7 +130,7 @@ impl NodeError {
         Self::new(NodeErrorKind::Taken, text).hint("wait until that run ends, or stop it on the machine where it runs")
     }
 
-    /// Adds a hint.
+    /// Sets what to do next, replacing any earlier hint.
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());

@@ -303,7 +303,7 @@ pub enum StoreError {
         action: &'static str,
         /// Path of the file or folder.
         path: String,
-        /// The cause.
+        /// The I/O error that made the action fail.
         #[source]
         source: std::io::Error,
     },

@@ -102,7 +102,7 @@ pub enum StreamError {
     Io {
         /// The operation with its path.
         context: String,
-        /// The cause.
+        /// The I/O error that made the operation fail.
         #[source]
         source: std::io::Error,
     },

@@ -46,7 +46,7 @@ pub enum Admin {
     Groups,
     /// Creates a topic, unless one of that name exists.
     Create {
-        /// Its name.
+        /// Name of the topic to create.
         topic: String,
         /// Its replicas and configuration.
         shape: Shape,
@@ -59,7 +59,7 @@ pub enum Admin {
     Delete(String),
     /// Replaces the whole configuration of a topic.
     Configure {
-        /// Its name.
+        /// Name of the topic to change.
         topic: String,
         /// Its new configuration.
         config: BTreeMap<String, String>,
@@ -138,7 +138,7 @@ pub struct Described {
 /// The offsets of a replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Extent {
-    /// Its partition.
+    /// The topic and partition that it is a replica of.
     pub name: PartitionName,
     /// The first offset.
     pub start: i64,
@@ -162,7 +162,7 @@ pub struct LiveGroup {
 /// A replica in an archive that is staged on its own.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StagedPartition {
-    /// Its partition.
+    /// The topic and partition that it is a replica of.
     pub name: PartitionName,
     /// Its directory in the archive.
     pub folder: String,

@@ -33,7 +33,7 @@ pub type VerifyProgress = Arc<dyn Fn(&str, u64, u64) + Send + Sync>;
 /// The result of a verification.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct VerifyReport {
-    /// The backup.
+    /// The backup that was verified.
     pub id: BackupId,
     /// Faults of its folder and checksums.
     pub findings: Vec<String>,

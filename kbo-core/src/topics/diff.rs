@@ -37,14 +37,14 @@ pub enum Subject {
     Offsets,
     /// An offset that a consumer group has committed.
     Group,
-    /// An ACL.
+    /// An ACL that only one side has.
     Acl,
     /// The credentials of a user.
     User,
 }
 
 impl Subject {
-    /// Its name.
+    /// Its name in lower case, such as `partitions`.
     pub fn as_str(self) -> &'static str {
         match self {
             Subject::Topic => "topic",

@@ -23,7 +23,7 @@ pub struct Metadata {
     pub end: i64,
     /// Topics by name.
     pub topics: BTreeMap<String, TopicMetadata>,
-    /// All ACLs.
+    /// The ACLs of all resources, not only of topics.
     pub acls: BTreeSet<Acl>,
     /// SCRAM users with their mechanisms. Each has a fingerprint that changes when the password is set again.
     pub users: BTreeMap<String, BTreeMap<String, String>>,
@@ -51,7 +51,7 @@ pub struct Assigned {
     pub eligible: Vec<i32>,
     /// The leader; negative if there is none.
     pub leader: i32,
-    /// The leader epoch.
+    /// The leader epoch, which rises with every change of the leader.
     pub epoch: i32,
 }
 
@@ -209,13 +209,13 @@ pub struct Committed {
 pub enum Codec {
     /// Not at all.
     None,
-    /// gzip.
+    /// `compression.type=gzip`, number 1 in a batch's attributes.
     Gzip,
-    /// Snappy.
+    /// `compression.type=snappy`, number 2.
     Snappy,
-    /// LZ4.
+    /// `compression.type=lz4`, number 3.
     Lz4,
-    /// Zstandard.
+    /// `compression.type=zstd`, number 4.
     Zstd,
 }
 

@@ -11,13 +11,13 @@ pub struct Picture {
     pub topics: BTreeMap<String, Topic>,
     /// Consumer groups that have committed offsets, ordered by topic and partition.
     pub groups: BTreeMap<String, Vec<Committed>>,
-    /// All ACLs.
+    /// The ACLs of all resources, not only of topics.
     pub acls: BTreeSet<Acl>,
     /// SCRAM users, see [`Metadata::users`].
     pub users: BTreeMap<String, BTreeMap<String, String>>,
 }
 
-/// A topic.
+/// A topic's id, configuration and partitions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Topic {
     /// Its id; `None` if neither the metadata nor a replica tells.
@@ -28,7 +28,7 @@ pub struct Topic {
     pub partitions: BTreeMap<i32, Partition>,
 }
 
-/// A partition.
+/// A partition's assignment, and the replica from which to read it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Partition {
     /// To whom it was assigned.
@@ -44,7 +44,7 @@ pub struct Held {
     pub source: String,
     /// Whether it was in sync. If not, none that was in sync is there, and this one may lack records.
     pub is_in_sync: bool,
-    /// The replica.
+    /// What that replica holds.
     pub replica: Replica,
 }
 

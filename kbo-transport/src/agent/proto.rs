@@ -201,7 +201,7 @@ impl Frame {
     }
 }
 
-/// Identifies the agent.
+/// Identifies the agent, so that the client can tell whether they understand each other.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
     /// Its [`PROTOCOL`].
@@ -224,25 +224,25 @@ impl Hello {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Request {
-    /// `facts`
+    /// Collects the facts for preflight.
     Facts(FactsRequest),
-    /// `space`
+    /// Asks for the free space on the filesystems of these datasets.
     Space(Vec<Dataset>),
-    /// `claim`
+    /// Claims the node for a run, after undoing what dead runs of other centres left.
     Claim(Box<Claim>),
-    /// `look`
+    /// Inspects the container.
     Look,
-    /// `stop`
+    /// Stops the container, and takes the lease if one is requested.
     Stop(StopRequest),
-    /// `start`
+    /// Starts the container without waiting for Kafka.
     Start,
-    /// `kafka`
+    /// Queries the node's own Kafka listener.
     Kafka(KafkaQuestion),
-    /// `prove_clean`
+    /// Checks in the log dirs whether Kafka stopped cleanly.
     ProveClean,
-    /// `snapshot`
+    /// Takes a snapshot in the run's work folder.
     Snapshot(SnapshotRequest),
-    /// `fence`
+    /// Performs one step of a fence.
     Fence(FenceRequest),
     /// `archive`. Data frames precede the reply.
     Archive(ArchiveRequest),
@@ -250,29 +250,29 @@ pub enum Request {
     ArchiveChunks(ArchiveRequest, CutKey),
     /// `stage`. Data frames follow, and then `End` or `Abort`.
     Stage(StageRequest),
-    /// `swap`
+    /// Replaces the live directories with the staged ones.
     Swap(SwapRequest),
-    /// `swap_back`
+    /// Puts back the directories that a swap has replaced.
     SwapBack(SwapRequest),
-    /// `clean`
+    /// Removes work folders.
     Clean(CleanRequest),
-    /// `holds`
+    /// Asks what the node holds for this run.
     Holds(RunId),
-    /// `agree`
+    /// Asks the node to agree, durably, to keep the data that were swapped for this run.
     Agree(RunId),
-    /// `end_lease`
+    /// Ends this run's lease: the node undoes nothing on its own any more.
     EndLease(RunId),
     /// `container`. May contain secrets, like [`Open`].
     Container(ContainerRequest),
-    /// `quorum_setup`
+    /// Reads the quorum's configuration from the properties file at this path in the container.
     QuorumSetup(String),
-    /// `format`
+    /// Formats log dirs beside the live ones.
     Format(FormatRequest),
-    /// `files`. Contains keys.
+    /// Installs or examines small files. Contains keys.
     Files(Files),
-    /// `listeners`
+    /// Lists the listeners; if true, with the certificates that they present.
     Listeners(bool),
-    /// `topics`
+    /// Inspects or changes topics and groups.
     Topics(TopicsRequest),
 }
 
@@ -348,47 +348,47 @@ impl Request {
 pub enum Reply {
     /// For [`Frame::Open`], [`Frame::Goodbye`], `agree` and `end_lease`
     Done,
-    /// `space`
+    /// Answers [`Request::Space`].
     Space(Vec<DirSpace>),
-    /// `claim`
+    /// Answers [`Request::Claim`].
     Claim(ClaimReport),
-    /// `holds`
+    /// Answers [`Request::Holds`].
     Holds(Held),
-    /// `facts`
+    /// Answers [`Request::Facts`].
     Facts(Box<NodeFacts>),
-    /// `look`
+    /// Answers [`Request::Look`].
     Look(ContainerNow),
-    /// `stop`
+    /// Answers [`Request::Stop`].
     Stop(StopOutcome),
-    /// `start`
+    /// Answers [`Request::Start`].
     Start(StartOutcome),
-    /// `kafka`
+    /// Answers [`Request::Kafka`].
     Kafka(KafkaAnswer),
-    /// `prove_clean`
+    /// Answers [`Request::ProveClean`].
     Proof(CleanStopProof),
-    /// `snapshot`
+    /// Answers [`Request::Snapshot`].
     Snapshot(SnapshotReport),
-    /// `fence`
+    /// Answers [`Request::Fence`].
     Fence(FenceReport),
-    /// `archive`
+    /// Answers [`Request::Archive`] and [`Request::ArchiveChunks`], after the data.
     Archive(ArchiveReport),
-    /// `stage`
+    /// Answers [`Request::Stage`].
     Stage(StageReport),
-    /// `swap`, `swap_back`
+    /// Answers [`Request::Swap`] and [`Request::SwapBack`].
     Swap(SwapOutcome),
-    /// `clean`
+    /// Answers [`Request::Clean`].
     Clean(CleanReport),
-    /// `container`
+    /// Answers [`Request::Container`].
     Container(ContainerReport),
-    /// `quorum_setup`
+    /// Answers [`Request::QuorumSetup`].
     QuorumSetup(QuorumSetup),
-    /// `format`
+    /// Answers [`Request::Format`].
     Format(FormatReport),
-    /// `files`
+    /// Answers [`Request::Files`].
     Files(FilesReport),
-    /// `listeners`
+    /// Answers [`Request::Listeners`].
     Listeners(Vec<ListenerFacts>),
-    /// `topics`
+    /// Answers [`Request::Topics`].
     Topics(TopicsAnswer),
 }
 

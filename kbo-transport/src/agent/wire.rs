@@ -42,7 +42,6 @@ pub(super) async fn read_frame<R: AsyncRead + Unpin>(reader: &mut R) -> Result<F
     Frame::join(kind, payload.freeze())
 }
 
-/// Writes one frame.
 pub(super) async fn write_frame<W: AsyncWrite + Unpin>(writer: &mut W, frame: &Frame) -> std::io::Result<()> {
     let (_, payload) = frame.split();
     let header = frame.header();

@@ -59,7 +59,6 @@ impl std::fmt::Display for Protocol {
 pub(crate) struct Target {
     /// Name of the listener.
     pub(crate) listener: String,
-    /// Its security protocol.
     pub(crate) protocol: Protocol,
     /// Possible addresses as (host, port), in the order in which they are tried.
     pub(crate) candidates: Vec<(String, u16)>,

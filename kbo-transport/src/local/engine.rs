@@ -45,7 +45,7 @@ pub trait Engine: Send + Sync {
         Ok(())
     }
 
-    /// Starts the container.
+    /// Starts the container. It is no error if it runs already.
     async fn start(&self, container: &str) -> Result<StartOutcome, NodeError>;
 
     /// The unredacted result of inspecting the container. Only for comparisons; must never be shown or stored.
@@ -57,10 +57,10 @@ pub trait Engine: Send + Sync {
     /// Pulls an image from its registry.
     async fn pull(&self, image: &str) -> Result<(), NodeError>;
 
-    /// Creates a container.
+    /// Creates a container of this name from the body of the engine's create request, without starting it.
     async fn create(&self, container: &str, body: &Value) -> Result<(), NodeError>;
 
-    /// Renames a container.
+    /// Gives the container `from` the name `to`.
     async fn rename(&self, from: &str, to: &str) -> Result<(), NodeError>;
 
     /// Removes a stopped container, but not its volumes. Succeeds if there is no such container.
@@ -81,7 +81,7 @@ pub struct Inspected {
     pub env: Vec<(String, String)>,
     /// Entrypoint and arguments.
     pub command: Vec<String>,
-    /// Working directory.
+    /// The directory in the container against which relative paths in the command are resolved.
     pub working_dir: String,
     /// Addresses in the container's own networks; empty if it uses the host's network.
     pub addresses: Vec<IpAddr>,

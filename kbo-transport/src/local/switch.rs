@@ -198,7 +198,6 @@ impl Switch {
         Err(NodeError::new(kind, format!("its container cannot be frozen: {why}")))
     }
 
-    /// Thaws the container.
     pub(super) fn thaw(&mut self) -> Thawed {
         if !self.is_frozen {
             return Thawed {

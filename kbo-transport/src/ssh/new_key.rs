@@ -16,12 +16,12 @@ use super::known_hosts::{fingerprint, key_type};
 
 const MAGIC: &[u8] = b"openssh-key-v1\0";
 
-/// A public key.
+/// The public half of an SSH key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PublicKey {
     /// The key as a line of authorized_keys.
     pub line: String,
-    /// Its SHA-256 fingerprint.
+    /// `SHA256:` and the digest in Base64, as `ssh-keygen -l` shows it.
     pub fingerprint: String,
 }
 

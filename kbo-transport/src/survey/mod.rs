@@ -25,13 +25,13 @@ const LOOKS: usize = 6;
 /// Kafka nodes and other containers of an engine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Survey {
-    /// The Kafka nodes.
+    /// The containers that were recognised as Kafka nodes.
     pub nodes: Vec<Surveyed>,
     /// Containers that are not Kafka nodes, or about which too little is known.
     pub ignored: Vec<Ignored>,
 }
 
-/// A Kafka node.
+/// A container that runs Kafka, with what was found out about it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Surveyed {
     /// Name of the container.

@@ -6,7 +6,6 @@ use super::ini::{self, IniLine};
 use super::yaml::{self, Value};
 use super::{ImportError, Ledger, Scope, Source};
 
-/// A group.
 #[derive(Debug, Default)]
 pub(super) struct Group {
     pub(super) hosts: Vec<String>,
@@ -15,7 +14,6 @@ pub(super) struct Group {
     pub(super) variables: Vec<usize>,
 }
 
-/// A host.
 #[derive(Debug)]
 pub(super) struct Host {
     pub(super) name: String,

@@ -64,7 +64,7 @@ pub enum Scope {
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Overrides {
-    /// The cluster's name.
+    /// `cluster.name`; `None` takes it from the files, or else assumes `kafka`.
     pub name: Option<String>,
     /// Root directory of the store.
     pub cold: Option<String>,
@@ -98,7 +98,7 @@ pub struct Left {
     pub place: String,
     /// The key as the older tool names it.
     pub key: String,
-    /// Why not.
+    /// Why it was not carried over.
     pub why: String,
 }
 
@@ -110,7 +110,7 @@ pub struct Assumed {
     pub key: String,
     /// The assumed value.
     pub value: String,
-    /// Why that.
+    /// Why a value had to be assumed, or why this one.
     pub why: String,
 }
 

@@ -13,7 +13,6 @@ const DEEPEST: usize = 64;
 /// hundred bytes.
 const MOST: usize = 100_000;
 
-/// A value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Value {
     /// A text. Numbers and booleans are kept as written.

@@ -94,7 +94,7 @@ pub enum Existing {
     /// It is used if it is empty.
     #[default]
     IfEmpty,
-    /// It is refused.
+    /// The replay is refused, even if the topic is empty.
     Refuse,
     /// The records are added behind those that it has.
     Append,

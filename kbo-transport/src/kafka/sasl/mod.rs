@@ -32,7 +32,7 @@ const LONGEST: u32 = 64 * 1024;
 pub struct Sasl {
     /// Mechanisms that these credentials are valid for, the best first.
     pub mechanisms: Vec<Mechanism>,
-    /// User name.
+    /// The name with which to log in.
     pub username: String,
     /// Password of the user.
     pub password: Secret,
