@@ -109,7 +109,7 @@ impl Answer {
     }
 
     /// Prints the answer. Returns the exit code of the process.
-    pub(crate) fn told(self, json: bool) -> u8 {
+    pub(crate) fn print(self, json: bool) -> u8 {
         if json {
             output::json(&Envelope {
                 command: called(),

@@ -67,7 +67,7 @@ pub(crate) fn end_with_parent() {
 pub(crate) async fn run(global: &Global) -> u8 {
     match conduct(global).await {
         Ok(code) => code,
-        Err(error) => Answer::from(error).told(global.json),
+        Err(error) => Answer::from(error).print(global.json),
     }
 }
 

@@ -37,7 +37,7 @@ fn misused(error: &clap::Error) -> ExitCode {
     let code = error.exit_code();
     if code != 0 && std::env::args_os().any(|argument| argument == "--json") {
         let data = serde_json::json!({ "verdict": error.kind().to_string() });
-        Answer::new(Outcome::Usage, &data).told(true);
+        Answer::new(Outcome::Usage, &data).print(true);
     }
     ExitCode::from(u8::try_from(code).unwrap_or(2))
 }
@@ -74,7 +74,7 @@ fn main() -> ExitCode {
     if cli.global.second && !cli.command.works_on_second() {
         let refused = kbo::Error::new(Outcome::Usage, "--second is for commands that work on existing backups")
             .hint("leave it out; `kbo copy --all` brings new backups to the second repository");
-        return ExitCode::from(Answer::from(refused).told(cli.global.json));
+        return ExitCode::from(Answer::from(refused).print(cli.global.json));
     }
     if let Command::Agent(args) = &cli.command {
         return commands::agent::run(args);

@@ -28,12 +28,12 @@ impl Write for Stderr {
 
 /// Prints a line on stdout. A closed pipe is not an error.
 pub(crate) fn line(text: &str) {
-    told(&printable(text));
+    print_raw(&printable(text));
 }
 
 /// Prints a line on stdout, each piece in its tone.
 pub(crate) fn spans(line: &[Span]) {
-    told(&shown(line, &std::io::stdout()));
+    print_raw(&shown(line, &std::io::stdout()));
 }
 
 fn shown(line: &[Span], stream: &impl IsTerminal) -> String {
@@ -42,7 +42,7 @@ fn shown(line: &[Span], stream: &impl IsTerminal) -> String {
 }
 
 /// Prints text without escaping it.
-fn told(text: &str) {
+fn print_raw(text: &str) {
     let write = || writeln!(std::io::stdout().lock(), "{text}");
     // Output that does not go to the terminal cannot disturb the drawn rows, so a slow reader may block it.
     let written = match std::io::stdout().is_terminal() {
@@ -79,7 +79,7 @@ impl Bulk {
     /// Prints a line: on a terminal without what it would obey, elsewhere as it is.
     pub(crate) fn line(&mut self, line: &[u8]) -> std::io::Result<()> {
         if self.is_terminal {
-            told(&printable(&String::from_utf8_lossy(line)));
+            print_raw(&printable(&String::from_utf8_lossy(line)));
             return Ok(());
         }
         self.pending.extend_from_slice(line);
@@ -128,7 +128,7 @@ pub(crate) fn error_spans(line: &[Span]) {
 /// Prints one JSON document on stdout.
 pub(crate) fn json<T: Serialize>(document: &T) {
     match serde_json::to_string_pretty(document) {
-        Ok(text) => told(&escaped(&text)),
+        Ok(text) => print_raw(&escaped(&text)),
         Err(error) => error_line(&format!("cannot write JSON: {error}")),
     }
 }

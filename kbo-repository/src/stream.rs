@@ -65,7 +65,7 @@ impl Incoming {
         let (shown, saves) = (Arc::clone(&name), Arc::clone(&saver));
         let thread = std::thread::Builder::new().name("kbo-repository-archive".to_owned());
         let started = thread.spawn(move || {
-            let arrived = take(&saves, &shown, arriving).map_err(|error| told(&shown, error));
+            let arrived = take(&saves, &shown, arriving).map_err(|error| store_error(&shown, error));
             // The receiver is gone if the archive was abandoned.
             let _ = tell.send(arrived);
         });
@@ -96,7 +96,7 @@ impl Incoming {
     }
 }
 
-fn told(name: &str, error: ArchiveError) -> StoreError {
+fn store_error(name: &str, error: ArchiveError) -> StoreError {
     match error {
         ArchiveError::Stream { source, .. } if source.kind() == io::ErrorKind::StorageFull => {
             StoreError::NoSpace { path: name.to_owned() }

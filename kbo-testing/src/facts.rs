@@ -62,7 +62,7 @@ pub(super) fn of(
                 NodeErrorKind::Io,
                 "cannot read /data: permission denied",
             )),
-            false => Ok(super::previous::told(node)),
+            false => Ok(super::previous::kept_dirs(node)),
         },
         freezer: node.container.is_up().then(|| match node.no_freezer {
             true => Err(NodeError::new(NodeErrorKind::State, "its containers cannot be frozen")),

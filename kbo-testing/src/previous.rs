@@ -59,7 +59,7 @@ impl World {
 }
 
 /// The kept data, in the form of the node's facts.
-pub(super) fn told(node: &NodeState) -> Vec<KeptDir> {
+pub(super) fn kept_dirs(node: &NodeState) -> Vec<KeptDir> {
     let mut kept = vec![];
     for (run, previous) in &node.previous {
         let infix = if previous.until_ready {

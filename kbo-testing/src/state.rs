@@ -202,7 +202,7 @@ pub struct NodeState {
 }
 
 /// A time in the engine's format. If two events occur at the same time, the later one has the higher `count`.
-fn told_at(at: Duration, count: u32) -> String {
+fn engine_time(at: Duration, count: u32) -> String {
     (wall_time(at) + Duration::from_nanos(u64::from(count))).to_string()
 }
 
@@ -221,9 +221,9 @@ impl NodeState {
             container: format!("id-{name}-{}", self.made),
             started: match self.is_new {
                 true => Incarnation::NEVER.to_owned(),
-                false => told_at(self.started_at, self.starts),
+                false => engine_time(self.started_at, self.starts),
             },
-            finished: told_at(self.ended_at, self.ends),
+            finished: engine_time(self.ended_at, self.ends),
         })
     }
 
@@ -247,7 +247,7 @@ impl NodeState {
 
     /// Updates whether the container that the agent started has become ready.
     pub(super) fn watch_alone(&mut self, now: Duration) {
-        let (started, listens) = (told_at(self.started_at, self.starts), self.listens(now));
+        let (started, listens) = (engine_time(self.started_at, self.starts), self.listens(now));
         if let Some(alone) = &mut self.alone {
             let incarnation = alone.container.incarnation.as_ref();
             alone.ready |= listens && incarnation.is_some_and(|it| it.started == started);

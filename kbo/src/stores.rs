@@ -50,7 +50,7 @@ pub struct Stores {
 struct Shared {
     cluster: ClusterName,
     /// Where each backup's manifest was read. Its archives come from the same store: their bytes differ in the other one.
-    told: Mutex<HashMap<BackupId, Which>>,
+    sources: Mutex<HashMap<BackupId, Which>>,
     /// Whether backups were deleted from the repository since the last prune.
     has_removed: AtomicBool,
     /// Whether nothing is removed from the repository.
@@ -73,7 +73,7 @@ impl Stores {
             cold,
             shared: Arc::new(Shared {
                 cluster: cluster.clone(),
-                told: Mutex::default(),
+                sources: Mutex::default(),
                 has_removed: AtomicBool::new(false),
                 append_only: repository.is_some_and(|repository| repository.append_only),
                 is_on_second: storage.is_on_second,
@@ -110,7 +110,7 @@ impl Stores {
     /// # Errors
     /// As for [`Self::folder`].
     pub async fn which(&self, id: &BackupId) -> Result<Which, StoreError> {
-        if let Some(which) = self.told().get(id) {
+        if let Some(which) = self.sources().get(id) {
             return Ok(*which);
         }
         self.found(id).await.map(|(which, _)| which)
@@ -157,8 +157,8 @@ impl Stores {
         }
     }
 
-    fn told(&self) -> MutexGuard<'_, HashMap<BackupId, Which>> {
-        self.shared.told.lock().unwrap_or_else(PoisonError::into_inner)
+    fn sources(&self) -> MutexGuard<'_, HashMap<BackupId, Which>> {
+        self.shared.sources.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The store for new backups.
@@ -199,7 +199,7 @@ impl Stores {
             }
         }
         if copies.len() > 1 {
-            let known = self.told().get(id).copied();
+            let known = self.sources().get(id).copied();
             let better = match known {
                 Some(which) => which,
                 None => self.better(id).await?,
@@ -207,7 +207,7 @@ impl Stores {
             copies.retain(|(which, _)| *which == better);
         }
         let found = copies.pop().or(of_other).ok_or(failure)?;
-        self.told().insert(id.clone(), found.0);
+        self.sources().insert(id.clone(), found.0);
         Ok(found)
     }
 
@@ -311,7 +311,7 @@ impl BackupStore for Stores {
                 }
             }
         }
-        self.told().remove(id);
+        self.sources().remove(id);
         is_there
             .then_some(())
             .ok_or_else(|| StoreError::NoSuchBackup(id.clone()))

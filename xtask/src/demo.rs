@@ -80,7 +80,7 @@ fn show() -> Result<()> {
     let shown = act(&world);
     if shown.is_err() {
         // kbo's own output is the best clue to the cause.
-        print(&world.kbo.told_since(0));
+        print(&world.kbo.output_since(0));
     }
     shown
 }

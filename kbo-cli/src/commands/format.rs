@@ -19,7 +19,7 @@ pub(super) async fn run(context: &Context, args: &FormatArgs) -> Ended {
     let request = formatting(context.config(), cluster_id.clone())?
         .only(&power::chosen(context, &args.nodes)?)
         .quorum(quorum)
-        .delete_data(told_to_delete(context, args)?);
+        .delete_data(may_delete_data(context, args)?);
     if args.dry_run {
         return Ok(conduct::dry_run(context, &context.cluster.plan_format(&request).await?));
     }
@@ -71,7 +71,7 @@ fn cluster_id(context: &Context, args: &FormatArgs) -> Result<(ClusterId, bool),
     }
 }
 
-fn told_to_delete(context: &Context, args: &FormatArgs) -> Result<bool, Error> {
+fn may_delete_data(context: &Context, args: &FormatArgs) -> Result<bool, Error> {
     match &args.yes_delete_data {
         None => Ok(false),
         Some(name) if name == context.config().cluster_name.as_str() => Ok(true),

@@ -74,7 +74,7 @@ pub(crate) type Ended = Result<Answer, Error>;
 /// Runs a command. Returns the exit code of the process.
 pub(crate) async fn run(cli: Cli) -> u8 {
     let answer = dispatch(&cli).await.unwrap_or_else(Answer::from);
-    answer.told(cli.global.json)
+    answer.print(cli.global.json)
 }
 
 /// What a command needs, and what Ctrl-C does to it.
@@ -190,7 +190,7 @@ async fn on(cli: &Cli, needs: Needs, work: impl AsyncFnOnce(&Context) -> Ended) 
 async fn begin(cli: &Cli, needs: Needs) -> Result<Context, Box<Answer>> {
     let (config, file) = match config::load(cli.global.config.as_deref()) {
         Ok(loaded) => loaded,
-        Err(error) => return Err(Box::new(unread::told(cli, error).await)),
+        Err(error) => return Err(Box::new(unread::report_failure(cli, error).await)),
     };
     let cancel = Cancel::default();
     let error = match prepare(cli, needs, config.clone(), file.clone(), cancel.clone()).await {

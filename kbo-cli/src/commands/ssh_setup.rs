@@ -111,7 +111,7 @@ async fn set_up(args: &SshSetupArgs, global: &Global, targets: Vec<Target>) -> E
             }
             Err(Failure::Fatal(error)) => return Err(error),
         }
-        told(global, &report);
+        print_failure(global, &report);
         hosts.push(report);
     }
     let keys: Vec<KeyReport> = keys.into_iter().map(|(key, _)| key).collect();
@@ -279,7 +279,7 @@ fn key(
     Ok(key)
 }
 
-fn told(global: &Global, report: &HostReport) {
+fn print_failure(global: &Global, report: &HostReport) {
     if let Some(error) = &report.error {
         output::error_line(&format!("failed: {error}"));
         if let Some(hint) = report.hint.as_ref().filter(|_| !global.quiet) {

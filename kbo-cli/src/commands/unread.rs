@@ -20,7 +20,7 @@ use crate::logging;
 use crate::scheduler::Place;
 
 /// Reports the failure of a scheduled backup. Errors while doing so are noted in the answer.
-pub(super) async fn told(cli: &Cli, error: Error) -> Answer {
+pub(super) async fn report_failure(cli: &Cli, error: Error) -> Answer {
     let schedule = match &cli.command {
         Command::Backup(args) if !args.dry_run => args.schedule.as_ref(),
         Command::Copy(args) => args.schedule.as_ref(),

@@ -48,7 +48,7 @@ fn is_dumb() -> bool {
 pub(crate) fn run(runtime: &Handle, global: &Global) -> u8 {
     if let Some(why) = refusal(global) {
         let error = Error::new(Outcome::Usage, why).hint("`kbo --help` lists all commands; they work without the menu");
-        return Answer::from(error).told(global.json);
+        return Answer::from(error).print(global.json);
     }
     let left = Menu::open(runtime, global).and_then(|mut menu| menu.main());
     match left {

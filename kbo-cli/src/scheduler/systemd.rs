@@ -98,7 +98,7 @@ pub(crate) fn next(expression: &str, after: Timestamp) -> anyhow::Result<Elapse>
     let base = format!("--base-time=@{}", after.as_second());
     let arguments = ["calendar", "--iterations=1", &base, "--", expression];
     match run("systemd-analyze", &arguments) {
-        Ok(text) => told(&text)
+        Ok(text) => parse_elapse(&text)
             .with_context(|| format!("cannot parse the output of systemd-analyze for {expression:?}: {text:?}")),
         Err(error) => match error.downcast_ref::<std::io::Error>() {
             Some(cause) if cause.kind() == std::io::ErrorKind::NotFound => Ok(Elapse::Unknown),
@@ -108,7 +108,7 @@ pub(crate) fn next(expression: &str, after: Timestamp) -> anyhow::Result<Elapse>
 }
 
 /// Parses `Next elapse: Fri 2026-11-27 03:00:00 UTC`. With another time zone, the line below it has `(in UTC): …`.
-fn told(text: &str) -> Option<Elapse> {
+fn parse_elapse(text: &str) -> Option<Elapse> {
     let values = text.lines().filter_map(|line| {
         let (key, value) = line.split_once(": ")?;
         matches!(key.trim(), "Next elapse" | "(in UTC)").then_some(value.trim())
@@ -140,17 +140,17 @@ mod tests {
     fn what_systemd_says_is_understood_in_every_zone() {
         let at = Some(Elapse::At(time("2026-11-27T02:00:00Z")));
         assert_eq!(
-            told(
+            parse_elapse(
                 "  Original form: Fri 03:00\n    Next elapse: Fri 2026-11-27 03:00:00 CET\n       (in UTC): Fri 2026-11-27 02:00:00 UTC\n       From now: 2 days left\n"
             ),
             at
         );
         assert_eq!(
-            told("Normalized form: Fri *-*-* 02:00:00 UTC\n    Next elapse: Fri 2026-11-27 02:00:00 UTC\n"),
+            parse_elapse("Normalized form: Fri *-*-* 02:00:00 UTC\n    Next elapse: Fri 2026-11-27 02:00:00 UTC\n"),
             at
         );
-        assert_eq!(told("    Next elapse: never\n"), Some(Elapse::Never));
-        assert_eq!(told("nonsense"), None);
+        assert_eq!(parse_elapse("    Next elapse: never\n"), Some(Elapse::Never));
+        assert_eq!(parse_elapse("nonsense"), None);
     }
 
     #[test]

@@ -107,7 +107,7 @@ pub(super) fn report(prepared: Prepared, results: Results, phase: Phase) -> Repo
     };
     let forsaken = results.forsaken && phase == Phase::RolledBack;
     report.verdict = verdict(&report, id.as_ref(), &prepared.plan, &damage, kept, forsaken);
-    report.verdict.push_str(&told_of_kept(&report));
+    report.verdict.push_str(&kept_data_note(&report));
     report
 }
 
@@ -116,7 +116,7 @@ const KEPT: &str = "the new data are in place and stay, but the run did not fini
 
 /// The replaced data that are kept, and how to return to them. After a failed start these are the data of an earlier
 /// restore.
-fn told_of_kept(report: &Report) -> String {
+fn kept_data_note(report: &Report) -> String {
     let is_own = |kept: &&Kept| kept.run == report.run && kept.until_ready;
     if report.operation == Operation::Restore {
         return match report.kept.iter().find(is_own) {

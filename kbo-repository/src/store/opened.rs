@@ -53,7 +53,7 @@ impl Store {
     }
 }
 
-fn told(error: Error) -> ArchiveError {
+fn archive_error(error: Error) -> ArchiveError {
     match error {
         error @ Error::Damaged { .. } => ArchiveError::Damaged(error.to_string()),
         error => ArchiveError::Stream {
@@ -75,18 +75,18 @@ impl OpenBackup {
         let mut tree = directory.subtree;
         for name in folder.split('/') {
             let Some(id) = tree else { return Ok(()) };
-            let inner = load_tree(&self.repository, id).map_err(told)?;
+            let inner = load_tree(&self.repository, id).map_err(archive_error)?;
             tree = inner.get(name).and_then(|node| node.subtree);
         }
         let Some(id) = tree else { return Ok(()) };
-        for file in load_tree(&self.repository, id).map_err(told)?.nodes {
+        for file in load_tree(&self.repository, id).map_err(archive_error)?.nodes {
             let path = format!("{folder}/{}", file.name);
             let Some(content) = &file.content else { continue };
             if !files.begin(&path, file.size())? {
                 continue;
             }
             for id in content {
-                let chunk = self.repository.blob(BlobKind::Data, *id).map_err(told)?;
+                let chunk = self.repository.blob(BlobKind::Data, *id).map_err(archive_error)?;
                 files.content(&chunk)?;
                 read(chunk.len())?;
             }
@@ -102,8 +102,8 @@ impl Opened for OpenBackup {
     }
 
     fn index(&self, archive: &ArchiveRecord) -> Result<Option<Vec<u8>>, ArchiveError> {
-        let found = backups::find(&self.repository, &self.backup, archive).map_err(told)?;
-        let list = backups::file_list(&self.repository, &found, archive).map_err(told)?;
+        let found = backups::find(&self.repository, &self.backup, archive).map_err(archive_error)?;
+        let list = backups::file_list(&self.repository, &found, archive).map_err(archive_error)?;
         read_index(Cursor::new(list), archive)
     }
 
@@ -114,9 +114,9 @@ impl Opened for OpenBackup {
         files: &mut dyn Files,
         watch: &Watch<'_>,
     ) -> Result<(), ArchiveError> {
-        let found = backups::find(&self.repository, &self.backup, archive).map_err(told)?;
+        let found = backups::find(&self.repository, &self.backup, archive).map_err(archive_error)?;
         let (StoredAs::Apart { directory, .. }, Some(folders)) = (&found, folders) else {
-            let mut source = outgoing(&self.repository, &self.backup, archive, None).map_err(told)?;
+            let mut source = outgoing(&self.repository, &self.backup, archive, None).map_err(archive_error)?;
             return pass(archive, &mut source, folders, files, watch);
         };
         let mut done = 0;

@@ -149,7 +149,7 @@ pub(super) async fn what_is_kept_is_told_swapped_in_again_and_removed(harness: &
         .expect("a clean-up")
         .kept;
     assert_eq!(kept.len(), 2, "{kept:?}");
-    let told = told(&node, &first).await;
+    let told = kept_of_run(&node, &first).await;
     assert_eq!(told.iter().map(|dir| dir.dataset).collect::<Vec<_>>(), BOTH, "{told:?}");
     for dir in &told {
         assert!(dir.until_ready && dir.bytes > 0, "{dir:?}");
@@ -178,15 +178,15 @@ pub(super) async fn what_is_kept_is_told_swapped_in_again_and_removed(harness: &
         .await
         .expect("a clean-up");
     is_live(harness, old, "the return is undone").await;
-    assert_eq!(self::told(&node, &first).await, told);
+    assert_eq!(kept_of_run(&node, &first).await, told);
 
     assert_eq!(node.data.swap(&back).await, Ok(SwapOutcome::Swapped));
     node.end_lease(&second).await.expect("giving the lease back");
     let request = CleanRequest::RunKeepingUntilReady(second.clone());
     node.data.clean(&request).await.expect("a clean-up");
     is_live(harness, new, "the replaced data are back permanently").await;
-    assert_eq!(self::told(&node, &first).await, vec![]);
-    assert_eq!(self::told(&node, &second).await.len(), 2);
+    assert_eq!(kept_of_run(&node, &first).await, vec![]);
+    assert_eq!(kept_of_run(&node, &second).await.len(), 2);
     for expected in [vec![second.clone()], vec![]] {
         let removed = node
             .data
@@ -195,7 +195,7 @@ pub(super) async fn what_is_kept_is_told_swapped_in_again_and_removed(harness: &
             .expect("a removal");
         assert_eq!(removed.removed, expected);
     }
-    assert_eq!(self::told(&node, &second).await, vec![]);
+    assert_eq!(kept_of_run(&node, &second).await, vec![]);
     assert_eq!(node.container.start().await, Ok(StartOutcome::Started));
     node.release().await.expect("a release");
     is_clean(harness, "a return").await;
@@ -217,7 +217,7 @@ pub(super) async fn what_was_replaced_is_not_a_sweeps_to_remove(harness: &dyn Ha
         .await
         .expect("a sweep");
     assert_eq!((swept.removed, swept.kept.len()), (vec![run.clone()], 2));
-    let kept = told(&node, &run).await;
+    let kept = kept_of_run(&node, &run).await;
     assert!(kept.len() == 2 && kept.iter().all(|dir| dir.until_ready), "{kept:?}");
     is_live(harness, old, "the restored files stay").await;
     node.data.clean(&CleanRequest::Kept(run)).await.expect("a removal");
@@ -225,7 +225,7 @@ pub(super) async fn what_was_replaced_is_not_a_sweeps_to_remove(harness: &dyn Ha
     is_clean(harness, "a sweep").await;
 }
 
-async fn told(node: &Ports, of: &kbo_core::ids::RunId) -> Vec<KeptDir> {
+async fn kept_of_run(node: &Ports, of: &kbo_core::ids::RunId) -> Vec<KeptDir> {
     let request = FactsRequest { datasets: vec![] };
     let mut kept = node.data.facts(&request).await.expect("facts").kept.expect("a list");
     kept.retain(|dir| dir.run == *of);

@@ -54,7 +54,7 @@ impl Ended {
 
     fn of_recovery(recovered: &Recovered) -> Self {
         Self {
-            attention: told_of(recovered),
+            attention: attention_of_recovery(recovered),
             not_back: not_back(&recovered.runs),
             ..Self::with(recovered.outcome())
         }
@@ -275,7 +275,7 @@ async fn undo_the_dead(orchestrator: &Orchestrator) -> Result<Vec<String>, Ended
         Err(_) => return Err(Ended::with(Outcome::Failed)),
     }
     match orchestrator.recover().await {
-        Ok(recovered) if recovered.outcome().is_done() => Ok(told_of(&recovered)),
+        Ok(recovered) if recovered.outcome().is_done() => Ok(attention_of_recovery(&recovered)),
         Ok(recovered) => Err(Ended::of_recovery(&recovered)),
         Err(_) => Err(Ended::with(Outcome::Failed)),
     }
@@ -283,14 +283,14 @@ async fn undo_the_dead(orchestrator: &Orchestrator) -> Result<Vec<String>, Ended
 
 /// The messages that need the attention of a person. If the run itself needs a person, they include what it failed to
 /// do.
-fn told(report: &Report) -> Vec<String> {
+fn attention_of_run(report: &Report) -> Vec<String> {
     let failures = report.failures.iter().map(ToString::to_string);
     let failures = failures.filter(|_| report.outcome == Outcome::NeedsPerson);
     report.attention.iter().cloned().chain(failures).collect()
 }
 
-fn told_of(recovered: &Recovered) -> Vec<String> {
-    let of_runs = recovered.runs.iter().flat_map(told);
+fn attention_of_recovery(recovered: &Recovered) -> Vec<String> {
+    let of_runs = recovered.runs.iter().flat_map(attention_of_run);
     recovered.attention().into_iter().chain(of_runs).collect()
 }
 
@@ -317,7 +317,7 @@ async fn run(
     let report = orchestrator.execute(prepared, lock).await;
     Ended {
         outcome: report.outcome,
-        attention: told(&report),
+        attention: attention_of_run(&report),
         not_back: not_back(std::slice::from_ref(&report)),
         report: Some(report),
         source,

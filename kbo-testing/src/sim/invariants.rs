@@ -214,7 +214,7 @@ impl Expected {
             }
         }
         self.is_dirty = !is_over || self.beside == Some(true);
-        self.told(&told);
+        self.excuse_reported(&told);
         if is_over {
             self.up_as_wanted(stage, &format!("{job:?} ended {outcome:?}"))?;
         }
@@ -268,7 +268,7 @@ impl Expected {
     }
 
     /// Accepts any state for nodes that were reported to a person.
-    fn told(&mut self, attention: &[String]) {
+    fn excuse_reported(&mut self, attention: &[String]) {
         for (name, wanted) in &mut self.wanted {
             if attention.iter().any(|text| names(text, name)) {
                 *wanted = None;
@@ -388,7 +388,7 @@ impl Expected {
             outcome => was_left && !outcome.is_done(),
         });
         forgive_what_is_told(stage, &ended.attention);
-        self.told(&ended.attention);
+        self.excuse_reported(&ended.attention);
         Ok(())
     }
 
@@ -402,7 +402,7 @@ impl Expected {
         match ended {
             Some(ended) if ended.outcome.is_done() || ended.outcome == Outcome::NeedsPerson => {
                 forgive_what_is_told(stage, &ended.attention);
-                self.told(&ended.attention);
+                self.excuse_reported(&ended.attention);
                 self.beside = Some(false);
                 Ok(())
             }
@@ -415,7 +415,7 @@ impl Expected {
     /// Checks the state after an undisturbed recovery.
     pub(super) fn recovered(&mut self, stage: &Stage, told: &[String]) -> Result<(), String> {
         forgive_what_is_told(stage, told);
-        self.told(told);
+        self.excuse_reported(told);
         for name in stage.meddled().into_keys() {
             self.wanted.insert(name, None);
         }

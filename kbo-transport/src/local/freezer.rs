@@ -92,15 +92,15 @@ impl Freezer {
     /// `AlreadyExists` where somebody else has frozen it; `TimedOut` where not all threads stood still by `until`: then it runs again;
     /// `NotFound` where its container has ended.
     pub(crate) fn freeze(&self, until: Instant) -> io::Result<()> {
-        if self.is_told()? || self.is_frozen()? {
+        if self.is_freeze_requested()? || self.is_frozen()? {
             let text = "it has already been paused by somebody else";
             return Err(io::Error::new(io::ErrorKind::AlreadyExists, text));
         }
         // The container may be frozen from the first request on, so thaw it after any error.
-        self.told_to_freeze(until).inspect_err(|_| self.thaw())
+        self.request_and_await_freeze(until).inspect_err(|_| self.thaw())
     }
 
-    fn told_to_freeze(&self, until: Instant) -> io::Result<()> {
+    fn request_and_await_freeze(&self, until: Instant) -> io::Result<()> {
         loop {
             self.tell(true)?;
             let told = Instant::now();
@@ -145,7 +145,7 @@ impl Freezer {
     }
 
     /// Whether freezing has been requested, even if it is not complete.
-    fn is_told(&self) -> io::Result<bool> {
+    fn is_freeze_requested(&self) -> io::Result<bool> {
         let said = fs::read_to_string(self.switch())?;
         Ok(!matches!(said.trim(), "THAWED" | "0"))
     }
@@ -258,11 +258,11 @@ mod tests {
         let freezer = Freezer::find(&container.roots(), "id-of-b1").unwrap();
         let late = freezer.freeze(Instant::now()).unwrap_err();
         assert_eq!(late.kind(), io::ErrorKind::TimedOut);
-        assert!(!container.is_told());
+        assert!(!container.is_freeze_requested());
         // Whether it stands still can no longer be told once it was told to.
         let failed = std::thread::scope(|scope| {
             scope.spawn(|| {
-                while !container.is_told() {
+                while !container.is_freeze_requested() {
                     std::thread::yield_now();
                 }
                 fs::remove_file(container.dir().join("cgroup.events")).unwrap();
@@ -271,7 +271,7 @@ mod tests {
         });
         assert_eq!(failed.kind(), io::ErrorKind::NotFound);
         assert!(
-            !container.is_told(),
+            !container.is_freeze_requested(),
             "it may stand still, and nobody else would thaw it"
         );
     }

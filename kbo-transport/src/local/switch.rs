@@ -81,7 +81,7 @@ pub fn serve_switch() -> io::Result<()> {
     let _ = rustix::process::setsid();
     freezer.leave_others();
     say(&socket, &Word::Armed)?;
-    if !is_told(&mut orders) {
+    if !receive_order(&mut orders) {
         return Ok(());
     }
 
@@ -100,20 +100,20 @@ pub fn serve_switch() -> io::Result<()> {
     let _ = say(&socket, &Word::Frozen);
     let left = (begun + limit).saturating_duration_since(Instant::now());
     let _ = socket.set_read_timeout(Some(left.max(Duration::from_millis(1))));
-    let in_time = is_told(&mut orders);
+    let in_time = receive_order(&mut orders);
     // Somebody else may have thawed the container.
     let held = in_time && freezer.is_frozen().unwrap_or(false);
     freezer.thaw();
     let frozen = Some(begun.elapsed());
     let _ = socket.set_read_timeout(None);
-    if in_time || is_told(&mut orders) {
+    if in_time || receive_order(&mut orders) {
         say(&socket, &Word::Thawed(Thawed { held, frozen }))?;
     }
     Ok(())
 }
 
 /// Whether the agent sends its next command within the socket's timeout. Also returns false if the agent is gone.
-fn is_told(orders: &mut impl Read) -> bool {
+fn receive_order(orders: &mut impl Read) -> bool {
     matches!(orders.read(&mut [0]), Ok(1))
 }
 

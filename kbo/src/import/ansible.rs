@@ -121,13 +121,17 @@ impl Member<'_> {
     /// The value of the first of these variables. If it cannot be resolved, the host loses it, and the reason is
     /// recorded.
     fn text(&self, ledger: &mut Ledger, keys: &[&str]) -> Option<(usize, String)> {
-        let (id, text) = self.told(ledger, keys)?;
+        let (id, text) = self.text_or_reason(ledger, keys)?;
         text.map_err(|why| self.lose(ledger, id, why))
             .ok()
             .map(|text| (id, text))
     }
 
-    pub(super) fn told(&self, ledger: &mut Ledger, keys: &[&str]) -> Option<(usize, Result<String, &'static str>)> {
+    pub(super) fn text_or_reason(
+        &self,
+        ledger: &mut Ledger,
+        keys: &[&str],
+    ) -> Option<(usize, Result<String, &'static str>)> {
         let id = self.find(ledger, keys)?;
         let Some(text) = ledger.settings[id].value.text().map(str::to_owned) else {
             return Some((id, Err("not a text")));

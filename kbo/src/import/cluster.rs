@@ -77,7 +77,7 @@ pub(super) fn map(members: &[Member<'_>], ledger: &mut Ledger, parts: &mut Parts
 fn all(members: &[Member<'_>], ledger: &mut Ledger, keys: &[&str]) -> Vec<(usize, String)> {
     let mut all: Vec<(usize, String)> = vec![];
     for member in members {
-        match member.told(ledger, keys) {
+        match member.text_or_reason(ledger, keys) {
             Some((id, Ok(text))) if !all.iter().any(|(known, _)| *known == id) => all.push((id, text)),
             Some((id, Err(why))) => ledger.leave(id, why),
             _ => {}

@@ -93,7 +93,7 @@ impl Kbo {
     }
 
     /// Returns the last lines of output of every run after the first `seen` runs.
-    pub(crate) fn told_since(&self, seen: usize) -> String {
+    pub(crate) fn output_since(&self, seen: usize) -> String {
         let mut text = String::new();
         for run in seen + 1..=self.runs() {
             for kind in ["stderr", "stdout"] {

@@ -233,7 +233,7 @@ fn attempt(world: &mut World, case: &Case) -> Result<bool> {
         return Ok(true);
     };
     crate::say(&format!("{name} ... FAILED ({seconds} s): {error:#}"));
-    crate::say(world.kbo.told_since(seen).trim_end());
+    crate::say(world.kbo.output_since(seen).trim_end());
     world
         .mend()
         .context("the cluster cannot be repaired, skipping the remaining cases")?;

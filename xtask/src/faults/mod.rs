@@ -266,7 +266,7 @@ fn play(stage: &mut Stage, cell: &Cell) -> Result<(Row, Duration)> {
             ..row("held".to_owned())
         },
         Err(error) => {
-            say(stage.world.kbo.told_since(seen_runs).trim_end());
+            say(stage.world.kbo.output_since(seen_runs).trim_end());
             let verdict = format!("BROKEN: {error:#}").replace('\n', " ");
             say(&format!("{}: {verdict}", cell.name()));
             stage.mend().context("the cluster cannot be repaired")?;

@@ -26,7 +26,7 @@ pub(super) enum Around {
 
 impl Around {
     /// As it is told beside the cluster's name.
-    pub(super) fn told(self) -> &'static str {
+    pub(super) fn suffix(self) -> &'static str {
         match self {
             Around::None => "",
             Around::Stop => ", a broker stopping",

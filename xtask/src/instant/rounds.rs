@@ -55,7 +55,7 @@ impl<'a> Rounds<'a> {
             world.lab.kafka_version(),
             args.shape,
             if args.librdkafka { ", also librdkafka" } else { "" },
-            args.around.told()
+            args.around.suffix()
         );
         let mut rounds = Self {
             args,
@@ -86,7 +86,7 @@ impl<'a> Rounds<'a> {
         };
         let is_restored = number.is_multiple_of(self.args.every) || number == self.args.rounds;
         if let Err(error) = self.attempt(is_restored, &mut round) {
-            say(self.world.kbo.told_since(seen).trim_end());
+            say(self.world.kbo.output_since(seen).trim_end());
             // The containers are gone by the time somebody reads this.
             for node in self.world.lab.nodes() {
                 for error in self.world.lab.last_errors(&node.name).unwrap_or_default() {

@@ -351,7 +351,7 @@ impl Connection {
 
     /// Like [`Connection::call`], but returns the raw answer.
     pub(super) async fn ask(&self, call: Call) -> Result<Frame, StoreError> {
-        let (action, mut patience) = (call.told(), call.deadline(self.patience));
+        let (action, mut patience) = (call.action(), call.deadline(self.patience));
         if call.locks_a_repository() {
             patience += self.lock_wait;
         }

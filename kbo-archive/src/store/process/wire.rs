@@ -285,7 +285,7 @@ pub(super) enum Call {
 
 impl Call {
     /// What the call does, for messages: "no answer within 30 s to: CALL".
-    pub(super) fn told(&self) -> &'static str {
+    pub(super) fn action(&self) -> &'static str {
         match self {
             Call::Store { .. } | Call::Repository { .. } => "open the store",
             Call::Lock { .. } => "take the lock",

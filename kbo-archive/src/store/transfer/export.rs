@@ -234,7 +234,7 @@ impl<'a> Tar<'a> {
         Ok(())
     }
 
-    fn told(&mut self, done: Result<(), StoreError>) -> Result<(), StreamError> {
+    fn keep_error(&mut self, done: Result<(), StoreError>) -> Result<(), StreamError> {
         done.map_err(|error| {
             self.error = Some(error);
             StreamError::Other("the backup cannot be written".to_owned())
@@ -246,7 +246,7 @@ impl<'a> Tar<'a> {
 impl ByteSink for Tar<'_> {
     async fn write(&mut self, chunk: Bytes) -> Result<(), StreamError> {
         let taken = self.takes(chunk).await;
-        self.told(taken)
+        self.keep_error(taken)
     }
 }
 
@@ -254,11 +254,11 @@ impl ByteSink for Tar<'_> {
 impl ExportSink for Tar<'_> {
     async fn begin(&mut self, backup: &Manifest, bytes: u64) -> Result<(), StreamError> {
         let opened = self.opens(backup, bytes).await;
-        self.told(opened)
+        self.keep_error(opened)
     }
 
     async fn file(&mut self, name: &str, size: u64) -> Result<(), StreamError> {
         let begun = self.begins(name, size).await;
-        self.told(begun)
+        self.keep_error(begun)
     }
 }

@@ -10,7 +10,7 @@ use kbo_core::config::bucket::SCHEME;
 use kbo_core::config::repository::Password;
 use serde::Serialize;
 
-use super::told;
+use super::print_unless_quiet;
 use crate::answer::Answer;
 use crate::args::{Global, InitArgs};
 use crate::commands::{Ended, Error, Outcome};
@@ -48,7 +48,7 @@ pub(super) async fn run(place: &str, args: &InitArgs, global: &Global) -> Ended 
     };
     let alone = definition::with_second_alone(text, place, endpoint.as_deref());
     if alone.is_some() {
-        told(
+        print_unless_quiet(
             global,
             "this was the second repository: the new kbo.toml uses it as the only repository",
         );
@@ -75,7 +75,7 @@ pub(super) async fn run(place: &str, args: &InitArgs, global: &Global) -> Ended 
     written::to(&args.out, &text, args.force)?;
     document.written = true;
     for (line, key) in &secrets {
-        told(
+        print_unless_quiet(
             global,
             &format!(
                 "{}:{line}: fill in {key}, which is secret and not in the backup",
@@ -87,7 +87,7 @@ pub(super) async fn run(place: &str, args: &InitArgs, global: &Global) -> Ended 
     keep(&config, backend, secret, global).await?;
     let missing = missing(&config);
     for file in &missing {
-        told(global, &format!("missing on this machine: {}", file.display()));
+        print_unless_quiet(global, &format!("missing on this machine: {}", file.display()));
     }
     document.missing_files = &missing;
     let verdict = format!(
@@ -152,7 +152,7 @@ async fn keep(config: &Config, backend: Arc<dyn Backend>, secret: Secret, global
     let shown = file.display().to_string();
     if !file.exists() {
         write_password(&file, &secret)?;
-        told(global, &format!("the password of the repository is now in {shown}"));
+        print_unless_quiet(global, &format!("the password of the repository is now in {shown}"));
         return Ok(());
     }
     let opened = terminal::blocking(move || {
@@ -165,7 +165,7 @@ async fn keep(config: &Config, backend: Arc<dyn Backend>, secret: Secret, global
     });
     if let Err(error) = opened.await? {
         let text = format!("write the password that you have just used into {shown}: {error}");
-        told(global, &text);
+        print_unless_quiet(global, &text);
     }
     Ok(())
 }

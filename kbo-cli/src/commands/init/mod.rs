@@ -118,12 +118,12 @@ async fn initialise(args: &InitArgs, global: &Global) -> Ended {
     }
     for left in &ignored {
         let Container { container, image, why } = &left.container;
-        told(global, &format!("{}: left out {container} ({image}): {why}", left.host));
+        print_unless_quiet(global, &format!("{}: left out {container} ({image}): {why}", left.host));
     }
     let drafted = draft::of(args, &surveys, wanted.name, wanted.cold)?;
     warnings.extend(drafted.warnings.iter().cloned());
     for warning in &warnings {
-        told(global, &format!("warning: {warning}"));
+        print_unless_quiet(global, &format!("warning: {warning}"));
     }
     let unloadable = config::parse(&drafted.toml)
         .err()
@@ -156,7 +156,7 @@ async fn initialise(args: &InitArgs, global: &Global) -> Ended {
     }
     written::to(&args.out, &drafted.toml, args.force)?;
     document.written = true;
-    told(
+    print_unless_quiet(
         global,
         &format!(
             "{} written, {} nodes; kbo check:",
@@ -183,7 +183,7 @@ async fn meant<'a>(args: &InitArgs, found: &'a [Cluster]) -> Result<Option<&'a C
     clusters::choose(found, args.cluster.as_deref())
 }
 
-fn told(global: &Global, line: &str) {
+fn print_unless_quiet(global: &Global, line: &str) {
     if !global.quiet {
         output::error_line(line);
     }

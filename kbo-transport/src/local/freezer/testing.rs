@@ -157,7 +157,7 @@ impl Scripted {
     }
 
     /// Whether it was last told to freeze.
-    pub(crate) fn is_told(&self) -> bool {
+    pub(crate) fn is_freeze_requested(&self) -> bool {
         fs::read_to_string(self.dir().join("cgroup.freeze")).unwrap() == "1"
     }
 }
