@@ -38,7 +38,13 @@ fn empty(cluster: &FakeCluster, node: &str) {
     });
 }
 
-fn cases() -> Vec<Case> {
+fn cases() -> impl Iterator<Item = Case> {
+    [cases_of_nodes(), cases_of_directories(), cases_of_the_cluster()]
+        .into_iter()
+        .flatten()
+}
+
+fn cases_of_nodes() -> Vec<Case> {
     let other = "BkU3OEVBNTcwNTJENDM2Qk";
     assert!(other.parse::<kbo_core::ids::ClusterId>().is_ok());
     vec![
@@ -76,6 +82,23 @@ fn cases() -> Vec<Case> {
             backup: REFUSED("has node.id 1, as c1 has"),
             restore: REFUSED("has node.id 1, but the backup's b1 had 2"),
         },
+        Case {
+            name: "a clock that is off",
+            turn: |cluster| cluster.with("b1", |node| node.skew = SignedDuration::from_secs(-90)),
+            backup: WARNED("differs from this machine's by 90 s"),
+            restore: WARNED("differs from this machine's by 90 s"),
+        },
+        Case {
+            name: "nothing",
+            turn: |_| (),
+            backup: None,
+            restore: None,
+        },
+    ]
+}
+
+fn cases_of_directories() -> Vec<Case> {
+    vec![
         Case {
             name: "a directory that Kafka would not start on",
             turn: |cluster| cluster.with("b1", |node| node.unknown_dirs = vec!["lost+found".to_owned()]),
@@ -145,11 +168,16 @@ fn cases() -> Vec<Case> {
             restore: REFUSED("in no mount"),
         },
         Case {
-            name: "a clock that is off",
-            turn: |cluster| cluster.with("b1", |node| node.skew = SignedDuration::from_secs(-90)),
-            backup: WARNED("differs from this machine's by 90 s"),
-            restore: WARNED("differs from this machine's by 90 s"),
+            name: "a log dir that kbo.toml lacks",
+            turn: |cluster| cluster.with("b1", |node| node.forgotten_dirs = vec!["/srv/kafka/logs2".to_owned()]),
+            backup: REFUSED("/srv/kafka/logs2"),
+            restore: None,
         },
+    ]
+}
+
+fn cases_of_the_cluster() -> Vec<Case> {
+    vec![
         Case {
             name: "a stopped node",
             turn: |cluster| cluster.with("b1", kbo_testing::NodeState::was_stopped_cleanly),
@@ -161,12 +189,6 @@ fn cases() -> Vec<Case> {
             turn: |cluster| cluster.with("b1", |node| node.container = ContainerState::Stopped),
             backup: REFUSED("did not stop cleanly"),
             restore: WARNED("is stopped and stays down"),
-        },
-        Case {
-            name: "a log dir that kbo.toml lacks",
-            turn: |cluster| cluster.with("b1", |node| node.forgotten_dirs = vec!["/srv/kafka/logs2".to_owned()]),
-            backup: REFUSED("/srv/kafka/logs2"),
-            restore: None,
         },
         Case {
             name: "a broker that kbo.toml lacks",
@@ -213,12 +235,6 @@ fn cases() -> Vec<Case> {
             turn: |cluster| cluster.with("b1", kbo_testing::NodeState::was_stopped_cleanly),
             backup: WARNED("under-replicated"),
             restore: WARNED("under-replicated"),
-        },
-        Case {
-            name: "nothing",
-            turn: |_| (),
-            backup: None,
-            restore: None,
         },
     ]
 }

@@ -312,7 +312,14 @@ async fn a_real_engine_obeys() {
     let engine = EngineSocket::new(DOCKER_SOCKET);
     let facts = engine.facts().await.unwrap();
     println!("  engine: {} (API {})", facts.version, facts.api);
-    let found = engine.inspect(&name).await.unwrap().unwrap();
+    a_container_is_described_without_its_secrets(&engine, &name).await;
+    a_container_is_stopped_and_started(&engine, &name).await;
+    a_restarting_container_is_stopped(&engine, &name).await;
+    println!("a real engine obeys: ok");
+}
+
+async fn a_container_is_described_without_its_secrets(engine: &EngineSocket, name: &str) {
+    let found = engine.inspect(name).await.unwrap().unwrap();
     assert_eq!(
         (found.facts.state, found.facts.restart_policy.as_str()),
         (ContainerState::Running, "always")
@@ -339,50 +346,53 @@ async fn a_real_engine_obeys() {
         None
     );
     assert!(engine.inspect("../../images/json?x").await.is_err());
+}
 
-    // The timeout of the request must apply, not the container's own of one second. And a stopped container with this
-    // restart policy must stay stopped.
+/// The timeout of the request must apply, not the container's own of one second. And a stopped container with this
+/// restart policy must stay stopped.
+async fn a_container_is_stopped_and_started(engine: &EngineSocket, name: &str) {
     let begun = Instant::now();
-    assert_eq!(engine.start(&name).await.unwrap(), StartOutcome::AlreadyRunning);
-    engine.stop(&name, Duration::from_secs(30)).await.unwrap();
+    assert_eq!(engine.start(name).await.unwrap(), StartOutcome::AlreadyRunning);
+    engine.stop(name, Duration::from_secs(30)).await.unwrap();
     assert!(begun.elapsed() >= Duration::from_millis(900), "it was killed");
-    let code = docker(&["inspect", "-f", "{{.State.ExitCode}}", &name]).unwrap();
+    let code = docker(&["inspect", "-f", "{{.State.ExitCode}}", name]).unwrap();
     assert_eq!(code, "0", "it was killed");
     assert_eq!(
-        engine.inspect(&name).await.unwrap().unwrap().facts.state,
+        engine.inspect(name).await.unwrap().unwrap().facts.state,
         ContainerState::Stopped
     );
-    engine.stop(&name, Duration::from_secs(30)).await.unwrap();
-    assert_eq!(engine.start(&name).await.unwrap(), StartOutcome::Started);
+    engine.stop(name, Duration::from_secs(30)).await.unwrap();
+    assert_eq!(engine.start(name).await.unwrap(), StartOutcome::Started);
     assert_eq!(
-        engine.inspect(&name).await.unwrap().unwrap().facts.state,
+        engine.inspect(name).await.unwrap().unwrap().facts.state,
         ContainerState::Running
     );
+}
 
-    // A container that keeps exiting and restarting can be stopped, too.
-    docker(&["rm", "-f", &name]).expect("rm");
+/// A container that keeps exiting and restarting can be stopped, too.
+async fn a_restarting_container_is_stopped(engine: &EngineSocket, name: &str) {
+    docker(&["rm", "-f", name]).expect("rm");
     docker(&[
         "run",
         "-d",
         "--name",
-        &name,
+        name,
         "--restart",
         "always",
-        &name,
+        name,
         "/main",
         "--list",
     ])
     .expect("run");
     until("the container restarts", || {
-        docker(&["inspect", "-f", "{{.State.Status}}", &name]).as_deref() == Some("restarting")
+        docker(&["inspect", "-f", "{{.State.Status}}", name]).as_deref() == Some("restarting")
     })
     .await;
-    assert!(engine.inspect(&name).await.unwrap().unwrap().facts.state.is_up());
-    engine.stop(&name, Duration::from_secs(10)).await.unwrap();
+    assert!(engine.inspect(name).await.unwrap().unwrap().facts.state.is_up());
+    engine.stop(name, Duration::from_secs(10)).await.unwrap();
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert_eq!(
-        engine.inspect(&name).await.unwrap().unwrap().facts.state,
+        engine.inspect(name).await.unwrap().unwrap().facts.state,
         ContainerState::Stopped
     );
-    println!("a real engine obeys: ok");
 }

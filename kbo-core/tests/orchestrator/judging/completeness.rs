@@ -29,9 +29,34 @@ fn define(bench: &mut Bench, definition: serde_json::Value) {
 /// finding and its hint.
 type Lack = (&'static str, Change, Severity, &'static [&'static str]);
 
+async fn assert_findings(cases: Vec<Lack>) {
+    for (name, change, expected, said) in cases {
+        let mut bench = Bench::new().await;
+        change(&mut bench);
+        let findings = bench.judge(&cold());
+        let text = findings.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n");
+        let worst = findings.iter().map(|finding| finding.severity).max();
+        assert_eq!(worst, Some(expected), "{name}: {text}");
+        for said in said {
+            assert!(text.contains(said), "{name}: {said:?} is not in {text}");
+        }
+        // Runs that start, format or only look are not refused for this.
+        for purpose in [Purpose::Power, Purpose::Containers, Purpose::Format, Purpose::Look] {
+            let findings = bench.judge(&purpose);
+            let refused = findings.iter().any(|finding| finding.severity == Severity::Refusal);
+            assert!(!refused, "{name}, {purpose:?}: {findings:#?}");
+        }
+        let findings = bench.judge(&restore(&BOTH));
+        let refused = findings.iter().any(|finding| finding.severity == Severity::Refusal);
+        // A restore stops the nodes. It must refuse if a container would disappear or be started by others.
+        let stops = ["--rm", "Swarm", "Quadlet", "a unit that restarts it"].contains(&name);
+        assert_eq!(refused, stops, "{name}: {findings:#?}");
+    }
+}
+
 #[tokio::test]
-async fn a_backup_of_less_than_the_cluster_is_refused_with_the_line_to_add() {
-    use Severity::{Note, Refusal, Warning};
+async fn a_backup_without_a_log_dir_of_kafka_is_refused_with_the_line_to_add() {
+    use Severity::{Refusal, Warning};
     let cases: Vec<Lack> = vec![
         (
             "a log dir",
@@ -87,6 +112,14 @@ async fn a_backup_of_less_than_the_cluster_is_refused_with_the_line_to_add() {
             Refusal,
             &["/srv/kafka/new"],
         ),
+    ];
+    assert_findings(cases).await;
+}
+
+#[tokio::test]
+async fn a_backup_without_a_member_of_the_cluster_is_refused_with_the_line_to_add() {
+    use Severity::{Note, Refusal, Warning};
+    let cases: Vec<Lack> = vec![
         (
             "a living broker",
             |bench| bench.brokers = Some(vec![broker(2, false), broker(7, false)]),
@@ -147,6 +180,14 @@ async fn a_backup_of_less_than_the_cluster_is_refused_with_the_line_to_add() {
             Note,
             &["voter 9", "retired"],
         ),
+    ];
+    assert_findings(cases).await;
+}
+
+#[tokio::test]
+async fn a_backup_of_a_node_that_might_not_start_again_is_refused() {
+    use Severity::Refusal;
+    let cases: Vec<Lack> = vec![
         (
             "a dead broker that stopped uncleanly",
             dead,
@@ -203,6 +244,14 @@ async fn a_backup_of_less_than_the_cluster_is_refused_with_the_line_to_add() {
             Refusal,
             &["read-only", "dmesg"],
         ),
+    ];
+    assert_findings(cases).await;
+}
+
+#[tokio::test]
+async fn a_container_that_others_would_remove_or_start_is_not_stopped() {
+    use Severity::Refusal;
+    let cases: Vec<Lack> = vec![
         (
             "--rm",
             |bench| define(bench, serde_json::json!({ "HostConfig": { "AutoRemove": true } })),
@@ -243,28 +292,7 @@ async fn a_backup_of_less_than_the_cluster_is_refused_with_the_line_to_add() {
             &["Restart=always", "unit = \"kafka.service\""],
         ),
     ];
-    for (name, change, expected, said) in cases {
-        let mut bench = Bench::new().await;
-        change(&mut bench);
-        let findings = bench.judge(&cold());
-        let text = findings.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n");
-        let worst = findings.iter().map(|finding| finding.severity).max();
-        assert_eq!(worst, Some(expected), "{name}: {text}");
-        for said in said {
-            assert!(text.contains(said), "{name}: {said:?} is not in {text}");
-        }
-        // Runs that start, format or only look are not refused for this.
-        for purpose in [Purpose::Power, Purpose::Containers, Purpose::Format, Purpose::Look] {
-            let findings = bench.judge(&purpose);
-            let refused = findings.iter().any(|finding| finding.severity == Severity::Refusal);
-            assert!(!refused, "{name}, {purpose:?}: {findings:#?}");
-        }
-        let findings = bench.judge(&restore(&BOTH));
-        let refused = findings.iter().any(|finding| finding.severity == Severity::Refusal);
-        // A restore stops the nodes. It must refuse if a container would disappear or be started by others.
-        let stops = ["--rm", "Swarm", "Quadlet", "a unit that restarts it"].contains(&name);
-        assert_eq!(refused, stops, "{name}: {findings:#?}");
-    }
+    assert_findings(cases).await;
 }
 
 /// Normal clusters: none of this is a reason to refuse a backup.

@@ -29,9 +29,21 @@ fn other(name: &str) -> Starts {
     Starts::Other(name.to_owned())
 }
 
+/// Each command must start a server with this properties file.
+fn assert_servers(found: &[(&[&str], &str)]) {
+    for &(command, file) in found {
+        let launch = launch(command);
+        assert_eq!(
+            (launch.starts, launch.files),
+            (Starts::Server, words(&[file])),
+            "{command:?}"
+        );
+    }
+}
+
 #[test]
 fn a_server_is_found_behind_whatever_starts_it() {
-    let found: [(&[&str], &str); 14] = [
+    let found: [(&[&str], &str); 9] = [
         (
             &["/opt/kafka/bin/kafka-server-start.sh", "/c/a.properties"],
             "/c/a.properties",
@@ -60,6 +72,41 @@ fn a_server_is_found_behind_whatever_starts_it() {
             ],
             "/c/a.properties",
         ),
+        (
+            &[
+                "java",
+                "-Xmx1G",
+                "-Dlog4j.configuration=file:/x/log4j.properties",
+                "kafka.Kafka",
+                "/c/a.properties",
+            ],
+            "/c/a.properties",
+        ),
+        (
+            &["bin/kafka-run-class.sh", "kafka.Kafka", "/c/a.properties"],
+            "/c/a.properties",
+        ),
+        (
+            &["/opt/kafka/kafka.Kafka", "start", "--config", "/c/a.properties"],
+            "/c/a.properties",
+        ),
+        (
+            &[
+                "wait-for-it.sh",
+                "kafka-topics:9092",
+                "--",
+                "kafka-server-start.sh",
+                "/c/a.properties",
+            ],
+            "/c/a.properties",
+        ),
+    ];
+    assert_servers(&found);
+}
+
+#[test]
+fn a_server_is_found_in_the_command_of_a_shell() {
+    let found: [(&[&str], &str); 5] = [
         (
             &["sh", "-c", "exec kafka-server-start.sh $CONF/a.properties"],
             "/conf/a.properties",
@@ -100,43 +147,8 @@ fn a_server_is_found_behind_whatever_starts_it() {
             ],
             "/c/a.properties",
         ),
-        (
-            &[
-                "java",
-                "-Xmx1G",
-                "-Dlog4j.configuration=file:/x/log4j.properties",
-                "kafka.Kafka",
-                "/c/a.properties",
-            ],
-            "/c/a.properties",
-        ),
-        (
-            &["bin/kafka-run-class.sh", "kafka.Kafka", "/c/a.properties"],
-            "/c/a.properties",
-        ),
-        (
-            &["/opt/kafka/kafka.Kafka", "start", "--config", "/c/a.properties"],
-            "/c/a.properties",
-        ),
-        (
-            &[
-                "wait-for-it.sh",
-                "kafka-topics:9092",
-                "--",
-                "kafka-server-start.sh",
-                "/c/a.properties",
-            ],
-            "/c/a.properties",
-        ),
     ];
-    for (command, file) in found {
-        let launch = launch(command);
-        assert_eq!(
-            (launch.starts, launch.files),
-            (Starts::Server, words(&[file])),
-            "{command:?}"
-        );
-    }
+    assert_servers(&found);
 }
 
 #[test]
