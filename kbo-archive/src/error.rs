@@ -33,7 +33,7 @@ pub enum Error {
     #[error("{0}")]
     Damaged(String),
     /// What a snapshot holds by a link to the live file was changed before it was archived.
-    #[error("{path} was changed after the snapshot ({how}): what was to be archived is gone")]
+    #[error("{path} was changed after the snapshot ({how}): its original content can no longer be archived")]
     Changed {
         /// The changed file, by its path on the node or in the archive.
         path: String,

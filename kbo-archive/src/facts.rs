@@ -299,7 +299,9 @@ fn probe_link(place: &Place, file: Option<&Path>) -> LinkProbe {
                 done => return done,
             }
         }
-        Err(io::Error::other("the work folder keeps being removed"))
+        Err(io::Error::other(
+            "the work folder is repeatedly removed by something else",
+        ))
     })();
     remove_probes(place);
     match result {

@@ -111,7 +111,7 @@ impl Folder {
                 }
                 // Some network filesystems cannot lock directories.
                 Err(error @ (Errno::BADF | Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL | Errno::NOLCK)) => {
-                    tracing::warn!(dir = %self.label.display(), %error, "cannot lock the directory: let no other kbo process use it");
+                    tracing::warn!(dir = %self.label.display(), %error, "cannot lock the directory: make sure that no other kbo process uses it");
                     return Ok(Locked(self));
                 }
                 Err(error) => return Err(error).at("lock", &self.label),

@@ -360,7 +360,7 @@ impl Repository {
         };
         let listed = pack::contents(&file, self.key());
         let why = match &listed {
-            _ if hash(&file) != id => "its content is not what its name says",
+            _ if hash(&file) != id => "its content does not match its name",
             Err(why) => why.as_str(),
             Ok(blobs) if blobs.iter().all(is_whole) => return Ok(()),
             Ok(_) => "a chunk in it is damaged",

@@ -41,7 +41,7 @@ pub(crate) fn hash(bytes: &[u8]) -> Sha256 {
 
 pub(crate) fn random<const N: usize>() -> Result<[u8; N], Error> {
     let mut bytes = [0; N];
-    getrandom::fill(&mut bytes).map_err(|error| broken("the system has no random numbers", error))?;
+    getrandom::fill(&mut bytes).map_err(|error| broken("cannot get random numbers from the system", error))?;
     Ok(bytes)
 }
 

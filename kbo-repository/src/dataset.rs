@@ -303,7 +303,7 @@ fn read(
                 .ok_or_else(|| Error::damaged(&shown, "its chunks exceed its size"))?;
         }
         if left > 0 {
-            return Err(Error::damaged(&shown, "its chunks do not reach its size"));
+            return Err(Error::damaged(&shown, "its chunks add up to less than its size"));
         }
         if item.kind == ItemKind::Dir {
             enter(repository, &next, is_several, &mut waiting).map_err(|error| within(&shown, error))?;

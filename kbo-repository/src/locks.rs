@@ -272,7 +272,7 @@ fn refresh(repository: &Repository, lock: &Lock, id: &Mutex<Sha256>) {
 
 fn remove(repository: &Repository, id: Sha256) {
     if let Err(error) = repository.backend().remove(Kind::Lock, &id.to_string()) {
-        tracing::warn!("a lock of the repository stays behind: {error}");
+        tracing::warn!("cannot remove a lock of the repository: {error}");
     }
 }
 
@@ -298,7 +298,7 @@ impl Repository {
     /// They cannot be listed; the repository is append-only, and all were asked for.
     pub fn unlock(&self, all: bool) -> Result<(usize, Vec<Lock>), Error> {
         if all && self.backend().is_append_only() {
-            let instead = "kbo removes its own locks alone; run `kbo repository unlock --all` where it is pruned";
+            let instead = "kbo only removes its own locks; run `kbo repository unlock --all` where it is pruned";
             return Err(refused(&**self.backend(), instead));
         }
         let (living, dead) = living(self)?;

@@ -118,7 +118,7 @@ fn used(repository: &Repository) -> Result<Blobs, Error> {
     for (name, snapshot) in repository.snapshots()? {
         let snapshot = snapshot.map_err(|error| {
             let meaning =
-                "if this stays so, its backup is lost: delete this file, because nothing is pruned until then";
+                "if this persists, its backup is lost: delete this file, because nothing is pruned until then";
             blocked(error, meaning)
         })?;
         let walked = walk(repository, snapshot.tree, &mut seen, &mut |found| {

@@ -96,7 +96,7 @@ impl Repository {
         let written = backend.write(Kind::Config, "", &key.seal(&json)?);
         if let Err(error) = written {
             if is_new && let Err(left) = backend.remove(Kind::Key, &key_name) {
-                tracing::warn!("the key {key_name} of the repository that was not created stays behind: {left}");
+                tracing::warn!("the repository was not created, and its key {key_name} cannot be removed: {left}");
             }
             return Err(Error::io("create", path)(error));
         }
@@ -142,7 +142,7 @@ impl Repository {
         let config: Config = serde_json::from_slice(&json).map_err(|_| damaged())?;
         if config.version != VERSION {
             return Err(unusable(&format!(
-                "the repository has format {}, and kbo knows format {VERSION} (`restic migrate upgrade_repo_v2` raises an older one)",
+                "the repository has format {}, but kbo only supports format {VERSION} (`restic migrate upgrade_repo_v2` upgrades an older one)",
                 config.version
             )));
         }
@@ -226,7 +226,7 @@ impl Repository {
         };
         if key.is_current {
             return Err(refused(
-                "it is the one that kbo has opened the repository with; open it with another one",
+                "kbo has opened the repository with this key; open it with another one",
             ));
         }
         let removed = self.backend.remove(Kind::Key, &key.id);

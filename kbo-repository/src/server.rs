@@ -147,7 +147,7 @@ impl Repository {
             _ if found.size != size => Answer::Lost(format!("it has {} bytes of {size}", found.size)),
             None => Answer::Unknown,
             Some(sha256) if sha256 == id => Answer::Whole,
-            Some(_) => Answer::Lost("the server's checksum is not that of what was written".to_owned()),
+            Some(_) => Answer::Lost("the server's checksum does not match the data that were written".to_owned()),
         })
     }
 }

@@ -479,7 +479,7 @@ impl BackupStore for Store {
                 });
             }
             if repository.backend().is_append_only() {
-                let instead = "delete the backup from a machine that may";
+                let instead = "delete the backup from a machine that is allowed to";
                 return Err(refused(&**repository.backend(), instead).into());
             }
             // The chunks stay until the next prune, so readers are not disturbed.

@@ -255,7 +255,7 @@ impl BackupWriter for Writer {
     async fn abandon(&self) -> Result<(), StoreError> {
         self.blocking(|shared| {
             if matches!(shared.state().phase, Phase::Committed) {
-                return Err(shared.refused("a committed backup is not abandoned"));
+                return Err(shared.refused("a committed backup cannot be abandoned"));
             }
             // No backup refers to the data that it has added. The next backup reuses it, or the next prune removes it.
             shared.end(Phase::Abandoned);

@@ -148,7 +148,7 @@ impl Stores {
         match repository.prune().await {
             Ok(pruned) => tracing::info!(packs = pruned.files, bytes = pruned.bytes, "pruned the repository"),
             Err(error @ StoreError::RepositoryLocked { .. }) => {
-                tracing::info!("the repository is pruned another time: {}", chain(&error));
+                tracing::info!("pruning of the repository is postponed: {}", chain(&error));
             }
             Err(error) => tracing::warn!(
                 "cannot free the space of deleted backups ({}); run `kbo repository prune` later",

@@ -126,7 +126,9 @@ fn batch(image: &mut Image, batch: &[u8], from: Option<i64>, before: &mut Option
         i32::from_be_bytes([batch[57], batch[58], batch[59], batch[60]]),
     );
     if attributes & CODEC != 0 {
-        return Err(Malformed("its batches are compressed, which a metadata log never has"));
+        return Err(Malformed(
+            "its batches are compressed, which is never the case in a metadata log",
+        ));
     }
     image.time = image.time.max(time);
     // Control records of the quorum itself: leaders, voters, the ends of a snapshot.

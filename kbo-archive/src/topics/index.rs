@@ -91,7 +91,7 @@ impl Lines {
             return;
         }
         if let Err(error) = self.write(line) {
-            tracing::warn!("the archive gets no index of its topics: {error}");
+            tracing::warn!("cannot index the topics of the archive: {error}");
             self.has_failed = true;
         }
     }

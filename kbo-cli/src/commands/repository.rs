@@ -108,7 +108,7 @@ async fn add_offline(context: &Context, first: &Password) -> Option<PathBuf> {
     .await;
     output::error_line(&match &added {
         Ok(_) => format!(
-            "a second password is in {}: move that file to a safe place, for the day on which this machine is lost",
+            "a second password is in {}: move that file to a safe place, in case this machine is lost",
             file.display()
         ),
         Err(error) => format!("the repository has only one password: {error}; {remedy}"),
@@ -230,7 +230,7 @@ async fn key(context: &Context, action: &KeyAction) -> Ended {
             let key = key.clone();
             let removed = with(context, move |repository| repository.remove_key(&key)).await?;
             let verdict = format!(
-                "key {} removed; whoever has read the repository with it may have kept what it opens",
+                "key {} removed; anyone who has used it may have kept the master key",
                 &removed[..12]
             );
             Ok(Answer::new(Outcome::Done, &json!({ "key": removed })).verdict(verdict))
@@ -257,7 +257,7 @@ async fn add(context: &Context, file: Option<&Path>) -> Ended {
         }
     }
     let verdict = match new {
-        Some(_) => "a new password was added; it is shown this once: keep it away from this machine",
+        Some(_) => "a new password was added; it is shown only once: keep it away from this machine",
         None => "the password was added",
     };
     Ok(Answer::new(Outcome::Done, &data).verdict(verdict).aside())

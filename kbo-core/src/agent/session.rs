@@ -235,7 +235,7 @@ impl<H: Host> Agent<H> {
             self.still_holds()?;
             if self.clock.monotonic() > deadline {
                 let text = "the node is still busy with a run that lost its connection";
-                let hint = "try again in a minute; if it lasts, check whether one of the node's disks hangs";
+                let hint = "try again in a minute; if this persists, check whether one of the node's disks hangs";
                 return Err(NodeError::new(NodeErrorKind::TimedOut, text).hint(hint));
             }
             self.clock.sleep(LOOK).await;

@@ -174,7 +174,7 @@ impl WantedSsh {
             return Ok(None);
         }
         if depth == LONGEST_WAY {
-            return Err(wrong("the jump hosts lead in a circle"));
+            return Err(wrong("the jump hosts form a loop"));
         }
         let mut reached: Option<Box<Ssh>> = None;
         for text in jump.split(',') {
@@ -299,7 +299,7 @@ mod tests {
             way(&decided(node("self2")).unwrap()),
             ["root@self2:22", "root@selfish:22"]
         );
-        assert!(decided(node("a")).unwrap_err().why.contains("circle"));
+        assert!(decided(node("a")).unwrap_err().why.contains("form a loop"));
         let wrong = decided(|wanted| wanted.jump = Some("a b".to_owned())).unwrap_err();
         assert!(wrong.to_string().contains("\"a b\""), "{wrong}");
     }

@@ -125,7 +125,7 @@ async fn give_up(journal: &dyn Journal, writer: Option<&dyn BackupWriter>) {
     if let Some(writer) = writer
         && let Err(error) = writer.abandon().await
     {
-        tracing::warn!("the backup that was not made is left unfinished: {}", chain(&error));
+        tracing::warn!("cannot remove the unfinished backup: {}", chain(&error));
     }
     if let Err(error) = journal.close().await {
         tracing::warn!("the journal of the run stays open: {}", chain(&error));

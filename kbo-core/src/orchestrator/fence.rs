@@ -82,7 +82,7 @@ impl Run<'_> {
                 return Err(NodeError::new(NodeErrorKind::TimedOut, text).hint(hint).into());
             }
             attempt += 1;
-            self.warn(format!("the cluster was frozen for nothing, trying again: {why}"));
+            self.warn(format!("the freeze gave no usable snapshot, trying again: {why}"));
             let seconds = REST.as_secs();
             self.o.monitor.event(MonitorEvent::Waiting(Waiting::Rest { seconds }));
             self.o.clock.sleep(REST).await;

@@ -46,7 +46,7 @@ impl Orchestrator {
             if go.is_empty() || of_this_run == Some(id) {
                 continue;
             }
-            tracing::info!(backup = %id, "read in full, as it would be the only one of its condition that stays");
+            tracing::info!(backup = %id, "read in full, because it would be the only remaining backup in this condition");
             let why = match self.read_in_full(id).await {
                 Read::Whole => continue,
                 Read::Unreliable(why) => why,

@@ -35,7 +35,7 @@ impl Run<'_> {
         let lacking: Vec<String> = holders.brokers.difference(&known).map(ToString::to_string).collect();
         let Some(first) = lacking.first() else { return Ok(()) };
         let text = format!(
-            "the metadata log places partitions on brokers that are not in kbo.toml: {}; their data would be in no backup",
+            "the metadata log places partitions on brokers that are not in kbo.toml: {}; their data would not be backed up",
             some_of(&lacking)
         );
         let hint = format!(

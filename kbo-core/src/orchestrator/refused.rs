@@ -152,7 +152,7 @@ impl Orchestrator {
                 left.push((name.clone(), text.to_owned()));
             }
             if is_mixed(name) {
-                let text = "keeps data that the run replaced, and other nodes do not: their data may be of different times; compare them before you restore anything";
+                let text = "keeps data that the run replaced, and other nodes do not: their data may be from different points in time; compare them before you restore anything";
                 left.push((name.clone(), text.to_owned()));
             }
             if let Err(error) = &facts.container {
@@ -167,8 +167,14 @@ impl Orchestrator {
             match was_up {
                 _ if is_up => {}
                 Some(false) => {}
-                Some(true) => left.push((name.clone(), format!("is down, and ran before: `kbo start {name}`"))),
-                None => left.push((name.clone(), format!("is down; if it is to run: `kbo start {name}`"))),
+                Some(true) => left.push((
+                    name.clone(),
+                    format!("is down, but was running before: `kbo start {name}`"),
+                )),
+                None => left.push((
+                    name.clone(),
+                    format!("is down; if it should be running: `kbo start {name}`"),
+                )),
             }
         }
         left

@@ -41,7 +41,7 @@ impl Leftovers {
             }
         };
         let adopted = self.adopted.iter();
-        let adopted = adopted.map(|(run, nodes)| format!("put right what run {run} has left{}, which died", on(nodes)));
+        let adopted = adopted.map(|(run, nodes)| format!("clean up after the dead run {run}{}", on(nodes)));
         let swept = self.swept.iter();
         let swept = swept.map(|(run, nodes)| format!("remove the work folder of run {run}{}", on(nodes)));
         let unfinished = self

@@ -145,7 +145,7 @@ pub(super) async fn export<S: BackupStore + ?Sized>(
     let manifest = store.manifest(id).await?;
     if manifest.format != FORMAT {
         let why = format!(
-            "its manifest is of format {}, and has more in it than this store gives",
+            "its manifest is of format {}, and contains more than this store can provide",
             manifest.format
         );
         return Err(unsupported(id, &why));

@@ -55,7 +55,7 @@ impl Judge<'_> {
             return;
         }
         let message = format!(
-            "the container {} keeps restarting: it may be gone in the moment in which all nodes are frozen",
+            "the container {} keeps restarting: it may be down when the nodes are frozen",
             node.container
         );
         let hint = format!(
@@ -88,7 +88,7 @@ impl Judge<'_> {
         let Some(Ok(setup)) = &facts.kafka else { return };
         if setup.preallocates {
             let message =
-                "its Kafka preallocates segments (log.preallocate): their length does not tell where the records end";
+                "its Kafka preallocates segments (log.preallocate): their length does not show where the records end";
             self.refuse(Some(node), message.to_owned(), Some(COLD.to_owned()));
         }
         if setup.remote_storage {
@@ -102,7 +102,7 @@ impl Judge<'_> {
         let preallocated = topics.with(|setup| setup.preallocates);
         if !preallocated.is_empty() {
             let message = format!(
-                "segments are preallocated (preallocate), and their length does not tell where the records end: {}",
+                "segments are preallocated (preallocate), and their length does not show where the records end: {}",
                 some_of(&preallocated)
             );
             self.refuse(None, message, Some(COLD.to_owned()));

@@ -96,7 +96,7 @@ impl Judge<'_> {
                 self.refuse(
                     Some(node),
                     format!(
-                        "{key} of its Kafka names {}, which is in no mount of the container {}: it would be in no backup",
+                        "{key} of its Kafka names {}, which is not mounted in container {} and would not be backed up",
                         dir.path, node.container
                     ),
                     Some("mount a directory of the node there and add it to `data` of this node".to_owned()),
@@ -114,13 +114,13 @@ impl Judge<'_> {
             self.refuse(
                 Some(node),
                 format!(
-                    "{key} of its Kafka names {path}{inside}, which `data` in kbo.toml lacks: it would be in no backup"
+                    "{key} of its Kafka names {path}{inside}, which is missing from `data` in kbo.toml and would not be backed up"
                 ),
                 None,
             );
         }
         // One line with all directories.
-        let line = format!("set for this node in kbo.toml: data = {all:?}");
+        let line = format!("set this for the node in kbo.toml: data = {all:?}");
         if let Some(last) = self.findings.last_mut().filter(|last| last.hint.is_none()) {
             last.hint = Some(line);
         }
@@ -146,7 +146,7 @@ impl Judge<'_> {
                     self.refuse(
                         Some(node),
                         format!(
-                            "{} has directory.id {directory}, as {} of {} has: Kafka does not start with one id twice",
+                            "{} has directory.id {directory}, and so has {} of {}: Kafka does not start with a duplicate id",
                             dir.path, earlier.path, other.name
                         ),
                         Some("one of them is a copy: remove it from log.dirs and `data`".to_owned()),

@@ -44,7 +44,7 @@ impl Judge<'_> {
                 let retired = if is_retired { ", though retired names it" } else { "" };
                 self.refuse(
                     None,
-                    format!("the broker {id}{at} is registered and alive{retired}, but not in kbo.toml: its data would be in no backup"),
+                    format!("the broker {id}{at} is registered and alive{retired}, but not in kbo.toml: its data would not be backed up"),
                     Some(format!("add a [[node]] with role = \"broker\" and node_id = {id} to kbo.toml")),
                 );
             } else if holds.is_empty() && broker.is_some() {

@@ -133,7 +133,7 @@ impl Judge<'_> {
             self.refuse(
                 Some(node),
                 format!(
-                    "{} is in no mount of the container {}: Kafka does not use it",
+                    "{} is not mounted in container {}: Kafka does not use it",
                     dir.path, node.container
                 ),
                 Some("set `data` of this node to Kafka's log.dirs".to_owned()),

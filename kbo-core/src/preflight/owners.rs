@@ -16,7 +16,7 @@ impl Judge<'_> {
                 self.refuse(
                     Some(node),
                     format!("belongs to a living run of another kbo: {}; {what}", lease.holder()),
-                    Some("wait until that run ends, or stop it on the machine where it runs; it uses another store than this kbo.toml".to_owned()),
+                    Some("wait until that run ends, or stop it on the machine where it runs; it uses a different store than this kbo.toml".to_owned()),
                 );
             } else if !lease.is_alive && lease.window_open && !ours {
                 self.warn(

@@ -80,7 +80,7 @@ async fn a_switch_that_fires_before_all_are_frozen_voids_the_fence_and_it_is_tri
     let took = scene.cluster.clock().elapsed().saturating_sub(before);
     assert!(took >= Duration::from_secs(10), "{took:?}");
     assert!(
-        report.warnings.iter().any(|text| text.contains("frozen for nothing")),
+        report.warnings.iter().any(|text| text.contains("no usable snapshot")),
         "{report:#?}"
     );
     scene.check(&report, "the second fence");

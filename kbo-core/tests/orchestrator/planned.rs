@@ -70,7 +70,7 @@ async fn a_plan_names_the_dead_run_that_is_put_right_first() {
     scene.cluster.clock().advance(Duration::from_secs(60));
     let text = backup(&scene.orchestrator(None)).await.plan.to_string();
     assert!(
-        text.contains(&format!("put right what run {} has left", report.run)),
+        text.contains(&format!("clean up after the dead run {}", report.run)),
         "{text}"
     );
 }

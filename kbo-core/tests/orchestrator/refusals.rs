@@ -164,8 +164,8 @@ fn cases_of_directories() -> Vec<Case> {
         Case {
             name: "a data directory that the container does not have",
             turn: |cluster| cluster.with("b1", |node| node.unmounted = true),
-            backup: REFUSED("in no mount"),
-            restore: REFUSED("in no mount"),
+            backup: REFUSED("not mounted in container"),
+            restore: REFUSED("not mounted in container"),
         },
         Case {
             name: "a log dir that kbo.toml lacks",

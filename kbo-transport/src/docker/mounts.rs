@@ -102,7 +102,7 @@ fn locate<'a>(
         .max_by_key(|(length, _, _)| *length);
     let Some((_, mount, rest)) = best else {
         return Err(state(format!(
-            "{dir} is in no volume or bind mount: it is lost with the container"
+            "{dir} is not in a volume or bind mount: it is lost with the container"
         ))
         .hint("use the path in the container; data in the container's writable layer are not backed up"));
     };

@@ -102,7 +102,7 @@ fn quoted(chars: &mut Peekable<Chars<'_>>, quote: char) -> Result<String, &'stat
     let mut text = String::new();
     loop {
         match chars.next() {
-            None | Some('\n' | '\r') => return Err("a quoted text does not end"),
+            None | Some('\n' | '\r') => return Err("a quoted string is not closed"),
             Some(c) if c == quote => return Ok(text),
             Some('\\') => text.push(escaped(chars)?),
             Some(c) => text.push(c),
@@ -113,7 +113,7 @@ fn quoted(chars: &mut Peekable<Chars<'_>>, quote: char) -> Result<String, &'stat
 /// Decodes the characters after a backslash: a letter as in C, up to three octal digits, or the character itself.
 fn escaped(chars: &mut Peekable<Chars<'_>>) -> Result<char, &'static str> {
     let Some(first) = chars.next() else {
-        return Err("a quoted text does not end");
+        return Err("a quoted string is not closed");
     };
     Ok(match first {
         'a' => '\u{7}',
@@ -189,7 +189,7 @@ mod tests {
             ("", "begin with a login module"),
             ("m password=\"hunter2\";", "not followed by `required`"),
             ("m required password=\"hunter2\"", "semicolon"),
-            ("m required password=\"hunter2", "does not end"),
+            ("m required password=\"hunter2", "is not closed"),
             ("m required password;", "no value"),
             ("m required =\"hunter2\";", "no name"),
             ("m required /* hunter2", "comment"),

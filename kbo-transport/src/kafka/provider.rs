@@ -74,7 +74,7 @@ fn look_up(
         .unwrap_or_default();
     let file = |path: &str| {
         if !around.knows(path) {
-            return Err(wrong(format!("{path} is in no mount of the container")));
+            return Err(wrong(format!("{path} is not mounted in the container")));
         }
         around
             .file(path)?

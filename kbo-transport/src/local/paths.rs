@@ -62,7 +62,7 @@ impl NodeSpec {
         });
         let deepest = found.max_by_key(|(depth, _)| *depth);
         deepest.map(|(_, path)| path).ok_or_else(|| {
-            let text = format!("{dir} is in no mount of the container {}", self.container);
+            let text = format!("{dir} is not mounted in container {}", self.container);
             NodeError::new(NodeErrorKind::State, text)
                 .hint("mount a directory of the node there, and use its path in the container")
         })

@@ -176,7 +176,7 @@ pub(super) fn node(seen: &InspectedContainer, lent: &EngineFiles) -> Result<Surv
     let data = data(seen, &told, &launch);
     for place in data.iter().filter(|place| place.on_node.is_none()) {
         warnings.push(format!(
-            "{} is in no mount: it is lost with the container",
+            "{} is not in any mount: it is lost with the container",
             place.in_container
         ));
     }

@@ -81,7 +81,7 @@ pub(super) fn guess(names: &[&str]) -> Vec<Result<Commented<Role>, String>> {
             (true, false) => Ok(Commented::with(Role::Broker, "guessed: other names contain controller")),
             (false, true) => Ok(Commented::with(Role::Controller, "guessed: other names contain broker")),
             (true, true) => Err(format!(
-                "{name} may be a controller or a broker: its name does not tell"
+                "{name} may be a controller or a broker: its name does not say which"
             )),
         },
     };

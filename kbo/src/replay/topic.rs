@@ -132,7 +132,7 @@ impl Replayer<'_> {
         }
         if logs.iter().any(|log| !log.is_empty()) && replay.existing != Existing::Append {
             return Err(refused(format!("topic {to} is not empty"))
-                .hint("name a new topic with --to, or add the records behind those that it has with --append"));
+                .hint("name a new topic with --to, or add the records after the existing ones with --append"));
         }
         let (has, needs) = (live.leaders.len(), self.partitions());
         if has != needs as usize {

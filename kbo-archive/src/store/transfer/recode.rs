@@ -109,7 +109,7 @@ pub(super) async fn hand_out_compressed(
             }
         };
         if (size, sha256) != (archive.size, archive.sha256) {
-            let why = "it is not what was measured a moment ago: export the backup again";
+            let why = "it has changed since it was measured: export the backup again";
             return Err(format(Path::new(&archive.name), why));
         }
     }

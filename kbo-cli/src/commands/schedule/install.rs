@@ -177,8 +177,7 @@ fn mode(args: &InstallArgs) -> Result<Option<Mode>, Error> {
     };
     match args.kind {
         Kind::Config | Kind::Copy => {
-            let why =
-                "--instant and --cold are about data: a backup of the configuration stops nothing, nor does a copy";
+            let why = "--instant and --cold only apply to backups of data: a backup of the configuration stops nothing, nor does a copy";
             Err(Error::new(Outcome::Usage, why).hint("leave the option out"))
         }
         Kind::Cluster | Kind::Data => Ok(Some(mode)),

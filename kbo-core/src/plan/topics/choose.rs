@@ -59,7 +59,10 @@ impl Choice<'_> {
         if is_internal(name) {
             let hint =
                 "--groups restores the committed offsets of topics; without --topic, the whole cluster is restored";
-            return refused("is Kafka's own topic, which belongs to all others", hint);
+            return refused(
+                "is an internal topic of Kafka, which holds the state of other topics",
+                hint,
+            );
         }
         let Some(then) = self.then.topics.get(name) else {
             return refused("is not in the backup", "`kbo topics BACKUP` lists its topics");

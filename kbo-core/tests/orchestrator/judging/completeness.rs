@@ -77,7 +77,7 @@ async fn a_backup_without_a_log_dir_of_kafka_is_refused_with_the_line_to_add() {
             "a log dir in no mount",
             |bench| bench.setup().log_dirs.push(kafka_dir("/tmp/logs", None)),
             Refusal,
-            &["/tmp/logs", "in no mount", "mount a directory"],
+            &["/tmp/logs", "not mounted in container", "mount a directory"],
         ),
         (
             "a metadata.log.dir",

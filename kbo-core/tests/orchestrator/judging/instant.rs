@@ -95,7 +95,7 @@ async fn what_no_instant_can_hold_is_refused_and_a_stop_offered() {
     };
     let turns: [(&str, Turn<'_>); 6] = [
         (
-            "(preallocate), and their length does not tell where the records end: orders",
+            "(preallocate), and their length does not show where the records end: orders",
             &preallocates,
         ),
         (

@@ -128,7 +128,7 @@ fn of_file(path: &Path, profile: &str) -> Result<AwsCredential, String> {
     if mode & 0o077 != 0 {
         let quoted = kbo_core::text::quoted(&path.display().to_string());
         return Err(format!(
-            "others than its owner can read the access key in {shown} (mode {:04o}): chmod 600 {quoted}",
+            "other users can read the access key in {shown} (mode {:04o}): chmod 600 {quoted}",
             mode & 0o7777
         ));
     }

@@ -121,7 +121,9 @@ fn meaning(status: u16, code: &str) -> &'static str {
         (_, "AuthorizationHeaderMalformed" | "PermanentRedirect" | "TemporaryRedirect") | (300..=399, _) => {
             "the bucket is in another region: set region under [s3]"
         }
-        (401 | 403, _) => "the access key may not do this; docs/object-storage.md lists the permissions that kbo needs",
+        (401 | 403, _) => {
+            "the access key is not allowed to do this; docs/object-storage.md lists the permissions that kbo needs"
+        }
         (404, _) => "there is no such object",
         (412, _) => "it exists already",
         (429 | 503, _) => "the server is overloaded",

@@ -230,7 +230,7 @@ impl HttpService for Wire {
         // The checksum is that of the whole object, whatever part of it was asked for.
         let is_whole = method == Method::GET && status.as_u16() == 200;
         if is_whole && checksum.is_some_and(|checksum| checksum != hash(&content)) {
-            let why = "what arrived does not match the checksum of the server".to_owned();
+            let why = "the received data do not match the server's checksum".to_owned();
             return Err(failed(Problem::Garbled(why)));
         }
         let mut answer = HttpResponse::new(content.into());

@@ -57,7 +57,7 @@ impl Broker {
             .with_allow_auto_topic_creation(false);
         let (brokers, id, answered) = self.call(&request, |r, version| {
             if version < 10 {
-                return Err(Malformed("it has no topic ids, which came with Kafka 2.8"));
+                return Err(Malformed("it has no topic ids, which require Kafka 2.8 or newer"));
             }
             let brokers = structs(r, |r| Ok((r.i32()?, address(r)?, r.string()?)))?;
             let brokers = brokers.into_iter().map(|(id, address, _rack)| (id, address)).collect();

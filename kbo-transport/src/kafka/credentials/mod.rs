@@ -247,7 +247,7 @@ fn named_client(named: &str, surroundings: &Surroundings) -> Result<Source, Node
         surroundings.config_dir.as_ref().map(|dir| dir.join(named))
     };
     let Some(path) = path else {
-        let text = format!("kafka.client_properties {named} is in no mount of the container");
+        let text = format!("kafka.client_properties {named} is not mounted in the container");
         return Err(NodeError::new(NodeErrorKind::State, text).hint(
             "mount its directory, or put the file into the node's configuration directory and set only its name",
         ));

@@ -94,7 +94,7 @@ impl Source {
     pub(super) fn file(&self, key: &str, path: &str) -> Result<Zeroizing<Vec<u8>>, NodeError> {
         let named = format!("{key} in {} names {path}", self.what);
         let Some(here) = (self.surroundings.locate)(path) else {
-            let text = format!("{named}, which is in no mount of the container");
+            let text = format!("{named}, which is not mounted in the container");
             return Err(NodeError::new(NodeErrorKind::State, text));
         };
         match read(&here, MAX_STORE) {

@@ -162,7 +162,7 @@ impl Producer {
                 "raise message.timestamp.before.max.ms or message.timestamp.after.max.ms of the topic"
             }
             Some(RDKafkaErrorCode::InvalidRecord) => {
-                "a compacted topic takes no record without a key: check its cleanup.policy"
+                "a compacted topic does not accept records without a key: check its cleanup.policy"
             }
             Some(RDKafkaErrorCode::TopicAuthorizationFailed) => "give the principal WRITE on the topic",
             _ => {

@@ -209,7 +209,7 @@ fn rejected(why: Rejected) -> Denied {
         }
         Rejected::Server(what) => Denied::Other(ClientError::Failed(
             NodeError::new(NodeErrorKind::Refused, format!("its answer cannot be trusted: {what}"))
-                .hint("another service than the node's Kafka may be answering there"),
+                .hint("a service other than the node's Kafka may be answering there"),
         )),
         Rejected::Library => Denied::Other(ClientError::Failed(NodeError::new(
             NodeErrorKind::State,

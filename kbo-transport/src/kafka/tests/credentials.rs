@@ -262,7 +262,7 @@ fn config_providers_are_followed() {
         assert_eq!(node.sasl("SASL_SSL", Protocol::SaslSsl).unwrap().1, expected);
     }
     for (reference, expected) in [
-        ("${f:/elsewhere:word}", "in no mount"),
+        ("${f:/elsewhere:word}", "not mounted in the container"),
         ("${f:/c/none:word}", "no file"),
         ("${f:/c/secrets.properties:other}", "has no other"),
         ("${e:OTHER}", "no variable OTHER"),
@@ -283,7 +283,7 @@ fn what_cannot_be_used_of_a_clients_file_is_an_error_that_names_it_and_shows_no_
         .put("p12", pkcs12(&trusting(&Identity::authority("lab"))));
     let trust = |location: &str| format!("ssl.truststore.location={location}\nssl.truststore.password=hunter2\n");
     for (properties, expected) in [
-        (trust("/etc/elsewhere.p12"), "in no mount"),
+        (trust("/etc/elsewhere.p12"), "not mounted in the container"),
         (trust("/c/none.p12"), "not a file"),
         (trust("/c/broken"), "no certificate"),
         (trust("/c/p12"), "password"),
@@ -344,7 +344,7 @@ fn named_client_properties_must_be_there_and_be_some() {
     node.put("empty.properties", "a=b\n");
     for (named, expected) in [
         ("none.properties", "no file"),
-        ("/elsewhere/x.properties", "in no mount"),
+        ("/elsewhere/x.properties", "not mounted in the container"),
         ("/c/empty.properties", "no security.protocol"),
     ] {
         let access = KafkaAccess {
