@@ -171,7 +171,6 @@ fn is_past(folder: &str, next: &str) -> bool {
     }
 }
 
-/// Saves a directory.
 pub(crate) fn save_tree(saver: &Saver, mut nodes: Vec<Node>) -> Result<Sha256, Error> {
     nodes.sort_by(|one, other| one.name.cmp(&other.name));
     let bytes = Tree { nodes }
@@ -208,7 +207,6 @@ impl Parts for Saving<'_> {
     }
 }
 
-/// Reads a directory.
 pub(crate) fn load_tree(repository: &Repository, id: Sha256) -> Result<Tree, Error> {
     let bytes = repository.blob(BlobKind::Tree, id)?;
     serde_json::from_slice(&bytes).map_err(|error| Error::damaged(format!("directory {id}"), error))
@@ -305,7 +303,7 @@ fn read(
                 .ok_or_else(|| Error::damaged(&shown, "its chunks exceed its size"))?;
         }
         if left > 0 {
-            return Err(Error::damaged(&shown, "its chunks do not reach its size"));
+            return Err(Error::damaged(&shown, "its chunks add up to less than its size"));
         }
         if item.kind == ItemKind::Dir {
             enter(repository, &next, is_several, &mut waiting).map_err(|error| within(&shown, error))?;

@@ -33,7 +33,7 @@ pub type VerifyProgress = Arc<dyn Fn(&str, u64, u64) + Send + Sync>;
 /// The result of a verification.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct VerifyReport {
-    /// The backup.
+    /// The backup that was verified.
     pub id: BackupId,
     /// Faults of its folder and checksums.
     pub findings: Vec<String>,
@@ -145,7 +145,7 @@ pub(super) async fn export<S: BackupStore + ?Sized>(
     let manifest = store.manifest(id).await?;
     if manifest.format != FORMAT {
         let why = format!(
-            "its manifest is of format {}, and has more in it than this store gives",
+            "its manifest is of format {}, and contains more than this store can provide",
             manifest.format
         );
         return Err(unsupported(id, &why));

@@ -32,7 +32,7 @@ const LONGEST: u32 = 64 * 1024;
 pub struct Sasl {
     /// Mechanisms that these credentials are valid for, the best first.
     pub mechanisms: Vec<Mechanism>,
-    /// User name.
+    /// The name with which to log in.
     pub username: String,
     /// Password of the user.
     pub password: Secret,
@@ -209,7 +209,7 @@ fn rejected(why: Rejected) -> Denied {
         }
         Rejected::Server(what) => Denied::Other(ClientError::Failed(
             NodeError::new(NodeErrorKind::Refused, format!("its answer cannot be trusted: {what}"))
-                .hint("another service than the node's Kafka may be answering there"),
+                .hint("a service other than the node's Kafka may be answering there"),
         )),
         Rejected::Library => Denied::Other(ClientError::Failed(NodeError::new(
             NodeErrorKind::State,
