@@ -240,7 +240,8 @@ pub struct Report {
     /// Nodes that were archived without a clean stop. The backup exists but does not count as good.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unclean: Vec<NodeName>,
-    /// If the outcome is [`Outcome::NeedsPerson`]: the nodes that the run has stopped and has not seen ready again.
+    /// If the outcome is [`Outcome::NeedsPerson`]: the nodes that the run has stopped and has not seen ready again, and
+    /// those that ran before it and were last seen down, whoever stopped them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub not_back: Vec<NodeName>,
     /// Findings of preflight.

@@ -158,7 +158,7 @@ async fn check(context: &Context, args: &RepositoryCheckArgs) -> Ended {
         (Some(_), Some(_)) => "every byte of this part was read",
     };
     let (outcome, verdict) = match findings.len() {
-        0 => (Outcome::Done, format!("the repository is intact: {read}")),
+        0 => (Outcome::Done, format!("no damage found: {read}")),
         more => (
             Outcome::Damaged,
             format!(

@@ -110,6 +110,8 @@ fn show(manifest: &Manifest, folder: &std::path::Path, listed: Option<&Listed>, 
             proof.barrier,
             proof.longest_ms()
         ));
+    } else if manifest.is_unclean() {
+        output::line("cold       the nodes were stopped, but not all cleanly: those recover as after a crash");
     } else if manifest.window.is_some() {
         output::line("cold       the nodes were stopped in order: the data are from a cluster at rest");
     }

@@ -99,7 +99,7 @@ pub(super) struct Results {
     /// Brokers that this run has stopped stay down because somebody else has stopped their controllers. Or topics
     /// cannot be put back. No recovery would mend either.
     pub(super) forsaken: bool,
-    /// Nodes that the run has stopped and has not seen ready again, known at its end.
+    /// See [`Report::not_back`](crate::report::Report::not_back). It is known at the end of the run.
     pub(super) not_back: Vec<NodeName>,
     /// Nodes that had no lease of the run when its undo began.
     pub(super) unleased: BTreeSet<NodeName>,

@@ -199,7 +199,11 @@ async fn the_operator_keeps_or_discards_what_a_restore_replaces() {
     kept.done(kept.power(Operation::Stop).await);
     let (_, prepared) = kept.prepare_restore(Previous::Discard).await;
     assert!(
-        prepared.plan.notes.iter().any(|note| note.contains("no way back")),
+        prepared
+            .plan
+            .notes
+            .iter()
+            .any(|note| note.contains("cannot be recovered")),
         "{:?}",
         prepared.plan.notes
     );

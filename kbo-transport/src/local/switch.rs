@@ -234,9 +234,11 @@ impl Switch {
 }
 
 impl Drop for Switch {
-    /// Closing the socket tells the switch to thaw the container and exit.
+    /// Thaws the container, unless the switch has done so already: somebody else may have paused it since. Closing the socket ends the
+    /// switch.
     fn drop(&mut self) {
-        // The switch knows whether it has thawed the container long ago. Somebody else may have paused it since.
+        // This may run on a thread of the runtime, so a switch that is stuck gets little time.
+        let _ = self.socket.set_read_timeout(Some(Duration::from_millis(250)));
         self.thaw();
         let _ = self.socket.shutdown(std::net::Shutdown::Both);
         let _ = self.child.try_wait();
