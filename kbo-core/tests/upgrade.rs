@@ -6,6 +6,7 @@
 
 use kbo_core::inventory::{Cluster, Node, Role};
 use kbo_core::journal::{Entry, order};
+use kbo_core::manifest::{Consistency, FenceProof};
 use kbo_core::undo::undo_steps;
 
 fn cluster() -> Cluster {
@@ -62,4 +63,12 @@ fn a_restore_of_0_1_0_that_was_killed_after_its_swap_is_swapped_back_before_anyt
         3,
         "controllers first: {steps:#?}"
     );
+}
+
+#[test]
+fn the_proof_of_an_instant_backup_keeps_its_format() {
+    let golden = include_str!("../testdata/instant-proof.json");
+    let read: Consistency = serde_json::from_str(golden).unwrap();
+    assert_eq!(read.fence().map(FenceProof::longest_ms), Some(18));
+    assert_eq!(serde_json::to_string_pretty(&read).unwrap(), golden.trim_end());
 }

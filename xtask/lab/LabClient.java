@@ -135,6 +135,7 @@ public final class LabClient {
             case "release" -> release();
             case "forget" -> forget();
             case "old-segment" -> oldSegment();
+            case "unset" -> unset();
             case "produce" -> produce();
             case "perf-test" -> perfTest();
             case "commit-group" -> commitGroup();
@@ -243,6 +244,15 @@ public final class LabClient {
             admin.incrementalAlterConfigs(Map.of(new ConfigResource(ConfigResource.Type.BROKER, ""), List.of(set))).all().get();
         }
         print(Map.of("cleaner", "hurried"));
+    }
+
+    /** Removes a setting from a topic. */
+    private void unset() throws Exception {
+        AlterConfigOp delete = new AlterConfigOp(new ConfigEntry(text("config"), null), AlterConfigOp.OpType.DELETE);
+        try (Admin admin = admin()) {
+            admin.incrementalAlterConfigs(Map.of(new ConfigResource(ConfigResource.Type.TOPIC, text("topic")), List.of(delete))).all().get();
+        }
+        print(Map.of("unset", text("config")));
     }
 
     /** Prints the node.id of the active controller. */

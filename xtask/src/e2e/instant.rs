@@ -5,16 +5,28 @@ use anyhow::{Context, Result, bail};
 
 use super::world::text;
 use super::{Case, World, data, nodes};
+use crate::faults::frozen::{Cgroup, LIMIT_MS};
 
 pub(super) const SSH_CASES: &[Case] = &[Case::new(
     "an_instant_backup_restarts_no_node_and_holds_what_was_acknowledged",
     under_load,
 )];
 
-pub(super) const DOCKER_CASES: &[Case] = &[Case::new(
-    "an_instant_backup_has_every_acknowledged_record_and_transaction_exactly_once",
-    crate::instant::sample,
-)];
+pub(super) const DOCKER_CASES: &[Case] = &[
+    Case::new(
+        "an_instant_backup_has_every_acknowledged_record_and_transaction_exactly_once",
+        crate::instant::sample,
+    ),
+    Case::new("a_frozen_broker_thaws_although_kbo_and_its_helper_are_killed", killed).long(),
+    Case::new(
+        "a_preallocated_topic_is_refused_also_after_the_setting_is_gone",
+        preallocated,
+    )
+    .long(),
+];
+
+/// How often a backup is begun in order to catch its freeze.
+const CATCHES: usize = 5;
 
 /// Longest time in milliseconds that a client may wait for an answer. The cluster is frozen for at most half a
 /// second.
@@ -62,6 +74,55 @@ fn under_load(world: &mut World) -> Result<()> {
         bail!("{acked} records were acknowledged before the backup, {written} in total; {restored} were restored");
     }
     Ok(())
+}
+
+fn killed(world: &mut World) -> Result<()> {
+    let (lab, node) = (&world.lab, world.broker(2));
+    let before = nodes::containers(lab)?;
+    let cgroup = Cgroup::of(lab, &node)?;
+    // An empty store knows of no earlier freeze, so no attempt has to wait.
+    for attempt in 0..CATCHES {
+        let store = world.kbo.scratch().join(format!("killed-{attempt}"));
+        let kbo = world
+            .kbo
+            .with("KBO_STORAGE_COLD", store)
+            .with("KBO_LIMITS_FREEZE_MS", LIMIT_MS);
+        let mut run = kbo.spawn(&["backup", "--instant"])?;
+        let Some(frozen) = cgroup.catch(&mut run)? else {
+            run.end()?.expect(0)?;
+            continue;
+        };
+        let filter = format!("name=kbo-helper-{node}-");
+        let helpers = nodes::docker(lab, &node, &["ps", "--quiet", "--filter", &filter])?;
+        let kill: Vec<&str> = ["kill"].into_iter().chain(helpers.split_whitespace()).collect();
+        let killed = nodes::docker(lab, &node, &kill);
+        // kbo stays suspended until the broker runs again, so no other agent can have thawed it.
+        let time = frozen.end();
+        run.kill()?;
+        kbo.expect(0, &["recover"])?;
+        killed?;
+        nodes::untouched(lab, &before)?;
+        world.note(format!("thawed after {} ms", time?.as_millis()));
+        return Ok(());
+    }
+    bail!("{CATCHES} backups had thawed the nodes before they could be suspended")
+}
+
+fn preallocated(world: &mut World) -> Result<()> {
+    const TOPIC: &str = "preallocated";
+    let before = nodes::containers(&world.lab)?;
+    let kbo = world.kbo.with("KBO_STORAGE_COLD", world.kbo.scratch().join(TOPIC));
+    let settings = ["--config", "preallocate=true", "segment.bytes=2000000"];
+    world
+        .lab
+        .client_run(["create", "--topic", TOPIC].into_iter().chain(settings))?;
+    kbo.expect(3, &["backup", "--instant"])?.says(TOPIC)?;
+    world
+        .lab
+        .client_run(["unset", "--topic", TOPIC, "--config", "preallocate"])?;
+    kbo.expect(1, &["backup", "--instant"])?.says("is preallocated")?;
+    world.lab.client_run(["delete", "--topic", TOPIC])?;
+    nodes::untouched(&world.lab, &before)
 }
 
 /// Checks that the manifest has the freeze time of every node.

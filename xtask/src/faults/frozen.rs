@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, bail};
 use rustix::process::{Pid, Signal, kill_process, setpriority_process};
 
-use super::stage::Stage;
-use crate::e2e::find;
 use crate::e2e::kbo::Running;
+use crate::e2e::{find, nodes};
+use crate::lab::Lab;
 
 /// `limits.freeze_ms` of these cells: the most that kbo allows, which leaves time to inject the fault.
-pub(super) const LIMIT_MS: &str = "1000";
+pub(crate) const LIMIT_MS: &str = "1000";
 
 /// That limit, and time for a busy machine to run the process that thaws.
 const LONGEST: Duration = Duration::from_millis(1500);
@@ -26,21 +26,19 @@ const IN_TRANSIT: Duration = Duration::from_millis(40);
 
 /// The file in which the kernel says whether the affected broker is frozen.
 #[derive(Clone)]
-pub(super) struct Cgroup(PathBuf);
+pub(crate) struct Cgroup(PathBuf);
 
 /// A freeze that is being timed.
-pub(super) struct Frozen(JoinHandle<Duration>);
+pub(crate) struct Frozen(JoinHandle<Duration>);
 
 impl Cgroup {
-    pub(super) fn of(stage: &Stage) -> Result<Self> {
-        let ask = ["docker", "inspect", "--format", "{{.Id}}", &stage.node];
-        let id = stage.world.lab.exec(&stage.node, &ask)?.stdout;
+    pub(crate) fn of(lab: &Lab, node: &str) -> Result<Self> {
+        let id = nodes::docker(lab, node, &["inspect", "--format", "{{.Id}}", node])?;
         let (root, file) = match Path::new("/sys/fs/cgroup/cgroup.controllers").exists() {
             true => ("/sys/fs/cgroup", "cgroup.events"),
             false => ("/sys/fs/cgroup/freezer", "freezer.state"),
         };
-        let dir =
-            find(Path::new(root), id.trim()).with_context(|| format!("{root} has no cgroup of {}", stage.node))?;
+        let dir = find(Path::new(root), id.trim()).with_context(|| format!("{root} has no cgroup of {node}"))?;
         Ok(Self(dir.join(file)))
     }
 
@@ -50,7 +48,7 @@ impl Cgroup {
     }
 
     /// Suspends kbo while the broker is frozen. Returns `None`, with kbo running, if the freeze was over too soon.
-    pub(super) fn catch(&self, run: &mut Running) -> Result<Option<Frozen>> {
+    pub(crate) fn catch(&self, run: &mut Running) -> Result<Option<Frozen>> {
         let pid = Pid::from_raw(i32::try_from(run.pid())?).context("kbo has no pid")?;
         let watch = || {
             // On Linux this holds for the calling thread only. Six agents want the processors in these milliseconds.
@@ -85,7 +83,7 @@ impl Cgroup {
 
 impl Frozen {
     /// Returns how long the broker was frozen, and fails if that was too long.
-    pub(super) fn end(self) -> Result<Duration> {
+    pub(crate) fn end(self) -> Result<Duration> {
         let time = self.0.join().map_err(|_| anyhow!("timing the freeze panicked"))?;
         if time > LONGEST {
             bail!("the broker was still frozen after {} ms", time.as_millis());

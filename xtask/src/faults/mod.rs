@@ -1,6 +1,6 @@
 //! `cargo xtask faults`: injects faults in every phase of a run, on the real cluster of VMs.
 
-mod frozen;
+pub(crate) mod frozen;
 mod judge;
 mod kinds;
 mod network;

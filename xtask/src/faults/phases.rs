@@ -71,7 +71,7 @@ impl Phase {
         if self.of != Of::Instant {
             return Ok((self.begin(stage, kbo)?, None));
         }
-        let (cgroup, before) = (Cgroup::of(stage)?, stage.listed()?);
+        let (cgroup, before) = (Cgroup::of(&stage.world.lab, &stage.node)?, stage.listed()?);
         for _ in 0..CATCHES {
             let mut run = self.begin(stage, kbo)?;
             if let Some(frozen) = cgroup.catch(&mut run)? {
