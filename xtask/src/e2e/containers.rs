@@ -40,7 +40,7 @@ const REMOVED: Case = Case::new(
 );
 const OTHERWISE: Case = Case::new("another_definition_is_shown_and_left_alone_until_recreate", otherwise);
 const FAILED: Case = Case::new("a_replacement_that_does_not_come_up_is_taken_back", taken_back);
-const LOST: Case = Case::new("lost_nodes_are_made_again_from_what_a_backup_captured", lost);
+const LOST: Case = Case::new("lost_nodes_are_made_again_from_what_a_backup_captured", lost).long();
 
 /// Returns the differences between containers and configuration that a dry run reports, as `NODE: MESSAGE`.
 fn differences(kbo: &Kbo, args: &[&str]) -> Result<Vec<String>> {

@@ -15,8 +15,9 @@ pub(super) const CASES: &[Case] = &[
     Case::new(
         "a_stopped_node_stays_stopped_and_ctrl_c_brings_the_cluster_back",
         stopped_and_interrupted,
-    ),
-    Case::new("a_backup_killed_in_the_window_is_recovered", killed),
+    )
+    .long(),
+    Case::new("a_backup_killed_in_the_window_is_recovered", killed).long(),
     Case::new(
         "brokers_that_stop_and_start_at_once_are_backed_up_and_recovered_after_a_kill",
         in_parallel,

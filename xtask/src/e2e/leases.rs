@@ -16,7 +16,8 @@ pub(super) const CASES: &[Case] = &[
     Case::new(
         "a_restore_frozen_for_longer_than_the_grace_is_undone_and_says_so",
         frozen,
-    ),
+    )
+    .long(),
 ];
 
 /// Time limit for the nodes to undo a run on their own. Here agents notice a silent kbo after ten seconds; the grace

@@ -15,7 +15,7 @@ pub(super) const CASES: &[Case] = &[Case::new(
     disaster,
 )];
 
-pub(super) const SSH_CASES: &[Case] = &[Case::new("a_cluster_starts_on_what_restic_has_restored", by_restic)];
+pub(super) const SSH_CASES: &[Case] = &[Case::new("a_cluster_starts_on_what_restic_has_restored", by_restic).long()];
 
 fn by_restic(world: &mut World) -> Result<()> {
     let digest = world.seeded()?;

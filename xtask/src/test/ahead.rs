@@ -5,7 +5,7 @@ use std::thread::JoinHandle;
 use super::{CLIPPY, DOC, cargo_with};
 use crate::{dist, s3, say};
 
-/// The lowest priority. The cases on clusters measure times, and must not notice the compilers.
+/// The lowest priority, because the cases on clusters measure times.
 const NICE: i32 = 19;
 
 /// The work in the background.
