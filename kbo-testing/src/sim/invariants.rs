@@ -13,6 +13,9 @@ use kbo_core::machine::Operation;
 use kbo_core::manifest::BackupKind;
 use kbo_core::report::Outcome;
 
+/// What kbo says of a container that somebody else may have stopped.
+const STARTS_ANYWAY: &str = "starts it anyway";
+
 /// The files of every node.
 type Content = BTreeMap<(NodeName, Dataset), Vec<Files>>;
 
@@ -89,7 +92,7 @@ fn forgive_what_is_told(stage: &Stage, told: &[String]) {
         let name = violation.strip_suffix(" was started, which kbo had not stopped");
         name.is_some_and(|name| {
             told.iter()
-                .any(|text| text.contains(name) && text.contains("starts it anyway"))
+                .any(|text| text.contains(name) && text.contains(STARTS_ANYWAY))
         })
     };
     stage.cluster.world().violations.retain(|violation| !is_told(violation));
@@ -269,8 +272,10 @@ impl Expected {
 
     /// Accepts any state for nodes that were reported to a person.
     fn excuse_reported(&mut self, attention: &[String]) {
+        // Such a line promises a start, so it does not excuse a node that stays down.
+        let reported = || attention.iter().filter(|text| !text.contains(STARTS_ANYWAY));
         for (name, wanted) in &mut self.wanted {
-            if attention.iter().any(|text| names(text, name)) {
+            if reported().any(|text| names(text, name)) {
                 *wanted = None;
             }
         }
