@@ -104,17 +104,7 @@ fn show(manifest: &Manifest, folder: &std::path::Path, listed: Option<&Listed>, 
         "created    {}, committed {}, by kbo {}",
         manifest.created, manifest.committed, manifest.kbo_version
     ));
-    if let Some(proof) = manifest.consistency.fence() {
-        output::line(&format!(
-            "instant    all nodes frozen at {}, for {} ms at most: the data are from that instant, and Kafka recovers from them as after a crash, with every record that was acknowledged with acks=all",
-            proof.barrier,
-            proof.longest_ms()
-        ));
-    } else if manifest.is_unclean() {
-        output::line("cold       the nodes were stopped, but not all cleanly: those recover as after a crash");
-    } else if manifest.window.is_some() {
-        output::line("cold       the nodes were stopped in order: the data are from a cluster at rest");
-    }
+    show_consistency(manifest);
     if let Some(window) = &manifest.window {
         output::line(&format!(
             "window     {:.1} s, from {} to {}",
@@ -179,6 +169,21 @@ fn show(manifest: &Manifest, folder: &std::path::Path, listed: Option<&Listed>, 
         .map(str::to_owned)
         .to_vec();
     output::table(&std::iter::once(head).chain(archives).collect::<Vec<_>>(), &[1, 2, 3]);
+}
+
+/// Says in one sentence what kind of state the backup holds. One of configuration alone has none.
+fn show_consistency(manifest: &Manifest) {
+    if let Some(proof) = manifest.consistency.fence() {
+        output::line(&format!(
+            "instant    all nodes frozen at {}, for {} ms at most: the data are from that instant, and Kafka recovers from them as after a crash, with every record that was acknowledged with acks=all",
+            proof.barrier,
+            proof.longest_ms()
+        ));
+    } else if manifest.is_unclean() {
+        output::line("cold       the nodes were stopped, but not all cleanly: those recover as after a crash");
+    } else if manifest.window.is_some() {
+        output::line("cold       the nodes were stopped in order: the data are from a cluster at rest");
+    }
 }
 
 fn show_files(archive: &str, files: &[FileRecord]) {
