@@ -397,6 +397,9 @@ impl Run<'_> {
         self.note_cluster_id().await;
         let rotation = self.rotate(phase).await;
         self.warn_of_space_in_the_store().await;
+        if phase == Phase::RolledBack {
+            self.rest_after_failure().await;
+        }
         rotation
     }
 }

@@ -10,6 +10,7 @@ use futures_util::future::join_all;
 use jiff::Timestamp;
 
 use super::run::{Run, StepError};
+use crate::cancel::Urgency;
 use crate::ids::NodeName;
 use crate::journal::StepOutcome;
 use crate::manifest::{FenceProof, FrozenNode};
@@ -90,6 +91,23 @@ impl Run<'_> {
                 return Err(StepError::Interrupted("interrupted between two fences".to_owned()));
             }
             self.link_again().await?;
+        }
+    }
+
+    /// Waits out the rest after a freeze that has led to no backup. The next run learns of earlier freezes only from
+    /// their backups, and is kept out by the lock until this one ends. An operator who interrupts does not wait.
+    pub(super) async fn rest_after_failure(&self) {
+        let Some(thawed) = self.results().last_thaw else { return };
+        let left = (thawed + REST).saturating_sub(self.o.clock.monotonic());
+        if left.is_zero() || self.o.cancel.is_asked() {
+            return;
+        }
+        let seconds = REST.as_secs();
+        self.o.monitor.event(MonitorEvent::Waiting(Waiting::Rest { seconds }));
+        tokio::select! {
+            biased;
+            () = self.o.clock.sleep(left) => {}
+            () = self.o.cancel.reached(Urgency::Gentle) => {}
         }
     }
 
@@ -174,6 +192,7 @@ impl Run<'_> {
         };
         let cut_off = nodes.iter().zip(&thawed).filter(|(_, answer)| is_cut_off(answer));
         join_all(cut_off.map(|(name, _)| self.part(name, &thaw))).await;
+        self.results().last_thaw = Some(self.o.clock.monotonic());
 
         let (mut proof, mut void) = (vec![], vec![]);
         for ((name, (frozen, frozen_at)), (thawed, thawed_at)) in nodes.into_iter().zip(frozen).zip(thawed) {

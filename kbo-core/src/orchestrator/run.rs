@@ -89,7 +89,9 @@ pub(super) struct Results {
     pub(super) window: Option<Window>,
     /// Proof that all nodes were frozen at the same instant.
     pub(super) fence: Option<FenceProof>,
-    /// Partitions that were degraded at that instant, besides those that preflight knew of.
+    /// When the latest freeze ended, proven or not, by the monotonic clock.
+    pub(super) last_thaw: Option<Duration>,
+    /// Partitions that were degraded during the proven freeze, besides those that preflight knew of.
     pub(super) degraded: Vec<String>,
     pub(super) entries: Vec<Entry>,
     pub(super) phases: Vec<PhaseTime>,

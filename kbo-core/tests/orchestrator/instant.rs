@@ -268,6 +268,41 @@ async fn a_backup_of_another_kind_may_not_freeze_the_cluster_again_within_ten_se
 }
 
 #[tokio::test]
+async fn a_backup_dated_in_the_future_does_not_switch_off_the_ten_seconds() {
+    let scene = Scene::new(Shape::THREE_AND_THREE, INSTANT).await;
+    let (orchestrator, clock) = (scene.orchestrator(None), scene.cluster.clock());
+    let hour = jiff::SignedDuration::from_hours(1);
+    for shift in [hour, -hour] {
+        clock.set_on(shift);
+        let report = scene.run(&orchestrator).await;
+        assert!(report.id.is_some(), "{report:#?}");
+    }
+    let findings = scene.run(&orchestrator).await.findings;
+    let mut messages = findings.iter().map(|one| &one.message);
+    assert!(
+        messages.any(|text| text.contains("was frozen for a backup")),
+        "{findings:#?}"
+    );
+}
+
+#[tokio::test]
+async fn a_run_that_fails_after_its_freeze_ends_only_when_the_cluster_has_rested() {
+    let shape = Shape::THREE_AND_THREE;
+    let operations = Scene::operations(shape, INSTANT).await;
+    let keep = operations.iter().position(|what| what == "b2: keep").expect("a keep");
+    let scene = Scene::new(shape, INSTANT).await;
+    let faults = Faults::none(scene.cluster.clock());
+    let faults = faults.and(keep, Moment::Before, Effect::Fail(NodeErrorKind::Io));
+    let before = scene.cluster.clock().elapsed();
+    let report = scene.run(&scene.orchestrator(Some(&faults))).await;
+    assert_eq!(report.outcome, Outcome::Failed, "{report:#?}");
+    let operations = faults.operations();
+    assert_eq!(operations.iter().filter(|what| *what == "b2: freeze").count(), 1);
+    let took = scene.cluster.clock().elapsed().saturating_sub(before);
+    assert!(took >= Duration::from_secs(10), "{took:?}");
+}
+
+#[tokio::test]
 async fn a_node_that_a_dead_run_has_left_frozen_is_named_and_refuses_the_next_backup() {
     let scene = Scene::new(Shape::THREE_AND_THREE, INSTANT).await;
     let orchestrator = scene.orchestrator(None);
