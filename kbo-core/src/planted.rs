@@ -59,6 +59,7 @@ faults! {
     EndedAgainUntold: "a container that ends again after an undo has started it is not reported",
     RollingWithoutQuorum: "a rolling restart begins without a quorum",
     RotatedToNothing: "a rotation removes what it was to keep",
+    KindsMixed: "a newer backup of the configuration displaces the last one with data",
     AttentionUntold: "what others did to the cluster is not reported",
     ReplacedGoAtOnce: "replaced data are deleted before their nodes are ready",
     OldBesideNew: "nodes start while others may still run on restored data",

@@ -94,6 +94,7 @@ fn nodes(count: usize) -> ExitCode {
         policy: "no",
         boots_in: Duration::from_secs(2),
         on_mounts: false,
+        expires: false,
         mode: Mode::Cold,
         acts: vec![act(Job::Backup(BackupKind::Cluster)), act(Job::Restore { keep: false })],
         order: 1,

@@ -122,6 +122,7 @@ fn restored(shape: Shape, restore: Act) -> Scenario {
         policy: "no",
         boots_in: Duration::from_secs(2),
         on_mounts: false,
+        expires: false,
         mode: Mode::Cold,
         acts: vec![act(Job::Backup(BackupKind::Cluster), vec![]), restore],
         order: 1,

@@ -97,6 +97,10 @@ impl Orchestrator {
         self.prove_what_stays(&candidates, &mut rotation, request.of_this_run.as_ref())
             .await;
         let removes_all = planted::is(Planted::RotatedToNothing);
+        if planted::is(Planted::KindsMixed) {
+            let older = rotation.decisions.iter_mut().rev().skip(1);
+            older.for_each(|decision| decision.keep = false);
+        }
         for decision in rotation
             .decisions
             .iter_mut()

@@ -24,6 +24,7 @@ impl Scenario {
         }
         match Aim(fastrand::Rng::with_seed(!seed)).acts(fault, scenario.nodes()) {
             Some(acts) => Self {
+                expires: fault == Planted::KindsMixed,
                 acts: [vec![Act::quiet(BACKUP, 60), Act::quiet(Job::Produce, 60)], acts].concat(),
                 ..scenario
             },
@@ -111,6 +112,7 @@ impl Aim {
                 )]
             }
             Planted::SwapOutlivesUndo => vec![self.act(RESTORE, &[(At::Swap, FaultKind::DiskHangs(LONG))])],
+            Planted::KindsMixed => vec![self.act(Job::Backup(BackupKind::Config), &[])],
             Planted::UnfinishedStay => vec![self.act(BACKUP, &[(At::Stop, CentreDies)])],
             Planted::RecoveryUnreported => vec![
                 self.act(BACKUP, &meddled),

@@ -136,7 +136,7 @@ pub(super) fn orchestrator(stage: &Arc<Stage>, centre: &Centre, store: MemorySto
     }
     // Poll less often, because nothing changes between two polls.
     orchestrator.settings.poll = std::time::Duration::from_secs(1);
-    orchestrator.settings.retention = Some(Policies::default());
+    orchestrator.settings.retention = Some(stage.retention);
     orchestrator
 }
 
@@ -205,14 +205,16 @@ async fn ordered(orchestrator: &Orchestrator, job: Job, lock: &dyn StoreLock) ->
             run(orchestrator, prepared, lock, None).await
         }
         Job::Rolling => run(orchestrator, orchestrator.prepare_rolling(&[], false), lock, None).await,
-        Job::Rotate => match orchestrator
-            .rotate(&Policies::default(), &RotationRequest::default())
-            .await
-        {
-            Ok(rotation) if rotation.withheld.is_some() => Ended::with(Outcome::Attention),
-            Ok(_) => Ended::with(Outcome::Done),
-            Err(_) => Ended::with(Outcome::Failed),
-        },
+        Job::Rotate => {
+            let policies = orchestrator.settings.retention.unwrap_or_default();
+            // Whoever keeps no backup for its age is asked every time, and says yes.
+            let request = RotationRequest::default().confirmed(policies.cluster.days == 0);
+            match orchestrator.rotate(&policies, &request).await {
+                Ok(rotation) if rotation.withheld.is_some() => Ended::with(Outcome::Attention),
+                Ok(_) => Ended::with(Outcome::Done),
+                Err(_) => Ended::with(Outcome::Failed),
+            }
+        }
         Job::GoBack => {
             let (kept, _) = orchestrator.kept().await;
             let last = kept.last().map(|kept| kept.run.clone());

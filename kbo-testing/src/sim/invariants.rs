@@ -24,7 +24,7 @@ pub(super) struct Before {
     content: Content,
     /// The data that `kbo previous restore` would restore.
     kept: Option<Content>,
-    visible: Vec<BackupId>,
+    visible: BTreeMap<BackupId, Worth>,
     /// Backups in the store of the second centre.
     beside: Vec<BackupId>,
     key_stores: Stores,
@@ -45,6 +45,29 @@ pub(super) struct Expected {
     is_dirty: bool,
     /// Whether the remains of a second centre still have to be recovered; `None` if there never was one.
     beside: Option<bool>,
+}
+
+/// What a backup is good for: its kind, and whether its nodes had stopped cleanly or were frozen.
+type Worth = (BackupKind, bool);
+
+fn worths(store: &MemoryStore) -> BTreeMap<BackupId, Worth> {
+    let worth = |id: BackupId| {
+        let manifest = store.manifest_of(&id)?;
+        Some((id, (manifest.kind, !manifest.is_unclean())))
+    };
+    store.visible().into_iter().filter_map(worth).collect()
+}
+
+/// Checks that each deleted backup has a successor of its kind: a better one, or a newer one that is as good.
+fn are_succeeded(before: &BTreeMap<BackupId, Worth>, store: &MemoryStore) -> Result<(), String> {
+    let visible = store.visible();
+    for (gone, (kind, was_good)) in before.iter().filter(|(id, _)| !visible.contains(id)) {
+        let succeeds = |(id, (its, is_good)): (&BackupId, &Worth)| its == kind && (is_good, id) > (was_good, gone);
+        if !worths(store).iter().any(succeeds) {
+            return Err(format!("{gone} is gone, and was the last good backup of its kind"));
+        }
+    }
+    Ok(())
 }
 
 fn up(stage: &Stage) -> BTreeMap<NodeName, bool> {
@@ -103,6 +126,10 @@ fn is_whole(store: &MemoryStore, id: &BackupId, content: &Content) -> Result<(),
     let Some(manifest) = store.manifest_of(id) else {
         return Err(format!("{id} has no manifest"));
     };
+    let mut due = (content.keys()).filter(|(_, dataset)| manifest.kind.datasets().contains(dataset));
+    if let Some((node, dataset)) = due.find(|(node, dataset)| manifest.archive(node, *dataset).is_none()) {
+        return Err(format!("{id} lacks the {dataset} of {node}"));
+    }
     for archive in &manifest.archives {
         let bytes = store.archive_of(id, &archive.name);
         let Some(bytes) = bytes.filter(|bytes| packing::sha256(bytes) == archive.sha256) else {
@@ -150,7 +177,7 @@ impl Expected {
         Before {
             content: stage.cluster.content(),
             kept: kept(stage),
-            visible: stage.store.visible(),
+            visible: worths(&stage.store),
             beside: stage.beside.visible(),
             key_stores: deploying::stores(stage),
             is_dirty: self.is_dirty,
@@ -316,7 +343,7 @@ impl Expected {
     /// Checks that a successful backup exists, and that every backup contains the state of the cluster.
     fn backups(&mut self, stage: &Stage, job: Job, before: &Before, ended: Option<&Ended>) -> Result<(), String> {
         let visible: BTreeSet<BackupId> = stage.store.visible().into_iter().collect();
-        let new: Vec<&BackupId> = visible.iter().filter(|id| !before.visible.contains(id)).collect();
+        let new: Vec<&BackupId> = visible.iter().filter(|id| !before.visible.contains_key(id)).collect();
         let is_done = ended.is_some_and(|ended| ended.outcome.is_done());
         if let (Job::Backup(BackupKind::Cluster), [id]) = (job, new.as_slice())
             && stage.is_voided()
@@ -339,10 +366,7 @@ impl Expected {
             (_, []) => {}
             (_, _) => return Err(format!("{job:?} has created the backups {new:?}")),
         }
-        let gone: Vec<&BackupId> = before.visible.iter().filter(|id| !visible.contains(id)).collect();
-        if !gone.is_empty() && !gone.iter().all(|id| visible.iter().any(|other| other > *id)) {
-            return Err(format!("the last backups are gone: {gone:?}"));
-        }
+        are_succeeded(&before.visible, &stage.store)?;
         if let (Job::Pin, true, Some(pinned)) = (job, is_done, ended.and_then(|ended| ended.source.as_ref())) {
             self.pinned.insert(pinned.id.clone());
         }

@@ -18,6 +18,7 @@ use kbo_core::manifest::BackupKind;
 use kbo_core::ports::clock::Clock;
 use kbo_core::ports::node::ContainerState;
 use kbo_core::report::Outcome;
+use kbo_core::retention::{Policies, Policy};
 
 /// The result of a play.
 #[derive(Debug)]
@@ -44,6 +45,18 @@ pub fn breaks(scenario: &Scenario) -> Option<String> {
     played(scenario, false).broken
 }
 
+fn retention(scenario: &Scenario) -> Policies {
+    let mut policy = Policy::default();
+    if scenario.expires {
+        policy.days = 0;
+    }
+    Policies {
+        cluster: policy,
+        config: policy,
+        data: policy,
+    }
+}
+
 fn played(scenario: &Scenario, is_told: bool) -> Played {
     let cluster = FakeCluster::driven(scenario.shape);
     cluster.backs_up(scenario.mode);
@@ -53,7 +66,7 @@ fn played(scenario: &Scenario, is_told: bool) -> Played {
         node.defined = Some(serde_json::json!({ "Image": "the first" }));
     });
     let tasks = Tasks::default();
-    let stage = Stage::new(cluster, MemoryStore::default(), tasks.clone(), is_told);
+    let stage = Stage::new(cluster, retention(scenario), tasks.clone(), is_told);
     let mut executor = Executor::new(tasks.clone(), stage.clock(), scenario.order);
     let ended: Arc<Mutex<Option<Result<(), String>>>> = Arc::default();
     let (told, of, acts) = (Arc::clone(&ended), Arc::clone(&stage), scenario.acts.clone());
@@ -102,6 +115,9 @@ fn smaller(scenario: &Scenario) -> Vec<Scenario> {
     }
     if scenario.on_mounts {
         all.push(without(&|less| less.on_mounts = false));
+    }
+    if scenario.expires {
+        all.push(without(&|less| less.expires = false));
     }
     for act in 0..scenario.acts.len() {
         all.push(without(&|less| drop(less.acts.remove(act))));

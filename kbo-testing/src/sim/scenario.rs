@@ -19,6 +19,8 @@ pub struct Scenario {
     pub boots_in: Duration,
     /// Whether the log dirs are mount points.
     pub on_mounts: bool,
+    /// Whether backups expire at once, so that every rotation deletes all that it may.
+    pub expires: bool,
     /// Mode of the backups.
     pub mode: Mode,
     /// The commands for kbo, in order.
@@ -254,6 +256,7 @@ impl Scenario {
             policy: ["no", "no", "unless-stopped", "always"][dice.usize(..4)],
             boots_in: Duration::from_secs([2, 2, 2, 150][dice.usize(..4)]),
             on_mounts: false,
+            expires: false,
             mode: Mode::Cold,
             acts,
             order: dice.u64(..),
@@ -274,10 +277,10 @@ impl Scenario {
 impl Scenario {
     /// The scenario that `cargo xtask sim` plays for a seed.
     pub fn played(seed: u64) -> Self {
-        Self::basic(seed).widened(seed)
+        Self::basic(seed).widened(seed).expiring(seed)
     }
 
-    /// The same with faults only at operations, and without `kbo start` and mount points. One in four has instant backups.
+    /// The same with faults only at operations, and without `kbo start`, mount points and expiry. One in four has instant backups.
     pub fn basic(seed: u64) -> Self {
         let scenario = Self::of(seed).in_groups(seed);
         match seed % 4 {
@@ -307,6 +310,25 @@ impl Scenario {
         }
         for act in self.acts.iter_mut().skip(1).filter(|act| act.job != Job::Produce) {
             act.troubles.extend(between_operations(&mut dice));
+        }
+        self
+    }
+
+    /// Lets the backups of one scenario in four expire at once. Such a scenario ends with pins, backups or rotations, which
+    /// would otherwise rarely find anything to delete.
+    fn expiring(mut self, seed: u64) -> Self {
+        let mut dice = fastrand::Rng::with_seed(seed.rotate_left(16) ^ 0xda75);
+        self.expires = dice.u8(..4) == 0;
+        if self.expires {
+            let backup = Job::Backup([BackupKind::Cluster, BackupKind::Config][dice.usize(..2)]);
+            let first = [Job::Pin, Job::Rotate][dice.usize(..2)];
+            for job in [first, backup] {
+                let store_fails = act(&mut dice).store_fails;
+                self.acts.push(Act {
+                    store_fails,
+                    ..Act::quiet(job, 30)
+                });
+            }
         }
         self
     }

@@ -19,6 +19,7 @@ use kbo_core::cancel::Cancel;
 use kbo_core::ids::{BackupId, NodeName};
 use kbo_core::ports::clock::Clock;
 use kbo_core::ports::node::LinkProbe;
+use kbo_core::retention::Policies;
 
 /// The group of tasks without an owner.
 const NATURE: Group = 0;
@@ -67,6 +68,8 @@ pub(super) struct Fate {
 /// The complete environment.
 pub(super) struct Stage {
     pub(super) cluster: FakeCluster,
+    /// What both centres have in kbo.toml.
+    pub(super) retention: Policies,
     pub(super) store: MemoryStore,
     /// The store of the second centre.
     pub(super) beside: MemoryStore,
@@ -110,7 +113,7 @@ pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Stage {
-    pub(super) fn new(cluster: FakeCluster, store: MemoryStore, tasks: Tasks, is_told: bool) -> Arc<Self> {
+    pub(super) fn new(cluster: FakeCluster, retention: Policies, tasks: Tasks, is_told: bool) -> Arc<Self> {
         let names: Vec<NodeName> = cluster.states().into_keys().collect();
         let premises = names.into_iter().zip(NODES..).map(|(name, group)| {
             let premises = Premises {
@@ -122,7 +125,8 @@ impl Stage {
         Arc::new(Self {
             premises: Mutex::new(premises.collect()),
             cluster,
-            store,
+            retention,
+            store: MemoryStore::default(),
             beside: MemoryStore::default(),
             tasks,
             centre: Mutex::default(),
