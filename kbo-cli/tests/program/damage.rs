@@ -177,6 +177,13 @@ fn run(scene: &Scene, arguments: &[&str], wrong: &mut Vec<String>) -> i32 {
     }
 }
 
+/// Whether a rotation keeps the pinned backup for its pin. It is also the last of its kind, which would hide the loss.
+fn counts_as_pinned(scene: &Scene) -> bool {
+    let (_, rotation) = scene.json(&["rotate", "--dry-run"]);
+    let mut decisions = rotation["data"]["decisions"].as_array().into_iter().flatten();
+    decisions.any(|decision| decision["id"] == PINNED && decision["pinned"] == true && decision["keep"] == true)
+}
+
 fn look(place: &Place, damage: Damage, whole: &BTreeMap<&str, Restored>, foreign: &str) -> Seen {
     let scene = Scene::of("v2");
     scene.configure("[retention]\ndays = 1\n");
@@ -184,7 +191,7 @@ fn look(place: &Place, damage: Damage, whole: &BTreeMap<&str, Restored>, foreign
     let mut wrong = vec![];
     let verified = run(&scene, &["verify", "--all"], &mut wrong);
     let can_be_seen = place.is_missed || damage != Damage::Delete;
-    if (verified != 0) != can_be_seen {
+    if verified != if can_be_seen { 5 } else { 0 } {
         wrong.push(format!("verify ends with {verified}"));
     }
     let listed = run(&scene, &["list"], &mut wrong);
@@ -200,7 +207,13 @@ fn look(place: &Place, damage: Damage, whole: &BTreeMap<&str, Restored>, foreign
     };
     let file = scene.temp.path().join("exported.tar");
     let exported = run(&scene, &["export", of, file.to_str().unwrap()], &mut wrong);
+    if restore == "refused" && exported == 0 {
+        wrong.push("a backup that cannot be restored was exported".to_owned());
+    }
     let imported = run(&scene, &["import", foreign], &mut wrong);
+    if of == PINNED && !counts_as_pinned(&scene) {
+        wrong.push("the pin no longer protects its backup".to_owned());
+    }
     let before = staged::files(&scene.store());
     let rotated = run(&scene, &["rotate", "--yes"], &mut wrong);
     let is_there = |id: &str| whole[id].is_some() && restored(&scene.store(), id) == whole[id];
@@ -271,8 +284,10 @@ fn no_command_takes_a_damaged_store_for_a_whole_one() {
             writeln!(wrong, "{}, {damage}: {what}", place.name).unwrap();
         }
     }
-    if let Some(path) = std::env::var_os("KBO_DAMAGE_MATRIX") {
-        fs::write(path, &table).unwrap();
+    match std::env::var_os("KBO_DAMAGE_MATRIX") {
+        Some(path) => fs::write(path, &table).unwrap(),
+        None if include_str!("../../../docs/reliability.md").contains(&table) => {}
+        None => wrong += "docs/reliability.md has another table; if this one is right, run `cargo xtask damage`",
     }
     assert!(wrong.is_empty(), "{wrong}\n{table}");
 }
