@@ -12,7 +12,7 @@ use super::clients::{Clients, Fenced, Library, Work, at_rest, clear, now};
 use super::cut;
 use super::history::{Acks, Checked};
 use super::table::Round;
-use crate::e2e::{WHOLE, World, data, nodes, text};
+use crate::e2e::{WHOLE, World, data, nodes, system, text};
 use crate::lab::Served;
 use crate::say;
 
@@ -142,9 +142,18 @@ impl<'a> Rounds<'a> {
         round.gap_ms = Some(self.longest_gap(&made)?);
         self.world.kbo.expect(0, &["verify", &made.id, "--deep"])?;
         let folder = self.world.folder(&made.id)?;
-        let inconsistent = cut::check(&folder, &self.world.manifest(&made.id)?);
-        round.inconsistent = Some(inconsistent.context("cannot look the backup through")?);
-        if is_restored {
+        let looked = cut::check(&folder, &self.world.manifest(&made.id)?).context("cannot look the backup through")?;
+        // The store goes with the lab, and somebody will want to see this backup.
+        if !looked.inconsistent.is_empty() {
+            let kept = crate::target_dir()?.join("inconsistent").display().to_string();
+            system(&["mkdir", "-p", &kept])
+                .and_then(|()| system(&["cp", "-a", &folder.display().to_string(), &kept]))?;
+            say(&format!("a copy of {} is in {kept}", made.id));
+        }
+        round.in_compaction = looked.in_compaction;
+        round.inconsistent = Some(looked.inconsistent);
+        // Such backups are rare, so each is restored.
+        if is_restored || round.in_compaction {
             round.checked = Some(self.restore(&made)?);
         }
         // Keep only the backups of broken rounds, for analysis. All of them would fill the disk.

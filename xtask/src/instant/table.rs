@@ -21,6 +21,9 @@ pub(super) struct Round {
     /// What the backup has that does not fit together; `None` if it was not looked through.
     #[serde(default)]
     pub(super) inconsistent: Option<Vec<String>>,
+    /// Whether a broker was frozen while compaction replaced segments.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) in_compaction: bool,
     /// Result of the restore; `None` if the backup was not restored.
     pub(super) checked: Option<Checked>,
     /// The error, if the round failed.
@@ -118,13 +121,16 @@ impl fmt::Display for Table {
                 0 => rounds.len().to_string(),
                 _ => format!("{}, and {given_up} given up", rounds.len() - given_up),
             };
+            let restored = match rounds.iter().filter(|round| round.in_compaction).count() {
+                0 => checked().count().to_string(),
+                some => format!("{}, {some} frozen in a compaction", checked().count()),
+            };
             writeln!(
                 f,
-                "| {cluster} | {backups} | {} | {} | {} | {} | {} | {} |",
+                "| {cluster} | {backups} | {} | {} | {} | {restored} | {} | {} |",
                 rounds.iter().filter(|round| round.inconsistent.is_some()).count(),
                 of(|round| round.frozen_ms),
                 of(|round| round.gap_ms),
-                checked().count(),
                 checked().map(|checked| checked.records).sum::<usize>(),
                 rounds.iter().flat_map(|round| round.violations()).count()
             )?;

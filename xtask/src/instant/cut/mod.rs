@@ -75,12 +75,23 @@ impl Partition {
 
 type Image = BTreeMap<Place, Partition>;
 
-/// Returns everything that is inconsistent in the backup in this folder.
+/// What was found in a backup.
+pub(super) struct Looked {
+    pub(super) inconsistent: Vec<String>,
+    /// Whether a broker was frozen while compaction replaced segments, which Kafka has to complete after a restore.
+    pub(super) in_compaction: bool,
+}
+
+/// Looks through the backup in this folder.
 ///
 /// # Errors
 /// Fails if its archives cannot be read.
-pub(super) fn check(folder: &Path, manifest: &Value) -> Result<Vec<String>> {
-    Ok(inconsistencies(&read::image(folder, manifest)?))
+pub(super) fn check(folder: &Path, manifest: &Value) -> Result<Looked> {
+    let (image, swaps) = read::image(folder, manifest)?;
+    Ok(Looked {
+        inconsistent: inconsistencies(&image),
+        in_compaction: swaps > 0,
+    })
 }
 
 fn inconsistencies(image: &Image) -> Vec<String> {

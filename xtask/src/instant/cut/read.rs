@@ -19,19 +19,22 @@ use crate::instant::clients::COMPACTED;
 /// Directory of the metadata log, which every node has.
 const METADATA: &str = "__cluster_metadata-0";
 
-/// Returns all partitions of a backup, with their replicas in sync.
-pub(super) fn image(folder: &Path, manifest: &Value) -> Result<Image> {
+/// Returns all partitions of a backup with their replicas in sync, and the number of `.swap` segments in it.
+pub(super) fn image(folder: &Path, manifest: &Value) -> Result<(Image, usize)> {
     let list = |key: &str| manifest[key].as_array().into_iter().flatten();
     let ids: HashMap<&str, i64> = list("nodes")
         .filter_map(|node| Some((node["name"].as_str()?, node["node_id"].as_i64()?)))
         .collect();
     let (mut partitions, mut metadata) = (BTreeMap::<Place, BTreeMap<i64, Replica>>::new(), Metadata::default());
+    let mut swaps = 0;
     for archive in list("archives").filter(|archive| archive["dataset"] == "data") {
         let (name, node) = (archive["name"].as_str(), archive["node"].as_str());
         let name = name.context("an archive has no name")?;
         let id = node.and_then(|node| ids.get(node));
         let id = *id.with_context(|| format!("the manifest has no node id for {name}"))?;
-        let (replicas, own) = unpacked(&folder.join(name)).with_context(|| format!("cannot read {name}"))?;
+        let logs = unpacked(&folder.join(name)).with_context(|| format!("cannot read {name}"))?;
+        swaps += logs.values().map(|log| log.swaps.len()).sum::<usize>();
+        let (replicas, own) = loaded(logs).with_context(|| format!("cannot read {name}"))?;
         for (place, replica) in replicas {
             partitions.entry(place).or_default().insert(id, replica);
         }
@@ -56,11 +59,36 @@ pub(super) fn image(folder: &Path, manifest: &Value) -> Result<Image> {
     if image.is_empty() {
         bail!("the archives have no partition that the metadata log names");
     }
-    Ok(image)
+    Ok((image, swaps))
 }
 
-/// Reads one node's data with `zstd`, as a person without kbo would.
-fn unpacked(archive: &Path) -> Result<(BTreeMap<Place, Replica>, Metadata)> {
+/// The segments in one directory, by base offset.
+#[derive(Default)]
+struct Log {
+    segments: BTreeMap<i64, Vec<u8>>,
+    /// `.log.swap`: compacted segments that were about to replace others when Kafka was frozen.
+    swaps: BTreeMap<i64, Vec<u8>>,
+}
+
+impl Log {
+    /// The segments as Kafka has them after its start: `LogLoader.load` completes the replacement. The old segments may be
+    /// gone already, so their records are nowhere else.
+    fn completed(mut self) -> Result<BTreeMap<i64, Vec<u8>>> {
+        for (base, swap) in self.swaps {
+            let mut end = base;
+            each_batch(&swap, |batch| {
+                end = batch.last + 1;
+                Ok(())
+            })?;
+            self.segments.retain(|other, _| !(base..end).contains(other));
+            self.segments.insert(base, swap);
+        }
+        Ok(self.segments)
+    }
+}
+
+/// Reads one node's segments with `zstd`, as a person without kbo would. Returns them by the name of their directory.
+fn unpacked(archive: &Path) -> Result<BTreeMap<String, Log>> {
     let mut zstd = Command::new("zstd")
         .args(["-d", "-c", "-q"])
         .stdin(File::open(archive)?)
@@ -68,34 +96,50 @@ fn unpacked(archive: &Path) -> Result<(BTreeMap<Place, Replica>, Metadata)> {
         .spawn()
         .context("cannot run zstd")?;
     let mut tar = Archive::new(zstd.stdout.take().context("zstd has no stdout")?);
-    let (mut replicas, mut metadata) = (BTreeMap::<Place, Replica>::new(), Metadata::default());
+    let mut logs = BTreeMap::<String, Log>::new();
     for entry in tar.entries()? {
         let mut entry = entry?;
         let path = entry.path()?.to_string_lossy().into_owned();
         // Several log dirs are in folders of their own.
         let mut names = path.rsplit('/');
-        let (Some(base), Some(dir)) = (names.next().and_then(|name| name.strip_suffix(".log")), names.next()) else {
+        let (Some((base, suffix)), Some(dir)) = (names.next().and_then(|name| name.split_once('.')), names.next())
+        else {
             continue;
         };
-        let mut segment = vec![];
-        entry.read_to_end(&mut segment)?;
-        let read = match dir.rsplit_once('-') {
-            _ if dir == METADATA => metadata.read(&segment),
-            Some((topic, number)) => {
-                let replica = replicas.entry((topic.to_owned(), number.parse()?)).or_default();
-                // A segment that has just been begun has no records yet.
-                replica.end = replica.end.max(base.parse()?);
-                replica.read(topic, &segment)
-            }
-            None => continue,
+        let log = logs.entry(dir.to_owned());
+        let segments = match suffix {
+            "log" => &mut log.or_default().segments,
+            "log.swap" => &mut log.or_default().swaps,
+            _ => continue,
         };
-        read.with_context(|| path.clone())?;
+        entry.read_to_end(segments.entry(base.parse()?).or_default())?;
     }
     io::copy(&mut tar.into_inner(), &mut io::sink())?;
     match zstd.wait()?.success() {
-        true => Ok((replicas, metadata)),
+        true => Ok(logs),
         false => bail!("zstd failed"),
     }
+}
+
+/// What one node has in its segments.
+fn loaded(logs: BTreeMap<String, Log>) -> Result<(BTreeMap<Place, Replica>, Metadata)> {
+    let (mut replicas, mut metadata) = (BTreeMap::<Place, Replica>::new(), Metadata::default());
+    for (dir, log) in logs {
+        for (base, segment) in log.completed().with_context(|| dir.clone())? {
+            let read = match dir.rsplit_once('-') {
+                _ if dir == METADATA => metadata.read(&segment),
+                Some((topic, number)) => {
+                    let replica = replicas.entry((topic.to_owned(), number.parse()?)).or_default();
+                    // A segment that has just been begun has no records yet.
+                    replica.end = replica.end.max(base);
+                    replica.read(topic, &segment)
+                }
+                None => continue,
+            };
+            read.with_context(|| format!("{dir}, segment {base}"))?;
+        }
+    }
+    Ok((replicas, metadata))
 }
 
 impl Replica {
@@ -162,6 +206,19 @@ mod tests {
     }
 
     #[test]
+    fn a_swap_takes_the_place_of_the_segments_whose_offsets_it_has_whether_they_are_still_there_or_not() {
+        // It has the offsets 0 to 5.
+        let swap = include_bytes!("testdata/out-0.log").to_vec();
+        for old in [&[0, 3, 6][..], &[3, 6], &[6]] {
+            let log = Log {
+                segments: old.iter().map(|base| (*base, vec![])).collect(),
+                swaps: [(0, swap.clone())].into(),
+            };
+            assert_eq!(log.completed().unwrap(), [(0, swap.clone()), (6, vec![])].into());
+        }
+    }
+
+    #[test]
     #[cfg_attr(not(feature = "thorough"), ignore = "needs zstd")]
     fn a_backup_of_a_real_cluster_that_was_stopped_is_consistent() {
         let folder = crate::lab::workspace()
@@ -169,7 +226,7 @@ mod tests {
             .join("kbo-archive/testdata/v2/store/cluster/rotated/2026/11/23/20261123T030000Z");
         let manifest = std::fs::read(folder.join("manifest.json")).unwrap();
         let manifest = serde_json::from_slice(&manifest).unwrap();
-        let image = image(&folder, &manifest).unwrap();
+        let (image, _) = image(&folder, &manifest).unwrap();
         let orders = image.iter().filter(|((topic, _), _)| topic == "orders");
         let replicas: usize = orders.map(|(_, partition)| partition.replicas.len()).sum();
         assert!(
@@ -177,6 +234,9 @@ mod tests {
             "{:?}",
             image.keys()
         );
-        assert_eq!(super::super::check(&folder, &manifest).unwrap(), Vec::<String>::new());
+        assert_eq!(
+            super::super::check(&folder, &manifest).unwrap().inconsistent,
+            Vec::<String>::new()
+        );
     }
 }
