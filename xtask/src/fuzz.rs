@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::num::NonZero;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode};
+use std::process::{Child, Command, ExitCode, ExitStatus};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
+use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 
 use crate::test::cargo_command;
 use crate::{lab, print, reliability, say};
@@ -23,6 +24,9 @@ pub struct Args {
     /// How many targets run at once [default: the number of processors]
     #[arg(long)]
     jobs: Option<NonZero<usize>>,
+    /// Seconds that one input may take; raise it on a busy machine
+    #[arg(long, default_value_t = 20)]
+    timeout: u64,
     /// Only these [default: all]
     #[arg(value_name = "TARGET")]
     targets: Vec<String>,
@@ -34,15 +38,16 @@ const COVERAGE: &str = "--cfg fuzzing -Cpasses=sancov-module -Cllvm-args=-saniti
                         -Cllvm-args=-sanitizer-coverage-trace-compares";
 /// Optimised, and with overflow checks.
 const PROFILE: &str = "fuzz";
-/// An input may take so many seconds, and so many MiB.
-const LIMITS: [&str; 2] = ["-timeout=20", "-rss_limit_mb=2048"];
+const MEMORY_LIMIT: &str = "-rss_limit_mb=2048";
 
-const HEAD: &str = "| Target | Minutes | Inputs | Result |";
+const HEAD: &str = "| Target | Minutes | Of them on a processor | Inputs | Result |";
 
 /// What a target came to.
 struct Came {
     target: String,
     minutes: u64,
+    /// Far less than the minutes if the machine was busy.
+    processor: Duration,
     inputs: u64,
     /// The input that broke it, and the log.
     broken: Option<(Option<PathBuf>, PathBuf)>,
@@ -70,7 +75,7 @@ pub fn run(args: &Args) -> Result<ExitCode> {
             let Some(target) = next.lock().map_err(|_| anyhow!("a thread has panicked"))?.next() else {
                 return Ok(());
             };
-            let one = fuzzed(&programs, &folder, target, args.minutes)?;
+            let one = fuzzed(&programs, &folder, target, args)?;
             say(&format!("{target}: {} inputs, {}", one.inputs, one.result()));
             came.lock().map_err(|_| anyhow!("a thread has panicked"))?.push(one);
         }
@@ -106,7 +111,11 @@ impl Came {
             inputs,
             ..
         } = self;
-        format!("| `{target}` | {minutes} | {inputs} | {} |", self.result())
+        let processor = self.processor.as_secs_f64() / 60.0;
+        format!(
+            "| `{target}` | {minutes} | {processor:.1} | {inputs} | {} |",
+            self.result()
+        )
     }
 }
 
@@ -140,7 +149,8 @@ fn build(folder: &Path, targets: &[String]) -> Result<PathBuf> {
 }
 
 /// One target. What it has learnt stays for the next time.
-fn fuzzed(programs: &Path, folder: &Path, target: &str, minutes: u64) -> Result<Came> {
+fn fuzzed(programs: &Path, folder: &Path, target: &str, args: &Args) -> Result<Came> {
+    let Args { minutes, timeout, .. } = args;
     let (corpus, crashes) = (folder.join("corpus").join(target), folder.join("crashes").join(target));
     for folder in [&corpus, &crashes] {
         fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
@@ -148,8 +158,9 @@ fn fuzzed(programs: &Path, folder: &Path, target: &str, minutes: u64) -> Result<
     let log = crashes.with_extension("log");
     let output = File::create(&log).with_context(|| format!("cannot create {}", log.display()))?;
     let begun = Instant::now();
-    let status = Command::new(programs.join(target))
-        .args(LIMITS)
+    let child = Command::new(programs.join(target))
+        .arg(MEMORY_LIMIT)
+        .arg(format!("-timeout={timeout}"))
         .arg(format!("-max_total_time={}", 60 * minutes))
         .arg("-print_final_stats=1")
         .arg(format!("-artifact_prefix={}/", crashes.display()))
@@ -157,8 +168,9 @@ fn fuzzed(programs: &Path, folder: &Path, target: &str, minutes: u64) -> Result<
         .env("KBO_FUZZ_SEEDS", &corpus)
         .stdout(output.try_clone().context("cannot share the log")?)
         .stderr(output)
-        .status()
+        .spawn()
         .with_context(|| format!("cannot run {target}"))?;
+    let (status, processor) = ended(child).with_context(|| format!("cannot wait for {target}"))?;
     let told = String::from_utf8_lossy(&fs::read(&log).with_context(|| format!("cannot read {}", log.display()))?)
         .into_owned();
     let stopped_early = begun.elapsed() < Duration::from_secs(60 * minutes);
@@ -168,9 +180,29 @@ fn fuzzed(programs: &Path, folder: &Path, target: &str, minutes: u64) -> Result<
     Ok(Came {
         target: target.to_owned(),
         minutes: begun.elapsed().as_secs() / 60,
+        processor,
         inputs: inputs(&told),
         broken: (!status.success()).then(|| (broken_by(&told), log)),
     })
+}
+
+/// Waits for a process. Returns how it ended, and the processor time that it used.
+fn ended(mut child: Child) -> Result<(ExitStatus, Duration)> {
+    // Its figures are gone once it has been reaped.
+    waitid(
+        WaitId::Pid(Pid::from_child(&child)),
+        WaitIdOptions::EXITED | WaitIdOptions::NOWAIT,
+    )?;
+    let stat = fs::read_to_string(format!("/proc/{}/stat", child.id()))?;
+    let processor = processor_time(&stat).with_context(|| format!("no processor time in {stat:?}"))?;
+    Ok((child.wait()?, processor))
+}
+
+/// The sum of `utime` and `stime`, which proc_pid_stat(5) gives in hundredths of a second.
+fn processor_time(stat: &str) -> Option<Duration> {
+    let mut after_name = stat.rsplit_once(')')?.1.split_whitespace().skip(11);
+    let mut ticks = || after_name.next()?.parse::<u64>().ok();
+    Some(Duration::from_millis(10 * (ticks()? + ticks()?)))
 }
 
 /// How many inputs libFuzzer says that it has tried; after a crash, by its last line of progress.
@@ -198,6 +230,12 @@ fn broken_by(told: &str) -> Option<PathBuf> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn processor_time_is_that_in_the_program_and_in_the_kernel() {
+        let stat = "7 (a b) c) Z 1 7 7 0 -1 4194304 90 0 0 0 250 50 9 9 20 0 1 0 1234";
+        assert_eq!(processor_time(stat), Some(Duration::from_secs(3)));
+    }
 
     #[test]
     fn the_log_tells_how_many_inputs_there_were_and_which_one_broke_the_target() {
