@@ -25,7 +25,9 @@ pub(super) fn fill(lab: &Lab, files: u64) -> Result<usize> {
         "segment.ms=20",
     ])?;
     // Each segment has four files: a log, two indexes, and a snapshot of the producer state.
-    let rounds = files.div_ceil(4 * PARTITIONS) + 1;
+    // A broker has its share of the three replicas of each partition.
+    let replicas = 3 * PARTITIONS / u64::try_from(lab.brokers().count())?;
+    let rounds = files.div_ceil(4 * replicas) + 1;
     let rounds_told = rounds.to_string();
     produce(
         lab,

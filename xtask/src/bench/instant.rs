@@ -33,12 +33,10 @@ const CALM: Duration = Duration::from_secs(5);
 /// So long before and after the freeze a wait counts, in microseconds: later ones are those of the archives' load.
 const AROUND: i64 = 1_000_000;
 
-/// Nothing begins later than this, so that all of it ends within a quarter of an hour.
-const LAST: Duration = Duration::from_secs(11 * 60);
-
 /// A cluster that is measured.
 struct Bench<'a> {
-    begun: Instant,
+    /// No measurement begins after this.
+    last: Instant,
     lab: Lab,
     kbo: Kbo,
     table: &'a mut Table,
@@ -46,41 +44,38 @@ struct Bench<'a> {
     times: usize,
 }
 
-/// Measures on clusters of containers, with `times` backups of each size. What does not work or takes too long is left out, and the
-/// table says so.
-pub(super) fn measure(table: &mut Table, times: usize, many_files: u64) -> Result<()> {
+/// Measures on clusters of containers, with `times` backups of each size. What does not work, or would begin after `time`, is
+/// left out, and the table says so.
+pub(super) fn measure(table: &mut Table, times: usize, many_files: u64, time: Duration) -> Result<()> {
     if times == 0 {
         bail!("--pairs must be at least 1");
     }
-    let begun = Instant::now();
-    let mut bench = Bench::up(begun, 3, times, table)?;
-    bench.partitions(FEW);
+    let last = Instant::now() + time;
+    let mut bench = Bench::up(last, 3, times, table)?;
     bench.attempt("restores", Bench::restores);
-    bench.partitions(SOME);
-    if many_files > 0 {
-        bench.attempt(&format!("{many_files} files a broker"), |bench| {
-            let made = files::fill(&bench.lab, many_files)?;
-            bench.freezes(&format!("{made} files a broker"), None)
-        });
-    }
-    bench.partitions(MANY);
+    bench.sizes(many_files);
     memory::record(&bench.kbo, bench.table, "the largest of these");
+    Lab::down(Kind::Docker)?;
     let free = available_kib();
     if free < LARGER_NEEDS {
         let why = format!("{} GiB of memory are free, not {}", free >> 20, LARGER_NEEDS >> 20);
         table.leave_out(&format!("{LARGER} brokers"), &why);
-    } else if begun.elapsed() > LAST {
+    } else if Instant::now() > last {
         table.leave_out(&format!("{LARGER} brokers"), "there was no time left");
     } else {
-        let mut bench = Bench::up(begun, LARGER, times, table)?;
-        bench.partitions(FEW);
-        bench.partitions(SOME);
+        let mut bench = Bench::up(last, LARGER, times, table)?;
+        bench.sizes(many_files);
+        memory::record(
+            &bench.kbo,
+            bench.table,
+            &format!("the largest of these, {LARGER} brokers"),
+        );
     }
     Lab::down(Kind::Docker)
 }
 
 impl<'a> Bench<'a> {
-    fn up(begun: Instant, brokers: u32, times: usize, table: &'a mut Table) -> Result<Self> {
+    fn up(last: Instant, brokers: u32, times: usize, table: &'a mut Table) -> Result<Self> {
         // What lies in a cluster that is up would be measured too.
         Lab::down(Kind::Docker)?;
         let shape = Shape {
@@ -89,7 +84,7 @@ impl<'a> Bench<'a> {
         };
         let lab = Lab::up_as(&shape, None)?;
         Ok(Self {
-            begun,
+            last,
             kbo: Kbo::release(&lab)?,
             lab,
             table,
@@ -100,7 +95,7 @@ impl<'a> Bench<'a> {
     /// Measures something if there is time for it.
     fn attempt(&mut self, what: &str, measure: impl FnOnce(&mut Self) -> Result<()>) {
         let what = format!("{what}{}", self.size());
-        if self.begun.elapsed() > LAST {
+        if Instant::now() > self.last {
             self.table.leave_out(&what, "there was no time left");
             return;
         }
@@ -124,6 +119,19 @@ impl<'a> Bench<'a> {
             3 => String::new(),
             brokers => format!(", {brokers} brokers"),
         }
+    }
+
+    /// The sizes, from the quickest to set up to the slowest.
+    fn sizes(&mut self, many_files: u64) {
+        self.partitions(FEW);
+        self.partitions(SOME);
+        if many_files > 0 {
+            self.attempt(&format!("{many_files} files a broker"), |bench| {
+                let made = files::fill(&bench.lab, many_files)?;
+                bench.freezes(&format!("{made} files a broker"), None)
+            });
+        }
+        self.partitions(MANY);
     }
 
     fn partitions(&mut self, (replicas, limit): (u64, Option<f64>)) {

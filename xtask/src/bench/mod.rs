@@ -16,6 +16,7 @@ mod table;
 mod windows;
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
@@ -45,6 +46,9 @@ pub struct Args {
     /// Only measure instant backups: how long they freeze a cluster, and how long a restore takes
     #[arg(long, conflicts_with_all = ["local", "brokers"])]
     instant: bool,
+    /// With --instant: begin no measurement after this many minutes
+    #[arg(long, default_value_t = 30, requires = "instant")]
+    minutes: u64,
     /// Only measure `kbo cat` and `kbo replay`, in Docker, with the last size of --gb
     #[arg(long, conflicts_with_all = ["local", "brokers", "instant"])]
     records: bool,
@@ -87,7 +91,12 @@ pub fn run(args: &Args) -> Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     if args.instant {
-        instant::measure(&mut table, args.pairs, args.files)?;
+        instant::measure(
+            &mut table,
+            args.pairs,
+            args.files,
+            Duration::from_secs(60 * args.minutes),
+        )?;
         let table = table.to_string();
         crate::print(&table);
         crate::reliability::record_figures("bench --instant", &table)?;
