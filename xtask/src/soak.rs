@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail};
 use serde_json::Value;
 
 use crate::e2e::kbo::Running;
-use crate::e2e::{World, data};
+use crate::e2e::{World, data, left_in_store};
 use crate::instant::clients::{Clients, Work, at_rest, now};
 use crate::lab::{Kind, Lab};
 use crate::{print, reliability, say};
@@ -104,10 +104,10 @@ pub fn run(args: &Args) -> Result<ExitCode> {
         args.minutes, args.seed, figures.done, figures.killed, figures.interrupted, figures.backups, figures.records
     );
     print(&format!("{HEAD}\n{row}"));
-    reliability::record_rows("soak", HEAD, &[row])?;
     if last > first + first / 4 {
         bail!("the memory of kbo grows with every run");
     }
+    reliability::record_rows("soak", HEAD, &[row])?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -133,6 +133,10 @@ fn soak(world: &mut World, args: &Args) -> Result<Figures> {
         restore(world, backup, Fate::Done, &quiet, &mut figures)?;
     }
     world.is_whole()?;
+    let left = left_in_store(&world.lab.dir().join("store"));
+    if !left.is_empty() {
+        bail!("left in the store: {}", left.join("; "));
+    }
     Ok(figures)
 }
 

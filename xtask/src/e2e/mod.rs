@@ -43,7 +43,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 
 use crate::lab::{Kind, Lab};
-pub(crate) use store::system;
+pub(crate) use store::{left_in_store, system};
 pub(crate) use world::{World, find, text};
 
 /// An end-to-end test case.

@@ -1,5 +1,6 @@
-//! Stores without enough free space.
+//! Stores without enough free space, and what runs leave in a store.
 
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
@@ -56,4 +57,43 @@ pub(crate) fn system(command: &[&str]) -> Result<()> {
         );
     }
     Ok(())
+}
+
+/// What unfinished runs have left in a store: claims, open journals, and folders of backups without a manifest.
+pub(crate) fn left_in_store(store: &Path) -> Vec<String> {
+    let below = |folders: Vec<PathBuf>| -> Vec<PathBuf> {
+        let entries = folders.iter().flat_map(std::fs::read_dir).flatten().flatten();
+        entries.map(|entry| entry.path()).collect()
+    };
+    let mut claims = below(vec![store.join(".kbo/writing")]);
+    claims.retain(|claim| claim.metadata().is_ok_and(|claim| claim.len() > 0));
+    let mut journals = below(below(vec![store.join(".kbo/journal")]));
+    journals.retain(|journal| journal.is_file());
+    // KIND/SHELF/YEAR/MONTH/DAY/ID
+    let kinds = ["cluster", "config", "data"].map(|kind| store.join(kind));
+    let mut backups = (0..5).fold(kinds.to_vec(), |folders, _| below(folders));
+    backups.retain(|backup| !backup.join("manifest.json").exists());
+    let left = [claims, journals, backups].concat();
+    left.iter().map(|path| path.display().to_string()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    #[test]
+    fn claims_open_journals_and_unfinished_backups_are_leftovers() {
+        let store = tempfile::tempdir().unwrap();
+        let put = |file: &str| {
+            let path = store.path().join(file);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, "x").unwrap();
+            super::left_in_store(store.path()).len()
+        };
+        assert_eq!(put(".kbo/journal/dev/done/A.jsonl"), 0);
+        assert_eq!(put("cluster/rotated/2026/11/24/A/manifest.json"), 0);
+        assert_eq!(put("cluster/rotated/2026/11/24/B/b1.data.tar.zst"), 1);
+        assert_eq!(put(".kbo/writing/B"), 2);
+        assert_eq!(put(".kbo/journal/dev/B.jsonl"), 3);
+    }
 }

@@ -41,7 +41,9 @@ pub(super) fn judge(stage: &mut Stage, cell: &Cell, before: &Before, seen: &Seen
     // What a fault ends after kbo has brought it back is not kbo's outage.
     let foreign = (cell.fault.ends_kafka && !cell.phase.owes_a_start()).then(|| stage.node.clone());
     let mut after = outage(seen, foreign.as_deref())?;
+    status(stage, seen)?;
     let recovered = recover(stage)?;
+    (cell.fault.mended)(stage)?;
     let is_named = |node: &String| reports(&recovered, node) || reports(&seen.ran, node);
     let limit = match stage.down().iter().all(is_named) {
         true => NAMED,
@@ -110,6 +112,27 @@ fn complains(report: &Value, text: &str) -> bool {
     complaints.any(|complaint| complaint.to_string().contains(text)) || list("runs").any(|run| complains(run, text))
 }
 
+/// Checks that `kbo status` calls no node running that is down, and asks for the recovery that the run has asked for.
+fn status(stage: &Stage, seen: &Seen) -> Result<()> {
+    let (down, needs_recovery) = (stage.down(), seen.ran.code() == Some(4));
+    if down.is_empty() && !needs_recovery {
+        return Ok(());
+    }
+    let ran = stage.kbo.run(&["--json", "status"])?;
+    let status = &ran.document()?["data"];
+    if needs_recovery && (status["needs_recovery"] != true || ran.code() == Some(0)) {
+        bail!("exit code 4, but `kbo status` does not ask for a recovery");
+    }
+    // Engines and agents may start nodes meanwhile.
+    for node in stage.down().iter().filter(|node| down.contains(node)) {
+        let mut nodes = status["nodes"].as_array().into_iter().flatten();
+        if !nodes.any(|told| told["node"] == node.as_str() && told["state"] != "running") {
+            bail!("{node} is down, and `kbo status` does not say so");
+        }
+    }
+    Ok(())
+}
+
 /// Runs `kbo recover`. If the store's process is still waiting for its disk, it holds the lock for another moment.
 fn recover(stage: &Stage) -> Result<Ran> {
     for _ in 0..15 {
@@ -167,7 +190,7 @@ fn backups(stage: &Stage, of: Of, before: &Before, seen: &Seen) -> Result<()> {
     made.into_iter().chain(old).try_for_each(|id| stage.forget(id))
 }
 
-/// Checks that kbo left nothing on the nodes. Agents may need a moment to exit.
+/// Checks that kbo left nothing on the nodes or in the store. Agents may need a moment to exit.
 fn clean(stage: &Stage) -> Result<()> {
     let begun = Instant::now();
     loop {
@@ -176,7 +199,7 @@ fn clean(stage: &Stage) -> Result<()> {
             return Ok(());
         }
         if begun.elapsed() > Duration::from_secs(20) {
-            bail!("left on the nodes: {}", left.join("; "));
+            bail!("left behind: {}", left.join("; "));
         }
         std::thread::sleep(Duration::from_millis(500));
     }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 
 use super::network;
 use super::stage::Stage;
@@ -30,6 +30,8 @@ pub(super) struct Fault {
     pub(super) plant: Deed,
     /// Removes the fault after the run. Also called if the fault was not injected.
     pub(super) lift: fn(&Stage) -> Result<()>,
+    /// Checks, after `kbo recover`, that kbo has repaired what it should of the fault.
+    pub(super) mended: fn(&Stage) -> Result<()>,
     /// Returns the reason if the fault is not possible on this machine.
     pub(super) lacks: fn(&Stage) -> Option<String>,
 }
@@ -94,6 +96,7 @@ const NONE: Fault = Fault {
     prepare: |_| Ok(()),
     plant: |_, _| Ok(()),
     lift: |_| Ok(()),
+    mended: |_| Ok(()),
     lacks: |_| None,
 };
 
@@ -216,11 +219,14 @@ pub(super) const FAULTS: &[Fault] = &[
         phases: &["start", "preflight", "stopping", "archiving"],
         held: true,
         plant: |stage, _| {
-            stage.inside(
-                "for program in $(find /var/lib/kbo /root/.cache/kbo -type f -name 'kbo-agent-*' 2>/dev/null); do cp -p $program $program.new; \
-                 printf damaged | dd of=$program.new bs=1 seek=100000 conv=notrunc status=none; mv $program.new $program; done",
-            )?;
+            let damage = "cp -p $program $program.new; printf damaged | dd of=$program.new bs=1 seek=100000 conv=notrunc \
+                          status=none; mv $program.new $program";
+            with_agent(stage, damage)?;
             network::reset(stage)
+        },
+        // Its name ends with the beginning of its SHA-256.
+        mended: |stage| {
+            with_agent(stage, "sha256sum $program | grep -q ^${program##*-}").context("the agent is still damaged")
         },
         ..NONE
     },
@@ -463,6 +469,15 @@ fn start_engine(stage: &Stage) -> Result<()> {
          setsid $(cat /tmp/dockerd) > /tmp/dockerd.log 2>&1 < /dev/null &\n\
          for i in $(seq 300); do docker --host unix:///var/run/docker.sock version > /dev/null 2>&1 && exit 0; sleep 0.1; done; exit 1",
     )
+}
+
+/// Runs a script for each copy of the agent on the node, whose path is `$program`. Fails if there is none.
+fn with_agent(stage: &Stage, script: &str) -> Result<()> {
+    stage.inside(&format!(
+        "programs=$(find /var/lib/kbo /root/.cache/kbo -type f -name 'kbo-agent-*' 2>/dev/null || true)\n\
+         [ -n \"$programs\" ] || exit 1\n\
+         for program in $programs; do {script} || exit 1; done"
+    ))
 }
 
 /// Takes the network down, kills all processes, and starts what the machine would start at boot. The page cache survives

@@ -57,7 +57,7 @@ pub struct Args {
 /// and the undo.
 const ALONE: Duration = Duration::from_secs(120);
 
-/// The faults that run without further arguments, by phase. Every fault and every phase is among them, and they take less than an hour.
+/// The faults that run without further arguments, by phase. Every fault and every phase is among them, and they take about an hour.
 const USUAL: &[(&str, &str)] = &[
     (
         "start",
@@ -70,7 +70,7 @@ const USUAL: &[(&str, &str)] = &[
     ),
     (
         "snapshot",
-        "centre-killed agent-killed reset started-by-others cable-pulled",
+        "centre-killed agent-killed reset started-by-others cable-pulled engine-gone engine-restarted node-rebooted",
     ),
     ("starting", "centre-killed interrupted agent-killed"),
     ("joining", "first-broker-killed"),
@@ -87,7 +87,8 @@ const USUAL: &[(&str, &str)] = &[
     ),
     (
         "swapping",
-        "centre-killed interrupted-twice node-disk-frozen node-disk-readonly",
+        "centre-killed centre-gone centre-frozen interrupted-twice agent-killed engine-hung engine-restarted node-rebooted \
+         node-disk-frozen node-disk-readonly",
     ),
     ("restarting", "agent-killed"),
     ("rejoining", "first-broker-killed"),

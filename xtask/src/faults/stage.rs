@@ -173,6 +173,7 @@ impl Stage {
         let look = "ls -A /data/cluster/.kbo 2>/dev/null || true";
         let hidden = self.world.lab.exec(&self.node, &["sh", "-c", look])?;
         found.extend(hidden.stdout.lines().map(|name| format!("{}: .kbo/{name}", self.node)));
+        found.extend(crate::e2e::left_in_store(std::path::Path::new(&self.store)));
         Ok(found)
     }
 
