@@ -201,7 +201,17 @@ impl Cluster {
     /// Fails only if it was interrupted, like all plans below. Reasons against the run are findings of the plan.
     pub async fn plan_backup(&self, kind: BackupKind) -> Result<Plan, Error> {
         let request = BackupRequest { kind };
-        self.planned(self.0.orchestrator.prepare_backup(request)).await
+        let orchestrator = &self.0.orchestrator;
+        let mut plan = self.planned(orchestrator.prepare_backup(request)).await?;
+        // If the record cannot be read, the run does not write it either.
+        if !plan.is_refused()
+            && let Ok(recorded) = self
+                .unless_interrupted(orchestrator.control.adopted_id(self.name()))
+                .await?
+        {
+            plan.note_cluster_id(recorded.as_ref(), orchestrator.cluster_id.as_ref());
+        }
+        Ok(plan)
     }
 
     /// Plans a restore of a whole [`Backup`](crate::Backup), or of the part that a [`Restore`] selects.

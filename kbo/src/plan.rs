@@ -92,6 +92,17 @@ impl Plan {
         self.adopts = Some(id);
     }
 
+    /// Adds a note if the backup records the cluster id: the store has none yet, or kbo.toml names a new one.
+    pub(crate) fn note_cluster_id(&mut self, recorded: Option<&ClusterId>, configured: Option<&ClusterId>) {
+        let Some(id) = self.prepared.facts.cluster_id().or_else(|| configured.cloned()) else {
+            return;
+        };
+        if recorded.is_none() || (recorded != Some(&id) && configured == Some(&id)) {
+            let note = format!("after the backup, the store records the cluster id {id}");
+            self.prepared.plan.notes.push(note);
+        }
+    }
+
     /// Adds a finding that refuses the run.
     pub(crate) fn refuse(&mut self, message: &str) {
         self.prepared.findings.push(Finding::refusal(message));

@@ -63,6 +63,13 @@ impl Facts {
         }
     }
 
+    /// The cluster id in the nodes' `meta.properties`; `None` if no node has reported one.
+    pub fn cluster_id(&self) -> Option<ClusterId> {
+        let dirs = self.reached().flat_map(|(_, facts)| &facts.dirs);
+        let mut metas = dirs.filter_map(|dir| dir.meta.as_ref());
+        metas.find_map(|meta| meta.cluster_id.clone())
+    }
+
     /// The facts of the nodes that were reached.
     pub(super) fn reached(&self) -> impl Iterator<Item = (&NodeName, &NodeFacts)> {
         let nodes = self.nodes.iter();

@@ -103,18 +103,7 @@ impl Run<'_> {
 
     /// The cluster id reported by the nodes, else the one in kbo.toml.
     pub(super) fn seen_cluster_id(&self) -> Option<ClusterId> {
-        let metas = self
-            .prepared
-            .facts
-            .nodes
-            .values()
-            .flatten()
-            .flat_map(|facts| &facts.dirs)
-            .filter_map(|dir| dir.meta.as_ref());
-        metas
-            .filter_map(|meta| meta.cluster_id.clone())
-            .next()
-            .or_else(|| self.o.cluster_id.clone())
+        self.prepared.facts.cluster_id().or_else(|| self.o.cluster_id.clone())
     }
 
     fn node_record(&self, node: &Node, proofs: &BTreeMap<NodeName, CleanStopProof>) -> NodeRecord {

@@ -99,6 +99,20 @@ async fn a_backup_and_its_restore_each_take_a_session_and_leave_the_cluster_free
 }
 
 #[tokio::test]
+async fn only_the_plan_of_the_first_backup_says_that_the_cluster_id_is_recorded() {
+    let (fake, store) = (FakeCluster::new(Shape::SINGLE), MemoryStore::default());
+    let (cluster, _) = opened(&fake, &store);
+    let note = format!("note: after the backup, the store records the cluster id {}", fake.id());
+    for is_first in [true, false] {
+        let plan = cluster.plan_backup(BackupKind::Cluster).await.unwrap();
+        assert_eq!(plan.to_string().contains(&note), is_first, "{plan}");
+        let report = cluster.lock("backup").await.unwrap().run(plan).await;
+        assert_eq!(report.outcome, Outcome::Done, "{report:#?}");
+        fake.clock().advance(Duration::from_secs(86_400));
+    }
+}
+
+#[tokio::test]
 async fn a_plan_names_the_cluster_id_that_the_store_uses_after_it() {
     let (fake, store) = (FakeCluster::new(Shape::SINGLE), MemoryStore::default());
     let (cluster, _) = opened(&fake, &store);
