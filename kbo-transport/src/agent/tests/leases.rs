@@ -285,8 +285,12 @@ async fn a_broker_waits_for_most_of_the_controllers_that_it_could_reach_before()
     node.stop(&lab.stop(50)).await.unwrap();
     drop((c1, c2, c3));
     drop(node);
-    let _first = TcpListener::bind(a1).await.unwrap();
-    tokio::time::sleep(Duration::from_millis(600)).await;
+    let first = TcpListener::bind(a1).await.unwrap();
+    // The agent connects once per round. A further round means that one controller was not enough.
+    for _ in 0..3 {
+        let connected = tokio::time::timeout(Duration::from_secs(10), first.accept()).await;
+        assert!(matches!(connected, Ok(Ok(_))), "the agent has stopped waiting");
+    }
     assert_eq!(lab.engine.state(), ContainerState::Stopped);
     let _second = TcpListener::bind(a2).await.unwrap();
     lab.end_in(ContainerState::Running).await;

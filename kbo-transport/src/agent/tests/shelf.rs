@@ -151,7 +151,8 @@ async fn a_stop_under_way_is_waited_for() {
     one.note(&run(1), GRACE, |duty| (duty.start, duty.stopping) = (true, true))
         .unwrap();
     let claim = tokio::spawn(async move { two.take(&ours()).await.map(|_| two.duties()) });
-    tokio::time::sleep(Duration::from_millis(300)).await;
+    // The claim runs on this thread, and does not yield between the rename and its wait for the stop.
+    super::until("the lease is taken over", || !file(dir.path()).exists()).await;
     assert!(!claim.is_finished());
     one.note(&run(1), GRACE, |duty| duty.stopping = false).unwrap();
     assert!(claim.await.unwrap().unwrap()[0].start);
