@@ -367,29 +367,11 @@ fn merged(of_store: Vec<Listed>, of_repository: Vec<Listed>) -> Vec<Listed> {
 
 #[cfg(test)]
 mod tests {
-    use kbo_core::manifest::{Consistency, FORMAT};
-
     use super::*;
 
     fn backup(second: i64, cluster: &str, place: Place) -> Listed {
         let created = jiff::Timestamp::from_second(1_700_000_000 + second).unwrap();
-        let manifest = Manifest {
-            format: FORMAT,
-            id: BackupId::at(created),
-            kind: BackupKind::Cluster,
-            cluster: cluster.parse().unwrap(),
-            cluster_id: None,
-            kbo_version: "0.1.0".to_owned(),
-            created,
-            committed: created,
-            window: None,
-            consistency: Consistency::default(),
-            caveats: vec![],
-            damage: Some(vec![]),
-            degraded: vec![],
-            nodes: vec![],
-            archives: vec![],
-        };
+        let manifest = kbo_testing::manifest(&BackupId::at(created), BackupKind::Cluster, cluster);
         Listed {
             id: manifest.id.clone(),
             kind: manifest.kind,

@@ -15,7 +15,7 @@ use kbo_archive::chunked::{self, Receiver};
 use kbo_archive::{DirSpec, snapshot};
 use kbo_core::ids::{BackupId, ClusterName, RunId};
 use kbo_core::inventory::Dataset;
-use kbo_core::manifest::{ArchiveRecord, BackupKind, Consistency, DirRecord, FORMAT, Manifest};
+use kbo_core::manifest::{ArchiveRecord, BackupKind, DirRecord, Manifest};
 use kbo_core::ports::node::{CleanRequest, StageRequest};
 use kbo_core::ports::store::{ArchiveWriter, BackupStore, BackupWriter, StoreError};
 use kbo_core::ports::stream::{Query, Response};
@@ -408,21 +408,9 @@ async fn write(
         archives.push(send(writer, run, name, (dataset, &dirs), bytes).await?);
     }
     let manifest = Manifest {
-        format: FORMAT,
-        id: id.clone(),
-        kind,
-        cluster: cluster.clone(),
-        cluster_id: None,
         kbo_version: "0.0.0-test".to_owned(),
-        created: id.time(),
-        committed: id.time(),
-        window: None,
-        consistency: Consistency::default(),
-        caveats: vec![],
-        damage: Some(vec![]),
-        degraded: vec![],
-        nodes: vec![],
         archives,
+        ..kbo_testing::manifest(&id, kind, cluster.as_str())
     };
     writer.commit(&manifest).await.map(|()| manifest)
 }
