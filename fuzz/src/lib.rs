@@ -298,7 +298,7 @@ pub fn manifest(data: &[u8]) {
     again::<Manifest>(data);
 }
 
-/// meta.properties.
+/// Parses the bytes as the `meta.properties` of a log dir.
 pub fn meta_properties(data: &[u8]) {
     let _ = metaprops::parse(&String::from_utf8_lossy(data));
 }

@@ -219,7 +219,7 @@ pub fn manifest() -> Vec<Vec<u8>> {
     vec![golden("manifest.json"), full("lists"), full("v1")]
 }
 
-/// meta.properties.
+/// Samples of the `meta.properties` of a log dir.
 pub fn meta_properties() -> Vec<Vec<u8>> {
     vec![b"#\n#Sun Nov 22\nversion=1\ncluster.id=AkU3OEVBNTcwNTJENDM2Qk\nnode.id=4\ndirectory.id=XX\n".to_vec()]
 }

@@ -9,7 +9,7 @@ const BUFFER: usize = 1 << 20;
 /// Number of filled buffers in the pipe, besides the one that each end works on.
 const DEPTH: usize = 4;
 
-/// A reusable buffer.
+/// Reused, so that a stream allocates its memory once.
 pub(crate) struct Buffer {
     bytes: Box<[u8]>,
     used: usize,

@@ -36,7 +36,7 @@ pub struct Item {
     pub mtime: Timestamp,
 }
 
-/// What an [`Item`] is.
+/// The kinds of entry that kbo archives. A reader refuses all others.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ItemKind {

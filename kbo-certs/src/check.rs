@@ -98,7 +98,7 @@ pub struct Finding {
     pub remedy: Option<String>,
 }
 
-/// Severity of a finding.
+/// Whether a finding makes the certificates unusable, or only needs a look.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {

@@ -44,7 +44,7 @@ pub enum KeyError {
     /// The key is encrypted, and no passphrase was given.
     #[error("the private key is encrypted: a passphrase is required")]
     PassphraseNeeded,
-    /// The passphrase is wrong.
+    /// A passphrase was given, but the key cannot be decrypted with it.
     #[error("the passphrase does not open the private key")]
     WrongPassphrase,
     /// The key type is not supported.

@@ -116,7 +116,7 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// All of them.
+    /// Every operation, for code that has to cover each.
     pub const ALL: [Self; 11] = [
         Operation::ColdBackup,
         Operation::HotBackup,
@@ -156,17 +156,17 @@ pub enum Mode {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Event {
-    /// The run begins.
+    /// The first event of every run.
     Begin,
     /// All steps of the phase are done.
     PhaseDone,
     /// Preflight refused the run.
     PreflightRefused,
-    /// A step failed.
+    /// A step of the current phase, or of the undo, failed for good.
     StepFailed,
     /// The operator interrupted the run.
     Interrupted,
-    /// The undo is done.
+    /// No step of the undo is left.
     UndoDone,
     /// A step of the undo failed.
     UndoFailed,

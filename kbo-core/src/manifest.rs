@@ -63,7 +63,7 @@ impl std::fmt::Display for BackupKind {
 pub struct Manifest {
     /// Format of this document, see [`FORMAT`].
     pub format: u32,
-    /// Id of the backup.
+    /// Its start time to the second, such as `20261221T213344Z`.
     pub id: BackupId,
     /// What it covers.
     pub kind: BackupKind,

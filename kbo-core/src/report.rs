@@ -194,14 +194,14 @@ pub struct NodeReport {
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct Report {
-    /// Id of the run.
+    /// Its start time to the second, such as `20261221T213344Z`.
     pub run: RunId,
     /// What the run was asked to do.
     pub operation: Operation,
     /// The backup that was made or restored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<BackupId>,
-    /// Kind of that backup.
+    /// Whether that backup holds configuration, data or both.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kind: Option<BackupKind>,
     /// How it ended.

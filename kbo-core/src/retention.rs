@@ -52,7 +52,7 @@ pub struct Policies {
 }
 
 impl Policies {
-    /// The policy for `kind`.
+    /// Each kind of backup expires by its own policy.
     pub fn of(&self, kind: BackupKind) -> &Policy {
         match kind {
             BackupKind::Cluster => &self.cluster,
@@ -95,7 +95,7 @@ pub struct Candidate {
     pub kind: BackupKind,
     /// Start of its run according to the manifest; `None` if the manifest cannot be read.
     pub created: Option<Timestamp>,
-    /// Whether it is pinned.
+    /// A pinned backup is kept, whatever its age.
     pub pinned: bool,
     /// Whether it counts as a good backup.
     pub condition: Condition,
@@ -120,7 +120,7 @@ pub struct Decision {
     pub created: Option<Timestamp>,
     /// Its age in whole days.
     pub age_days: Option<i64>,
-    /// Whether it is pinned.
+    /// A pinned backup is kept, whatever its age.
     pub pinned: bool,
     /// Whether the backup is kept.
     pub keep: bool,

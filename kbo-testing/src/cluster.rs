@@ -130,7 +130,7 @@ impl FakeCluster {
         &self.cluster
     }
 
-    /// The cluster id.
+    /// The same for every fake cluster: [`Self::cluster_id`].
     pub fn id(&self) -> ClusterId {
         Self::cluster_id()
     }

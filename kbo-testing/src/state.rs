@@ -29,7 +29,7 @@ pub struct Image {
 /// The work folder of a run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Work {
-    /// The snapshots.
+    /// The content of each dataset's directories when the snapshot was taken.
     pub snapshot: BTreeMap<Dataset, Vec<Image>>,
     /// Unpacked and verified data that are ready for the swap.
     pub staged: BTreeMap<Dataset, Vec<Option<Image>>>,
@@ -92,7 +92,7 @@ pub struct NodeState {
     pub frozen_by: Option<RunId>,
     /// `cluster.id` in its `meta.properties`.
     pub cluster_id: ClusterId,
-    /// State of its container.
+    /// What the engine would report.
     pub container: ContainerState,
     /// Configured directories by dataset.
     pub paths: BTreeMap<Dataset, Vec<String>>,

@@ -15,7 +15,6 @@ use crate::error::Error;
 /// How long a program may take to print its version.
 const TO_ANSWER: Duration = Duration::from_secs(20);
 
-/// Which program to use.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) enum Program {
     /// The `kbo` in `PATH`.

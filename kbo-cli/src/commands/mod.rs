@@ -55,7 +55,7 @@ pub(crate) use kbo::{Error, Outcome};
 /// What every command receives.
 pub(crate) struct Context {
     pub(crate) cluster: Cluster,
-    /// The configuration file.
+    /// The kbo.toml that was loaded.
     pub(crate) file: PathBuf,
     pub(crate) global: Global,
     /// Shows the progress of runs and other long work.

@@ -82,7 +82,6 @@ pub(super) enum Configuration {
 pub(super) enum NodeOverview {
     /// No answer yet.
     Asked,
-    /// Its container's state.
     State(ContainerState),
     /// The node could not be queried, for this reason.
     Unreachable(String),

@@ -217,7 +217,7 @@ impl Place {
 pub(crate) enum Held {
     /// The file does not exist.
     Nothing,
-    /// A schedule.
+    /// A schedule that kbo has written.
     Ours(Box<Schedule>),
     /// A schedule that this version of kbo cannot parse.
     Unclear(String),

@@ -11,7 +11,7 @@ use crate::ports::node::{ContainerNow, Owner, StartedAlone};
 /// The work that a node owes to one run. It is the content of a lease.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Duty {
-    /// Id of the run.
+    /// The run whose changes on this node are undone if its client disappears.
     pub run: RunId,
     /// Whether to start the container again, because it was running before the run stopped it.
     pub start: bool,

@@ -7,7 +7,7 @@ use crate::ports::node::NodeError;
 /// The name of a lease: run, holder and state.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LeaseName {
-    /// Id of the run.
+    /// The run for which the node is held.
     pub run: RunId,
     /// The agent that holds it.
     pub holder: String,
@@ -15,7 +15,7 @@ pub struct LeaseName {
     pub state: State,
 }
 
-/// State of a lease.
+/// What the holder of a lease is doing. It is part of the lease's name, so one rename changes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum State {
     /// The holder waits for its client.

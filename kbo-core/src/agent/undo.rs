@@ -257,7 +257,6 @@ async fn start_again(
     DutyOutcome::Out { left_down, started }
 }
 
-/// Result of a start.
 enum Started {
     /// The container after the start.
     Now(ContainerNow),

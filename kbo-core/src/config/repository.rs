@@ -28,7 +28,7 @@ pub struct Repository {
 }
 
 impl Repository {
-    /// One in a folder.
+    /// A repository in a local directory, with the default settings.
     pub fn in_folder(path: impl Into<PathBuf>, password: Password) -> Self {
         Self {
             path: path.into(),

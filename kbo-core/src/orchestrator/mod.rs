@@ -62,7 +62,7 @@ pub use topics::TopicRestoreRequest;
 
 /// A cluster with its store, and everything needed to work on them.
 pub struct Orchestrator {
-    /// Name of the cluster.
+    /// `cluster.name`. The store keeps locks and journals under it.
     pub name: ClusterName,
     /// Kafka's cluster id, if configured.
     pub cluster_id: Option<ClusterId>,

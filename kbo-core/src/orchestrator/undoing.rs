@@ -33,7 +33,6 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 /// operator is called.
 const RESTARTS: usize = 5;
 
-/// Progress of an undo.
 #[derive(Default)]
 struct UndoProgress {
     /// Remaining steps, in order.

@@ -70,7 +70,7 @@ impl PlannedPhase {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Plan {
-    /// Id of the run.
+    /// Names the run's journal, leases and work folders.
     pub run: RunId,
     /// What the run does, which decides its phases.
     pub operation: Operation,

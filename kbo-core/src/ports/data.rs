@@ -83,7 +83,7 @@ pub struct SnapshotReport {
     pub linked_bytes: u64,
     /// Number of files that were copied instead of hardlinked.
     pub copied_files: u64,
-    /// Bytes copied.
+    /// Size of the copied files. Hardlinked files do not count.
     pub copied_bytes: u64,
     /// Total bytes by dataset: the size of each archive before compression.
     pub bytes: Vec<(Dataset, u64)>,

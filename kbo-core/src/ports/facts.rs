@@ -269,7 +269,7 @@ pub enum EngineMount {
     Device(String),
 }
 
-/// State of a container.
+/// The engine's view of a container. It does not tell whether Kafka is ready.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ContainerState {

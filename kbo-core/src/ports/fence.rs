@@ -57,23 +57,23 @@ pub enum FenceRequest {
     },
     /// Freeze the container and capture the data that have changed since the first step.
     Freeze {
-        /// Id of the run.
+        /// The run that makes the instant backup.
         run: RunId,
     },
     /// Thaw the container.
     Thaw {
-        /// Id of the run.
+        /// The run that makes the instant backup.
         run: RunId,
     },
     /// Makes a snapshot of what was taken, as `NodeData::snapshot` leaves one.
     Keep {
-        /// Id of the run.
+        /// The run that makes the instant backup.
         run: RunId,
     },
 }
 
 impl FenceRequest {
-    /// Id of the run.
+    /// The run that makes the instant backup.
     pub fn run(&self) -> &RunId {
         match self {
             FenceRequest::Link { run, .. }

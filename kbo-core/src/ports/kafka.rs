@@ -106,7 +106,7 @@ pub struct QuorumState {
     pub voters: Vec<(i32, i64)>,
 }
 
-/// State of one partition.
+/// Leader, replicas and ISR of a partition, as a broker reports them.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PartitionState {
     /// Name of the topic.

@@ -23,7 +23,7 @@ pub struct ListenerFacts {
 }
 
 impl ListenerFacts {
-    /// Whether it has TLS.
+    /// Whether its protocol is `SSL` or `SASL_SSL`.
     pub fn has_tls(&self) -> bool {
         matches!(self.protocol.as_str(), "SSL" | "SASL_SSL")
     }

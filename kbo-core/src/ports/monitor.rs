@@ -105,7 +105,7 @@ pub enum Waiting {
         /// Why it is not operational yet.
         why: String,
     },
-    /// A broker.
+    /// A broker that does not serve yet.
     Broker {
         node: NodeName,
         /// Why it is not ready yet.

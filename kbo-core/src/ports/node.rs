@@ -28,7 +28,7 @@ pub use crate::ports::topics::{TopicsAnswer, TopicsRequest};
 
 /// What every port of a node has.
 pub trait Named: Send + Sync {
-    /// Name of the node.
+    /// The `name` of its `[[node]]` in kbo.toml.
     fn name(&self) -> &NodeName;
 }
 

@@ -120,7 +120,7 @@ pub struct StartedAlone {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct LeftUndone {
-    /// Id of the run.
+    /// The run that the lease was taken for.
     pub run: RunId,
     /// Its owner, if recorded in the lease.
     pub owner: Option<Owner>,
@@ -144,7 +144,7 @@ pub struct Held {
 /// A lease found on a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseFacts {
-    /// Id of the run.
+    /// The run that the lease was taken for.
     pub run: RunId,
     /// Owner of the run; `None` for a lease of kbo 0.1.0.
     pub owner: Option<Owner>,

@@ -102,7 +102,7 @@ pub struct Listed {
     pub id: BackupId,
     /// Its kind, according to its folder.
     pub kind: BackupKind,
-    /// Whether it is pinned.
+    /// Whether it is pinned, so that no rotation deletes it.
     pub pinned: bool,
     /// Reason and origin of the pin, if recorded.
     pub pin: Option<Pin>,

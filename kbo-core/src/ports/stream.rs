@@ -13,7 +13,7 @@ use crate::manifest::Sha256;
 /// is unusable: the writer stops and returns the error. Cancelled runs end their streams this way.
 #[async_trait]
 pub trait ByteSink: Send {
-    /// Writes one chunk.
+    /// Appends `chunk` to the stream, and waits if there is no room for it.
     async fn write(&mut self, chunk: Bytes) -> Result<(), StreamError>;
 
     /// The key to cut an archive by, if the sink keeps archives in chunks. What is written is then the archive in

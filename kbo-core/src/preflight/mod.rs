@@ -33,7 +33,7 @@ use crate::manifest::NodeRecord;
 use crate::ports::node::{BrokerState, DirFacts, NodeError, NodeFacts, Owner, PartitionState};
 use crate::ports::store::Space;
 
-/// Severity of a finding.
+/// Whether a finding refuses the run. Ordered from the least to the most severe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
@@ -187,7 +187,7 @@ pub struct Input<'a> {
     /// Running brokers whose Kafka cannot be queried, with the error. Unless it is `Unreachable`, another attempt will
     /// not help.
     pub unasked: &'a BTreeMap<NodeName, NodeError>,
-    /// Space in the store.
+    /// Size and free space of the store; `None` if it has none, or does not report them.
     pub store: Option<Space>,
     /// Stored bytes per raw byte by dataset, from the last backup of the same kind.
     pub ratios: &'a BTreeMap<Dataset, f64>,

@@ -48,15 +48,15 @@ use kbo_core::ports::node::{
 /// A node as the suites have it: by its ports.
 #[derive(Clone)]
 pub struct Ports {
-    /// What lies on it.
+    /// Facts, snapshots, archives, staging and swaps.
     pub data: Arc<dyn NodeData>,
-    /// Its container.
+    /// Stops, starts and creates its container.
     pub container: Arc<dyn NodeContainer>,
-    /// Its Kafka.
+    /// Asks its Kafka for readiness, quorum and partitions.
     pub kafka: Arc<dyn NodeKafka>,
     /// Its directory of certificates.
     pub files: Arc<dyn NodeFiles>,
-    /// Its fence.
+    /// Freezes its container for an instant.
     pub fence: Arc<dyn Fence>,
     /// Its lease, which only a transport has.
     pub lease: Option<Arc<dyn NodeLease>>,

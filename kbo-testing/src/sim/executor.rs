@@ -86,7 +86,7 @@ struct Task {
     call: Arc<Call>,
 }
 
-/// The executor.
+/// Runs all tasks on one thread, in an order that the seed decides.
 pub(super) struct Executor {
     tasks: Tasks,
     clock: FakeClock,

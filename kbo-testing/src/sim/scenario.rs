@@ -30,7 +30,7 @@ pub struct Scenario {
 /// One command for kbo, with its circumstances.
 #[derive(Debug, Clone)]
 pub struct Act {
-    /// Its kind.
+    /// What happens to the target.
     pub job: Job,
     /// Pause before it, in seconds.
     pub after: u64,
@@ -106,7 +106,7 @@ pub enum When {
 pub struct Fault {
     /// The target.
     pub who: Who,
-    /// Its kind.
+    /// What happens to the target.
     pub what: FaultKind,
 }
 

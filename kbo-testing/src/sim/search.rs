@@ -12,7 +12,7 @@ use kbo_core::planted::{self, Planted};
 /// A seed that violates an invariant.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FailingSeed {
-    /// The seed.
+    /// `cargo xtask sim --first SEED --seeds 1` plays it again.
     pub seed: u64,
     /// The violated invariant.
     pub broken: String,

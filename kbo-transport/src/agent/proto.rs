@@ -204,7 +204,7 @@ impl Frame {
 /// Identifies the agent, so that the client can tell whether they understand each other.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
-    /// Its [`PROTOCOL`].
+    /// The version of the frames that it speaks: its [`PROTOCOL`].
     pub protocol: u32,
     /// Its version of kbo.
     pub version: String,

@@ -18,9 +18,8 @@ pub(crate) struct Versions {
 
 /// A request that kbo sends.
 pub(crate) trait ApiRequest: Encodable {
-    /// API key.
     const API: ApiKey;
-    /// Supported versions.
+    /// The versions that kbo can send and read.
     const VERSIONS: Versions;
 }
 

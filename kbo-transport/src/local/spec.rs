@@ -14,7 +14,7 @@ pub const DOCKER_SOCKET: &str = "/var/run/docker.sock";
 /// The description of a node for its agent.
 #[derive(Debug, Clone)]
 pub struct NodeSpec {
-    /// Name of the node.
+    /// The `name` of its `[[node]]` in kbo.toml.
     pub node: NodeName,
     /// Role of the node.
     pub role: Role,

@@ -51,7 +51,7 @@ enum Word {
 /// The program that acts as the switch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SwitchProgram {
-    /// Path of the program.
+    /// The executable of kbo, or of a test that stands in for it.
     pub program: PathBuf,
     /// Arguments that start it as the switch.
     pub arguments: Vec<OsString>,

@@ -38,7 +38,7 @@ pub struct Surveyed {
     pub container: String,
     /// Name of its image.
     pub image: String,
-    /// Whether it is running.
+    /// Whether the container runs. Its Kafka may not be ready.
     pub is_running: bool,
     /// `process.roles`
     pub role: Role,

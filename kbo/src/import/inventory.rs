@@ -22,7 +22,6 @@ pub(super) struct Host {
     pub(super) variables: Vec<usize>,
 }
 
-/// All of it.
 #[derive(Debug, Default)]
 pub(super) struct Inventory {
     pub(super) groups: BTreeMap<String, Group>,

@@ -32,7 +32,7 @@ use yaml::Value;
 pub struct Source {
     /// Name of the file, for messages.
     pub name: String,
-    /// What is in it.
+    /// The whole file, not parsed yet.
     pub text: String,
     /// The group or host to which its variables belong.
     pub scope: Scope,

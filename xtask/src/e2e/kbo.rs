@@ -285,7 +285,6 @@ impl Running {
         self.signal("-INT")
     }
 
-    /// Sends a signal.
     pub(crate) fn signal(&self, name: &str) -> Result<()> {
         signal(&self.pid().to_string(), name).with_context(|| format!("`{}`", self.command))
     }

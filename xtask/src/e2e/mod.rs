@@ -148,9 +148,7 @@ pub(crate) fn names() -> Vec<&'static str> {
 /// The number of cases by result.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tally {
-    /// Passed.
     pub(crate) passed: usize,
-    /// Failed.
     pub(crate) failed: usize,
     /// Passed only on the second attempt.
     pub(crate) flaky: usize,

@@ -12,7 +12,6 @@ use crate::lab::{Lab, Role};
 
 /// State that is passed from case to case.
 pub(crate) struct World {
-    /// The cluster.
     pub(crate) lab: Lab,
     /// kbo with the lab's own kbo.toml.
     pub(crate) kbo: Kbo,
@@ -24,7 +23,6 @@ pub(crate) struct World {
 /// A backup, with a digest of the records at that time.
 #[derive(Clone, Debug)]
 pub(crate) struct Backup {
-    /// Its id.
     pub(crate) id: String,
     /// Records and offsets just before the backup, from [`data::digest`].
     pub(crate) digest: Value,

@@ -10,7 +10,6 @@ use crate::e2e::disks::inside;
 use crate::e2e::kbo::Running;
 use crate::e2e::{nodes, system};
 
-/// A fault.
 pub(super) struct Fault {
     /// Name on the command line.
     pub(super) name: &'static str,

@@ -113,7 +113,6 @@ impl Work {
         history::check(&Acks::read(&self.log)?, &TopicContents::read(&there)?, instant)
     }
 
-    /// All topics.
     pub(super) fn topics(&self) -> Vec<String> {
         let derived = DERIVED.iter().filter(|_| self.derives);
         let derived = derived.map(|end| format!("{}{end}", self.topic));

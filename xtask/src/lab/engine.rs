@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 use super::shell::Cmd;
 use super::{packages, paths};
 
-/// The engine's socket.
 pub(super) const SOCKET: &str = "unix:///var/run/docker.sock";
 /// Record of the engine that the lab started. It is next to the socket because all clones share the engine.
 const RECORD: &str = "/run/kbo-lab-engine.json";

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail};
 /// Result of a finished command.
 #[derive(Debug)]
 pub struct Output {
-    /// Exit status.
+    /// Has no code if a signal ended the command.
     pub status: ExitStatus,
     /// Its standard output.
     pub stdout: String,

@@ -7,10 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Kind, Shape, paths};
 
-/// State of one lab.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct State {
-    /// Version of Kafka.
     pub(super) kafka_version: String,
     /// How it differs from the usual lab.
     #[serde(default)]
@@ -23,10 +21,8 @@ pub(super) struct State {
     pub(super) mount_points: Vec<PathBuf>,
 }
 
-/// State of one VM.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct VmState {
-    /// The node's name.
     pub(super) name: String,
     /// Pid of its first process, as seen from this machine.
     pub(super) pid: u32,

@@ -102,7 +102,7 @@ impl ProcessStore {
         self.with(root, None)
     }
 
-    /// The root directory.
+    /// The store's directory, as the child process is given it.
     pub fn root(&self) -> &Path {
         &self.shared.root
     }

@@ -54,7 +54,6 @@ pub(super) struct Arrived {
     pub(super) sha256: Sha256,
 }
 
-/// An open journal.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Opened {
     pub(super) journal: u64,

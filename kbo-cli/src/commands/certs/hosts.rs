@@ -21,7 +21,6 @@ pub(super) struct NodeHosts {
     pub(super) note: Option<String>,
 }
 
-/// Source of the hosts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Source {

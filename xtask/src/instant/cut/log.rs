@@ -77,7 +77,6 @@ pub(super) struct Batch<'a> {
     body: Bytes<'a>,
 }
 
-/// A record.
 pub(super) struct Record<'a> {
     pub(super) offset: i64,
     pub(super) key: Option<&'a [u8]>,
@@ -124,7 +123,6 @@ fn parsed<'a>(base: i64, batch: &mut Bytes<'a>) -> Result<Batch<'a>> {
 }
 
 impl<'a> Batch<'a> {
-    /// Returns the records.
     pub(super) fn records(&self) -> Result<Vec<Record<'a>>> {
         if self.is_compressed {
             bail!("it is compressed");
