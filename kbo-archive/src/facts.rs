@@ -55,7 +55,7 @@ pub fn dir_facts(spec: &DirSpec) -> DirFacts {
     facts
 }
 
-/// Free and total space of the filesystem on which a directory lies, or will lie.
+/// Free and total space of the filesystem that a directory is on, or will be created on.
 ///
 /// # Errors
 /// Fails if the path cannot be resolved or the filesystem cannot be queried.

@@ -57,7 +57,7 @@ pub(crate) struct Drain {
     error: Option<io::Error>,
 }
 
-/// The writing end for whoever writes a stream. What is left in the buffer goes with the next `flush`.
+/// The writing end of a stream. The next `flush` sends what is left in the buffer.
 pub(crate) struct Feed {
     filler: Filler,
     buffer: Buffer,

@@ -31,16 +31,16 @@ use crate::work::{DirSpec, Place};
 /// What carries the entries of a snapshot away, one after the other: as a tar, or in chunks. At the other end a
 /// [`Handler`](crate::reader::Handler) takes them.
 pub(crate) trait EntrySink {
-    /// An entry begins. Of a file as many bytes follow as it says.
+    /// Begins an entry. For a file, exactly its size in bytes follows.
     fn begin(&mut self, item: &Item) -> Result<(), Error>;
 
-    /// Room for more of its bytes, at least for one.
+    /// Returns a buffer for the next bytes, at least one byte long.
     fn room(&mut self) -> Result<&mut [u8], Error>;
 
-    /// So many bytes have been put into the room; gives them back.
+    /// Accepts the first `count` bytes of that buffer, and returns them.
     fn fill(&mut self, count: usize) -> &[u8];
 
-    /// The entry is whole. Returns the SHA-256 of its bytes.
+    /// Ends the entry. Returns the SHA-256 of its bytes.
     fn end(&mut self, item: &Item) -> Result<Sha256, Error>;
 
     /// No more entries come, because they are all there or because reading has failed.

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::OFlags;
 use tempfile::NamedTempFile;
 
-/// A file that is written, durable, and not yet in its place. Dropped, it is gone.
+/// A file that is written and synced, but not renamed yet. Dropping it removes the file.
 pub(crate) struct Staged {
     file: NamedTempFile,
     path: PathBuf,
@@ -31,13 +31,13 @@ impl Staged {
         })
     }
 
-    /// Puts it in the place of whatever file is there.
+    /// Renames it to its path, replacing any file there.
     pub(crate) fn replace(self) -> io::Result<()> {
         self.file.persist(&self.path)?;
         File::open(folder_of(&self.path))?.sync_all()
     }
 
-    /// Puts it there, and fails where there is something already.
+    /// Renames it to its path. Fails if the path exists.
     pub(crate) fn create(self) -> io::Result<()> {
         self.file.persist_noclobber(&self.path)?;
         File::open(folder_of(&self.path))?.sync_all()
@@ -49,7 +49,7 @@ fn folder_of(path: &Path) -> &Path {
     folder.unwrap_or(Path::new("."))
 }
 
-/// Puts `text` in the place of `path`, with this mode.
+/// Replaces the file `path` with one that has this text and mode.
 pub(crate) fn replace(path: &Path, text: &str, mode: u32) -> io::Result<()> {
     Staged::write(path, text.as_bytes(), mode)?.replace()
 }

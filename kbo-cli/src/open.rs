@@ -10,7 +10,7 @@ use kbo_archive::store::StoreProgram;
 use kbo_core::config::Config;
 use kbo_core::ports::monitor::Monitor;
 
-/// The store as this program has it.
+/// The program accesses the store through a child process.
 pub(crate) use kbo_archive::store::ProcessStore as Store;
 
 use crate::args::Global;

@@ -26,7 +26,7 @@ impl HandedOver {
 /// Passphrases received from another process. A pipe can be read only once.
 static RECEIVED: OnceLock<Vec<(PathBuf, Secret)>> = OnceLock::new();
 
-/// Those that whoever called kbo has handed over through this pipe; all others are asked for on the terminal.
+/// Takes the passphrases that the caller has passed through this pipe, and asks for all others on the terminal.
 pub(crate) fn asking(handed_over: Option<&Path>) -> Passphrases {
     let mut passphrases = Passphrases::asking(|key| {
         let typed = terminal::secret(&format!("Passphrase of {}: ", key.display()));

@@ -63,7 +63,7 @@ impl PunctualNode {
         }
     }
 
-    /// How long the node may take for what it is asked, and that in words.
+    /// The deadline of an operation, and the operation's name for messages.
     fn limit(&self, asked: Asked<'_>) -> (Duration, &'static str) {
         let patience = self.patience;
         let snapshot = patience + Duration::from_secs(self.snapshot.load(Ordering::Relaxed));

@@ -171,7 +171,7 @@ pub(crate) fn missing(
     first_damage(repository, tree, lost, whole)
 }
 
-/// The same, whatever it costs.
+/// Like [`missing`], but always reads the trees, even from a bucket.
 pub(crate) fn first_damage(
     repository: &Repository,
     tree: Sha256,

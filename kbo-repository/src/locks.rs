@@ -127,7 +127,7 @@ impl Lock {
     }
 }
 
-/// This machine's name, as restic has it.
+/// This machine's name, as restic writes it.
 fn this_host() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
@@ -330,7 +330,7 @@ pub(crate) fn living(repository: &Repository) -> Result<(Named, Vec<Lock>), Erro
         };
         match lock.is_alive(id) {
             true => living.push((id, lock)),
-            // Those of others stay where kbo only adds. They count for nothing.
+            // In an append-only repository, dead locks of others are ignored instead of removed.
             false if repository.backend().is_append_only() && !lock.is_ours() => {}
             false => {
                 tracing::info!("removed a lock of {}, which has died", lock.owner());

@@ -30,7 +30,7 @@ pub struct Repaired {
     pub packs: usize,
     /// Chunks and directories in them that were whole, and are in new packs.
     pub kept: usize,
-    /// Those that were not.
+    /// Chunks and directories in them that were damaged.
     pub lost: usize,
 }
 

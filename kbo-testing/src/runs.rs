@@ -6,7 +6,7 @@ use kbo_core::last_run::{RunKind, RunRecord};
 use kbo_core::manifest::{BackupKind, Consistency, FORMAT, Manifest};
 use kbo_core::report::Outcome;
 
-/// A backup of configuration of the cluster `dev` that has ended so. What a test is about it changes.
+/// The record of a configuration backup of the cluster `dev`. A test changes the fields that it is about.
 ///
 /// # Panics
 /// Never: `dev` is a name.

@@ -1,4 +1,4 @@
-//! The records of a chunked archive. Whoever reads them trusts none.
+//! The records of a chunked archive. The reader treats them as untrusted input.
 
 use std::io::{self, Read, Write};
 
@@ -59,7 +59,7 @@ impl<W: Write> Writer<W> {
     /// Begins an archive.
     ///
     /// # Errors
-    /// Those of the output, as for all other methods.
+    /// Fails if the output does, like all other methods.
     pub fn new(mut out: W) -> io::Result<Self> {
         out.write_all(&MAGIC)?;
         Ok(Self { out })

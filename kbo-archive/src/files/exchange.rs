@@ -115,7 +115,7 @@ pub(super) fn finish_undo(dir: &Folder, folder: &Folder, mut record: Record) -> 
     record.end(folder)
 }
 
-/// Puts the next older generation back in the place of `.kbo-previous`.
+/// Replaces `.kbo-previous` with the next older generation.
 pub(super) fn restore_earlier(dir: &Folder, folder: &Folder) -> Result<(), Error> {
     if folder.look(EARLIER)?.is_some() && dir.look(PREVIOUS)?.is_none() {
         folder.move_to(EARLIER, dir, PREVIOUS)?;

@@ -84,10 +84,10 @@ pub(super) fn read_lists(dir: &Path) -> Result<HashMap<String, Vec<FileRecord>>,
     Ok(lists.collect())
 }
 
-/// A manifest as [`write`] has it.
+/// The bytes that [`write`] writes for a manifest.
 ///
 /// # Errors
-/// It cannot be written as JSON.
+/// Fails if it cannot be written as JSON.
 pub fn print_manifest(manifest: &Manifest) -> io::Result<Vec<u8>> {
     let mut text = vec![];
     write(manifest, &mut text).map(|()| text)

@@ -78,7 +78,7 @@ pub fn cat(
     Ok(())
 }
 
-/// What is to be seen of a replica.
+/// The part of a replica that is shown.
 struct Visible<'a> {
     replica: &'a Replica,
     offsets: Range<i64>,

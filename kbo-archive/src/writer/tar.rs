@@ -16,7 +16,7 @@ pub(super) struct Tar {
     buffer: Buffer,
     /// Bytes of files so far.
     done: u64,
-    /// Of the entry that has begun last.
+    /// Hashes the current entry.
     hasher: sha2::Sha256,
 }
 

@@ -270,7 +270,7 @@ fn text(bytes: Option<&[u8]>) -> (Option<&str>, Option<String>) {
     }
 }
 
-/// A line of a table as RFC 4180 has it. Base64 is marked, since a cell has no other place for that.
+/// A line of CSV (RFC 4180). Base64 is marked within the cell, since CSV has no types.
 fn csv(row: &Row<'_>) -> String {
     let marked = |text: Option<&str>, base64: &Option<String>| match (text, base64) {
         (Some(text), _) => text.to_owned(),

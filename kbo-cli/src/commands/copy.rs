@@ -28,7 +28,7 @@ pub(super) async fn run(context: &Context, args: &CopyArgs) -> Ended {
         match one(context, id, to).await {
             Ok(true) => copied.push(id.clone()),
             Ok(false) => {}
-            // One that cannot be copied does not keep the others.
+            // If one backup cannot be copied, the others still are.
             Err(error) if args.all && error.outcome != Outcome::Interrupted => {
                 output::error_line(&format!("{id}: {error}"));
                 failed.push((id.clone(), error));

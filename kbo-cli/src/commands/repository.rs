@@ -99,7 +99,7 @@ async fn add_offline(context: &Context, first: &Password) -> Option<PathBuf> {
     name.push(".offline");
     let (file, written) = (PathBuf::from(&name), PathBuf::from(name));
     let added = with(context, move |repository| {
-        // One that is there may open another repository too.
+        // An existing password file is kept: it may open another repository too.
         if !written.exists() {
             write_password(&written, &new_password()?)?;
         }
@@ -250,7 +250,7 @@ async fn add(context: &Context, file: Option<&Path>) -> Ended {
     .await?;
     let mut data = json!({ "key": key });
     if let Some(new) = &new {
-        // The one place where it is to be seen.
+        // The only place where the password is shown.
         data["password"] = new.expose().into();
         if !context.global.json {
             output::line(new.expose());

@@ -23,6 +23,6 @@ pub trait Host: NodeData + NodeContainer + NodeKafka + NodeFiles + Fence {
     /// them.
     async fn reachable(&self, addresses: &[String]) -> Vec<String>;
 
-    /// The datasets in whose place the run's staged ones are, going by the disk.
+    /// The datasets that the run has swapped, according to the disk.
     async fn swapped(&self, run: &RunId) -> Result<Vec<Dataset>, NodeError>;
 }

@@ -31,7 +31,7 @@ pub struct Head {
 }
 
 impl Head {
-    /// Why this kbo cannot go by the journal, and which one can; nothing where it can.
+    /// Why this kbo cannot use the journal, and which version can; `None` if it can.
     pub fn refusal(&self) -> Option<String> {
         let Self { format, kbo_version } = self;
         (*format > FORMAT).then(|| {

@@ -247,7 +247,7 @@ impl Orchestrator {
     }
 }
 
-/// Whether the container is to be made, or differs from what it is to be.
+/// Whether the container is missing, or differs from its definition.
 fn is_different(report: &ContainerReport) -> bool {
     match report {
         ContainerReport::Missing { .. } => true,
@@ -256,7 +256,7 @@ fn is_different(report: &ContainerReport) -> bool {
     }
 }
 
-/// What is done about a container, and what there is to be said of it.
+/// Decides whether a container is created, and which finding to report about it.
 fn compared_with(
     name: &NodeName,
     compared: &Result<ContainerReport, NodeError>,

@@ -42,14 +42,14 @@ pub struct Facts {
     pub partitions: Option<Vec<PartitionState>>,
     /// Parts of the cluster that are already degraded.
     pub degraded: Degraded,
-    /// Of a run that creates containers: where those that are there differ from kbo.toml.
+    /// For a run that creates containers: how the existing ones differ from kbo.toml.
     pub comparisons: BTreeMap<NodeName, ContainerReport>,
     /// The manifest of the backup that is restored.
     pub source: Option<Manifest>,
 }
 
 impl Facts {
-    /// Of a cluster that was not looked at, but for what a dead run had found.
+    /// Facts with only the container states that a dead run had found. No node is asked.
     pub(super) fn of_dead_run(prior: Prior, now: Timestamp) -> Self {
         Self {
             nodes: BTreeMap::new(),
@@ -82,21 +82,21 @@ pub(super) struct Look {
     pub(super) facts: Facts,
     pub(super) findings: Vec<Finding>,
     pub(super) journals: Journals,
-    /// The store's backups, where they were listed for a new one.
+    /// The store's backups; listed only for a new backup.
     pub(super) backups: Option<(Vec<Listed>, Identity)>,
 }
 
 /// Runs whose journals are open.
 #[derive(Default)]
 pub(super) struct Journals {
-    /// Those that have died, oldest first.
+    /// Dead runs, oldest first.
     pub(super) dead: Vec<RunId>,
     pub(super) alive: Vec<RunId>,
-    /// The backups that they make or restore; nothing where that cannot be read.
+    /// The backups that they make or restore; `None` if that cannot be read.
     pub(super) backups: Option<BTreeSet<BackupId>>,
 }
 
-/// Kafka as its running nodes tell it.
+/// The state of Kafka, as its running nodes report it.
 struct Kafka {
     quorum: Option<Result<(), String>>,
     partitions: Option<Vec<PartitionState>>,
@@ -107,7 +107,7 @@ struct Kafka {
 }
 
 impl Orchestrator {
-    /// Looks at everything that `purpose` needs, and judges it.
+    /// Collects the facts that `purpose` needs, and runs preflight on them.
     pub(super) async fn look(&self, purpose: &Purpose, datasets: &[Dataset]) -> Look {
         let (nodes, now) = self.nodes_now(datasets).await;
         let known: BTreeMap<NodeName, NodeFacts> = nodes
@@ -413,12 +413,12 @@ struct Past {
     unusable: Option<String>,
     /// Times of their fences. The latest may be from a wrong clock, so all count.
     barriers: Vec<Timestamp>,
-    /// All of them, and what tells this cluster's own.
+    /// All backups, and the identity that selects this cluster's own.
     backups: Option<(Vec<Listed>, Identity)>,
 }
 
 impl Past {
-    /// What speaks against a new backup.
+    /// Reasons to refuse a new backup.
     fn speaks_against(&self, purpose: &Purpose, now: Timestamp) -> Vec<Finding> {
         let unusable = self.unusable.as_ref();
         let unusable = unusable.map(|why| Finding::refusal(format!("the store cannot be used: {why}")));

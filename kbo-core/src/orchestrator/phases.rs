@@ -41,7 +41,7 @@ impl Run<'_> {
         }
     }
 
-    /// Steps in the plan's order, each ended before the next, but for those that go together.
+    /// Runs the steps in the plan's order, one at a time except within a group.
     async fn one_by_one(&self, planned: &PlannedPhase) -> Result<(), Halt> {
         for part in self.prepared.plan.parts(&planned.steps).collect::<Vec<_>>() {
             self.unless_interrupted(planned.phase)?;

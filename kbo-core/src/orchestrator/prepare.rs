@@ -49,7 +49,7 @@ impl Orchestrator {
         Prepared { plan, findings, facts }
     }
 
-    /// What the rotation at the end of a backup would delete if it came now; nothing where the store could not be read.
+    /// What the rotation at the end of a backup would delete now; `None` if the store could not be read.
     fn rotation_after(
         &self,
         plan: &Plan,

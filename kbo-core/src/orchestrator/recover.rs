@@ -68,7 +68,7 @@ impl Recovered {
     }
 }
 
-/// Of a run that has begun and not ended: its plan, what it had found, and the format of its journal.
+/// For an unfinished run: its plan, the states that it had found, and the format of its journal.
 fn begun(entries: &[Entry]) -> Option<(Plan, Prior, u32)> {
     let Some(Entry::Begin {
         plan, prior, format, ..

@@ -48,7 +48,7 @@ impl Orchestrator {
         Ok((self.judged(policies, &candidates, &identity, request), candidates))
     }
 
-    /// What becomes of the candidates now.
+    /// Decides which candidates are kept and which have expired.
     pub(super) fn judged(
         &self,
         policies: &Policies,

@@ -111,7 +111,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Puts other data in the place of a node's own, or its own back.
+    /// Swaps a node's data, or swaps them back.
     async fn swap(&self, step: &Step) -> Result<StepOutcome, StepError> {
         let (Step::Swap { node, datasets, .. } | Step::SwapBack { node, datasets }) = step else {
             return Ok(StepOutcome::Done);

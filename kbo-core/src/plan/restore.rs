@@ -87,7 +87,7 @@ impl Plan {
         Self::new(run, Operation::Restore, Self::phases(&work))
     }
 
-    /// What becomes of the data that it replaces; nothing where it replaces none, or they are given up beforehand.
+    /// What happens to replaced data; `None` if the run replaces none, or the operator has agreed to lose them.
     pub fn previous(&self) -> Option<Previous> {
         (self.operation == Operation::Restore).then(|| match (self.discard_previous, self.keeps_previous()) {
             (true, _) => Previous::Discard,

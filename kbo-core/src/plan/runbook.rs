@@ -27,9 +27,9 @@ impl Plan {
             (Phase::Proving, work.prove()),
             // Take the snapshots: hardlinks, in milliseconds.
             (Phase::Snapshotting, work.snapshot()),
-            // Put what is staged in the place of the live data, which are kept: one rename a directory.
+            // Replace the live data with the staged data: one rename per directory. The previous data are kept.
             (Phase::Swapping, work.swap()),
-            // Create containers. One that is to be replaced is put aside.
+            // Create containers. A container that is replaced is set aside.
             (Phase::Creating, work.create()),
             // Remove containers. Their data stay.
             (Phase::Removing, work.remove()),
@@ -75,7 +75,7 @@ pub(super) struct Work<'a> {
     pub(super) cleaned: BTreeMap<NodeName, Replaced>,
 }
 
-/// What becomes of the data that were replaced on a node.
+/// What happens to the replaced data of a node.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Replaced {
     Goes,

@@ -1,4 +1,4 @@
-//! A plan as people read it.
+//! Prints a plan as text.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -64,7 +64,7 @@ fn section(
     Ok(())
 }
 
-/// What is the same for several nodes once, under the names of all.
+/// Groups the nodes that have the same text, so that it is printed once.
 fn alike<T: fmt::Display>(made: &BTreeMap<NodeName, T>) -> Vec<(String, String)> {
     let mut texts: Vec<(Vec<&str>, String)> = vec![];
     for (node, made) in made {
@@ -101,7 +101,7 @@ pub(super) fn shown(part: &[Step]) -> String {
 }
 
 impl Plan {
-    /// What becomes of the data that this run replaces, and of those that earlier ones have.
+    /// What happens to the data that this run replaces, and to those that earlier runs have replaced.
     fn replaced(&self) -> Vec<String> {
         let run = &self.run;
         let own = match self.previous() {

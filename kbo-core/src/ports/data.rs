@@ -1,4 +1,4 @@
-//! The port to what lies on a node: looked at, taken as a snapshot, archived, staged, swapped and removed.
+//! The port to a node's data: facts, snapshots, archives, staging, swaps and cleaning.
 
 use std::collections::BTreeSet;
 

@@ -115,7 +115,7 @@ pub struct Listed {
     pub place: Place,
 }
 
-/// In which of a centre's stores a backup lies.
+/// Which store of the central machine holds a backup.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Place {
@@ -129,7 +129,7 @@ pub enum Place {
     },
     /// Both: it was copied.
     Both {
-        /// As of the repository alone.
+        /// Bytes that it added to the repository, if known.
         added: Option<u64>,
     },
 }
@@ -154,7 +154,7 @@ impl Listed {
         }
     }
 
-    /// Stored bytes per raw byte of a dataset; nothing where the backup holds none of it, or that is not known.
+    /// Stored bytes per raw byte of a dataset; `None` if the backup lacks it, or the sizes are unknown.
     pub fn ratio(&self, dataset: Dataset) -> Option<f64> {
         let manifest = self.manifest.as_ref().ok()?;
         let of_dataset = manifest.ratio(dataset)?;

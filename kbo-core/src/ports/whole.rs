@@ -1,4 +1,4 @@
-//! Whole backups, read from a store by whoever has it: verified, or handed out to leave it. A store that knows a shorter way takes that.
+//! Verifies and exports whole backups of any store. A store may override this with a faster way.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -62,7 +62,7 @@ impl VerifyReport {
 /// Receives the files of an exported backup: [`MANIFEST`], [`SUMS`], then the archives in the manifest's order.
 #[async_trait]
 pub trait ExportSink: ByteSink {
-    /// The backup that is about to come, and how many bytes its files have together.
+    /// Announces the backup, with the total size of its files in bytes.
     async fn begin(&mut self, backup: &Manifest, bytes: u64) -> Result<(), StreamError>;
 
     /// A file begins. Exactly `size` bytes of it follow.
@@ -119,7 +119,7 @@ pub(super) async fn verify<S: BackupStore + ?Sized>(
 /// Announces a backup, and writes its manifest and checksums. The archives follow in the manifest's order.
 ///
 /// # Errors
-/// Those of whoever takes them.
+/// Fails if the sink does.
 pub async fn export_documents(manifest: &Manifest, to: &mut dyn ExportSink) -> Result<(), StoreError> {
     let mut document = serde_json::to_vec_pretty(manifest).map_err(|error| StoreError::Format {
         path: manifest.id.to_string(),
@@ -136,7 +136,7 @@ pub async fn export_documents(manifest: &Manifest, to: &mut dyn ExportSink) -> R
     Ok(())
 }
 
-/// Hands a backup out by what every store can do.
+/// Exports a backup, using only the methods that every store has.
 pub(super) async fn export<S: BackupStore + ?Sized>(
     store: &S,
     id: &BackupId,
@@ -166,7 +166,7 @@ fn unsupported(id: &BackupId, why: &str) -> StoreError {
     }
 }
 
-/// Reads an archive to its end, and passes it on where it goes somewhere.
+/// Reads an archive to its end, and passes it on if there is a sink.
 ///
 /// # Errors
 /// [`StoreError::Format`] if it does not match the manifest.

@@ -42,7 +42,7 @@ pub struct Partition {
 pub struct Held {
     /// What holds it: the name of an archive, or of a node.
     pub source: String,
-    /// Whether it was in sync. If not, none that was in sync is there, and this one may lack records.
+    /// Whether it was in sync. If not, no replica in sync is available, and this one may lack records.
     pub is_in_sync: bool,
     /// What that replica holds.
     pub replica: Replica,

@@ -77,7 +77,7 @@ impl Backend for Directory {
             for file in files {
                 let file = file?;
                 let name = file.file_name().to_string_lossy().into_owned();
-                // Whatever else lies there is none of the repository's.
+                // Other files do not belong to the repository.
                 if name.len() != 64 || !name.bytes().all(|c| c.is_ascii_hexdigit()) {
                     continue;
                 }

@@ -45,7 +45,7 @@ use kbo_core::ports::node::{
     ContainerState, Fence, NodeContainer, NodeData, NodeError, NodeFiles, NodeKafka, NodeLease, NodeTransport,
 };
 
-/// A node as the suites have it: by its ports.
+/// The ports of the node under test.
 #[derive(Clone)]
 pub struct Ports {
     /// Facts, snapshots, archives, staging and swaps.
@@ -63,7 +63,7 @@ pub struct Ports {
 }
 
 impl Ports {
-    /// Those of a transport.
+    /// All ports of a transport, including its lease.
     pub fn of(node: Arc<dyn NodeTransport>) -> Self {
         Self {
             data: node.clone(),
@@ -75,7 +75,7 @@ impl Ports {
         }
     }
 
-    /// Those of a node that an agent works on.
+    /// The ports of an agent's own node, which has no lease.
     pub fn of_host(node: Arc<dyn Host>) -> Self {
         Self {
             data: node.clone(),
@@ -104,11 +104,11 @@ impl Ports {
     }
 }
 
-/// What the test of a node brings along. The node has one directory per dataset, and its container runs Kafka or what
-/// passes for it.
+/// What the test of a node provides. The node has one directory per dataset, and its container runs Kafka or a
+/// stand-in.
 #[async_trait]
 pub trait Harness: Send + Sync {
-    /// A node whose container runs and on which nothing of kbo lies; what an earlier case left is gone.
+    /// A node with a running container and no files of kbo, whatever an earlier case has left.
     async fn node(&self) -> Ports;
 
     /// Replaces the content of a dataset's live directory with `files`.
@@ -130,17 +130,17 @@ pub trait Harness: Send + Sync {
     async fn leftovers(&self) -> Vec<String>;
 }
 
-/// What the test of a transport brings along besides: its node has a lease.
+/// What the test of a transport provides in addition, because its node has a lease.
 #[async_trait]
 pub trait Leasing: Harness {
-    /// Another way to the node that [`Harness::node`] gave last, as another kbo has it.
+    /// A second connection, as from another kbo, to the node that [`Harness::node`] returned last.
     async fn again(&self) -> Ports;
 
-    /// All who had a way to the node are gone without a goodbye. Returns when it has done what it does by itself then.
+    /// All clients have disappeared without ending their runs. Returns once the node has done its own undo.
     async fn forsaken(&self);
 }
 
-/// Runs the suites of all ports of a transport but for [`fence`], which not every container allows.
+/// Runs the suites of all ports of a transport except [`fence`], which not every container allows.
 ///
 /// # Panics
 /// It breaks a contract; the message says where. The same goes for every suite.
@@ -149,7 +149,7 @@ pub async fn transport(harness: &dyn Leasing) {
     lease(harness).await;
 }
 
-/// Runs the suites of all ports that a node has without a lease, but for [`fence`].
+/// Runs the suites of all ports that a node has without a lease, except [`fence`].
 ///
 /// # Panics
 /// As [`transport`].

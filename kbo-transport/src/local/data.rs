@@ -1,4 +1,4 @@
-//! What lies on the node: its facts, and what is done with its directories.
+//! The data of the local node: its facts, and the operations on its directories.
 
 use std::path::PathBuf;
 use std::sync::PoisonError;

@@ -75,7 +75,7 @@ async fn into(from: Reading, options: Options, end: Vec<u8>, to: Box<dyn Archive
     .await
 }
 
-/// Hands out a backup of a repository as a store of archives has it: compressed.
+/// Exports a backup of a repository in the form of a store of archives: compressed.
 ///
 /// The manifest goes first and has the size and the hash of each archive, so all are compressed before it. They wait in the folder `aside`
 /// if that has room for them and for the export. Otherwise each is compressed a second time.
@@ -102,7 +102,7 @@ pub(super) async fn hand_out_compressed(
         let Stored { size, sha256 } = match &mut aside {
             Some(aside) => aside.pass(archive.size, to).await?,
             None => {
-                // Whoever takes it tells of its progress.
+                // The receiver reports the progress.
                 let source = store.open(id, &archive.name).await?;
                 let from = Reading::new(source, stored, String::new(), &transfer.silent());
                 packed(from, options, Some(&mut *to)).await?

@@ -106,7 +106,7 @@ pub(in crate::commands) async fn looks(context: &Context, root: Option<&Path>) -
         let root = found.schedule.store.clone();
         if !stores.contains_key(&root) {
             let store = context.cluster.store().elsewhere(&root);
-            // Of this kbo.toml it is known that there may be a repository, too.
+            // Only for the store of this kbo.toml do we know whether it has a repository.
             let is_ours = std::path::absolute(&context.config().storage.cold).is_ok_and(|ours| ours == root);
             let listed = match is_ours {
                 true => context.cluster.stores().list().await,

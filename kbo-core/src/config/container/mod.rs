@@ -148,7 +148,7 @@ fn by_kbo(raw: &RawContainer, node: &Node, properties: &str, key: Key) -> Result
     })
 }
 
-/// Of directories in the container only the operator can say what lies behind them.
+/// Requires a mount for each directory: kbo only knows its path in the container, not its source.
 fn by_hand(node: &Node, explicit: &[Volume], key: Key) -> Result<(), ConfigError> {
     let is_bare = |dir: &String| !explicit.iter().any(|volume| within(dir, &volume.target));
     match node.all_dirs().into_iter().find(is_bare) {

@@ -186,7 +186,7 @@ impl Brokers<'_> {
         self.change(Admin::Commit { group, offsets }).await
     }
 
-    /// Creates a topic with suspended retention, in the place of the one with the id `replaced`.
+    /// Creates a topic with suspended retention. It replaces the one with the id `replaced`.
     pub(super) async fn create(&self, topic: &str, shape: &Shape, replaced: Option<&String>) -> Result<(), StepError> {
         let request = Admin::Create {
             topic: topic.to_owned(),

@@ -1,4 +1,4 @@
-//! A node behind a carrier as the ports have it: each operation is a request to its agent.
+//! The ports of a node behind a carrier: each operation is a request to its agent.
 
 use async_trait::async_trait;
 use kbo_core::ids::{NodeName, RunId};

@@ -151,7 +151,7 @@ impl Scripted {
         self.root.path().join("id-of-b1")
     }
 
-    /// Tells of its processes, as `cgroup.events` does.
+    /// Sets the content of its `cgroup.events`.
     pub(crate) fn says(&self, events: &str) {
         fs::write(self.dir().join("cgroup.events"), events).unwrap();
     }
