@@ -162,7 +162,7 @@ pub enum Event {
     PhaseDone,
     /// Preflight refused the run.
     PreflightRefused,
-    /// A step of the current phase, or of the undo, failed for good.
+    /// A step of the current phase failed, and is not tried again.
     StepFailed,
     /// The operator interrupted the run.
     Interrupted,

@@ -87,7 +87,7 @@ impl Plan {
         Self::new(run, Operation::Restore, Self::phases(&work))
     }
 
-    /// What happens to replaced data; `None` if the run replaces none, or the operator has agreed to lose them.
+    /// What happens to replaced data; `None` unless the run is a restore.
     pub fn previous(&self) -> Option<Previous> {
         (self.operation == Operation::Restore).then(|| match (self.discard_previous, self.keeps_previous()) {
             (true, _) => Previous::Discard,

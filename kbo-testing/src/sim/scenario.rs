@@ -30,7 +30,7 @@ pub struct Scenario {
 /// One command for kbo, with its circumstances.
 #[derive(Debug, Clone)]
 pub struct Act {
-    /// What happens to the target.
+    /// The command that kbo gets.
     pub job: Job,
     /// Pause before it, in seconds.
     pub after: u64,
