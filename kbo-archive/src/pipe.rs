@@ -9,7 +9,7 @@ const BUFFER: usize = 1 << 20;
 /// Number of filled buffers in the pipe, besides the one that each end works on.
 const DEPTH: usize = 4;
 
-/// A reusable buffer.
+/// Reused, so that a stream allocates its memory once.
 pub(crate) struct Buffer {
     bytes: Box<[u8]>,
     used: usize,
@@ -57,7 +57,7 @@ pub(crate) struct Drain {
     error: Option<io::Error>,
 }
 
-/// The writing end for whoever writes a stream. What is left in the buffer goes with the next `flush`.
+/// The writing end of a stream. The next `flush` sends what is left in the buffer.
 pub(crate) struct Feed {
     filler: Filler,
     buffer: Buffer,
