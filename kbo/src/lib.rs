@@ -97,6 +97,7 @@
 //!
 //! [`kbo_core`] has the types of configuration, plans, manifests and reports, [`kbo_archive`] reads and writes stores,
 //! [`kbo_repository`] deduplicating ones, and [`kbo_transport`] reaches nodes. All four are there under their names.
+//! Unlike this crate's own, their structs may gain fields in any release.
 
 mod backup;
 mod cluster;

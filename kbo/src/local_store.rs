@@ -41,8 +41,8 @@ impl LocalStore {
 
     /// The same store, readable even if its own record is damaged, so that further damage can be reported.
     #[must_use]
-    pub fn whatever_its_state(&self) -> Self {
-        Self(self.0.whatever_its_state())
+    pub fn even_if_damaged(&self) -> Self {
+        Self(self.0.even_if_damaged())
     }
 
     /// Its directory, `storage.cold`.
@@ -64,6 +64,14 @@ impl LocalStore {
     }
 
     /// Imports a backup from an exported file. With `pin` it is pinned from the moment at which it is visible.
+    ///
+    /// ```no_run
+    /// # async fn example(cluster: kbo::Cluster) -> Result<(), Box<dyn std::error::Error>> {
+    /// let file = Box::new(std::fs::File::open("backup.tar")?);
+    /// let manifest = cluster.local_store().import(file, None, &Default::default()).await?;
+    /// println!("imported {}", manifest.id);
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`StoreError::Taken`] if the store has a backup with this id; [`StoreError::Format`] if the file is not an intact

@@ -99,7 +99,7 @@ impl DirStore {
 
     /// The same store, readable even if `kbo-store.json` is damaged, so that further damage can be reported.
     #[must_use]
-    pub fn whatever_its_state(&self) -> Self {
+    pub fn even_if_damaged(&self) -> Self {
         Self {
             layout: self.layout.tolerant(),
             ..self.clone()

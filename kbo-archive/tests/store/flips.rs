@@ -51,7 +51,7 @@ const RESTORED: [&str; 2] = ["/manifest.json", ".tar.zst"];
 async fn is_found(store: &DirStore, flip: &Flip) -> bool {
     let of_store = verify_store(store).await.map_or(true, |findings| !findings.is_empty());
     let Some(id) = backup_of(flip) else { return of_store };
-    let report = verify_backup(&store.whatever_its_state(), &id, Arc::new(|_, _, _| {})).await;
+    let report = verify_backup(&store.even_if_damaged(), &id, Arc::new(|_, _, _| {})).await;
     of_store || report.map_or(true, |report| !report.is_ok())
 }
 

@@ -214,7 +214,7 @@ async fn every_byte_of_every_file_of_a_store_counts() {
         .await
         .unwrap();
     let is_sound = || async {
-        let tolerant = store.whatever_its_state();
+        let tolerant = store.even_if_damaged();
         // If the format number turns into a newer one, the store is refused instead.
         let of_store = verify_store(&store).await.is_ok_and(|findings| findings.is_empty());
         let of_backup = verify_backup(&tolerant, &id(ID), Arc::new(|_, _, _| {})).await;

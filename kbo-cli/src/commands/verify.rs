@@ -107,7 +107,7 @@ fn glance(backup: &Listed) -> VerifyReport {
 /// Verifies all backups and prints the result of each when it is complete. A damaged backup does not stop the others.
 async fn every_one(context: &Context, args: &VerifyArgs) -> Ended {
     // The store's own record may be damaged while its backups are intact.
-    let store = context.cluster.local_store().whatever_its_state();
+    let store = context.cluster.local_store().even_if_damaged();
     let listed = match context.global.second {
         true => vec![],
         false => store.backups().list().await?,

@@ -33,7 +33,7 @@ pub(super) fn report(prepared: Prepared, results: Results, phase: Phase) -> Repo
         Phase::Done if !results.damage.is_empty() => Outcome::Damaged,
         Phase::Done if !results.attention.is_empty() => Outcome::Attention,
         Phase::Done => Outcome::Done,
-        Phase::RolledBack if results.forsaken => Outcome::NeedsPerson,
+        Phase::RolledBack if results.beyond_recovery => Outcome::NeedsPerson,
         // After the point of no return a run is not undone: the new data stay.
         Phase::RolledBack if kept => Outcome::Attention,
         Phase::RolledBack if results.interrupted && results.failures.is_empty() => Outcome::Interrupted,
@@ -105,8 +105,8 @@ pub(super) fn report(prepared: Prepared, results: Results, phase: Phase) -> Repo
         failures: results.failures,
         verdict: String::new(),
     };
-    let forsaken = results.forsaken && phase == Phase::RolledBack;
-    report.verdict = verdict(&report, id.as_ref(), &prepared.plan, &damage, kept, forsaken);
+    let beyond_recovery = results.beyond_recovery && phase == Phase::RolledBack;
+    report.verdict = verdict(&report, id.as_ref(), &prepared.plan, &damage, kept, beyond_recovery);
     report.verdict.push_str(&kept_data_note(&report));
     report
 }
@@ -149,7 +149,7 @@ fn verdict(
     plan: &Plan,
     damage: &[String],
     kept: bool,
-    forsaken: bool,
+    beyond_recovery: bool,
 ) -> String {
     let id = id.map(ToString::to_string).unwrap_or_default();
     let what = match report.operation {
@@ -224,7 +224,7 @@ fn verdict(
             format!("{what}: the new data are in place and stay, but THE CLUSTER NEEDS MANUAL INTERVENTION: {last}")
         }
         // The run is over, so there is nothing to recover.
-        Outcome::NeedsPerson if forsaken => {
+        Outcome::NeedsPerson if beyond_recovery => {
             format!("{what} failed and THE CLUSTER NEEDS MANUAL INTERVENTION: {last}")
         }
         Outcome::NeedsPerson => {

@@ -100,7 +100,7 @@ pub(super) struct Results {
     pub(super) committed: bool,
     /// Brokers that this run has stopped stay down because somebody else has stopped their controllers. Or topics
     /// cannot be put back. No recovery would mend either.
-    pub(super) forsaken: bool,
+    pub(super) beyond_recovery: bool,
     /// See [`Report::not_back`](crate::report::Report::not_back). It is known at the end of the run.
     pub(super) not_back: Vec<NodeName>,
     /// Nodes that had no lease of the run when its undo began.

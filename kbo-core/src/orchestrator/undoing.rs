@@ -455,7 +455,7 @@ impl Run<'_> {
             .filter(is_broker)
             .collect();
         let looks = self.look_at(brokers.iter().copied()).await;
-        let mut forsaken = vec![];
+        let mut stranded = vec![];
         for node in brokers {
             // A broker is left out only if that is known to be right. Without a quorum its stop takes minutes, during which it
             // looks as if it ran.
@@ -465,17 +465,17 @@ impl Run<'_> {
                 Some(_) => !self.is_stopped_by_another(node).await.unwrap_or(false),
             };
             if needs_start {
-                forsaken.push(node.to_string());
+                stranded.push(node.to_string());
             }
         }
-        if forsaken.is_empty() {
+        if stranded.is_empty() {
             return;
         }
         let controllers = self.controllers_left_down().await;
         let mut results = self.results();
-        results.forsaken = true;
+        results.beyond_recovery = true;
         results.failures.push(Failure {
-            step: format!("start {}", some_of(&forsaken)),
+            step: format!("start {}", some_of(&stranded)),
             node: None,
             message: format!(
                 "too few controllers are running because somebody else has stopped {}",

@@ -68,7 +68,7 @@ impl Plan {
         let nodes = || formatted.iter().cloned();
         let work = Work {
             swapped: nodes().map(|node| (node, vec![Dataset::Data])).collect(),
-            cleaned: nodes().map(|node| (node, Replaced::Goes)).collect(),
+            cleaned: nodes().map(|node| (node, Replaced::Deleted)).collect(),
             formatted: formatted.clone(),
             ..Work::new(Operation::Format, cluster)
         };

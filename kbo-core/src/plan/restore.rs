@@ -36,9 +36,9 @@ impl Plan {
                 .collect()
         };
         let replaced = |node: &Node| match previous {
-            Previous::Keep => Replaced::Stays,
-            Previous::UntilReady if !was_up(prior, node) && !held(node).is_empty() => Replaced::StaysUntilReady,
-            Previous::UntilReady | Previous::Discard => Replaced::Goes,
+            Previous::Keep => Replaced::Kept,
+            Previous::UntilReady if !was_up(prior, node) && !held(node).is_empty() => Replaced::KeptUntilReady,
+            Previous::UntilReady | Previous::Discard => Replaced::Deleted,
         };
         let up = runbook::nodes(cluster, |node| was_up(prior, node));
         let nodes = cluster.start_order().iter();
@@ -72,8 +72,8 @@ impl Plan {
             datasets.filter(|dataset| !node.dirs(*dataset).is_empty()).collect()
         };
         let replaced = |node: &Node| match restart && was_up(prior, node) {
-            true => Replaced::Goes,
-            false => Replaced::StaysUntilReady,
+            true => Replaced::Deleted,
+            false => Replaced::KeptUntilReady,
         };
         let nodes = cluster.start_order().iter();
         let work = Work {

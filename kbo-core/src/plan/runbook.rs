@@ -78,14 +78,14 @@ pub(super) struct Work<'a> {
 /// What happens to the replaced data of a node.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Replaced {
-    Goes,
-    StaysUntilReady,
-    Stays,
+    Deleted,
+    KeptUntilReady,
+    Kept,
 }
 
-/// The nodes of which something is so.
-pub(super) fn nodes(cluster: &Cluster, is_so: impl Fn(&Node) -> bool) -> BTreeSet<NodeName> {
-    let nodes = cluster.start_order().iter().filter(|node| is_so(node));
+/// The names of the nodes that match.
+pub(super) fn nodes(cluster: &Cluster, matches: impl Fn(&Node) -> bool) -> BTreeSet<NodeName> {
+    let nodes = cluster.start_order().iter().filter(|node| matches(node));
     nodes.map(|node| node.name.clone()).collect()
 }
 
@@ -234,7 +234,7 @@ impl<'a> Work<'a> {
         let read = self.each_filled(&self.read);
         let of_node = |(node, datasets): (NodeName, Vec<Dataset>)| {
             // A snapshot keeps files on the node's disk that Kafka deletes, so it is removed as soon as it is archived.
-            let clean = clean(node.clone(), Replaced::Goes);
+            let clean = clean(node.clone(), Replaced::Deleted);
             let archive = move |dataset| Step::Archive {
                 node: node.clone(),
                 dataset,
@@ -255,8 +255,8 @@ impl<'a> Work<'a> {
 fn clean(node: NodeName, replaced: Replaced) -> Step {
     Step::Clean {
         node,
-        keep_previous: replaced == Replaced::Stays,
-        until_ready: replaced == Replaced::StaysUntilReady,
+        keep_previous: replaced == Replaced::Kept,
+        until_ready: replaced == Replaced::KeptUntilReady,
     }
 }
 

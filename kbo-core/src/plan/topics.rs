@@ -239,7 +239,7 @@ impl Plan {
         });
         let work = Work {
             swapped: holders.iter().map(|node| (node.clone(), vec![Dataset::Data])).collect(),
-            cleaned: holders.iter().map(|node| (node.clone(), Replaced::Goes)).collect(),
+            cleaned: holders.iter().map(|node| (node.clone(), Replaced::Deleted)).collect(),
             started: stopped.clone(),
             stopped,
             ..Work::new(Operation::Restore, cluster)

@@ -88,7 +88,7 @@ impl Leasing for Fake {
         }
     }
 
-    async fn forsaken(&self) {
+    async fn abandoned(&self) {
         self.cluster().crash_of_centre();
     }
 }

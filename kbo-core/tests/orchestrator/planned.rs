@@ -63,7 +63,7 @@ async fn a_plan_names_the_work_folders_that_its_run_removes() {
 }
 
 #[tokio::test]
-async fn a_plan_names_the_dead_run_that_is_put_right_first() {
+async fn a_plan_names_the_dead_run_that_is_recovered_first() {
     let scene = Scene::new(Shape::new(1, 0, 2), BACKUP).await;
     let report = scene.run(&scene.orchestrator(None)).await;
     scene.store.reopen(&report.run);

@@ -112,7 +112,7 @@ pub(super) async fn a_node_whose_caller_vanishes_is_as_it_was_found(harness: &dy
     node.container.stop(&request).await.expect("a stop");
     node.data.swap(&both(&run)).await.expect("a swap");
     drop(node);
-    harness.forsaken().await;
+    harness.abandoned().await;
     assert_eq!(harness.container().await, ContainerState::Running, "it is started");
     for dataset in BOTH {
         assert_eq!(live(harness, dataset).await, new(dataset), "{dataset} is swapped back");

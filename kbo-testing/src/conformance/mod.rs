@@ -137,7 +137,7 @@ pub trait Leasing: Harness {
     async fn again(&self) -> Ports;
 
     /// All clients have disappeared without ending their runs. Returns once the node has done its own undo.
-    async fn forsaken(&self);
+    async fn abandoned(&self);
 }
 
 /// Runs the suites of all ports of a transport except [`fence`], which not every container allows.

@@ -89,8 +89,8 @@ fn begin_stop(world: &mut World, name: &NodeName, timeout: Duration, now: Durati
     // Without a quorum, a broker waits five minutes for permission to shut down, unless it has not found a quorum since
     // its start.
     let node = &world.nodes[name];
-    let forsaken = !node.started_by_another && node.role.is_broker() && !world.is_operational(now);
-    let takes = match forsaken {
+    let lacks_quorum = !node.started_by_another && node.role.is_broker() && !world.is_operational(now);
+    let takes = match lacks_quorum {
         true => node.stop_takes + FORSAKEN,
         false => node.stop_takes,
     };

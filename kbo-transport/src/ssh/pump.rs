@@ -53,13 +53,13 @@ enum Input {
     Ended,
 }
 
-/// Result of a sleep.
+/// Why a sleep has ended.
 #[derive(PartialEq, Eq)]
-enum Slept {
+enum Wakeup {
     /// There may be work to do.
-    Woken,
+    Work,
     /// Nothing happened, and a keepalive was sent.
-    Asked,
+    Keepalive,
 }
 
 /// The pump. See the module documentation.
@@ -185,7 +185,7 @@ impl Pump {
             } else {
                 // The answer must be noticed by polling the socket. libssh2 would process it silently, and the node
                 // would seem to be dead.
-                while self.sleep(now)? == Slept::Asked {
+                while self.sleep(now)? == Wakeup::Keepalive {
                     now = Instant::now();
                 }
             }
@@ -296,7 +296,7 @@ impl Pump {
     }
 
     /// Sleeps until the socket is ready or a queue needs attention.
-    fn sleep(&mut self, now: Instant) -> io::Result<Slept> {
+    fn sleep(&mut self, now: Instant) -> io::Result<Wakeup> {
         let hungry = self.input == Input::Open && self.out.is_empty();
         self.link.wait_for(hungry, self.stalled);
         // Check again after the declaration, because earlier changes caused no wake-up.
@@ -309,7 +309,7 @@ impl Pump {
             || (self.give_up.is_none() && self.link.stopped());
         if changed {
             self.link.wait_for(false, false);
-            return Ok(Slept::Woken);
+            return Ok(Wakeup::Work);
         }
 
         let blocked = matches!(
@@ -336,7 +336,7 @@ impl Pump {
         self.fruitless = socket.contains(PollFlags::IN);
         if !socket.is_empty() {
             self.heard(now);
-            return Ok(Slept::Woken);
+            return Ok(Wakeup::Work);
         }
         if self.deadline().is_some_and(|end| now >= end) {
             return Err(io::Error::new(
@@ -348,10 +348,10 @@ impl Pump {
             self.asked = Some((self.asked.map_or(now, |(first, _)| first), now));
             if self.ready(PollFlags::OUT)? {
                 self.session.keepalive_send()?;
-                return Ok(Slept::Asked);
+                return Ok(Wakeup::Keepalive);
             }
         }
-        Ok(Slept::Woken)
+        Ok(Wakeup::Work)
     }
 
     fn heard(&mut self, now: Instant) {

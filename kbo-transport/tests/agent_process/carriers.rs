@@ -278,7 +278,7 @@ impl Leasing for Carried {
         Ports::of(self.transport())
     }
 
-    async fn forsaken(&self) {
+    async fn abandoned(&self) {
         let work = self.place().path(".kbo");
         let is_noted = || {
             let names = left(&work);

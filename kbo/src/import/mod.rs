@@ -51,6 +51,7 @@ impl Source {
 
 /// Role of a file in its folder.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Scope {
     /// config.ini or an inventory.
     Main,

@@ -50,7 +50,7 @@ impl Run<'_> {
             self.leave_to_a_person(&wrong(text, "run `kbo start`, then the restore again"));
         }
         // What an earlier undo has left to a person is unknown here.
-        let is_back = !is_kept && !was_done && !self.results().forsaken;
+        let is_back = !is_kept && !was_done && !self.results().beyond_recovery;
         if is_back && self.has_begun(|step| matches!(step, Step::SetAside { .. })) {
             // What stays is reported.
             let _ = self.step(&TopicTask::DropAside.into()).await;
@@ -71,7 +71,7 @@ impl Run<'_> {
     /// Ends the run with a failure that no recovery would mend.
     fn leave_to_a_person(&self, error: &StepError) {
         self.fail(&TopicTask::Revert.to_string(), None, error);
-        self.results().forsaken = true;
+        self.results().beyond_recovery = true;
     }
 
     pub(super) async fn revert_topics(&self, brokers: &Brokers<'_>) -> Result<(), StepError> {

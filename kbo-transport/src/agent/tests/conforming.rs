@@ -170,7 +170,7 @@ impl Leasing for Conforming {
         Ports::of(Arc::new(self.lab().node()))
     }
 
-    async fn forsaken(&self) {
+    async fn abandoned(&self) {
         self.lab().agents_ended().await;
     }
 }
