@@ -84,6 +84,19 @@
 //! halfway. If your program ends during a run, the nodes start themselves again after two minutes, and the next
 //! [`Cluster::lock`] undoes the rest.
 //!
+//! The futures are `Send`, so a run can be a task of its own:
+//!
+//! ```no_run
+//! # use kbo::prelude::*;
+//! # fn example(cluster: kbo::Cluster) {
+//! tokio::spawn(async move {
+//!     let session = cluster.lock("backup").await?;
+//!     let plan = session.plan_backup(BackupKind::Cluster).await?;
+//!     Ok::<_, kbo::Error>(session.run(plan).await)
+//! });
+//! # }
+//! ```
+//!
 //! # Errors
 //!
 //! There is one error type, [`Error`]. Its [`Outcome`] tells what the failure means for the cluster, in the terms of

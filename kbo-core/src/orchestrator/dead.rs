@@ -6,6 +6,8 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
+
 use super::keeping::Unanswered;
 use super::run::Run;
 use super::{Facts, Orchestrator, Prepared};
@@ -29,8 +31,8 @@ impl Orchestrator {
     /// Nodes that are unreachable or in use by somebody else are skipped. Preflight reports them to whoever needs them.
     /// If a controller would have to stop while brokers run, nothing is undone. The result then has nodes
     /// [on trial](LeftUndone::on_trial), and needs a [recovery](Self::recover).
-    pub async fn settle(&self) -> Vec<LeftOnNode> {
-        self.settle_but(&[]).await
+    pub fn settle(&self) -> BoxFuture<'_, Vec<LeftOnNode>> {
+        Box::pin(async move { self.settle_but(&[]).await })
     }
 
     /// The same, also for `unsound` runs: their journals are damaged, so only the nodes know what is left to undo.

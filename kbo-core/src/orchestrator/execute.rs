@@ -3,7 +3,7 @@
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 
 use super::outcome::{refused, report, unstarted};
 use super::run::Run;
@@ -27,40 +27,42 @@ impl Orchestrator {
     /// Does what the plan says, under the lock of the cluster's runs. It is shared once the run only makes archives.
     ///
     /// Never returns before the cluster is whole again, or the report says what is not.
-    pub async fn execute(&self, mut prepared: Prepared, lock: &dyn StoreLock) -> Report {
-        if refuses(&prepared.findings) {
-            return refused(prepared);
-        }
-        if self.cancel.is_asked() {
-            return unstarted(
-                prepared,
-                Outcome::Interrupted,
-                "interrupted before anything was touched",
-                None,
-            );
-        }
-        let moved = self.moved(&prepared).await;
-        if !moved.is_empty() {
-            prepared.findings.extend(moved);
-            return refused(prepared);
-        }
-        let asked = self.clock.monotonic();
-        let (journal, writer) = match self.begin(&mut prepared.plan).await {
-            Ok(begun) => begun,
-            Err(error) => return unbegun(prepared, &error),
-        };
-        if self.clock.monotonic().saturating_sub(asked) > LONG_WAIT {
-            // Somebody else's lock was waited for. The containers may have changed meanwhile.
+    pub fn execute<'a>(&'a self, mut prepared: Prepared, lock: &'a dyn StoreLock) -> BoxFuture<'a, Report> {
+        Box::pin(async move {
+            if refuses(&prepared.findings) {
+                return refused(prepared);
+            }
+            if self.cancel.is_asked() {
+                return unstarted(
+                    prepared,
+                    Outcome::Interrupted,
+                    "interrupted before anything was touched",
+                    None,
+                );
+            }
             let moved = self.moved(&prepared).await;
             if !moved.is_empty() {
-                give_up(&*journal, writer.as_deref()).await;
                 prepared.findings.extend(moved);
                 return refused(prepared);
             }
-        }
-        let mut run = Run::new(self, prepared, journal, vec![], writer);
-        run.lock = Some(lock);
-        run.drive().await
+            let asked = self.clock.monotonic();
+            let (journal, writer) = match self.begin(&mut prepared.plan).await {
+                Ok(begun) => begun,
+                Err(error) => return unbegun(prepared, &error),
+            };
+            if self.clock.monotonic().saturating_sub(asked) > LONG_WAIT {
+                // Somebody else's lock was waited for. The containers may have changed meanwhile.
+                let moved = self.moved(&prepared).await;
+                if !moved.is_empty() {
+                    give_up(&*journal, writer.as_deref()).await;
+                    prepared.findings.extend(moved);
+                    return refused(prepared);
+                }
+            }
+            let mut run = Run::new(self, prepared, journal, vec![], writer);
+            run.lock = Some(lock);
+            run.drive().await
+        })
     }
 
     /// Creates the run's journal and the folder of its backup. If the store cannot be written, this fails before

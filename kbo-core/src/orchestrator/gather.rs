@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use futures_util::stream;
 
 use jiff::{SignedDuration, Timestamp};
@@ -108,67 +109,69 @@ struct Kafka {
 
 impl Orchestrator {
     /// Collects the facts that `purpose` needs, and runs preflight on them.
-    pub(super) async fn look(&self, purpose: &Purpose, datasets: &[Dataset]) -> Look {
-        let (nodes, now) = self.nodes_now(datasets).await;
-        let known: BTreeMap<NodeName, NodeFacts> = nodes
-            .iter()
-            .filter_map(|(name, facts)| Some((name.clone(), facts.as_ref().ok()?.clone())))
-            .collect();
-        let prior = crate::plan::prior_of(&known);
-        let kafka = self.kafka_now(&prior).await;
-        let store = self.store.space().await.ok().flatten();
-        let past = match purpose {
-            Purpose::Backup { datasets, .. } => self.past(datasets).await,
-            _ => Past::default(),
-        };
-        // Membership of the cluster only matters for a backup of data.
-        let (registered, voters) = match purpose {
-            Purpose::Backup { mode: Some(_), .. } => (
-                self.registered(&kafka.brokers).await,
-                self.voters(&kafka.controllers).await,
-            ),
-            _ => (None, None),
-        };
-        let asker = self.asker().await;
-        let journals = self.journals_now(past.backups.is_some()).await;
-        let input = Input {
-            cluster: &self.cluster,
-            cluster_id: self.cluster_id.as_ref(),
-            purpose,
-            facts: &nodes,
-            now,
-            quorum: kafka.quorum.as_ref(),
-            partitions: kafka.partitions.as_deref(),
-            brokers: registered.as_deref(),
-            voters: voters.as_deref(),
-            retired: &self.settings.retired,
-            allow_degraded: self.settings.allow_degraded,
-            unasked: &kafka.unasked,
-            store,
-            ratios: &past.ratios,
-            adopted_id: past.adopted_id.as_ref(),
-            warn_free_percent: self.settings.warn_free_percent,
-            node_free_floor: self.settings.node_free_floor,
-            asker: &asker,
-            known: &journals.dead,
-        };
-        let (mut findings, degraded) = (judge(&input), broken_partitions(&input));
-        findings.extend(past.speaks_against(purpose, now));
-        Look {
-            facts: Facts {
-                nodes,
-                looked_at: now,
-                prior,
-                quorum: kafka.quorum,
-                partitions: kafka.partitions,
-                degraded,
-                comparisons: BTreeMap::new(),
-                source: None,
-            },
-            findings,
-            journals,
-            backups: past.backups,
-        }
+    pub(super) fn look<'a>(&'a self, purpose: &'a Purpose, datasets: &'a [Dataset]) -> BoxFuture<'a, Look> {
+        Box::pin(async move {
+            let (nodes, now) = self.nodes_now(datasets).await;
+            let known: BTreeMap<NodeName, NodeFacts> = nodes
+                .iter()
+                .filter_map(|(name, facts)| Some((name.clone(), facts.as_ref().ok()?.clone())))
+                .collect();
+            let prior = crate::plan::prior_of(&known);
+            let kafka = self.kafka_now(&prior).await;
+            let store = self.store.space().await.ok().flatten();
+            let past = match purpose {
+                Purpose::Backup { datasets, .. } => self.past(datasets).await,
+                _ => Past::default(),
+            };
+            // Membership of the cluster only matters for a backup of data.
+            let (registered, voters) = match purpose {
+                Purpose::Backup { mode: Some(_), .. } => (
+                    self.registered(&kafka.brokers).await,
+                    self.voters(&kafka.controllers).await,
+                ),
+                _ => (None, None),
+            };
+            let asker = self.asker().await;
+            let journals = self.journals_now(past.backups.is_some()).await;
+            let input = Input {
+                cluster: &self.cluster,
+                cluster_id: self.cluster_id.as_ref(),
+                purpose,
+                facts: &nodes,
+                now,
+                quorum: kafka.quorum.as_ref(),
+                partitions: kafka.partitions.as_deref(),
+                brokers: registered.as_deref(),
+                voters: voters.as_deref(),
+                retired: &self.settings.retired,
+                allow_degraded: self.settings.allow_degraded,
+                unasked: &kafka.unasked,
+                store,
+                ratios: &past.ratios,
+                adopted_id: past.adopted_id.as_ref(),
+                warn_free_percent: self.settings.warn_free_percent,
+                node_free_floor: self.settings.node_free_floor,
+                asker: &asker,
+                known: &journals.dead,
+            };
+            let (mut findings, degraded) = (judge(&input), broken_partitions(&input));
+            findings.extend(past.speaks_against(purpose, now));
+            Look {
+                facts: Facts {
+                    nodes,
+                    looked_at: now,
+                    prior,
+                    quorum: kafka.quorum,
+                    partitions: kafka.partitions,
+                    degraded,
+                    comparisons: BTreeMap::new(),
+                    source: None,
+                },
+                findings,
+                journals,
+                backups: past.backups,
+            }
+        })
     }
 
     /// Every node's facts, and the time at which all had told theirs.
@@ -281,6 +284,8 @@ impl Orchestrator {
         });
         // Requests cost the centre little. Send them to all nodes at once, so that a slow node does not delay the
         // others.
+        // A closure over references that is held across an await keeps the compiler from proving `Send`.
+        let work: Vec<_> = work.collect();
         stream::iter(work).buffer_unordered(64).collect().await
     }
 
@@ -335,6 +340,7 @@ impl Orchestrator {
             };
             (node.name.clone(), answer)
         });
+        let asked: Vec<_> = asked.collect();
         let answers: Vec<_> = stream::iter(asked).buffered(64).collect().await;
         let (mut partitions, mut unasked) = (None, BTreeMap::new());
         for (name, answer) in answers {

@@ -4,6 +4,9 @@
 //!
 //! 1. [`Orchestrator::prepare_backup`] and its siblings collect the facts and make the plan.
 //! 2. [`Orchestrator::execute`] carries it out under the cluster's lock, journals every step, and undoes a failed run.
+//!
+//! The large entry points return boxed futures. The body of an `async fn` is compiled in each crate that awaits it, so
+//! every test program would compile the whole orchestrator again after each change.
 
 mod aftermath;
 mod containers;

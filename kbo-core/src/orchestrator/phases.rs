@@ -136,6 +136,7 @@ impl Run<'_> {
             Ok(())
         });
         let limit = self.o.settings.parallel_nodes.max(1);
+        let sequences: Vec<_> = sequences.collect();
         let results: Vec<Result<(), Halt>> = stream::iter(sequences).buffer_unordered(limit).collect().await;
         // A failure takes precedence over the interruptions that it caused on other nodes.
         if results.contains(&Err(Halt::Failed)) {

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use futures_util::future::BoxFuture;
+
 use super::execute::HURRIED_UNDO;
 use super::refused::{Refusal, RefusedJournal, entries_of};
 use super::run::Run;
@@ -90,16 +92,19 @@ impl Orchestrator {
     /// # Errors
     /// Fails if the store does before there is anything to report. A later failure is [part of the result](Recovered::cut_short):
     /// once a journal is closed, only that result tells which nodes its run has left down.
-    pub async fn recover(&self) -> Result<Recovered, StoreError> {
-        let mut recovered = Recovered::default();
-        if let Err(error) = self.recover_into(&mut recovered).await {
-            let has_news = !(recovered.runs.is_empty() && recovered.undone.is_empty() && recovered.refused.is_empty());
-            if !has_news || planted::is(Planted::RecoveryUnreported) {
-                return Err(error);
+    pub fn recover(&self) -> BoxFuture<'_, Result<Recovered, StoreError>> {
+        Box::pin(async move {
+            let mut recovered = Recovered::default();
+            if let Err(error) = self.recover_into(&mut recovered).await {
+                let has_news =
+                    !(recovered.runs.is_empty() && recovered.undone.is_empty() && recovered.refused.is_empty());
+                if !has_news || planted::is(Planted::RecoveryUnreported) {
+                    return Err(error);
+                }
+                recovered.cut_short = Some(error);
             }
-            recovered.cut_short = Some(error);
-        }
-        Ok(recovered)
+            Ok(recovered)
+        })
     }
 
     async fn recover_into(&self, recovered: &mut Recovered) -> Result<(), StoreError> {

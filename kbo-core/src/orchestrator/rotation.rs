@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use futures_util::future::BoxFuture;
+
 use super::Orchestrator;
 use crate::belonging::{Belonging, Identity, identity};
 use crate::ids::BackupId;
@@ -81,42 +83,49 @@ impl Orchestrator {
     ///
     /// # Errors
     /// Fails if the store or its journals cannot be read.
-    pub async fn rotate(&self, policies: &Policies, request: &RotationRequest) -> Result<Rotation, StoreError> {
-        let (mut rotation, candidates) = self.look_over(policies, request).await?;
-        if rotation.withheld.is_some() {
-            return Ok(rotation);
-        }
-        if let Some(named) = &request.at_most {
-            let unnamed = rotation.decisions.iter_mut().filter(|one| !named.contains(&one.id));
-            for decision in unnamed.filter(|one| !one.keep) {
-                decision.keep = true;
-                decision.reasons =
-                    vec!["it has expired, but the run's plan did not name it; the next rotation decides".to_owned()];
+    pub fn rotate<'a>(
+        &'a self,
+        policies: &'a Policies,
+        request: &'a RotationRequest,
+    ) -> BoxFuture<'a, Result<Rotation, StoreError>> {
+        Box::pin(async move {
+            let (mut rotation, candidates) = self.look_over(policies, request).await?;
+            if rotation.withheld.is_some() {
+                return Ok(rotation);
             }
-        }
-        self.prove_what_stays(&candidates, &mut rotation, request.of_this_run.as_ref())
-            .await;
-        let removes_all = planted::is(Planted::RotatedToNothing);
-        if planted::is(Planted::KindsMixed) {
-            let older = rotation.decisions.iter_mut().rev().skip(1);
-            older.for_each(|decision| decision.keep = false);
-        }
-        for decision in rotation
-            .decisions
-            .iter_mut()
-            .filter(|decision| !decision.keep || removes_all)
-        {
-            match self.store.remove(&decision.id).await {
-                // If the backup is gone, another run has just rotated it.
-                Ok(()) | Err(StoreError::NoSuchBackup(_)) => rotation.removed.push(decision.id.clone()),
-                Err(StoreError::InUse(_)) => {
+            if let Some(named) = &request.at_most {
+                let unnamed = rotation.decisions.iter_mut().filter(|one| !named.contains(&one.id));
+                for decision in unnamed.filter(|one| !one.keep) {
                     decision.keep = true;
-                    decision.reasons = vec!["in use; the next rotation tries again".to_owned()];
+                    decision.reasons = vec![
+                        "it has expired, but the run's plan did not name it; the next rotation decides".to_owned(),
+                    ];
                 }
-                Err(error) => rotation.failed.push((decision.id.clone(), chain(&error))),
             }
-        }
-        Ok(rotation)
+            self.prove_what_stays(&candidates, &mut rotation, request.of_this_run.as_ref())
+                .await;
+            let removes_all = planted::is(Planted::RotatedToNothing);
+            if planted::is(Planted::KindsMixed) {
+                let older = rotation.decisions.iter_mut().rev().skip(1);
+                older.for_each(|decision| decision.keep = false);
+            }
+            for decision in rotation
+                .decisions
+                .iter_mut()
+                .filter(|decision| !decision.keep || removes_all)
+            {
+                match self.store.remove(&decision.id).await {
+                    // If the backup is gone, another run has just rotated it.
+                    Ok(()) | Err(StoreError::NoSuchBackup(_)) => rotation.removed.push(decision.id.clone()),
+                    Err(StoreError::InUse(_)) => {
+                        decision.keep = true;
+                        decision.reasons = vec!["in use; the next rotation tries again".to_owned()];
+                    }
+                    Err(error) => rotation.failed.push((decision.id.clone(), chain(&error))),
+                }
+            }
+            Ok(rotation)
+        })
     }
 
     /// The identity that selects this cluster's backups among `listed`.

@@ -26,7 +26,7 @@ use kbo_core::ports::node::NodeTransport;
 use kbo_core::ports::store::{Pin, StoreError, StoreLock};
 use kbo_core::punctual::PunctualNode;
 use kbo_core::report::{Outcome, Report, not_back};
-use kbo_core::retention::{Condition, Policies};
+use kbo_core::retention::Condition;
 
 /// The result of a command.
 #[derive(Clone)]
