@@ -232,6 +232,7 @@ mod tests {
         }
 
         #[test]
+        #[cfg_attr(not(feature = "thorough"), ignore = "cuts megabytes, many times")]
         fn only_the_neighbours_of_a_change_differ(
             lengths in vec(0_usize..900, 900..1200),
             at in 200_usize..700,

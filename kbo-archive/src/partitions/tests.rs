@@ -138,6 +138,7 @@ fn a_swap_keeps_todays_topic_id_and_changes_only_the_partitions_own_lines() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "thorough"), ignore = "every step in turn")]
 fn a_swap_and_a_swap_back_that_die_anywhere_are_reverted() {
     for at in 0.. {
         // Syncing is what takes the time.

@@ -70,6 +70,7 @@ pub(super) fn nothing_left(lab: &Lab) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "thorough"), ignore = "waits for real grace periods")]
 async fn a_client_that_vanishes_in_the_window_leaves_a_running_container() {
     let lab = Lab::new();
     let node = lab.node();
@@ -86,6 +87,7 @@ async fn a_client_that_vanishes_in_the_window_leaves_a_running_container() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "thorough"), ignore = "waits for real grace periods")]
 async fn a_released_node_undoes_nothing() {
     let lab = Lab::new();
     let node = lab.node();
@@ -96,6 +98,7 @@ async fn a_released_node_undoes_nothing() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "thorough"), ignore = "waits for real grace periods")]
 async fn what_was_stopped_before_stays_stopped() {
     let lab = Lab::with_state(ContainerState::Stopped);
     let node = lab.node();
@@ -106,6 +109,7 @@ async fn what_was_stopped_before_stays_stopped() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "thorough"), ignore = "waits for real grace periods")]
 async fn a_stop_without_a_lease_lasts() {
     let lab = Lab::new();
     let node = lab.node();
@@ -142,6 +146,7 @@ async fn who_takes_over_in_time_has_the_node_to_himself() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "thorough"), ignore = "waits for real grace periods")]
 async fn recovery_after_a_crash_of_the_centre_is_done_once() {
     let lab = Lab::new();
     let node = lab.node();
@@ -156,6 +161,7 @@ async fn recovery_after_a_crash_of_the_centre_is_done_once() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "thorough"), ignore = "waits for real grace periods")]
 async fn questions_take_nothing_over() {
     let lab = Lab::new();
     let node = lab.node();
@@ -169,6 +175,7 @@ async fn questions_take_nothing_over() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "thorough"), ignore = "waits for real grace periods")]
 async fn a_start_waits_for_the_stop_of_the_agent_it_takes_over_from() {
     let lab = Lab::new();
     lab.engine.stop_takes(Duration::from_millis(800));
@@ -187,6 +194,7 @@ async fn a_start_waits_for_the_stop_of_the_agent_it_takes_over_from() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "thorough"), ignore = "waits for real grace periods")]
 async fn a_crashed_agents_duty_goes_to_the_next() {
     let lab = Lab::new();
     let node = lab.node();
@@ -205,6 +213,7 @@ async fn a_crashed_agents_duty_goes_to_the_next() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "thorough"), ignore = "waits for real grace periods")]
 async fn a_swap_is_undone_before_the_container_starts() {
     let lab = Lab::new();
     let node = lab.node();
@@ -220,6 +229,7 @@ async fn a_swap_is_undone_before_the_container_starts() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "thorough"), ignore = "waits for real grace periods")]
 async fn restored_data_on_trial_is_taken_back_even_from_a_running_container() {
     let lab = Lab::new();
     let node = lab.node();
@@ -235,6 +245,7 @@ async fn restored_data_on_trial_is_taken_back_even_from_a_running_container() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "thorough"), ignore = "waits for real grace periods")]
 async fn a_swap_that_was_cleaned_up_after_is_for_good() {
     let lab = Lab::new();
     let node = lab.node();
@@ -251,6 +262,7 @@ async fn a_swap_that_was_cleaned_up_after_is_for_good() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "thorough"), ignore = "waits for real grace periods")]
 async fn a_container_that_somebody_else_stops_after_our_start_is_not_started_again() {
     let lab = Lab::new();
     let node = lab.node();
@@ -277,6 +289,7 @@ fn write_quorum(lab: &Lab, servers: &str) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "thorough"), ignore = "waits for real grace periods")]
 async fn a_broker_waits_for_most_of_the_controllers_that_it_could_reach_before() {
     let lab = Lab::new();
     let ((c1, a1), (c2, a2), (c3, a3)) = (controller().await, controller().await, controller().await);
@@ -297,6 +310,7 @@ async fn a_broker_waits_for_most_of_the_controllers_that_it_could_reach_before()
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "thorough"), ignore = "waits for real grace periods")]
 async fn a_broker_whose_controllers_stay_away_starts_all_the_same() {
     let mut lab = Lab::new();
     lab.limits.times.undo.controllers = Duration::from_millis(200);
@@ -311,6 +325,7 @@ async fn a_broker_whose_controllers_stay_away_starts_all_the_same() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "thorough"), ignore = "waits for real grace periods")]
 async fn an_engine_that_is_not_up_yet_is_tried_again() {
     let lab = Lab::new();
     let node = lab.node();
@@ -321,6 +336,7 @@ async fn an_engine_that_is_not_up_yet_is_tried_again() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "thorough"), ignore = "waits for real grace periods")]
 async fn a_stop_under_way_is_finished_and_then_undone() {
     let lab = Lab::new();
     lab.engine.stop_takes(Duration::from_millis(400));
@@ -334,6 +350,7 @@ async fn a_stop_under_way_is_finished_and_then_undone() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "thorough"), ignore = "waits for real grace periods")]
 async fn an_archive_under_way_is_ended_when_the_client_vanishes() {
     /// Reports its first chunk, and never takes it.
     struct Stuck(std::sync::Arc<tokio::sync::Notify>);
@@ -371,6 +388,7 @@ async fn snapshot_config(node: &RemoteNode<TaskCarrier>) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "thorough"), ignore = "waits for real grace periods")]
 async fn a_client_whose_machine_lost_its_power_is_noticed() {
     let mut lab = Lab::new();
     lab.limits.silence = Duration::from_millis(400);
@@ -407,6 +425,7 @@ async fn clients_that_live_are_not_taken_for_dead() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "thorough"), ignore = "waits for real grace periods")]
 async fn a_run_that_stopped_nothing_leaves_no_work_folder() {
     let lab = Lab::new();
     let node = lab.node();
@@ -417,6 +436,7 @@ async fn a_run_that_stopped_nothing_leaves_no_work_folder() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "thorough"), ignore = "waits for real grace periods")]
 async fn an_ended_lease_undoes_nothing_and_the_connection_stays() {
     let lab = Lab::new();
     let carrier = lab.carrier();
@@ -440,6 +460,7 @@ async fn an_ended_lease_undoes_nothing_and_the_connection_stays() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "thorough"), ignore = "waits for real grace periods")]
 async fn ending_a_lease_and_releasing_reach_an_agent_whose_connection_broke() {
     for ends_lease in [true, false] {
         let lab = Lab::new();
@@ -458,6 +479,7 @@ async fn ending_a_lease_and_releasing_reach_an_agent_whose_connection_broke() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "thorough"), ignore = "waits for real grace periods")]
 async fn another_process_can_end_the_lease_of_a_dead_one() {
     let lab = Lab::new();
     let node = lab.node();

@@ -39,6 +39,7 @@ fn stage_request(report: &ArchiveReport) -> StageRequest {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "thorough"), ignore = "streams megabytes")]
 async fn a_sink_that_fails_ends_the_archive_and_the_connection_goes_on() {
     let lab = Lab::new();
     let node = lab.node();
@@ -59,6 +60,7 @@ async fn a_sink_that_fails_ends_the_archive_and_the_connection_goes_on() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "thorough"), ignore = "streams megabytes")]
 async fn chunks_that_the_sink_has_do_not_cross_the_connection() {
     let lab = Lab::new();
     let node = lab.node();
@@ -95,6 +97,7 @@ async fn chunks_that_the_sink_has_do_not_cross_the_connection() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "thorough"), ignore = "streams megabytes")]
 async fn a_sink_that_fails_at_an_offer_ends_the_archive_and_the_connection_goes_on() {
     struct Unwilling;
     #[async_trait]
@@ -126,6 +129,7 @@ async fn a_sink_that_fails_at_an_offer_ends_the_archive_and_the_connection_goes_
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "thorough"), ignore = "streams megabytes")]
 async fn an_archive_without_a_snapshot_fails_before_it_begins() {
     let lab = Lab::new();
     let mut sink = Taken::default();
@@ -137,6 +141,7 @@ async fn an_archive_without_a_snapshot_fails_before_it_begins() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "thorough"), ignore = "streams megabytes")]
 async fn a_source_that_fails_ends_the_staging_and_the_connection_goes_on() {
     let lab = Lab::new();
     let node = lab.node();
@@ -158,6 +163,7 @@ async fn a_source_that_fails_ends_the_staging_and_the_connection_goes_on() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "thorough"), ignore = "streams megabytes")]
 async fn an_archive_that_is_cut_short_is_not_staged() {
     let lab = Lab::new();
     let node = lab.node();
@@ -175,6 +181,7 @@ async fn an_archive_that_is_cut_short_is_not_staged() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "thorough"), ignore = "streams megabytes")]
 async fn an_early_failure_of_the_node_stops_an_endless_source() {
     let lab = Lab::new();
     let node = lab.node();
@@ -204,6 +211,7 @@ async fn an_early_failure_of_the_node_stops_an_endless_source() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "thorough"), ignore = "streams megabytes")]
 async fn an_early_failure_of_the_node_does_not_wait_for_a_silent_source() {
     struct Silent;
     #[async_trait]
@@ -223,6 +231,7 @@ async fn an_early_failure_of_the_node_does_not_wait_for_a_silent_source() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "thorough"), ignore = "streams megabytes")]
 async fn the_agent_dying_in_a_stream_is_an_error_of_the_call() {
     let lab = Lab::new();
     let node = lab.node();
@@ -268,6 +277,7 @@ async fn a_small_pipe_and_a_slow_store_lose_nothing() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "thorough"), ignore = "streams megabytes")]
 async fn progress_is_told_and_not_too_often() {
     let lab = Lab::new();
     let told = Arc::new(StdMutex::new(Vec::new()));
@@ -304,6 +314,7 @@ impl ByteSink for Stalled {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "thorough"), ignore = "streams megabytes")]
 async fn beside_an_archive_that_stalls_the_space_is_told_and_once_it_is_dropped_the_snapshot_goes_at_once() {
     let lab = Lab::new();
     let node = lab.node();
