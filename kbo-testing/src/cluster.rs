@@ -418,6 +418,7 @@ fn running(node: &Node, id: i32, shape: Shape) -> NodeState {
         freezes_late: Duration::ZERO,
         cannot_freeze: false,
         no_freezer: false,
+        metadata_unreadable: false,
         fencing: None,
         frozen_at: None,
         stopped_by_kbo: false,

@@ -192,7 +192,7 @@ impl FakeHost {
             topics: node.topics.clone(),
         };
         let taken = SnapshotReport {
-            replication: Some(Replication { settings, short }),
+            replication: (!node.metadata_unreadable).then_some(Replication { settings, short }),
             ..take(node, run, &fencing.datasets)?
         };
         node.frozen_at = Some((run.clone(), now));

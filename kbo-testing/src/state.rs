@@ -186,6 +186,8 @@ pub struct NodeState {
     pub cannot_freeze: bool,
     /// Whether the agent has no access to a freezer.
     pub no_freezer: bool,
+    /// Whether the metadata log in the snapshot of an instant backup cannot be read.
+    pub metadata_unreadable: bool,
     pub(super) fencing: Option<Fencing>,
     /// The last run that froze the container, and when.
     pub(super) frozen_at: Option<(RunId, Duration)>,

@@ -175,7 +175,7 @@ fn show(manifest: &Manifest, folder: &std::path::Path, listed: Option<&Listed>, 
 fn show_consistency(manifest: &Manifest) {
     if let Some(proof) = manifest.consistency.fence() {
         output::line(&format!(
-            "instant    all nodes frozen at {}, for {} ms at most: the data are from that instant, and Kafka recovers from them as after a crash, with every record that was acknowledged with acks=all",
+            "instant    all running nodes frozen at {}, for {} ms at most: the data are from that instant, and Kafka recovers from them as after a crash, with every record that was acknowledged with acks=all",
             proof.barrier,
             proof.longest_ms()
         ));

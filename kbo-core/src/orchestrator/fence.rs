@@ -102,7 +102,7 @@ impl Run<'_> {
         if left.is_zero() || self.o.cancel.is_asked() {
             return;
         }
-        let seconds = REST.as_secs();
+        let seconds = left.as_secs().max(1);
         self.o.monitor.event(MonitorEvent::Waiting(Waiting::Rest { seconds }));
         tokio::select! {
             biased;
@@ -131,7 +131,10 @@ impl Run<'_> {
         let newest = {
             let results = self.results();
             let told = results.snapshots.values().filter_map(|one| one.replication.as_ref());
-            told.max_by_key(|replication| replication.settings.end)?.clone()
+            told.max_by_key(|replication| replication.settings.end).cloned()
+        };
+        let Some(newest) = newest else {
+            return self.unjudged();
         };
         let facts = &self.prepared.facts;
         let topics = Topics::according_to(Some(&newest.settings), &facts.nodes);
@@ -154,6 +157,22 @@ impl Run<'_> {
             ));
         }
         self.results().degraded = degraded;
+        None
+    }
+
+    /// No snapshot has a metadata log that can be read. That is an objection only if an unclean election could lose records.
+    fn unjudged(&self) -> Option<Fenced> {
+        let facts = &self.prepared.facts;
+        // Without them no broker runs, and no ISR changes.
+        let partitions = facts.partitions.as_ref()?;
+        let topics = Topics::of(&facts.nodes);
+        let why = "no node's metadata log could be read in the snapshot, so it is unknown which replicas were in sync";
+        if partitions.iter().any(|one| topics.elects_uncleanly(one)) {
+            return Some(Fenced::Void(format!(
+                "{why}, and unclean.leader.election.enable is set"
+            )));
+        }
+        self.warn(why.to_owned());
         None
     }
 

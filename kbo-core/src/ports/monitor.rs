@@ -148,7 +148,7 @@ impl fmt::Display for Waiting {
                     "{short} partitions to be in sync again, {leaderless} without a leader"
                 )
             }
-            Waiting::Rest { seconds } => write!(f, "the cluster to rest for {seconds} s before it is frozen again"),
+            Waiting::Rest { seconds } => write!(f, "the cluster to rest for {seconds} s after its freeze"),
             Waiting::NextTry { node, why, seconds } => write!(f, "{node} ({why}), next try in {seconds} s"),
         }
     }

@@ -15,7 +15,7 @@ pub(crate) struct Topics<'a> {
 
 impl<'a> Topics<'a> {
     /// Uses the node whose copy of the metadata log is the most recent.
-    pub(super) fn of(facts: &'a BTreeMap<NodeName, Result<NodeFacts, NodeError>>) -> Self {
+    pub(crate) fn of(facts: &'a BTreeMap<NodeName, Result<NodeFacts, NodeError>>) -> Self {
         let told = facts
             .values()
             .flatten()

@@ -242,6 +242,27 @@ async fn there_is_no_backup_in_which_an_unclean_election_could_choose_a_replica_
 }
 
 #[tokio::test]
+async fn replicas_that_cannot_be_judged_are_a_warning_or_with_unclean_elections_a_failure() {
+    for (is_unclean, outcome) in [(false, Outcome::Done), (true, Outcome::Failed)] {
+        let scene = Scene::new(Shape::THREE_AND_THREE, INSTANT).await;
+        let setup = TopicSetup {
+            unclean_elections: Some(is_unclean),
+            ..TopicSetup::default()
+        };
+        scene.cluster.with_all(|node| {
+            node.topics = vec![(String::new(), setup)];
+            node.metadata_unreadable = true;
+        });
+        let report = scene.run(&scene.orchestrator(None)).await;
+        let is_told = report
+            .warnings
+            .iter()
+            .any(|text| text.contains("which replicas were in sync"));
+        assert!(is_told && report.outcome == outcome, "{report:#?}");
+    }
+}
+
+#[tokio::test]
 async fn partitions_that_fall_below_their_minimum_after_preflight_are_recorded() {
     let (scene, report) = with_a_late_death(TopicSetup {
         min_isr: Some(3),

@@ -158,7 +158,7 @@ async fn what_an_agent_has_started_and_seen_ready_and_an_operator_stops_is_left_
 }
 
 /// Brokers are down because their controllers are, and the operator has to act.
-async fn check_forsaken(scene: &Scene, report: &Report) {
+async fn check_stranded(scene: &Scene, report: &Report) {
     assert_eq!(report.outcome, Outcome::NeedsPerson, "{report:#?}");
     for part in ["b1, b2, b3", "stopped c1, c2", "`kbo start`"] {
         assert!(report.verdict.contains(part), "{part}: {}", report.verdict);
@@ -191,10 +191,10 @@ async fn brokers_whose_controllers_an_operator_keeps_down_need_a_person_whether_
     let scene = killed(Shape::THREE_AND_THREE, BACKUP, at, Moment::After).await;
     meddle(&scene.cluster);
     let recovered = scene.orchestrator(None).recover().await.expect("a recovery");
-    check_forsaken(&scene, &recovered.runs[0]).await;
+    check_stranded(&scene, &recovered.runs[0]).await;
 
     let (scene, report) = meddled(Shape::THREE_AND_THREE, BACKUP, at, |_| (), meddle).await;
-    check_forsaken(&scene, &report).await;
+    check_stranded(&scene, &report).await;
 }
 
 #[tokio::test]

@@ -91,7 +91,7 @@ fn begin_stop(world: &mut World, name: &NodeName, timeout: Duration, now: Durati
     let node = &world.nodes[name];
     let lacks_quorum = !node.started_by_another && node.role.is_broker() && !world.is_operational(now);
     let takes = match lacks_quorum {
-        true => node.stop_takes + FORSAKEN,
+        true => node.stop_takes + WITHOUT_QUORUM,
         false => node.stop_takes,
     };
     let clean = takes <= timeout && node.container == ContainerState::Running && node.role.is_broker();
@@ -108,4 +108,4 @@ fn begin_stop(world: &mut World, name: &NodeName, timeout: Duration, now: Durati
 }
 
 /// Time after which a broker gives up if it cannot reach its controllers.
-const FORSAKEN: Duration = Duration::from_secs(300);
+const WITHOUT_QUORUM: Duration = Duration::from_secs(300);

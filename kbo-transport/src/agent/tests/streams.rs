@@ -129,7 +129,6 @@ async fn a_sink_that_fails_at_an_offer_ends_the_archive_and_the_connection_goes_
 }
 
 #[tokio::test]
-#[cfg_attr(not(feature = "thorough"), ignore = "streams megabytes")]
 async fn an_archive_without_a_snapshot_fails_before_it_begins() {
     let lab = Lab::new();
     let mut sink = Taken::default();
