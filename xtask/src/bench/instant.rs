@@ -153,7 +153,7 @@ impl<'a> Bench<'a> {
         let calm = now()?;
         std::thread::sleep(CALM);
         let usual = Acks::read(clients.log())?.usual_gap(calm, now()?);
-        let (mut frozen, mut waits, mut next) = (vec![], vec![], 0);
+        let (mut frozen, mut across, mut waits, mut next) = (vec![], vec![], vec![], 0);
         for _ in 0..self.times {
             let left = u64::try_from(next - now()?).unwrap_or(0);
             std::thread::sleep(Duration::from_micros(left));
@@ -162,7 +162,11 @@ impl<'a> Bench<'a> {
             next = fenced.instant + REST;
             frozen.push(fenced.frozen_ms);
             let (from, to) = (fenced.instant - AROUND, fenced.instant + AROUND);
-            waits.push(Acks::read(clients.log())?.longest_gap(from, to));
+            // A short run ends before `to`, and time that has not come yet would count as a wait.
+            std::thread::sleep(Duration::from_micros(u64::try_from(to + AROUND - now()?).unwrap_or(0)));
+            let acks = Acks::read(clients.log())?;
+            across.push(acks.longest_gap(fenced.instant, fenced.instant));
+            waits.push(acks.longest_gap(from, to));
         }
         clients.finish()?;
         let longest = frozen.iter().copied().max().unwrap_or_default();
@@ -170,6 +174,8 @@ impl<'a> Bench<'a> {
         self.table.add(figure(name, &frozen, limit));
         // One answer that waits for the thaw, and what is usual.
         let limit = Some(whole(longest + 3 * usual));
+        let name = format!("wait for an acknowledgement across the freeze, {what}");
+        self.table.add(figure(name, &across, limit));
         let name = format!("longest wait for an acknowledgement around it, {what}");
         let mut wait = figure(name, &waits, limit);
         wait.detail

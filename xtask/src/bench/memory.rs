@@ -16,7 +16,7 @@ pub(super) fn record(kbo: &Kbo, table: &mut Table, what: &str) {
             value,
             unit: "MiB",
             wanted: Some(Wanted::AtMost(limit)),
-            detail: "six nodes".to_owned(),
+            detail: String::new(),
         });
     }
 }
