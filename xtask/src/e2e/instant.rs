@@ -58,7 +58,10 @@ fn under_load(world: &mut World) -> Result<()> {
     let id = text(&report, "id")?;
     proven(world, &id)?;
     world.kbo.expect(0, &["verify", &id, "--deep"])?;
-    world.kbo.expect(0, &["show", &id])?.says("all running nodes frozen at")?;
+    world
+        .kbo
+        .expect(0, &["show", &id])?
+        .says("all running nodes frozen at")?;
     let written = data::count(&world.lab, data::LOADED)?.unwrap_or(0);
 
     data::write_since(&world.lab, 1_000_000)?;
