@@ -144,6 +144,8 @@ fn combined_nodes_stop_at_once_only_while_a_quorum_stays_and_then_the_last_of_th
         let prior = all_up(&cluster);
         let mut plan = backup(&cluster, &prior);
         plan.overlapping(&overlap(&cluster, parallel, ""), &cluster, &prior);
+        // Otherwise the undo would have two accounts of who stops together.
+        assert!(plan.groups.is_empty() || plan.last_voters.is_empty(), "{plan}");
         shown_phase(&plan, Phase::Stopping).join("; ")
     };
     assert_eq!(stopped("xxx", 3), "stop x2; stop x1 and x0 at once");
