@@ -119,6 +119,10 @@ pub(super) fn body(
     })
 }
 
+/// The helper's weight against the 1024 of each Kafka, while that serves clients. It counts only if the processors are all busy. At the same
+/// weight, the helpers of one engine made clients wait several times as long as the freeze itself.
+const BESIDE_KAFKA: i64 = 128;
+
 fn host_config(
     settings: &DockerSettings,
     node: &ContainerInspectResponse,
@@ -152,6 +156,7 @@ fn host_config(
     HostConfig {
         mounts: Some(folders.chain(volumes).chain([socket, cgroups]).collect()),
         pid_mode: of_the_machine,
+        cpu_shares: settings.freezes.then_some(BESIDE_KAFKA),
         cgroupns_mode: settings.freezes.then_some(HostConfigCgroupnsModeEnum::HOST),
         auto_remove: Some(true),
         network_mode: Some(network.mode.clone()),
@@ -283,6 +288,24 @@ mod tests {
                 others: vec![]
             }
         );
+    }
+
+    #[test]
+    fn only_a_helper_that_may_freeze_leaves_the_processors_to_kafka() {
+        let (node, layout) = (
+            node("host", &["host"]),
+            Layout {
+                sources: vec![],
+                volumes: vec![],
+                paths: vec![],
+            },
+        );
+        let mut settings = DockerSettings::new("unix:///x", "kafka-1", vec![]);
+        for (freezes, weight) in [(false, None), (true, Some(128))] {
+            settings.freezes = freezes;
+            let made = host_config(&settings, &node, &layout, &Network::of(&node), "/run/x.sock");
+            assert_eq!(made.cpu_shares, weight);
+        }
     }
 
     #[test]

@@ -9,20 +9,21 @@ use serde_json::Value;
 
 use super::kbo::{Kbo, window};
 use super::table::{Figure, Table, Wanted};
-use super::{files, memory};
+use super::{Args, files, memory};
 use crate::e2e::find;
 use crate::instant::clients::{Clients, Fenced, clear, now};
 use crate::instant::history::Acks;
 use crate::lab::{Kind, Lab, Shape};
 
 /// Replicas on each broker, and how long the cluster may be frozen then, in milliseconds.
-const FEW: (u64, Option<f64>) = (25, Some(50.0));
-const SOME: (u64, Option<f64>) = (500, None);
-const MANY: (u64, Option<f64>) = (4000, Some(250.0));
+const TARGETS: [(u64, f64); 2] = [(FEW, 50.0), (4000, 250.0)];
+const FEW: u64 = 25;
 
-/// The larger cluster, and the memory in KiB that has to be free for it: each Kafka takes 600 MiB.
-const LARGER: u32 = 9;
-const LARGER_NEEDS: u64 = 12 * 600 * 1024;
+/// The usual number of brokers, and a larger one.
+const BROKERS: [u32; 2] = [3, 9];
+
+/// Memory in KiB that has to be free for each Kafka.
+const KAFKA_NEEDS: u64 = 600 * 1024;
 
 /// Longer than kbo leaves a cluster alone between two freezes, in microseconds.
 const REST: i64 = 10_500_000;
@@ -44,45 +45,46 @@ struct Bench<'a> {
     times: usize,
 }
 
-/// Measures on clusters of containers, with `times` backups of each size. What does not work, or would begin after `time`, is
-/// left out, and the table says so.
-pub(super) fn measure(table: &mut Table, times: usize, many_files: u64, time: Duration) -> Result<()> {
-    if times == 0 {
+/// Measures on clusters of containers. What does not work, or would begin too late, is left out, and the table says so.
+pub(super) fn measure(table: &mut Table, args: &Args) -> Result<()> {
+    if args.pairs == 0 {
         bail!("--pairs must be at least 1");
     }
-    let last = Instant::now() + time;
-    let mut bench = Bench::up(last, 3, times, table)?;
-    bench.attempt("restores", Bench::restores);
-    bench.sizes(many_files);
-    memory::record(&bench.kbo, bench.table, "the largest of these");
-    Lab::down(Kind::Docker)?;
-    let free = available_kib();
-    if free < LARGER_NEEDS {
-        let why = format!("{} GiB of memory are free, not {}", free >> 20, LARGER_NEEDS >> 20);
-        table.leave_out(&format!("{LARGER} brokers"), &why);
-    } else if Instant::now() > last {
-        table.leave_out(&format!("{LARGER} brokers"), "there was no time left");
-    } else {
-        let mut bench = Bench::up(last, LARGER, times, table)?;
-        bench.sizes(many_files);
-        memory::record(
-            &bench.kbo,
-            bench.table,
-            &format!("the largest of these, {LARGER} brokers"),
-        );
+    let last = Instant::now() + Duration::from_secs(60 * args.minutes);
+    let sizes = match args.brokers.is_empty() {
+        true => &BROKERS[..],
+        false => &args.brokers,
+    };
+    for &brokers in sizes {
+        // What lies in a cluster that is up would be measured too.
+        Lab::down(Kind::Docker)?;
+        let (free, needed) = (available_kib(), u64::from(brokers + 3) * KAFKA_NEEDS);
+        if free < needed {
+            let why = format!("{} GiB of memory are free, not {}", free >> 20, needed >> 20);
+            table.leave_out(&format!("{brokers} brokers"), &why);
+        } else if Instant::now() > last {
+            table.leave_out(&format!("{brokers} brokers"), "there was no time left");
+        } else {
+            let mut bench = Bench::up(last, brokers, args.pairs, table)?;
+            if brokers == BROKERS[0] {
+                bench.attempt("restores", Bench::restores);
+            }
+            bench.sizes(&args.partitions, args.files);
+            let what = format!("the largest of these{}", bench.size());
+            memory::record(&bench.kbo, bench.table, &what);
+        }
     }
     Lab::down(Kind::Docker)
 }
 
 impl<'a> Bench<'a> {
     fn up(last: Instant, brokers: u32, times: usize, table: &'a mut Table) -> Result<Self> {
-        // What lies in a cluster that is up would be measured too.
-        Lab::down(Kind::Docker)?;
         let shape = Shape {
             brokers,
             ..Shape::default()
         };
         let lab = Lab::up_as(&shape, None)?;
+        crate::lab::weigh_like_a_service()?;
         Ok(Self {
             last,
             kbo: Kbo::release(&lab)?,
@@ -122,20 +124,21 @@ impl<'a> Bench<'a> {
     }
 
     /// The sizes, from the quickest to set up to the slowest.
-    fn sizes(&mut self, many_files: u64) {
-        self.partitions(FEW);
-        self.partitions(SOME);
+    fn sizes(&mut self, partitions: &[u64], many_files: u64) {
+        let (quick, slow): (Vec<u64>, Vec<u64>) = partitions.iter().partition(|replicas| **replicas < 1000);
+        quick.into_iter().for_each(|replicas| self.partitions(replicas));
         if many_files > 0 {
             self.attempt(&format!("{many_files} files a broker"), |bench| {
                 let made = files::fill(&bench.lab, many_files)?;
                 bench.freezes(&format!("{made} files a broker"), None)
             });
         }
-        self.partitions(MANY);
+        slow.into_iter().for_each(|replicas| self.partitions(replicas));
     }
 
-    fn partitions(&mut self, (replicas, limit): (u64, Option<f64>)) {
+    fn partitions(&mut self, replicas: u64) {
         let what = format!("{replicas} partitions a broker");
+        let limit = TARGETS.iter().find(|(of, _)| *of == replicas).map(|(_, limit)| *limit);
         self.attempt(&what, |bench| {
             // Each partition has three replicas.
             let partitions = replicas * u64::try_from(bench.lab.brokers().count())? / 3;
@@ -152,8 +155,9 @@ impl<'a> Bench<'a> {
         let clients = Clients::begin(&self.lab, &folder, false)?;
         let calm = now()?;
         std::thread::sleep(CALM);
-        let usual = Acks::read(clients.log())?.usual_gap(calm, now()?);
-        let (mut frozen, mut across, mut waits, mut next) = (vec![], vec![], vec![], 0);
+        let (acks, end) = (Acks::read(clients.log())?, now()? - AROUND / 2);
+        let (usual, worst) = (acks.usual_gap(calm, end), acks.longest_gap(calm, end));
+        let (mut frozen, mut across, mut waits, mut begun, mut next) = (vec![], vec![], vec![], vec![], 0);
         for _ in 0..self.times {
             let left = u64::try_from(next - now()?).unwrap_or(0);
             std::thread::sleep(Duration::from_micros(left));
@@ -166,7 +170,9 @@ impl<'a> Bench<'a> {
             std::thread::sleep(Duration::from_micros(u64::try_from(to + AROUND - now()?).unwrap_or(0)));
             let acks = Acks::read(clients.log())?;
             across.push(acks.longest_gap(fenced.instant, fenced.instant));
-            waits.push(acks.longest_gap(from, to));
+            let (wait, when) = acks.longest_gap_and_when(from, to);
+            waits.push(wait);
+            begun.push(format!("{wait} ms at {:+} ms", (when - fenced.instant) / 1000));
         }
         clients.finish()?;
         let longest = frozen.iter().copied().max().unwrap_or_default();
@@ -178,15 +184,17 @@ impl<'a> Bench<'a> {
         self.table.add(figure(name, &across, limit));
         let name = format!("longest wait for an acknowledgement around it, {what}");
         let mut wait = figure(name, &waits, limit);
-        wait.detail
-            .push_str(&format!("; 99 of 100 without a backup: {usual} ms"));
+        wait.detail = format!(
+            "{}; without a backup: 99 of 100 within {usual} ms, the longest {worst} ms",
+            begun.join(", ")
+        );
         self.table.add(wait);
         Ok(())
     }
 
     /// The windows of restores, once of a cold backup and once of an instant one of the same data.
     fn restores(&mut self) -> Result<()> {
-        files::spread(&self.lab, FEW.0)?;
+        files::spread(&self.lab, FEW)?;
         let mut windows = vec![];
         for mode in ["--cold", "--instant"] {
             let backup = self.kbo.run(&["backup", mode])?;

@@ -16,7 +16,6 @@ mod table;
 mod windows;
 
 use std::process::ExitCode;
-use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
@@ -40,12 +39,15 @@ pub struct Args {
     #[arg(long, default_value_t = 20_000)]
     files: u64,
     /// Only measure the window of a backup for clusters with these numbers of brokers, one node at a time and three
-    /// at once
+    /// at once; with --instant, the clusters to measure, 3,9 by default
     #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u32).range(3..=100), conflicts_with = "local")]
     brokers: Vec<u32>,
     /// Only measure instant backups: how long they freeze a cluster, and how long a restore takes
-    #[arg(long, conflicts_with_all = ["local", "brokers"])]
+    #[arg(long, conflicts_with = "local")]
     instant: bool,
+    /// With --instant: the numbers of partitions on each broker
+    #[arg(long, value_delimiter = ',', default_value = "25,500,4000", requires = "instant")]
+    partitions: Vec<u64>,
     /// With --instant: begin no measurement after this many minutes
     #[arg(long, default_value_t = 30, requires = "instant")]
     minutes: u64,
@@ -80,6 +82,13 @@ pub fn run(args: &Args) -> Result<ExitCode> {
         None => {}
     }
     let mut table = Table::new()?;
+    if args.instant {
+        instant::measure(&mut table, args)?;
+        let table = table.to_string();
+        crate::print(&table);
+        crate::reliability::record_figures("bench --instant", &table)?;
+        return Ok(ExitCode::SUCCESS);
+    }
     if !args.brokers.is_empty() {
         windows::by_size(&mut table, &args.brokers, args.pairs)?;
         crate::print(&table.to_string());
@@ -88,18 +97,6 @@ pub fn run(args: &Args) -> Result<ExitCode> {
     if args.records {
         records::alone(&mut table, *args.gb.last().context("--gb needs a number")?, args.pairs)?;
         crate::print(&table.to_string());
-        return Ok(ExitCode::SUCCESS);
-    }
-    if args.instant {
-        instant::measure(
-            &mut table,
-            args.pairs,
-            args.files,
-            Duration::from_secs(60 * args.minutes),
-        )?;
-        let table = table.to_string();
-        crate::print(&table);
-        crate::reliability::record_figures("bench --instant", &table)?;
         return Ok(ExitCode::SUCCESS);
     }
     archive::measure(&mut table)?;

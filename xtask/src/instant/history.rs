@@ -96,30 +96,36 @@ impl Acks {
     /// Returns the longest time in milliseconds that a partition went without an acknowledgement. Only counts gaps
     /// that overlap the given period.
     pub(crate) fn longest_gap(&self, from: i64, to: i64) -> u64 {
+        self.longest_gap_and_when(from, to).0
+    }
+
+    /// The same, and when it began.
+    pub(crate) fn longest_gap_and_when(&self, from: i64, to: i64) -> (u64, i64) {
         let (gaps, last) = self.gaps(from, to);
         // A partition without a later acknowledgement is still waiting.
-        let waiting = last.values().map(|time| to - time);
-        let longest = gaps.into_iter().chain(waiting).fold(0, i64::max);
-        u64::try_from(longest / 1000).unwrap_or(0)
+        let waiting = last.values().map(|time| (to - time, *time));
+        let (longest, begun) = gaps.into_iter().chain(waiting).max().unwrap_or((0, from));
+        (u64::try_from(longest / 1000).unwrap_or(0), begun)
     }
 
     /// The time in milliseconds within which 99 of 100 acknowledgements followed the one before them in their partition.
     pub(crate) fn usual_gap(&self, from: i64, to: i64) -> u64 {
         let (mut gaps, _) = self.gaps(from, to);
         gaps.sort_unstable();
-        let usual = gaps.get(gaps.len() * 99 / 100).copied().unwrap_or(0);
+        let usual = gaps.get(gaps.len() * 99 / 100).map_or(0, |(gap, _)| *gap);
         u64::try_from(usual / 1000).unwrap_or(0)
     }
 
-    /// The times between two acknowledgements of a partition that touch a span of time, and when each partition had its last one.
-    fn gaps(&self, from: i64, to: i64) -> (Vec<i64>, BTreeMap<i32, i64>) {
+    /// The times between two acknowledgements of a partition that touch a span of time, each with its beginning, and when each
+    /// partition had its last one.
+    fn gaps(&self, from: i64, to: i64) -> (Vec<(i64, i64)>, BTreeMap<i32, i64>) {
         let (mut gaps, mut last) = (vec![], BTreeMap::new());
         for ((partition, _), _, time) in &self.records {
             if let Some(before) = last.insert(*partition, *time)
                 && *time >= from
                 && before <= to
             {
-                gaps.push(time - before);
+                gaps.push((time - before, before));
             }
         }
         (gaps, last)
@@ -299,7 +305,7 @@ mod tests {
         let text = "r 0 0 0 0\nr 1 0 1 50000\nr 0 1 2 100000\nr 1 1 3 120000\nr 0 2 4 900000\nr 1 2 5 910000\n";
         let acks = Acks::of(parse(text).unwrap()).unwrap();
         assert_eq!(acks.longest_gap(200_000, 800_000), 800);
-        assert_eq!(acks.longest_gap(0, 90_000), 100);
+        assert_eq!(acks.longest_gap_and_when(0, 90_000), (100, 0));
         assert_eq!(
             acks.longest_gap(900_000, 2_900_000),
             2000,

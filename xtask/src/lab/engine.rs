@@ -14,6 +14,9 @@ pub(super) const SOCKET: &str = "unix:///var/run/docker.sock";
 /// Record of the engine that the lab started. It is next to the socket because all clones share the engine.
 const RECORD: &str = "/run/kbo-lab-engine.json";
 
+/// The cgroup of [`weigh_like_a_service`], beside those of the containers.
+const GROUP: &str = "/sys/fs/cgroup/cpu/docker/kbo-lab-engine";
+
 /// The engine enables IP forwarding and never disables it.
 const IP_FORWARD: &str = "/proc/sys/net/ipv4/ip_forward";
 
@@ -111,6 +114,26 @@ pub(super) fn is_the_labs() -> Result<bool> {
     Ok(ours()?.is_some())
 }
 
+/// Gives the lab's engine the weight of one container, as systemd does. Started by hand, each of its threads weighs as much as all
+/// containers together, and they stand still whenever it creates or removes some.
+pub(crate) fn weigh_like_a_service() -> Result<()> {
+    let group = Path::new(GROUP);
+    let (Some(record), true) = (ours()?, group.parent().is_some_and(Path::is_dir)) else {
+        return Ok(());
+    };
+    fs::create_dir_all(group).with_context(|| format!("cannot create {GROUP}"))?;
+    let engine = record.pid.to_string();
+    // Its child is containerd, which starts what runs a container.
+    let children = Cmd::new("ps").args(["-o", "pid=,ppid=", "-e"]).output()?;
+    let children = children
+        .lines()
+        .filter_map(|line| line.trim().strip_suffix(&format!(" {engine}")));
+    for pid in children.map(str::trim).chain([engine.as_str()]) {
+        fs::write(group.join("cgroup.procs"), pid).with_context(|| format!("cannot move {pid} to {GROUP}"))?;
+    }
+    Ok(())
+}
+
 /// Restarts the engine. This ends all containers, like a restart of its service.
 pub(super) fn restart() -> Result<()> {
     let Some(record) = ours()? else {
@@ -137,6 +160,8 @@ fn stop(record: &Record) -> Result<()> {
 pub(super) fn stop_ours() -> Result<()> {
     if let Some(record) = ours()? {
         stop(&record)?;
+        // Only a benchmark creates it.
+        let _ = fs::remove_dir(GROUP);
         if !record.had_docker0 && Path::new("/sys/class/net/docker0").exists() {
             Cmd::new("ip").args(["link", "delete", "docker0"]).run()?;
         }

@@ -36,6 +36,7 @@ pub(crate) use authority::write_secret;
 pub use authority::{Authority, Key, Set, Usage, Validity};
 pub(crate) use clean::in_debian;
 pub use client::{Probe, Served};
+pub(crate) use engine::weigh_like_a_service;
 pub(crate) use kafka::with_values;
 pub use kafka::{Node, Role};
 pub use node::Lab;
