@@ -146,6 +146,7 @@ fn unpack(data: &[u8]) {
         run: RunId::at(jiff::Timestamp::UNIX_EPOCH),
         dataset: record.dataset,
         sha256: Sha256(sha2::Sha256::digest(data).into()),
+        hashed: kbo_core::manifest::Hashed::Bytes,
         dirs: record.dirs.clone(),
         raw_size: 0,
         partitions: vec![],

@@ -79,6 +79,7 @@ fn main() {
         run: run(),
         dataset: Dataset::Data,
         sha256: report.sha256,
+        hashed: report.hashed,
         dirs: report.dirs,
         raw_size: report.raw_size,
         partitions: vec![],

@@ -31,18 +31,35 @@ pub(crate) fn head(length: u32) -> [u8; HEAD] {
 
 /// The list of these files, and the bytes with which it ends an archive.
 pub(crate) fn of(files: &[FileRecord]) -> io::Result<(FileList, Vec<u8>)> {
-    let mut lines = BufWriter::new(zstd::Encoder::new(vec![], 1)?);
-    for file in files {
-        serde_json::to_writer(&mut lines, file)?;
-        lines.write_all(b"\n")?;
+    let mut lines = InMemory::new()?;
+    files.iter().try_for_each(|file| lines.add(file))?;
+    lines.finish(&[])
+}
+
+/// A list that grows on the central machine, which has no folder for it.
+pub(crate) struct InMemory(BufWriter<zstd::Encoder<'static, Vec<u8>>>);
+
+impl InMemory {
+    pub(crate) fn new() -> io::Result<Self> {
+        Ok(Self(BufWriter::new(zstd::Encoder::new(vec![], 1)?)))
     }
-    let compressed = lines.into_inner().map_err(io::IntoInnerError::into_error)?.finish()?;
-    let length = u32::try_from(compressed.len()).map_err(io::Error::other)?;
-    let list = FileList {
-        size: u64::from(length),
-        sha256: Sha256(sha2::Sha256::digest(&compressed).into()),
-    };
-    Ok((list, [&head(length)[..], &compressed].concat()))
+
+    pub(crate) fn add(&mut self, file: &FileRecord) -> io::Result<()> {
+        serde_json::to_writer(&mut self.0, file)?;
+        self.0.write_all(b"\n")
+    }
+
+    /// The list, followed by this index of topics, and the bytes with which it ends an archive.
+    pub(crate) fn finish(self, index: &[u8]) -> io::Result<(FileList, Vec<u8>)> {
+        let mut compressed = self.0.into_inner().map_err(io::IntoInnerError::into_error)?.finish()?;
+        compressed.extend(frame(index));
+        let length = u32::try_from(compressed.len()).map_err(io::Error::other)?;
+        let list = FileList {
+            size: u64::from(length),
+            sha256: Sha256(sha2::Sha256::digest(&compressed).into()),
+        };
+        Ok((list, [&head(length)[..], &compressed].concat()))
+    }
 }
 
 /// A path and a link target may each be several thousand bytes long.
@@ -251,6 +268,7 @@ mod tests {
             dataset: kbo_core::inventory::Dataset::Data,
             size: file.len() as u64,
             sha256: list.sha256,
+            hashed: kbo_core::manifest::Hashed::Bytes,
             raw_size: 0,
             dirs: vec![],
             dir_sizes: vec![],

@@ -9,6 +9,7 @@ use std::fmt;
 use std::io::{self, Read, Write};
 
 use kbo_core::manifest::{ArchiveRecord, FileRecord, Sha256};
+use kbo_core::ports::node::StageRequest;
 use sha2::Digest;
 
 use self::checker::Checker;
@@ -17,6 +18,7 @@ use crate::chunked::{self, MAGIC};
 use crate::error::Error;
 use crate::pipe::{Drain, Feed, Filler, pipe};
 use crate::tarfmt::{HeaderError, Item};
+use crate::writer::failed_to_write;
 
 /// Yields the entries of an archive, one after the other, for a [`Handler`]. It mirrors the writer's
 /// [`EntrySink`](crate::writer::EntrySink).
@@ -100,7 +102,7 @@ pub(crate) fn verify_archive_with(
     cancel: &dyn Fn() -> bool,
 ) -> Result<Vec<Finding>, Error> {
     let fill = |filler| decompress(source, Damage::ReadOn, &filler, progress, cancel);
-    let (checked, size, sha256) = piped(fill, |drain| {
+    let (checked, (size, sha256)) = piped(fill, |drain| {
         let mut checker = Checker::new(Tar::new(drain), archive, entries, handler)?;
         checker.run().map(|()| checker.into_findings())
     })?;
@@ -109,7 +111,7 @@ pub(crate) fn verify_archive_with(
             "the archive has {size} bytes, but the manifest records {}",
             archive.size
         ))
-    } else if sha256 != archive.sha256 {
+    } else if archive.sha256_of_bytes().is_some_and(|wanted| wanted != sha256) {
         Some(format!(
             "the archive's SHA-256 is {sha256}, but the manifest records {}",
             archive.sha256
@@ -130,17 +132,17 @@ pub(crate) fn verify_alone(
     source: &mut dyn Read,
     cancel: &dyn Fn() -> bool,
 ) -> Result<(), Error> {
-    unpack(archive.sha256, &mut Forget, source, &|_| {}, cancel)
+    unpack(archive.sha256_of_bytes(), &mut Forget, source, &|_| {}, cancel)
 }
 
 /// Reads an archive to its end and passes its entries to `handler`. The archive is verified by its own hash, which covers
-/// every byte.
+/// every byte. Without one, the source has to verify it: see [`ArchiveRecord::sha256_of_bytes`].
 ///
 /// # Errors
 /// Fails if the source or the handler fails, with [`Error::Interrupted`] after `cancel`, and with [`Error::Damaged`] if
 /// the archive does not match `wanted`.
 pub(crate) fn unpack(
-    wanted: Sha256,
+    wanted: Option<Sha256>,
     handler: &mut dyn Handler,
     source: &mut dyn Read,
     progress: &dyn Fn(u64),
@@ -153,12 +155,13 @@ pub(crate) fn unpack(
 
 /// Like [`unpack`], for an archive as a node receives it: whole, or in chunks.
 pub(crate) fn unpack_received(
-    wanted: Sha256,
+    request: &StageRequest,
     handler: &mut dyn Handler,
     source: &mut dyn Read,
     progress: &dyn Fn(u64),
     cancel: &dyn Fn() -> bool,
 ) -> Result<(), Error> {
+    let wanted = Some(request.sha256);
     let mut head = Vec::with_capacity(MAGIC.len());
     let mut first = (&mut *source).take(MAGIC.len() as u64);
     first.read_to_end(&mut head).map_err(Error::unread)?;
@@ -167,7 +170,7 @@ pub(crate) fn unpack_received(
     }
     unpack_by(wanted, handler, |filler| {
         let mut tar = Feed::new(filler);
-        match chunked::join(source, &mut tar, progress, cancel) {
+        match chunked::join(source, request.hashed, &mut tar, progress, cancel) {
             Ok(sum) => Ok(tar.flush().ok().map(|()| sum)),
             Err(Error::Stream { doing: "write", .. }) => Ok(None),
             Err(error) => Err(error),
@@ -175,14 +178,34 @@ pub(crate) fn unpack_received(
     })
 }
 
-fn unpack_by(wanted: Sha256, handler: &mut dyn Handler, fill: impl FnOnce(Filler) -> Filled) -> Result<(), Error> {
-    let ((), _, sha256) = piped(fill, |drain| hand_over(&mut Tar::new(drain), handler))?;
-    match sha256 == wanted {
-        true => Ok(()),
-        false => Err(Error::Damaged(format!(
+fn unpack_by(
+    wanted: Option<Sha256>,
+    handler: &mut dyn Handler,
+    fill: impl FnOnce(Filler) -> Filled,
+) -> Result<(), Error> {
+    let ((), (_, sha256)) = piped(fill, |drain| hand_over(&mut Tar::new(drain), handler))?;
+    match wanted.filter(|wanted| *wanted != sha256) {
+        None => Ok(()),
+        Some(wanted) => Err(Error::Damaged(format!(
             "the archive is damaged: its SHA-256 is {sha256} instead of {wanted}"
         ))),
     }
+}
+
+/// Copies a tar, and passes its entries to `handler` on the way.
+pub(crate) fn copy_tar(tar: &mut dyn Read, out: &mut dyn Write, handler: &mut dyn Handler) -> Result<(), Error> {
+    let fill = |filler: Filler| loop {
+        let mut buffer = filler.buffer();
+        let count = tar.read(buffer.room()).map_err(Error::unread)?;
+        if count == 0 {
+            return Ok(Some(()));
+        }
+        out.write_all(buffer.fill(count)).map_err(failed_to_write)?;
+        if filler.send(Ok(buffer)).is_err() {
+            return Ok(None);
+        }
+    };
+    piped(fill, |drain| hand_over(&mut Tar::new(drain), handler)).map(drop)
 }
 
 /// Passes on the entries of an archive without comparing them with records.
@@ -255,12 +278,12 @@ enum Damage {
 /// The size and hash of an archive whose tar has gone into a pipe, or `None` if the other end of the pipe is gone.
 type Filled = Result<Option<(u64, Sha256)>, Error>;
 
-/// Feeds the tar of an archive to `take`, which runs on a thread of its own. Returns the result of `take`, and the size and hash of
-/// the archive.
-fn piped<T: Send>(
-    fill: impl FnOnce(Filler) -> Filled,
+/// Feeds the tar of an archive to `take`, which runs on a thread of its own. Returns the results of both. `fill` has none if it finds
+/// the pipe closed.
+fn piped<T: Send, F>(
+    fill: impl FnOnce(Filler) -> Result<Option<F>, Error>,
     take: impl FnOnce(Drain) -> Result<T, Error> + Send,
-) -> Result<(T, u64, Sha256), Error> {
+) -> Result<(T, F), Error> {
     let (filler, drain) = pipe();
     let (unpacked, taken) = std::thread::scope(|scope| {
         let taker = scope.spawn(move || take(drain));
@@ -273,7 +296,7 @@ fn piped<T: Send>(
     // If the source failed or was interrupted, that is the cause, whatever `take` reports. If `take` failed, `fill`
     // found the pipe closed and returned `Ok(None)`.
     match (unpacked, taken) {
-        (Ok(Some((size, sha256))), taken) => Ok((taken?, size, sha256)),
+        (Ok(Some(filled)), taken) => Ok((taken?, filled)),
         (Ok(None), Ok(_)) => Err(Error::Interrupted),
         (Ok(None), Err(error)) | (Err(error), _) => Err(error),
     }

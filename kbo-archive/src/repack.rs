@@ -2,16 +2,19 @@
 //!
 //! This needs an archive with uncompressed content, as nodes create it at level 0. [`recode`] converts others, both ways.
 
+mod relist;
+
 use std::io::{self, Read, Write};
 
-use kbo_core::manifest::ArchiveRecord;
+use kbo_core::manifest::{ArchiveRecord, FileList, Hashed};
 
+use self::relist::Relisting;
 use crate::chunk::{CutKey, Cutter};
 use crate::error::Error;
 use crate::pipe::{Drain, Filler, pipe};
 use crate::tarfmt::{BLOCK, HeaderError, Reader, padding};
 pub use crate::tarfmt::{Item, ItemKind};
-use crate::writer::{Encoder, Options};
+use crate::writer::{Encoder, Options, failed_to_write};
 use crate::{file_list, plain};
 
 /// Size of the pieces in which the file list is passed on, in bytes.
@@ -232,7 +235,8 @@ impl<W: Write> Assembler<W> {
     }
 }
 
-/// Rewrites an archive with other compression settings. Its content and file list stay the same.
+/// Rewrites an archive with other compression settings. Its content stays the same. So does its file list, unless that lacks the hashes
+/// of segments ([`Hashed::Chunks`]). Returns the list of the new archive.
 ///
 /// # Errors
 /// Returns the errors of source and output.
@@ -241,26 +245,31 @@ pub fn recode(
     source: &mut dyn Read,
     options: Options,
     out: &mut dyn Write,
-) -> Result<(), Error> {
-    let unwritten = |source| Error::Stream { doing: "write", source };
+) -> Result<Option<FileList>, Error> {
     // An archive of kbo 0.1.0 has no list.
     let listed = archive.list.map_or(0, |list| list.size + file_list::HEAD as u64);
     let content = archive.size.saturating_sub(listed);
-    let mut encoder = Encoder::new(&mut *out, options).map_err(unwritten)?;
+    let mut encoder = Encoder::new(&mut *out, options).map_err(failed_to_write)?;
     let mut decoder = zstd::Decoder::new((&mut *source).take(content)).map_err(Error::unread)?;
-    let mut buffer = vec![0; PIECE];
-    loop {
-        match decoder.read(&mut buffer).map_err(Error::unread)? {
-            0 => break,
-            count => encoder.write_all(&buffer[..count]).map_err(unwritten)?,
-        }
-    }
+    let relisting = match archive.hashed {
+        Hashed::Bytes => copy(&mut decoder, &mut encoder).map(|()| None)?,
+        Hashed::Chunks => Some(Relisting::of(&mut decoder, &mut encoder)?),
+    };
     drop(decoder);
-    encoder.finish().map_err(unwritten)?;
+    encoder.finish().map_err(failed_to_write)?;
+    match relisting {
+        None => copy(source, out).map(|()| archive.list),
+        Some(relisting) => relisting.finish(archive, source, out).map(Some),
+    }
+}
+
+/// Unlike [`io::copy`], it tells which side has failed.
+fn copy(source: &mut dyn Read, out: &mut dyn Write) -> Result<(), Error> {
+    let mut buffer = vec![0; PIECE];
     loop {
         match source.read(&mut buffer).map_err(Error::unread)? {
             0 => return Ok(()),
-            count => out.write_all(&buffer[..count]).map_err(unwritten)?,
+            count => out.write_all(&buffer[..count]).map_err(failed_to_write)?,
         }
     }
 }

@@ -175,7 +175,7 @@ fn stage_all(
         links: Vec::new(),
         output: Output::default(),
     };
-    reader::unpack_received(request.sha256, &mut unpacker, source, progress, cancel)?;
+    reader::unpack_received(request, &mut unpacker, source, progress, cancel)?;
 
     // Everything is unpacked and verified. Links come last, so that nothing can be written through one. Directory times
     // are set after everything that changes them.

@@ -5,7 +5,7 @@
 use std::io;
 
 use jiff::Timestamp;
-use kbo_core::manifest::{FileKind, FileRecord};
+use kbo_core::manifest::{FileKind, FileRecord, Sha256};
 use serde::{Deserialize, Serialize};
 
 use crate::pipe::Drain;
@@ -68,6 +68,22 @@ impl Item {
             uid: record.uid,
             gid: record.gid,
             mtime: record.mtime,
+        }
+    }
+
+    /// The entry as a file list has it. Only a file keeps the hash.
+    pub(crate) fn into_record(self, sha256: Option<Sha256>) -> FileRecord {
+        FileRecord {
+            path: self.path,
+            kind: match self.kind {
+                ItemKind::File { size } => FileKind::File { size, sha256 },
+                ItemKind::Dir => FileKind::Dir,
+                ItemKind::Symlink { target } => FileKind::Symlink { target },
+            },
+            mode: self.mode,
+            uid: self.uid,
+            gid: self.gid,
+            mtime: self.mtime,
         }
     }
 

@@ -9,7 +9,7 @@ mod tar;
 use std::io::{self, Write};
 
 use kbo_core::ids::RunId;
-use kbo_core::manifest::{DirRecord, Sha256};
+use kbo_core::manifest::{DirRecord, Hashed, Sha256};
 use kbo_core::ports::node::ArchiveReport;
 use kbo_core::topics::Metadata;
 use sha2::Digest;
@@ -40,8 +40,8 @@ pub(crate) trait EntrySink {
     /// Accepts the first `count` bytes of that buffer, and returns them.
     fn fill(&mut self, count: usize) -> &[u8];
 
-    /// Ends the entry. Returns the SHA-256 of its bytes.
-    fn end(&mut self, item: &Item) -> Result<Sha256, Error>;
+    /// Ends the entry. Returns the SHA-256 of its bytes, unless it has hashed them in several chunks.
+    fn end(&mut self, item: &Item) -> Result<Option<Sha256>, Error>;
 
     /// No more entries come, because they are all there or because reading has failed.
     fn finish(&mut self, is_whole: bool) -> Result<(), Error>;
@@ -134,7 +134,7 @@ pub fn write(
         (Err(error), _) => return Err(error),
     };
     let begin = |archive: &mut Hashing<'_>, length| archive.write_all(&file_list::head(length));
-    read.report(archive, begin, Hashing::finish)
+    read.report(archive, Hashed::Bytes, begin, Hashing::finish)
 }
 
 /// The snapshots of a dataset, ready to be read.

@@ -9,7 +9,7 @@ use crate::inventory::{Dataset, Role};
 mod archive;
 mod dirs;
 
-pub use archive::{ArchiveRecord, FileKind, FileList, FileRecord, on_disk};
+pub use archive::{ArchiveRecord, FileKind, FileList, FileRecord, Hashed, on_disk};
 pub use dirs::{DirMismatch, DirRecord, pair};
 
 /// Manifest format that this version writes. In format 1 the manifest itself listed all files.

@@ -192,6 +192,17 @@ pub(crate) fn manifest(repository: &Repository, backup: &Backup) -> Result<Manif
     }
 }
 
+/// The backups of a cluster: those of `ids`, or all.
+pub(crate) fn of(
+    repository: &Repository,
+    cluster: &ClusterName,
+    ids: Option<&[BackupId]>,
+) -> Result<Vec<Backup>, Error> {
+    let is_meant =
+        |backup: &Backup| backup.cluster == cluster.as_str() && ids.is_none_or(|ids| ids.contains(&backup.id));
+    Ok(list(repository)?.into_iter().filter(is_meant).collect())
+}
+
 /// The kbo.toml that a backup was made with. Backups of older versions of kbo have none.
 pub(crate) fn definition(repository: &Repository, backup: &Backup) -> Result<Option<String>, Error> {
     let tree = load_tree(repository, backup.snapshot().tree)?;

@@ -255,6 +255,15 @@ impl Repository {
     /// # Errors
     /// Fails if the repository cannot be listed, or if it was interrupted. Damage is part of the result.
     pub fn check(&self, part: Option<Part>, told: &mut dyn FnMut(u64, u64) -> bool) -> Result<Checked, Error> {
+        self.check_reading(&|pack| part.is_some_and(|part| part.has(pack)), told)
+    }
+
+    /// The same, with any choice of packs.
+    pub(crate) fn check_reading(
+        &self,
+        is_read: &dyn Fn(Sha256) -> bool,
+        told: &mut dyn FnMut(u64, u64) -> bool,
+    ) -> Result<Checked, Error> {
         self.refresh()?;
         self.remembered.forget();
         let mut checked = Checked::default();
@@ -274,12 +283,10 @@ impl Repository {
             // A backup does not list a bucket's packs.
             checked.damaged.extend(lost.keys());
         }
-        if let Some(part) = part {
-            let damaged = self.read_packs(part, &lost, told)?;
-            let certain = damaged.iter().filter(|(_, loss)| !loss.may_pass);
-            checked.damaged.extend(certain.map(|(pack, _)| pack));
-            lost.extend(damaged);
-        }
+        let damaged = self.read_packs(is_read, &lost, told)?;
+        let certain = damaged.iter().filter(|(_, loss)| !loss.may_pass);
+        checked.damaged.extend(certain.map(|(pack, _)| pack));
+        lost.extend(damaged);
         let mut packs: Vec<String> = lost
             .iter()
             .map(|(id, loss)| format!("{}: {}", self.shown(Kind::Pack, *id), loss.why))
@@ -323,11 +330,16 @@ impl Repository {
     }
 
     /// Reads packs completely, and verifies their hashes and all chunks in them.
-    fn read_packs(&self, part: Part, lost: &Lost, told: &mut dyn FnMut(u64, u64) -> bool) -> Result<Lost, Error> {
+    fn read_packs(
+        &self,
+        is_read: &dyn Fn(Sha256) -> bool,
+        lost: &Lost,
+        told: &mut dyn FnMut(u64, u64) -> bool,
+    ) -> Result<Lost, Error> {
         let packs: Vec<_> = self.index().packs().to_vec();
         let packs: Vec<_> = packs
             .iter()
-            .filter(|pack| part.has(pack.id) && !lost.contains_key(&pack.id))
+            .filter(|pack| is_read(pack.id) && !lost.contains_key(&pack.id))
             .collect();
         let all: u64 = packs.iter().map(|pack| pack.size).sum();
         let mut done = 0;

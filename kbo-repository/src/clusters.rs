@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
+use kbo_core::report::chain;
 
 use crate::backups::{self, Backup};
 use crate::error::Error;
@@ -25,7 +26,7 @@ impl Repository {
     /// All clusters, by name.
     ///
     /// # Errors
-    /// The repository cannot be read, or a kbo.toml in it is damaged.
+    /// The repository cannot be read. A backup that is damaged is passed over, with a warning.
     pub fn clusters(&self) -> Result<Vec<KnownCluster>, Error> {
         self.refresh()?;
         let mut by_name: BTreeMap<String, Vec<Backup>> = BTreeMap::new();
@@ -35,7 +36,11 @@ impl Repository {
         let known = |(name, backups): (String, Vec<Backup>)| {
             let mut definition = None;
             for backup in backups.iter().rev() {
-                definition = backups::definition(self, backup)?;
+                match backups::definition(self, backup) {
+                    Ok(found) => definition = found,
+                    Err(error) if error.may_pass() => return Err(error),
+                    Err(error) => tracing::warn!("the kbo.toml of backup {} is lost: {}", backup.id, chain(&error)),
+                }
                 if definition.is_some() {
                     break;
                 }

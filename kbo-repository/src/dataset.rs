@@ -5,8 +5,9 @@ use std::collections::BinaryHeap;
 use std::io::Write;
 
 use kbo_archive::Error as ArchiveError;
+use kbo_archive::chunked::{Chunk, Outline};
 use kbo_archive::repack::{Item, ItemKind, Parts};
-use kbo_core::manifest::Sha256;
+use kbo_core::manifest::{Hashed, Sha256};
 
 use crate::error::Error;
 use crate::format::BlobKind;
@@ -56,6 +57,7 @@ pub(crate) struct Saved {
     pub(crate) root: Option<Node>,
     pub(crate) tree: Sha256,
     pub(crate) list: Chunks,
+    pub(crate) hashed: Hashed,
 }
 
 /// Builds trees from the entries of an archive. They are sorted, so only the few directories that may still grow are in memory.
@@ -152,13 +154,14 @@ impl<'a> Saving<'a> {
         Ok(())
     }
 
-    pub(crate) fn finish(mut self) -> Result<Saved, Error> {
+    pub(crate) fn finish(mut self, hashed: Hashed) -> Result<Saved, Error> {
         self.close(|_| true)?;
         let nodes = self.open.pop().map(|top| top.nodes).unwrap_or_default();
         Ok(Saved {
             tree: save_tree(self.saver, nodes)?,
             root: self.root,
             list: self.list.unwrap_or_default(),
+            hashed,
         })
     }
 }
@@ -240,16 +243,17 @@ impl Ord for Waiting {
 }
 
 /// Writes the archive of a directory saved by [`Saving`], with its file list. The result is identical to the original.
+/// Returns its hash by its chunks, each of which has been compared with its name.
 pub(crate) fn assemble(
     repository: &Repository,
     directory: &Node,
     is_several: bool,
     list: &Node,
     out: impl Write,
-) -> Result<(), Error> {
+) -> Result<Sha256, Error> {
     let mut bytes = InBytes::new(repository, out)?;
-    read(repository, directory, is_several, list, &mut bytes)?;
-    bytes.finish()
+    let outline = read(repository, directory, is_several, list, &mut bytes)?;
+    bytes.finish().map(|()| outline.sha256())
 }
 
 /// Writes the same archive in chunks as they are stored. It has this size and hash.
@@ -276,8 +280,8 @@ fn read(
     is_several: bool,
     list: &Node,
     out: &mut dyn Output,
-) -> Result<(), Error> {
-    let mut waiting = BinaryHeap::new();
+) -> Result<Outline, Error> {
+    let (mut waiting, mut outline) = (BinaryHeap::new(), Outline::default());
     let first = Waiting {
         place: (0, String::new()),
         path: String::new(),
@@ -293,13 +297,15 @@ fn read(
         let item = next.node.item(next.path.clone());
         let item = item.ok_or_else(|| Error::damaged(&shown, "its type cannot be in an archive"))?;
         out.entry(&item)?;
+        outline.entry(&item);
         let mut left = next.node.size();
         let content = next.node.content.as_deref().unwrap_or_default();
         for (at, id) in content.iter().enumerate() {
             out.expect(&content[at..]);
             let length = out.chunk(*id).map_err(|error| within(&shown, error))?;
+            outline.chunk(Chunk { id: *id, length });
             left = left
-                .checked_sub(length)
+                .checked_sub(u64::from(length))
                 .ok_or_else(|| Error::damaged(&shown, "its chunks exceed its size"))?;
         }
         if left > 0 {
@@ -312,10 +318,12 @@ fn read(
     let length =
         u32::try_from(list.size()).map_err(|_| Error::damaged("the list of the archive's files", "it is too long"))?;
     out.list(length)?;
-    for id in list.content.iter().flatten() {
-        out.chunk(*id)?;
+    outline.list(length);
+    for &id in list.content.iter().flatten() {
+        let length = out.chunk(id)?;
+        outline.chunk(Chunk { id, length });
     }
-    Ok(())
+    Ok(outline)
 }
 
 /// Adds the file that the damage affects.

@@ -81,29 +81,28 @@ struct Importing {
     backup: Option<Box<dyn BackupWriter>>,
     archive: Option<Archive>,
     /// The archives as they are stored.
-    stored: BTreeMap<String, Stored>,
+    stored: BTreeMap<String, ArchiveRecord>,
 }
 
 /// The archive that arrives.
 struct Archive {
     name: String,
     pieces: mpsc::Sender<Bytes>,
-    storing: JoinHandle<Result<Stored, StoreError>>,
+    storing: JoinHandle<Result<ArchiveRecord, StoreError>>,
     size: u64,
     hasher: sha2::Sha256,
 }
 
 impl Importing {
     /// Why an archive is not stored any more, or as what it is.
-    fn stored(&self, storing: JoinHandle<Result<Stored, StoreError>>) -> Result<Stored, StoreError> {
+    fn stored(&self, storing: JoinHandle<Result<ArchiveRecord, StoreError>>) -> Result<ArchiveRecord, StoreError> {
         let stored = self.runtime.block_on(storing);
         stored.unwrap_or_else(|join| Err(failed(io::Error::other(join))))
     }
 
     fn commit(&self, mut manifest: Manifest) -> Result<Manifest, StoreError> {
         for archive in &mut manifest.archives {
-            let stored = self.stored.get(&archive.name).ok_or_else(unexpected)?;
-            (archive.size, archive.sha256) = (stored.size, stored.sha256);
+            *archive = self.stored.get(&archive.name).ok_or_else(unexpected)?.clone();
         }
         let backup = self.backup.as_ref().ok_or_else(unexpected)?;
         self.runtime.block_on(backup.commit(&manifest))?;

@@ -62,4 +62,4 @@ pub use server::ByServer;
 pub use stats::Stats;
 pub use store::Store;
 pub use tree::{Followed, Link, Node, Tree};
-pub use verify::Inspected;
+pub use verify::{Inspected, Reading};

@@ -204,10 +204,20 @@ impl Guard {
     /// # Errors
     /// [`Error::Locked`] if they still do then.
     pub(crate) fn shared(repository: &Arc<Repository>, claim: Option<&Claim>, limit: Duration) -> Result<Self, Error> {
+        Self::awaited(repository, false, claim, limit)
+    }
+
+    /// Like [`Guard::take`], but tries for up to `limit`. It keeps nobody out meanwhile.
+    pub(crate) fn awaited(
+        repository: &Arc<Repository>,
+        exclusive: bool,
+        claim: Option<&Claim>,
+        limit: Duration,
+    ) -> Result<Self, Error> {
         let begun = Instant::now();
         let mut is_told = false;
         loop {
-            match Self::take(repository, false, claim.cloned()) {
+            match Self::take(repository, exclusive, claim.cloned()) {
                 Err(error @ Error::Locked { .. }) if begun.elapsed() < limit => {
                     if !is_told {
                         // The store's process only forwards warnings.

@@ -30,7 +30,7 @@ pub(crate) trait Output {
     fn expect(&mut self, _coming: &[Sha256]) {}
 
     /// The next chunk of the file or the list that has begun last. Returns its length.
-    fn chunk(&mut self, id: Sha256) -> Result<u64, Error>;
+    fn chunk(&mut self, id: Sha256) -> Result<u32, Error>;
 
     /// The list of files begins, with so many bytes.
     fn list(&mut self, length: u32) -> Result<(), Error>;
@@ -38,6 +38,10 @@ pub(crate) trait Output {
 
 fn unwritten(source: io::Error) -> Error {
     Error::io("write", "the archive")(source)
+}
+
+fn length_of(id: Sha256, content: &[u8]) -> Result<u32, Error> {
+    u32::try_from(content.len()).map_err(|error| Error::damaged(format!("chunk {id}"), error))
 }
 
 /// The archive as it was.
@@ -62,10 +66,10 @@ impl<W: Write> Output for InBytes<'_, W> {
         self.archive.entry(item).map_err(unwritten)
     }
 
-    fn chunk(&mut self, id: Sha256) -> Result<u64, Error> {
+    fn chunk(&mut self, id: Sha256) -> Result<u32, Error> {
         let content = self.repository.blob(BlobKind::Data, id)?;
         self.archive.content(&content).map_err(unwritten)?;
-        Ok(content.len() as u64)
+        length_of(id, &content)
     }
 
     fn list(&mut self, length: u32) -> Result<(), Error> {
@@ -105,10 +109,10 @@ impl<W: Write> Output for InChunks<'_, W> {
         self.reader.expect(coming);
     }
 
-    fn chunk(&mut self, id: Sha256) -> Result<u64, Error> {
+    fn chunk(&mut self, id: Sha256) -> Result<u32, Error> {
         let (chunk, frame) = stored(self.repository, &mut self.reader, id)?;
         self.archive.chunk(chunk, &frame).map_err(unwritten)?;
-        Ok(u64::from(chunk.length))
+        Ok(chunk.length)
     }
 
     fn list(&mut self, length: u32) -> Result<(), Error> {
@@ -138,6 +142,6 @@ pub(crate) fn stored(repository: &Repository, reader: &mut Reader<'_>, id: Sha25
     }
     // It is not compressed, or damaged. This says what is wrong.
     let content = repository.blob(BlobKind::Data, id)?;
-    let length = u32::try_from(content.len()).map_err(|error| Error::damaged(format!("chunk {id}"), error))?;
+    let length = length_of(id, &content)?;
     Ok((Chunk { id, length }, compressed(&content)?))
 }

@@ -9,6 +9,10 @@ use crate::format::{Blob, BlobKind, Pack};
 /// A pack is full at this size, in bytes.
 pub(crate) const FULL: usize = 16 << 20;
 
+/// Room for a pack that is being filled. The allocator takes so much from the system, and returns it at once. What is smaller it would keep
+/// for each thread that has ever filled a pack. Pages that are not written take no memory.
+const ROOM: usize = 33 << 20;
+
 /// Size of a header entry, for compressed and for uncompressed blobs.
 const COMPRESSED: usize = 1 + 4 + 4 + 32;
 const STORED: usize = 1 + 4 + 32;
@@ -94,6 +98,7 @@ impl Packing {
             length: small(sealed.len())?,
             uncompressed_length: Some(small(raw)?),
         });
+        self.bytes.reserve_exact(ROOM.saturating_sub(self.bytes.len()));
         self.bytes.extend_from_slice(sealed);
         Ok(())
     }

@@ -6,6 +6,7 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use kbo_core::manifest::Sha256;
 use kbo_core::report::chain;
@@ -37,9 +38,9 @@ pub struct Repaired {
 /// Repairs the index, and replaces packs that were found damaged.
 ///
 /// # Errors
-/// [`Error::Locked`] while others work on the repository; it cannot be read or written.
-pub(crate) fn repair(repository: &Arc<Repository>, damaged: &[Sha256]) -> Result<Repaired, Error> {
-    let lock = Guard::take(repository, true, None)?;
+/// [`Error::Locked`] if others work on the repository for longer than `wait`; it cannot be read or written.
+pub(crate) fn repair(repository: &Arc<Repository>, damaged: &[Sha256], wait: Duration) -> Result<Repaired, Error> {
+    let lock = Guard::awaited(repository, true, None, wait)?;
     let repaired = repaired(repository, damaged);
     lock.release();
     repaired

@@ -5,7 +5,7 @@ use std::collections::hash_map::Entry;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kbo_archive::Error as ArchiveError;
-use kbo_archive::chunked::{Chunk, decompress, is_common};
+use kbo_archive::chunked::{Chunk, check, is_common};
 use kbo_core::manifest::Sha256;
 
 use crate::check::Lost;
@@ -26,6 +26,9 @@ pub(crate) struct Saver {
     /// Indexed packs that are missing or truncated. Their blobs are saved again.
     lost: Lost,
     uploads: Uploads,
+    /// The packs that are being filled.
+    data: Mutex<Packing>,
+    trees: Mutex<Packing>,
     state: Mutex<State>,
 }
 
@@ -34,8 +37,6 @@ struct State {
     /// Blobs that are on their way into the index: the first who comes saves them. For those that a node has still to send, the name of
     /// the archive that they are part of.
     claimed: HashMap<(BlobKind, Sha256), Option<Arc<str>>>,
-    data: Packing,
-    trees: Packing,
     /// Packs that are not indexed yet.
     written: Vec<Pack>,
     /// Total size of the packs written, in bytes.
@@ -48,6 +49,8 @@ impl Saver {
             repository,
             lost,
             uploads: Uploads::default(),
+            data: Mutex::default(),
+            trees: Mutex::default(),
             state: Mutex::default(),
         }
     }
@@ -55,6 +58,14 @@ impl Saver {
     fn state(&self) -> MutexGuard<'_, State> {
         // If a thread has panicked, its archive is incomplete and the backup is not committed.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn packing(&self, kind: BlobKind) -> MutexGuard<'_, Packing> {
+        let packing = match kind {
+            BlobKind::Data => &self.data,
+            BlobKind::Tree => &self.trees,
+        };
+        packing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether an intact pack already contains the blob.
@@ -111,7 +122,7 @@ impl Saver {
         if !is_common(frame) {
             return refused("is compressed in a way that not every program can read");
         }
-        decompress(chunk, frame)?;
+        check(chunk, frame)?;
         match self.takes(BlobKind::Data, chunk.id) {
             true => self
                 .pack(BlobKind::Data, chunk.id, chunk.length as usize, frame)
@@ -142,23 +153,16 @@ impl Saver {
     /// Puts a compressed blob into a pack.
     fn pack(&self, kind: BlobKind, id: Sha256, length: usize, frame: &[u8]) -> Result<(), Error> {
         let sealed = self.repository.key().seal(frame)?;
-        let full = {
-            let mut state = self.state();
-            let packing = match kind {
-                BlobKind::Data => &mut state.data,
-                BlobKind::Tree => &mut state.trees,
-            };
-            packing.add(kind, id, length, &sealed)?;
-            packing.is_full().then(|| std::mem::take(packing))
-        };
-        match full {
-            Some(packing) => self.write(packing),
-            None => Ok(()),
+        let mut packing = self.packing(kind);
+        packing.add(kind, id, length, &sealed)?;
+        match packing.is_full() {
+            true => self.write(packing),
+            false => Ok(()),
         }
     }
 
-    /// Writes a pack. The state is not locked during writes.
-    fn write(&self, packing: Packing) -> Result<(), Error> {
+    /// Writes a pack. Offers are answered meanwhile.
+    fn write(&self, packing: MutexGuard<'_, Packing>) -> Result<(), Error> {
         let durable = self.uploads.add(&self.repository, packing)?;
         durable.map_or(Ok(()), |pack| self.note(pack))
     }
@@ -191,11 +195,8 @@ impl Saver {
 
     /// Writes what is left, so that everything is durable and indexed. Returns the total number of bytes added.
     pub(crate) fn flush(&self) -> Result<u64, Error> {
-        let (data, trees) = {
-            let mut state = self.state();
-            (std::mem::take(&mut state.data), std::mem::take(&mut state.trees))
-        };
-        for packing in [data, trees] {
+        for kind in [BlobKind::Data, BlobKind::Tree] {
+            let packing = self.packing(kind);
             if !packing.is_empty() {
                 self.write(packing)?;
             }

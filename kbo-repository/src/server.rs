@@ -3,7 +3,7 @@
 //! A pack is named by its SHA-256. The server has compared the content with that checksum when it received the pack, and tells it with a
 //! request that moves no data.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 
 use kbo_core::ids::{BackupId, ClusterName};
 use kbo_core::manifest::Sha256;
@@ -28,6 +28,17 @@ pub struct ByServer {
     pub packs: usize,
     /// Packs of which it keeps no checksum, because others than kbo have uploaded them. Their sizes are right.
     pub unknown: usize,
+    /// Packs that are not as they were written.
+    pub damaged: Vec<Sha256>,
+}
+
+/// What backups need.
+#[derive(Default)]
+pub(crate) struct Needed {
+    /// Each pack with its size.
+    pub(crate) packs: BTreeMap<Sha256, u64>,
+    /// Whether they also need something that the index does not know, or a directory that cannot be read.
+    is_more: bool,
 }
 
 /// What the server says of a pack.
@@ -59,10 +70,9 @@ impl Repository {
             });
         }
         self.refresh()?;
-        let is_meant =
-            |backup: &Backup| backup.cluster == cluster.as_str() && ids.is_none_or(|ids| ids.contains(&backup.id));
-        let backups: Vec<Backup> = backups::list(self)?.into_iter().filter(is_meant).collect();
-        let packs = self.packs_of(&backups)?;
+        let backups = backups::of(self, cluster, ids)?;
+        let Needed { packs, is_more } = self.packs_of(&backups)?;
+        let packs = Vec::from_iter(packs);
         let mut done = ByServer {
             packs: packs.len(),
             ..ByServer::default()
@@ -82,41 +92,46 @@ impl Repository {
         }
         let mut whole = HashSet::new();
         let findings = |backup: Backup| {
-            let found = match lost.is_empty() {
+            let found = match lost.is_empty() && !is_more {
                 true => vec![],
                 false => damage(self, backup.snapshot().tree, &lost, &mut whole),
             };
             (backup.id, found)
         };
         done.backups = backups.into_iter().map(findings).collect();
+        done.damaged = lost.into_keys().collect();
         Ok(done)
     }
 
-    /// The packs that backups need, each with its size.
-    fn packs_of(&self, backups: &[Backup]) -> Result<Vec<(Sha256, u64)>, Error> {
-        let (mut seen, mut packs) = (HashSet::new(), HashMap::new());
+    /// The packs that backups need. Damage in one of them does not hide those of the others.
+    pub(crate) fn packs_of(&self, backups: &[Backup]) -> Result<Needed, Error> {
+        let (mut seen, mut needed) = (HashSet::new(), Needed::default());
         for backup in backups {
-            walk(self, backup.snapshot().tree, &mut seen, &mut |found| {
+            let walked = walk(self, backup.snapshot().tree, &mut seen, &mut |found| {
                 let (kind, ids): (BlobKind, &[Sha256]) = match &found {
                     Visited::Tree(id) => (BlobKind::Tree, std::slice::from_ref(id)),
                     Visited::File(_, content) => (BlobKind::Data, *content),
                 };
                 let index = self.index();
                 for id in ids {
-                    let (pack, _) = index.find(kind, *id).next().ok_or_else(|| {
-                        Error::damaged(
-                            format!("chunk {id}"),
-                            "a backup needs it, and the index does not know it",
-                        )
-                    })?;
-                    packs.insert(pack.id, pack.size);
+                    match index.find(kind, *id).next() {
+                        Some((pack, _)) => drop(needed.packs.insert(pack.id, pack.size)),
+                        None => needed.is_more = true,
+                    }
                 }
                 Ok(())
-            })?;
+            });
+            match walked {
+                Ok(()) => {}
+                Err(error) if error.may_pass() => return Err(error),
+                Err(_) => {
+                    needed.is_more = true;
+                    // What is below some of them has not been visited.
+                    seen.clear();
+                }
+            }
         }
-        let mut packs: Vec<(Sha256, u64)> = packs.into_iter().collect();
-        packs.sort_unstable();
-        Ok(packs)
+        Ok(needed)
     }
 
     /// What the server says of some packs. They are asked for at the same time.

@@ -286,17 +286,28 @@ fn outgoing(
     lock: Option<Guard>,
 ) -> Result<Outgoing, Error> {
     let found = backups::find(repository, backup, archive)?;
-    let repository = Arc::clone(repository);
-    assembling(archive, lock, move |out| match &found {
-        StoredAs::Apart {
-            directory,
-            is_several,
-            list,
-        } => assemble(&repository, directory, *is_several, list, out),
-        StoredAs::Whole(node) => node.content.iter().flatten().try_for_each(|id| {
-            let chunk = repository.blob(crate::format::BlobKind::Data, *id)?;
-            out.write_all(&chunk).map_err(Error::io("write", "the archive"))
-        }),
+    let (repository, record) = (Arc::clone(repository), archive.clone());
+    assembling(archive, lock, move |out| {
+        let by_chunks = match &found {
+            StoredAs::Apart {
+                directory,
+                is_several,
+                list,
+            } => Some(assemble(&repository, directory, *is_several, list, out)?),
+            StoredAs::Whole(node) => {
+                for id in node.content.iter().flatten() {
+                    let chunk = repository.blob(crate::format::BlobKind::Data, *id)?;
+                    out.write_all(&chunk).map_err(Error::io("write", "the archive"))?;
+                }
+                None
+            }
+        };
+        // Whoever reads the bytes cannot check such a hash.
+        if !record.hashed.is_bytes() && by_chunks != Some(record.sha256) {
+            let why = "its entries and chunks are not those that the manifest records";
+            return Err(Error::damaged(format!("archive {}", record.name), why));
+        }
+        Ok(())
     })
 }
 

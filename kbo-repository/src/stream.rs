@@ -8,7 +8,7 @@ use bytes::Bytes;
 use kbo_archive::Error as ArchiveError;
 use kbo_archive::chunked::{MAGIC, Record, Records};
 use kbo_archive::repack::{HEAD, Parts, take_apart};
-use kbo_core::manifest::Sha256;
+use kbo_core::manifest::{Hashed, Sha256};
 use kbo_core::ports::store::{ArchiveWriter, StoreError, Stored};
 use kbo_core::ports::stream::{ByteSink, ByteSource, CutKey, Query, Response, StreamError};
 use sha2::Digest;
@@ -35,6 +35,16 @@ pub(crate) enum Kept {
     Apart(Saved),
     /// As a single file, because it is compressed or not an archive at all.
     Whole(Chunks),
+}
+
+impl Kept {
+    /// What the archive's hash was computed from.
+    pub(crate) fn hashed(&self) -> Hashed {
+        match self {
+            Self::Apart(saved) => saved.hashed,
+            Self::Whole(_) => Hashed::Bytes,
+        }
+    }
 }
 
 /// Size and hash of an archive as received, and how it was stored.
@@ -215,7 +225,7 @@ fn take(saver: &Saver, name: &Arc<str>, pieces: mpsc::Receiver<Option<Bytes>>) -
     let kept = if head == HEAD {
         let mut saving = Saving::new(saver);
         take_apart(&mut arriving, saver.repository.cut_key(), &mut saving)?;
-        Kept::Apart(saving.finish().map_err(unwritten)?)
+        Kept::Apart(saving.finish(Hashed::Bytes).map_err(unwritten)?)
     } else {
         let mut chunks = Chunks::default();
         let mut rest = (&head[..]).chain(&mut arriving);
@@ -235,7 +245,7 @@ fn take(saver: &Saver, name: &Arc<str>, pieces: mpsc::Receiver<Option<Bytes>>) -
     Ok((stored, kept))
 }
 
-/// Takes an archive that a node has cut. Its size and hash are the node's: most of it does not come by here.
+/// Takes an archive that a node has cut. Most of its bytes do not come by here, so it is hashed by its chunks.
 fn take_chunks(saver: &Saver, name: &Arc<str>, source: &mut Arriving) -> Result<Arrived, ArchiveError> {
     let (mut saving, mut records) = (Saving::new(saver), Records::new(source));
     loop {
@@ -246,13 +256,14 @@ fn take_chunks(saver: &Saver, name: &Arc<str>, source: &mut Arriving) -> Result<
                 saving.push(chunk.id, u64::from(chunk.length));
             }
             Record::List(length) => saving.list(length)?,
-            Record::End { size, sha256 } => {
+            Record::End { size, .. } => {
                 if let Some(id) = saver.awaited(name) {
                     return Err(ArchiveError::Damaged(format!(
                         "the node has offered chunk {id} and not sent it"
                     )));
                 }
-                let saved = saving.finish().map_err(passed)?;
+                let saved = saving.finish(Hashed::Chunks).map_err(passed)?;
+                let sha256 = records.outline().sha256();
                 return Ok((Stored { size, sha256 }, Kept::Apart(saved)));
             }
         }

@@ -1,8 +1,9 @@
-//! Packs on their way into a bucket. Several travel at the same time, while the next one is filled: a single connection does not fill a
-//! long line.
+//! Packs on their way into a bucket or onto a disk. Several travel at the same time, while the next one is filled: a single connection
+//! does not fill a long line. Their number does not depend on that of the nodes, so neither does the memory that they take.
 
 use std::collections::VecDeque;
 use std::io;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 
@@ -17,7 +18,12 @@ const AT_ONCE: usize = 4;
 
 /// The packs that one backup or copy writes.
 #[derive(Default)]
-pub(crate) struct Uploads(Mutex<State>);
+pub(crate) struct Uploads {
+    state: Mutex<State>,
+    /// Whoever writes a pack to a disk holds one of these, in turn. One pack is hashed and copied while the other is synced.
+    turns: [Mutex<()>; 2],
+    begun: AtomicUsize,
+}
 
 #[derive(Default)]
 struct State {
@@ -28,16 +34,25 @@ struct State {
 
 impl Uploads {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Begins to write a pack, once there is room for it. Returns a pack that is durable by now: on a disk this one.
-    pub(crate) fn add(&self, repository: &Arc<Repository>, packing: Packing) -> Result<Option<Pack>, Error> {
+    /// Begins to write a pack, once there is room for it. Until then it stays where it was filled, so that nobody begins another one.
+    /// Returns a pack that is durable by now: on a disk this one.
+    pub(crate) fn add(
+        &self,
+        repository: &Arc<Repository>,
+        filled: MutexGuard<'_, Packing>,
+    ) -> Result<Option<Pack>, Error> {
+        let taken = |mut filled: MutexGuard<'_, Packing>| std::mem::take(&mut *filled);
         if repository.backend().is_near() {
-            return write(repository, packing).map(Some);
+            let turn = &self.turns[self.begun.fetch_add(1, Ordering::Relaxed) % self.turns.len()];
+            let _turn = turn.lock().unwrap_or_else(PoisonError::into_inner);
+            return write(repository, taken(filled)).map(Some);
         }
         let mut state = self.state();
         let arrived = state.wait(repository, AT_ONCE - 1)?;
+        let packing = taken(filled);
         let of_thread = Arc::clone(repository);
         let thread = std::thread::Builder::new().name("kbo-repository-upload".to_owned());
         match thread.spawn(move || write(&of_thread, packing)) {

@@ -1,5 +1,9 @@
 //! All backups of a repository verified together. They share their chunks, so each chunk is read once, and not once for every backup.
 
+use std::collections::HashSet;
+
+use kbo_core::ids::BackupId;
+use kbo_core::manifest::Sha256;
 use kbo_core::ports::store::{BackupStore, Listed, StoreError};
 use kbo_core::ports::whole::{ArchiveVerdict, VerifyReport};
 use kbo_core::report::chain;
@@ -20,16 +24,29 @@ pub struct Inspected {
     pub repaired: Option<Result<Repaired, String>>,
 }
 
+/// The packs that a check reads completely.
+#[derive(Debug, Clone)]
+pub enum Reading {
+    /// None: the sizes of the packs are compared.
+    Nothing,
+    /// Those of a part.
+    Part(Part),
+    /// Those that these backups of the cluster need. A verification names only the first damage in each archive, and repairs nothing.
+    Backups(Vec<BackupId>),
+    /// These, by their names.
+    Packs(Vec<Sha256>),
+}
+
 impl Store {
-    /// Checks the whole repository, and reads the packs of `part` if there is one. Damaged packs are then taken out of the index, so that the
+    /// Checks the whole repository, and reads some of its packs. Damaged packs are then taken out of the index, so that the
     /// next backup stores their chunks again. `told` gets the bytes read and those to read; once it says no, the check ends.
     ///
     /// # Errors
     /// The repository cannot be opened or listed, others keep it locked, or it was interrupted. Damage is in the result.
-    pub fn inspect(&self, part: Option<Part>, told: &mut dyn FnMut(u64, u64) -> bool) -> Result<Inspected, Error> {
+    pub fn inspect(&self, read: &Reading, told: &mut dyn FnMut(u64, u64) -> bool) -> Result<Inspected, Error> {
         let repository = self.opened()?;
         let lock = reading(&repository, self.wait())?;
-        let found = repository.check(part, told);
+        let found = self.checked(&repository, read, told);
         if let Some(lock) = lock {
             if let Ok(found) = &found
                 && let Err(error) = mark(&repository, found)
@@ -45,9 +62,27 @@ impl Store {
                 let why = "it is append-only: run `kbo repository check --read-data` where it is pruned";
                 Some(Err(why.to_owned()))
             }
-            (true, false) => Some(repair(&repository, &found.damaged).map_err(|error| chain(&error))),
+            (true, false) => Some(repair(&repository, &found.damaged, self.wait()).map_err(|error| chain(&error))),
         };
         Ok(Inspected { found, repaired })
+    }
+
+    fn checked(
+        &self,
+        repository: &Repository,
+        read: &Reading,
+        told: &mut dyn FnMut(u64, u64) -> bool,
+    ) -> Result<Checked, Error> {
+        let packs: HashSet<Sha256> = match read {
+            Reading::Nothing => return repository.check(None, told),
+            Reading::Part(part) => return repository.check(Some(*part), told),
+            Reading::Backups(ids) => {
+                let backups = backups::of(repository, self.cluster(), Some(ids))?;
+                repository.packs_of(&backups)?.packs.into_keys().collect()
+            }
+            Reading::Packs(packs) => packs.iter().copied().collect(),
+        };
+        repository.check_reading(&|pack| packs.contains(&pack), told)
     }
 
     /// What a check means for each backup of this cluster.

@@ -163,10 +163,10 @@ impl Shared {
             archives.insert(name.clone(), arrived);
         }
         for record in &manifest.archives {
-            let (stored, _) = archives
+            let (stored, kept) = archives
                 .get(&record.name)
                 .ok_or_else(|| format!("archive `{}` was never written", record.name))?;
-            if (stored.size, stored.sha256) != (record.size, record.sha256) {
+            if (stored.size, stored.sha256, kept.hashed()) != (record.size, record.sha256, record.hashed) {
                 return Err(format!(
                     "archive `{}` arrived as {} bytes with sha256 {}, the manifest says {} bytes and {}",
                     record.name, stored.size, stored.sha256, record.size, record.sha256

@@ -202,6 +202,7 @@ impl NodeData for FakeHost {
         Ok(ArchiveReport {
             size: packed.bytes.len() as u64,
             sha256: sha256(&packed.bytes),
+            hashed: kbo_core::manifest::Hashed::Bytes,
             raw_size: packed.raw_size,
             dirs: packed.dirs,
             dir_sizes: packed.dir_sizes,

@@ -6,7 +6,7 @@ use kbo_archive::store::{ProcessStore, Transfer, recode_into, recode_with_list};
 use kbo_archive::writer::Options;
 use kbo_core::ids::BackupId;
 use kbo_core::manifest::{ArchiveRecord, FORMAT, Manifest};
-use kbo_core::ports::store::{BackupStore, BackupWriter, StoreError, Stored};
+use kbo_core::ports::store::{BackupStore, BackupWriter, StoreError};
 use kbo_core::ports::stream::StreamError;
 use kbo_core::report::{Outcome, chain};
 
@@ -106,16 +106,13 @@ async fn all(
     for archive in &mut copy.archives {
         let from = source.open(&manifest.id, &archive.name).await?;
         let to = writer.create(&archive.name).await?;
-        let Stored { size, sha256 } = match archive.list {
+        *archive = match archive.list {
             Some(_) => recode_into(from, archive, options, transfer, to).await?,
             None => {
                 let files = source.files(&manifest.id, &archive.name).await?;
-                let (stored, list) = recode_with_list(from, (archive, &files), options, transfer, to).await?;
-                archive.list = Some(list);
-                stored
+                recode_with_list(from, (archive, &files), options, transfer, to).await?
             }
         };
-        (archive.size, archive.sha256) = (size, sha256);
     }
     writer.commit(&copy).await
 }

@@ -7,10 +7,10 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use kbo_core::manifest::Sha256;
 use kbo_core::ports::stream::HINTED_FILES;
+use sha2::Digest;
 
-use super::lanes::Lane;
+use super::Outline;
 use super::records::Chunk;
-use super::sum::Sum;
 use crate::chunk::{CutKey, Cutter, UNCUT, has_batches};
 use crate::error::Error;
 use crate::tarfmt::Item;
@@ -62,8 +62,11 @@ pub(super) struct Cutting<F> {
     /// What has been read into the batch, and is in no chunk yet.
     uncut: Range<usize>,
     cutter: Cutter,
-    file: Lane,
-    sum: Sum,
+    /// Hashes the current file, unless it is a segment: those are nearly all bytes, and their chunks have hashes.
+    file: Option<sha2::Sha256>,
+    /// The last chunk of the current file.
+    last: Option<Chunk>,
+    outline: Outline,
 }
 
 fn buffer() -> Vec<u8> {
@@ -87,14 +90,15 @@ impl<F: Iterator<Item = String>> Cutting<F> {
             weight: 0,
             uncut: 0..0,
             cutter: Cutter::new(key, ""),
-            file: Lane::default(),
-            sum: Sum::new(),
+            file: None,
+            last: None,
+            outline: Outline::default(),
         }
     }
 
     /// The list of files begins, with so many bytes.
     pub(super) fn list(&mut self, length: u32) {
-        self.sum.list(length);
+        self.outline.list(length);
         self.cutter = Cutter::new(self.key, "");
         self.add(Part::List(length), 0);
     }
@@ -102,7 +106,7 @@ impl<F: Iterator<Item = String>> Cutting<F> {
     /// Passes on the rest. Returns the size and hash of the archive.
     pub(super) fn close(mut self) -> io::Result<(u64, Sha256)> {
         self.cut(true).and_then(|()| self.pass()).map_err(io::Error::other)?;
-        Ok(self.sum.finish())
+        Ok((self.outline.size(), self.outline.sha256()))
     }
 
     /// The hints for the next segment. One question covers many segments, because each waits for the network.
@@ -129,13 +133,14 @@ impl<F: Iterator<Item = String>> Cutting<F> {
         while let Some(length) = self.cutter.cut(&self.batch.bytes[self.uncut.clone()], is_all) {
             let at = self.uncut.start..self.uncut.start + length;
             self.uncut.start = at.end;
-            let mut lane = Lane::default();
-            self.sum
-                .content(&self.batch.bytes[at.clone()], &mut [&mut lane, &mut self.file]);
+            let content = &self.batch.bytes[at.clone()];
+            self.file.iter_mut().for_each(|file| file.update(content));
             let chunk = Chunk {
-                id: lane.finish(),
+                id: Sha256(sha2::Sha256::digest(content).into()),
                 length: u32::try_from(length).map_err(|_| Error::state("a chunk is too long"))?,
             };
+            self.outline.chunk(chunk);
+            self.last = Some(chunk);
             self.add(Part::Chunk(chunk, at), length);
         }
         match self.weight {
@@ -162,11 +167,13 @@ impl<F: Iterator<Item = String>> Cutting<F> {
 
 impl<F: Iterator<Item = String>> EntrySink for Cutting<F> {
     fn begin(&mut self, item: &Item) -> Result<(), Error> {
-        self.cutter = match item.size() > 0 && has_batches(&item.path) {
+        let is_segment = item.size() > 0 && has_batches(&item.path);
+        self.file = (!is_segment).then(sha2::Sha256::new);
+        self.cutter = match is_segment {
             true => Cutter::new(self.key, &item.path).hinted(self.next_hints()?),
             false => Cutter::new(self.key, &item.path),
         };
-        self.sum.entry(item);
+        self.outline.entry(item);
         self.add(Part::Entry(item.clone()), 0);
         Ok(())
     }
@@ -182,9 +189,11 @@ impl<F: Iterator<Item = String>> EntrySink for Cutting<F> {
         &self.batch.bytes[self.uncut.end - count..self.uncut.end]
     }
 
-    fn end(&mut self, _: &Item) -> Result<Sha256, Error> {
+    fn end(&mut self, item: &Item) -> Result<Option<Sha256>, Error> {
         self.cut(true)?;
-        Ok(std::mem::take(&mut self.file).finish())
+        let only = self.last.take().filter(|chunk| u64::from(chunk.length) == item.size());
+        let hashed = self.file.take().map(|file| Sha256(file.finalize().into()));
+        Ok(hashed.or(only.map(|chunk| chunk.id)))
     }
 
     fn finish(&mut self, _is_whole: bool) -> Result<(), Error> {

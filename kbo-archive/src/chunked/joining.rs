@@ -2,17 +2,17 @@
 
 use std::io::{Read, Write};
 
-use kbo_core::manifest::Sha256;
+use kbo_core::manifest::{Hashed, Sha256};
 
-use super::decompress_by;
-use super::lanes::Lane;
+use super::decompress;
 use super::records::{Record, Records};
 use super::sum::Sum;
 use crate::error::Error;
+use crate::tarfmt::{BLOCK, padding};
 use crate::writer::failed_to_write;
 
-/// Writes the tar of an archive whose [`MAGIC`](super::MAGIC) has been read, and checks every chunk on the way. Returns the size and hash
-/// of the archive that the chunks make.
+/// Writes the tar of an archive whose [`MAGIC`](super::MAGIC) has been read, and checks every chunk on the way. Returns the size of the
+/// archive that the chunks make, and its hash of the kind that `hashed` names.
 ///
 /// `progress` receives the number of bytes decompressed so far. `cancel` is polled regularly.
 ///
@@ -20,40 +20,43 @@ use crate::writer::failed_to_write;
 /// [`Error::Damaged`] names the file with a damaged chunk. [`Error::Interrupted`] after `cancel`; those of the source and of `tar`.
 pub fn join(
     source: &mut dyn Read,
+    hashed: Hashed,
     tar: &mut dyn Write,
     progress: &dyn Fn(u64),
     cancel: &dyn Fn() -> bool,
 ) -> Result<(u64, Sha256), Error> {
-    let (mut records, mut sum) = (Records::new(source), Sum::new());
+    let mut records = Records::new(source);
+    let mut sum = (hashed == Hashed::Bytes).then(Sum::new);
     // The file whose chunks arrive; `None` for the list.
     let mut path = None;
-    let mut done = 0;
+    // Bytes that fill up the last file, and those of the tar so far.
+    let (mut unpadded, mut done) = (0, 0);
     while !cancel() {
-        let bytes = match records.read()? {
+        let record = records.read()?;
+        let bytes = match &record {
             Record::Entry(item) => {
-                let header = sum.entry(&item);
-                path = Some(item.path);
-                header
+                let between = [vec![0; unpadded], item.header()].concat();
+                (path, unpadded) = (Some(item.path.clone()), padding(item.size()));
+                between
             }
             Record::Chunk(chunk, frame) => {
-                let content = decompress_by(chunk, &frame, |content| {
-                    let mut lane = Lane::default();
-                    sum.content(content, &mut [&mut lane]);
-                    lane.finish()
-                });
                 let of = path.as_deref().unwrap_or("the list of files");
-                let content = content.map_err(|error| Error::Damaged(format!("{of}: {error}")))?;
-                if path.is_none() {
-                    continue;
-                }
-                content
+                decompress(*chunk, frame).map_err(|error| Error::Damaged(format!("{of}: {error}")))?
             }
+            Record::List(_) => vec![0; unpadded + 2 * BLOCK],
+            Record::End { size, .. } => {
+                return Ok((*size, sum.map_or_else(|| records.outline().sha256(), Sum::finish)));
+            }
+        };
+        sum.iter_mut().for_each(|sum| sum.update(&bytes));
+        match record {
             Record::List(length) => {
                 path = None;
-                sum.list(length)
+                sum.iter_mut().for_each(|sum| sum.list(length));
             }
-            Record::End { .. } => return Ok(sum.finish()),
-        };
+            Record::Chunk(..) if path.is_none() => continue,
+            _ => {}
+        }
         tar.write_all(&bytes).map_err(failed_to_write)?;
         done += bytes.len() as u64;
         progress(done);

@@ -14,20 +14,22 @@
 
 mod cutting;
 mod joining;
-mod lanes;
+mod outline;
 mod records;
 mod sending;
 mod sum;
 #[cfg(test)]
 mod tests;
 
-use std::io;
+use std::cmp::Ordering;
+use std::io::{self, Read};
 
 use kbo_core::manifest::Sha256;
 use sha2::Digest;
 use zstd::zstd_safe::find_frame_compressed_size;
 
 pub use self::joining::join;
+pub use self::outline::Outline;
 pub use self::records::{Chunk, Record, Records, Writer};
 pub use self::sending::{Receiver, write};
 use crate::error::Error;
@@ -54,21 +56,43 @@ pub fn compress(content: &[u8]) -> io::Result<Vec<u8>> {
 /// # Errors
 /// [`Error::Damaged`] if the frame has another content, or more than the chunk's length.
 pub fn decompress(chunk: Chunk, frame: &[u8]) -> Result<Vec<u8>, Error> {
-    decompress_by(chunk, frame, |content| Sha256(sha2::Sha256::digest(content).into()))
+    let content = zstd::bulk::decompress(frame, chunk.length as usize).map_err(|error| damaged(chunk, &error))?;
+    compare(chunk, content.len() as u64, sha2::Sha256::new_with_prefix(&content)).map(|()| content)
 }
 
-fn decompress_by(chunk: Chunk, frame: &[u8], hash: impl FnOnce(&[u8]) -> Sha256) -> Result<Vec<u8>, Error> {
-    let damaged = |why: &dyn std::fmt::Display| Error::Damaged(format!("chunk {} is damaged: {why}", chunk.id));
-    let content = zstd::bulk::decompress(frame, chunk.length as usize).map_err(|error| damaged(&error))?;
-    if content.len() != chunk.length as usize {
-        let why = format!("it has {} bytes instead of {}", content.len(), chunk.length);
-        return Err(damaged(&why));
+/// Checks a frame like [`decompress`], without having its whole content in memory.
+///
+/// # Errors
+/// As for [`decompress`].
+pub fn check(chunk: Chunk, frame: &[u8]) -> Result<(), Error> {
+    let damaged = |error: io::Error| damaged(chunk, &error);
+    let content = zstd::Decoder::with_buffer(frame).map_err(damaged)?;
+    let mut content = content.take(u64::from(chunk.length) + 1);
+    let (mut hasher, mut length, mut piece) = (sha2::Sha256::new(), 0, vec![0; 64 << 10]);
+    loop {
+        match content.read(&mut piece).map_err(damaged)? {
+            0 => return compare(chunk, length, hasher),
+            count => {
+                hasher.update(&piece[..count]);
+                length += count as u64;
+            }
+        }
     }
-    let hash = hash(&content);
-    match hash == chunk.id {
-        true => Ok(content),
-        false => Err(damaged(&format!("its SHA-256 is {hash}"))),
-    }
+}
+
+fn compare(chunk: Chunk, length: u64, hasher: sha2::Sha256) -> Result<(), Error> {
+    let hash = Sha256(hasher.finalize().into());
+    let why = match length.cmp(&u64::from(chunk.length)) {
+        Ordering::Equal if hash == chunk.id => return Ok(()),
+        Ordering::Equal => format!("its SHA-256 is {hash}"),
+        Ordering::Less => format!("it has {length} bytes instead of {}", chunk.length),
+        Ordering::Greater => format!("it has more than its {} bytes", chunk.length),
+    };
+    Err(damaged(chunk, &why))
+}
+
+fn damaged(chunk: Chunk, why: &dyn std::fmt::Display) -> Error {
+    Error::Damaged(format!("chunk {} is damaged: {why}", chunk.id))
 }
 
 /// Whether a frame is one that every zstd can read, whoever made it: a single frame, without a dictionary, and with a window that all

@@ -4,10 +4,10 @@ use std::io::{self, Read, Write};
 
 use kbo_core::manifest::Sha256;
 
-use super::MAGIC;
+use super::{MAGIC, Outline};
+use crate::chunk;
 use crate::error::Error;
-use crate::tarfmt::{BLOCK, Item, padding};
-use crate::{chunk, file_list, plain};
+use crate::tarfmt::Item;
 
 const ENTRY: u8 = 1;
 const CHUNK: u8 = 2;
@@ -20,8 +20,6 @@ const LONGEST_ENTRY: usize = 64 << 10;
 const CHUNK_HEAD: usize = 32 + 4;
 /// Bytes of a frame. One that cannot be compressed is a little longer than its content.
 const LONGEST_FRAME: usize = chunk::LONGEST + (64 << 10);
-/// Bytes of a tar. No disk holds as many.
-const LONGEST_TAR: u64 = 1 << 60;
 
 /// A chunk, without its content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,7 +43,7 @@ pub enum Record {
     End {
         /// Size in bytes of the archive that the entries and the list make up.
         size: u64,
-        /// SHA-256 of that archive.
+        /// SHA-256 of that archive, as the sender has it. A receiver computes its own.
         sha256: Sha256,
     },
 }
@@ -117,10 +115,8 @@ pub struct Records<R: Read> {
     source: R,
     /// Bytes that are still missing of the file or the list.
     left: u64,
-    /// Bytes of the tar so far.
-    tar: u64,
-    /// Bytes of the list, once it has begun.
-    list: Option<u32>,
+    outline: Outline,
+    has_list: bool,
 }
 
 fn damaged(why: impl std::fmt::Display) -> Error {
@@ -133,9 +129,14 @@ impl<R: Read> Records<R> {
         Self {
             source,
             left: 0,
-            tar: 0,
-            list: None,
+            outline: Outline::default(),
+            has_list: false,
         }
+    }
+
+    /// The archive that the records so far make.
+    pub fn outline(&self) -> &Outline {
+        &self.outline
     }
 
     /// Reads the next record. After [`Record::End`], the source has ended.
@@ -151,7 +152,8 @@ impl<R: Read> Records<R> {
             (LIST, 4) => {
                 let length = u32::from_be_bytes(self.array()?);
                 self.begins(u64::from(length))?;
-                self.list = Some(length);
+                self.has_list = true;
+                self.outline.list(length);
                 Ok(Record::List(length))
             }
             (END, 40) => self.end(),
@@ -161,12 +163,12 @@ impl<R: Read> Records<R> {
 
     /// Something begins that has so many bytes, and what was before it is complete.
     fn begins(&mut self, length: u64) -> Result<(), Error> {
-        match (self.left, self.list) {
-            (0, None) => {
+        match (self.left, self.has_list) {
+            (0, false) => {
                 self.left = length;
                 Ok(())
             }
-            (0, Some(_)) => Err(damaged("it continues after the list of its files")),
+            (0, true) => Err(damaged("it continues after the list of its files")),
             (left, _) => Err(damaged(format!("{left} bytes of a file are missing"))),
         }
     }
@@ -176,12 +178,11 @@ impl<R: Read> Records<R> {
         let item: Item = serde_json::from_slice(&entry).map_err(damaged)?;
         let size = item.size();
         self.begins(size)?;
-        let others = (item.header().len() + padding(size)) as u64;
-        let tar = self.tar.checked_add(size).and_then(|tar| tar.checked_add(others));
-        self.tar = tar
-            .filter(|tar| *tar < LONGEST_TAR)
-            .ok_or_else(|| damaged(format!("{} cannot have {size} bytes", item.path)))?;
-        Ok(Record::Entry(item))
+        self.outline.entry(&item);
+        match self.outline.is_possible() {
+            true => Ok(Record::Entry(item)),
+            false => Err(damaged(format!("{} cannot have {size} bytes", item.path))),
+        }
     }
 
     fn chunk(&mut self, frame: usize) -> Result<Record, Error> {
@@ -195,16 +196,18 @@ impl<R: Read> Records<R> {
             .left
             .checked_sub(u64::from(length))
             .ok_or_else(|| damaged(format!("chunk {id} is longer than what is left of its file")))?;
-        Ok(Record::Chunk(Chunk { id, length }, frame))
+        let chunk = Chunk { id, length };
+        self.outline.chunk(chunk);
+        Ok(Record::Chunk(chunk, frame))
     }
 
     fn end(&mut self) -> Result<Record, Error> {
         let size = u64::from_be_bytes(self.array()?);
         let sha256 = Sha256(self.array()?);
-        let (Some(list), 0) = (self.list, self.left) else {
+        if !self.has_list || self.left > 0 {
             return Err(damaged("it ends before the list of its files does"));
-        };
-        let whole = plain::length(self.tar + 2 * BLOCK as u64) + file_list::HEAD as u64 + u64::from(list);
+        }
+        let whole = self.outline.size();
         if size != whole {
             return Err(damaged(format!("its entries make {whole} bytes, not {size}")));
         }

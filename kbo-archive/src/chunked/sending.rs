@@ -7,6 +7,7 @@ use std::io::{self, Write};
 use std::sync::mpsc::{self, Sender, channel, sync_channel};
 
 use kbo_core::ids::RunId;
+use kbo_core::manifest::Hashed;
 use kbo_core::ports::node::ArchiveReport;
 use kbo_core::ports::stream::{Query, Response};
 
@@ -28,7 +29,7 @@ pub trait Receiver: Write + Send {
 }
 
 /// Streams the run's snapshots of `dirs` as [`writer::write`] does at level 0, but in chunks: of those that the receiver has, only the names.
-/// `threads` compress the others.
+/// `threads` compress the others. The archive is hashed by its chunks.
 ///
 /// # Errors
 /// As for [`writer::write`].
@@ -55,7 +56,7 @@ pub fn write(
                 cutting.list(length);
                 Ok(())
             };
-            read.report(cutting, begin, Cutting::close)
+            read.report(cutting, Hashed::Chunks, begin, Cutting::close)
         });
         // If the sender fails, the cutter only misses it. If the cutter fails, the sender has nothing more to do.
         sending.all(due, &sent, progress, cancel).and(result_of(cutter))

@@ -2,6 +2,7 @@ use std::collections::HashSet;
 use std::io::Write;
 
 use jiff::Timestamp;
+use kbo_core::manifest::Hashed;
 use kbo_core::ports::stream::{Query, Response};
 use proptest::prelude::*;
 
@@ -47,7 +48,7 @@ type Whole = (Vec<u8>, (u64, Sha256));
 
 fn joined(stream: &[u8]) -> Result<Whole, Error> {
     let mut tar = vec![];
-    let sum = join(&mut &stream[MAGIC.len()..], &mut tar, &|_| {}, &|| false)?;
+    let sum = join(&mut &stream[MAGIC.len()..], Hashed::Bytes, &mut tar, &|_| {}, &|| false)?;
     Ok((tar, sum))
 }
 
@@ -85,13 +86,28 @@ fn an_archive_arrives_to_the_byte_and_no_chunk_is_sent_twice() {
         forgets: true,
         ..Wanting::default()
     };
-    assert_eq!(send(&mut forgetful), report);
-    assert!(joined(&forgetful.bytes).unwrap() == whole(&plain));
+    let arrives = |to: &mut Wanting| {
+        let sent = send(to);
+        assert_eq!((sent.raw_size, sent.entries), (report.raw_size, report.entries));
+        assert!(joined(&to.bytes).unwrap().0 == whole(&plain).0);
+        let by_chunks = join(
+            &mut &to.bytes[MAGIC.len()..],
+            sent.hashed,
+            &mut io::sink(),
+            &|_| {},
+            &|| false,
+        );
+        assert_eq!(
+            (sent.hashed, by_chunks.unwrap()),
+            (Hashed::Chunks, (sent.size, sent.sha256))
+        );
+        sent
+    };
+    let report = arrives(&mut forgetful);
     let (unhinted, _) = sent_and_named(&forgetful.bytes);
     // The first batches of one segment, nonsense for the other, and more answers than questions.
     forgetful.hints = vec![vec![8061, 2 * 8061], vec![u32::MAX, 0, 7], vec![1]];
-    assert_eq!(send(&mut forgetful), report);
-    assert!(joined(&forgetful.bytes).unwrap() == whole(&plain));
+    arrives(&mut forgetful);
     assert!(sent_and_named(&forgetful.bytes).0 > unhinted);
 
     let mut to = Wanting::default();
@@ -216,6 +232,49 @@ fn the_hash_is_that_of_the_archive_wherever_its_last_block_ends() {
     ] {
         let content = vec![7; length];
         forged(&content, &[chunk_of(&content)], b"").unwrap();
+    }
+}
+
+#[test]
+fn the_hash_by_chunks_changes_with_every_entry_and_chunk_and_with_their_order() {
+    let (one, two) = (chunk_of(b"one").0, chunk_of(b"two").0);
+    let file = item("a", ItemKind::File { size: 6 });
+    let hash = |item: &Item, chunks: [Chunk; 2], list| {
+        let mut outline = Outline::default();
+        outline.entry(item);
+        chunks.into_iter().for_each(|chunk| outline.chunk(chunk));
+        outline.list(list);
+        outline.sha256()
+    };
+    let changed = |change: fn(&mut Item)| {
+        let mut file = file.clone();
+        change(&mut file);
+        hash(&file, [one, two], 0)
+    };
+    let all = [
+        hash(&file, [one, two], 0),
+        hash(&file, [two, one], 0),
+        hash(&file, [one, one], 0),
+        hash(&file, [one, two], 1),
+        changed(|file| file.path.push('b')),
+        changed(|file| file.mode = 0o600),
+        changed(|file| file.uid = 1),
+        changed(|file| file.mtime = Timestamp::constant(0, 1)),
+    ];
+    assert_eq!(HashSet::from(all).len(), all.len());
+}
+
+#[test]
+fn a_check_refuses_what_decompressing_refuses() {
+    let (chunk, frame) = chunk_of(&vec![7; 300_000]);
+    check(chunk, &frame).unwrap();
+    let others = [vec![8; 300_000], vec![7; 299_999], vec![7; 300_001]].map(|content| compress(&content).unwrap());
+    for other in others
+        .iter()
+        .map(Vec::as_slice)
+        .chain([&frame[..frame.len() - 1], b"", b"no frame"])
+    {
+        assert!(check(chunk, other).is_err() && decompress(chunk, other).is_err());
     }
 }
 

@@ -93,6 +93,7 @@ fn staged(root: &Path) -> [DirSpec; 1] {
         run: run(),
         dataset: Dataset::Data,
         sha256: report.sha256,
+        hashed: report.hashed,
         dirs: report.dirs,
         raw_size: report.raw_size,
         partitions: vec![partition],

@@ -43,7 +43,7 @@ pub(crate) fn unpack(
             .collect(),
         output: Output::default(),
     };
-    reader::unpack_received(request.sha256, &mut picker, source, progress, cancel)?;
+    reader::unpack_received(request, &mut picker, source, progress, cancel)?;
 
     let mut ready = vec![vec![]; dirs.len()];
     for (partition, at, path) in &targets {

@@ -251,24 +251,25 @@ impl<'a, 'e, S: EntrySource> Checker<'a, 'e, S> {
     /// Passes an entry's content to the handler. The inner result is the error from reading it.
     fn content(&mut self, record: &FileRecord, item: &Item, comparable: bool) -> Result<io::Result<()>, Error> {
         self.handler.begin(item)?;
-        let mut hasher = sha2::Sha256::new();
+        let mut hashing = match record.kind {
+            FileKind::File { sha256, .. } if comparable => sha256.map(|wanted| (sha2::Sha256::new(), wanted)),
+            _ => None,
+        };
         let mut left = item.size();
         while left > 0 {
             let bytes = match self.input.content(left) {
                 Ok(bytes) => bytes,
                 Err(error) => return Ok(Err(error)),
             };
-            hasher.update(bytes);
+            hashing.iter_mut().for_each(|(hasher, _)| hasher.update(bytes));
             self.handler.content(bytes)?;
             let count = bytes.len();
             self.input.consume(count);
             left -= count as u64;
         }
-        if let FileKind::File { sha256, .. } = &record.kind
-            && comparable
-        {
+        if let Some((hasher, sha256)) = hashing {
             let found = Sha256(hasher.finalize().into());
-            if found != *sha256 {
+            if found != sha256 {
                 let what = format!("has SHA-256 {found} instead of {sha256}");
                 self.find(Some(&record.path), &what);
             }

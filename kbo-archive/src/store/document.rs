@@ -64,7 +64,9 @@ pub(super) fn read(dir: &Path, id: &BackupId) -> Result<Manifest, StoreError> {
 /// of its bytes.
 pub(super) fn read_whatever_sums_say(dir: &Path, id: &BackupId) -> Result<(Manifest, Sha256), StoreError> {
     let Hashed { document, sha256 } = parse::<Manifest>(dir)?;
-    check(&document, id).map_err(|why| format(&dir.join(MANIFEST), why))?;
+    check(&document, id)
+        .and_then(|()| of_files(&document))
+        .map_err(|why| format(&dir.join(MANIFEST), why))?;
     Ok((document, sha256))
 }
 
@@ -144,6 +146,14 @@ pub(super) fn check(manifest: &Manifest, id: &BackupId) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// Checks that the archives of a manifest can be verified as files. Outside a repository, nothing checks one that is hashed by its chunks.
+pub(super) fn of_files(manifest: &Manifest) -> Result<(), String> {
+    match manifest.archives.iter().find(|archive| !archive.hashed.is_bytes()) {
+        None => Ok(()),
+        Some(archive) => Err(format!("archive `{}` has no SHA-256 of its bytes", archive.name)),
+    }
 }
 
 /// Just the format number. A document of a newer format may not parse otherwise, and its number explains why.

@@ -208,7 +208,8 @@ impl DirWriter {
     pub(super) async fn publish(&self, manifest: &Manifest) -> Result<(), StoreError> {
         self.shared.still_writing()?;
         let path = self.shared.dir.join(MANIFEST);
-        document::check(manifest, &self.shared.id).map_err(|why| format(&path, why))?;
+        let checked = document::check(manifest, &self.shared.id).and_then(|()| document::of_files(manifest));
+        checked.map_err(|why| format(&path, why))?;
         // This may run on the async thread: the file is small, goes only to the page cache, and nothing else is running
         // by now.
         self.publish_written(manifest, |to| document::write(manifest, to)).await

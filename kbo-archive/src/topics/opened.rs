@@ -80,7 +80,7 @@ pub fn pass(
         files,
     };
     let progress = |done| (watch.progress)(&archive.name, done);
-    match unpack(archive.sha256, &mut passing, source, &progress, watch.cancel) {
+    match unpack(archive.sha256_of_bytes(), &mut passing, source, &progress, watch.cancel) {
         Err(Error::Interrupted) if passing.is_over => Ok(()),
         read => read,
     }

@@ -66,7 +66,7 @@ pub(crate) fn pick<R: Read + Seek>(
             done += piece.len() as u64;
             (watch.progress)(&archive.name, done);
         }
-        if Sha256(hasher.finalize().into()) != sha256 {
+        if Some(Sha256(hasher.finalize().into())) != sha256 {
             return Err(damaged("its SHA-256 differs from the file list"));
         }
         files.end()?;

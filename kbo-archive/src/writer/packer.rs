@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use kbo_core::manifest::{DirRecord, FileKind, FileRecord, Sha256, on_disk};
+use kbo_core::manifest::{DirRecord, Hashed, Sha256, on_disk};
 use kbo_core::ports::node::ArchiveReport;
 use kbo_core::topics::Metadata;
 
@@ -40,6 +40,7 @@ impl PackSummary {
     pub(crate) fn report<W: Write>(
         self,
         mut archive: W,
+        hashed: Hashed,
         begin: impl FnOnce(&mut W, u32) -> io::Result<()>,
         finish: impl FnOnce(W) -> io::Result<(u64, Sha256)>,
     ) -> Result<ArchiveReport, Error> {
@@ -49,6 +50,7 @@ impl PackSummary {
         Ok(ArchiveReport {
             size,
             sha256,
+            hashed,
             raw_size: self.raw_size,
             dirs: self.dirs,
             dir_sizes: self.dir_sizes,
@@ -148,17 +150,11 @@ impl<'a, C: EntrySink> Packer<'a, C> {
             gid: entry.gid,
             mtime: entry.mtime,
         };
-        let kind = match entry.kind {
-            Kind::Dir => {
-                self.sink.begin(&item)?;
-                self.sink.end(&item)?;
-                FileKind::Dir
-            }
+        match entry.kind {
+            Kind::Dir => self.sink.begin(&item)?,
             Kind::Symlink { target } => {
-                item.kind = ItemKind::Symlink { target: target.clone() };
+                item.kind = ItemKind::Symlink { target };
                 self.sink.begin(&item)?;
-                self.sink.end(&item)?;
-                FileKind::Symlink { target }
             }
             Kind::File { link, pack, records } => {
                 item.kind = ItemKind::File { size };
@@ -181,28 +177,10 @@ impl<'a, C: EntrySink> Packer<'a, C> {
                         self.found.damage.add(format!("{name}: {damage}"));
                     }
                 }
-                FileKind::File {
-                    size,
-                    sha256: self.sink.end(&item)?,
-                }
             }
-        };
-        let Item {
-            path,
-            mode,
-            uid,
-            gid,
-            mtime,
-            ..
-        } = item;
-        self.found.list.add(&FileRecord {
-            path,
-            kind,
-            mode,
-            uid,
-            gid,
-            mtime,
-        })
+        }
+        let sha256 = self.sink.end(&item)?;
+        self.found.list.add(&item.into_record(sha256))
     }
 
     /// Creates the verifier for a segment. Its offsets begin at the file name's or later, and after the previous segment.

@@ -68,9 +68,9 @@ impl EntrySink for Tar {
         bytes
     }
 
-    fn end(&mut self, item: &Item) -> Result<Sha256, Error> {
+    fn end(&mut self, item: &Item) -> Result<Option<Sha256>, Error> {
         self.bytes(&[0; BLOCK][..padding(item.size())])?;
-        Ok(Sha256(self.hasher.finalize_reset().into()))
+        Ok(Some(Sha256(self.hasher.finalize_reset().into())))
     }
 
     fn finish(&mut self, is_whole: bool) -> Result<(), Error> {

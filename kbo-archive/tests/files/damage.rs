@@ -199,7 +199,10 @@ fn an_archive_that_differs_from_its_list_in_anything_is_named_with_the_file() {
         ("mtime", |file| file.mtime = jiff::Timestamp::UNIX_EPOCH),
         ("type", |file| file.kind = FileKind::Dir),
         ("hash", |file| {
-            if let FileKind::File { sha256, .. } = &mut file.kind {
+            if let FileKind::File {
+                sha256: Some(sha256), ..
+            } = &mut file.kind
+            {
                 sha256.0[0] ^= 1;
             }
         }),

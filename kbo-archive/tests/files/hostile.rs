@@ -44,6 +44,7 @@ fn request(archive: &[u8]) -> StageRequest {
         run: other_run(),
         dataset: Dataset::Data,
         sha256: Sha256(sha2::Sha256::digest(archive).into()),
+        hashed: kbo_core::manifest::Hashed::Bytes,
         dirs: vec![DirRecord {
             name: None,
             path: "/d".to_owned(),

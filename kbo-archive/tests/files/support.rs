@@ -249,6 +249,7 @@ pub(crate) fn request(report: &ArchiveReport, dataset: Dataset) -> StageRequest 
         run: other_run(),
         dataset,
         sha256: report.sha256,
+        hashed: report.hashed,
         dirs: report.dirs.clone(),
         raw_size: report.raw_size,
         partitions: vec![],

@@ -51,7 +51,7 @@ fn assert_restored(dir: &Path, prefix: &str, files: &[FileRecord]) {
         );
         match &record.kind {
             FileKind::File { sha256: sum, .. } => {
-                assert_eq!(sha256(&fs::read(&path).unwrap()), *sum, "{}", path.display())
+                assert_eq!(Some(sha256(&fs::read(&path).unwrap())), *sum, "{}", path.display())
             }
             FileKind::Dir => assert!(meta.is_dir()),
             FileKind::Symlink { target } => assert_eq!(fs::read_link(&path).unwrap(), Path::new(target)),

@@ -47,6 +47,7 @@ pub(crate) fn manifest(id: &BackupId, kind: BackupKind, archives: &[(&str, &[u8]
             dataset,
             size: content.len() as u64,
             sha256: sha256(content),
+            hashed: kbo_core::manifest::Hashed::Bytes,
             raw_size: 1,
             dirs: vec![DirRecord {
                 name: None,

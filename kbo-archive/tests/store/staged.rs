@@ -55,6 +55,7 @@ pub(crate) async fn stage_one(
         run: id.as_str().parse().unwrap(),
         dataset: archive.dataset,
         sha256: archive.sha256,
+        hashed: archive.hashed,
         dirs: archive.dirs.clone(),
         raw_size: archive.raw_size,
         partitions: vec![],

@@ -116,6 +116,7 @@ fn full() -> Manifest {
             dataset: Dataset::Data,
             size: 3,
             sha256: sha256(b"abc"),
+            hashed: kbo_core::manifest::Hashed::Bytes,
             raw_size: 5,
             dirs: vec![
                 DirRecord {

@@ -143,6 +143,13 @@ impl Brokers {
             new.write_all(&log).unwrap();
         }
         self.day += 1;
+        // Without its high watermarks, a snapshot would copy every segment instead of linking it.
+        let line = |(number, partition): (usize, &Partition)| format!("orders {number} {}\n", partition.end);
+        let lines: String = self.partitions.iter().enumerate().map(line).collect();
+        for node in NODES {
+            let checkpoint = self.root.join(node).join("replication-offset-checkpoint");
+            fs::write(checkpoint, format!("0\n{PARTITIONS}\n{lines}")).unwrap();
+        }
     }
 
     /// New records come, and the oldest go. Returns the compressed size of the new ones.
@@ -169,7 +176,7 @@ impl Brokers {
     pub(crate) fn warm(&self) {
         self.sync();
         let mut cat = Command::new("sh");
-        run(cat.args(["-c", "cat */*/* > /dev/null"]).current_dir(&self.root));
+        run(cat.args(["-c", "cat */*/*.log > /dev/null"]).current_dir(&self.root));
     }
 
     /// Compares the last broker with what was restored of it.

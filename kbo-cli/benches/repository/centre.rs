@@ -200,6 +200,7 @@ impl Node {
             run: run.clone(),
             dataset: archive.dataset,
             sha256: archive.sha256,
+            hashed: archive.hashed,
             dirs: archive.dirs,
             raw_size: archive.raw_size,
             partitions: vec![],

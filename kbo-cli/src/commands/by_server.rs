@@ -1,7 +1,7 @@
 //! `kbo verify --server`: backups in a bucket, by the checksums that its server keeps.
 
 use kbo::Wanted;
-use kbo::kbo_repository::ByServer;
+use kbo::kbo_repository::{ByServer, Reading};
 use kbo_core::text::{one_line, some_of};
 use serde_json::json;
 
@@ -35,6 +35,9 @@ pub(super) async fn run(context: &Context, args: &VerifyArgs) -> Ended {
         for finding in findings {
             output::error_line(&one_line(&format!("{id}: {finding}")));
         }
+    }
+    if !damaged.is_empty() {
+        repository::keep_damage_from_spreading(context, Reading::Packs(found.damaged.clone())).await;
     }
     let outcome = match damaged.is_empty() {
         true => Outcome::Done,
@@ -76,9 +79,9 @@ mod tests {
     #[test]
     fn backups_whose_packs_have_no_checksum_are_not_called_intact() {
         let found = |unknown| ByServer {
-            backups: vec![],
             packs: 2,
             unknown,
+            ..ByServer::default()
         };
         assert!(verdict(&found(0), &[]).contains("intact"));
         let told = verdict(&found(1), &[]);

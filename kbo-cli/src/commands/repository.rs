@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use kbo::kbo_repository::{
-    Inspected, Part, Repaired, Repository, Store, create_like, new_password, password, write_password,
+    Inspected, Part, Reading, Repaired, Repository, Store, create_like, new_password, password, write_password,
 };
 use kbo_archive::store::Served;
 use kbo_core::config::repository::{Password, Repository as Settings};
@@ -117,10 +117,10 @@ async fn add_offline(context: &Context, first: &Password) -> Option<PathBuf> {
 }
 
 /// Checks the repository, and repairs what can be repaired without the brokers. Says what came of that.
-pub(super) async fn inspect(context: &Context, part: Option<Part>) -> Result<Inspected, Error> {
+pub(super) async fn inspect(context: &Context, read: Reading) -> Result<Inspected, Error> {
     let (store, progress) = (store(context)?, context.progress.clone());
     let inspecting = terminal::blocking(move || {
-        store.inspect(part, &mut |done, _| {
+        store.inspect(&read, &mut |done, _| {
             progress.moved("packs", done);
             true
         })
@@ -139,15 +139,30 @@ pub(super) async fn inspect(context: &Context, part: Option<Part>) -> Result<Ins
                 "repaired: {index_files} index files rewritten, {packs} damaged packs replaced; {kept} of their chunks are intact, {lost} are lost"
             ));
         }
-        Some(Err(why)) => output::error_line(&format!("the repository was not repaired: {}", one_line(why))),
+        Some(Err(why)) => output::error_line(&format!(
+            "the repository was not repaired: {}; {UNREPAIRED}",
+            one_line(why)
+        )),
     }
     Ok(inspected)
+}
+
+const UNREPAIRED: &str = "new backups may be damaged too, until `kbo repository check --read-data` has repaired it";
+
+/// After a verification has found damage: takes it out of the index, or else the next backup would build on it.
+pub(super) async fn keep_damage_from_spreading(context: &Context, read: Reading) {
+    let _task = context.progress.task("looking for damaged packs", 0);
+    if let Err(error) = inspect(context, read).await {
+        output::error_line(&one_line(&format!(
+            "the repository was not checked: {error}; {UNREPAIRED}"
+        )));
+    }
 }
 
 async fn check(context: &Context, args: &RepositoryCheckArgs) -> Ended {
     let part = args.read_data.then_some(args.part.unwrap_or(Part::WHOLE));
     let task = context.progress.task("checking the repository", 0);
-    let inspected = inspect(context, part).await;
+    let inspected = inspect(context, part.map_or(Reading::Nothing, Reading::Part)).await;
     drop(task);
     let Inspected { found, repaired } = inspected?;
     let findings: Vec<String> = found.lines().iter().map(|line| one_line(line).into_owned()).collect();
@@ -159,12 +174,16 @@ async fn check(context: &Context, args: &RepositoryCheckArgs) -> Ended {
     };
     let (outcome, verdict) = match findings.len() {
         0 => (Outcome::Done, format!("no damage found: {read}")),
-        more => (
-            Outcome::Damaged,
-            format!(
-                "DAMAGED: {more} findings; the next backup stores again what the brokers still have (docs/repository.md)"
-            ),
-        ),
+        more => {
+            let next = match repaired {
+                Some(Err(_)) => UNREPAIRED,
+                _ => "the next backup stores again what the brokers still have",
+            };
+            (
+                Outcome::Damaged,
+                format!("DAMAGED: {more} findings; {next} (docs/repository.md)"),
+            )
+        }
     };
     let data = json!({ "findings": findings, "repaired": repaired.and_then(Result::ok) });
     Ok(Answer::new(outcome, &data).verdict(verdict))

@@ -190,7 +190,10 @@ fn show_files(archive: &str, files: &[FileRecord]) {
     output::line(&format!("{archive}:"));
     let rows = files.iter().map(|file| {
         let (size, digest) = match &file.kind {
-            FileKind::File { size, sha256 } => (size.to_string(), sha256.to_string()),
+            FileKind::File { size, sha256 } => {
+                let digest = sha256.map_or_else(|| "in chunks".to_owned(), |sha256| sha256.to_string());
+                (size.to_string(), digest)
+            }
             FileKind::Dir => ("-".to_owned(), "directory".to_owned()),
             FileKind::Symlink { target } => ("-".to_owned(), format!("-> {target}")),
         };

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kbo::kbo_repository::Part;
+use kbo::kbo_repository::{Part, Reading};
 use kbo::{Wanted, Which};
 use kbo_core::ids::BackupId;
 use kbo_core::manifest::Manifest;
@@ -50,12 +50,11 @@ async fn one(context: &Context, args: &VerifyArgs) -> Ended {
     let damaged_newer = found.passed_over.iter().filter(|passed| passed.is_damaged()).count();
     let id = found.id;
     let warnings = super::readers(context).await;
+    let which = context.cluster.stores().which(&id).await?;
     let report = if args.quick {
-        let listed = context.cluster.backups().await?;
-        let listed = listed.iter().find(|listed| listed.id == id);
-        glance(listed.ok_or_else(|| StoreError::NoSuchBackup(id.clone()))?)
+        glanced(context, which, id).await?
     } else {
-        let held: Arc<dyn BackupStore> = match context.cluster.stores().which(&id).await? {
+        let held: Arc<dyn BackupStore> = match which {
             Which::Store => context.cluster.local_store().backups(),
             Which::Repository => Arc::new(repository::store(context)?),
         };
@@ -63,6 +62,9 @@ async fn one(context: &Context, args: &VerifyArgs) -> Ended {
         verify(&context.progress, &*held, id, args.deep).await
     };
     told(&report);
+    if !report.is_ok() && !args.quick && which == Which::Repository {
+        repository::keep_damage_from_spreading(context, Reading::Backups(vec![report.id.clone()])).await;
+    }
     let verdict = match (report.is_ok(), damaged_newer) {
         (false, _) => format!("DAMAGED: 1 of 1 backups: {}", report.id),
         (true, 0) => format!(
@@ -86,7 +88,28 @@ async fn one(context: &Context, args: &VerifyArgs) -> Ended {
     Ok(answer.warnings(warnings).verdict(verdict))
 }
 
-/// What a listing knows of a backup.
+/// Whether all of a backup is there. A listing does not say that of a bucket, so a repository is checked.
+async fn glanced(context: &Context, which: Which, id: BackupId) -> Result<VerifyReport, Error> {
+    let reports = match which {
+        Which::Store => context
+            .cluster
+            .local_store()
+            .backups()
+            .list()
+            .await?
+            .iter()
+            .map(glance)
+            .collect(),
+        Which::Repository => {
+            let inspected = repository::inspect(context, Reading::Nothing).await?;
+            repository::store(context)?.reports(&inspected.found).await?
+        }
+    };
+    let report = reports.into_iter().find(|report| report.id == id);
+    Ok(report.ok_or(StoreError::NoSuchBackup(id))?)
+}
+
+/// What a listing of the store knows of a backup.
 fn glance(backup: &Listed) -> VerifyReport {
     let (archives, findings) = match (&backup.manifest, &backup.missing) {
         (Ok(manifest), missing) => (manifest.archives.as_slice(), missing.iter().cloned().collect()),
@@ -127,9 +150,11 @@ async fn every_one(context: &Context, args: &VerifyArgs) -> Ended {
         output::error_line(&format!("store: {finding}"));
     }
     if args.quick {
-        let of_both = context.cluster.backups().await?;
-        for backup in of_both.iter().filter(|backup| is_ours(context, backup)) {
+        for backup in listed.iter().filter(|backup| is_ours(context, backup)) {
             tell(context, glance(backup), &mut all.backups);
+        }
+        if has_repository {
+            whole_repository(context, Reading::Nothing, &mut all).await?;
         }
     } else {
         let ours = listed.into_iter().filter(|backup| is_ours(context, backup));
@@ -140,7 +165,7 @@ async fn every_one(context: &Context, args: &VerifyArgs) -> Ended {
         one_by_one(context, args, store.backups(), chosen, &task, &mut all.backups).await?;
         if has_repository && !args.deep {
             task.is_now("verifying the repository".to_owned());
-            whole_repository(context, args.part, &mut all).await?;
+            whole_repository(context, Reading::Part(args.part.unwrap_or(Part::WHOLE)), &mut all).await?;
         }
     }
     Ok(concluded(context, args, &all).warnings(warnings))
@@ -167,6 +192,7 @@ async fn one_by_one(
     let mut ids: Vec<BackupId> = of_store.into_iter().map(|backup| backup.id).collect();
     ids.dedup();
     let mut held: Vec<_> = ids.into_iter().map(|id| (Arc::clone(&store), id)).collect();
+    let (in_store, mut damaged) = (held.len(), vec![]);
     if let (Some(repository), true) = (context.cluster.local_repository(), args.deep) {
         let listed = repository.list().await?.into_iter();
         let repository: Arc<dyn BackupStore> = Arc::new(repository);
@@ -182,14 +208,20 @@ async fn one_by_one(
             output::error_line(&format!("{}: {GONE}", report.id));
             continue;
         }
+        if number >= in_store && !report.is_ok() {
+            damaged.push(report.id.clone());
+        }
         tell(context, report, backups);
+    }
+    if !damaged.is_empty() {
+        repository::keep_damage_from_spreading(context, Reading::Backups(damaged)).await;
     }
     Ok(())
 }
 
-/// Reads each chunk of the repository once, and not once for every backup that has it.
-async fn whole_repository(context: &Context, part: Option<Part>, all: &mut Verified) -> Result<(), Error> {
-    let inspected = repository::inspect(context, Some(part.unwrap_or(Part::WHOLE))).await?;
+/// Looks at each chunk of the repository once, and not once for every backup that has it.
+async fn whole_repository(context: &Context, read: Reading, all: &mut Verified) -> Result<(), Error> {
+    let inspected = repository::inspect(context, read).await?;
     for finding in &inspected.found.files {
         output::error_line(&one_line(&format!("repository: {finding}")));
     }

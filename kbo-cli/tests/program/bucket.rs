@@ -2,12 +2,15 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+use std::time::Instant;
 
+use kbo_testing::sha256;
 use serde_json::json;
 
 use crate::repository::done;
 use crate::scene::{ID, Scene};
-use crate::server::{BUCKET, Proxy, Server, stormy};
+use crate::server::{BUCKET, Fault, Proxy, Server, stormy};
 
 /// The golden store, whose kbo.toml names a repository in the server's bucket.
 fn with_bucket(server: &Server) -> Scene {
@@ -57,6 +60,74 @@ fn every_command_of_the_repository_works_on_a_bucket() {
     }
     let stats = done(&scene, &["repository", "stats"]);
     assert_eq!(stats["data"]["backups"], 1);
+}
+
+#[test]
+fn a_quick_verification_asks_the_bucket_for_its_packs() {
+    let Some(server) = Server::start() else { return };
+    let scene = with_bucket(&server);
+    done(&scene, &["repository", "init"]);
+    done(&scene, &["copy", ID, "--to", "repository"]);
+    // The next backup shares this pack, and has its manifest in another.
+    let shared = server.aws(&[
+        "list-objects-v2",
+        "--prefix",
+        "kafka/data/",
+        "--query",
+        "max_by(Contents, &Size).Key",
+        "--output",
+        "text",
+    ]);
+    let later = "20991122T030000Z";
+    let folder = crate::retention::older(&scene, later);
+    let [old, new] = [scene.backup(), folder.clone()].map(|of| sha256(&fs::read(of.join("manifest.json")).unwrap()));
+    let sums = fs::read_to_string(folder.join("SHA256SUMS")).unwrap();
+    fs::write(
+        folder.join("SHA256SUMS"),
+        sums.replace(&old.to_string(), &new.to_string()),
+    )
+    .unwrap();
+    done(&scene, &["copy", later, "--to", "repository"]);
+    fs::remove_dir_all(folder).unwrap();
+    done(&scene, &["verify", later, "--quick"]);
+    server.aws(&["delete-object", "--key", shared.trim()]);
+    let (code, found) = scene.json(&["verify", later, "--quick"]);
+    assert!(
+        code == 5 && found.to_string().contains("it is missing"),
+        "{code} {found}"
+    );
+    assert_eq!(scene.json(&["verify", "--all", "--server"]).0, 5);
+}
+
+#[test]
+fn a_network_that_is_cut_for_longer_than_any_deadline_of_a_request_is_waited_for() {
+    let Some(server) = Server::start() else { return };
+    // Longer than a server is waited for that has never answered.
+    let seconds = std::env::var("KBO_TEST_CUT_SECONDS").map_or(35, |seconds| seconds.parse().unwrap());
+    let since = OnceLock::new();
+    let proxy = Proxy::before(&server, move |_, request| {
+        if request.starts_with("PUT") && request.contains("/data/") {
+            since.get_or_init(Instant::now);
+        }
+        match since.get().is_some_and(|since| since.elapsed().as_secs() < seconds) {
+            true => Fault::Cut,
+            false => Fault::None,
+        }
+    });
+    let scene = with_bucket(&server);
+    let file = scene.temp.path().join("kbo.toml");
+    let text = fs::read_to_string(&file).unwrap();
+    fs::write(
+        &file,
+        text.replace(&server.endpoint(), &format!("http://{}", proxy.address)),
+    )
+    .unwrap();
+    done(&scene, &["repository", "init"]);
+    let begun = Instant::now();
+    done(&scene, &["copy", ID, "--to", "repository"]);
+    assert!(begun.elapsed().as_secs() >= seconds);
+    fs::remove_dir_all(scene.backup()).unwrap();
+    done(&scene, &["verify", ID]);
 }
 
 #[test]

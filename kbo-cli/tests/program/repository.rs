@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
@@ -247,15 +247,24 @@ fn a_backup_of_kbo_0_1_0_is_imported_into_the_store_only() {
 
 /// Changes a byte in the largest pack. Returns its name.
 pub(crate) fn damage(scene: &Scene) -> String {
+    flip(&packs_by_size(scene).pop().unwrap())
+}
+
+fn packs_by_size(scene: &Scene) -> Vec<PathBuf> {
     let folders = fs::read_dir(repository(scene).join("data")).unwrap();
     let packs = folders.flat_map(|folder| fs::read_dir(folder.unwrap().path()).unwrap());
-    let packs = packs.map(|pack| pack.unwrap().path());
-    let largest = packs.max_by_key(|pack| fs::metadata(pack).unwrap().len()).unwrap();
-    let mut bytes = fs::read(&largest).unwrap();
+    let mut packs: Vec<PathBuf> = packs.map(|pack| pack.unwrap().path()).collect();
+    packs.sort_by_key(|pack| fs::metadata(pack).unwrap().len());
+    packs
+}
+
+/// Changes a bit of the first chunk in a pack, and returns the pack's name.
+fn flip(pack: &Path) -> String {
+    let mut bytes = fs::read(pack).unwrap();
     bytes[20] ^= 1;
-    fs::set_permissions(&largest, fs::Permissions::from_mode(0o600)).unwrap();
-    fs::write(&largest, bytes).unwrap();
-    largest.file_name().unwrap().to_str().unwrap().to_owned()
+    fs::set_permissions(pack, fs::Permissions::from_mode(0o600)).unwrap();
+    fs::write(pack, bytes).unwrap();
+    pack.file_name().unwrap().to_str().unwrap().to_owned()
 }
 
 #[test]
@@ -272,6 +281,22 @@ fn a_verification_of_all_reads_the_repository_and_names_what_damage_hits() {
     // The damaged pack is out of the index now, so no data has to be read to know what is lost.
     let (code, checked) = scene.json(&["repository", "check"]);
     assert_eq!(code, 5, "{checked}");
+}
+
+#[test]
+fn whatever_verification_finds_a_damaged_pack_takes_it_out_of_the_index() {
+    for command in [&["verify", ID][..], &["verify", "--all", "--deep"]] {
+        let scene = with_repository();
+        done(&scene, &["repository", "init"]);
+        done(&scene, &["copy", ID, "--to", "repository"]);
+        fs::remove_dir_all(scene.backup()).unwrap();
+        // The files of this backup take less room than its directories.
+        flip(&packs_by_size(&scene)[0]);
+        done(&scene, &["verify", ID, "--quick"]);
+        assert_eq!(scene.json(command).0, 5, "{command:?}");
+        // Nothing has to be read any more, so a backup knows it too.
+        assert_eq!(scene.json(&["verify", ID, "--quick"]).0, 5, "after {command:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -530,6 +555,7 @@ async fn a_second_backup_sends_next_to_nothing_and_a_node_gets_back_what_it_had(
         run: run.clone(),
         dataset: Dataset::Config,
         sha256: record.sha256,
+        hashed: record.hashed,
         dirs: record.dirs,
         raw_size: record.raw_size,
         partitions: vec![],

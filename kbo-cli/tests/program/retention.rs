@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::scene::{self, ID, Scene};
 
 /// Copies the golden backup under an older id. The manifest has that date, but the files are new.
-fn older(scene: &Scene, id: &str) -> PathBuf {
+pub(crate) fn older(scene: &Scene, id: &str) -> PathBuf {
     let folder = scene
         .store()
         .join(format!("cluster/rotated/{}/{}/{}/{id}", &id[..4], &id[4..6], &id[6..8]));

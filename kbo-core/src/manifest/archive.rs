@@ -23,8 +23,11 @@ pub struct ArchiveRecord {
     pub dataset: Dataset,
     /// Size of the archive file in bytes.
     pub size: u64,
-    /// SHA-256 of the archive file.
+    /// SHA-256 of the archive file, or of what `hashed` names.
     pub sha256: Sha256,
+    /// What `sha256` is the hash of.
+    #[serde(skip_serializing_if = "Hashed::is_bytes")]
+    pub hashed: Hashed,
     /// Total size of the archived files in bytes.
     pub raw_size: u64,
     /// The archived directories. A single one is at the root of the archive, several are in folders `0/`, `1/` …
@@ -36,6 +39,25 @@ pub struct ArchiveRecord {
     /// Position of the file list in the archive; `None` in manifests of format 1, which contain the list themselves.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub list: Option<FileList>,
+}
+
+/// What the SHA-256 of an archive is computed from.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Hashed {
+    /// The bytes of the archive file, as by `sha256sum`.
+    #[default]
+    Bytes,
+    /// Its entries and the SHA-256 of its chunks, so that a node hashes each byte only once. Such an archive exists only in a repository,
+    /// which checks it whenever it is read, and fails the stream before its end.
+    Chunks,
+}
+
+impl Hashed {
+    /// Whether it is [`Hashed::Bytes`].
+    pub fn is_bytes(&self) -> bool {
+        *self == Self::Bytes
+    }
 }
 
 /// The file list of an archive. It is the tail of the archive file: one [`FileRecord`] as JSON on each line, in archive
@@ -74,8 +96,9 @@ pub enum FileKind {
     File {
         /// Size in bytes.
         size: u64,
-        /// SHA-256 of the content.
-        sha256: Sha256,
+        /// SHA-256 of the content. `None` for a segment of several chunks in an archive of [`Hashed::Chunks`]: each chunk has one.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        sha256: Option<Sha256>,
     },
     /// A directory. Its entries have records of their own.
     Dir,
@@ -90,6 +113,11 @@ impl ArchiveRecord {
     /// File name of an archive: `<node>.<dataset>.tar.zst`.
     pub fn file_name(node: &NodeName, dataset: Dataset) -> String {
         format!("{node}.{dataset}.tar.zst")
+    }
+
+    /// The SHA-256 that whoever reads the archive's bytes has to find. `None` if its store checks it instead: see [`Hashed::Chunks`].
+    pub fn sha256_of_bytes(&self) -> Option<Sha256> {
+        self.hashed.is_bytes().then_some(self.sha256)
     }
 }
 
@@ -107,6 +135,8 @@ struct RawArchiveRecord {
     dataset: Dataset,
     size: u64,
     sha256: Sha256,
+    #[serde(default)]
+    hashed: Hashed,
     raw_size: u64,
     dirs: Vec<DirRecord>,
     #[serde(default)]
@@ -133,6 +163,7 @@ impl From<RawArchiveRecord> for ArchiveRecord {
             dataset: document.dataset,
             size: document.size,
             sha256: document.sha256,
+            hashed: document.hashed,
             raw_size: document.raw_size,
             dirs: document.dirs,
             dir_sizes,

@@ -99,7 +99,8 @@ impl Orchestrator {
                     Err(error) => return unread(&error),
                 }
             }
-            if Sha256(hasher.finalize().into()) != archive.sha256 {
+            let found = Sha256(hasher.finalize().into());
+            if archive.sha256_of_bytes().is_some_and(|wanted| wanted != found) {
                 return Read::Unreliable(format!(
                     "is damaged: the checksum of {} differs from the manifest",
                     archive.name

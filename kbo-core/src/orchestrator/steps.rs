@@ -382,6 +382,7 @@ impl Run<'_> {
             run: self.prepared.plan.run.clone(),
             dataset,
             sha256: archive.sha256,
+            hashed: archive.hashed,
             dirs: archive.dirs.clone(),
             raw_size: archive.raw_size,
             partitions,

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::container::Body;
 use crate::ids::{ClusterId, NodeName, RunId};
 use crate::inventory::Dataset;
-use crate::manifest::{ArchiveRecord, CleanStopProof, DirRecord, FileList, Sha256};
+use crate::manifest::{ArchiveRecord, CleanStopProof, DirRecord, FileList, Hashed, Sha256};
 use crate::ports::facts::{DirSpace, FactsRequest, NodeFacts};
 #[cfg(doc)]
 use crate::ports::node::NodeErrorKind;
@@ -123,6 +123,8 @@ pub struct ArchiveReport {
     pub size: u64,
     /// SHA-256 of the archive.
     pub sha256: Sha256,
+    /// What that is the hash of.
+    pub hashed: Hashed,
     /// Total size of the archived files in bytes.
     pub raw_size: u64,
     /// The directories that the archive holds.
@@ -153,6 +155,7 @@ impl ArchiveReport {
             dataset,
             size: self.size,
             sha256: self.sha256,
+            hashed: self.hashed,
             raw_size: self.raw_size,
             dirs: self.dirs,
             dir_sizes: self.dir_sizes,
@@ -180,6 +183,8 @@ pub struct StageRequest {
     pub dataset: Dataset,
     /// Expected SHA-256 of the archive.
     pub sha256: Sha256,
+    /// What that is the hash of.
+    pub hashed: Hashed,
     /// Directories in the archive. They are restored in this order to the node's configured ones.
     pub dirs: Vec<DirRecord>,
     /// Total size of the files in bytes. The deadline is derived from it.

@@ -150,6 +150,12 @@ pub(super) async fn export<S: BackupStore + ?Sized>(
         );
         return Err(unsupported(id, &why));
     }
+    if manifest.archives.iter().any(|archive| !archive.hashed.is_bytes()) {
+        return Err(unsupported(
+            id,
+            "its archives are in chunks, and can only be exported compressed",
+        ));
+    }
     export_documents(&manifest, to).await?;
     let unwatched: VerifyProgress = Arc::new(|_, _, _| {});
     for archive in &manifest.archives {
@@ -201,7 +207,7 @@ async fn read<S: BackupStore + ?Sized>(
         )));
     }
     let sha256 = Sha256(hasher.finalize().into());
-    match sha256 == archive.sha256 {
+    match archive.sha256_of_bytes().is_none_or(|wanted| wanted == sha256) {
         true => Ok(()),
         false => Err(damaged(format!(
             "the archive's SHA-256 is {sha256}, but the manifest records {}",

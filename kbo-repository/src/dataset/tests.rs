@@ -25,7 +25,7 @@ fn assembled(saver: &Saver, nodes: Vec<Node>) -> Result<Vec<u8>, Error> {
     let directory = Node::folder("data", at, save_tree(saver, nodes).unwrap());
     saver.flush().unwrap();
     let (list, mut out) = (Node::file("list", at, 0, vec![]), vec![]);
-    assemble(&saver.repository, &directory, false, &list, &mut out).map(|()| out)
+    assemble(&saver.repository, &directory, false, &list, &mut out).map(|_| out)
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn an_archive_whose_entries_are_not_in_order_or_nowhere_is_refused() {
         });
         items
             .try_for_each(|item| saving.add(&item))
-            .and_then(|()| saving.finish())
+            .and_then(|()| saving.finish(Hashed::Bytes))
     };
     taken(&["/", "a/", "a-b/", "a-b/x", "a/x", "b"]).unwrap();
     taken(&["0/", "0/a", "1/", "10/", "10/a"]).unwrap();

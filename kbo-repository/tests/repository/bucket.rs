@@ -5,13 +5,13 @@ mod traffic;
 
 use std::process::Command;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use kbo_archive::store::Served;
 use kbo_core::config::bucket::{Bucket as Settings, Credentials};
 use kbo_core::ports::store::BackupStore;
 use kbo_core::secret::Secret;
-use kbo_repository::{Backend, Bucket, Kind, Part, Repository, Store};
+use kbo_repository::{Backend, Bucket, Kind, Part, Reading, Repository, Store};
 
 use crate::backends::conforms;
 use crate::server::{BUCKET, Fault, Proxy, Server, documented, stormy};
@@ -73,7 +73,11 @@ fn a_bucket_keeps_the_contract_of_a_backend() {
         upload_limit: Some(10 << 20),
         ..settings(&server, server.endpoint(), "limited")
     };
-    conforms(&Bucket::new(&limited));
+    let limited = Bucket::new(&limited);
+    conforms(&limited);
+    let begun = Instant::now();
+    limited.write(Kind::Pack, &"7".repeat(64), &vec![7; 15 << 20]).unwrap();
+    assert!(begun.elapsed() > Duration::from_secs(1), "however fast the machine is");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -189,9 +193,11 @@ async fn the_server_finds_packs_that_are_gone_or_others_without_sending_them() {
         findings.lines().iter().any(|finding| finding.contains("it is missing")),
         "{findings:?}"
     );
-    let inspected = store.inspect(None, &mut |_, _| true).unwrap();
+    let inspected = store.inspect(&Reading::Nothing, &mut |_, _| true).unwrap();
     let repaired = inspected.repaired.unwrap().unwrap();
     assert!(repaired.packs == 1 && repaired.kept == 0, "{repaired:?}");
+    let found = asked(None);
+    assert!(found.backups[0].1[0].contains("not in the index"), "{found:?}");
     backup(&store, &scene, &one, 2).await.unwrap();
     assert!(
         is_whole(&store, &id(2)).await,
@@ -219,15 +225,19 @@ async fn a_backup_that_a_check_has_found_damaged_is_listed_so_until_it_is_whole_
         listed[1].missing.is_none()
     };
     assert!(is_good().await, "only a check looks at the packs");
-    store.clone().append_only().inspect(None, &mut |_, _| true).unwrap();
+    store
+        .clone()
+        .append_only()
+        .inspect(&Reading::Nothing, &mut |_, _| true)
+        .unwrap();
     assert!(!is_good().await);
     backend.write(Kind::Pack, &largest.name, &whole).unwrap();
     assert!(is_good().await);
-    store.inspect(None, &mut |_, _| true).unwrap();
+    store.inspect(&Reading::Nothing, &mut |_, _| true).unwrap();
     assert!(!restic(&server, &["snapshots"]).contains("damaged"));
 
     backend.remove(Kind::Pack, &largest.name).unwrap();
-    store.inspect(None, &mut |_, _| true).unwrap();
+    store.inspect(&Reading::Nothing, &mut |_, _| true).unwrap();
     assert!(
         !is_good().await,
         "the index has forgotten the pack, and the backup still needs it"
@@ -303,6 +313,40 @@ fn a_refusal_says_what_to_do_and_nobody_waits_for_it() {
             told.contains(expected) && !told.contains("hunter2"),
             "{expected:?} in {told}"
         );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_that_deletes_only_locks_is_enough_for_a_repository_that_is_append_only() {
+    let Some(server) = Server::start() else { return };
+    if !has("aws", &["--version"]) {
+        return;
+    }
+    let document = include_str!("../../../docs/object-storage.md");
+    let locks = r#""arn:aws:s3:::backups/kafka/locks/*""#;
+    assert!(document.contains(&format!("`{locks}`")));
+    let policy = documented("json").replacen(
+        r#""Action": ["s3:DeleteObject"],
+      "Resource": ["arn:aws:s3:::backups/*"]"#,
+        &format!(r#""Action": ["s3:DeleteObject"], "Resource": [{locks}]"#),
+        1,
+    );
+    let mut settings = settings(&server, server.endpoint(), "kafka");
+    settings.credentials = Credentials::File {
+        path: Some(server.protected_by(&policy)),
+        profile: None,
+    };
+    let (scene, one) = (Scene::of(300), dev());
+    let backend: Arc<dyn Backend> = Arc::new(Bucket::new(&settings));
+    let store = stored(&scene, Arc::clone(&backend)).append_only();
+    for second in [1, 2] {
+        backup(&store, &scene, &one, second).await.unwrap();
+    }
+    assert!(is_whole(&store, &id(1)).await && is_restored(&store, &id(2)).await);
+    assert_eq!(backend.list(Kind::Lock).unwrap(), []);
+    for kind in [Kind::Key, Kind::Snapshot, Kind::Index, Kind::Pack] {
+        let refused = backend.remove(kind, &backend.list(kind).unwrap()[0].name).unwrap_err();
+        assert_eq!(refused.kind(), std::io::ErrorKind::PermissionDenied, "{kind:?}");
     }
 }
 

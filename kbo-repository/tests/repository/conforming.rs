@@ -7,11 +7,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use kbo_archive::chunked::{self, MAGIC};
 use kbo_archive::store::{Served, Transfer, export, export_to_file};
 use kbo_archive::writer::Options;
-use kbo_core::manifest::BackupKind;
+use kbo_core::manifest::{BackupKind, FileKind, Hashed};
 use kbo_core::ports::store::{BackupStore, Place};
-use kbo_repository::Kind;
+use kbo_repository::{Kind, Store};
 
-use crate::support::{Access, Scene, backup, counted, dev, id, is_whole, watched};
+use crate::support::{Access, Scene, backup, counted, dev, id, is_restored, is_whole, watched};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repository_is_a_store() {
@@ -78,9 +78,12 @@ async fn a_node_gets_an_archive_in_chunks_and_has_it_to_the_byte() {
             sent.extend(piece);
         }
         let mut tar = vec![];
-        let sum = chunked::join(&mut sent.strip_prefix(&MAGIC).unwrap(), &mut tar, &|_| {}, &|| false).unwrap();
-        assert_eq!(sum, (record.size, record.sha256));
-        assert_eq!(sum, (whole.len() as u64, kbo_testing::sha256(&whole)));
+        let mut sum = |hashed| {
+            tar.clear();
+            chunked::join(&mut &sent[MAGIC.len()..], hashed, &mut tar, &|_| {}, &|| false).unwrap()
+        };
+        assert_eq!(sum(record.hashed), (record.size, record.sha256));
+        assert_eq!(sum(Hashed::Bytes), (whole.len() as u64, kbo_testing::sha256(&whole)));
         assert!(tar == zstd::decode_all(&whole[..]).unwrap());
     }
 }
@@ -131,4 +134,47 @@ async fn an_export_to_a_file_reads_the_backup_once_and_is_the_same_as_to_a_strea
     let once = reads.load(Ordering::Relaxed);
     assert!(once * 10 < twice * 6, "{once} reads, and {twice} for a stream");
     assert!(fs::read(file).unwrap() == fs::read(streamed).unwrap());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_that_leaves_the_repository_gets_the_hash_of_every_file_and_keeps_its_index() {
+    let scene = Scene::new();
+    let store = scene.store();
+    let inside = backup(&store, &scene, &dev(), 1).await.unwrap().archives.remove(0);
+    let files = store.files(&id(1), &inside.name).await.unwrap();
+    let is_in_chunks = |kind: &FileKind| matches!(kind, FileKind::File { sha256: None, .. });
+    assert!(inside.hashed == Hashed::Chunks && files.iter().any(|file| is_in_chunks(&file.kind)));
+
+    let (file, transfer) = (scene.temp.path().join("exported"), Transfer::default());
+    let refused = export_to_file(&store, &id(1), &file, false, &transfer)
+        .await
+        .unwrap_err();
+    assert!(refused.to_string().contains("only be exported compressed"), "{refused}");
+    let transfer = transfer.compressed(Options { level: 1, threads: 1 });
+    export_to_file(&store, &id(1), &file, false, &transfer).await.unwrap();
+    let other = Scene::of(1);
+    let exported = Box::new(File::open(&file).unwrap());
+    let outside = other
+        .store()
+        .import(exported, None, &transfer)
+        .await
+        .unwrap()
+        .archives
+        .remove(0);
+    assert_eq!(outside.hashed, Hashed::Bytes);
+    assert!(is_whole(&other.store(), &id(1)).await && is_restored(&other.store(), &id(1)).await);
+    let relisted = other.store().files(&id(1), &outside.name).await.unwrap();
+    assert_eq!(relisted.len(), files.len());
+    for (mut before, after) in files.into_iter().zip(relisted) {
+        if let FileKind::File { sha256, .. } = &mut before.kind {
+            let content = fs::read(scene.node("b1").join(&before.path)).unwrap();
+            assert_eq!(
+                *sha256.get_or_insert(kbo_testing::sha256(&content)),
+                kbo_testing::sha256(&content)
+            );
+        }
+        assert_eq!(before, after);
+    }
+    let index = |store: Store, archive| store.look_into(&id(1)).unwrap().index(archive).unwrap().unwrap();
+    assert_eq!(index(store, &inside), index(other.store(), &outside));
 }

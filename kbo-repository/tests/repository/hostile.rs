@@ -95,7 +95,12 @@ async fn chunks_that_are_not_what_a_node_says_are_refused_by_name() {
     }
     let writer = store.begin(&id(100), BackupKind::Data).await.unwrap();
     let offered = [honest.0.id];
-    send(&*writer, &offered, ours.len(), &[honest]).await.unwrap();
+    let stored = send(&*writer, &offered, ours.len(), &[honest]).await.unwrap();
+    assert_ne!(
+        stored.sha256,
+        Sha256([0; 32]),
+        "the hash of the archive is not taken from the node"
+    );
     writer.abandon().await.unwrap();
     backup(&store, &scene, &dev(), 101).await.unwrap();
     assert!(is_whole(&store, &id(101)).await);

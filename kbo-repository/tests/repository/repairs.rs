@@ -4,12 +4,13 @@ use std::fs::{self, File, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
 
 use kbo_archive::store::Served;
+use kbo_core::manifest::BackupKind;
 use kbo_core::ports::store::BackupStore;
-use kbo_repository::{Kind, Part, Repaired, Store};
+use kbo_repository::{Kind, Part, Reading, Repaired, Store};
 
 use crate::restic::restic;
 use crate::support::{Access, Scene, backup, dev, files, has_restic, id, is_whole, watched};
@@ -28,7 +29,9 @@ fn largest(scene: &Scene) -> PathBuf {
 }
 
 fn repaired(store: &Store, part: Option<Part>) -> (Vec<String>, Repaired) {
-    let inspected = store.inspect(part, &mut |_, _| true).unwrap();
+    let inspected = store
+        .inspect(&part.map_or(Reading::Nothing, Reading::Part), &mut |_, _| true)
+        .unwrap();
     (inspected.found.lines(), inspected.repaired.unwrap().unwrap())
 }
 
@@ -62,7 +65,7 @@ async fn the_next_backup_heals_a_pack_that_is_damaged_but_there() {
         assert!(is_whole(&store, &id(second)).await, "{second}");
     }
     assert!(pack.exists(), "a prune removes it a day later");
-    let inspected = store.inspect(Some(Part::WHOLE), &mut |_, _| true).unwrap();
+    let inspected = store.inspect(&Reading::Part(Part::WHOLE), &mut |_, _| true).unwrap();
     assert!(
         inspected.found.lines().is_empty() && inspected.repaired.is_none(),
         "{inspected:?}"
@@ -140,7 +143,10 @@ async fn an_index_that_names_packs_twice_is_harmless() {
     assert!(is_whole(&scene.store(), &id(2)).await);
     backup(&scene.store(), &scene, &one, 3).await.unwrap();
     scene.store().prune().await.unwrap();
-    let inspected = scene.store().inspect(Some(Part::WHOLE), &mut |_, _| true).unwrap();
+    let inspected = scene
+        .store()
+        .inspect(&Reading::Part(Part::WHOLE), &mut |_, _| true)
+        .unwrap();
     assert_eq!(inspected.found.lines(), [""; 0]);
     assert!(is_whole(&scene.store(), &id(2)).await && is_whole(&scene.store(), &id(3)).await);
 }
@@ -194,7 +200,7 @@ async fn a_repair_gives_up_nothing_that_cannot_be_read_for_a_moment() {
             _ => Ok(()),
         });
         let store = scene.store_of(dev(), backend);
-        let inspected = store.inspect(Some(Part::WHOLE), &mut |_, _| true).unwrap();
+        let inspected = store.inspect(&Reading::Part(Part::WHOLE), &mut |_, _| true).unwrap();
         assert!(!inspected.found.lines().is_empty());
         assert!(!matches!(inspected.repaired, Some(Ok(_))), "{inspected:?}");
         assert_eq!(files(&scene, "index"), index);
@@ -222,4 +228,62 @@ async fn a_prune_names_the_damaged_snapshot_that_is_to_be_deleted() {
     fs::remove_file(snapshot).unwrap();
     store.prune().await.unwrap();
     assert!(is_whole(&store, &id(2)).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_check_of_a_damaged_backup_lets_the_next_one_heal_it() {
+    let (scene, one) = (Scene::new(), dev());
+    let store = scene.store();
+    backup(&store, &scene, &one, 1).await.unwrap();
+    flip(&largest(&scene), 100);
+    let of = |second| {
+        store
+            .inspect(&Reading::Backups(vec![id(second)]), &mut |_, _| true)
+            .unwrap()
+    };
+    assert!(of(7).repaired.is_none(), "no pack of another backup is read");
+    assert_eq!(of(1).repaired.unwrap().unwrap().lost, 1);
+    backup(&store, &scene, &one, 2).await.unwrap();
+    assert!(is_whole(&store, &id(1)).await && is_whole(&store, &id(2)).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repair_waits_for_a_backup_that_is_being_written() {
+    let (scene, one) = (Scene::new(), dev());
+    backup(&scene.store(), &scene, &one, 1).await.unwrap();
+    flip(&largest(&scene), 100);
+    let writer = scene.store().begin(&id(2), BackupKind::Data).await.unwrap();
+    let all = Reading::Part(Part::WHOLE);
+    let hasty = scene.store().waits(Duration::ZERO).inspect(&all, &mut |_, _| true);
+    assert!(hasty.unwrap().repaired.unwrap().unwrap_err().contains("locked"));
+
+    let (tell, told) = std::sync::mpsc::channel();
+    let is_checked = AtomicBool::new(false);
+    // Once the check has removed its own lock, the repair finds the backup's.
+    let backend = watched(&scene, move |access, kind| {
+        match (access, kind) {
+            (Access::Remove, Kind::Lock) => is_checked.store(true, Ordering::SeqCst),
+            (Access::Read, Kind::Lock) if is_checked.load(Ordering::SeqCst) => drop(tell.send(())),
+            _ => {}
+        }
+        Ok(())
+    });
+    let store = scene.store_of(one, backend).waits(Duration::from_secs(120));
+    let patient = std::thread::spawn(move || store.inspect(&all, &mut |_, _| true));
+    (0..2).for_each(|_| told.recv().expect("it tries again"));
+    writer.abandon().await.unwrap();
+    assert_eq!(patient.join().unwrap().unwrap().repaired.unwrap().unwrap().lost, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_central_machine_passes_over_a_backup_that_is_lost() {
+    let (scene, one) = (Scene::of(20), dev());
+    backup(&scene.store(), &scene, &one, 1).await.unwrap();
+    let before = files(&scene, "data");
+    backup(&scene.store(), &scene, &one, 2).await.unwrap();
+    for pack in files(&scene, "data").iter().filter(|pack| !before.contains(pack)) {
+        fs::remove_file(pack).unwrap();
+    }
+    let known = scene.store().opened().unwrap().clusters().unwrap();
+    assert_eq!((known[0].name.as_str(), known[0].backups), ("dev", 2));
 }

@@ -124,8 +124,13 @@ impl Server {
 
     /// Turns on versions, and returns a file with an access key that may do what the policy of the document says.
     pub(crate) fn protected(&self) -> PathBuf {
+        self.protected_by(documented("json"))
+    }
+
+    /// The same with another policy.
+    pub(crate) fn protected_by(&self, policy: &str) -> PathBuf {
         self.aws(&["put-bucket-versioning", "--versioning-configuration", "Status=Enabled"]);
-        let (policy, endpoint) = (documented("json"), self.endpoint());
+        let endpoint = self.endpoint();
         if self.is_minio() {
             // It has policies of users only. Temporary keys with one need no other program than `aws`.
             let policy: String = policy.lines().filter(|line| !line.contains("Principal")).collect();

@@ -444,6 +444,7 @@ pub(crate) async fn is_restored(store: &Store, id: &BackupId) -> bool {
             run: id.as_str().parse().unwrap(),
             dataset: archive.dataset,
             sha256: archive.sha256,
+            hashed: archive.hashed,
             dirs: archive.dirs,
             raw_size: archive.raw_size,
             partitions: vec![],

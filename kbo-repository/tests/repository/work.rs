@@ -6,7 +6,7 @@ use std::path::Path;
 
 use kbo_archive::store::Served;
 use kbo_core::ports::store::{BackupStore, Pin};
-use kbo_repository::{Part, Store};
+use kbo_repository::{Part, Reading, Store};
 
 use crate::support::{Scene, backup, dev, files, id, ids, is_whole};
 
@@ -55,7 +55,8 @@ impl Work {
             Self::Pin => store.pin(&id(3), &pin()).await.map(drop).map_err(|error| told(&error)),
             Self::Unpin => store.unpin(&id(2)).await.map(drop).map_err(|error| told(&error)),
             Self::Prune => store.prune().await.map(drop).map_err(|error| told(&error)),
-            Self::RepairIndex | Self::RepairPacks => match store.inspect(Some(Part::WHOLE), &mut |_, _| true) {
+            Self::RepairIndex | Self::RepairPacks => match store.inspect(&Reading::Part(Part::WHOLE), &mut |_, _| true)
+            {
                 Ok(inspected) => inspected.repaired.map_or(Ok(()), |repaired| repaired.map(drop)),
                 Err(error) => Err(told(&error)),
             },
@@ -104,7 +105,7 @@ pub(crate) async fn is_sound(scene: &Scene, when: &str) {
     let next = backup(&store, scene, &dev(), 9).await;
     next.unwrap_or_else(|error| panic!("{when}: the next backup: {error}"));
     // The first time it repairs what was damaged before.
-    let inspect = || store.inspect(Some(Part::WHOLE), &mut |_, _| true).unwrap();
+    let inspect = || store.inspect(&Reading::Part(Part::WHOLE), &mut |_, _| true).unwrap();
     inspect();
     assert_eq!(inspect().found.lines(), [""; 0], "{when}");
     assert!(files(scene, "locks").is_empty(), "{when}");

@@ -134,6 +134,7 @@ impl Archive {
             run: run.clone(),
             dataset: self.dataset,
             sha256: self.report.sha256,
+            hashed: self.report.hashed,
             dirs: self.report.dirs.clone(),
             raw_size: self.report.raw_size,
             partitions: vec![],

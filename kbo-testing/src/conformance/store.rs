@@ -72,6 +72,7 @@ async fn written(store: &dyn BackupStore, second: i64, content: &[u8]) -> (Box<d
         dataset: Dataset::Config,
         size: stored.size,
         sha256: stored.sha256,
+        hashed: kbo_core::manifest::Hashed::Bytes,
         raw_size: 1,
         dirs: vec![DirRecord {
             path: "/config".to_owned(),

@@ -31,7 +31,7 @@ pub use super::json::{decode, decode_and_wipe, encode};
 pub const MAGIC: &[u8; 8] = b"\0kbo-ag\n";
 
 /// Version of the protocol. Both ends must use the same one.
-pub const PROTOCOL: u32 = 10;
+pub const PROTOCOL: u32 = 11;
 
 /// Maximum payload of a message, in bytes.
 pub const MAX_MESSAGE: usize = 4 << 20;

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use kbo_core::ids::BackupId;
-use kbo_core::manifest::{ArchiveRecord, FileList, FileRecord, Manifest, Sha256};
+use kbo_core::manifest::{ArchiveRecord, FileList, FileRecord, Hashed, Manifest, Sha256};
 use kbo_core::ports::store::{ArchiveWriter, BackupStore, StoreError, Stored};
 use kbo_core::ports::stream::{ByteSink, ByteSource, StreamError};
 use kbo_core::ports::whole::{ExportSink, export_documents};
@@ -27,7 +27,7 @@ const PIECE: usize = 512 << 10;
 /// Pieces under way.
 const DEPTH: usize = 4;
 
-/// Copies an archive, compressed as `options` say.
+/// Copies an archive, compressed as `options` say. Returns the record of the copy.
 ///
 /// # Errors
 /// [`StoreError::Format`] if it is not what its record says; those of source and target.
@@ -37,7 +37,7 @@ pub async fn recode_into(
     options: Options,
     transfer: &Transfer,
     to: Box<dyn ArchiveWriter>,
-) -> Result<Stored, StoreError> {
+) -> Result<ArchiveRecord, StoreError> {
     let from = Reading::new(source, archive, archive.name.clone(), transfer);
     into(from, options, vec![], to).await
 }
@@ -52,27 +52,47 @@ pub async fn recode_with_list(
     options: Options,
     transfer: &Transfer,
     to: Box<dyn ArchiveWriter>,
-) -> Result<(Stored, FileList), StoreError> {
+) -> Result<ArchiveRecord, StoreError> {
     let (list, end) = file_list::of(files).map_err(|source| unwritten(archive, source))?;
     let from = Reading::new(source, archive, archive.name.clone(), transfer);
-    Ok((into(from, options, end, to).await?, list))
+    let copy = into(from, options, end, to).await?;
+    Ok(ArchiveRecord {
+        list: Some(list),
+        ..copy
+    })
 }
 
 /// Rewrites an archive, followed by `end`.
-async fn into(from: Reading, options: Options, end: Vec<u8>, to: Box<dyn ArchiveWriter>) -> Result<Stored, StoreError> {
-    let runtime = Handle::current();
+async fn into(
+    from: Reading,
+    options: Options,
+    end: Vec<u8>,
+    to: Box<dyn ArchiveWriter>,
+) -> Result<ArchiveRecord, StoreError> {
+    let (runtime, archive) = (Handle::current(), from.archive.clone());
     blocking(move || {
         let mut to = BufWriter::with_capacity(PIECE, Writing { sink: to, runtime });
-        from.recode(options, &mut to)?;
+        let list = from.recode(options, &mut to)?;
         let (Writing { mut sink, runtime }, _) = to.into_parts();
         runtime.block_on(async {
             if !end.is_empty() {
                 sink.write(end.into()).await?;
             }
-            sink.finish().await
+            Ok(rewritten(archive, sink.finish().await?, list))
         })
     })
     .await
+}
+
+/// The record of an archive that has been written anew.
+fn rewritten(archive: ArchiveRecord, Stored { size, sha256 }: Stored, list: Option<FileList>) -> ArchiveRecord {
+    ArchiveRecord {
+        size,
+        sha256,
+        hashed: Hashed::Bytes,
+        list,
+        ..archive
+    }
 }
 
 /// Exports a backup of a repository in the form of a store of archives: compressed.
@@ -93,8 +113,8 @@ pub(super) async fn hand_out_compressed(
     for archive in &mut manifest.archives {
         let told = format!("{}, measured", archive.name);
         let from = Reading::new(store.open(id, &archive.name).await?, archive, told, transfer);
-        let Stored { size, sha256 } = packed(from, options, aside.as_mut().map(|aside| aside as _)).await?;
-        (archive.size, archive.sha256) = (size, sha256);
+        let (stored, list) = packed(from, options, aside.as_mut().map(|aside| aside as _)).await?;
+        *archive = rewritten(archive.clone(), stored, list);
     }
     export_documents(&manifest, to).await?;
     for (stored, archive) in stored.archives.iter().zip(&manifest.archives) {
@@ -105,7 +125,7 @@ pub(super) async fn hand_out_compressed(
                 // The receiver reports the progress.
                 let source = store.open(id, &archive.name).await?;
                 let from = Reading::new(source, stored, String::new(), &transfer.silent());
-                packed(from, options, Some(&mut *to)).await?
+                packed(from, options, Some(&mut *to)).await?.0
             }
         };
         if (size, sha256) != (archive.size, archive.sha256) {
@@ -116,8 +136,12 @@ pub(super) async fn hand_out_compressed(
     Ok(manifest)
 }
 
-/// Compresses an archive in a thread of its own, and passes it on where it goes somewhere.
-async fn packed(from: Reading, options: Options, mut to: Option<&mut dyn ByteSink>) -> Result<Stored, StoreError> {
+/// Compresses an archive in a thread of its own, and passes it on where it goes somewhere. Also returns its list.
+async fn packed(
+    from: Reading,
+    options: Options,
+    mut to: Option<&mut dyn ByteSink>,
+) -> Result<(Stored, Option<FileList>), StoreError> {
     let (pieces, mut arriving) = mpsc::channel(DEPTH);
     let packing = blocking(move || from.recode(options, &mut BufWriter::with_capacity(PIECE, Pieces(pieces))));
     let taking = async move {
@@ -135,7 +159,7 @@ async fn packed(from: Reading, options: Options, mut to: Option<&mut dyn ByteSin
     let (packed, taken) = tokio::join!(packing, taking);
     // If the output failed, the thread's own error is only a consequence.
     let stored = taken?;
-    packed.map(|()| stored)
+    packed.map(|list| (stored, list))
 }
 
 /// An archive being read where that may block.
@@ -168,22 +192,22 @@ impl Reading {
         }
     }
 
-    /// Rewrites the whole archive.
-    fn recode(mut self, options: Options, to: &mut dyn Write) -> Result<(), StoreError> {
+    /// Rewrites the whole archive. Returns the list of the new one.
+    fn recode(mut self, options: Options, to: &mut dyn Write) -> Result<Option<FileList>, StoreError> {
         let archive = self.archive.clone();
         let recoded = recode(&archive, &mut self, options, to).map_err(|error| failed(&archive, error));
         // The error of an interrupted stream is only a consequence.
         self.transfer.unless_interrupted()?;
-        recoded?;
+        let list = recoded?;
         let found = Sha256(self.hasher.finalize().into());
-        if (self.done, found) != (archive.size, archive.sha256) {
+        if self.done != archive.size || archive.sha256_of_bytes().is_some_and(|wanted| wanted != found) {
             let why = format!(
                 "the archive is damaged: its SHA-256 is {found}, but the manifest records {}",
                 archive.sha256
             );
             return Err(format(Path::new(&archive.name), why));
         }
-        to.flush().map_err(|source| unwritten(&archive, source))
+        to.flush().map(|()| list).map_err(|source| unwritten(&archive, source))
     }
 }
 

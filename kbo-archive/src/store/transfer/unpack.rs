@@ -150,7 +150,9 @@ impl Tar<'_> {
             )));
         }
         let text = self.small(&first, MAX_MANIFEST)?;
-        let manifest = document::parse_manifest(&text, &first.id).map_err(|why| wrong(format!("{MANIFEST}: {why}")))?;
+        let refused = |why| wrong(format!("{MANIFEST}: {why}"));
+        let manifest = document::parse_manifest(&text, &first.id).map_err(refused)?;
+        document::of_files(&manifest).map_err(refused)?;
         Ok((manifest, text))
     }
 

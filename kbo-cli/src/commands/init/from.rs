@@ -39,7 +39,7 @@ pub(super) async fn run(place: &str, args: &InitArgs, global: &Global) -> Ended 
     let known = chosen(place, clusters, args).await?;
     let Some(text) = &known.definition else {
         let text = format!(
-            "the backups of {} do not carry a kbo.toml: they were made by an older kbo",
+            "the backups of {} do not carry a kbo.toml: they are damaged, or were made by an older kbo",
             known.name
         );
         return Err(

@@ -100,10 +100,17 @@ impl CredentialProvider for Keys {
             (Ok((key, until)), _) => (Arc::new(key), until),
             // Somebody may be writing the file.
             (Err(_), Some((key, None))) => (key, None),
-            (Err(why), _) => {
+            // The command's own server may be away for a while.
+            (Err(_), Some((key, Some(until)))) if Timestamp::now() < until => (key, Some(until)),
+            (Err(why), known) => {
+                let server = "the source of the access key".to_owned();
+                let problem = match known {
+                    Some(_) => Problem::Lost { server, why },
+                    None => Problem::Other(why),
+                };
                 return Err(object_store::Error::Generic {
                     store: "S3",
-                    source: Box::new(Problem::Other(why)),
+                    source: Box::new(problem),
                 });
             }
         };
@@ -232,6 +239,25 @@ mod tests {
             assert_eq!(used(&text).as_deref(), Some(token));
         }
         assert_eq!(used("").as_deref(), Some("second"), "somebody is writing it");
+    }
+
+    #[test]
+    fn a_command_that_has_worked_may_fail_for_a_while() {
+        let (temp, runtime) = (tempfile::tempdir().unwrap(), tokio::runtime::Runtime::new().unwrap());
+        let file = temp.path().join("printed");
+        let keys = || Keys::new(&Credentials::Command(format!("cat {} 2> /dev/null", file.display()))).unwrap();
+        let after_one_success = |minutes| {
+            let (keys, until) = (keys(), Timestamp::now() + SignedDuration::from_mins(minutes));
+            let printed = format!(r#"{{"AccessKeyId":"one","SecretAccessKey":"a","Expiration":"{until}"}}"#);
+            fs::write(&file, printed).unwrap();
+            runtime.block_on(keys.get_credential()).unwrap();
+            fs::remove_file(&file).unwrap();
+            runtime.block_on(keys.get_credential())
+        };
+        assert_eq!(after_one_success(3).unwrap().key_id, "one", "it has not expired yet");
+        assert!(Problem::of(&after_one_success(-1).unwrap_err()).passes(1));
+        let never = runtime.block_on(keys().get_credential()).unwrap_err();
+        assert!(!Problem::of(&never).passes(1));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kbo_core::manifest::{FileList, Sha256};
+use kbo_core::manifest::{FileList, Hashed, Sha256};
 use kbo_core::ports::node::{ArchiveReport, ContainerState, KafkaAnswer, NodeErrorKind, PartitionState};
 use kbo_core::secret::Secret;
 use proptest::prelude::*;
@@ -192,6 +192,7 @@ fn lists_of_tens_of_thousands_fit_through() {
         holders: None,
         size: 1,
         sha256: Sha256([2; 32]),
+        hashed: Hashed::Bytes,
         raw_size: 2,
         dirs: Vec::new(),
         dir_sizes: Vec::new(),

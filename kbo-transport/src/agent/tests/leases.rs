@@ -32,6 +32,7 @@ pub(super) async fn stage_config(lab: &Lab, node: &RemoteNode<TaskCarrier>, live
         run: run(),
         dataset: Dataset::Config,
         sha256: report.sha256,
+        hashed: report.hashed,
         dirs: report.dirs,
         raw_size: report.raw_size,
         partitions: vec![],

@@ -129,6 +129,7 @@ async fn a_backup_and_a_restore_go_through_the_pipe() {
             run: run(),
             dataset,
             sha256: report.sha256,
+            hashed: report.hashed,
             dirs: report.dirs.clone(),
             raw_size: report.raw_size,
             partitions: vec![],

@@ -32,6 +32,7 @@ fn stage_request(report: &ArchiveReport) -> StageRequest {
         run: run(),
         dataset: Dataset::Config,
         sha256: report.sha256,
+        hashed: report.hashed,
         dirs: report.dirs.clone(),
         raw_size: report.raw_size,
         partitions: vec![],
