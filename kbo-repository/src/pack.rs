@@ -80,6 +80,12 @@ pub(crate) struct Packing {
 }
 
 impl Packing {
+    /// An empty one, in the memory of an earlier one.
+    pub(crate) fn within(mut bytes: Vec<u8>) -> Self {
+        bytes.clear();
+        Self { bytes, blobs: vec![] }
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.blobs.is_empty()
     }

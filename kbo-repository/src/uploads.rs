@@ -20,8 +20,9 @@ const AT_ONCE: usize = 4;
 #[derive(Default)]
 pub(crate) struct Uploads {
     state: Mutex<State>,
-    /// Whoever writes a pack to a disk holds one of these, in turn. One pack is hashed and copied while the other is synced.
-    turns: [Mutex<()>; 2],
+    /// Whoever writes a pack to a disk holds one of these, in turn. One pack is hashed and copied while the other is synced. Each
+    /// keeps the memory of its last pack for a later one.
+    turns: [Mutex<Vec<u8>>; 2],
     begun: AtomicUsize,
 }
 
@@ -44,18 +45,20 @@ impl Uploads {
         repository: &Arc<Repository>,
         filled: MutexGuard<'_, Packing>,
     ) -> Result<Option<Pack>, Error> {
-        let taken = |mut filled: MutexGuard<'_, Packing>| std::mem::take(&mut *filled);
+        let taken = |mut filled: MutexGuard<'_, Packing>, room| std::mem::replace(&mut *filled, Packing::within(room));
         if repository.backend().is_near() {
             let turn = &self.turns[self.begun.fetch_add(1, Ordering::Relaxed) % self.turns.len()];
-            let _turn = turn.lock().unwrap_or_else(PoisonError::into_inner);
-            return write(repository, taken(filled)).map(Some);
+            let mut turn = turn.lock().unwrap_or_else(PoisonError::into_inner);
+            let pack;
+            (pack, *turn) = taken(filled, std::mem::take(&mut *turn)).finish(repository.key())?;
+            return repository.put(Kind::Pack, pack.id, &turn).map(|()| Some(pack));
         }
         let mut state = self.state();
         let arrived = state.wait(repository, AT_ONCE - 1)?;
-        let packing = taken(filled);
+        let packing = taken(filled, vec![]);
         let of_thread = Arc::clone(repository);
         let thread = std::thread::Builder::new().name("kbo-repository-upload".to_owned());
-        match thread.spawn(move || write(&of_thread, packing)) {
+        match thread.spawn(move || upload(&of_thread, packing)) {
             Ok(thread) => state.running.push_back(thread),
             Err(error) => return Err(state.fails(Error::io("start a thread that uploads", "a pack")(error))),
         }
@@ -93,7 +96,7 @@ impl State {
     }
 }
 
-fn write(repository: &Repository, packing: Packing) -> Result<Pack, Error> {
+fn upload(repository: &Repository, packing: Packing) -> Result<Pack, Error> {
     let (pack, bytes) = packing.finish(repository.key())?;
     let written = repository.backend().write_pack(&pack.id.to_string(), bytes);
     written.map_err(Error::io("write", repository.shown(Kind::Pack, pack.id)))?;

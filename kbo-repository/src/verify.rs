@@ -1,6 +1,7 @@
 //! All backups of a repository verified together. They share their chunks, so each chunk is read once, and not once for every backup.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 
 use kbo_core::ids::BackupId;
 use kbo_core::manifest::Sha256;
@@ -45,17 +46,7 @@ impl Store {
     /// The repository cannot be opened or listed, others keep it locked, or it was interrupted. Damage is in the result.
     pub fn inspect(&self, read: &Reading, told: &mut dyn FnMut(u64, u64) -> bool) -> Result<Inspected, Error> {
         let repository = self.opened()?;
-        let lock = reading(&repository, self.wait())?;
-        let found = self.checked(&repository, read, told);
-        if let Some(lock) = lock {
-            if let Ok(found) = &found
-                && let Err(error) = mark(&repository, found)
-            {
-                tracing::warn!("`kbo list` will not show what this check has found: {}", chain(&error));
-            }
-            lock.release();
-        }
-        let found = found?;
+        let mut found = self.marked(&repository, read, told)?;
         let repaired = match (found.is_repairable(), repository.backend().is_append_only()) {
             (false, _) => None,
             (true, true) => {
@@ -64,7 +55,33 @@ impl Store {
             }
             (true, false) => Some(repair(&repository, &found.damaged, self.wait()).map_err(|error| chain(&error))),
         };
+        if matches!(repaired, Some(Ok(Repaired { packs: 1.., .. }))) {
+            // Backups that were written since the check began have built on those packs.
+            let mut since = self.marked(&repository, &Reading::Nothing, &mut |_, _| true)?.snapshots;
+            since.retain(|new| found.snapshots.iter().all(|old| old.name != new.name));
+            found.snapshots.extend(since);
+        }
         Ok(Inspected { found, repaired })
+    }
+
+    /// Checks the repository under a lock, and marks the backups that are damaged.
+    fn marked(
+        &self,
+        repository: &Arc<Repository>,
+        read: &Reading,
+        told: &mut dyn FnMut(u64, u64) -> bool,
+    ) -> Result<Checked, Error> {
+        let lock = reading(repository, self.wait())?;
+        let found = self.checked(repository, read, told);
+        if let Some(lock) = lock {
+            if let Ok(found) = &found
+                && let Err(error) = mark(repository, found)
+            {
+                tracing::warn!("`kbo list` will not show what this check has found: {}", chain(&error));
+            }
+            lock.release();
+        }
+        found
     }
 
     fn checked(
@@ -85,7 +102,7 @@ impl Store {
         repository.check_reading(&|pack| packs.contains(&pack), told)
     }
 
-    /// What a check means for each backup of this cluster.
+    /// What a check means for each backup of this cluster. One that is newer than the check is left out.
     ///
     /// # Errors
     /// The backups cannot be listed.
@@ -104,10 +121,14 @@ impl Store {
                 let of = one.backup.as_ref();
                 of.is_some_and(|(cluster, id)| *id == backup.id && cluster == self.cluster().as_str())
             };
-            let findings = found.snapshots.iter().find(is_its).map(|one| one.findings.clone());
-            report(backup, findings.unwrap_or_default())
+            let findings = match found.snapshots.iter().find(is_its) {
+                Some(one) => one.findings.clone(),
+                None if backup.manifest.is_err() => vec![],
+                None => return None,
+            };
+            Some(report(backup, findings))
         };
-        Ok(listed.map(of_backup).collect())
+        Ok(listed.filter_map(of_backup).collect())
     }
 }
 

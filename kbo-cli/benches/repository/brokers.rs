@@ -6,6 +6,8 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use tempfile::TempDir;
+
 use crate::data::{batch, json, random};
 use crate::processes::run;
 
@@ -64,8 +66,9 @@ const RETENTION: usize = 30;
 /// Days after which a new segment begins, as by Kafka's default.
 const ROLL: usize = 7;
 
+/// They have stopped cleanly.
 pub(crate) struct Brokers {
-    root: PathBuf,
+    root: TempDir,
     batches: Batches,
     /// Bytes that a partition gets in a day.
     daily: usize,
@@ -92,8 +95,9 @@ impl Brokers {
             bytes: 0,
         };
         let partitions: Vec<Partition> = (1..=PARTITIONS).map(partition).collect();
+        let folder = std::env::var_os("KBO_BROKERS").map_or_else(|| work.to_owned(), PathBuf::from);
         let mut brokers = Self {
-            root: work.join("nodes"),
+            root: tempfile::tempdir_in(folder).unwrap(),
             batches,
             daily: megabytes * 1_000_000 / partitions.len() / RETENTION,
             day: 0,
@@ -101,6 +105,7 @@ impl Brokers {
         };
         // kbo refuses a node without its metadata log.
         brokers.write("__cluster_metadata-0/00000000000000000000.log", &batch(0, 1, b"none"));
+        brokers.write(".kafka_cleanshutdown", br#"{"version":0,"brokerEpoch":1}"#);
         for _ in 0..RETENTION {
             brokers.append(&mut io::sink());
         }
@@ -109,13 +114,13 @@ impl Brokers {
     }
 
     pub(crate) fn root(&self) -> &Path {
-        &self.root
+        self.root.path()
     }
 
     /// Appends to a file on every broker.
     fn write(&self, path: &str, bytes: &[u8]) {
         for node in NODES {
-            let path = self.root.join(node).join(path);
+            let path = self.root().join(node).join(path);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             let mut file = File::options().create(true).append(true).open(path).unwrap();
             file.write_all(bytes).unwrap();
@@ -143,11 +148,10 @@ impl Brokers {
             new.write_all(&log).unwrap();
         }
         self.day += 1;
-        // Without its high watermarks, a snapshot would copy every segment instead of linking it.
         let line = |(number, partition): (usize, &Partition)| format!("orders {number} {}\n", partition.end);
         let lines: String = self.partitions.iter().enumerate().map(line).collect();
         for node in NODES {
-            let checkpoint = self.root.join(node).join("replication-offset-checkpoint");
+            let checkpoint = self.root().join(node).join("replication-offset-checkpoint");
             fs::write(checkpoint, format!("0\n{PARTITIONS}\n{lines}")).unwrap();
         }
     }
@@ -160,7 +164,7 @@ impl Brokers {
             if partition.segments.len() > RETENTION.div_ceil(ROLL) {
                 let oldest = partition.segments.pop_front().unwrap();
                 for node in NODES {
-                    fs::remove_file(self.root.join(node).join(&oldest)).unwrap();
+                    fs::remove_file(self.root.path().join(node).join(&oldest)).unwrap();
                 }
             }
         }
@@ -169,14 +173,14 @@ impl Brokers {
     }
 
     fn sync(&self) {
-        run(Command::new("sync").arg("-f").arg(&self.root));
+        run(Command::new("sync").arg("-f").arg(self.root()));
     }
 
     /// Gives each tool the same start: nothing waits to be written, and the records are in memory as far as they fit.
     pub(crate) fn warm(&self) {
         self.sync();
         let mut cat = Command::new("sh");
-        run(cat.args(["-c", "cat */*/*.log > /dev/null"]).current_dir(&self.root));
+        run(cat.args(["-c", "cat */*/*.log > /dev/null"]).current_dir(self.root()));
     }
 
     /// Compares the last broker with what was restored of it.
@@ -184,12 +188,6 @@ impl Brokers {
         let [.., node] = NODES;
         run(Command::new("diff")
             .arg("-rq")
-            .args([self.root.join(node), target.join(node)]));
-    }
-}
-
-impl Drop for Brokers {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.root);
+            .args([self.root().join(node), target.join(node)]));
     }
 }

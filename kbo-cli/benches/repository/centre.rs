@@ -180,7 +180,11 @@ struct Node {
 impl Node {
     async fn archive(&self, run: &RunId, writer: &dyn BackupWriter) -> ArchiveRecord {
         // Directly, like the swap: a node would first ask its engine whether the container is stopped.
-        snapshot::take(run, &self.spec.dirs).unwrap();
+        let taken = snapshot::take(run, &self.spec.dirs).unwrap();
+        assert!(
+            taken.copied_bytes < 1 << 20,
+            "segments are linked, as on a real broker: {taken:?}"
+        );
         let name = ArchiveRecord::file_name(&self.spec.node, Dataset::Data);
         let mut sink = writer.create(&name).await.unwrap();
         let request = ArchiveRequest {

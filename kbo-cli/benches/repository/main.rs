@@ -4,7 +4,7 @@
 //!
 //! With `--bucket ENDPOINT CREDENTIALS MB_A_BROKER FOLDER` it measures a bucket instead.
 //!
-//! `KBO_RESTIC` names the restic to compare with, or several, separated by colons.
+//! `KBO_RESTIC` names the restic to compare with, or several, separated by colons. `KBO_BROKERS` names another folder for the brokers' files.
 #![expect(
     clippy::unwrap_used,
     clippy::print_stdout,
@@ -169,7 +169,7 @@ fn large(work: &Path, megabytes: usize) {
     let sshd = Sshd::start("").unwrap();
     let (ssh, archives) = (Kind::Repository(Way::ssh(&sshd)), Kind::Archives(Way::ssh(&sshd)));
     // Nodes get the agent only once.
-    Tool::new(ssh.clone(), work).backup(&Brokers::new(&work.join("small"), 1, Batches::Usual), 1);
+    Tool::new(ssh.clone(), work).backup(&Brokers::new(work, 1, Batches::Usual), 1);
     let ours = vec![IN_PROCESS, AGENTS, ssh.clone(), archives.clone()];
     let outcomes = in_turn(work, &brokers, [ours, Kind::peers()].concat(), true);
 

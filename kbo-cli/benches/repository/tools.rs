@@ -128,7 +128,7 @@ impl Tool {
 
     fn measured(&self, what: &str, command: &mut Command) -> Cost {
         let cost = measure(command);
-        eprintln!("{}: {what}: {cost}", self.kind.name());
+        eprintln!("{}: {what}: {cost}, {:?}", self.kind.name(), cost.memory);
         cost
     }
 

@@ -59,7 +59,7 @@ async fn one(context: &Context, args: &VerifyArgs) -> Ended {
             Which::Repository => Arc::new(repository::store(context)?),
         };
         let _task = context.progress.task(format!("verifying {id}"), found.stored_bytes);
-        verify(&context.progress, &*held, id, args.deep).await
+        verify(&context.progress, &*held, id, args.deep).await?
     };
     told(&report);
     if !report.is_ok() && !args.quick && which == Which::Repository {
@@ -202,7 +202,7 @@ async fn one_by_one(
     let count = held.len();
     for (number, (held, id)) in held.into_iter().enumerate() {
         task.is_now(format!("verifying {id} ({} of {count})", number + 1));
-        let report = verify(&context.progress, &*held, id, args.deep).await;
+        let report = verify(&context.progress, &*held, id, args.deep).await?;
         if report.findings == [GONE] {
             // A rotation has deleted it since it was listed.
             output::error_line(&format!("{}: {GONE}", report.id));
@@ -298,8 +298,14 @@ fn ended(is_bad: bool, data: &Verified) -> Answer {
 /// The finding for a backup that was deleted in the meantime.
 const GONE: &str = "it no longer exists";
 
-/// Verifies one backup. Errors while reading it count as damage, so that the remaining backups are still verified.
-async fn verify(progress: &Progress, store: &dyn BackupStore, id: BackupId, deep: bool) -> VerifyReport {
+/// Verifies one backup. Errors while reading it count as damage, so that the remaining backups are still verified. A
+/// repository that stays locked says nothing about its backups.
+async fn verify(
+    progress: &Progress,
+    store: &dyn BackupStore,
+    id: BackupId,
+    deep: bool,
+) -> Result<VerifyReport, StoreError> {
     let (progress, of) = (progress.clone(), id.clone());
     let moved: VerifyProgress = Arc::new(move |archive, done, _| progress.moved(&format!("{of}/{archive}"), done));
     let depth = match deep {
@@ -307,13 +313,13 @@ async fn verify(progress: &Progress, store: &dyn BackupStore, id: BackupId, deep
         false => Depth::Bytes,
     };
     let findings = match store.verify(&id, depth, &moved).await {
-        Ok(report) => return report,
+        read @ (Ok(_) | Err(StoreError::RepositoryLocked { .. })) => return read,
         Err(StoreError::NoSuchBackup(_)) => vec![GONE.to_owned()],
         Err(error) => vec![clip(&chain(&error), 400).into_owned()],
     };
-    VerifyReport {
+    Ok(VerifyReport {
         id,
         findings,
         archives: vec![],
-    }
+    })
 }

@@ -6,6 +6,7 @@ use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Path, PathBuf};
 
 use kbo_archive::regular;
+use rustix::fs::{Advice, fadvise};
 
 use super::{Backend, Entry, Kind, LONGEST};
 
@@ -120,7 +121,7 @@ impl Backend for Directory {
         let folder = path.parent().unwrap_or(&self.root);
         let temp = folder.join(format!("{UNFINISHED}{}-{name}", std::process::id()));
         let write = || kbo_archive::atomic::write(&path, &temp, 0o400, |file| file.write_all(bytes));
-        match write() {
+        let file = match write() {
             // Whoever else has made the repository need not have made all folders.
             Err(error) if error.kind() == io::ErrorKind::NotFound && self.root.is_dir() => {
                 DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
@@ -128,6 +129,10 @@ impl Backend for Directory {
             }
             written => written?,
         };
+        if kind == Kind::Pack {
+            // Nobody reads it soon. In the page cache it would push out what others need, such as the segments of a broker on this machine.
+            let _ = fadvise(&file, 0, None, Advice::DontNeed);
+        }
         // It may or may not survive a power cut: then it must not be seen now, either.
         sync(folder).inspect_err(|_| drop(fs::remove_file(&path)))
     }

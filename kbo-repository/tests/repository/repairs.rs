@@ -287,3 +287,37 @@ async fn a_new_central_machine_passes_over_a_backup_that_is_lost() {
     let known = scene.store().opened().unwrap().clusters().unwrap();
     assert_eq!((known[0].name.as_str(), known[0].backups), ("dev", 2));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_that_is_written_between_a_check_and_its_repair_is_not_called_intact() {
+    let (scene, one) = (Scene::new(), dev());
+    backup(&scene.store(), &scene, &one, 1).await.unwrap();
+    flip(&largest(&scene), 100);
+    let ((tell, told), (go_on, goes_on)) = (std::sync::mpsc::channel(), std::sync::mpsc::channel());
+    let (locks, goes_on) = (AtomicUsize::new(0), std::sync::Mutex::new(goes_on));
+    // The check takes the first lock, and the repair the second one.
+    let backend = watched(&scene, move |access, kind| {
+        if (access, kind) == (Access::Write, Kind::Lock) && locks.fetch_add(1, Ordering::SeqCst) == 1 {
+            tell.send(()).unwrap();
+            goes_on.lock().unwrap().recv().unwrap()
+        }
+        Ok(())
+    });
+    let store = scene.store_of(dev(), backend);
+    let checking = std::thread::spawn(move || store.inspect(&Reading::Part(Part::WHOLE), &mut |_, _| true));
+    told.recv().unwrap();
+    backup(&scene.store(), &scene, &one, 2).await.unwrap();
+    go_on.send(()).unwrap();
+    let found = checking.join().unwrap().unwrap().found;
+    backup(&scene.store(), &scene, &one, 3).await.unwrap();
+    let reports = scene.store().reports(&found).await.unwrap();
+    let verdicts: Vec<_> = reports
+        .iter()
+        .map(|report| (report.id.clone(), report.is_ok()))
+        .collect();
+    assert_eq!(
+        verdicts,
+        [(id(1), false), (id(2), false)],
+        "the check knows nothing of the third"
+    );
+}

@@ -156,7 +156,7 @@ fn host_config(
     HostConfig {
         mounts: Some(folders.chain(volumes).chain([socket, cgroups]).collect()),
         pid_mode: of_the_machine,
-        cpu_shares: settings.freezes.then_some(BESIDE_KAFKA),
+        cpu_shares: settings.yields.then_some(BESIDE_KAFKA),
         cgroupns_mode: settings.freezes.then_some(HostConfigCgroupnsModeEnum::HOST),
         auto_remove: Some(true),
         network_mode: Some(network.mode.clone()),
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_helper_that_may_freeze_leaves_the_processors_to_kafka() {
+    fn only_a_helper_that_yields_has_a_weight_of_its_own() {
         let (node, layout) = (
             node("host", &["host"]),
             Layout {
@@ -301,8 +301,8 @@ mod tests {
             },
         );
         let mut settings = DockerSettings::new("unix:///x", "kafka-1", vec![]);
-        for (freezes, weight) in [(false, None), (true, Some(128))] {
-            settings.freezes = freezes;
+        for (yields, weight) in [(false, None), (true, Some(128))] {
+            settings.yields = yields;
             let made = host_config(&settings, &node, &layout, &Network::of(&node), "/run/x.sock");
             assert_eq!(made.cpu_shares, weight);
         }

@@ -67,6 +67,8 @@ pub struct DockerSettings {
     /// Whether the agent may have to freeze the node's container. The helper then has access to the machine's cgroups,
     /// and the process that thaws the container survives it.
     pub freezes: bool,
+    /// Whether the helper leaves the processors to Kafka when they are all busy.
+    pub yields: bool,
     /// Time limit for each request to the engine.
     pub timeout: Duration,
 }
@@ -86,6 +88,7 @@ impl DockerSettings {
             planned: None,
             make_volumes: false,
             freezes: false,
+            yields: false,
             timeout: Duration::from_secs(60),
         }
     }
@@ -341,6 +344,25 @@ enum Node {
 #[async_trait]
 impl Carrier for DockerCarrier {
     async fn open(&self) -> Result<AgentPipe, NodeError> {
+        match self.open_helper().await {
+            // A rootless engine may have been given the freezer, but not the cpu controller.
+            Err(error) if self.settings.yields && error.message.to_lowercase().contains("cpu") => {
+                tracing::debug!(%error, "trying a helper of the usual weight");
+                let mut settings = self.settings.clone();
+                settings.yields = false;
+                Self::new(settings).open_helper().await
+            }
+            opened => opened,
+        }
+    }
+
+    fn describe(&self) -> String {
+        format!("docker {}", self.settings.host)
+    }
+}
+
+impl DockerCarrier {
+    async fn open_helper(&self) -> Result<AgentPipe, NodeError> {
         let binary = AgentBinary::of(&self.settings.agent_binary)?;
         let docker = engine::connect(&self.settings).await?;
         self.check_machine(&docker, &binary).await?;
@@ -380,10 +402,6 @@ impl Carrier for DockerCarrier {
             engine_socket: Some(helper::SOCKET.to_owned()),
             guard: Box::new(ends.guard),
         })
-    }
-
-    fn describe(&self) -> String {
-        format!("docker {}", self.settings.host)
     }
 }
 

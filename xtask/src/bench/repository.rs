@@ -23,6 +23,9 @@ pub(super) struct Args {
     /// Also compare with a newer restic: this program, or one that is built from source (needs Go)
     #[arg(long, value_name = "PROGRAM")]
     newer_restic: Option<Option<PathBuf>>,
+    /// Keep the brokers' files in /dev/shm, for a machine that does not keep them in its page cache; needs three times --mb of memory
+    #[arg(long)]
+    in_memory: bool,
 }
 
 pub(super) fn run(args: &Args) -> Result<ExitCode> {
@@ -45,6 +48,9 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
     crate::say("bench: the repository, restic, borg and tar in turn");
     let mut bench = benchmark()?;
     bench.args([args.mb.to_string(), args.nights.to_string()]);
+    if args.in_memory {
+        bench.env("KBO_BROKERS", "/dev/shm");
+    }
     recorded(
         "bench repository",
         bench.arg(crate::target_dir()?).env("KBO_RESTIC", programs),
