@@ -66,14 +66,27 @@ impl Key {
     }
 
     pub(crate) fn seal(&self, plain: &[u8]) -> Result<Vec<u8>, Error> {
-        let nonce: [u8; PART] = random()?;
-        let mut sealed = vec![0; plain.len() + OVERHEAD];
-        let end = PART + plain.len();
-        sealed[..PART].copy_from_slice(&nonce);
-        self.apply(&nonce, plain, &mut sealed[PART..end]).map_err(refused)?;
-        let tag = self.tag(&nonce, &sealed[PART..end]).map_err(refused)?;
-        sealed[end..].copy_from_slice(&tag);
-        Ok(sealed)
+        let mut sealed = Vec::with_capacity(plain.len() + OVERHEAD);
+        self.seal_onto(plain, &mut sealed).map(|()| sealed)
+    }
+
+    /// Appends the sealed form to `out`, which an error leaves as it was.
+    pub(crate) fn seal_onto(&self, plain: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+        let (nonce, before) = (random::<PART>()?, out.len());
+        out.extend(nonce);
+        out.resize(before + PART + plain.len(), 0);
+        let encrypted = &mut out[before + PART..];
+        match self
+            .apply(&nonce, plain, encrypted)
+            .and_then(|()| self.tag(&nonce, encrypted))
+        {
+            Ok(tag) => out.extend(tag),
+            Err(error) => {
+                out.truncate(before);
+                return Err(refused(error));
+            }
+        }
+        Ok(())
     }
 
     /// Returns the plaintext, or `None` if the data was changed or sealed with another key.

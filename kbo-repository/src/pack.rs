@@ -6,7 +6,7 @@ use crate::crypto::{Key, OVERHEAD, hash};
 use crate::error::Error;
 use crate::format::{Blob, BlobKind, Pack};
 
-/// A pack is full at this size, in bytes.
+/// Bytes of the blobs in a pack, unless a single one has more.
 pub(crate) const FULL: usize = 16 << 20;
 
 /// Room for a pack that is being filled. The allocator takes so much from the system, and returns it at once. What is smaller it would keep
@@ -90,22 +90,30 @@ impl Packing {
         self.blobs.is_empty()
     }
 
-    pub(crate) fn is_full(&self) -> bool {
-        self.bytes.len() >= FULL
+    /// Whether a frame of this length belongs into this pack, and not into the next one.
+    pub(crate) fn has_room(&self, frame: usize) -> bool {
+        self.is_empty() || self.bytes.len() + frame + OVERHEAD <= FULL
     }
 
-    /// Adds a blob that is already compressed and sealed. `raw` is the length of its content.
-    pub(crate) fn add(&mut self, kind: BlobKind, id: Sha256, raw: usize, sealed: &[u8]) -> Result<(), Error> {
+    /// Seals a blob that is already compressed, and adds it. `raw` is the length of its content.
+    pub(crate) fn add(
+        &mut self,
+        key: &Key,
+        (kind, id): (BlobKind, Sha256),
+        raw: usize,
+        frame: &[u8],
+    ) -> Result<(), Error> {
         let small = |number: usize| u32::try_from(number).map_err(|_| Error::damaged("a chunk", "it is too long"));
-        self.blobs.push(Blob {
+        let blob = Blob {
             id,
             kind,
             offset: small(self.bytes.len())?,
-            length: small(sealed.len())?,
+            length: small(frame.len() + OVERHEAD)?,
             uncompressed_length: Some(small(raw)?),
-        });
+        };
         self.bytes.reserve_exact(ROOM.saturating_sub(self.bytes.len()));
-        self.bytes.extend_from_slice(sealed);
+        key.seal_onto(frame, &mut self.bytes)?;
+        self.blobs.push(blob);
         Ok(())
     }
 

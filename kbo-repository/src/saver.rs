@@ -152,12 +152,12 @@ impl Saver {
 
     /// Puts a compressed blob into a pack.
     fn pack(&self, kind: BlobKind, id: Sha256, length: usize, frame: &[u8]) -> Result<(), Error> {
-        let sealed = self.repository.key().seal(frame)?;
-        let mut packing = self.packing(kind);
-        packing.add(kind, id, length, &sealed)?;
-        match packing.is_full() {
-            true => self.write(packing),
-            false => Ok(()),
+        loop {
+            let mut packing = self.packing(kind);
+            if packing.has_room(frame.len()) {
+                return packing.add(self.repository.key(), (kind, id), length, frame);
+            }
+            self.write(packing)?;
         }
     }
 

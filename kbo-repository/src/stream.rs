@@ -272,8 +272,10 @@ fn take_chunks(saver: &Saver, name: &Arc<str>, source: &mut Arriving) -> Result<
 
 /// An archive being read. A thread reassembles it, a few pieces ahead of the reader.
 pub(crate) struct Outgoing {
+    /// An empty one marks the end. Readers rely on the thread's checks, so it must have got that far.
     pieces: mpsc::Receiver<Result<Bytes, StreamError>>,
     current: Bytes,
+    is_over: bool,
 }
 
 impl Outgoing {
@@ -287,17 +289,32 @@ impl Outgoing {
                 full: Vec::with_capacity(PIECE),
             };
             let written = write(&mut out).map_err(io::Error::from).and_then(|()| out.flush());
-            if let Err(source) = written {
-                let context = "cannot read from the repository".to_owned();
-                // The receiver may be gone.
-                let _ = out.pieces.blocking_send(Err(StreamError::Io { context, source }));
-            }
+            // The receiver may be gone.
+            let _ = out.pieces.blocking_send(written.map(|()| Bytes::new()).map_err(unread));
         })?;
         Ok(Self {
             pieces: arriving,
             current: Bytes::new(),
+            is_over: false,
         })
     }
+
+    /// The next piece, of what the thread has sent.
+    fn piece(&mut self, sent: Option<Result<Bytes, StreamError>>) -> Result<Option<Bytes>, StreamError> {
+        match sent.transpose()? {
+            Some(piece) => {
+                self.is_over = piece.is_empty();
+                Ok(Some(piece).filter(|_| !self.is_over))
+            }
+            None if self.is_over => Ok(None),
+            None => Err(unread(io::Error::other("the archive has ended early"))),
+        }
+    }
+}
+
+fn unread(source: io::Error) -> StreamError {
+    let context = "cannot read from the repository".to_owned();
+    StreamError::Io { context, source }
 }
 
 struct Pieces {
@@ -328,7 +345,8 @@ impl Write for Pieces {
 #[async_trait]
 impl ByteSource for Outgoing {
     async fn next(&mut self) -> Result<Option<Bytes>, StreamError> {
-        self.pieces.recv().await.transpose()
+        let sent = self.pieces.recv().await;
+        self.piece(sent)
     }
 }
 
@@ -336,15 +354,30 @@ impl ByteSource for Outgoing {
 impl Read for Outgoing {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.current.is_empty() {
-            match self.pieces.blocking_recv() {
-                Some(Ok(piece)) => self.current = piece,
-                Some(Err(StreamError::Io { source, .. })) => return Err(source),
-                Some(Err(error)) => return Err(io::Error::other(error)),
-                None => return Ok(0),
+            let sent = self.pieces.blocking_recv();
+            match self.piece(sent) {
+                Ok(Some(piece)) => self.current = piece,
+                Ok(None) => return Ok(0),
+                Err(StreamError::Io { source, .. }) => return Err(source),
+                Err(error) => return Err(io::Error::other(error)),
             }
         }
         let piece = self.current.split_to(self.current.len().min(buffer.len()));
         buffer[..piece.len()].copy_from_slice(&piece);
         Ok(piece.len())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_archive_whose_thread_dies_does_not_end_as_if_it_were_whole() {
+        let mut whole = Outgoing::start(|out| out.write_all(b"all").map_err(Error::io("write", "it"))).unwrap();
+        assert_eq!(whole.read_to_end(&mut vec![]).unwrap(), 3);
+        assert_eq!(whole.read(&mut [0]).unwrap(), 0);
+        let mut dead = Outgoing::start(|_| std::panic::resume_unwind(Box::new(()))).unwrap();
+        assert!(dead.read(&mut [0]).unwrap_err().to_string().contains("ended early"));
     }
 }

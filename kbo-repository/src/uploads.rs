@@ -1,9 +1,8 @@
-//! Packs on their way into a bucket or onto a disk. Several travel at the same time, while the next one is filled: a single connection
-//! does not fill a long line. Their number does not depend on that of the nodes, so neither does the memory that they take.
+//! Packs on their way to a disk or into a bucket, while the next one is filled. Several travel to a bucket at the same time: a single
+//! connection does not fill a long line. Their number does not depend on that of the nodes, so neither does the memory that they take.
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 
@@ -20,10 +19,8 @@ const AT_ONCE: usize = 4;
 #[derive(Default)]
 pub(crate) struct Uploads {
     state: Mutex<State>,
-    /// Whoever writes a pack to a disk holds one of these, in turn. One pack is hashed and copied while the other is synced. Each
-    /// keeps the memory of its last pack for a later one.
-    turns: [Mutex<Vec<u8>>; 2],
-    begun: AtomicUsize,
+    /// Held while a pack is written to a disk. Keeps the memory of that pack for the next but one.
+    writing: Mutex<Vec<u8>>,
 }
 
 #[derive(Default)]
@@ -47,11 +44,10 @@ impl Uploads {
     ) -> Result<Option<Pack>, Error> {
         let taken = |mut filled: MutexGuard<'_, Packing>, room| std::mem::replace(&mut *filled, Packing::within(room));
         if repository.backend().is_near() {
-            let turn = &self.turns[self.begun.fetch_add(1, Ordering::Relaxed) % self.turns.len()];
-            let mut turn = turn.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut bytes = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
             let pack;
-            (pack, *turn) = taken(filled, std::mem::take(&mut *turn)).finish(repository.key())?;
-            return repository.put(Kind::Pack, pack.id, &turn).map(|()| Some(pack));
+            (pack, *bytes) = taken(filled, std::mem::take(&mut *bytes)).finish(repository.key())?;
+            return repository.put(Kind::Pack, pack.id, &bytes).map(|()| Some(pack));
         }
         let mut state = self.state();
         let arrived = state.wait(repository, AT_ONCE - 1)?;

@@ -10,10 +10,12 @@ use kbo_core::ids::RunId;
 use kbo_core::manifest::Hashed;
 use kbo_core::ports::node::ArchiveReport;
 use kbo_core::ports::stream::{Query, Response};
+use zstd::bulk::Compressor;
+use zstd::zstd_safe::compress_bound;
 
+use super::LEVEL;
 use super::cutting::{Batch, Cutting, Job, Part};
 use super::records::Writer;
-use super::{LEVEL, compress};
 use crate::chunk::CutKey;
 use crate::error::Error;
 use crate::work::DirSpec;
@@ -43,9 +45,11 @@ pub fn write(
     cancel: &dyn Fn() -> bool,
 ) -> Result<ArchiveReport, Error> {
     let (snapshots, files) = (Snapshots::open(run, dirs)?, writer::files(run, dirs)?);
+    let compressors = (0..Options { level: LEVEL, threads }.workers()).map(|_| Compressor::new(LEVEL));
     let mut sending = Sending {
         writer: Writer::new(to).map_err(failed_to_write)?,
-        threads: Options { level: LEVEL, threads }.workers(),
+        compressors: compressors.collect::<Result<_, _>>().map_err(failed_to_write)?,
+        frames: vec![],
     };
     let ((jobs, due), (sent, spare)) = (sync_channel(0), channel());
     let report = std::thread::scope(|scope| {
@@ -75,7 +79,10 @@ fn unfitting() -> io::Error {
 
 struct Sending<'a> {
     writer: Writer<&'a mut dyn Receiver>,
-    threads: usize,
+    /// One for each thread.
+    compressors: Vec<Compressor<'static>>,
+    /// The frames of a batch. What the threads allocated themselves, the allocator would keep for each of them.
+    frames: Vec<u8>,
 }
 
 impl Sending<'_> {
@@ -112,47 +119,76 @@ impl Sending<'_> {
 
     /// Writes a batch with the content that is wanted.
     fn send(&mut self, batch: &Batch) -> io::Result<()> {
-        let mut frames = self.offer(batch)?.into_iter();
+        let wanted = self.offer(batch)?;
+        let mut frames = compress(&wanted, &mut self.compressors, &mut self.frames)?.into_iter();
         batch.parts.iter().try_for_each(|part| match part {
             Part::Entry(item) => self.writer.entry(item),
-            Part::Chunk(chunk, _) => self.writer.chunk(*chunk, &frames.next().unwrap_or_default()),
+            Part::Chunk(chunk, _) => self.writer.chunk(*chunk, frames.next().unwrap_or_default()),
             Part::List(length) => self.writer.list(*length),
         })
     }
 
-    /// Offers the chunks of a batch. Returns a frame for each, which is empty if it is not wanted.
-    fn offer(&mut self, batch: &Batch) -> io::Result<Vec<Vec<u8>>> {
+    /// Offers the chunks of a batch. Returns the content of each, which is empty if it is not wanted.
+    fn offer<'b>(&mut self, batch: &'b Batch) -> io::Result<Vec<&'b [u8]>> {
         let chunks = batch.parts.iter().filter_map(|part| match part {
             Part::Chunk(chunk, at) => Some((chunk.id, &batch.bytes[at.clone()])),
             Part::Entry(_) | Part::List(_) => None,
         });
         let (ids, contents): (Vec<_>, Vec<&[u8]>) = chunks.unzip();
-        let mut frames = vec![vec![]; ids.len()];
         if ids.is_empty() {
-            return Ok(frames);
+            return Ok(contents);
         }
         let answer = match self.writer.get_mut().ask(Query::Offer(ids))? {
-            Response::Wanted(answer) if answer.len() == frames.len() => answer,
+            Response::Wanted(answer) if answer.len() == contents.len() => answer,
             _ => return Err(unfitting()),
         };
-        let all = contents.into_iter().zip(&mut frames).zip(answer);
-        let mut wanted: Vec<_> = all
-            .filter_map(|(chunk, is_wanted)| is_wanted.then_some(chunk))
-            .collect();
-        let share = wanted.len().div_ceil(self.threads).max(1);
-        std::thread::scope(|scope| {
-            let worker = |some| scope.spawn(move || compress_each(some));
-            let workers: Vec<_> = wanted.chunks_mut(share).map(worker).collect();
-            workers.into_iter().try_for_each(result_of)
-        })?;
-        Ok(frames)
+        let wanted = |(content, is_wanted)| if is_wanted { content } else { &[][..] };
+        Ok(contents.into_iter().zip(answer).map(wanted).collect())
     }
 }
 
-/// Compresses each content into its frame.
-fn compress_each(chunks: &mut [(&[u8], &mut Vec<u8>)]) -> io::Result<()> {
-    for (content, frame) in chunks {
-        **frame = compress(content)?;
+/// Compresses each content into a frame within `room`. An empty one has an empty frame.
+fn compress<'r>(
+    contents: &[&[u8]],
+    compressors: &mut [Compressor<'static>],
+    room: &'r mut Vec<u8>,
+) -> io::Result<Vec<&'r [u8]>> {
+    let most = |content: &&[u8]| {
+        if content.is_empty() {
+            0
+        } else {
+            compress_bound(content.len())
+        }
+    };
+    let needed = contents.iter().map(most).sum();
+    if room.len() < needed {
+        // It is not copied, and pages that no frame reaches take no memory.
+        *room = vec![0; needed.next_power_of_two()];
+    }
+    let mut room = &mut room[..];
+    let place = |content| room.split_off_mut(..most(content)).unwrap_or_default();
+    let mut frames: Vec<&mut [u8]> = contents.iter().map(place).collect();
+    let mut wanted: Vec<_> = contents
+        .iter()
+        .zip(&mut frames)
+        .filter(|(content, _)| !content.is_empty())
+        .collect();
+    let share = wanted.len().div_ceil(compressors.len()).max(1);
+    std::thread::scope(|scope| {
+        let shares = wanted.chunks_mut(share).zip(compressors);
+        let workers: Vec<_> = shares
+            .map(|(some, compressor)| scope.spawn(|| compress_each(compressor, some)))
+            .collect();
+        workers.into_iter().try_for_each(result_of)
+    })?;
+    Ok(frames.into_iter().map(|frame| &*frame).collect())
+}
+
+/// Compresses each content into its place, which shrinks to the frame.
+fn compress_each(compressor: &mut Compressor<'_>, chunks: &mut [(&&[u8], &mut &mut [u8])]) -> io::Result<()> {
+    for (content, place) in chunks {
+        let length = compressor.compress_to_buffer(content, &mut ***place)?;
+        **place = &mut std::mem::take(*place)[..length];
     }
     Ok(())
 }

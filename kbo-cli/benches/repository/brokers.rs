@@ -80,6 +80,8 @@ struct Partition {
     seed: u64,
     /// The paths of its segments in a log dir.
     segments: VecDeque<String>,
+    /// The first offset of the last segment, and its bytes.
+    active: (i64, usize),
     /// Its next offset.
     end: i64,
     /// Bytes that it has got so far.
@@ -91,6 +93,7 @@ impl Brokers {
         let partition = |seed| Partition {
             seed,
             segments: VecDeque::new(),
+            active: (0, 0),
             end: 0,
             bytes: 0,
         };
@@ -135,16 +138,24 @@ impl Brokers {
                 let segment = format!("orders-{number}/{:020}.log", partition.end);
                 if partition.segments.back() != Some(&segment) {
                     partition.segments.push_back(segment);
+                    partition.active = (partition.end, 0);
                 }
             }
-            let mut log = vec![];
+            // A snapshot finds the end of a segment by its index. The last batch of each day is enough for that.
+            let (mut log, mut index) = (vec![], vec![]);
             while partition.bytes + log.len() < self.daily * (self.day + 1) {
                 let (count, records) = self.batches.next(partition.end, &mut partition.seed);
+                let (base, position) = (partition.active.0, partition.active.1 + log.len());
                 log.extend(batch(partition.end, count, &records));
                 partition.end += i64::from(count);
+                let entry = [u32::try_from(partition.end - 1 - base), u32::try_from(position)];
+                index = entry.map(|number| number.unwrap().to_be_bytes()).concat();
             }
             partition.bytes += log.len();
-            self.write(self.partitions[number].segments.back().unwrap(), &log);
+            partition.active.1 += log.len();
+            let segment = self.partitions[number].segments.back().unwrap();
+            self.write(segment, &log);
+            self.write(&segment.replace(".log", ".index"), &index);
             new.write_all(&log).unwrap();
         }
         self.day += 1;
@@ -164,7 +175,9 @@ impl Brokers {
             if partition.segments.len() > RETENTION.div_ceil(ROLL) {
                 let oldest = partition.segments.pop_front().unwrap();
                 for node in NODES {
-                    fs::remove_file(self.root.path().join(node).join(&oldest)).unwrap();
+                    let log = self.root.path().join(node).join(&oldest);
+                    fs::remove_file(log.with_extension("index")).unwrap();
+                    fs::remove_file(log).unwrap();
                 }
             }
         }
