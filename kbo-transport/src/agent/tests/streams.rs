@@ -70,9 +70,10 @@ async fn chunks_that_the_sink_has_do_not_cross_the_connection() {
         level: 0,
         ..archive_request()
     };
-    let report = node.archive(&whole, &mut Taken::default()).await.unwrap();
+    let in_bytes = node.archive(&whole, &mut Taken::default()).await.unwrap();
     let mut sink = ChunkSink::default();
-    assert_eq!(node.archive(&whole, &mut sink).await.unwrap(), report);
+    let report = node.archive(&whole, &mut sink).await.unwrap();
+    assert_eq!((report.size, report.list), (in_bytes.size, in_bytes.list));
     let sent = std::mem::take(&mut sink.bytes);
     assert!(sent.len() > 8_000_000, "a first archive: {} bytes", sent.len());
     assert_eq!(node.archive(&whole, &mut sink).await.unwrap(), report);
@@ -81,6 +82,16 @@ async fn chunks_that_the_sink_has_do_not_cross_the_connection() {
         "the same once more: {} bytes",
         sink.bytes.len()
     );
+
+    let given = || Given {
+        bytes: sent.clone().into(),
+        end: End::Proper,
+    };
+    // As a backup that was copied into a repository is restored.
+    let mut request = stage_request(&in_bytes);
+    node.stage(&request, &mut given()).await.unwrap();
+    request.hashed = report.hashed;
+    assert_kind(node.stage(&request, &mut given()).await, NodeErrorKind::Damaged);
 
     let mut damaged = sent.clone();
     damaged[4_000_000] ^= 1;
