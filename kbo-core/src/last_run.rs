@@ -1,11 +1,15 @@
-//! Results of the last runs of each kind of backup and of the copies, stored for `kbo schedule show` and the metrics.
+//! Results of the last runs of each kind of backup, of copies and of rehearsals, stored for `kbo schedule show`, the report and the metrics.
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{BackupId, ClusterName, ScheduleName};
 use crate::manifest::{BackupKind, FenceProof, Manifest};
+use crate::rehearsal::Rehearsal;
 use crate::report::Outcome;
+
+/// How many runs of each kind [`LastRuns::history`] holds.
+pub const HISTORY: usize = 100;
 
 /// What a recorded or scheduled run does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -19,20 +23,28 @@ pub enum RunKind {
     Data,
     /// It copies backups to the second repository.
     Copy,
+    /// It rehearses a backup.
+    Drill,
 }
 
 impl RunKind {
     /// All kinds.
-    pub const ALL: [Self; 4] = [Self::Cluster, Self::Config, Self::Data, Self::Copy];
+    pub const ALL: [Self; 5] = [Self::Cluster, Self::Config, Self::Data, Self::Copy, Self::Drill];
 
     /// The kind of backup that it makes, if it makes one.
     pub fn backup(self) -> Option<BackupKind> {
         BackupKind::ALL.into_iter().find(|kind| Self::from(*kind) == self)
     }
 
-    /// `copy`, or the name of the kind of backup.
+    /// `copy`, `drill`, or the name of the kind of backup.
     pub fn as_str(self) -> &'static str {
-        self.backup().map_or("copy", BackupKind::as_str)
+        match self {
+            Self::Cluster => BackupKind::Cluster.as_str(),
+            Self::Config => BackupKind::Config.as_str(),
+            Self::Data => BackupKind::Data.as_str(),
+            Self::Copy => "copy",
+            Self::Drill => "drill",
+        }
     }
 }
 
@@ -59,7 +71,7 @@ impl std::fmt::Display for RunKind {
     }
 }
 
-/// A completed `kbo backup` or `kbo copy --all`, whatever its outcome.
+/// A completed `kbo backup`, `kbo copy --all` or `kbo drill`, whatever its outcome.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RunRecord {
     /// Cluster that was to be backed up.
@@ -77,7 +89,7 @@ pub struct RunRecord {
     pub outcome: Outcome,
     /// The process's exit code.
     pub exit_code: u8,
-    /// The resulting backup, if there is one.
+    /// The resulting backup, if there is one, or the one that was rehearsed.
     pub id: Option<BackupId>,
     /// Length of the window in seconds; `None` if nothing was stopped.
     pub window_seconds: Option<f64>,
@@ -95,6 +107,12 @@ pub struct RunRecord {
     /// Backups that the second repository lacked when the run ended; `None` if there is none, or nothing is known of it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uncopied: Option<u32>,
+    /// What a rehearsal found; `None` for other runs, and for one that ended before it could judge its backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rehearsal: Option<Rehearsal>,
+    /// Why preflight refused the run, or the first error of one that failed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reasons: Vec<String>,
     /// One-line summary for people.
     pub verdict: String,
 }
@@ -126,6 +144,8 @@ impl RunRecord {
             stored_bytes: manifest.stored_bytes(),
             good: true,
             uncopied: None,
+            rehearsal: None,
+            reasons: vec![],
             verdict: format!("backup {} done", manifest.id),
         }
     }
@@ -150,6 +170,9 @@ pub struct LastRuns {
     /// The last run of each schedule.
     #[serde(default)]
     pub by_schedule: Vec<RunRecord>,
+    /// The last [`HISTORY`] runs, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub history: Vec<RunRecord>,
 }
 
 impl LastRuns {
@@ -162,6 +185,7 @@ impl LastRuns {
             forgotten.extend(known.take_if(|run| is_future(run)));
         }
         forgotten.extend(self.by_schedule.extract_if(.., |run| is_future(run)));
+        self.history.retain(|run| !is_future(run));
         // The same run may have been recorded in all three places.
         forgotten.dedup();
         forgotten
@@ -177,6 +201,11 @@ impl LastRuns {
         if run.outcome.is_done() && run.good && is_newer(&self.last_success) {
             self.last_success = Some(run.clone());
         }
+        if !self.history.contains(run) {
+            let at = self.history.partition_point(|known| known.ended <= run.ended);
+            self.history.insert(at, run.clone());
+            self.history.drain(..self.history.len().saturating_sub(HISTORY));
+        }
         if run.schedule.is_some() {
             let known = self.by_schedule.iter().position(|known| known.schedule == run.schedule);
             match known.map(|at| &mut self.by_schedule[at]) {
@@ -185,6 +214,12 @@ impl LastRuns {
                 None => self.by_schedule.push(run.clone()),
             }
         }
+    }
+
+    /// The last rehearsal that has judged this backup, if there was one.
+    pub fn rehearsal_of(&self, id: &BackupId) -> Option<(&RunRecord, &Rehearsal)> {
+        let runs = self.history.iter().rev().filter(|run| run.id.as_ref() == Some(id));
+        runs.filter_map(|run| Some((run, run.rehearsal.as_ref()?))).next()
     }
 
     /// The last run of a schedule, if there was one.
@@ -214,8 +249,20 @@ mod tests {
             stored_bytes: 0,
             good: true,
             uncopied: None,
+            rehearsal: None,
+            reasons: vec![],
             verdict: String::new(),
         }
+    }
+
+    #[test]
+    fn the_history_holds_the_newest_runs_in_the_order_of_their_ends() {
+        let mut runs = LastRuns::default();
+        for ended in (0..150).map(|number| 10 + number * 7 % 150) {
+            runs.take(&run(ended, Outcome::Done, None));
+        }
+        let ends: Vec<i64> = runs.history.iter().map(|run| run.ended.as_second()).collect();
+        assert_eq!(ends, (60..160).collect::<Vec<_>>());
     }
 
     #[test]

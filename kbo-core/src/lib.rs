@@ -23,6 +23,7 @@ pub mod planted;
 pub mod ports;
 pub mod preflight;
 pub mod punctual;
+pub mod rehearsal;
 pub mod report;
 pub mod retention;
 pub mod rotation;

@@ -26,6 +26,8 @@ pub fn run_record(ended: Timestamp, outcome: Outcome) -> RunRecord {
         stored_bytes: 0,
         good: true,
         uncopied: None,
+        rehearsal: None,
+        reasons: vec![],
         verdict: String::new(),
     }
 }

@@ -13,8 +13,8 @@ use super::durable::{ensure_dir, format, io as failed, replace};
 use super::layout::Layout;
 use super::sealed;
 
-/// Upper limit for the file. The result of each schedule takes a few hundred bytes.
-const LONGEST: u64 = 1 << 20;
+/// Upper limit for the file. Most runs take a few hundred bytes, one with many findings some kilobytes.
+const LONGEST: u64 = 8 << 20;
 
 impl DirStore {
     /// Whether the directory contains a store, even one that is unreadable or has another format. An empty folder does

@@ -318,6 +318,8 @@ impl Attended {
             stored_bytes: report.map_or(0, |report| report.stored_bytes),
             good: report.is_none_or(|report| report.unclean.is_empty()),
             uncopied,
+            rehearsal: None,
+            reasons: vec![],
             verdict: conclusion.verdict.clone(),
         }
     }

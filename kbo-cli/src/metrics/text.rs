@@ -199,6 +199,8 @@ mod tests {
             stored_bytes: 456,
             good: true,
             uncopied: None,
+            rehearsal: None,
+            reasons: vec![],
             verdict: String::new(),
         }
     }

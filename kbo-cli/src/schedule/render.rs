@@ -122,6 +122,7 @@ impl Job {
             RunKind::Config => "Backup of the configuration",
             RunKind::Data => "Backup of the data",
             RunKind::Copy => "Copy of the backups",
+            RunKind::Drill => "Rehearsal of a backup",
         };
         format!("{what} of Kafka cluster {}", self.schedule.cluster)
     }
