@@ -27,9 +27,10 @@ use object_store::{
 use tokio::runtime::{Builder, Runtime};
 
 use super::{Backend, Entry, Kind, Vouched};
+use crate::crypto::hash;
 use ahead::Ahead;
 use credentials::Keys;
-use problem::Problem;
+use problem::{GARBLED, Problem};
 use wire::{Checksum, Counts, Wire};
 
 /// How long a server is waited for that has answered before. No cluster is down meanwhile: a backup uploads after the nodes have started.
@@ -179,9 +180,8 @@ impl Bucket {
     {
         let connected = self.connected()?;
         let (begun, [mut pause, longest]) = (Instant::now(), PAUSES);
-        let (mut is_reported, mut attempts) = (false, 0);
+        let (mut is_reported, mut garbled) = (false, 0);
         loop {
-            attempts += 1;
             let problem = match connected.run(request(&connected))? {
                 Ok(answer) => {
                     self.answers.store(true, Ordering::Relaxed);
@@ -196,7 +196,9 @@ impl Bucket {
                 true => self.patience,
                 false => FIRST.min(self.patience),
             };
-            if !problem.passes(attempts) {
+            // Attempts that came to nothing for other reasons are no evidence that the object is damaged.
+            garbled += u32::from(matches!(problem, Problem::Garbled(_)));
+            if !problem.passes(garbled) {
                 return Err(problem.into());
             }
             if begun.elapsed() + pause > limit {
@@ -271,10 +273,10 @@ impl Bucket {
                     true => Ok(bytes),
                     false => Err(object_store::Error::Generic {
                         store: "S3",
-                        source: Box::new(Problem::Garbled(format!(
-                            "the server sent {} bytes of {expected}",
-                            bytes.len()
-                        ))),
+                        source: Box::new(Problem::Short {
+                            sent: bytes.len() as u64,
+                            of: expected,
+                        }),
                     }),
                 }
             }
@@ -314,10 +316,21 @@ impl Backend for Bucket {
 
     fn read(&self, kind: Kind, name: &str) -> io::Result<Vec<u8>> {
         let object = self.object(&kind.place(name));
-        let bytes = self.ask(|to| {
-            let (s3, object) = (to.reading.clone(), object.clone());
-            async move { s3.get_opts(&object, GetOptions::default()).await?.bytes().await }
-        })?;
+        let get = || {
+            self.ask(|to| {
+                let (s3, object) = (to.reading.clone(), object.clone());
+                async move { s3.get_opts(&object, GetOptions::default()).await?.bytes().await }
+            })
+        };
+        // The server has no checksum of what other programs have uploaded, so only the name tells that a response is not the object.
+        let mut bytes = get()?;
+        for _ in 1..GARBLED {
+            if kind == Kind::Config || hash(&bytes).to_string() == name {
+                break;
+            }
+            self.counts.repeated.fetch_add(1, Ordering::Relaxed);
+            bytes = get()?;
+        }
         Ok(bytes.into())
     }
 

@@ -80,6 +80,29 @@ fn a_bucket_keeps_the_contract_of_a_backend() {
     assert!(begun.elapsed() > Duration::from_secs(1), "however fast the machine is");
 }
 
+#[test]
+fn faults_of_the_network_one_after_the_other_are_not_taken_for_damage() {
+    use sha2::Digest;
+    let Some(server) = Server::start() else { return };
+    let content = vec![7; 1000];
+    let name = kbo_core::manifest::Sha256(sha2::Sha256::digest(&content).into()).to_string();
+    bucket(&server, server.endpoint())
+        .write(Kind::Pack, &name, &content)
+        .unwrap();
+    let after = |faults: &'static [Fault]| {
+        let proxy = Proxy::before(&server, |number, _| faults.get(number).copied().unwrap_or(Fault::None));
+        bucket(&server, format!("http://{}", proxy.address))
+    };
+    let mixed = &[Fault::Status(500), Fault::Status(503), Fault::Half];
+    assert_eq!(after(mixed).read(Kind::Pack, &name).unwrap(), content);
+    for faults in [mixed, &[Fault::Half; 3]] {
+        assert_eq!(
+            after(faults).read_at(Kind::Pack, &name, 10, 900).unwrap(),
+            content[..900]
+        );
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn backups_are_written_verified_rotated_pruned_restored_and_copied_whatever_the_network_does() {
     let Some(server) = Server::start() else { return };

@@ -6,7 +6,7 @@ use std::io;
 use kbo_core::text::{clip, one_line};
 
 /// Attempts to get a response that makes sense.
-const GARBLED: u32 = 3;
+pub(super) const GARBLED: u32 = 3;
 
 /// Why a request came to nothing.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,6 +26,13 @@ pub(super) enum Problem {
         server: String,
         /// The first cause.
         why: String,
+    },
+    /// The response is shorter than it says itself. That tells nothing about the object.
+    Short {
+        /// Bytes that have arrived.
+        sent: u64,
+        /// Bytes that were announced.
+        of: u64,
     },
     /// What arrived cannot be what was sent.
     Garbled(String),
@@ -81,16 +88,17 @@ impl Problem {
         matches!(self, Self::Refused { status, .. } if *status < 500)
     }
 
-    /// Whether the same request may succeed later, after so many attempts.
-    pub(super) fn passes(&self, attempts: u32) -> bool {
+    /// Whether the same request may succeed later, after so many garbled responses.
+    pub(super) fn passes(&self, garbled: u32) -> bool {
         match self {
             Self::Refused { status, code, .. } => {
                 matches!(status, 408 | 409 | 429 | 500 | 502 | 503 | 504)
                     || ["RequestTimeout", "SlowDown", "ExpiredToken"].contains(&code.as_str())
             }
             Self::Lost { why, .. } => !why.contains("certificate"),
+            Self::Short { .. } => true,
             // If it is garbled each time, it is so on the server's disk.
-            Self::Garbled(_) => attempts < GARBLED,
+            Self::Garbled(_) => garbled < GARBLED,
             Self::Keyless | Self::Other(_) => false,
         }
     }
@@ -148,6 +156,7 @@ impl std::fmt::Display for Problem {
                 write!(f, "the certificate of {server} is not trusted: {why}; set ca under [s3]")
             }
             Self::Lost { server, why } => write!(f, "{server} does not answer: {why}"),
+            Self::Short { sent, of } => write!(f, "the server sent {sent} bytes of {of}"),
             Self::Keyless => f.write_str(
                 "there is no access key: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or credentials_file under [s3]",
             ),
@@ -202,6 +211,8 @@ mod tests {
         assert!(lost("Connection refused").passes(1));
         let garbled = Problem::Garbled("half of it".to_owned());
         assert!(garbled.passes(1) && !garbled.passes(GARBLED));
+        let short = Problem::Short { sent: 1, of: 2 };
+        assert!(short.passes(GARBLED) && crate::error::may_pass(&short.into()));
         let distrusted = lost("certificate verify failed");
         assert!(!distrusted.passes(1) && distrusted.to_string().contains("set ca under [s3]"));
     }
