@@ -91,6 +91,12 @@ fn main() -> ExitCode {
     if let Command::Survey(args) = &cli.command {
         return commands::agent::survey(&args.socket);
     }
+    if let Command::DrillAgent = cli.command {
+        return commands::agent::serve("the rehearsal", kbo_transport::drill::serve());
+    }
+    if let Command::RelayAgent(args) = &cli.command {
+        return commands::agent::serve("the relay", kbo_transport::ssh::relay::serve(&args.socket));
+    }
     apart::end_with_parent();
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,

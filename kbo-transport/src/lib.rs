@@ -8,6 +8,7 @@ mod binary;
 pub mod carrier;
 mod complaints;
 pub mod docker;
+pub mod drill;
 mod engine_api;
 pub mod kafka;
 pub mod local;

@@ -27,6 +27,7 @@ use crate::error::Error;
 use crate::event::{Event, Watch};
 use crate::local_store::LocalStore;
 use crate::plan::Plan;
+use crate::program::Program;
 use crate::stores::Stores;
 
 /// A cluster and its store, opened by [`Kbo::open`](crate::Kbo::open). Clones refer to the same cluster.
@@ -44,6 +45,7 @@ pub(crate) struct Inner {
     /// The store and the repository, if there is one: the orchestrator's store of backups.
     pub(crate) stores: Stores,
     pub(crate) watch: Watch,
+    pub(crate) program: Program,
     /// False if only the store was opened.
     pub(crate) has_nodes: bool,
 }

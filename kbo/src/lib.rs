@@ -65,7 +65,7 @@
 //! # Topics and copies
 //!
 //! [`Cluster::look_into`] reads the topics and records of a backup, and [`Cluster::replay`] writes them into a running cluster.
-//! [`Cluster::copier`] copies backups to a second repository. None of them needs the lock.
+//! [`Cluster::drill`] rehearses a backup. [`Cluster::copier`] copies backups to a second repository. None of them needs the lock.
 //!
 //! # The program `kbo`
 //!
@@ -119,6 +119,7 @@ pub mod containers;
 mod copy;
 pub mod definition;
 pub mod draft;
+pub mod drill;
 mod error;
 mod event;
 pub mod import;

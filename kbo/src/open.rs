@@ -235,6 +235,7 @@ impl Kbo {
             store,
             stores,
             watch: self.watch,
+            program,
             has_nodes: !matches!(self.reach, Reach::Nothing),
         })))
     }

@@ -1140,7 +1140,24 @@ public final class LabClient {
         last.forEach((key, number) -> log.println("k " + key + " " + number));
     }
 
-    private static void logCommitted(KafkaConsumer<byte[], byte[]> consumer, String kind, PrintStream log) {
+    /**
+     * Writes to the partition of __consumer_offsets that has a group. A coordinator that was loaded after a crash may have missed the last advance
+     * of its high watermark, and then answers nobody until the next write (docs/instant.md).
+     */
+    private void wakeCoordinator(String group, TopicPartition any) throws Exception {
+        // Groups are spread by their hash codes, over 10 partitions in the lab and 50 by default.
+        String neighbour = "awake";
+        for (int n = 0; Math.abs(neighbour.hashCode() % 50) != Math.abs(group.hashCode() % 50); n++) {
+            neighbour = "awake-" + n;
+        }
+        try (Admin admin = admin()) {
+            admin.alterConsumerGroupOffsets(neighbour, Map.of(any, new OffsetAndMetadata(0))).all().get();
+            admin.deleteConsumerGroups(List.of(neighbour)).all().get();
+        }
+    }
+
+    private void logCommitted(KafkaConsumer<byte[], byte[]> consumer, String kind, PrintStream log) throws Exception {
+        wakeCoordinator(consumer.groupMetadata().groupId(), consumer.assignment().iterator().next());
         consumer.committed(consumer.assignment()).forEach((partition, offset) -> {
             if (offset != null) {
                 log.println(kind + " " + partition.partition() + " " + offset.offset());

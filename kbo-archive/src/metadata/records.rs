@@ -85,12 +85,22 @@ impl<'a> Reader<'a> {
     }
 
     /// A list whose elements take at least `width` bytes each. Null becomes an empty list.
-    fn list<T>(&mut self, width: usize, element: fn(&mut Self) -> Result<T, Malformed>) -> Result<Vec<T>, Malformed> {
+    pub(super) fn list<T>(
+        &mut self,
+        width: usize,
+        element: fn(&mut Self) -> Result<T, Malformed>,
+    ) -> Result<Vec<T>, Malformed> {
         let length = self.length()?.unwrap_or(0);
         if length.saturating_mul(width) > self.0.len() {
             return Err(Malformed("a list is longer than its record"));
         }
         (0..length).map(|_| element(self)).collect()
+    }
+
+    /// Host and port of a listener. Its name is skipped.
+    pub(super) fn endpoint(&mut self) -> Result<(String, u16), Malformed> {
+        self.text()?;
+        Ok((self.text()?.to_owned(), self.i16()?.cast_unsigned()))
     }
 
     fn ids(&mut self) -> Result<Vec<i32>, Malformed> {
@@ -102,7 +112,10 @@ impl<'a> Reader<'a> {
     }
 
     /// Calls `field` with the tag and content of each tagged field.
-    fn tags(&mut self, mut field: impl FnMut(u64, &mut Reader<'a>) -> Result<(), Malformed>) -> Result<(), Malformed> {
+    pub(super) fn tags(
+        &mut self,
+        mut field: impl FnMut(u64, &mut Reader<'a>) -> Result<(), Malformed>,
+    ) -> Result<(), Malformed> {
         for _ in 0..self.unsigned()? {
             let tag = self.unsigned()?;
             let size = usize::try_from(self.unsigned()?).map_err(|_| Malformed("a field is too long"))?;
@@ -201,11 +214,11 @@ fn register(image: &mut Image, r: &mut Reader<'_>, version: u64) -> Result<(), M
     }
     // Skip the incarnation id and the broker epoch.
     r.take(16 + 8)?;
-    r.list(6, |r| {
-        r.text()?;
-        r.text()?;
-        r.take(2 + 2)?;
-        r.tags(|_, _| Ok(()))
+    let endpoints = r.list(6, |r| {
+        let endpoint = r.endpoint()?;
+        r.take(2)?;
+        r.tags(|_, _| Ok(()))?;
+        Ok(endpoint)
     })?;
     r.list(6, |r| {
         r.text()?;
@@ -216,6 +229,7 @@ fn register(image: &mut Image, r: &mut Reader<'_>, version: u64) -> Result<(), M
     let mut broker = Broker {
         fenced: r.i8()? != 0,
         log_dirs: Vec::new(),
+        endpoints,
     };
     if version >= 1 {
         r.i8()?;

@@ -39,15 +39,26 @@ pub fn unindexed(backup: &dyn Opened) -> Result<u64, Error> {
 /// # Errors
 /// Fails if an archive is damaged or cannot be read.
 pub fn look(backup: &dyn Opened, watch: &Watch<'_>) -> Result<Picture, Error> {
+    let nodes = holdings(backup, watch)?.into_iter();
+    Ok(Picture::of(
+        nodes.map(|(archive, held)| (archive.name.clone(), held)).collect(),
+    ))
+}
+
+/// What each archive of data holds.
+///
+/// # Errors
+/// As for [`look`].
+pub fn holdings<'a>(backup: &'a dyn Opened, watch: &Watch<'_>) -> Result<Vec<(&'a ArchiveRecord, Holdings)>, Error> {
     let mut nodes = vec![];
     for archive in data(backup) {
         let holdings = match backup.index(archive)? {
             Some(index) => index::parse(&index).map_err(|error| within(archive, error))?,
             None => scan(backup, archive, watch)?,
         };
-        nodes.push((archive.name.clone(), holdings));
+        nodes.push((archive, holdings));
     }
-    Ok(Picture::of(nodes))
+    Ok(nodes)
 }
 
 fn data(backup: &dyn Opened) -> impl Iterator<Item = &ArchiveRecord> {

@@ -14,12 +14,14 @@ mod look;
 mod opened;
 mod pick;
 mod records;
+mod tally;
 
 pub use cat::{Chosen, cat};
 pub use index::read as read_index;
-pub use look::{look, unindexed};
+pub use look::{holdings, look, unindexed};
 pub use opened::{Files, Opened, Watch, pass};
 pub use records::{Record, records_of};
+pub use tally::{Counted, Tally, tally};
 
 pub(crate) use gather::{Gatherer, is_committed};
 pub(crate) use index::frame;

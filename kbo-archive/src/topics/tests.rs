@@ -212,3 +212,60 @@ fn a_record_is_found_by_its_time_although_its_batch_begins_later() {
     let time = 1_797_553_781_023;
     assert_eq!(read(batch, Some(time..time + 1), true), [26]);
 }
+
+/// Tallies of `ranges` from a directory with these segments.
+fn tallied(segments: &[(i64, &[u8])], ranges: &[Range<i64>]) -> (Counted, Vec<Tally>) {
+    let dir = tempfile::tempdir().unwrap();
+    for (base, bytes) in segments {
+        std::fs::write(dir.path().join(format!("{base:020}.log")), bytes).unwrap();
+    }
+    let mut tallies: Vec<Tally> = ranges.iter().cloned().map(Tally::new).collect();
+    (tally(dir.path(), &mut tallies, true, &|_| {}).unwrap(), tallies)
+}
+
+/// Where each batch of [`SEGMENT`] begins, with its last offset.
+fn batches() -> Vec<(usize, i64)> {
+    let mut batches = vec![];
+    Verifier::default().feed_each(SEGMENT, &mut |batch| batches.push((batch.at as usize, batch.last)));
+    batches
+}
+
+#[test]
+fn files_are_counted_as_for_the_index_and_are_like_what_a_broker_serves_of_them() {
+    let (counted, tallies) = tallied(&[(0, SEGMENT)], &[0..63, 7..50]);
+    assert_eq!(
+        (counted.records, counted.end, counted.damage),
+        (RECORDS.lines().count() as u64, 63, None)
+    );
+    for files in tallies {
+        let mut served = Tally::new(files.range());
+        while let Some(offset) = served.next_offset() {
+            // A broker begins with the batch that has the offset, and cuts off wherever the limit falls.
+            let batches = batches();
+            let first = batches.iter().position(|(_, last)| *last >= offset).unwrap();
+            let end = batches.get(first + 1).map_or(SEGMENT.len(), |(at, _)| at + 20);
+            assert!(served.fetched(&SEGMENT[batches[first].0..end]).unwrap());
+        }
+        let offset = |line: &str| line.split('\t').next().unwrap().parse::<i64>().unwrap();
+        let wanted = RECORDS.lines().filter(|line| files.range().contains(&offset(line)));
+        assert_eq!(served.records(), wanted.count() as u64);
+        assert!(served.is_like(&files));
+    }
+}
+
+#[test]
+fn a_batch_that_is_passed_over_or_damaged_is_noticed() {
+    let (batches, (_, files)) = (batches(), tallied(&[(0, SEGMENT)], std::slice::from_ref(&(0..63))));
+    let mut served = Tally::new(0..63);
+    served
+        .fetched(&[&SEGMENT[..batches[1].0], &SEGMENT[batches[2].0..]].concat())
+        .unwrap();
+    assert!(!served.is_like(&files[0]) && served.gaps() > files[0].gaps());
+    let mut flipped = SEGMENT.to_vec();
+    flipped[batches[1].0 - 1] ^= 1;
+    assert!(matches!(Tally::new(0..63).fetched(&flipped), Err(Error::Damaged(_))));
+    // Only the last segment may be torn.
+    let torn = &SEGMENT[..SEGMENT.len() - 1];
+    assert_eq!(tallied(&[(0, torn)], &[]).0.damage, None);
+    assert!(tallied(&[(0, torn), (63, &[])], &[]).0.damage.is_some());
+}

@@ -4,6 +4,7 @@ mod certs;
 mod containers;
 #[cfg(test)]
 mod documents;
+mod drill;
 mod generate;
 mod previous;
 mod repository;
@@ -20,6 +21,7 @@ use kbo_core::ids::ScheduleName;
 use crate::progress::ProgressMode;
 pub(crate) use certs::{CertsAction, CertsArgs, CertsCheckArgs, CertsDeployArgs, CertsMakeArgs, RestartAfter};
 pub(crate) use containers::{CreateArgs, FormatArgs, OrderArgs, PowerArgs, RestartArgs};
+pub(crate) use drill::{DrillArgs, RelayAgentArgs};
 pub(crate) use generate::{CompletionsArgs, GenerateArgs, Generated};
 pub(crate) use previous::{PreviousAction, PreviousArgs, ReplacedArgs};
 pub(crate) use repository::{CopyArgs, CopyTarget, KeyAction, RepositoryAction, RepositoryArgs, RepositoryCheckArgs};
@@ -104,6 +106,8 @@ pub(crate) enum Command {
     Replay(ReplayArgs),
     /// Verify a backup: every archive and every file in it
     Verify(VerifyArgs),
+    /// Rehearse a backup: start it in throwaway containers, and compare every record that it serves
+    Drill(DrillArgs),
     /// Delete expired backups and explain why the rest are kept
     Rotate(RotateArgs),
     /// Accept the new cluster id of a reformatted cluster; backups of the old id are kept
@@ -167,6 +171,12 @@ pub(crate) enum Command {
     /// List the Kafka containers of an engine (kbo init starts this on the nodes by itself)
     #[command(hide = true)]
     Survey(SurveyArgs),
+    /// Hold the containers of a rehearsal (kbo drill starts this in a container by itself)
+    #[command(hide = true)]
+    DrillAgent,
+    /// Connect stdin and stdout with an engine (kbo drill starts this on a host by itself)
+    #[command(hide = true)]
+    RelayAgent(RelayAgentArgs),
 }
 
 impl Command {
@@ -186,7 +196,7 @@ impl Command {
             Command::List | Command::Show { .. } | Command::Verify(_) | Command::Repository(_) => true,
             Command::Topics(_) | Command::Cat(_) | Command::Diff(_) | Command::Replay(_) => true,
             Command::Rotate(_) | Command::Pin(_) | Command::Unpin(_) | Command::Export(_) => true,
-            Command::Restore(_) | Command::Create(_) => true,
+            Command::Restore(_) | Command::Create(_) | Command::Drill(_) => true,
             Command::Copy(args) => args.to != CopyTarget::Second,
             _ => false,
         }

@@ -40,6 +40,18 @@ fn runtime(whose: &str) -> Option<tokio::runtime::Runtime> {
         .ok()
 }
 
+/// Does work that reads standard input, and then ends at once: a thread may still be blocked there.
+pub(crate) fn serve(whose: &str, work: impl Future<Output = std::io::Result<()>>) -> ExitCode {
+    let Some(runtime) = runtime(whose) else {
+        return ExitCode::FAILURE;
+    };
+    let result = runtime.block_on(work);
+    if let Err(error) = &result {
+        crate::output::error_line(&error.to_string());
+    }
+    std::process::exit(i32::from(result.is_err()));
+}
+
 /// Serves the store's disk until the other end is gone, then ends at once.
 pub(crate) fn store() -> ExitCode {
     let Some(runtime) = runtime("the store's process") else {

@@ -13,6 +13,7 @@ mod conduct;
 mod copy;
 mod create;
 mod diff;
+mod drill;
 mod format;
 mod generate;
 mod import_config;
@@ -22,6 +23,7 @@ mod pin;
 mod power;
 mod previous;
 mod recover;
+mod rehearsed;
 mod replay;
 mod repository;
 mod restore;
@@ -119,6 +121,7 @@ async fn dispatch(cli: &Cli) -> Ended {
         }
         // It opens the nodes of its target itself.
         Command::Replay(args) => on(cli, Needs::StoreLong, async |c| replay::run(c, args).await).await,
+        Command::Drill(args) => on(cli, Needs::StoreLong, async |c| drill::run(c, args).await).await,
         Command::Rotate(args) => on(cli, Needs::Store, async |c| rotate::run(c, args).await).await,
         Command::Adopt(args) => on(cli, Needs::Store, async |c| adopt::run(c, &args.cluster_id).await).await,
         Command::Pin(args) => on(cli, Needs::Store, async |c| pin::pin(c, args).await).await,
@@ -168,6 +171,8 @@ async fn dispatch(cli: &Cli) -> Ended {
         | Command::Agent(_)
         | Command::FreezeAgent
         | Command::StoreAgent
+        | Command::DrillAgent
+        | Command::RelayAgent(_)
         | Command::LogAgent(_)
         | Command::Survey(_) => Err(Error::new(Outcome::Usage, "only kbo itself starts this command")),
     }
@@ -204,6 +209,11 @@ async fn begin(cli: &Cli, needs: Needs) -> Result<Context, Box<Answer>> {
         }
         Command::Copy(args) if args.is_recorded() => {
             let attended = attended::Attended::copy((&config).into(), &file, &cli.global, cancel, args);
+            attended.failed(error).await
+        }
+        Command::Drill(args) => {
+            let attended =
+                attended::Attended::drill((&config).into(), &file, &cli.global, cancel, args.schedule.clone());
             attended.failed(error).await
         }
         _ => error.into(),

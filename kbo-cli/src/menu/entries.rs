@@ -155,6 +155,7 @@ pub(super) const ENTRIES: &[Entry] = &[
     ])], Consent::Free),
     entry(Group::Backup, "Verify", "every file of one backup against its manifest", &["verify"], &[ANY], Consent::Free),
     entry(Group::Backup, "Verify all", "every backup of the cluster", &["verify", "--all"], &[], Consent::Free),
+    entry(Group::Backup, "Rehearse", "start a backup in throwaway containers, and read it", &["drill"], &[ANY], Consent::Question),
     entry(Group::Backup, "Pin", "keep a backup until it is unpinned", &["pin"],
         &[ANY, option("Why is it pinned? (optional)", "--reason", "", true)], Consent::Question),
     entry(Group::Backup, "Unpin", "unpin a backup so that it can expire", &["unpin"], &[Ask::Backup(Which::Pinned)], Consent::Question),

@@ -20,7 +20,7 @@ use crate::local::CGROUPS_IN_HELPER;
 /// Path of the engine's socket in the helper.
 pub(super) const SOCKET: &str = "/var/run/docker.sock";
 /// Name of the program in the helper's root directory, which exists in every image.
-const PROGRAM: &str = "kbo-agent";
+pub(super) const PROGRAM: &str = "kbo-agent";
 
 /// The networks from which the listeners of the node's container can be reached.
 #[derive(Debug, PartialEq, Eq)]

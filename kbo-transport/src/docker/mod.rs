@@ -12,6 +12,7 @@ pub(crate) mod engine;
 mod helper;
 mod mounts;
 mod planned;
+mod throwaway;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -31,6 +32,7 @@ use crate::carrier::{AgentPipe, Carrier};
 use crate::complaints::Complaints;
 use crate::local::DOCKER_SOCKET;
 use mounts::Layout;
+pub(crate) use throwaway::Throwaway;
 
 /// Label of all helper containers.
 pub const HELPER_LABEL: &str = "kbo.helper";
@@ -282,20 +284,7 @@ impl DockerCarrier {
                     tracing::debug!(network = name, %error, "the helper is not in all of the node's networks");
                 }
             }
-            let options = UploadToContainerOptions {
-                path: "/".into(),
-                ..Default::default()
-            };
-            let program = helper::program_archive(binary).map_err(|error| {
-                NodeError::new(
-                    NodeErrorKind::Agent,
-                    format!("the agent's program cannot be read: {error}"),
-                )
-            })?;
-            docker
-                .upload_to_container(&created.id, Some(options), bollard::body_try_stream(program))
-                .await
-                .map_err(|error| self.error("copy the agent's program into the helper container", &error))
+            self.upload(docker, &created.id, binary).await
         };
         match prepared.await {
             Ok(()) => Ok(created.id),
@@ -304,6 +293,24 @@ impl DockerCarrier {
                 Err(error)
             }
         }
+    }
+
+    /// Copies the program into a container that has not been started.
+    async fn upload(&self, docker: &Docker, id: &str, binary: &AgentBinary) -> Result<(), NodeError> {
+        let options = UploadToContainerOptions {
+            path: "/".into(),
+            ..Default::default()
+        };
+        let program = helper::program_archive(binary).map_err(|error| {
+            NodeError::new(
+                NodeErrorKind::Agent,
+                format!("the agent's program cannot be read: {error}"),
+            )
+        })?;
+        docker
+            .upload_to_container(id, Some(options), bollard::body_try_stream(program))
+            .await
+            .map_err(|error| self.error("copy the agent's program into the helper container", &error))
     }
 
     /// Attaches to the helper before starting it, so that no output is lost.

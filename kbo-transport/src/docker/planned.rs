@@ -15,15 +15,9 @@ use kbo_core::ports::node::NodeError;
 use super::DockerSettings;
 use super::engine::explain;
 
-/// The result of inspecting the container that `body` defines. Missing volumes are created if `settings` allows it, and
-/// otherwise omitted.
-pub(super) async fn inspected(
-    docker: &Docker,
-    settings: &DockerSettings,
-    body: &Body,
-) -> Result<ContainerInspectResponse, NodeError> {
-    let fail = |doing: &str, error: &Error| explain(&settings.host, doing, error);
-    let image = settings.helper_image.as_deref().unwrap_or_else(|| body.image());
+/// Pulls an image, unless the engine has it.
+pub(super) async fn pull(docker: &Docker, host: &str, image: &str) -> Result<(), NodeError> {
+    let fail = |doing: &str, error: &Error| explain(host, doing, error);
     match docker.inspect_image(image).await {
         Ok(_) => {}
         Err(Error::DockerResponseServerError { status_code: 404, .. }) => {
@@ -42,6 +36,19 @@ pub(super) async fn inspected(
         }
         Err(error) => return Err(fail(&format!("inspect the image {image}"), &error)),
     }
+    Ok(())
+}
+
+/// The result of inspecting the container that `body` defines. Missing volumes are created if `settings` allows it, and
+/// otherwise omitted.
+pub(super) async fn inspected(
+    docker: &Docker,
+    settings: &DockerSettings,
+    body: &Body,
+) -> Result<ContainerInspectResponse, NodeError> {
+    let fail = |doing: &str, error: &Error| explain(&settings.host, doing, error);
+    let image = settings.helper_image.as_deref().unwrap_or_else(|| body.image());
+    pull(docker, &settings.host, image).await?;
     let host: HostConfig = serde_json::from_value(body.0["HostConfig"].clone()).unwrap_or_default();
     let mut mounts = Vec::new();
     for (source, target) in sources(&host) {

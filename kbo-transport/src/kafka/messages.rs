@@ -52,7 +52,8 @@ requests! {
     DeleteTopicsRequest: DeleteTopics, 6, 6;
     DescribeConfigsRequest: DescribeConfigs, 4, 4;
     DescribeShareGroupOffsetsRequest: DescribeShareGroupOffsets, 0, 0;
-    FetchRequest: Fetch, 10, 10;
+    // From version 11 on, followers answer too.
+    FetchRequest: Fetch, 11, 11;
     FindCoordinatorRequest: FindCoordinator, 3, 3;
     IncrementalAlterConfigsRequest: IncrementalAlterConfigs, 0, 0;
     // Version 5 has the type of a group.

@@ -19,6 +19,7 @@ mod launch;
 mod listener;
 mod look;
 mod messages;
+mod plain;
 mod prober;
 mod properties;
 mod provider;
@@ -52,6 +53,9 @@ pub(crate) use sources::EffectiveConfig;
 // Whether it is ready.
 pub use credentials::Credentials;
 pub use prober::{Answered, Prober, Timeouts};
+
+// What the brokers of a rehearsal serve.
+pub(crate) use plain::{Plain, Unanswered};
 
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]

@@ -33,6 +33,7 @@ mod login;
 mod new_key;
 mod pump;
 mod quote;
+pub mod relay;
 pub mod setup;
 mod socket;
 mod stream;

@@ -46,6 +46,7 @@ fn opened_with(config: &str, orchestrator: Orchestrator, watch: impl Fn(Event) +
     let config = config::parse(config).unwrap();
     let nowhere = ProcessStore::new("/nowhere", program, Duration::from_secs(1), Cancel::default());
     Cluster(Arc::new(Inner {
+        program: crate::program::Program::This,
         stores: Stores::new(nowhere.clone(), &config.storage, &config.cluster_name),
         config,
         orchestrator,

@@ -4,6 +4,7 @@
 //! right after the other. Absolute figures vary with the machine and its load.
 
 mod archive;
+mod drill;
 mod files;
 mod instant;
 mod kbo;
@@ -51,7 +52,7 @@ pub struct Args {
     /// With --instant: begin no measurement after this many minutes
     #[arg(long, default_value_t = 30, requires = "instant")]
     minutes: u64,
-    /// Only measure `kbo cat` and `kbo replay`, in Docker, with the last size of --gb
+    /// Only measure `kbo cat`, `kbo replay` and `kbo drill`, in Docker, with the last size of --gb
     #[arg(long, conflicts_with_all = ["local", "brokers", "instant"])]
     records: bool,
     /// Only run the benchmarks that need no cluster: archive, verify and unpack on this machine
@@ -147,6 +148,7 @@ fn cluster(args: &Args, table: &mut Table) -> Result<()> {
         if Some(*gb) == last {
             ssh::measure(&lab, &kbo, table, &what)?;
             records::measure(&lab, &kbo, table, &what, args.pairs)?;
+            drill::measure(&kbo, table, &what, &lab.nodes()[0].name)?;
         }
         windows::restore(&kbo, table, &what, args.pairs)?;
         windows::topic(&lab, &kbo, table, &what, args.pairs)?;

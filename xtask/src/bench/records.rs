@@ -37,7 +37,9 @@ pub(super) fn alone(table: &mut Table, gb: u64, pairs: usize) -> Result<()> {
         &(gb * 1_000_000).to_string(),
     ])?;
     kbo.run(&["backup"])?;
-    measure(&lab, &kbo, table, &format!("{gb} GB a broker"), pairs)?;
+    let what = format!("{gb} GB a broker");
+    measure(&lab, &kbo, table, &what, pairs)?;
+    super::drill::measure(&kbo, table, &what, "local")?;
     Lab::down(Kind::Docker)
 }
 

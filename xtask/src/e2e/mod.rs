@@ -10,6 +10,7 @@ mod crash;
 pub(crate) mod data;
 pub(crate) mod disks;
 mod docker;
+mod drill;
 mod embedding;
 mod engines;
 mod hangs;
@@ -87,6 +88,7 @@ fn cases(kind: Kind) -> Vec<Case> {
             backup::CASES,
             instant::SSH_CASES,
             by_hand::CASES,
+            drill::SSH_CASES,
             &long(topics::CASES),
             &long(replay::CASES),
             restore::CASES,
@@ -120,6 +122,7 @@ fn cases(kind: Kind) -> Vec<Case> {
             one_engine::CASES,
             stores::CASES,
             repository::CASES,
+            drill::DOCKER_CASES,
             topics::CASES,
             replay::CASES,
             topic_restore::CASES,

@@ -34,6 +34,8 @@ fn dynamic(world: &mut World) -> Result<()> {
     let report = world.kbo.json(&["backup", "--only", "data"])?;
     let of_dynamic = text(&report, "id")?;
     world.kbo.expect(0, &["verify", &of_dynamic])?;
+    // Its voters are known by addresses that the running cluster has.
+    world.kbo.expect(0, &["drill", &of_dynamic])?;
 
     world.kbo.expect(0, &["stop"])?;
     world

@@ -125,7 +125,7 @@ impl Broker {
                 .with_name(topic_name(&of_topic[0].0.topic))
                 .with_partition_indexes(of_topic.iter().map(|(name, _)| name.number).collect())
         });
-        let found = self.committed(group, topics.collect())?;
+        let found = self.committed(group, Some(topics.collect()))?;
         match all.iter().find(|(name, position)| found.get(*name) != Some(*position)) {
             Some((name, _)) => Err(ClientError::NotYet(format!(
                 "the offset committed in {name} is not read back"
@@ -134,10 +134,15 @@ impl Broker {
         }
     }
 
-    fn committed(&mut self, group: &str, topics: Vec<OffsetFetchRequestTopic>) -> Result<Positions, ClientError> {
+    /// Reads a group's offsets at its coordinator: those in `topics`, or all.
+    pub(in crate::kafka) fn committed(
+        &mut self,
+        group: &str,
+        topics: Option<Vec<OffsetFetchRequestTopic>>,
+    ) -> Result<Positions, ClientError> {
         let request = OffsetFetchRequest::default()
             .with_group_id(GroupId(text(group)))
-            .with_topics(Some(topics));
+            .with_topics(topics);
         let (found, code) = self.call(&request, |r, _| {
             Ok((
                 partitions(r, |r| Ok((r.i64()?, r.i32()?, owned(r)?, r.i16()?)))?,

@@ -4,6 +4,7 @@
 //! Responses are decoded here, for the reason given in [`super::wire`]. All of them begin with the time for which the
 //! client is throttled.
 
+mod fetch;
 mod groups;
 mod topics;
 
@@ -22,6 +23,7 @@ use super::config::shown;
 use super::messages::{ApiRequest, ApiVersions};
 use super::wire::{Malformed, Reader};
 
+pub(super) use fetch::Fetched;
 pub use groups::Position;
 pub(super) use topics::{DEBUGGER, TOPIC};
 

@@ -2,14 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use kafka_protocol::messages::FetchRequest;
-use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kbo_core::ports::node::NodeError;
 use kbo_core::ports::topics::PartitionName;
 
 use super::{ClientError, Remote};
-use crate::kafka::admin::{DEBUGGER, partitions, topic_name};
-use crate::kafka::wire::Malformed;
+use crate::kafka::admin::DEBUGGER;
 
 /// One end of a partition, with its number in a ListOffsets request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,32 +54,12 @@ impl Remote {
     /// # Errors
     /// Fails if Kafka refuses, or has no such batch within two minutes.
     pub fn fetch(&self, topic: &str, partition: i32, offset: i64, bytes: i32) -> Result<(Vec<u8>, i64), NodeError> {
-        let asked = FetchPartition::default()
-            .with_partition(partition)
-            .with_fetch_offset(offset)
-            .with_partition_max_bytes(bytes);
-        let asked = FetchTopic::default()
-            .with_topic(topic_name(topic))
-            .with_partitions(vec![asked]);
-        let request = FetchRequest::default().with_topics(vec![asked]);
         self.patiently(&format!("read {topic}-{partition} at offset {offset}"), || {
             let leader = self.known(topic)?.leaders.remove(&partition);
             self.ask(leader.as_slice(), |broker| {
-                let (code, mut fetched) = broker.call(&request, |r, _| {
-                    let (code, _session) = (r.i16()?, r.i32()?);
-                    let fetched = partitions(r, |r| {
-                        let code = r.i16()?;
-                        // The high watermark, the last stable offset and the start; then the aborted transactions.
-                        r.skip(24)?;
-                        r.list(|r| r.skip(16))?;
-                        Ok((code, r.bytes()?.to_vec()))
-                    })?;
-                    Ok((code, fetched))
-                })?;
-                broker.check("Fetch", code, "")?;
-                let asked = fetched.remove(&PartitionName::new(topic, partition));
-                let (code, mut batches) = asked.ok_or(Malformed("it lacks the partition"))?;
-                broker.check("Fetch", code, "")?;
+                let mut batches = broker
+                    .fetch(&PartitionName::new(topic, partition), offset, bytes)?
+                    .batches;
                 let (mut length, mut next) = (0, offset);
                 while let Some((size, end)) = first_batch(&batches[length..]) {
                     (length, next) = (length + size, end);

@@ -1,0 +1,89 @@
+//! What the nodes of a rehearsal leave in their folders: whether they have ended, and why.
+
+use std::collections::VecDeque;
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader};
+
+use kbo_core::ids::NodeName;
+use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use kbo_core::text::{clip, one_line};
+
+use super::home;
+use crate::kafka::version_in;
+
+/// The version of the Kafka that a node has started.
+pub(super) fn version(node: &NodeName) -> Option<String> {
+    version_in(&fs::read_to_string(home(node).join("jars")).ok()?.replace('\n', " "))
+}
+
+/// If a node has ended: a finding with its last errors, or an error if the backup is not to blame.
+pub(super) fn ended(node: &NodeName) -> Result<Option<String>, NodeError> {
+    let Ok(status) = fs::read_to_string(home(node).join("ended")) else {
+        return Ok(None);
+    };
+    let said = errors(node).unwrap_or_else(|| "its log has no error".to_owned());
+    let failed = |kind, why: &str, hint: &str| Err(NodeError::new(kind, format!("{node}: {why}")).hint(hint));
+    match status.trim() {
+        "127" => failed(
+            NodeErrorKind::State,
+            "its image has no Java, or no jars of Kafka where images usually have them",
+            "name another one with --image, such as apache/kafka of the same version",
+        ),
+        // Killed, or ended by `ExitOnOutOfMemoryError`.
+        "137" | "3" => failed(
+            NodeErrorKind::State,
+            "Kafka was killed or ran out of memory",
+            "rehearse on a machine with more memory (--on)",
+        ),
+        _ if said.contains("No space left") => failed(
+            NodeErrorKind::NoSpace,
+            "the engine's disk is full",
+            "make room, or rehearse on another machine (--on)",
+        ),
+        status => Ok(Some(format!("{node}: Kafka ended with status {status}: {said}"))),
+    }
+}
+
+/// The last errors in a node's log, in one line.
+pub(super) fn errors(node: &NodeName) -> Option<String> {
+    last_errors(BufReader::new(File::open(home(node).join("kafka.log")).ok()?))
+}
+
+fn last_errors(log: impl BufRead) -> Option<String> {
+    const LINES: usize = 4;
+    let (mut kept, mut is_error) = (VecDeque::new(), true);
+    for line in log.split(b'\n').map_while(Result::ok) {
+        let line = String::from_utf8_lossy(&line);
+        // Entries begin with their time. Other lines belong to the entry before them, or are from Java itself.
+        let entry = line
+            .strip_prefix("[2")
+            .and_then(|rest| rest.split_once("] "))
+            .map(|(_, entry)| entry);
+        if let Some(entry) = entry {
+            is_error = entry.starts_with("ERROR") || entry.starts_with("FATAL");
+        }
+        let text = entry.unwrap_or(&line);
+        let is_told = is_error || text.starts_with("Exception in thread");
+        let text = clip(&one_line(text), 300).into_owned();
+        if is_told && !line.is_empty() && !line.starts_with(['\t', ' ']) && !kept.contains(&text) {
+            kept.push_back(text);
+            kept.drain(..kept.len().saturating_sub(LINES));
+        }
+    }
+    (!kept.is_empty()).then(|| Vec::from(kept).join("; "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_errors_of_a_log_are_told_with_their_causes_and_without_their_stacks() {
+        let log = "[2026-01-01 10:00:00,000] INFO KafkaConfig values:\n\tnode.id = 4\nmore\n\
+            [2026-01-01 10:00:01,000] ERROR Exiting Kafka\njava.lang.RuntimeException: no\n\tat kafka.Kafka.main\n\
+            Caused by: java.io.IOException: torn\n[2026-01-01 10:00:02,000] INFO shutting down\n";
+        let told = "ERROR Exiting Kafka; java.lang.RuntimeException: no; Caused by: java.io.IOException: torn";
+        assert_eq!(last_errors(log.as_bytes()).as_deref(), Some(told));
+        assert_eq!(last_errors(&log.as_bytes()[..70]), None);
+    }
+}

@@ -1,0 +1,111 @@
+//! The sandbox of a rehearsal: a backup's cluster in throwaway containers of one engine.
+//!
+//! One container holds the others. It runs kbo itself ([`serve`]), has a volume for the data, and has no network but its own loopback
+//! interface. The nodes' containers share that interface, its volume and its process namespace. So nothing gets in or out whatever
+//! addresses the backup names, and the kernel ends every node with the holder, which ends with its standard input.
+//!
+//! | module | runs | purpose |
+//! |---|---|---|
+//! | `sandbox` | on the central machine | creates the containers, and gives the holder its orders |
+//! | `holder` | in the holder | takes the orders: unpacks the archives, and clears up at the end |
+//! | `setup`, `loopback` | in the holder | the nodes' configuration and addresses |
+//! | `expected` | in the holder | what each replica and group has to serve, by the archives' indexes |
+//! | `judge`, `logs` | in the holder | waits for the cluster, reads it, and says what is wrong |
+
+mod expected;
+mod holder;
+mod judge;
+mod logs;
+mod loopback;
+mod sandbox;
+mod setup;
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use kbo_core::ids::NodeName;
+use kbo_core::inventory::Dataset;
+use kbo_core::manifest::Manifest;
+use kbo_core::ports::node::{NodeError, StageRequest};
+use kbo_core::rehearsal::Rehearsal;
+use kbo_core::topics::Holdings;
+use serde::{Deserialize, Serialize};
+
+pub use holder::serve;
+pub use sandbox::{LABEL, Sandbox};
+
+/// Where the holder's volume is mounted, in all containers.
+const ROOT: &str = "/drill";
+/// The host name of all containers.
+const HOST: &str = "kbo-drill";
+
+/// The backup to rehearse, and how.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Subject {
+    /// Its manifest, without the nodes that are not to be started.
+    pub manifest: Manifest,
+    /// The index of each node's data, by the node's name.
+    pub holdings: Vec<(String, Holdings)>,
+    /// Whether only the ends of each partition are read.
+    pub sample: bool,
+    /// Most heap of each node, in MiB.
+    pub heap: u64,
+    /// Time for all nodes to start.
+    pub ready_timeout: Duration,
+    /// Time in which a cluster that runs has to get on: another replica in sync, or an answer to a request.
+    pub patience: Duration,
+}
+
+/// What the engine's machine has left, in bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Room {
+    /// `MemAvailable`
+    pub memory: u64,
+    /// On the disk of its volumes.
+    pub disk: u64,
+}
+
+/// What the holder is told. Each is one frame: its length in four bytes, and JSON.
+#[derive(Debug, Serialize, Deserialize)]
+enum Order {
+    /// Unpack an archive, which follows in frames. The last of them is empty.
+    Unpack(NodeName, StageRequest),
+    /// Note what the files hold, and configure the nodes.
+    Prepare(Box<Subject>),
+    /// Wait for the nodes, which have been started, and compare what they serve.
+    Judge,
+    /// Stay when standard input ends.
+    Keep,
+}
+
+/// What the holder says. Each is one line of JSON.
+#[derive(Debug, Serialize, Deserialize)]
+enum Reply {
+    /// The first line.
+    Room(Room),
+    /// The order is under way. So many bytes have been read for it; none while the nodes start.
+    Read(u64),
+    Done,
+    Prepared(Prepared),
+    Judged(Box<Rehearsal>),
+    Failed(NodeError),
+}
+
+/// The nodes are ready to be started.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Prepared {
+    /// What the rehearsal cannot show.
+    pub warnings: Vec<String>,
+    /// `host:port` of the brokers, within the containers.
+    pub brokers: Vec<String>,
+}
+
+/// The folder of a node in the volume.
+fn home(node: &NodeName) -> PathBuf {
+    Path::new(ROOT).join(node.as_str())
+}
+
+/// The folder in which an archive's paths begin.
+fn unpacked(node: &NodeName, dataset: Dataset) -> PathBuf {
+    home(node).join(dataset.to_string())
+}

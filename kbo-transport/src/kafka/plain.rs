@@ -1,0 +1,100 @@
+//! A client of one broker that listens without TLS and passwords, as those of a rehearsal do.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion, PartitionState};
+use kbo_core::ports::topics::PartitionName;
+
+use super::admin::{Broker, Fetched, Position};
+use super::client::{Attempt, ClientError};
+
+/// How long a connection is used for new requests. Each has at least that long for its answer.
+const LIFE: Duration = Duration::from_secs(20);
+
+/// Why a broker has not answered a request.
+#[derive(Debug)]
+pub(crate) struct Unanswered {
+    pub(crate) why: String,
+    /// Whether it may answer later.
+    pub(crate) may_pass: bool,
+}
+
+impl From<ClientError> for Unanswered {
+    fn from(error: ClientError) -> Self {
+        Self {
+            why: error.text().to_owned(),
+            may_pass: !matches!(error, ClientError::Failed(_)),
+        }
+    }
+}
+
+/// A broker. Every method blocks, and makes one attempt.
+pub(crate) struct Plain {
+    address: SocketAddr,
+    connected: Option<(Instant, Broker)>,
+}
+
+impl Plain {
+    pub(crate) fn at(address: SocketAddr) -> Self {
+        Self {
+            address,
+            connected: None,
+        }
+    }
+
+    /// Leader, replicas and ISR of every partition.
+    pub(crate) fn partitions(&self) -> Result<Vec<PartitionState>, Unanswered> {
+        match self.attempt(LIFE / 10).ask(KafkaQuestion::Partitions)? {
+            KafkaAnswer::Partitions(partitions) => Ok(partitions),
+            other => Err(ClientError::NotYet(format!("it answers {other:?}")).into()),
+        }
+    }
+
+    /// Reads the broker's own replica, whether it leads the partition or not.
+    pub(crate) fn fetch(&mut self, partition: &PartitionName, offset: i64, bytes: i32) -> Result<Fetched, Unanswered> {
+        self.ask(|broker| broker.fetch(partition, offset, bytes))
+    }
+
+    /// `host:port` of the broker that coordinates a group.
+    pub(crate) fn coordinator(&mut self, group: &str) -> Result<String, Unanswered> {
+        self.ask(|broker| broker.coordinator(group))
+    }
+
+    /// All offsets that a group has committed. The broker must be its coordinator.
+    pub(crate) fn committed(&mut self, group: &str) -> Result<BTreeMap<PartitionName, i64>, Unanswered> {
+        let positions = self.ask(|broker| broker.committed(group, None))?.into_iter();
+        Ok(positions.map(|(name, position)| (name, position.offset)).collect())
+    }
+
+    /// Commits an offset for a group without members. The broker must be its coordinator.
+    pub(crate) fn commit(&mut self, group: &str, partition: &PartitionName) -> Result<(), Unanswered> {
+        let position = Position {
+            offset: 0,
+            metadata: String::new(),
+        };
+        self.ask(|broker| broker.commit(group, &[(partition.clone(), position)].into()))
+    }
+
+    fn attempt(&self, limit: Duration) -> Attempt<'static> {
+        Attempt {
+            address: self.address,
+            tls: None,
+            sasl: None,
+            connect: limit,
+            deadline: Instant::now() + limit,
+            node_id: None,
+        }
+    }
+
+    fn ask<T>(&mut self, request: impl FnOnce(&mut Broker) -> Result<T, ClientError>) -> Result<T, Unanswered> {
+        let (since, mut broker) = match self.connected.take().filter(|(since, _)| since.elapsed() < LIFE) {
+            Some(connected) => connected,
+            None => (Instant::now(), Broker::connect(&self.attempt(LIFE * 2), "")?),
+        };
+        let answer = request(&mut broker)?;
+        self.connected = Some((since, broker));
+        Ok(answer)
+    }
+}

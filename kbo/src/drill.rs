@@ -1,0 +1,413 @@
+//! Rehearsals: a backup is started in throwaway containers, and everything that it serves is compared with its archives.
+//!
+//! ```no_run
+//! use kbo::drill::Drill;
+//! use kbo::prelude::*;
+//!
+//! # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
+//! let backup = cluster.find("latest", Wanted::Whole).await?;
+//! let drilled = cluster.drill(&backup.id, &Drill::default(), |_| {}).await?;
+//! println!("{}", drilled.verdict());
+//! # Ok(()) }
+//! ```
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Instant;
+
+use jiff::Timestamp;
+use kbo_archive::topics::{Opened, Watch, holdings};
+use kbo_core::ids::{BackupId, NodeName, RunId};
+use kbo_core::inventory::Dataset;
+use kbo_core::manifest::{ArchiveRecord, Manifest, NodeRecord};
+use kbo_core::ports::node::{NodeError, NodeErrorKind, StageRequest};
+use kbo_core::ports::store::{BackupStore, StoreError};
+use kbo_core::rehearsal::Rehearsal;
+use kbo_core::report::Outcome;
+use kbo_core::text::human;
+use kbo_core::topics::Holdings;
+use kbo_transport::drill::{Room, Sandbox, Subject};
+use kbo_transport::local::DOCKER_SOCKET;
+use kbo_transport::ssh::SshSettings;
+use kbo_transport::ssh::relay::Relay;
+use serde::Serialize;
+
+use crate::cluster::Cluster;
+use crate::error::Error;
+
+/// The least and the most heap of a node, in MiB.
+const HEAP: [u64; 2] = [192, 4096];
+/// MiB that a JVM needs beside its heap.
+const BESIDE_HEAP: u64 = 192;
+/// Bytes that a node writes while it runs: its log, and the indexes that it rebuilds.
+const WRITTEN: u64 = 128 << 20;
+
+/// How to rehearse.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Drill {
+    /// The engine that runs the containers.
+    pub on: Engine,
+    /// An image for all nodes instead of their own, to rehearse an upgrade.
+    pub image: Option<String>,
+    /// Whether only the ends of each partition are read.
+    pub sample: bool,
+    /// Whether the containers stay, unless the rehearsal is interrupted.
+    pub keep: bool,
+}
+
+/// A container engine.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub enum Engine {
+    /// That of this machine.
+    #[default]
+    Local,
+    /// The one at `unix:///PATH` or `tcp://HOST:PORT`.
+    At(String),
+    /// That of a host.
+    Ssh(Box<SshSettings>),
+}
+
+/// How far a rehearsal is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum DrillEvent<'a> {
+    /// A step begins.
+    Step {
+        /// What is done, for people.
+        title: &'a str,
+        /// The bytes that it reads; 0 if they are not known.
+        bytes: u64,
+    },
+    /// The step has read so many bytes.
+    Read(u64),
+    /// Something that the rehearsal cannot show, or could not clear up.
+    Warning(&'a str),
+}
+
+/// A rehearsal that has judged its backup.
+#[derive(Debug, Clone, Serialize)]
+#[non_exhaustive]
+pub struct Drilled {
+    /// The backup.
+    pub id: BackupId,
+    /// What was found.
+    #[serde(flatten)]
+    pub rehearsal: Rehearsal,
+    /// How long all of it took.
+    pub seconds: f64,
+    /// The container that holds the others, if they were kept.
+    pub kept: Option<String>,
+    /// `host:port` of the brokers, within these containers.
+    pub brokers: Vec<String>,
+    /// What was told as [`DrillEvent::Warning`].
+    pub warnings: Vec<String>,
+}
+
+impl Drilled {
+    /// [`Outcome::Damaged`] unless the backup has passed.
+    pub fn outcome(&self) -> Outcome {
+        match self.rehearsal.has_passed() {
+            true => Outcome::Done,
+            false => Outcome::Damaged,
+        }
+    }
+
+    /// The result in one sentence.
+    pub fn verdict(&self) -> String {
+        let (id, found) = (&self.id, &self.rehearsal);
+        let under = match found.kafka_versions.as_slice() {
+            [] => String::new(),
+            versions => format!(" under Kafka {}", versions.join(" and ")),
+        };
+        let (None, Some(seconds)) = (found.findings.first(), found.operational_seconds) else {
+            let first = found.findings.first().map_or("it did not start", String::as_str);
+            return format!("backup {id} FAILED its rehearsal{under}: {first}");
+        };
+        format!(
+            "backup {id} passed its rehearsal{under}: operational after {seconds:.0} s; {} records {} {} partitions and the offsets of {} groups are as in the backup",
+            found.records,
+            if found.sampled { "at the ends of" } else { "in" },
+            found.partitions,
+            found.groups
+        )
+    }
+}
+
+type Watcher<'a> = &'a (dyn Fn(DrillEvent<'_>) + Sync);
+
+impl Cluster {
+    /// Rehearses a backup with data. No node of the cluster is contacted, no lock is taken, and nothing is recorded.
+    ///
+    /// # Errors
+    /// Fails if the backup could not be judged: [`Outcome::Refused`] if the engine lacks memory or disk space, or if topics are in tiered
+    /// storage. What is wrong with the backup is not an error, but in [`Drilled::rehearsal`].
+    pub async fn drill(
+        &self,
+        id: &BackupId,
+        drill: &Drill,
+        watch: impl Fn(DrillEvent<'_>) + Sync,
+    ) -> Result<Drilled, Error> {
+        let begun = Instant::now();
+        // As long as it is open, no rotation removes it.
+        let backup = self.unless_interrupted(self.look_into(id)).await??;
+        let (manifest, warnings) = startable(backup.manifest())?;
+        let images = manifest.nodes.iter().map(|node| image(node, drill));
+        let images: Vec<String> = images.collect::<Result<BTreeSet<_>, _>>()?.into_iter().collect();
+        let program = self.0.program.file().unwrap_or(Path::new("/proc/self/exe"));
+        let title = "preparing the containers";
+        watch(DrillEvent::Step { title, bytes: 0 });
+        let (on, host, _relay) = self.unless_interrupted(self.reach(&drill.on, program)).await??;
+        let opened = self.unless_interrupted(Sandbox::open(&host, &images, program)).await?;
+        let mut sandbox = opened.map_err(failed)?;
+        let mut drilled = Drilled {
+            id: id.clone(),
+            rehearsal: Rehearsal::default(),
+            seconds: 0.0,
+            kept: None,
+            brokers: vec![],
+            warnings,
+        };
+        let rehearsing = self.rehearse(&mut sandbox, &backup, manifest, drill, &mut drilled, &watch);
+        let mut ended = self.unless_interrupted(rehearsing).await.and_then(|ended| ended);
+        if let Some(damage) = ended.as_ref().err().filter(|error| error.outcome == Outcome::Damaged) {
+            drilled.rehearsal.findings = vec![damage.message.clone()];
+            ended = Ok(());
+        }
+        if drill.keep && !drilled.brokers.is_empty() && !self.cancel().is_asked() && sandbox.keep().await.is_ok() {
+            let name = sandbox.name().to_owned();
+            ended = ended.map_err(|error| error.of(format!("in {name}, which is kept")));
+            drilled.kept = Some(name);
+        } else {
+            let title = "removing the containers";
+            watch(DrillEvent::Step { title, bytes: 0 });
+            let left = sandbox.close().await;
+            let text = |name| {
+                format!("the container {name} could not be removed from {on}: docker rm --force --volumes {name}")
+            };
+            drilled.warnings.extend(left.iter().map(text));
+        }
+        drilled
+            .warnings
+            .iter()
+            .for_each(|text| watch(DrillEvent::Warning(text)));
+        ended?;
+        drilled.seconds = begun.elapsed().as_secs_f64();
+        let rehearsal = &mut drilled.rehearsal;
+        (rehearsal.on, rehearsal.images, rehearsal.sampled) = (on, images, drill.sample);
+        rehearsal.kbo_version = env!("CARGO_PKG_VERSION").to_owned();
+        Ok(drilled)
+    }
+
+    /// The name of an engine for people, its address on this machine, and what keeps that open.
+    async fn reach(&self, engine: &Engine, program: &Path) -> Result<(String, String, Option<Relay>), Error> {
+        let socket = self.config().engine_socket.as_deref().unwrap_or(DOCKER_SOCKET);
+        Ok(match engine {
+            Engine::Local => ("local".to_owned(), local_engine(self.config()), None),
+            Engine::At(host) => (host.clone(), host.clone(), None),
+            Engine::Ssh(settings) => {
+                let mut settings = (**settings).clone();
+                program.clone_into(&mut settings.agent_binary);
+                let name = settings.host.clone();
+                let relay = Relay::open(settings, socket).await.map_err(failed)?;
+                (name, relay.host(), Some(relay))
+            }
+        })
+    }
+
+    async fn rehearse(
+        &self,
+        sandbox: &mut Sandbox,
+        backup: &Arc<dyn Opened>,
+        manifest: Manifest,
+        drill: &Drill,
+        drilled: &mut Drilled,
+        watch: Watcher<'_>,
+    ) -> Result<(), Error> {
+        let step = |title: &str, bytes| watch(DrillEvent::Step { title, bytes });
+        let heap = heap(&manifest, sandbox.room().await.map_err(failed)?)?;
+        let holdings = self.indexes(backup).await?;
+        refuse_tiered(&holdings)?;
+
+        step(&format!("unpacking {}", manifest.id), manifest.stored_bytes());
+        let mut before = 0;
+        for archive in &manifest.archives {
+            let progress = |done: u64| watch(DrillEvent::Read(before + done.min(archive.size)));
+            let unpacked = self.unpack(sandbox, &manifest.id, archive, &progress).await;
+            unpacked.map_err(|error| error.of(&archive.name))?;
+            before += archive.size;
+        }
+
+        let replicas = holdings.iter().flat_map(|(_, holdings)| &holdings.replicas);
+        let bytes = replicas.filter(|_| !drill.sample).map(|replica| replica.bytes).sum();
+        step("reading the segments", bytes);
+        let nodes = manifest.nodes.clone();
+        let settings = &self.config().settings;
+        let subject = Subject {
+            manifest,
+            holdings,
+            sample: drill.sample,
+            heap,
+            ready_timeout: settings.ready_timeout,
+            patience: settings.isr_timeout,
+        };
+        let prepared = sandbox.prepare(subject, &|done| watch(DrillEvent::Read(done))).await;
+        let prepared = prepared.map_err(failed)?;
+        drilled.warnings.extend(prepared.warnings);
+        drilled.brokers = prepared.brokers;
+
+        step(
+            &format!("starting {} nodes with up to {heap} MiB of heap each", nodes.len()),
+            0,
+        );
+        for node in &nodes {
+            sandbox.start(&node.name, &image(node, drill)?).await.map_err(failed)?;
+        }
+        let reading = std::sync::Once::new();
+        let progress = |done: u64| {
+            if done > 0 {
+                reading.call_once(|| step("reading the records from the brokers", bytes));
+                watch(DrillEvent::Read(done));
+            }
+        };
+        drilled.rehearsal = sandbox.judge(&progress).await.map_err(failed)?;
+        Ok(())
+    }
+
+    /// The index of each node's data, by the node's name.
+    async fn indexes(&self, backup: &Arc<dyn Opened>) -> Result<Vec<(String, Holdings)>, Error> {
+        let (opened, cancel) = (Arc::clone(backup), self.cancel().clone());
+        let looking = tokio::task::spawn_blocking(move || {
+            let watch = Watch {
+                progress: &|_, _| {},
+                cancel: &|| cancel.is_asked(),
+            };
+            let found = holdings(&*opened, &watch)?.into_iter();
+            Ok(found
+                .map(|(archive, holdings)| (archive.node.to_string(), holdings))
+                .collect())
+        });
+        let found = looking.await;
+        found.map_err(|error| Error::new(Outcome::Failed, format!("a thread died: {error}")))?
+    }
+
+    async fn unpack(
+        &self,
+        sandbox: &mut Sandbox,
+        id: &BackupId,
+        archive: &ArchiveRecord,
+        progress: &(dyn Fn(u64) + Sync),
+    ) -> Result<(), Error> {
+        let request = StageRequest {
+            run: RunId::at(Timestamp::now()),
+            dataset: archive.dataset,
+            sha256: archive.sha256,
+            hashed: archive.hashed,
+            dirs: archive.dirs.clone(),
+            raw_size: archive.raw_size,
+            partitions: vec![],
+        };
+        let (mut source, mut done) = (self.stores().open_for_node(id, &archive.name).await?, 0);
+        sandbox.unpack(&archive.node, request).await.map_err(failed)?;
+        while let Some(bytes) = source.next().await.map_err(StoreError::Stream)? {
+            sandbox.write(&bytes).await.map_err(failed)?;
+            done += bytes.len() as u64;
+            progress(done);
+        }
+        sandbox.unpacked().await.map_err(failed)
+    }
+}
+
+fn failed(error: NodeError) -> Error {
+    let outcome = match error.kind {
+        NodeErrorKind::Damaged => Outcome::Damaged,
+        _ => Outcome::Failed,
+    };
+    Error::new(outcome, error.message).maybe_hint(error.hint)
+}
+
+/// The engine of this machine: that of `DOCKER_HOST`, or the one that runs the cluster, or Docker's usual one.
+fn local_engine(config: &kbo_core::config::Config) -> String {
+    let of_nodes = config.access.values().filter_map(|access| match access {
+        kbo_core::config::Access::Docker { host, .. } => Some(host.clone()),
+        _ => None,
+    });
+    let mut hosts = std::env::var("DOCKER_HOST").into_iter().chain(of_nodes);
+    let is_here = |host: &String| {
+        host.strip_prefix("unix://")
+            .is_some_and(|path| Path::new(path).exists())
+    };
+    hosts.find(is_here).unwrap_or_else(|| format!("unix://{DOCKER_SOCKET}"))
+}
+
+/// The manifest without the nodes that were broken before the backup, and a warning for each of them.
+fn startable(manifest: &Manifest) -> Result<(Manifest, Vec<String>), Error> {
+    if !manifest.kind.datasets().contains(&Dataset::Data) {
+        return Err(Error::usage(format!("backup {} has no data to rehearse", manifest.id)));
+    }
+    let mut manifest = manifest.clone();
+    let broken = manifest
+        .nodes
+        .extract_if(.., |node| node.degraded && !node.role.is_controller());
+    let broken: Vec<NodeName> = broken.map(|node| node.name).collect();
+    manifest.archives.retain(|archive| !broken.contains(&archive.node));
+    let warning = |name| format!("{name} was degraded before the backup; it is not started");
+    Ok((manifest, broken.iter().map(warning).collect()))
+}
+
+fn image(node: &NodeRecord, drill: &Drill) -> Result<String, Error> {
+    let own = node
+        .container
+        .as_ref()
+        .and_then(|container| container["Config"]["Image"].as_str());
+    let image = drill.image.as_deref().or(own).map(str::to_owned);
+    image.ok_or_else(|| {
+        Error::usage(format!("the backup does not name the image of {}", node.name)).hint("name one with --image")
+    })
+}
+
+fn refuse_tiered(holdings: &[(String, Holdings)]) -> Result<(), Error> {
+    let metadata = holdings.iter().filter_map(|(_, holdings)| holdings.metadata.as_ref());
+    let mut topics = metadata
+        .max_by_key(|metadata| metadata.end)
+        .into_iter()
+        .flat_map(|metadata| &metadata.topics);
+    match topics.find(|(_, topic)| topic.config.get("remote.storage.enable").is_some_and(|on| on == "true")) {
+        None => Ok(()),
+        Some((name, _)) => {
+            let text = format!(
+                "topic {name} uses tiered storage, which a rehearsal must not touch and Kafka does not start without"
+            );
+            Err(Error::new(Outcome::Refused, text).hint("`kbo verify --deep` checks what the backup holds"))
+        }
+    }
+}
+
+/// The heap of each node in MiB, if the machine has room for the backup. A fifth of its free memory is left to others.
+fn heap(manifest: &Manifest, room: Room) -> Result<u64, Error> {
+    let nodes = manifest.nodes.len().max(1) as u64;
+    let sizes = manifest
+        .archives
+        .iter()
+        .map(|archive| archive.dir_sizes.iter().sum::<u64>().max(archive.raw_size));
+    let (disk, memory) = (
+        sizes.sum::<u64>() + nodes * WRITTEN,
+        (nodes * (HEAP[0] + BESIDE_HEAP) * 5 / 4) << 20,
+    );
+    for (what, needed, free) in [("disk space", disk, room.disk), ("memory", memory, room.memory)] {
+        if free < needed {
+            let (needed, free) = (human(needed), human(free));
+            let text = format!(
+                "the rehearsal of {nodes} nodes needs {needed} of {what}, and the engine's machine has {free} free"
+            );
+            return Err(
+                Error::new(Outcome::Refused, text).hint("make room, or rehearse on another machine with --on HOST")
+            );
+        }
+    }
+    Ok(((room.memory >> 20) * 4 / 5 / nodes)
+        .saturating_sub(BESIDE_HEAP)
+        .clamp(HEAP[0], HEAP[1]))
+}

@@ -1,0 +1,27 @@
+//! How long a rehearsal takes.
+
+use anyhow::{Context, Result};
+
+use super::kbo::Kbo;
+use super::table::{Figure, Table};
+
+/// Rehearses the last backup, as a whole and by a sample. `on` names the engine.
+pub(super) fn measure(kbo: &Kbo, table: &mut Table, what: &str, on: &str) -> Result<()> {
+    for (name, more) in [("`kbo drill`", None), ("`kbo drill --sample`", Some("--sample"))] {
+        let report = kbo.run(&["drill", "--on", on].into_iter().chain(more).collect::<Vec<_>>())?;
+        let seconds = |key: &str| {
+            report["data"][key]
+                .as_f64()
+                .with_context(|| format!("kbo reported no {key}"))
+        };
+        let (records, operational) = (&report["data"]["records"], seconds("operational_seconds")?);
+        table.add(Figure {
+            name: format!("{name}, {what}"),
+            value: seconds("seconds")?,
+            unit: "s",
+            wanted: None,
+            detail: format!("{records} records; operational after {operational:.0} s"),
+        });
+    }
+    Ok(())
+}
