@@ -1,5 +1,5 @@
 //! Runs the commands that read or write whole backups in a separate process: `verify`, `export`, `import`,
-//! `repository`, `topics`, `cat`, `diff`, and `copy` to the second repository.
+//! `repository`, `topics`, `cat`, `diff`, `report`, and `copy` to the second repository.
 //!
 //! A process that waits for a hanging disk cannot be ended, not even by SIGKILL. So the process that the terminal, cron
 //! or a script waits for starts kbo again with the same arguments, passes signals on, and reads no file but kbo.toml.
@@ -43,7 +43,7 @@ const LOOK: Duration = Duration::from_secs(1);
 pub(crate) fn concerns(command: &Command, global: &Global) -> bool {
     let is_long = match command {
         Command::Verify(_) | Command::Export(_) | Command::Import(_) | Command::Repository(_) => true,
-        Command::Topics(_) | Command::Cat(_) => true,
+        Command::Topics(_) | Command::Cat(_) | Command::Report(_) => true,
         Command::Copy(args) => args.to == CopyTarget::Second || global.second,
         // Passphrases of SSH keys are asked for at the terminal, which only this process has.
         Command::Diff(args) => !args.is_live(),

@@ -17,7 +17,7 @@ use kbo_core::report::chain;
 use kbo_core::retention::Condition;
 
 use kbo_archive::store::ProcessStore as Store;
-use text::{of_copies, textfile};
+use text::{of_copies, of_drills, textfile};
 
 /// Rewrites the textfile after a run, even if the run could not be recorded in the store. The other kinds of backup
 /// are written as the store knows them.
@@ -30,7 +30,7 @@ pub(crate) async fn write(
     has_second: bool,
 ) -> anyhow::Result<()> {
     let now = kbo_core::ports::clock::now();
-    let (mut runs, mut copies) = (vec![], String::new());
+    let (mut runs, mut others) = (vec![], String::new());
     for kind in RunKind::ALL {
         let mut known = store.last_runs(cluster, kind).await.unwrap_or_else(|error| {
             tracing::warn!("the results of earlier runs cannot be read: {}", chain(&error));
@@ -44,14 +44,15 @@ pub(crate) async fn write(
         }
         match kind.backup() {
             Some(kind) => runs.push((kind, known)),
-            None if has_second => copies = of_copies(cluster.as_str(), &known, run.uncopied),
+            None if kind == RunKind::Drill => others += &of_drills(cluster.as_str(), &known),
+            None if has_second => others += &of_copies(cluster.as_str(), &known, run.uncopied),
             None => {}
         }
     }
     if runs.iter().any(|(_, runs)| runs.last_success.is_none()) {
         from_backups(&mut runs, store, (cluster, configured), now).await;
     }
-    let text = textfile(cluster.as_str(), &runs, now) + &copies;
+    let text = textfile(cluster.as_str(), &runs, now) + &others;
     // This disk may hang too, and the store's process may be gone already, so a new one writes the file.
     let path = std::path::absolute(path).context("the current directory is unknown")?;
     store

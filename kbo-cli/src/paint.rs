@@ -25,7 +25,7 @@ pub(crate) fn state_tone(state: &str) -> Tone {
     match state.split(',').next() {
         Some("good") => Tone::Good,
         Some("unclean") => Tone::Warning,
-        Some("damaged") => Tone::Bad,
+        Some("damaged" | "failed") => Tone::Bad,
         _ => Tone::Plain,
     }
 }

@@ -25,7 +25,7 @@ pub(crate) use previous::{PreviousAction, PreviousArgs, ReplacedArgs};
 pub(crate) use repository::{CopyArgs, CopyTarget, KeyAction, RepositoryAction, RepositoryArgs, RepositoryCheckArgs};
 pub(crate) use schedule::{InstallArgs, Kind, RemoveArgs, ScheduleAction, ScheduleArgs, ScheduleRoot};
 pub(crate) use setup::{ImportConfigArgs, InitArgs, SshSetupArgs, SurveyArgs};
-pub(crate) use store::{AdoptArgs, ExportArgs, ImportArgs, PinArgs, RotateArgs, UnpinArgs, VerifyArgs};
+pub(crate) use store::{AdoptArgs, ExportArgs, ImportArgs, PinArgs, ReportArgs, RotateArgs, UnpinArgs, VerifyArgs};
 pub(crate) use topics::{CatArgs, DiffArgs, Format, Isolation, ReplayArgs, TopicsArgs};
 
 /// Consistent backups of whole Kafka clusters
@@ -77,6 +77,8 @@ pub(crate) enum Command {
     Check,
     /// Show the state of the cluster, its last backup and the next one
     Status(ScheduleRoot),
+    /// Summarise what is protected, how old and how large it is, rehearsals and failures; also as a page to hand on
+    Report(ReportArgs),
     /// Back up the cluster: stop it briefly, or freeze it for an instant, and archive its snapshots while it runs
     Backup(BackupArgs),
     /// Restore a backup: stage and verify it while the cluster runs, then swap it in

@@ -37,7 +37,7 @@ pub(crate) struct ScheduleRoot {
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("when").required(true).args(["at", "calendar", "cron"])))]
 pub(crate) struct InstallArgs {
-    /// What to back up, or `copy` for copies to the second repository; configuration alone needs no stop
+    /// What to back up, `copy` for copies to the second repository, or `drill` for rehearsals; configuration alone needs no stop
     #[arg(long, value_enum)]
     pub(crate) kind: Kind,
     /// Daily at this time, or at several: 03:00,15:00
@@ -112,6 +112,15 @@ pub(crate) enum Kind {
     Data,
     /// No backup: copies to the second repository.
     Copy,
+    /// No backup: rehearses the last one.
+    Drill,
+}
+
+impl Kind {
+    /// Whether its runs make backups. No others connect to the nodes.
+    pub(crate) fn is_backup(self) -> bool {
+        RunKind::from(self).backup().is_some()
+    }
 }
 
 impl From<Kind> for RunKind {
@@ -121,6 +130,7 @@ impl From<Kind> for RunKind {
             Kind::Config => RunKind::Config,
             Kind::Data => RunKind::Data,
             Kind::Copy => RunKind::Copy,
+            Kind::Drill => RunKind::Drill,
         }
     }
 }

@@ -6,7 +6,17 @@ use clap::Args;
 use kbo::kbo_repository::Part;
 use kbo_core::ids::ClusterId;
 
+use super::ScheduleRoot;
 use super::repository::{CopyTo, part};
+
+#[derive(Debug, Args)]
+pub(crate) struct ReportArgs {
+    /// Write the report as one self-contained page; an existing file is replaced
+    #[arg(long, value_name = "FILE")]
+    pub(crate) html: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) root: ScheduleRoot,
+}
 
 #[derive(Debug, Args)]
 pub(crate) struct VerifyArgs {
@@ -16,7 +26,7 @@ pub(crate) struct VerifyArgs {
     /// Verify all backups of the cluster and the store itself
     #[arg(long, conflicts_with = "backup")]
     pub(crate) all: bool,
-    /// Only check that everything is there, without reading the data
+    /// Check that everything is there, without reading the data; may repair the index of a repository
     #[arg(long, conflicts_with_all = ["deep", "part"])]
     pub(crate) quick: bool,
     /// Also check that Kafka's files are consistent: record batches, indexes, checkpoints, and replicas across brokers

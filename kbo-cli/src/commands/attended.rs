@@ -1,5 +1,7 @@
-//! Hooks, run records and metrics of a backup, restore or copy. None of them changes the outcome of the run, except for a
-//! `before` hook that refuses it.
+//! Hooks, run records and metrics of a backup, restore, copy or rehearsal. None of them changes the outcome of the run,
+//! except for a `before` hook that refuses it.
+
+mod reasons;
 
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -17,9 +19,11 @@ use kbo_core::manifest::BackupKind;
 use kbo_core::plan::Mode;
 use kbo_core::ports::control::Control;
 use kbo_core::preflight::Severity;
+use kbo_core::rehearsal::Rehearsal;
 use kbo_core::report::chain;
 use serde_json::{Map, Value, json};
 
+use super::rehearsed::{Rehearsals, Rehearsed};
 use super::{Context, Error, Outcome, conduct, kind_of};
 use crate::answer::Answer;
 use crate::args::{BackupArgs, CopyArgs, Global, Only};
@@ -27,12 +31,25 @@ use crate::hooks::{Facts, HookRun};
 use crate::{hooks, metrics, open, output};
 
 /// What a run is for.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq)]
 enum Purpose {
     Backup,
     Restore(BackupId),
     /// To the second repository, which lacks so many backups afterwards, if that is known.
     Copy(Option<u32>),
+    /// A rehearsal, with the backup and what was found once it has judged one.
+    Drill(Option<(BackupId, Box<Rehearsal>)>),
+}
+
+impl Purpose {
+    fn command(&self) -> &'static str {
+        match self {
+            Purpose::Backup => "backup",
+            Purpose::Restore(_) => "restore",
+            Purpose::Copy(_) => "copy",
+            Purpose::Drill(_) => "drill",
+        }
+    }
 }
 
 /// The parts of kbo.toml that are needed to report a run.
@@ -138,6 +155,35 @@ impl Attended {
         self.afterwards(&Conclusion { outcome, verdict }, None).await.1
     }
 
+    /// A rehearsal of a backup.
+    pub(super) fn drill(
+        audience: Audience,
+        file: &Path,
+        global: &Global,
+        cancel: Cancel,
+        schedule: Option<ScheduleName>,
+    ) -> Self {
+        Self {
+            purpose: Purpose::Drill(None),
+            kind: RunKind::Drill,
+            schedule,
+            ..Self::backup(audience, file, global, cancel, &BackupArgs::default())
+        }
+    }
+
+    /// Does everything that follows a rehearsal that has judged a backup, whether it has passed or not. Returns warnings.
+    pub(super) async fn rehearsed(
+        mut self,
+        id: BackupId,
+        mut rehearsal: Rehearsal,
+        outcome: Outcome,
+        verdict: String,
+    ) -> Vec<String> {
+        rehearsal.findings = reasons::bounded(rehearsal.findings);
+        self.purpose = Purpose::Drill(Some((id, Box::new(rehearsal))));
+        self.afterwards(&Conclusion { outcome, verdict }, None).await.1
+    }
+
     /// Records that the operator is being asked for confirmation.
     pub(super) fn asks(&self) {
         self.unanswered.store(true, Ordering::Relaxed);
@@ -150,7 +196,7 @@ impl Attended {
 
     /// Runs the `before` hooks. The caller must not have changed anything yet.
     pub(super) async fn before(&self) -> Result<(), Error> {
-        let facts = self.facts(Moment::Before, None, None);
+        let facts = self.facts(Moment::Before, None, None, None);
         let runs = hooks::run(
             &self.audience.hooks,
             Moment::Before,
@@ -219,10 +265,10 @@ impl Attended {
     /// everything that failed.
     async fn afterwards(&self, conclusion: &Conclusion, report: Option<&Report>) -> (Vec<HookRun>, Vec<String>) {
         let mut record = self.record(conclusion, report);
-        let mut warnings = vec![];
-        if !matches!(self.purpose, Purpose::Restore(_)) {
-            warnings.extend(self.noted(&mut record).await);
-        }
+        let (mut warnings, rehearsed) = match self.purpose {
+            Purpose::Restore(_) => (vec![], None),
+            _ => self.noted(&mut record).await,
+        };
         let mut runs = self
             .before
             .lock()
@@ -238,9 +284,9 @@ impl Attended {
             Urgency::Gentle | Urgency::Hurry => Urgency::Hurry,
         };
         // The other hooks may tell a monitor that there is a new backup, or undo what a `before` hook has done.
-        let is_told = |moment: &Moment| self.kind != RunKind::Copy || *moment == Moment::OnFailure;
+        let is_told = |moment: &Moment| self.kind.backup().is_some() || *moment == Moment::OnFailure;
         for moment in [moment, Moment::Always].into_iter().filter(is_told) {
-            let facts = self.facts(moment, Some(&record), report);
+            let facts = self.facts(moment, Some(&record), report, rehearsed.as_ref());
             let ran = hooks::run(&self.audience.hooks, moment, &facts, &self.cancel, end_at).await;
             warnings.extend(ran.iter().filter(|run| run.failure.is_some()).map(ToString::to_string));
             runs.extend(ran);
@@ -251,10 +297,12 @@ impl Attended {
         (runs, warnings)
     }
 
-    async fn noted(&self, record: &mut RunRecord) -> Vec<String> {
-        let mut warnings = vec![];
+    /// Records the run and writes the metrics. Returns warnings, and the last rehearsal that the store knows.
+    async fn noted(&self, record: &mut RunRecord) -> (Vec<String>, Option<Rehearsed>) {
+        let (mut warnings, mut rehearsed) = (vec![], None);
         let Some(store) = &self.store else {
-            return vec!["the result of this run cannot be recorded: the running program cannot be found".to_owned()];
+            let text = "the result of this run cannot be recorded: the running program cannot be found";
+            return (vec![text.to_owned()], None);
         };
         // Nothing is recorded if there is no store. After a refusal by a `before` hook, its disk may not be mounted.
         let noting = async {
@@ -263,7 +311,10 @@ impl Attended {
                     if self.audience.has_second && record.uncopied.is_none() {
                         record.uncopied = uncopied(store, record).await;
                     }
-                    store.note_run(record).await.map(drop)
+                    store.note_run(record).await?;
+                    // `kbo status` reports a record that cannot be read. It is no fault of this run.
+                    rehearsed = Rehearsals::read(store, &record.cluster, &mut vec![]).await.last();
+                    Ok(())
                 }
                 Ok(false) => Ok(()),
                 Err(error) => Err(error),
@@ -280,7 +331,7 @@ impl Attended {
                     patience.as_secs()
                 );
                 warnings.push(text);
-                return warnings;
+                return (warnings, None);
             }
         }
         let Audience {
@@ -294,14 +345,15 @@ impl Attended {
         {
             warnings.push(format!("{error:#}"));
         }
-        warnings
+        (warnings, rehearsed)
     }
 
     fn record(&self, conclusion: &Conclusion, report: Option<&Report>) -> RunRecord {
-        let (restored, uncopied) = match &self.purpose {
-            Purpose::Restore(id) => (Some(id.clone()), None),
-            Purpose::Backup => (None, None),
-            Purpose::Copy(uncopied) => (None, *uncopied),
+        let (id, uncopied, rehearsal) = match &self.purpose {
+            Purpose::Restore(id) => (Some(id.clone()), None, None),
+            Purpose::Backup | Purpose::Drill(None) => (None, None, None),
+            Purpose::Copy(uncopied) => (None, *uncopied, None),
+            Purpose::Drill(Some((id, rehearsal))) => (Some(id.clone()), None, Some(Rehearsal::clone(rehearsal))),
         };
         RunRecord {
             cluster: self.audience.cluster.clone(),
@@ -311,26 +363,29 @@ impl Attended {
             ended: kbo_core::ports::clock::now(),
             outcome: conclusion.outcome,
             exit_code: conclusion.outcome.exit_code(),
-            id: report.and_then(|report| report.id.clone()).or(restored),
+            id: report.and_then(|report| report.id.clone()).or(id),
             window_seconds: report.and_then(|report| report.window_seconds),
             frozen_ms: report.and_then(|report| report.frozen_ms),
             raw_bytes: report.map_or(0, |report| report.raw_bytes),
             stored_bytes: report.map_or(0, |report| report.stored_bytes),
-            good: report.is_none_or(|report| report.unclean.is_empty()),
+            good: report.is_none_or(|report| report.unclean.is_empty())
+                && rehearsal.as_ref().is_none_or(Rehearsal::has_passed),
             uncopied,
-            rehearsal: None,
-            reasons: vec![],
+            rehearsal,
+            reasons: reasons::of(conclusion, report),
             verdict: conclusion.verdict.clone(),
         }
     }
 
     /// The facts for a hook: about the planned run, or about the one that has ended.
-    fn facts(&self, moment: Moment, record: Option<&RunRecord>, report: Option<&Report>) -> Facts {
-        let command = match &self.purpose {
-            Purpose::Backup => "backup",
-            Purpose::Restore(_) => "restore",
-            Purpose::Copy(_) => "copy",
-        };
+    fn facts(
+        &self,
+        moment: Moment,
+        record: Option<&RunRecord>,
+        report: Option<&Report>,
+        rehearsed: Option<&Rehearsed>,
+    ) -> Facts {
+        let command = self.purpose.command();
         let id = match (&self.purpose, record) {
             (Purpose::Restore(id), None) => Some(id.to_string()),
             (_, record) => record.and_then(|record| record.id.as_ref().map(ToString::to_string)),
@@ -342,7 +397,7 @@ impl Attended {
             Mode::Cold => "cold",
             Mode::Instant => "instant",
         });
-        let variables = vec![
+        let mut variables = vec![
             ("KBO_CONFIG", self.file.clone()),
             ("KBO_RUN_OPERATION", command.to_owned()),
             ("KBO_RUN_CLUSTER", self.audience.cluster.to_string()),
@@ -376,6 +431,7 @@ impl Attended {
             ("KBO_RUN_RAW_BYTES", of(|record| record.raw_bytes.to_string())),
             ("KBO_RUN_STORED_BYTES", of(|record| record.stored_bytes.to_string())),
         ];
+        variables.extend(Rehearsed::variables(rehearsed));
         let mut document = match report.map(serde_json::to_value) {
             Some(Ok(Value::Object(report))) => report,
             _ => Map::new(),
@@ -393,7 +449,8 @@ impl Attended {
             tell(json!({
                 "outcome": record.outcome, "exit_code": record.exit_code, "verdict": record.verdict, "ended": record.ended,
                 "duration_seconds": record.duration_seconds(), "window_seconds": record.window_seconds,
-                "raw_bytes": record.raw_bytes, "stored_bytes": record.stored_bytes,
+                "raw_bytes": record.raw_bytes, "stored_bytes": record.stored_bytes, "reasons": record.reasons,
+                "last_rehearsal": rehearsed,
             }));
         }
         Facts {
@@ -412,7 +469,7 @@ async fn uncopied(store: &open::Store, run: &RunRecord) -> Option<u32> {
         runs.extend(known.last.filter(|last| last.ended <= run.ended));
     }
     let before = runs.iter().filter_map(|run| Some((run.ended, run.uncopied?))).max();
-    let is_new = run.id.is_some() && run.outcome.is_done();
+    let is_new = run.kind.backup().is_some() && run.id.is_some() && run.outcome.is_done();
     before.map(|(_, uncopied)| uncopied.saturating_add(is_new.into()))
 }
 

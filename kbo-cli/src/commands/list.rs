@@ -7,9 +7,10 @@ use kbo_core::manifest::BackupKind;
 use kbo_core::orchestrator::condition;
 use kbo_core::ports::store::{Listed, Place};
 use kbo_core::retention::Condition;
-use kbo_core::text::{clip, human};
+use kbo_core::text::{ago, clip, human};
 use serde::Serialize;
 
+use super::rehearsed::{Rehearsals, Rehearsed};
 use super::{Context, Ended, Outcome};
 use crate::answer::Answer;
 use crate::output;
@@ -53,10 +54,12 @@ pub(super) struct Row {
     source_damage: Vec<String>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     unclean: bool,
+    /// The last rehearsal of this backup; null if none is recorded.
+    last_rehearsal: Option<Rehearsed>,
 }
 
 impl Row {
-    pub(super) fn of(listed: &Listed, identity: &Identity) -> Self {
+    pub(super) fn of(listed: &Listed, identity: &Identity, rehearsals: &Rehearsals) -> Self {
         let manifest = listed.manifest.as_ref().ok();
         Self {
             id: listed.id.to_string(),
@@ -84,14 +87,20 @@ impl Row {
                 .map(|manifest| manifest.source_damage().into_iter().map(str::to_owned).collect())
                 .unwrap_or_default(),
             unclean: manifest.is_some_and(kbo_core::manifest::Manifest::is_unclean),
+            last_rehearsal: rehearsals.of(&listed.id),
         }
+    }
+
+    pub(super) fn has_failed_rehearsal(&self) -> bool {
+        self.last_rehearsal.as_ref().is_some_and(|last| !last.passed)
     }
 }
 
 pub(super) async fn run(context: &Context) -> Ended {
     let cluster = &context.cluster;
     let listed = cluster.backups().await?;
-    let warnings = super::readers(context).await;
+    let mut warnings = super::readers(context).await;
+    let rehearsals = Rehearsals::told(context, &mut warnings).await;
     // If the cluster id is unknown, the backups are listed nevertheless, with the reason.
     let (identity, unknown) = match cluster.identity(&listed).await {
         Ok(identity) => (identity, None),
@@ -106,7 +115,10 @@ pub(super) async fn run(context: &Context) -> Ended {
     if let Some(error) = &unknown {
         output::error_line(&format!("DAMAGED: {error}"));
     }
-    let rows: Vec<Row> = listed.iter().map(|backup| Row::of(backup, &identity)).collect();
+    let rows: Vec<Row> = listed
+        .iter()
+        .map(|backup| Row::of(backup, &identity, &rehearsals))
+        .collect();
     let damaged = rows.iter().any(|row| row.damage.is_some());
     if !context.global.json {
         show(&rows);
@@ -127,6 +139,7 @@ fn show(rows: &[Row]) {
     let head = ["ID", "STATE", "KIND", "CLUSTER", "NODES", "DOWN", "DATA", "STORED", ""]
         .map(str::to_owned)
         .to_vec();
+    let now = Timestamp::now();
     let body = rows.iter().map(|row| {
         let mut remarks = vec![];
         remarks.extend((row.store != Place::Store.as_str()).then(|| format!("in {}", row.store)));
@@ -151,10 +164,19 @@ fn show(rows: &[Row]) {
         if !row.caveats.is_empty() {
             remarks.push(format!("{} caveats", row.caveats.len()));
         }
+        remarks.extend(row.last_rehearsal.as_ref().map(|last| match last.passed {
+            true => format!("rehearsed {}", ago(last.ended, now)),
+            false => format!("REHEARSAL FAILED {}", ago(last.ended, now)),
+        }));
+        // Its files are whole, but nobody should read "good" beside a backup that Kafka could not use.
+        let state = match row.good && row.has_failed_rehearsal() {
+            true => "failed",
+            false => row.state,
+        };
         let size = |bytes: Option<u64>| bytes.map_or_else(|| "-".to_owned(), human);
         vec![
             row.id.clone(),
-            format!("{}{}", row.state, if row.pinned { ", pinned" } else { "" }),
+            format!("{state}{}", if row.pinned { ", pinned" } else { "" }),
             row.kind.to_string(),
             row.cluster.clone().unwrap_or_else(|| "-".to_owned()),
             row.nodes.to_string(),

@@ -22,7 +22,9 @@ mod pin;
 mod power;
 mod previous;
 mod recover;
+mod rehearsed;
 mod replay;
+mod report;
 mod repository;
 mod restore;
 mod rotate;
@@ -108,6 +110,7 @@ async fn dispatch(cli: &Cli) -> Ended {
         Command::Show { backup, files } => on(cli, Needs::Store, async |c| show::run(c, backup, *files).await).await,
         Command::Verify(args) if args.server => on(cli, Needs::Store, async |c| by_server::run(c, args).await).await,
         Command::Verify(args) => on(cli, Needs::Store, async |c| verify::run(c, args).await).await,
+        Command::Report(args) => on(cli, Needs::Store, async |c| report::run(c, args).await).await,
         Command::Topics(args) => on(cli, Needs::Store, async |c| topics::run(c, args).await).await,
         Command::Cat(args) => on(cli, Needs::Store, async |c| cat::run(c, args).await).await,
         Command::Diff(args) => {

@@ -246,15 +246,15 @@ async fn rotate(context: &Context) -> Result<Option<Rotation>, Error> {
     Ok(Some(rotated?.0))
 }
 
-/// The second repository in `kbo status`.
+/// The second repository in `kbo status` and `kbo report`.
 #[derive(Serialize)]
 pub(super) struct SecondStatus {
-    repository: PathBuf,
+    pub(super) repository: PathBuf,
     /// The backups that it has and those that it lacks, oldest first; null if it cannot be asked.
-    backups: Option<Vec<BackupId>>,
-    pending: Option<Vec<BackupId>>,
+    pub(super) backups: Option<Vec<BackupId>>,
+    pub(super) pending: Option<Vec<BackupId>>,
     last_copy: Option<RunRecord>,
-    last_successful_copy: Option<RunRecord>,
+    pub(super) last_successful_copy: Option<RunRecord>,
 }
 
 impl SecondStatus {

@@ -5,12 +5,14 @@ use kbo_core::belonging::{Belonging, Identity};
 use kbo_core::ids::NodeName;
 use kbo_core::manifest::{FenceProof, FileKind, FileRecord, FrozenNode, Manifest};
 use kbo_core::ports::store::{BackupStore, Listed, Pin, Place};
-use kbo_core::text::human;
+use kbo_core::text::{human, one_line};
 use serde_json::Value;
 
+use super::rehearsed::{Rehearsals, Rehearsed};
 use super::{Context, Ended, Error, Outcome};
 use crate::answer::Answer;
 use crate::output;
+use crate::paint::Tone;
 
 /// Finds the backup that `text` names. If `latest` has skipped newer backups, this is reported on standard error.
 pub(super) async fn found(context: &Context, text: &str, wanted: Wanted<'_>) -> Result<Backup, Error> {
@@ -29,16 +31,20 @@ pub(super) async fn run(context: &Context, backup: &str, files: bool) -> Ended {
     for archive in manifest.archives.iter().filter(|_| files) {
         lists.push(store.files(&id, &archive.name).await?);
     }
-    let warnings = super::readers(context).await;
+    let mut warnings = super::readers(context).await;
+    let rehearsed = Rehearsals::told(context, &mut warnings).await.of(&id);
     if context.global.json {
-        let answer = Answer::new(Outcome::Done, &document(&manifest, lists));
+        let mut answer = Answer::new(Outcome::Done, &document(&manifest, lists));
+        if let Some(rehearsed) = &rehearsed {
+            answer = answer.with("last_rehearsal", rehearsed);
+        }
         return Ok(answer.about(Some(&id)).warnings(warnings));
     }
     let folder = store.folder(&id).await?;
     let listed = context.cluster.backups().await?;
     let identity = context.cluster.identity(&listed).await?;
     let listed = listed.iter().find(|listed| listed.id == id);
-    show(&manifest, &folder, listed, &identity);
+    show(&manifest, &folder, listed, &identity, rehearsed.as_ref());
     for (archive, files) in manifest.archives.iter().zip(&lists) {
         show_files(&archive.name, files);
     }
@@ -78,7 +84,13 @@ fn frozen(proof: &FenceProof, name: &NodeName) -> String {
     }
 }
 
-fn show(manifest: &Manifest, folder: &std::path::Path, listed: Option<&Listed>, identity: &Identity) {
+fn show(
+    manifest: &Manifest,
+    folder: &std::path::Path,
+    listed: Option<&Listed>,
+    identity: &Identity,
+    rehearsed: Option<&Rehearsed>,
+) {
     output::line(&format!(
         "backup {} ({}) of {}",
         manifest.id, manifest.kind, manifest.cluster
@@ -120,6 +132,7 @@ fn show(manifest: &Manifest, folder: &std::path::Path, listed: Option<&Listed>, 
     if let Some(listed) = listed.filter(|listed| listed.pinned) {
         output::line(&format!("pinned     {}", pinned(listed.pin.as_ref())));
     }
+    show_rehearsal(rehearsed);
     if let Some(missing) = listed.and_then(|listed| listed.missing.as_ref()) {
         output::line(&format!("DAMAGED    {missing}"));
     }
@@ -138,6 +151,25 @@ fn show(manifest: &Manifest, folder: &std::path::Path, listed: Option<&Listed>, 
     {
         output::line(&format!("caveat     {caveat}"));
     }
+    show_contents(manifest);
+}
+
+fn show_rehearsal(rehearsed: Option<&Rehearsed>) {
+    let Some(last) = rehearsed else {
+        return output::line("rehearsed  never");
+    };
+    let text = format!("{} at {:.0}; {}", last.result(), last.ended, last.extent());
+    output::spans(&[
+        (Tone::Plain, "rehearsed  ".to_owned()),
+        (last.tone(), one_line(&text).into_owned()),
+    ]);
+    for finding in &last.found.findings {
+        output::line(&format!("finding    {}", one_line(finding)));
+    }
+}
+
+/// The tables of its nodes and its archives.
+fn show_contents(manifest: &Manifest) {
     let nodes = manifest.nodes.iter().map(|node| {
         let proof = match &node.clean_stop {
             Some(proof) if proof.clean => "stopped cleanly".to_owned(),

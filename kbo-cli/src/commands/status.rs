@@ -13,6 +13,7 @@ use kbo_core::text::ago;
 use serde::Serialize;
 
 use super::list::Row;
+use super::rehearsed::{Rehearsals, Rehearsed};
 use super::schedule::local;
 use super::schedule::look::{Look, Looks, Next, from_the_future, looks};
 use super::second::SecondStatus;
@@ -36,6 +37,8 @@ struct Status {
     late: Option<bool>,
     /// The next scheduled backup; null if there is none, or if only systemd knows its time.
     next_backup: Option<Next>,
+    /// The last rehearsal that has judged a backup, whichever that was.
+    last_rehearsal: Option<Rehearsed>,
     /// The second repository, if there is one.
     #[serde(skip_serializing_if = "Option::is_none")]
     second: Option<SecondStatus>,
@@ -78,6 +81,9 @@ pub(super) async fn run(context: &Context, args: &ScheduleRoot) -> Ended {
     let misdated = from_the_future(&listed, cluster.name(), now);
     let misdated = misdated.into_iter().filter(|text| !warnings.contains(text)).collect();
     let mut warnings = [unseen, misdated, warnings].concat();
+    let rehearsals = Rehearsals::read(cluster.store(), cluster.name(), &mut warnings).await;
+    // They come first, because the verdict has room for one warning.
+    warnings.splice(..0, rehearsals.alarms(last.backup.map(|backup| &backup.id), now));
     let second = SecondStatus::of(context, now, &mut warnings).await;
     let outcome = match needs_recovery || nodes.iter().any(|node| node.error.is_some()) {
         true => Outcome::Failed,
@@ -86,10 +92,11 @@ pub(super) async fn run(context: &Context, args: &ScheduleRoot) -> Ended {
     let status = Status {
         cluster: cluster.name().to_string(),
         nodes,
-        last_backup: last.backup.map(|backup| Row::of(backup, &identity)),
+        last_backup: last.backup.map(|backup| Row::of(backup, &identity, &rehearsals)),
         last_backup_age_seconds: last.created.map(|created| now.duration_since(created).as_secs()),
         late,
         next_backup,
+        last_rehearsal: rehearsals.last(),
         second,
         needs_recovery,
         kept,
@@ -216,8 +223,10 @@ impl Status {
             _ => Tone::Bad,
         });
         let age = &last.age;
+        let has_failed = self.last_backup.as_ref().is_some_and(Row::has_failed_rehearsal);
         let last = match (last.backup, self.late) {
             (None, _) => (Tone::Bad, "none".to_owned()),
+            (Some(good), _) if has_failed => (Tone::Bad, format!("{}, {age}, REHEARSAL FAILED", good.id)),
             (Some(good), None) => (Tone::Plain, format!("{}, {age}", good.id)),
             (Some(good), Some(false)) => (Tone::Good, format!("{}, {age}, on time", good.id)),
             (Some(good), Some(true)) => (Tone::Bad, format!("{}, {age}, LATE", good.id)),
@@ -235,6 +244,12 @@ impl Status {
             None => "no schedule".to_owned(),
         };
         output::line(&format!("next backup       {next}"));
+        let rehearsed = self
+            .last_rehearsal
+            .as_ref()
+            .map(|last| (last.tone(), last.summary(now)));
+        let rehearsed = rehearsed.unwrap_or_else(|| (Tone::Plain, "never".to_owned()));
+        output::spans(&[(Tone::Plain, "last rehearsed    ".to_owned()), rehearsed]);
         if let Some(second) = &self.second {
             second.show(now);
         }

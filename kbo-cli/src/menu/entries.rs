@@ -195,6 +195,8 @@ pub(super) const ENTRIES: &[Entry] = &[
 
     entry(Group::Cluster, "Status", "every container, and the last backup", &["status"], &[], Consent::Free),
     entry(Group::Cluster, "Check", "everything that a backup needs; changes nothing", &["check"], &[], Consent::Free),
+    entry(Group::Cluster, "Report", "what is protected, as a page to hand on", &["report"],
+        &[option("File to write (empty for a summary here)", "--html", "kbo-report.html", true)], Consent::Free),
     entry(Group::Cluster, "Recover", "clean up after an interrupted run", &["recover"], &[], Consent::Question),
     entry(Group::Cluster, "Go back", "to the data that the last restore replaced, if still kept", &["previous", "restore"], &[], Consent::AsksItself),
     entry(Group::Cluster, "Discard", "delete the data that a restore replaced", &["previous", "discard"], &[], Consent::AsksItself),
@@ -216,6 +218,8 @@ pub(super) const ENTRIES: &[Entry] = &[
     entry(Group::SetUp, "Schedule instant backups", "again and again by day, without a restart",
         &["schedule", "install", "--kind", "cluster", "--instant", "--name", "instant"],
         &[option("How often? (cron)", "--cron", "*/15 * * * *", false)], Consent::Plan),
+    entry(Group::SetUp, "Schedule rehearsals", "start the last backup in throwaway containers", &["schedule", "install", "--kind", "drill"],
+        &[option("How often? (cron)", "--cron", "0 5 * * sun", false)], Consent::Plan),
     entry(Group::SetUp, "Remove a schedule", "its backups are kept", &["schedule", "remove"], &[file("Its name", "cluster")], Consent::Plan),
     entry(Group::SetUp, "Shell completions", "how to install them", &["completions", "--help"], &[], Consent::Free),
     entry(Group::SetUp, "All commands", "including those not in this menu", &["--help"], &[], Consent::Free),

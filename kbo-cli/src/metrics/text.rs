@@ -151,10 +151,55 @@ pub(super) fn of_copies(cluster: &str, runs: &LastRuns, uncopied: Option<u32>) -
             last.map(RunRecord::duration_seconds),
         ),
     ];
+    of_cluster("copy", cluster, &metrics)
+}
+
+/// Renders the metrics of the rehearsals; nothing if none was ever begun.
+pub(super) fn of_drills(cluster: &str, runs: &LastRuns) -> String {
+    let Some(last) = &runs.last else { return String::new() };
+    let success = runs.last_success.as_ref();
+    let judged = runs.history.iter().rev().find_map(|run| run.rehearsal.as_ref());
+    let metrics = [
+        (
+            "last_success_timestamp_seconds",
+            "End of the last rehearsal that passed; 0 if none has.",
+            Some(success.map_or(0.0, |run| seconds(run.ended))),
+        ),
+        (
+            "last_success_operational_seconds",
+            "Time until the cluster was operational in the last rehearsal that passed.",
+            success.and_then(|run| run.rehearsal.as_ref()?.operational_seconds),
+        ),
+        (
+            "last_passed",
+            "1 if the backup that was rehearsed last has passed, 0 if it has failed.",
+            judged.map(|rehearsal| f64::from(u8::from(rehearsal.has_passed()))),
+        ),
+        (
+            "last_run_timestamp_seconds",
+            "End of the last rehearsal, whatever its outcome.",
+            Some(seconds(last.ended)),
+        ),
+        (
+            "last_run_exit_code",
+            "Exit code of the last rehearsal; 0 means success.",
+            Some(f64::from(last.exit_code)),
+        ),
+        (
+            "last_run_duration_seconds",
+            "Duration of the last rehearsal.",
+            Some(last.duration_seconds()),
+        ),
+    ];
+    of_cluster("drill", cluster, &metrics)
+}
+
+/// Renders metrics whose only label is the cluster: name, help text and value.
+fn of_cluster(prefix: &str, cluster: &str, metrics: &[(&str, &str, Option<f64>)]) -> String {
     let (mut text, cluster) = (String::new(), escaped(cluster));
     for (name, help, value) in metrics {
-        let line = value.map(|value| format!("kbo_copy_{name}{{cluster=\"{cluster}\"}} {value}\n"));
-        metric(&mut text, &format!("copy_{name}"), help, line.as_slice());
+        let line = value.map(|value| format!("kbo_{prefix}_{name}{{cluster=\"{cluster}\"}} {value}\n"));
+        metric(&mut text, &format!("{prefix}_{name}"), help, line.as_slice());
     }
     text
 }

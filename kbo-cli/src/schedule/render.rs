@@ -74,10 +74,11 @@ impl Job {
         match self.schedule.kind {
             RunKind::Cluster => arguments.push("backup"),
             RunKind::Copy => arguments.extend(["copy", "--all"]),
-            only => arguments.extend(["backup", "--only", only.as_str()]),
+            RunKind::Drill => arguments.push("drill"),
+            only @ (RunKind::Config | RunKind::Data) => arguments.extend(["backup", "--only", only.as_str()]),
         }
         arguments.extend(mode);
-        if self.schedule.kind != RunKind::Copy {
+        if self.schedule.kind.backup().is_some() {
             arguments.extend(["--wait", &wait]);
         }
         arguments.extend(["--schedule", self.schedule.name.as_str()]);

@@ -156,6 +156,16 @@ fn a_schedule_of_instant_backups_stays_one_whatever_kbo_toml_says() {
 }
 
 #[test]
+fn a_schedule_of_rehearsals_runs_the_drill_and_is_read_back() {
+    let mut weekly = job(cron("0 5 * * sun"));
+    weekly.schedule = schedule(RunKind::Drill, cron("0 5 * * sun"));
+    for text in [weekly.crontab().unwrap(), weekly.service().unwrap()] {
+        assert!(text.contains(" drill --schedule drill\n"), "{text}");
+        assert_eq!(Schedule::read(&text), Some(Ok(weekly.schedule.clone())));
+    }
+}
+
+#[test]
 fn paths_are_quoted_as_each_reader_wants_it() {
     let mut job = job(at("03:00"));
     job.schedule.config = "/etc/it's 100%/$x/kbo.toml".into();

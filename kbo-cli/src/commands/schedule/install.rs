@@ -176,8 +176,8 @@ fn mode(args: &InstallArgs) -> Result<Option<Mode>, Error> {
         (false, false) => return Ok(None),
     };
     match args.kind {
-        Kind::Config | Kind::Copy => {
-            let why = "--instant and --cold only apply to backups of data: a backup of the configuration stops nothing, nor does a copy";
+        Kind::Config | Kind::Copy | Kind::Drill => {
+            let why = "--instant and --cold only apply to backups of data: a backup of the configuration stops nothing, nor does a copy or a rehearsal";
             Err(Error::new(Outcome::Usage, why).hint("leave the option out"))
         }
         Kind::Cluster | Kind::Data => Ok(Some(mode)),
@@ -336,7 +336,7 @@ fn job(config: &Config, file: &Path, args: &InstallArgs, when: When, warnings: &
     let mut readable = vec![program.clone()];
     readable.extend(config.files());
     let mut has_local_node = false;
-    for (name, access) in config.access.iter().filter(|_| args.kind != Kind::Copy) {
+    for (name, access) in config.access.iter().filter(|_| args.kind.is_backup()) {
         match access {
             Access::Local => {
                 has_local_node = true;
@@ -465,7 +465,7 @@ fn surprises(config: &Config, kind: Kind, file: &Path, place: &Place, scheduler:
         }
     }
     let hosts = config.access.values().filter_map(|access| match access {
-        Access::Ssh(ssh) if kind != Kind::Copy => Some(ssh.way()),
+        Access::Ssh(ssh) if kind.is_backup() => Some(ssh.way()),
         _ => None,
     });
     let (mut agent, mut locked) = (false, vec![]);

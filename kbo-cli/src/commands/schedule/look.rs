@@ -43,7 +43,7 @@ pub(in crate::commands) struct Look {
     pub(super) last_good: Option<Good>,
     /// The first time after the last good backup at which the next one was or will be due.
     due_since: Option<Timestamp>,
-    /// Whether a backup, or a copy, is overdue.
+    /// Whether a backup, a copy or a rehearsal is overdue.
     late: bool,
 }
 
@@ -72,7 +72,7 @@ pub(in crate::commands) struct Next {
 
 impl Looks {
     fn of_backups(&self) -> impl Iterator<Item = &Look> {
-        self.schedules.iter().filter(|look| look.kind != RunKind::Copy)
+        self.schedules.iter().filter(|look| look.kind.backup().is_some())
     }
 
     /// The next backup, if its time is known.
@@ -205,8 +205,8 @@ async fn look(found: Installed, known: &Known, now: Timestamp, warnings: &mut Ve
         .backup()
         .and_then(|kind| last_good(listed, identity, kind, now));
     let since = match schedule.kind {
-        RunKind::Copy => runs.last_success.as_ref().map(|run| run.started),
-        _ => last_good.as_ref().map(|good| good.created),
+        RunKind::Copy | RunKind::Drill => runs.last_success.as_ref().map(|run| run.started),
+        RunKind::Cluster | RunKind::Config | RunKind::Data => last_good.as_ref().map(|good| good.created),
     };
     let next = |after: Timestamp| scheduler::next(&schedule.when, after);
     let due = due(&schedule, since, now, next);
@@ -271,12 +271,13 @@ impl Look {
             None => "there is no good one".to_owned(),
         };
         let since = self.due_since.map_or_else(String::new, |since| since.to_string());
-        if self.kind == RunKind::Copy {
-            return format!("the copy of schedule {} is late: it was due at {since}", self.name);
+        let name = &self.name;
+        match self.kind {
+            RunKind::Copy => format!("the copy of schedule {name} is late: it was due at {since}"),
+            RunKind::Drill => {
+                format!("the rehearsal of schedule {name} is late: it was due at {since}, and none has passed since")
+            }
+            kind => format!("the {kind} backup of schedule {name} is late: it was due at {since}, and {last}"),
         }
-        format!(
-            "the {} backup of schedule {} is late: it was due at {since}, and {last}",
-            self.kind, self.name
-        )
     }
 }

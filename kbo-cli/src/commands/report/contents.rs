@@ -1,0 +1,112 @@
+//! What a backup holds: its nodes by the manifest, and its topics by the indexes of its archives.
+
+use std::cmp::Reverse;
+
+use jiff::Timestamp;
+use kbo_archive::topics::{Watch, look, unindexed};
+use kbo_core::ids::{BackupId, NodeName};
+use kbo_core::inventory::Role;
+use kbo_core::manifest::{BackupKind, Manifest};
+use kbo_core::topics::{Picture, is_internal};
+use serde::Serialize;
+
+use super::super::{Context, Error, topics};
+use super::backups::total;
+use super::counted;
+use crate::terminal;
+
+#[derive(Serialize)]
+pub(super) struct Contents {
+    pub(super) id: BackupId,
+    pub(super) kind: BackupKind,
+    pub(super) created: Timestamp,
+    pub(super) instant: bool,
+    /// The files of all nodes, so every replica counts.
+    pub(super) raw_bytes: u64,
+    pub(super) nodes: Vec<Node>,
+    /// Largest first, without Kafka's own; null if the backup has no index of them.
+    pub(super) topics: Option<Vec<Topic>>,
+    pub(super) groups: Option<usize>,
+}
+
+#[derive(Serialize)]
+pub(super) struct Node {
+    pub(super) name: NodeName,
+    pub(super) role: Role,
+    pub(super) kafka_version: Option<String>,
+}
+
+#[derive(Serialize)]
+pub(super) struct Topic {
+    pub(super) name: String,
+    pub(super) partitions: usize,
+    pub(super) records: u64,
+    /// One replica of each partition.
+    pub(super) bytes: u64,
+}
+
+impl Contents {
+    pub(super) async fn of(context: &Context, manifest: &Manifest, concerns: &mut Vec<String>) -> Self {
+        let picture = indexed(context, &manifest.id).await.unwrap_or_else(|error| {
+            concerns.push(format!("the topics of backup {} cannot be read: {error}", manifest.id));
+            None
+        });
+        concerns.extend(picture.iter().flat_map(|picture| topics::missing(picture, &|_| true)));
+        let nodes = manifest.nodes.iter().map(|node| Node {
+            name: node.name.clone(),
+            role: node.role,
+            kafka_version: node.kafka_version.clone(),
+        });
+        Self {
+            id: manifest.id.clone(),
+            kind: manifest.kind,
+            created: manifest.created,
+            instant: !manifest.consistency.is_cold(),
+            raw_bytes: manifest.raw_bytes(),
+            nodes: nodes.collect(),
+            topics: picture.as_ref().map(by_size),
+            groups: picture.map(|picture| picture.groups.len()),
+        }
+    }
+
+    /// `6 nodes, 2 topics, 5 partitions, 1,200 records, 1 consumer group`, as far as that is known.
+    pub(super) fn extent(&self) -> String {
+        let mut parts = vec![counted(self.nodes.len(), "node")];
+        if let Some(topics) = &self.topics {
+            parts.push(counted(topics.len(), "topic"));
+            parts.push(counted(
+                topics.iter().map(|topic| topic.partitions).sum::<usize>(),
+                "partition",
+            ));
+            parts.push(counted(total(topics.iter().map(|topic| topic.records)), "record"));
+        }
+        parts.extend(self.groups.map(|groups| counted(groups, "consumer group")));
+        parts.join(", ")
+    }
+}
+
+/// The topics of a backup; `None` without indexes, because a report must not take the hours of reading it all.
+async fn indexed(context: &Context, id: &BackupId) -> Result<Option<Picture>, Error> {
+    let backup = context.cluster.look_into(id).await?;
+    let looking = terminal::blocking(move || {
+        let watch = Watch {
+            progress: &|_, _| {},
+            cancel: &|| false,
+        };
+        (unindexed(&*backup)? == 0).then(|| look(&*backup, &watch)).transpose()
+    });
+    Ok(looking.await??)
+}
+
+fn by_size(picture: &Picture) -> Vec<Topic> {
+    let topics = picture.topics.iter().filter(|(name, _)| !is_internal(name));
+    let topics = topics.map(|(name, topic)| Topic {
+        name: name.clone(),
+        partitions: topic.partitions.len(),
+        records: total(topic.replicas().map(|replica| replica.records)),
+        bytes: total(topic.replicas().map(|replica| replica.bytes)),
+    });
+    let mut topics: Vec<Topic> = topics.collect();
+    topics.sort_by_key(|topic| Reverse(topic.bytes));
+    topics
+}
