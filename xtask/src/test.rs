@@ -135,6 +135,8 @@ const PROGRAMS: &[(&str, &str)] = &[
     ("keytool", "default-jdk-headless"),
     ("python3-config", "python3-dev"),
     ("python3-config", "python3-venv"),
+    // The page of `kbo report` is opened in a browser.
+    ("chromium", "chromium"),
     // The second opinions on a repository; modules count by their files.
     ("restic", "restic"),
     (

@@ -15,6 +15,7 @@ mod menu;
 mod packaging;
 mod progress;
 mod prompts;
+mod report;
 mod repository;
 mod retention;
 mod schedule;

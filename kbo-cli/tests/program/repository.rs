@@ -33,7 +33,7 @@ pub(crate) fn with_repository() -> Scene {
     naming_repository(Scene::of("lists"))
 }
 
-fn naming_repository(scene: Scene) -> Scene {
+pub(crate) fn naming_repository(scene: Scene) -> Scene {
     let file = scene.temp.path().join("kbo.toml");
     let text = fs::read_to_string(&file).unwrap();
     let more = format!(

@@ -21,7 +21,7 @@ fn change(scene: &Scene, change: impl FnOnce(String) -> String) {
 }
 
 /// The golden backup in a repository, and an empty second one. `more` follows the keys of `[second]`.
-fn with_second(more: &str) -> Scene {
+pub(crate) fn with_second(more: &str) -> Scene {
     let scene = with_repository();
     let sections = format!(
         "[metrics]\ntextfile = {:?}\n[second]\nrepository = {:?}\npassword_file = {:?}\n{more}",
