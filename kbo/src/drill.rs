@@ -160,7 +160,7 @@ impl Cluster {
         let title = "preparing the containers";
         watch(DrillEvent::Step { title, bytes: 0 });
         let (on, host, _relay) = self.unless_interrupted(self.reach(&drill.on, program)).await??;
-        let opened = self.unless_interrupted(Sandbox::open(&host, &images, program)).await?;
+        let opened = Sandbox::open(&host, &images, program, self.cancel()).await;
         let mut sandbox = opened.map_err(failed)?;
         let mut drilled = Drilled {
             id: id.clone(),
@@ -273,6 +273,14 @@ impl Cluster {
             }
         };
         drilled.rehearsal = sandbox.judge(&progress).await.map_err(failed)?;
+        let ran = &drilled.rehearsal.kafka_versions;
+        let mut then = nodes.iter().filter_map(|node| node.kafka_version.as_ref());
+        if let Some(then) = then.find(|then| drill.image.is_none() && !ran.is_empty() && !ran.contains(then)) {
+            let now = ran.join(" and ");
+            drilled.warnings.push(format!(
+                "the backup is of Kafka {then}, but its image has {now} by now; --image names another"
+            ));
+        }
         Ok(())
     }
 
@@ -323,6 +331,7 @@ impl Cluster {
 fn failed(error: NodeError) -> Error {
     let outcome = match error.kind {
         NodeErrorKind::Damaged => Outcome::Damaged,
+        NodeErrorKind::Interrupted => Outcome::Interrupted,
         _ => Outcome::Failed,
     };
     Error::new(outcome, error.message).maybe_hint(error.hint)

@@ -54,7 +54,7 @@ async fn rehearse(context: &Context, args: &DrillArgs) -> Result<Drilled, Error>
             DrillEvent::Step { title, bytes } => {
                 // The step before has to end first.
                 *task = None;
-                *task = Some(progress.task(title, bytes));
+                *task = Some(progress.step(title, bytes));
             }
             DrillEvent::Read(bytes) => progress.moved(id.as_str(), bytes),
             DrillEvent::Warning(text) => output::error_spans(&[(Tone::Warning, format!("warning: {text}"))]),
@@ -131,6 +131,12 @@ fn login(context: &Context, on: &str) -> Result<Ssh, Error> {
 fn show(drilled: &Drilled) {
     for finding in &drilled.rehearsal.findings {
         output::line(&format!("  {finding}"));
+    }
+    if drilled.rehearsal.operational_seconds.is_none() && drilled.kept.is_none() {
+        let id = &drilled.id;
+        output::error_line(&format!(
+            "hint: `kbo verify {id} --deep` may name the file; `kbo drill {id} --keep` leaves the nodes' logs"
+        ));
     }
     if let Some(name) = &drilled.kept {
         let (on, brokers) = (&drilled.rehearsal.on, drilled.brokers.join(","));

@@ -71,6 +71,12 @@ impl Progress {
         Task(self.clone())
     }
 
+    /// Like [`Self::task`], for one of several steps. Without a live display, its title gets a line.
+    pub(crate) fn step(&self, title: &str, bytes: u64) -> Task {
+        self.now_and_then(Some(title.to_owned()));
+        self.task(title, bytes)
+    }
+
     /// Ends the current phase without a line, because it only inspected the nodes.
     pub(crate) fn pauses(&self) {
         self.turn(|story, now| story.ends(now));

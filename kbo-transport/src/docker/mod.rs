@@ -183,14 +183,16 @@ impl DockerCarrier {
 
     /// Removes helpers of this node that are not running. A running one may still have to undo an interrupted run.
     async fn sweep(&self, docker: &Docker) {
+        let labels = vec![
+            format!("{HELPER_LABEL}=1"),
+            format!("{NODE_LABEL}={}", self.settings.container),
+        ];
+        self.sweep_labelled(docker, labels).await;
+    }
+
+    async fn sweep_labelled(&self, docker: &Docker, labels: Vec<String>) {
         let filters = [
-            (
-                "label".to_owned(),
-                vec![
-                    format!("{HELPER_LABEL}=1"),
-                    format!("{NODE_LABEL}={}", self.settings.container),
-                ],
-            ),
+            ("label".to_owned(), labels),
             (
                 "status".to_owned(),
                 vec!["created".to_owned(), "exited".to_owned(), "dead".to_owned()],

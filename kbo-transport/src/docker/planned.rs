@@ -21,8 +21,11 @@ pub(super) async fn pull(docker: &Docker, host: &str, image: &str) -> Result<(),
     match docker.inspect_image(image).await {
         Ok(_) => {}
         Err(Error::DockerResponseServerError { status_code: 404, .. }) => {
+            let has_tag = image.rsplit('/').next().is_some_and(|name| name.contains([':', '@']));
             let options = CreateImageOptions {
                 from_image: Some(image.to_owned()),
+                // Without one, the engine would pull every tag.
+                tag: (!has_tag).then(|| "latest".to_owned()),
                 ..Default::default()
             };
             let pulled = docker

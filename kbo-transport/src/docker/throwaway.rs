@@ -29,6 +29,11 @@ impl Throwaway {
         Ok(Self { carrier, docker })
     }
 
+    /// Removes containers with this label that a kbo which was killed has created but not started.
+    pub(crate) async fn sweep(&self, label: &str) {
+        self.carrier.sweep_labelled(&self.docker, vec![label.to_owned()]).await;
+    }
+
     /// Pulls an image, unless the engine has it.
     pub(crate) async fn pull(&self, image: &str) -> Result<(), NodeError> {
         planned::pull(&self.docker, &self.carrier.settings.host, image).await

@@ -40,6 +40,25 @@ pub(super) struct Log {
     pub(super) replicas: Vec<Held>,
 }
 
+impl Log {
+    pub(super) fn held_by(&self, broker: i32) -> Option<&Held> {
+        self.replicas.iter().find(|held| held.broker == broker)
+    }
+
+    /// If a replica begins with a segment before which another one still serves a whole segment: that one's broker, and the latest time in
+    /// such segments. Deleting records by hand does not look like this: it moves the start of all replicas before any segment goes.
+    pub(super) fn lost_start(&self, broker: i32) -> Option<(i32, i64)> {
+        let own = &self.held_by(broker)?.indexed;
+        let first = own.segments.first().filter(|first| first.base == own.start)?.base;
+        let latest = self.replicas.iter().filter_map(|other| {
+            let (start, pairs) = (other.indexed.start, other.indexed.segments.windows(2));
+            let before = pairs.filter(|pair| start <= pair[0].base && pair[1].base <= first);
+            Some((other.broker, before.filter_map(|pair| pair[0].latest).max()?))
+        });
+        latest.max_by_key(|(_, latest)| *latest)
+    }
+}
+
 /// A replica in an archive.
 #[derive(Debug)]
 pub(super) struct Held {
@@ -138,7 +157,7 @@ impl Expected {
         } else {
             &assigned.isr
         };
-        // Without metadata, or after a crash of the last one, anybody may lead.
+        // After a crash of the last one, anybody may lead.
         let leading = if leading.is_empty() {
             &assigned.replicas
         } else {
@@ -166,6 +185,15 @@ impl Expected {
                     "{}: {name}: its archive has no such replica with the topic's id",
                     brokers.started[id]
                 )),
+            }
+        }
+        // At an instant the recorded high watermark may be that of an earlier topic of this name.
+        for (id, replica) in found.iter().filter(|_| !brokers.is_instant) {
+            if let Some(committed) = replica.high_watermark.filter(|committed| *committed > replica.end) {
+                let (node, end) = (&brokers.started[id], replica.end);
+                self.findings.push(format!(
+                    "{node}: {name}: its segments end at offset {end}, but it had {committed} when it stopped"
+                ));
             }
         }
         let in_sync: Vec<&Replica> = found
@@ -257,7 +285,7 @@ fn pieces(whole: &Range<i64>, ranges: &[Range<i64>], sample: bool) -> Vec<Range<
 
 #[cfg(test)]
 mod tests {
-    use kbo_core::topics::{Assigned, Committed, Metadata, TopicMetadata};
+    use kbo_core::topics::{Assigned, Committed, Metadata, Segment, TopicMetadata};
 
     use super::*;
 
@@ -340,6 +368,27 @@ mod tests {
             false,
         );
         assert_eq!(cut.partitions[0].range, 0..90);
+        assert!(
+            cut.findings[0].starts_with("b1: __consumer_offsets-0: its segments end at offset 40"),
+            "{cut:?}"
+        );
+    }
+
+    #[test]
+    fn a_replica_without_the_oldest_segment_of_another_is_noticed_unless_their_starts_were_moved() {
+        let with = |start: i64, bases: &[i64]| {
+            let segment = |base: &i64| Segment {
+                base: *base,
+                bytes: 1,
+                latest: Some(base + 7),
+            };
+            let segments = bases.iter().map(segment).collect();
+            replica(start, 90, 1, 90).map(|replica| Replica { segments, ..replica })
+        };
+        let lost = |replicas| expected(&[1, 2], replicas, true, false).partitions[0].lost_start(1);
+        assert_eq!(lost([with(50, &[50]), with(0, &[0, 50]), None]), Some((2, 7)));
+        assert_eq!(lost([with(50, &[50]), with(50, &[0, 50]), None]), None);
+        assert_eq!(lost([with(55, &[50]), with(0, &[0, 50]), None]), None);
     }
 
     #[test]

@@ -1,13 +1,15 @@
 //! Compares a backup with its indexes, and with what its cluster serves.
 
 mod groups;
+mod replicas;
+mod start;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use kbo_archive::topics::{Tally, tally};
 use kbo_core::inventory::Dataset;
-use kbo_core::ports::node::{NodeError, PartitionState};
+use kbo_core::ports::node::NodeError;
 use kbo_core::rehearsal::Rehearsal;
 use kbo_core::report::chain;
 use kbo_core::text::some_of;
@@ -19,8 +21,6 @@ use crate::kafka::{Plain, Unanswered};
 
 /// Time between two attempts.
 const PAUSE: Duration = Duration::from_millis(200);
-/// Bytes that one fetch asks for, and one of a sample.
-const FETCH: [i32; 2] = [4 << 20, 64 << 10];
 /// Most findings that are told one by one.
 const FINDINGS: usize = 20;
 
@@ -35,6 +35,8 @@ pub(super) struct Judge {
     files: BTreeMap<(usize, i32), Files>,
     findings: Vec<String>,
     sample: bool,
+    /// When the backup was made, in milliseconds since 1970.
+    made: i64,
     ready_timeout: Duration,
     patience: Duration,
 }
@@ -70,9 +72,26 @@ impl Judge {
             expected: Expected::default(),
             files: BTreeMap::new(),
             sample: subject.sample,
+            made: subject.manifest.committed.as_millisecond(),
             ready_timeout: subject.ready_timeout,
             patience: subject.patience,
         };
+        let has_metadata = |name: &str| {
+            subject
+                .holdings
+                .iter()
+                .any(|(node, held)| node == name && held.metadata.is_some())
+        };
+        for member in judge
+            .members
+            .iter()
+            .filter(|member| member.is_controller() && !has_metadata(member.name.as_str()))
+        {
+            judge.findings.push(format!(
+                "{}: its archive has no metadata log that kbo can read",
+                member.name
+            ));
+        }
         for (number, log) in expected.partitions.iter().enumerate() {
             judge.read_files(number, log, progress);
             judge.compare_replicas(number, log);
@@ -163,6 +182,9 @@ impl Judge {
         }
         let ended = if failures.is_empty() { self.ended()? } else { failures };
         let mut findings = [ended, self.findings].concat();
+        if !findings.is_empty() {
+            logs::check_disk()?;
+        }
         if findings.len() > FINDINGS {
             let more = findings.split_off(FINDINGS).len();
             findings.push(format!("and {more} more"));
@@ -180,67 +202,6 @@ impl Judge {
     fn ended(&self) -> Result<Vec<String>, NodeError> {
         let ended = self.members.iter().map(|member| logs::ended(&member.name));
         ended.filter_map(Result::transpose).collect()
-    }
-
-    /// Waits until every broker serves, and knows every partition with a leader and all replicas in sync. Returns why that has not happened.
-    fn operational(&self, brokers: &BTreeMap<i32, Plain>, progress: Progress<'_>) -> Result<Vec<String>, NodeError> {
-        let (mut deadline, mut fewest) = (Instant::now() + self.ready_timeout, usize::MAX);
-        loop {
-            let ended = self.ended()?;
-            if !ended.is_empty() {
-                return Ok(ended);
-            }
-            let views = brokers
-                .iter()
-                .map(|(id, broker)| broker.partitions().map_err(|error| (*id, error.why)));
-            let lacking = match views.collect::<Result<Vec<_>, _>>() {
-                Err((id, why)) => vec![format!("{}: it does not serve: {why}", self.name(id))],
-                Ok(views) => {
-                    let lacking = views
-                        .iter()
-                        .map(|view| self.lacking(view))
-                        .max_by_key(Vec::len)
-                        .unwrap_or_default();
-                    if lacking.len() < fewest {
-                        (deadline, fewest) = (Instant::now() + self.patience, lacking.len());
-                    }
-                    lacking
-                }
-            };
-            if lacking.is_empty() {
-                return Ok(lacking);
-            }
-            if Instant::now() > deadline {
-                let said = |member: &Member| Some(format!("{}: {}", member.name, logs::errors(&member.name)?));
-                return Ok(self.members.iter().filter_map(said).chain(lacking).collect());
-            }
-            progress(0);
-            std::thread::sleep(PAUSE);
-        }
-    }
-
-    /// What a broker's view of the partitions lacks.
-    fn lacking(&self, view: &[PartitionState]) -> Vec<String> {
-        let view: BTreeMap<_, _> = view
-            .iter()
-            .map(|state| ((&state.topic, state.partition), state))
-            .collect();
-        let lacks = |log: &Log| {
-            let name = &log.name;
-            let Some(state) = view.get(&(&name.topic, name.number)) else {
-                return Some(format!("{name}: the cluster does not have it"));
-            };
-            // A reassignment that was under way may have ended.
-            let behind = log
-                .brokers
-                .iter()
-                .find(|id| state.replicas.contains(id) && !state.isr.contains(id));
-            match behind {
-                _ if state.leader < 0 => Some(format!("{name}: it has no leader")),
-                behind => behind.map(|id| format!("{}: {name}: its replica does not get in sync", self.name(*id))),
-            }
-        };
-        self.expected.partitions.iter().filter_map(lacks).collect()
     }
 
     /// Repeats a request as long as waiting may help. Once `patience` has run out it is zero, so that a stuck cluster costs it only once.
@@ -263,89 +224,5 @@ impl Judge {
             progress(0);
             std::thread::sleep(PAUSE);
         }
-    }
-
-    fn read_partitions(
-        &self,
-        brokers: &mut BTreeMap<i32, Plain>,
-        rehearsal: &mut Rehearsal,
-        progress: Progress<'_>,
-    ) -> Result<Vec<String>, NodeError> {
-        let (mut findings, mut patience) = (vec![], self.patience);
-        for (number, log) in self.expected.partitions.iter().enumerate() {
-            let mut most = 0;
-            for (id, broker) in brokers.iter_mut().filter(|(id, _)| log.brokers.contains(id)) {
-                match self.read_replica(log, self.files.get(&(number, *id)), broker, &mut patience, progress)? {
-                    Ok(records) => most = most.max(records),
-                    Err(why) => findings.push(format!("{}: {}: {why}", self.name(*id), log.name)),
-                }
-                rehearsal.replicas += 1;
-            }
-            rehearsal.partitions += 1;
-            rehearsal.records += most;
-        }
-        Ok(findings)
-    }
-
-    /// Returns the number of records that a broker serves of its replica, or what is wrong with them.
-    fn read_replica(
-        &self,
-        log: &Log,
-        files: Option<&Files>,
-        broker: &mut Plain,
-        patience: &mut Duration,
-        progress: Progress<'_>,
-    ) -> Result<Result<u64, String>, NodeError> {
-        let (name, wanted) = (&log.name, &log.range);
-        let mut fetch = |offset: i64, bytes: i32| {
-            let fetched = self.patiently(patience, progress, || match broker.fetch(name, offset, bytes)? {
-                // Followers learn the high watermark a moment later.
-                fetched if fetched.end < wanted.end => Err(Unanswered {
-                    why: format!("it ends at offset {}", fetched.end),
-                    may_pass: true,
-                }),
-                fetched => Ok(fetched),
-            });
-            let of = |why| format!("Kafka does not serve offset {offset}, though the backup has {wanted:?}: {why}");
-            fetched.map(|fetched| fetched.map_err(of))
-        };
-        let start = match fetch(wanted.end, 0)? {
-            Ok(fetched) => fetched.start,
-            Err(why) => return Ok(Err(why)),
-        };
-        let mut records = 0;
-        for (piece, is_exact) in files
-            .iter()
-            .flat_map(|files| files.pieces.iter().map(|piece| (piece, files.is_exact)))
-        {
-            let range = piece.range();
-            if start > range.start {
-                return Ok(Err(format!(
-                    "Kafka begins at offset {start}, though the backup has {wanted:?}"
-                )));
-            }
-            let mut served = Tally::new(range.clone());
-            while let Some(offset) = served.next_offset() {
-                let batches = match fetch(offset, FETCH[usize::from(self.sample)])? {
-                    Ok(fetched) => fetched.batches,
-                    Err(why) => return Ok(Err(why)),
-                };
-                progress(batches.len() as u64);
-                match served.fetched(&batches) {
-                    Ok(true) => {}
-                    // Compaction has left nothing in the rest of the range.
-                    Ok(false) => break,
-                    Err(error) => return Ok(Err(format!("what Kafka serves from offset {offset} on: {error}"))),
-                }
-            }
-            if is_exact && !served.is_like(piece) {
-                return Ok(Err(match served.gaps() - piece.gaps() {
-                    lost @ 1.. => format!("Kafka does not serve {lost} of the offsets {range:?} that the archive has"),
-                    _ => format!("at offsets {range:?} Kafka serves other records than the archive has"),
-                }));
-            }
-            records += served.records();
-        }
-        Ok(Ok(records))
     }
 }

@@ -8,7 +8,7 @@ use kbo_core::ids::NodeName;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::text::{clip, one_line};
 
-use super::home;
+use super::{ROOT, home};
 use crate::kafka::version_in;
 
 /// The version of the Kafka that a node has started.
@@ -35,13 +35,28 @@ pub(super) fn ended(node: &NodeName) -> Result<Option<String>, NodeError> {
             "Kafka was killed or ran out of memory",
             "rehearse on a machine with more memory (--on)",
         ),
-        _ if said.contains("No space left") => failed(
-            NodeErrorKind::NoSpace,
-            "the engine's disk is full",
-            "make room, or rehearse on another machine (--on)",
-        ),
         status => Ok(Some(format!("{node}: Kafka ended with status {status}: {said}"))),
     }
+}
+
+/// Fails if the volume is full. Kafka may not have been able to log that.
+pub(super) fn check_disk() -> Result<(), NodeError> {
+    match rustix::fs::statvfs(ROOT) {
+        Ok(disk) if disk.f_bavail.saturating_mul(disk.f_frsize) < 16 << 20 => {
+            let error = NodeError::new(NodeErrorKind::NoSpace, "the engine's disk is full");
+            Err(error.hint("make room, or rehearse on another machine (--on)"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// How many steps a node has logged of loading and recovering its partitions.
+pub(super) fn loaded(node: &NodeName) -> usize {
+    let log = File::open(home(node).join("kafka.log")).into_iter();
+    let lines = log.flat_map(|log| BufReader::new(log).split(b'\n').map_while(Result::ok));
+    lines
+        .filter(|line| String::from_utf8_lossy(line).contains("LogLoader"))
+        .count()
 }
 
 /// The last errors in a node's log, in one line.
@@ -60,7 +75,9 @@ fn last_errors(log: impl BufRead) -> Option<String> {
             .and_then(|rest| rest.split_once("] "))
             .map(|(_, entry)| entry);
         if let Some(entry) = entry {
-            is_error = entry.starts_with("ERROR") || entry.starts_with("FATAL");
+            // Nodes that start at once on a busy machine log these, whatever their data.
+            let is_usual = entry.contains("Exceptionally slow") || entry.contains("apiKey=CONTROLLER_REGISTRATION");
+            is_error = !is_usual && (entry.starts_with("ERROR") || entry.starts_with("FATAL"));
         }
         let text = entry.unwrap_or(&line);
         let is_told = is_error || text.starts_with("Exception in thread");

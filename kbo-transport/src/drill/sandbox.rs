@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use kbo_core::cancel::{Cancel, Urgency};
 use kbo_core::ids::NodeName;
 use kbo_core::ports::node::{NodeError, NodeErrorKind, StageRequest};
 use kbo_core::rehearsal::Rehearsal;
@@ -33,14 +34,19 @@ pub struct Sandbox {
 
 impl Sandbox {
     /// Pulls the images that the engine at `host` lacks, and starts the holder in the first of them, with a copy of `program`.
+    /// `cancel` ends a pull. Do not drop the future instead: a container that never starts does not go by itself.
     ///
     /// # Errors
     /// Fails if the engine does not answer, cannot get an image, or cannot run the holder.
-    pub async fn open(host: &str, images: &[String], program: &Path) -> Result<Self, NodeError> {
+    pub async fn open(host: &str, images: &[String], program: &Path, cancel: &Cancel) -> Result<Self, NodeError> {
         let engine = Throwaway::connect(host).await?;
         for image in images {
-            engine.pull(image).await?;
+            tokio::select! {
+                pulled = engine.pull(image) => pulled?,
+                () = cancel.reached(Urgency::Gentle) => return Err(NodeError::new(NodeErrorKind::Interrupted, "interrupted")),
+            }
         }
+        engine.sweep(LABEL).await;
         let mut random = [0; 4];
         crate::random(&mut random).map_err(|error| NodeError::new(NodeErrorKind::Agent, error.to_string()))?;
         let name = format!("kbo-drill-{}", hex::encode(random));

@@ -28,8 +28,8 @@ const LEFT_OUT: &str = "listener ssl sasl security password delegation.token sup
 /// A month in milliseconds would not fit into those of Kafka's settings that are an `int`.
 const NEVER: &str = "2000000000";
 
-/// Settings that keep the data as they are. Most backups are older than the retention of their topics.
-const STILL: [(&str, &str); 8] = [
+/// Settings that keep the data as they are, and let all of them be read. Most backups are older than the retention of their topics.
+const STILL: [(&str, &str); 10] = [
     ("log.initial.task.delay.ms", NEVER),
     ("log.retention.check.interval.ms", NEVER),
     ("log.cleaner.enable", "false"),
@@ -37,6 +37,9 @@ const STILL: [(&str, &str); 8] = [
     ("transaction.abort.timed.out.transaction.cleanup.interval.ms", NEVER),
     ("auto.leader.rebalance.enable", "false"),
     ("unclean.leader.election.enable", "false"),
+    // Quotas are in the metadata log. No rate exceeds them if it is the average of months.
+    ("quota.window.size.seconds", "1000000"),
+    ("replication.quota.window.size.seconds", "1000000"),
     ("initial.broker.registration.timeout.ms", NEVER),
 ];
 
@@ -72,6 +75,10 @@ pub(super) struct Member {
 impl Member {
     pub(super) fn is_broker(&self) -> bool {
         self.role.is_broker()
+    }
+
+    pub(super) fn is_controller(&self) -> bool {
+        self.role.is_controller()
     }
 
     /// Whether topics are compacted unless they say otherwise.

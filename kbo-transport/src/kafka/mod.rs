@@ -55,6 +55,7 @@ pub use credentials::Credentials;
 pub use prober::{Answered, Prober, Timeouts};
 
 // What the brokers of a rehearsal serve.
+pub(crate) use admin::{Fetch, Fetched};
 pub(crate) use plain::{Plain, Unanswered};
 
 #[cfg(feature = "fuzzing")]

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion, PartitionState};
+use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion, PartitionState, QuorumState};
 use kbo_core::ports::topics::PartitionName;
 
-use super::admin::{Broker, Fetched, Position};
+use super::admin::{Broker, Fetch, Fetched, Position};
 use super::client::{Attempt, ClientError};
 
 /// How long a connection is used for new requests. Each has at least that long for its answer.
@@ -46,15 +46,28 @@ impl Plain {
 
     /// Leader, replicas and ISR of every partition.
     pub(crate) fn partitions(&self) -> Result<Vec<PartitionState>, Unanswered> {
-        match self.attempt(LIFE / 10).ask(KafkaQuestion::Partitions)? {
+        match self.attempt(LIFE / 2).ask(KafkaQuestion::Partitions)? {
             KafkaAnswer::Partitions(partitions) => Ok(partitions),
             other => Err(ClientError::NotYet(format!("it answers {other:?}")).into()),
         }
     }
 
+    /// The state of the quorum, which the broker gets from its leader.
+    pub(crate) fn quorum(&self) -> Result<QuorumState, Unanswered> {
+        match self.attempt(LIFE).ask(KafkaQuestion::Quorum)? {
+            KafkaAnswer::Quorum(quorum) => Ok(quorum),
+            other => Err(ClientError::NotYet(format!("it answers {other:?}")).into()),
+        }
+    }
+
+    /// The configuration of a topic, with the broker's defaults.
+    pub(crate) fn config(&mut self, topic: &str) -> Result<BTreeMap<String, String>, Unanswered> {
+        self.ask(|broker| broker.config(topic, true))
+    }
+
     /// Reads the broker's own replica, whether it leads the partition or not.
-    pub(crate) fn fetch(&mut self, partition: &PartitionName, offset: i64, bytes: i32) -> Result<Fetched, Unanswered> {
-        self.ask(|broker| broker.fetch(partition, offset, bytes))
+    pub(crate) fn fetch(&mut self, partition: &PartitionName, fetch: Fetch) -> Result<Fetched, Unanswered> {
+        self.ask(|broker| broker.fetch(partition, fetch))
     }
 
     /// `host:port` of the broker that coordinates a group.

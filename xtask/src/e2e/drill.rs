@@ -84,7 +84,7 @@ fn unserved(world: &mut World) -> Result<()> {
     let id = backup_with(&kbo, &[(dir.join("leader-epoch-checkpoint"), b"0\n1\nx".to_vec())])?;
     let found = findings(&kbo, &id)?;
     ensure!(
-        found[0].starts_with(&broker) && found[0].contains("gzip-0"),
+        found[0].starts_with(&broker) && found[0].contains("Error starting LogManager"),
         "{found:?}"
     );
 
@@ -98,11 +98,16 @@ fn unserved(world: &mut World) -> Result<()> {
     entries
         .chunks_exact_mut(8)
         .for_each(|entry| entry[4..].copy_from_slice(&position));
+    let aborted = replica(world, &broker, "transactional-0")?.join("00000000000000000000.txnindex");
+    let whole = fs::read(&aborted)?;
+    fs::write(&aborted, [])?;
     let id = while_changed(&[(index, entries)], || text(&kbo.json(&["backup"])?, "id"));
+    fs::write(&aborted, whole)?;
     kbo.expect(0, &["start"])?;
     let found = findings(&kbo, &id?)?;
     ensure!(
-        matches!(&found[..], [one] if one.starts_with(&format!("{broker}: plain-2: Kafka does not serve"))),
+        matches!(&found[..], [one, other] if one.starts_with(&format!("{broker}: plain-2: Kafka does not serve"))
+            && other.starts_with(&format!("{broker}: transactional-0: Kafka does not know"))),
         "{found:?}"
     );
     Ok(())

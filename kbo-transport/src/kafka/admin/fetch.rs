@@ -6,7 +6,16 @@ use kbo_core::ports::topics::PartitionName;
 
 use super::{Broker, partitions, topic_name};
 use crate::kafka::client::ClientError;
-use crate::kafka::wire::Malformed;
+
+/// What to read of a partition.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Fetch {
+    pub(crate) offset: i64,
+    /// About the most to get.
+    pub(crate) bytes: i32,
+    /// Whether to stop at the last stable offset, and be told of aborted transactions.
+    pub(crate) read_committed: bool,
+}
 
 /// What a broker has of a partition, from some offset on.
 #[derive(Debug)]
@@ -15,39 +24,48 @@ pub(crate) struct Fetched {
     pub(crate) start: i64,
     /// Its high watermark, up to which it serves.
     pub(crate) end: i64,
+    /// Where the first open transaction begins, or else `end`.
+    pub(crate) last_stable: i64,
+    /// Producer and first offset of the aborted transactions in `batches`.
+    pub(crate) aborted: Vec<(i64, i64)>,
     /// Record batches. The first is whole, the last may be cut off.
     pub(crate) batches: Vec<u8>,
 }
 
 impl Broker {
-    /// Fetches about `bytes` at most, without waiting for new records. Followers answer too (KIP-392).
-    pub(in crate::kafka) fn fetch(
-        &mut self,
-        name: &PartitionName,
-        offset: i64,
-        bytes: i32,
-    ) -> Result<Fetched, ClientError> {
+    /// Fetches without waiting for new records. Followers answer too (KIP-392).
+    pub(in crate::kafka) fn fetch(&mut self, name: &PartitionName, fetch: Fetch) -> Result<Fetched, ClientError> {
         let asked = FetchPartition::default()
             .with_partition(name.number)
-            .with_fetch_offset(offset)
-            .with_partition_max_bytes(bytes);
+            .with_fetch_offset(fetch.offset)
+            .with_partition_max_bytes(fetch.bytes);
         let asked = FetchTopic::default()
             .with_topic(topic_name(&name.topic))
             .with_partitions(vec![asked]);
-        let (code, mut fetched) = self.call(&FetchRequest::default().with_topics(vec![asked]), |r, _| {
+        let request = FetchRequest::default().with_isolation_level(fetch.read_committed.into());
+        let (code, mut fetched) = self.call(&request.with_topics(vec![asked]), |r, _| {
             let (code, _session) = (r.i16()?, r.i32()?);
             let fetched = partitions(r, |r| {
-                let (code, end, _last_stable, start) = (r.i16()?, r.i64()?, r.i64()?, r.i64()?);
-                // The aborted transactions, and the replica that it prefers.
-                r.list(|r| r.skip(16))?;
-                r.i32()?;
+                let (code, end, last_stable, start) = (r.i16()?, r.i64()?, r.i64()?, r.i64()?);
+                let (aborted, _preferred) = (r.list(|r| Ok((r.i64()?, r.i64()?)))?, r.i32()?);
                 let batches = r.bytes()?.to_vec();
-                Ok((code, Fetched { start, end, batches }))
+                Ok((
+                    code,
+                    Fetched {
+                        start,
+                        end,
+                        last_stable,
+                        aborted,
+                        batches,
+                    },
+                ))
             })?;
             Ok((code, fetched))
         })?;
         self.check("Fetch", code, "")?;
-        let (code, fetched) = fetched.remove(name).ok_or(Malformed("it lacks the partition"))?;
+        let (code, fetched) = fetched
+            .remove(name)
+            .ok_or_else(|| ClientError::NotYet("a quota holds the answer back".to_owned()))?;
         self.check("Fetch", code, "").map(|()| fetched)
     }
 }

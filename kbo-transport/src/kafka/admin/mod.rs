@@ -23,7 +23,7 @@ use super::config::shown;
 use super::messages::{ApiRequest, ApiVersions};
 use super::wire::{Malformed, Reader};
 
-pub(super) use fetch::Fetched;
+pub(crate) use fetch::{Fetch, Fetched};
 pub use groups::Position;
 pub(super) use topics::{DEBUGGER, TOPIC};
 

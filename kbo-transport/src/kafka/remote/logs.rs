@@ -6,7 +6,7 @@ use kbo_core::ports::node::NodeError;
 use kbo_core::ports::topics::PartitionName;
 
 use super::{ClientError, Remote};
-use crate::kafka::admin::DEBUGGER;
+use crate::kafka::admin::{DEBUGGER, Fetch};
 
 /// One end of a partition, with its number in a ListOffsets request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,9 +57,12 @@ impl Remote {
         self.patiently(&format!("read {topic}-{partition} at offset {offset}"), || {
             let leader = self.known(topic)?.leaders.remove(&partition);
             self.ask(leader.as_slice(), |broker| {
-                let mut batches = broker
-                    .fetch(&PartitionName::new(topic, partition), offset, bytes)?
-                    .batches;
+                let fetch = Fetch {
+                    offset,
+                    bytes,
+                    read_committed: false,
+                };
+                let mut batches = broker.fetch(&PartitionName::new(topic, partition), fetch)?.batches;
                 let (mut length, mut next) = (0, offset);
                 while let Some((size, end)) = first_batch(&batches[length..]) {
                     (length, next) = (length + size, end);
