@@ -164,7 +164,7 @@ fn find(given: Option<&Path>, home: Option<&Path>) -> Result<PathBuf, Error> {
 }
 
 /// Sections with keys that environment variables can set.
-pub const SECTIONS: [&str; 15] = [
+pub const SECTIONS: [&str; 16] = [
     "cluster",
     "storage",
     "s3",
@@ -178,6 +178,7 @@ pub const SECTIONS: [&str; 15] = [
     "retention",
     "hooks",
     "metrics",
+    "drill",
     "certs",
     "log",
 ];

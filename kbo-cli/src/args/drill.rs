@@ -10,9 +10,9 @@ pub(crate) struct DrillArgs {
     /// Backup: latest, latest~N, or an id or its prefix
     #[arg(default_value = "latest", value_name = "BACKUP")]
     pub(crate) backup: String,
-    /// Engine that runs the containers: local, a node of kbo.toml, a host to log in to with SSH, or an address (unix://, tcp://)
-    #[arg(long, default_value = "local", value_name = "HOST")]
-    pub(crate) on: String,
+    /// Engine that runs the containers: local, a node of kbo.toml, a host to log in to with SSH, or an address (unix://, tcp://) [default: drill.on of kbo.toml, or local]
+    #[arg(long, value_name = "HOST")]
+    pub(crate) on: Option<String>,
     /// Leave the containers running, to look around in them
     #[arg(long)]
     pub(crate) keep: bool,

@@ -24,6 +24,7 @@ pub(super) async fn report_failure(cli: &Cli, error: Error) -> Answer {
     let schedule = match &cli.command {
         Command::Backup(args) if !args.dry_run => args.schedule.as_ref(),
         Command::Copy(args) => args.schedule.as_ref(),
+        Command::Drill(args) => args.schedule.as_ref(),
         _ => None,
     };
     let (Some(schedule), Some(file)) = (schedule, &cli.global.config) else {
@@ -62,6 +63,7 @@ pub(super) async fn report_failure(cli: &Cli, error: Error) -> Answer {
     let attended = match &cli.command {
         Command::Backup(args) => Attended::backup(audience, file, &cli.global, Cancel::default(), args),
         Command::Copy(args) => Attended::copy(audience, file, &cli.global, Cancel::default(), args),
+        Command::Drill(args) => Attended::drill(audience, file, &cli.global, Cancel::default(), args.schedule.clone()),
         _ => return error.into(),
     };
     attended.failed(error).await

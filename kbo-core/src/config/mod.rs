@@ -62,6 +62,8 @@ pub struct Config {
     pub hooks: Hooks,
     /// `metrics.textfile`
     pub metrics_textfile: Option<PathBuf>,
+    /// `drill`
+    pub drill: raw::RawDrill,
     /// `certs`
     pub certs: Certs,
 }

@@ -60,6 +60,9 @@ pub struct Raw {
     /// `[metrics]`: metrics for Prometheus
     #[serde(default)]
     pub metrics: RawMetrics,
+    /// `[drill]`: where and how backups are rehearsed
+    #[serde(default)]
+    pub drill: RawDrill,
     /// `[certs]`: keystores and truststores
     #[serde(default)]
     pub certs: RawCerts,
@@ -279,6 +282,17 @@ pub struct RawLimits {
     /// Time in milliseconds after which a node that was frozen for an instant backup thaws by itself; at most 1000. The
     /// backup is then tried again. Default 500.
     pub freeze_ms: Option<u64>,
+}
+
+/// `[drill]`
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct RawDrill {
+    /// Engine that runs the containers of a rehearsal, as for `kbo drill --on`. Default: `local`.
+    pub on: Option<String>,
+    /// Read only the ends of each partition, as with `kbo drill --sample`. Default: false.
+    pub sample: Option<bool>,
 }
 
 /// `[log]`

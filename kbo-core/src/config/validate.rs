@@ -85,6 +85,7 @@ impl Config {
             log_file: raw.log.file.as_deref().map(|file| expand(file, home)),
             hooks: super::hooks::hooks(&raw.hooks, home)?,
             metrics_textfile: super::hooks::textfile(&raw.metrics, home)?,
+            drill: raw.drill.clone(),
             certs,
         })
     }

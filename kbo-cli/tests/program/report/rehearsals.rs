@@ -147,3 +147,27 @@ fn a_schedule_of_rehearsals_is_late_until_one_passes_and_is_no_schedule_of_backu
     assert_eq!(json(&["schedule", "remove", "--kind", "drill"]).0, 0);
     assert!(!file.exists());
 }
+
+#[test]
+fn a_rehearsal_without_an_engine_is_recorded_and_told_and_blames_no_backup() {
+    let scene = Scene::of("v2");
+    let (config, told) = (scene.temp.path().join("kbo.toml"), scene.temp.path().join("told"));
+    let hook = format!("echo $KBO_RUN_OPERATION >> {}", told.display());
+    let text = fs::read_to_string(&config).unwrap() + &format!("[hooks]\non_failure = [{hook:?}]\n");
+    fs::write(&config, format!("{text}[drill]\non = \"unix:///nowhere\"\n")).unwrap();
+    let (code, verdict) = scene.verdict(&["drill", "--image", "kafka"]);
+    assert!(
+        code == 1 && verdict.contains("there is no socket /nowhere"),
+        "{verdict}"
+    );
+    assert!(report(&scene)["failures"][0].to_string().contains("/nowhere"));
+    assert!(printed(&scene, &["show", NEWEST]).contains("rehearsed  never"));
+
+    let (code, verdict) = scene.verdict(&["drill", "--on", "tcp://spare:2375"]);
+    assert!(code == 2 && verdict.contains("without encryption"), "{verdict}");
+    // A schedule has nobody else to tell that kbo.toml is broken.
+    fs::write(&config, format!("{text}[drill]\nof = 1\n")).unwrap();
+    let config = config.to_str().unwrap();
+    assert_eq!(scene.json(&["--config", config, "drill", "--schedule", "weekly"]).0, 2);
+    assert_eq!(fs::read_to_string(told).unwrap(), "drill\n".repeat(3));
+}
