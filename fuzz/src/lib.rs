@@ -150,6 +150,7 @@ fn unpack(data: &[u8]) {
         dirs: record.dirs.clone(),
         raw_size: 0,
         partitions: vec![],
+        changes: Default::default(),
     };
     let dirs: Vec<DirSpec> = (0..record.dirs.len()).map(dir).collect();
     let staged = stage::unpack(&request, &dirs, &mut &*data, &|_| {}, &|| false);

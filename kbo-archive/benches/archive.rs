@@ -83,6 +83,7 @@ fn main() {
         dirs: report.dirs,
         raw_size: report.raw_size,
         partitions: vec![],
+        changes: Default::default(),
     };
     let target = [spec(&work.path().join("target/data"))];
     fs::create_dir(work.path().join("target")).unwrap();

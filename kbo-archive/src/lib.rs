@@ -12,6 +12,7 @@
 //! all or none. Everything here is synchronous and blocks.
 
 pub mod atomic;
+mod changing;
 pub mod checkpoint;
 pub mod chunk;
 pub mod chunked;

@@ -13,6 +13,7 @@ use kbo_core::ports::node::{StageReport, StageRequest};
 use rustix::fs::{AtFlags, Gid, Mode, OFlags, Uid};
 use rustix::io::Errno;
 
+use crate::changing::Changing;
 use crate::contents::Set;
 use crate::copy;
 use crate::error::{At, Error};
@@ -175,7 +176,9 @@ fn stage_all(
         links: Vec::new(),
         output: Output::default(),
     };
-    reader::unpack_received(request, &mut unpacker, source, progress, cancel)?;
+    let mut changing = Changing::new(request, &mut unpacker);
+    reader::unpack_received(request, &mut changing, source, progress, cancel)?;
+    changing.finish()?;
 
     // Everything is unpacked and verified. Links come last, so that nothing can be written through one. Directory times
     // are set after everything that changes them.

@@ -96,10 +96,16 @@ pub fn repository_at(place: &str) -> Result<Arc<dyn Backend>, Error> {
 /// # Errors
 /// As for [`load`].
 pub fn load_for(file: &Path, home: Option<&Path>) -> Result<Config, Error> {
+    load_with_raw(file, home).map(|(config, _)| config)
+}
+
+/// Like [`load_for`], with the file as it is written.
+pub(crate) fn load_with_raw(file: &Path, home: Option<&Path>) -> Result<(Config, Raw), Error> {
     let raw: Raw = Figment::from(Toml::string(&text(file)?))
         .extract()
         .map_err(|error| describe(&error, file))?;
-    checked(&raw, home).map_err(|error| error.of(file.display()))
+    let config = checked(&raw, home).map_err(|error| error.of(file.display()))?;
+    Ok((config, raw))
 }
 
 fn checked(raw: &Raw, home: Option<&Path>) -> Result<Config, Error> {
@@ -183,7 +189,7 @@ pub const SECTIONS: [&str; 15] = [
 ];
 
 /// Sections that describe the second repository or the nodes. Environment variables cannot set their keys.
-const OF_THE_FILE: [&str; 4] = ["second", "defaults", "order", "node"];
+const OF_THE_FILE: [&str; 5] = ["second", "defaults", "order", "map", "node"];
 
 /// The environment variables that are set and take precedence over the file.
 pub fn variables() -> Vec<String> {

@@ -65,7 +65,8 @@
 //! # Topics and copies
 //!
 //! [`Cluster::look_into`] reads the topics and records of a backup, and [`Cluster::replay`] writes them into a running cluster.
-//! [`Cluster::copier`] copies backups to a second repository. None of them needs the lock.
+//! [`Cluster::copier`] copies backups to a second repository. None of them needs the lock. [`onto`] restores a backup
+//! onto other nodes, as a second cluster.
 //!
 //! # The program `kbo`
 //!
@@ -123,6 +124,7 @@ mod error;
 mod event;
 pub mod import;
 mod local_store;
+pub mod onto;
 mod open;
 mod passphrases;
 mod plan;

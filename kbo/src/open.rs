@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use kbo_archive::store::ProcessStore;
 use kbo_core::cancel::Cancel;
-use kbo_core::config::Config;
+use kbo_core::config::{Access, Config};
 use kbo_core::container::Body;
 use kbo_core::ids::NodeName;
 use kbo_core::orchestrator::Orchestrator;
@@ -24,7 +24,7 @@ use crate::event::{Event, Watch, Watched};
 use crate::passphrases::Passphrases;
 use crate::program::Program;
 use crate::stores::Stores;
-use crate::transports::{Reach, this_process, transports};
+use crate::transports::{Reach, ssh_settings, this_process, transports};
 
 /// Entry point: a configuration, and the options of the embedding program.
 ///
@@ -179,6 +179,16 @@ impl Kbo {
             *makes_volumes = true;
         }
         self
+    }
+
+    /// Asks for the passphrases of the SSH keys now, so that clones of this do not ask again.
+    pub(crate) fn ask_passphrases(&mut self) -> Result<(), Error> {
+        for access in self.config.access.values() {
+            if let Access::Ssh(ssh) = access {
+                ssh_settings(ssh, &mut self.passphrases)?;
+            }
+        }
+        Ok(())
     }
 
     /// Sets up everything needed to work on the cluster. Nothing is contacted yet.

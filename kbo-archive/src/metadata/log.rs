@@ -2,8 +2,8 @@
 
 use std::io::{self, Read};
 
-use super::Image;
 use super::records::{self, Malformed, Mark, Reader};
+use super::{Image, voters};
 use crate::segment::{CODEC, CONTROL, HEADER};
 
 /// Upper limit for a metadata batch. Kafka's own limit is 8 MiB.
@@ -131,10 +131,8 @@ fn batch(image: &mut Image, batch: &[u8], from: Option<i64>, before: &mut Option
         ));
     }
     image.time = image.time.max(time);
-    // Control records of the quorum itself: leaders, voters, the ends of a snapshot.
-    if attributes & CONTROL != 0 {
-        return Ok(());
-    }
+    // Control records are of the quorum itself: leaders, voters, the ends of a snapshot.
+    let is_control = attributes & CONTROL != 0;
     let mut rest = Reader(&batch[HEADER..]);
     for _ in 0..count {
         let length = usize::try_from(rest.signed()?).map_err(|_| Malformed("a record has no length"))?;
@@ -143,10 +141,14 @@ fn batch(image: &mut Image, batch: &[u8], from: Option<i64>, before: &mut Option
         record.signed()?;
         let offset = base.saturating_add(record.signed()?);
         let key = record.signed()?;
-        record.take(usize::try_from(key).unwrap_or(0))?;
+        let key = record.take(usize::try_from(key).unwrap_or(0))?;
         let value = usize::try_from(record.signed()?).map_err(|_| Malformed("a record has no value"))?;
         let value = record.take(value)?;
         if from.is_some_and(|from| offset < from) {
+            continue;
+        }
+        if is_control {
+            voters::apply(image, key, value)?;
             continue;
         }
         match records::apply(image, value, time)? {

@@ -8,6 +8,7 @@ mod held;
 mod live;
 mod log;
 mod records;
+mod voters;
 
 use std::collections::BTreeMap;
 
@@ -35,6 +36,8 @@ pub struct Image {
     pub topics: BTreeMap<Uuid, Topic>,
     /// Registered brokers by node.id.
     pub brokers: BTreeMap<i32, Broker>,
+    /// The addresses of a dynamic quorum's voters (KIP-853) by node.id. Empty for a static quorum.
+    pub voters: BTreeMap<i32, Vec<Endpoint>>,
     /// Feature levels, such as `metadata.version`.
     pub features: BTreeMap<String, i16>,
     /// Topic settings by name. The empty name has the brokers' defaults for topics without their own, as far as kbo needs them: other
@@ -170,6 +173,19 @@ pub struct Broker {
     pub fenced: bool,
     /// Its online log dirs; empty before metadata.version 3.7.
     pub log_dirs: Vec<Uuid>,
+    /// The listeners that it advertises.
+    pub endpoints: Vec<Endpoint>,
+}
+
+/// A listener as other nodes and clients reach it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Endpoint {
+    /// Name of the listener, such as `PLAINTEXT`.
+    pub listener: String,
+    /// Host name or address.
+    pub host: String,
+    /// TCP port.
+    pub port: u16,
 }
 
 /// Applies the value of one record, written at `time` (milliseconds since 1970), to the image.

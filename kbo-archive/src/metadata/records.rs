@@ -3,7 +3,7 @@
 use kbo_core::topics::Acl;
 use sha2::Digest;
 
-use super::{Broker, Image, MOST, Partition, Topic, Uuid};
+use super::{Broker, Endpoint, Image, MOST, Partition, Topic, Uuid};
 
 /// Why a metadata record could not be parsed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -85,12 +85,24 @@ impl<'a> Reader<'a> {
     }
 
     /// A list whose elements take at least `width` bytes each. Null becomes an empty list.
-    fn list<T>(&mut self, width: usize, element: fn(&mut Self) -> Result<T, Malformed>) -> Result<Vec<T>, Malformed> {
+    pub(super) fn list<T>(
+        &mut self,
+        width: usize,
+        element: fn(&mut Self) -> Result<T, Malformed>,
+    ) -> Result<Vec<T>, Malformed> {
         let length = self.length()?.unwrap_or(0);
         if length.saturating_mul(width) > self.0.len() {
             return Err(Malformed("a list is longer than its record"));
         }
         (0..length).map(|_| element(self)).collect()
+    }
+
+    pub(super) fn endpoint(&mut self) -> Result<Endpoint, Malformed> {
+        Ok(Endpoint {
+            listener: self.text()?.to_owned(),
+            host: self.text()?.to_owned(),
+            port: self.i16()?.cast_unsigned(),
+        })
     }
 
     fn ids(&mut self) -> Result<Vec<i32>, Malformed> {
@@ -102,7 +114,10 @@ impl<'a> Reader<'a> {
     }
 
     /// Calls `field` with the tag and content of each tagged field.
-    fn tags(&mut self, mut field: impl FnMut(u64, &mut Reader<'a>) -> Result<(), Malformed>) -> Result<(), Malformed> {
+    pub(super) fn tags(
+        &mut self,
+        mut field: impl FnMut(u64, &mut Reader<'a>) -> Result<(), Malformed>,
+    ) -> Result<(), Malformed> {
         for _ in 0..self.unsigned()? {
             let tag = self.unsigned()?;
             let size = usize::try_from(self.unsigned()?).map_err(|_| Malformed("a field is too long"))?;
@@ -201,11 +216,11 @@ fn register(image: &mut Image, r: &mut Reader<'_>, version: u64) -> Result<(), M
     }
     // Skip the incarnation id and the broker epoch.
     r.take(16 + 8)?;
-    r.list(6, |r| {
-        r.text()?;
-        r.text()?;
-        r.take(2 + 2)?;
-        r.tags(|_, _| Ok(()))
+    let endpoints = r.list(6, |r| {
+        let endpoint = r.endpoint()?;
+        r.take(2)?;
+        r.tags(|_, _| Ok(()))?;
+        Ok(endpoint)
     })?;
     r.list(6, |r| {
         r.text()?;
@@ -216,6 +231,7 @@ fn register(image: &mut Image, r: &mut Reader<'_>, version: u64) -> Result<(), M
     let mut broker = Broker {
         fenced: r.i8()? != 0,
         log_dirs: Vec::new(),
+        endpoints,
     };
     if version >= 1 {
         r.i8()?;

@@ -97,6 +97,7 @@ fn staged(root: &Path) -> [DirSpec; 1] {
         dirs: report.dirs,
         raw_size: report.raw_size,
         partitions: vec![partition],
+        changes: Default::default(),
     };
     stage::unpack(&request, &today, &mut &archive[..], &|_| {}, &|| false).unwrap();
     today

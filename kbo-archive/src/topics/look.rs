@@ -15,10 +15,10 @@ use crate::metadata::{self, Part};
 use crate::segment::Verifier;
 
 /// The folder of the metadata log in a log dir.
-const METADATA: &str = "__cluster_metadata-0";
+pub(super) const METADATA: &str = "__cluster_metadata-0";
 
 /// Most bytes of a metadata log that are read.
-const LONGEST_METADATA: usize = 1 << 30;
+pub(super) const LONGEST_METADATA: usize = 1 << 30;
 
 /// Bytes of data that [`look`] has to read because their archives have no index.
 ///

@@ -11,6 +11,7 @@ mod gather;
 mod index;
 pub mod live;
 mod look;
+mod metadata_log;
 mod opened;
 mod pick;
 mod records;
@@ -18,6 +19,7 @@ mod records;
 pub use cat::{Chosen, cat};
 pub use index::read as read_index;
 pub use look::{look, unindexed};
+pub use metadata_log::metadata_log;
 pub use opened::{Files, Opened, Watch, pass};
 pub use records::{Record, records_of};
 

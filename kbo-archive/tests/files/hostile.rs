@@ -52,6 +52,7 @@ fn request(archive: &[u8]) -> StageRequest {
         }],
         raw_size: 0,
         partitions: vec![],
+        changes: Default::default(),
     }
 }
 

@@ -253,6 +253,7 @@ pub(crate) fn request(report: &ArchiveReport, dataset: Dataset) -> StageRequest 
         dirs: report.dirs.clone(),
         raw_size: report.raw_size,
         partitions: vec![],
+        changes: Default::default(),
     }
 }
 

@@ -59,6 +59,7 @@ pub(crate) async fn stage_one(
         dirs: archive.dirs.clone(),
         raw_size: archive.raw_size,
         partitions: vec![],
+        changes: Default::default(),
     };
     stage::unpack(&request, &dirs, &mut bytes.as_slice(), &|_| {}, &|| false).map_err(|error| chain(&error))?;
     // Where the directories are until they are swapped in.

@@ -208,6 +208,7 @@ impl Node {
             dirs: archive.dirs,
             raw_size: archive.raw_size,
             partitions: vec![],
+            changes: Default::default(),
         };
         self.data.stage(&request, &mut *source).await.unwrap();
         swap::swap(run, &self.spec.dirs).unwrap();

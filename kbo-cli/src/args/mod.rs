@@ -285,6 +285,12 @@ pub(crate) struct RestoreArgs {
     /// With --topic: also restore the offsets that consumer groups had committed in these topics
     #[arg(long, requires = "topic", conflicts_with_all = ["only", "keep_previous", "discard_previous", "other_cluster"])]
     pub(crate) groups: bool,
+    /// Restore onto the nodes of this other kbo.toml: a copy of the cluster that can run beside it
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["topic", "only", "keep_previous", "discard_previous"])]
+    pub(crate) onto: Option<PathBuf>,
+    /// With --onto: give the copy a cluster id of its own, that of its kbo.toml or a random one
+    #[arg(long, requires = "onto")]
+    pub(crate) new_cluster_id: bool,
     /// Restore only this dataset
     #[arg(long, value_enum)]
     pub(crate) only: Option<Only>,

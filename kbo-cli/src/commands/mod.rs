@@ -18,6 +18,7 @@ mod generate;
 mod import_config;
 mod init;
 mod list;
+mod onto;
 mod pin;
 mod power;
 mod previous;
@@ -141,7 +142,11 @@ async fn dispatch(cli: &Cli) -> Ended {
         }
 
         Command::Backup(args) => on(cli, Needs::Change, async |c| backup::run(c, args).await).await,
-        Command::Restore(args) => on(cli, Needs::Change, async |c| restore::run(c, args).await).await,
+        Command::Restore(args) => match &args.onto {
+            // It opens the nodes of the copy itself, and never those of the original.
+            Some(file) => on(cli, Needs::StoreLong, async |c| onto::run(c, args, file).await).await,
+            None => on(cli, Needs::Change, async |c| restore::run(c, args).await).await,
+        },
         Command::Previous(args) => on(cli, Needs::Change, async |c| previous::run(c, &args.action).await).await,
         Command::Start(args) => on(cli, Needs::Change, async |c| power::start(c, args).await).await,
         Command::Stop(args) => on(cli, Needs::Change, async |c| power::stop(c, args).await).await,

@@ -559,6 +559,7 @@ async fn a_second_backup_sends_next_to_nothing_and_a_node_gets_back_what_it_had(
         dirs: record.dirs,
         raw_size: record.raw_size,
         partitions: vec![],
+        changes: Default::default(),
     };
     let id = "20261123T030000Z".parse().unwrap();
     let mut source = store.open_for_node(&id, &record.name).await.unwrap();

@@ -6,6 +6,7 @@ pub mod container;
 mod files;
 pub mod hooks;
 mod kafka;
+pub mod map;
 pub mod raw;
 pub mod repository;
 pub mod retention;

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::certs::RawCerts;
 use super::container::{RawContainer, RawNodeContainer, RawRole};
 use super::hooks::{RawHooks, RawMetrics};
+use super::map::RawMap;
 use super::retention::RawRetention;
 use super::second::RawSecond;
 use crate::inventory::Role;
@@ -72,6 +73,9 @@ pub struct Raw {
     /// `[order]`: order in which nodes start and stop
     #[serde(default)]
     pub order: RawOrder,
+    /// `[map]`: how this cluster differs from the one that it is a copy of
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub map: Option<RawMap>,
     /// `[[node]]`: one table for each node
     #[serde(default)]
     pub node: Vec<RawNode>,

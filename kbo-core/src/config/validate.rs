@@ -394,10 +394,7 @@ fn container(
             ));
         }
     }
-    let mut levels: Vec<&RawContainer> = vec![&defaults.container, &role.container];
-    if let Some(RawNodeContainer::Definition(own)) = &node.container {
-        levels.push(own);
-    }
+    let levels = levels(raw, node);
     let paths = match node.transport.or(defaults.transport).unwrap_or_default() {
         TransportKind::Docker => Paths::InContainer,
         TransportKind::Ssh | TransportKind::Local => Paths::OnNode,
@@ -410,6 +407,21 @@ fn container(
         *file = expand(file, home);
     }
     Ok(definition)
+}
+
+/// The tables that define a node's container, the most general first.
+pub(super) fn levels<'a>(raw: &'a Raw, node: &'a RawNode) -> Vec<&'a RawContainer> {
+    let defaults = &raw.defaults;
+    let role = match node.role {
+        Role::Controller => &defaults.controller,
+        Role::Broker => &defaults.broker,
+        Role::Combined => &defaults.combined,
+    };
+    let mut levels = vec![&defaults.container, &role.container];
+    if let Some(RawNodeContainer::Definition(own)) = &node.container {
+        levels.push(own);
+    }
+    levels
 }
 
 /// Rejects remote engines over TCP without TLS. The connection carries the node's files and keys, and anybody on the

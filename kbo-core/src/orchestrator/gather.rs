@@ -18,6 +18,7 @@ use crate::ids::{BackupId, ClusterId, NodeName, RunId};
 use crate::inventory::{Dataset, Node, Role};
 use crate::manifest::Manifest;
 use crate::plan::{Mode, Prior};
+use crate::ports::changes::Changes;
 use crate::ports::journal::Journal;
 use crate::ports::node::{
     BrokerState, ContainerReport, FactsRequest, KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind, NodeFacts,
@@ -47,6 +48,8 @@ pub struct Facts {
     pub comparisons: BTreeMap<NodeName, ContainerReport>,
     /// The manifest of the backup that is restored.
     pub source: Option<Manifest>,
+    /// How the restored files differ from that backup, if they are for a copy of its cluster.
+    pub changes: BTreeMap<(NodeName, Dataset), Changes>,
 }
 
 impl Facts {
@@ -61,6 +64,7 @@ impl Facts {
             degraded: Degraded::default(),
             comparisons: BTreeMap::new(),
             source: None,
+            changes: BTreeMap::new(),
         }
     }
 
@@ -166,6 +170,7 @@ impl Orchestrator {
                     degraded,
                     comparisons: BTreeMap::new(),
                     source: None,
+                    changes: BTreeMap::new(),
                 },
                 findings,
                 journals,

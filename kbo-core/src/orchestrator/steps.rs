@@ -378,6 +378,7 @@ impl Run<'_> {
         let archive = manifest
             .archive(from, dataset)
             .ok_or_else(|| StepError::Other(format!("the backup holds no {dataset} of {from}")))?;
+        let changes = self.prepared.facts.changes.get(&(node.clone(), dataset));
         let request = StageRequest {
             run: self.prepared.plan.run.clone(),
             dataset,
@@ -386,6 +387,7 @@ impl Run<'_> {
             dirs: archive.dirs.clone(),
             raw_size: archive.raw_size,
             partitions,
+            changes: changes.cloned().unwrap_or_default(),
         };
         let file = self.o.store.open_for_node(&manifest.id, &archive.name).await?;
         let mut source = GatedSource {

@@ -9,6 +9,7 @@ use crate::container::Body;
 use crate::ids::{ClusterId, NodeName, RunId};
 use crate::inventory::Dataset;
 use crate::manifest::{ArchiveRecord, CleanStopProof, DirRecord, FileList, Hashed, Sha256};
+use crate::ports::changes::Changes;
 use crate::ports::facts::{DirSpace, FactsRequest, NodeFacts};
 #[cfg(doc)]
 use crate::ports::node::NodeErrorKind;
@@ -193,6 +194,9 @@ pub struct StageRequest {
     /// then exchanges them instead of whole log dirs. The archive may be another node's.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub partitions: Vec<StagedPartition>,
+    /// How the staged files differ from the archive. Ignored with `partitions`.
+    #[serde(default, skip_serializing_if = "Changes::is_empty")]
+    pub changes: Changes,
 }
 
 /// A dataset as staged.

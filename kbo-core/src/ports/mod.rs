@@ -1,5 +1,6 @@
 //! The ports: everything that the domain needs from outside, with the contract of each.
 
+pub mod changes;
 pub mod clock;
 pub mod container;
 pub mod control;

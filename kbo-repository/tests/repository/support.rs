@@ -448,6 +448,7 @@ pub(crate) async fn is_restored(store: &Store, id: &BackupId) -> bool {
             dirs: archive.dirs,
             raw_size: archive.raw_size,
             partitions: vec![],
+            changes: Default::default(),
         };
         if let Err(error) = kbo_archive::stage::unpack(&request, &dirs, &mut &sent[..], &|_| {}, &|| false) {
             // Shown if the test fails.

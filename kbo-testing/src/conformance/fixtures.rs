@@ -138,6 +138,7 @@ impl Archive {
             dirs: self.report.dirs.clone(),
             raw_size: self.report.raw_size,
             partitions: vec![],
+            changes: Default::default(),
         }
     }
 

@@ -6,7 +6,7 @@ use std::io::{self, Read};
 
 use bollard::models::{
     ContainerCreateBody, ContainerInspectResponse, HealthConfig, HostConfig, HostConfigCgroupnsModeEnum,
-    HostConfigLogConfig, Mount, MountType, RestartPolicy, RestartPolicyNameEnum,
+    HostConfigLogConfig, Mount, MountBindOptions, MountType, RestartPolicy, RestartPolicyNameEnum,
 };
 use bytes::Bytes;
 use futures_util::stream::{self, Stream};
@@ -136,11 +136,15 @@ fn host_config(
         target: Some(target),
         ..Default::default()
     };
-    let folders = layout
-        .sources
-        .iter()
-        .enumerate()
-        .map(|(n, source)| mount(MountType::BIND, source, target(n)));
+    // Unlike the node's own mounts, these are not created by the engine unless it is told to.
+    let bind_options = settings.make_volumes.then(|| MountBindOptions {
+        create_mountpoint: Some(true),
+        ..Default::default()
+    });
+    let folders = layout.sources.iter().enumerate().map(|(n, source)| Mount {
+        bind_options: bind_options.clone(),
+        ..mount(MountType::BIND, source, target(n))
+    });
     let volumes = layout
         .volumes
         .iter()

@@ -367,7 +367,7 @@ impl DockerCarrier {
         let docker = engine::connect(&self.settings).await?;
         self.check_machine(&docker, &binary).await?;
         let node = self.inspect(&docker).await?;
-        let layout = match &node {
+        let mut layout = match &node {
             Node::Found(node) => {
                 let mut dirs = self.settings.dirs.clone();
                 dirs.extend(self.placed(&self.settings.extra_dirs, node));
@@ -382,9 +382,19 @@ impl DockerCarrier {
                 self.layout(&dirs, node)?
             }
         };
-        let (Node::Found(node) | Node::Planned(node)) = node;
+        let is_planned = matches!(node, Node::Planned(_));
+        let (Node::Found(mut node) | Node::Planned(mut node)) = node;
         self.sweep(&docker).await;
-        let id = self.create(&docker, &node, &layout, &binary).await?;
+        let id = loop {
+            match self.create(&docker, &node, &layout, &binary).await {
+                // Only the engine can tell that a directory of its machine does not exist yet.
+                Err(error) if is_planned && planned::forget_missing(&mut node, &layout, &error) => {
+                    let dirs: Vec<String> = layout.paths.into_iter().map(|(dir, _)| dir).collect();
+                    layout = self.layout(&self.placed(&dirs, &node), &node)?;
+                }
+                created => break created?,
+            }
+        };
         let (ends, complaints) = match self.start(&docker, &id).await {
             Ok(started) => started,
             Err(error) => {

@@ -1,6 +1,7 @@
 //! Describes a container that does not exist yet as if it did. This is sufficient for creating a helper beside it.
 
 use std::collections::HashMap;
+use std::path::Path;
 
 use bollard::Docker;
 use bollard::errors::Error;
@@ -14,6 +15,7 @@ use kbo_core::ports::node::NodeError;
 
 use super::DockerSettings;
 use super::engine::explain;
+use super::mounts::Layout;
 
 /// The result of inspecting the container that `body` defines. Missing volumes are created if `settings` allows it, and
 /// otherwise omitted.
@@ -86,6 +88,21 @@ pub(super) async fn inspected(
         mounts: Some(mounts),
         ..Default::default()
     })
+}
+
+/// Leaves out the mounts in a directory that the engine has refused to mount because it is missing. Returns whether
+/// there were any.
+pub(super) fn forget_missing(node: &mut ContainerInspectResponse, layout: &Layout, error: &NodeError) -> bool {
+    let is_missing = |source: &&String| {
+        let mut said = error.message.split("path does not exist: ").skip(1);
+        said.any(|rest| rest.split_whitespace().next() == Some(source.as_str()))
+    };
+    let (Some(missing), Some(mounts)) = (layout.sources.iter().find(is_missing), &mut node.mounts) else {
+        return false;
+    };
+    let before = mounts.len();
+    mounts.retain(|mount| !Path::new(mount.source.as_deref().unwrap_or_default()).starts_with(missing));
+    mounts.len() < before
 }
 
 /// Pairs of (source, path in the container) of all binds and mounts.

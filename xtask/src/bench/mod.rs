@@ -4,6 +4,7 @@
 //! right after the other. Absolute figures vary with the machine and its load.
 
 mod archive;
+mod copy;
 mod files;
 mod instant;
 mod kbo;
@@ -51,6 +52,9 @@ pub struct Args {
     /// With --instant: begin no measurement after this many minutes
     #[arg(long, default_value_t = 30, requires = "instant")]
     minutes: u64,
+    /// Only measure `kbo restore --onto`, in Docker, with the first size of --gb
+    #[arg(long, conflicts_with_all = ["local", "brokers", "instant", "records"])]
+    copy: bool,
     /// Only measure `kbo cat` and `kbo replay`, in Docker, with the last size of --gb
     #[arg(long, conflicts_with_all = ["local", "brokers", "instant"])]
     records: bool,
@@ -94,6 +98,12 @@ pub fn run(args: &Args) -> Result<ExitCode> {
         crate::print(&table.to_string());
         return Ok(ExitCode::SUCCESS);
     }
+    let first_gb = *args.gb.first().context("--gb needs a number")?;
+    if args.copy {
+        copy::measure(&mut table, first_gb, args.pairs)?;
+        crate::print(&table.to_string());
+        return Ok(ExitCode::SUCCESS);
+    }
     if args.records {
         records::alone(&mut table, *args.gb.last().context("--gb needs a number")?, args.pairs)?;
         crate::print(&table.to_string());
@@ -103,6 +113,7 @@ pub fn run(args: &Args) -> Result<ExitCode> {
     table.write()?;
     if !args.local {
         cluster(args, &mut table)?;
+        copy::measure(&mut table, first_gb, args.pairs)?;
     }
     crate::print(&table.to_string());
     crate::print(&format!("written to {}", table.write()?.display()));

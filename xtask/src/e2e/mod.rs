@@ -2,6 +2,7 @@
 //! kbo left.
 
 mod backup;
+pub(crate) mod beside;
 mod by_hand;
 mod centre;
 mod combined;
@@ -21,6 +22,7 @@ mod leases;
 mod menu;
 pub(crate) mod nodes;
 mod one_engine;
+mod onto;
 mod power;
 mod quorum;
 mod refusal;
@@ -118,6 +120,7 @@ fn cases(kind: Kind) -> Vec<Case> {
             embedding::CASES,
             instant::DOCKER_CASES,
             one_engine::CASES,
+            onto::CASES,
             stores::CASES,
             repository::CASES,
             topics::CASES,

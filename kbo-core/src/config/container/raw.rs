@@ -147,7 +147,7 @@ impl RawNodeContainer {
 
 impl RawContainer {
     /// Merges two definitions. Values in `over` take precedence.
-    pub(super) fn under(mut self, over: &RawContainer) -> Self {
+    pub(in crate::config) fn under(mut self, over: &RawContainer) -> Self {
         fn lay<T: Clone>(below: &mut Option<T>, over: &Option<T>) {
             if over.is_some() {
                 below.clone_from(over);

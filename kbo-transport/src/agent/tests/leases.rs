@@ -36,6 +36,7 @@ pub(super) async fn stage_config(lab: &Lab, node: &RemoteNode<TaskCarrier>, live
         dirs: report.dirs,
         raw_size: report.raw_size,
         partitions: vec![],
+        changes: Default::default(),
     };
     node.stage(
         &request,

@@ -133,6 +133,7 @@ async fn a_backup_and_a_restore_go_through_the_pipe() {
             dirs: report.dirs.clone(),
             raw_size: report.raw_size,
             partitions: vec![],
+            changes: Default::default(),
         };
         let staged = node
             .stage(

@@ -36,6 +36,7 @@ fn stage_request(report: &ArchiveReport) -> StageRequest {
         dirs: report.dirs.clone(),
         raw_size: report.raw_size,
         partitions: vec![],
+        changes: Default::default(),
     }
 }
 

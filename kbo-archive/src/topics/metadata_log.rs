@@ -1,0 +1,73 @@
+//! Reads a node's metadata log out of a backup.
+
+use std::collections::BTreeMap;
+use std::io::{self, Cursor, Read};
+use std::sync::Arc;
+
+use kbo_core::manifest::ArchiveRecord;
+
+use super::look::{LONGEST_METADATA, METADATA, within};
+use super::opened::{Files, Opened, Watch};
+use crate::error::Error;
+use crate::metadata::{self, Image, Part};
+use crate::records;
+
+/// The state at the end of the metadata log in an archive of data; `None` if it has no such log.
+///
+/// # Errors
+/// Fails if the archive cannot be read, or if it or the log is damaged.
+pub fn metadata_log(backup: &dyn Opened, archive: &ArchiveRecord, watch: &Watch<'_>) -> Result<Option<Image>, Error> {
+    let dirs = archive.dirs.iter();
+    let folders: Vec<String> = dirs.map(|dir| records::archive_path(&dir.prefix, METADATA)).collect();
+    let mut log = Log::default();
+    let read = backup.read(archive, Some(&folders), &mut log, watch);
+    read.map_err(|error| within(archive, error))?;
+    let opens: Vec<_> = log
+        .files
+        .iter()
+        .map(|(name, bytes)| {
+            let open = move || -> io::Result<Box<dyn Read>> { Ok(Box::new(Cursor::new(Arc::clone(bytes)))) };
+            (name, open)
+        })
+        .collect();
+    let parts: Vec<Part<'_>> = opens.iter().map(|(name, open)| Part { name, open }).collect();
+    if parts.is_empty() {
+        return Ok(None);
+    }
+    let image = metadata::read(&parts).map_err(|why| within(archive, Error::Damaged(why)))?;
+    Ok(Some(image))
+}
+
+/// The segments and snapshots of the log, by name.
+#[derive(Default)]
+struct Log {
+    files: BTreeMap<String, Arc<[u8]>>,
+    passing: (String, Vec<u8>),
+    bytes: u64,
+}
+
+impl Files for Log {
+    fn begin(&mut self, path: &str, size: u64) -> Result<bool, Error> {
+        let name = path.rsplit('/').next().unwrap_or(path);
+        if !name.ends_with(".log") && !name.ends_with(".checkpoint") {
+            return Ok(false);
+        }
+        self.bytes = self.bytes.saturating_add(size);
+        if self.bytes > 2 * LONGEST_METADATA as u64 {
+            return Err(Error::state("the metadata log is too long to be read"));
+        }
+        self.passing = (name.to_owned(), vec![]);
+        Ok(true)
+    }
+
+    fn content(&mut self, bytes: &[u8]) -> Result<(), Error> {
+        self.passing.1.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn end(&mut self) -> Result<(), Error> {
+        let (name, bytes) = std::mem::take(&mut self.passing);
+        self.files.insert(name, bytes.into());
+        Ok(())
+    }
+}

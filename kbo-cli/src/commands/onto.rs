@@ -1,0 +1,163 @@
+//! `kbo restore --onto`
+
+use std::path::Path;
+
+use kbo::onto::{Onto, OntoPlan};
+use kbo::{Cluster, Report, Wanted};
+use kbo_core::preflight::Severity;
+use serde_json::json;
+
+use super::{Context, Ended, Error, Outcome, certs};
+use crate::answer::Answer;
+use crate::args::{CertsAction, CertsDeployArgs, CertsMakeArgs, Global, RestartAfter, RestoreArgs};
+use crate::paint::Tone;
+use crate::{open, output};
+
+pub(super) async fn run(context: &Context, args: &RestoreArgs, file: &Path) -> Ended {
+    let onto = Onto::from_file(file)?
+        .new_cluster_id(args.new_cluster_id)
+        .other_cluster(args.other_cluster);
+    let mut config = onto.config().clone();
+    config.settings.overlap.nodes = args.order.parallel.unwrap_or(config.settings.overlap.nodes);
+    let (name, has_certificates) = (config.cluster_name.clone(), config.certs.dir.is_some());
+    let kbo = open::kbo(
+        config,
+        &context.global,
+        &context.progress,
+        context.cluster.cancel().clone(),
+    );
+    let backup = context.cluster.find(&args.backup, Wanted::Whole).await?;
+    let id = backup.id.clone();
+    if has_certificates {
+        // A set that cannot be used is refused before anything is created.
+        let copy = kbo.clone().store_alone().open().await?;
+        certificates(context, file, &copy, &[make(true)]).await?;
+    }
+    let plan = context.cluster.plan_onto(backup, &onto, kbo).await?;
+    if args.dry_run {
+        return Ok(dry_run(context, &plan).about(Some(&id)));
+    }
+    agreed(context, args, &plan).await?;
+
+    let shown = json!({ "plan": &plan, "findings": plan.findings() });
+    let cluster_id = plan
+        .cluster_id()
+        .map(|id| format!(", with the cluster id {id}"))
+        .unwrap_or_default();
+    let making = async {
+        let restored = plan.restore().await?;
+        if has_certificates {
+            certificates(context, file, restored.cluster(), &[make(false), deploy()]).await?;
+        }
+        restored.start().await
+    };
+    let reports = making.await;
+    context.progress.closes();
+    let verdict = format!("{name} runs as a copy of backup {id}{cluster_id}");
+    Ok(answer(context, &shown, &reports?, verdict).about(Some(&id)))
+}
+
+fn dry_run(context: &Context, plan: &OntoPlan) -> Answer {
+    if !context.global.json {
+        output::line(&plan.to_string());
+    }
+    let (outcome, verdict) = match plan.is_refused() {
+        true => (Outcome::Refused, "preflight would refuse this; nothing was touched"),
+        false => (Outcome::Done, "dry run; nothing was touched"),
+    };
+    Answer::new(outcome, &json!({ "plan": plan, "findings": plan.findings() })).verdict(verdict)
+}
+
+/// Asks for confirmation, unless there is nothing to ask.
+async fn agreed(context: &Context, args: &RestoreArgs, plan: &OntoPlan) -> Result<(), Error> {
+    if args.yes || plan.is_refused() {
+        let findings = plan
+            .findings()
+            .iter()
+            .filter(|finding| finding.severity > Severity::Note);
+        findings.for_each(|finding| output::error_line(&finding.weighed()));
+        return Ok(());
+    }
+    let what = "a restore replaces what is on the copy's nodes";
+    if context.global.json {
+        return Err(Error::new(Outcome::Usage, format!("{what}; --json requires --yes")));
+    }
+    output::line(&plan.to_string());
+    let asking = tokio::task::spawn_blocking(|| output::confirm("Replace what is on these nodes with the copy?"));
+    match context.cluster.unless_interrupted(asking).await?.unwrap_or(None) {
+        Some(true) => Ok(()),
+        Some(false) => Err(Error::new(Outcome::Refused, "not confirmed; nothing was touched")),
+        None => Err(
+            Error::new(Outcome::Usage, format!("{what}, and there is no terminal to ask on"))
+                .hint("--yes restores without asking; --dry-run shows the plan"),
+        ),
+    }
+}
+
+fn make(is_trial: bool) -> CertsAction {
+    CertsAction::Make(CertsMakeArgs {
+        force: false,
+        dry_run: is_trial,
+        output: None,
+        offline: is_trial,
+    })
+}
+
+fn deploy() -> CertsAction {
+    CertsAction::Deploy(CertsDeployArgs {
+        nodes: vec![],
+        restart: Some(RestartAfter::None),
+        force: false,
+        rollback: false,
+        dry_run: false,
+    })
+}
+
+/// Runs `kbo certs` on the copy.
+async fn certificates(context: &Context, file: &Path, copy: &Cluster, actions: &[CertsAction]) -> Result<(), Error> {
+    context.progress.closes();
+    let context = Context {
+        cluster: copy.clone(),
+        file: file.to_owned(),
+        // Then they print nothing but their findings.
+        global: Global {
+            json: true,
+            ..context.global.clone()
+        },
+        progress: context.progress.clone(),
+    };
+    for action in actions {
+        let done = certs::run(&context, action).await.and_then(Answer::done);
+        done.map_err(|error| {
+            // Once the nodes are asked, the copy has been restored.
+            let (outcome, state) = match action.is_offline() {
+                true => (error.outcome, "nothing was touched"),
+                false => (Outcome::Failed, "the copy is restored and was not started"),
+            };
+            let text = format!("[certs] of {}: {}; {state}", file.display(), error.message);
+            Error::new(outcome, text).maybe_hint(error.hint)
+        })?;
+    }
+    Ok(())
+}
+
+fn answer(context: &Context, shown: &serde_json::Value, reports: &[Report], verdict: String) -> Answer {
+    let warnings: Vec<String> = reports.iter().flat_map(|report| report.warnings.clone()).collect();
+    let attention: Vec<&String> = reports.iter().flat_map(|report| &report.attention).collect();
+    // They were already printed during the runs, except with -q.
+    if context.global.quiet {
+        let told = warnings.iter().chain(attention.iter().copied());
+        told.for_each(|warning| output::error_line(&format!("warning: {warning}")));
+    }
+    let (outcome, tone, verdict) = match attention.first() {
+        None => (Outcome::Done, Tone::Good, verdict),
+        Some(what) => (
+            Outcome::Attention,
+            Tone::Warning,
+            format!("{verdict}; needs attention: {what}"),
+        ),
+    };
+    tracing::info!(?outcome, "{verdict}");
+    let answer = Answer::new(outcome, shown).with("runs", &reports);
+    answer.warnings(warnings).toned_verdict(tone, verdict)
+}

@@ -1,0 +1,126 @@
+//! Restores a backup onto other nodes: a copy of the cluster that can run beside its original.
+//!
+//! The copy has a kbo.toml of its own. Its containers are those of the backup, and its configuration is the backup's,
+//! both with the copy's addresses. `docs/elsewhere.md` of the project has the rules.
+//!
+//! ```no_run
+//! use kbo::onto::Onto;
+//! use kbo::prelude::*;
+//!
+//! # async fn example() -> Result<(), kbo::Error> {
+//! let original = Kbo::from_file("kbo.toml")?.store_alone().open().await?;
+//! let backup = original.find("latest", Wanted::Whole).await?;
+//! let onto = Onto::from_file("test.toml")?.new_cluster_id(true);
+//! let plan = original.plan_onto(backup, &onto, Kbo::new(onto.config().clone())).await?;
+//! println!("{plan}");
+//! plan.restore().await?.start().await?;
+//! # Ok(()) }
+//! ```
+
+mod addresses;
+mod apart;
+mod container;
+mod design;
+mod listening;
+mod machine;
+mod mounts;
+mod occupants;
+mod original;
+mod pairs;
+mod pins;
+mod plan;
+mod run;
+mod source;
+#[cfg(test)]
+mod tests;
+mod text;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use kbo_core::config::Config;
+use kbo_core::config::map::{RawMap, Stated, stated};
+use kbo_core::ids::{ClusterId, NodeName};
+use kbo_core::manifest::Manifest;
+
+use crate::config::load_with_raw;
+use crate::containers::new_cluster_id;
+use crate::error::Error;
+
+pub use plan::{CopiedNode, OntoPlan};
+pub use run::Restored;
+
+/// The nodes onto which a backup is restored, and the options of that restore.
+#[derive(Debug, Clone)]
+pub struct Onto {
+    config: Config,
+    map: RawMap,
+    stated: BTreeMap<NodeName, Stated>,
+    new_cluster_id: bool,
+    other_cluster: bool,
+}
+
+impl Onto {
+    /// Reads the kbo.toml of the copy. Environment variables do not apply to it: they are meant for the original.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be read or is not valid.
+    pub fn from_file(file: impl AsRef<Path>) -> Result<Self, Error> {
+        let (file, home) = (file.as_ref(), std::env::home_dir());
+        let (config, raw) = load_with_raw(file, home.as_deref())?;
+        let mut of_nodes = BTreeMap::new();
+        for node in config.cluster.start_order() {
+            for written in raw.node.iter().filter(|written| written.name == node.name.as_str()) {
+                let found = stated(&raw, written, node, home.as_deref());
+                let found = found.map_err(|error| Error::usage(error.to_string()).of(file.display()))?;
+                of_nodes.extend(found.map(|found| (node.name.clone(), found)));
+            }
+        }
+        Ok(Self {
+            config,
+            map: raw.map.unwrap_or_default(),
+            stated: of_nodes,
+            new_cluster_id: false,
+            other_cluster: false,
+        })
+    }
+
+    /// The configuration of the copy.
+    pub fn config(&self) -> &Config {
+        &self.config
+    }
+
+    /// Whether the copy gets a cluster id of its own: `cluster.id` of its kbo.toml, else a random one.
+    #[must_use]
+    pub fn new_cluster_id(mut self, is_new: bool) -> Self {
+        self.new_cluster_id = is_new;
+        self
+    }
+
+    /// Whether containers and files may be replaced that are not those of an earlier copy. The original's never are.
+    #[must_use]
+    pub fn other_cluster(mut self, is_accepted: bool) -> Self {
+        self.other_cluster = is_accepted;
+        self
+    }
+
+    /// The cluster id of the copy; `None` if it keeps the backup's.
+    fn cluster_id(&self, backup: &Manifest) -> Result<Option<ClusterId>, Error> {
+        let name = &self.config.cluster_name;
+        let configured = self.config.cluster_id.as_ref();
+        match (configured, self.new_cluster_id) {
+            (None, is_new) => Ok(is_new.then(new_cluster_id)),
+            (Some(id), is_new) if is_new == (configured != backup.cluster_id.as_ref()) => {
+                Ok(is_new.then(|| id.clone()))
+            }
+            (Some(id), true) => Err(
+                Error::usage(format!("cluster.id of {name} is {id}, the id of the backup"))
+                    .hint("--new-cluster-id needs another `id` under [cluster], or none"),
+            ),
+            (Some(id), false) => Err(Error::usage(format!(
+                "cluster.id of {name} is {id}, but the backup has another one"
+            ))
+            .hint("--new-cluster-id gives the copy that id")),
+        }
+    }
+}

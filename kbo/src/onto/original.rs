@@ -1,0 +1,231 @@
+//! What a backup tells about the cluster that it was taken of.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kbo_archive::metadata::{self, Image};
+use kbo_archive::topics::{Files, Opened, Watch, metadata_log};
+use kbo_core::config::{Access, Config};
+use kbo_core::container::captured;
+use kbo_core::inventory::{Dataset, Node};
+use kbo_core::manifest::{DirRecord, Manifest, NodeRecord};
+use serde_json::Value;
+
+use super::container::strings;
+use super::listening::{Listening, Texts};
+use super::machine::Machine;
+use super::text::{Endpoint, is_local};
+use crate::containers::variables;
+use crate::error::Error;
+
+/// Longer files are plugins or logs, and no configuration.
+const LONGEST_TEXT: u64 = 512 << 10;
+
+/// What has to be read from the archives of a backup.
+#[derive(Default)]
+pub(super) struct Contents {
+    /// For each node, in the manifest's order.
+    pub(super) texts: Vec<Texts>,
+    pub(super) log: MetadataLog,
+}
+
+/// The addresses in the controllers' metadata logs, by node.id. What any of them says counts, since it is not known
+/// which one will lead.
+#[derive(Debug, Default)]
+pub(super) struct MetadataLog {
+    /// Those of a dynamic quorum's voters.
+    pub(super) voters: BTreeSet<(i32, Endpoint)>,
+    /// Those under which brokers have registered, with the names of the listeners.
+    pub(super) brokers: BTreeSet<(i32, Endpoint, String)>,
+    /// The brokers that lead a partition with followers. A cluster that was stopped in order has none.
+    pub(super) leaders: BTreeSet<i32>,
+}
+
+/// A node of the original.
+#[derive(Debug)]
+pub(super) struct Original {
+    /// As kbo.toml has it now.
+    pub(super) node: Node,
+    pub(super) node_id: Option<i32>,
+    pub(super) machine: Machine,
+    /// Whether the paths of `dirs` are those in its container.
+    pub(super) has_inner_paths: bool,
+    pub(super) dirs: BTreeMap<Dataset, Vec<DirRecord>>,
+    /// Its container as the engine described it.
+    pub(super) inspected: Value,
+    /// The same as a request for the engine, without secrets.
+    pub(super) body: Value,
+    /// The variables that kbo.toml gives it, which include the secret ones.
+    pub(super) variables: BTreeMap<String, String>,
+    pub(super) texts: Texts,
+    pub(super) listening: Listening,
+    /// Names and addresses of its container.
+    pub(super) inner_hosts: BTreeSet<String>,
+    /// Those, the machine's, and all others under which it is reached.
+    pub(super) hosts: BTreeSet<String>,
+    pub(super) endpoints: BTreeSet<Endpoint>,
+}
+
+impl Contents {
+    /// Reads the configuration of all nodes, and the metadata logs of the controllers. Blocks.
+    pub(super) fn read(backup: &dyn Opened, watch: &Watch<'_>) -> Result<Self, Error> {
+        let manifest = backup.manifest();
+        let mut contents = Self::default();
+        for node in &manifest.nodes {
+            let mut texts = TextFiles::default();
+            if let Some(archive) = manifest.archive(&node.name, Dataset::Config) {
+                let read = backup.read(archive, None, &mut texts, watch);
+                read.map_err(|error| Error::from(error).of(&archive.name))?;
+            }
+            contents.texts.push(texts.found);
+            let data = manifest.archive(&node.name, Dataset::Data);
+            let Some(archive) = data.filter(|_| node.role.is_controller()) else {
+                continue;
+            };
+            if let Some(image) = metadata_log(backup, archive, watch)? {
+                contents.log.add(&image);
+            }
+        }
+        Ok(contents)
+    }
+}
+
+impl MetadataLog {
+    fn add(&mut self, image: &Image) {
+        let address = |one: &metadata::Endpoint| (one.host.to_ascii_lowercase(), one.port);
+        for (id, endpoints) in &image.voters {
+            self.voters.extend(endpoints.iter().map(|one| (*id, address(one))));
+        }
+        for (id, broker) in &image.brokers {
+            let endpoints = broker.endpoints.iter();
+            self.brokers
+                .extend(endpoints.map(|one| (*id, address(one), one.listener.clone())));
+        }
+        let partitions = image.topics.values().flat_map(|topic| topic.partitions.values());
+        let followed = partitions.filter(|partition| partition.leader >= 0 && partition.replicas.len() > 1);
+        self.leaders.extend(followed.map(|partition| partition.leader));
+    }
+}
+
+/// The nodes of a backup. `config` is the original's. Blocks while names are resolved.
+pub(super) fn originals(config: &Config, manifest: &Manifest, contents: &Contents) -> Result<Vec<Original>, Error> {
+    let nodes = manifest.nodes.iter().zip(&contents.texts);
+    let nodes = nodes.map(|(record, texts)| Original::of(config, manifest, record, texts.clone()));
+    let mut nodes: Vec<Original> = nodes.collect::<Result<_, _>>()?;
+    let configured = nodes.iter().flat_map(|node| &node.listening.controllers);
+    let configured = configured.filter_map(|(id, endpoint)| Some(((*id)?, endpoint.clone())));
+    let registered = contents
+        .log
+        .brokers
+        .iter()
+        .map(|(id, endpoint, _)| (*id, endpoint.clone()));
+    let in_log = contents.log.voters.iter().cloned().chain(registered);
+    let by_id: Vec<(i32, Endpoint)> = configured.chain(in_log).collect();
+    for node in &mut nodes {
+        let own = by_id.iter().filter(|(id, _)| node.node_id == Some(*id));
+        node.endpoints.extend(own.map(|(_, endpoint)| endpoint.clone()));
+        node.hosts.extend(node.endpoints.iter().map(|(host, _)| host.clone()));
+        node.hosts.retain(|host| !is_local(host));
+    }
+    Ok(nodes)
+}
+
+impl Original {
+    fn of(config: &Config, manifest: &Manifest, record: &NodeRecord, texts: Texts) -> Result<Self, Error> {
+        let (name, id) = (&record.name, &manifest.id);
+        let (Some(node), Some(access)) = (config.cluster.node(name), config.access.get(name)) else {
+            let text = format!("the backup {id} holds the node {name}, which kbo.toml does not name");
+            return Err(Error::usage(text).hint("--config names the original's kbo.toml, --onto the copy's"));
+        };
+        let inspected = record.container.clone().unwrap_or_default();
+        let Some(body) = captured(&inspected, &BTreeMap::new()).map(|captured| captured.body.0) else {
+            let text = format!("the backup {id} has no record of the container of {name}");
+            return Err(Error::usage(text).hint("take a new backup while the container exists"));
+        };
+        let mut known = BTreeMap::new();
+        if let Some(definition) = config.containers.get(name) {
+            known.clone_from(&definition.environment);
+            // The file may be gone with the original. Variables that are missing are named later.
+            known.extend(variables(definition).unwrap_or_default());
+        }
+        let (machine, listening) = (Machine::of(access), Listening::of(&body, &texts));
+        let inner_hosts = inner_hosts(node, &inspected, &body);
+        let archives = manifest.archives.iter().filter(|archive| archive.node == *name);
+        Ok(Self {
+            node: node.clone(),
+            node_id: record.node_id,
+            has_inner_paths: matches!(access, Access::Docker { .. }),
+            dirs: archives
+                .map(|archive| (archive.dataset, archive.dirs.clone()))
+                .collect(),
+            variables: known,
+            hosts: inner_hosts.iter().cloned().chain(machine.hosts()).collect(),
+            endpoints: listening.bound.iter().chain(&listening.advertised).cloned().collect(),
+            machine,
+            inspected,
+            body,
+            texts,
+            listening,
+            inner_hosts,
+        })
+    }
+
+    /// The networks that its container is in.
+    pub(super) fn networks(&self) -> impl Iterator<Item = &String> {
+        let networks = self.inspected["NetworkSettings"]["Networks"].as_object();
+        networks.into_iter().flat_map(|networks| networks.keys())
+    }
+}
+
+fn inner_hosts(node: &Node, inspected: &Value, body: &Value) -> BTreeSet<String> {
+    let mut hosts = BTreeSet::new();
+    if body["HostConfig"]["NetworkMode"] == "host" {
+        return hosts;
+    }
+    hosts.insert(node.container.as_str().to_ascii_lowercase());
+    let mut named: Vec<&str> = body["Hostname"].as_str().into_iter().collect();
+    for network in inspected["NetworkSettings"]["Networks"]
+        .as_object()
+        .into_iter()
+        .flat_map(|all| all.values())
+    {
+        let fixed = &network["IPAMConfig"];
+        let addresses = [&network["IPAddress"], &fixed["IPv4Address"], &fixed["IPv6Address"]];
+        named.extend(addresses.into_iter().filter_map(Value::as_str));
+        named.extend(strings(&network["Aliases"]));
+    }
+    let extra = strings(&body["HostConfig"]["ExtraHosts"]).filter_map(|entry| entry.split_once(':'));
+    let own: Vec<&str> = extra
+        .filter(|(_, ip)| named.contains(ip))
+        .map(|(name, _)| name)
+        .collect();
+    hosts.extend(named.iter().chain(&own).map(|host| host.to_ascii_lowercase()));
+    hosts.retain(|host| !is_local(host));
+    hosts
+}
+
+/// Keeps the text files of an archive.
+#[derive(Default)]
+struct TextFiles {
+    found: Texts,
+    passing: (String, Vec<u8>),
+}
+
+impl Files for TextFiles {
+    fn begin(&mut self, path: &str, size: u64) -> Result<bool, kbo_archive::Error> {
+        self.passing = (path.to_owned(), vec![]);
+        Ok(size <= LONGEST_TEXT)
+    }
+
+    fn content(&mut self, bytes: &[u8]) -> Result<(), kbo_archive::Error> {
+        self.passing.1.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn end(&mut self) -> Result<(), kbo_archive::Error> {
+        let (path, bytes) = std::mem::take(&mut self.passing);
+        if !bytes.contains(&0) {
+            self.found.insert(path, bytes.into_iter().map(char::from).collect());
+        }
+        Ok(())
+    }
+}

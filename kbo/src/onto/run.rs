@@ -1,0 +1,234 @@
+//! Makes a copy by ordinary runs of its own cluster, each under its lock and with its journal.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use kbo_archive::topics::live;
+use kbo_core::ids::NodeName;
+use kbo_core::orchestrator::CreateRequest;
+use kbo_core::ports::monitor::MonitorEvent;
+use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion};
+use kbo_core::preflight::{Finding, Severity};
+use kbo_core::report::{Outcome, Report, chain};
+
+use super::plan::OntoPlan;
+use super::source::Borrowing;
+use crate::backup::Restore;
+use crate::cluster::Cluster;
+use crate::error::Error;
+use crate::event::Event;
+use crate::plan::Plan;
+use crate::power::Power;
+use crate::session::{Accepts, Locking};
+
+/// Pause between two looks at the controllers' metadata logs.
+const BETWEEN: Duration = Duration::from_millis(500);
+
+/// A copy that has its containers and its files, and has not been started. This is the moment for its certificates.
+pub struct Restored {
+    copy: Cluster,
+    purpose: String,
+    fences_first: bool,
+    reports: Vec<Report>,
+}
+
+impl OntoPlan {
+    /// Creates the copy's containers and restores the backup into them. Nothing is started.
+    ///
+    /// # Errors
+    /// Fails if the plan is refused, or with the first run that fails. What earlier runs have made stays, and the same
+    /// restore can be repeated.
+    pub async fn restore(self) -> Result<Restored, Error> {
+        if let Some(reason) = refusal(self.findings()) {
+            return Err(Error::new(
+                Outcome::Refused,
+                format!("refused; nothing was touched: {reason}"),
+            ));
+        }
+        let mut made = Restored {
+            copy: self.open().await?,
+            purpose: format!("restore {} of {}", self.backup.id, self.original.name()),
+            fences_first: self.fences_first(),
+            reports: vec![],
+        };
+        // Whatever runs there must not start on the new files before its time.
+        if !self.existing.is_empty() {
+            made.run(async |copy| copy.plan_power(Power::stop()).await).await?;
+        }
+        // Create the containers. Their directories are empty, or those of an earlier copy.
+        let request = CreateRequest::new(self.design.bodies.clone())
+            .recreate(true)
+            .start(false);
+        made.run(async |copy| copy.plan_create(&request).await).await?;
+        if !self.existing.is_empty() {
+            // A helper has the mounts of the container that it was made for.
+            made.copy = self.open().await?;
+        }
+        // Restore. The nodes change the files while they stage them, so the original's voters never reach a disk.
+        made.run(async |copy| self.plan_restore(copy).await).await?;
+        Ok(made)
+    }
+
+    /// Opens the copy, with the backup in its store.
+    async fn open(&self) -> Result<Cluster, Error> {
+        let mut copy = self.kbo.clone().make_volumes().open().await?;
+        let inner =
+            Arc::get_mut(&mut copy.0).ok_or_else(|| Error::new(Outcome::Failed, "the copy is already in use"))?;
+        inner.orchestrator.store = Arc::new(Borrowing {
+            own: Arc::clone(&inner.orchestrator.store),
+            lender: Arc::clone(&self.original.0.orchestrator.store),
+            manifest: self.design.manifest.clone(),
+        });
+        Ok(copy)
+    }
+
+    async fn plan_restore(&self, copy: &Cluster) -> Result<Plan, Error> {
+        let mut plan = copy
+            .plan_restore(Restore::of(self.backup.clone()).other_cluster(true))
+            .await?;
+        // A prompt may have taken hours, and only now do the nodes show what their containers mount.
+        let nodes = copy.config().cluster.start_order().iter();
+        let found = nodes.filter_map(|node| {
+            self.occupants(copy)
+                .judge(node, plan.nodes().get(&node.name)?.as_ref().ok()?)
+        });
+        let mut found: Vec<Finding> = found.filter(|finding| finding.severity == Severity::Refusal).collect();
+        // A restore starts what it had to stop, without certificates and without waiting for anything.
+        let running = plan.prepared.facts.prior.iter().filter(|(_, state)| state.is_up());
+        found.extend(running.map(|(node, _)| Finding::refusal("somebody has started its container").on(node)));
+        // That the containers are down and may hold another cluster is no news here.
+        let is_expected = |finding: &Finding| {
+            ["is stopped and stays down", "belongs to the cluster"]
+                .iter()
+                .any(|text| finding.message.contains(text))
+        };
+        let findings = &mut plan.prepared.findings;
+        findings.retain(|finding| finding.severity == Severity::Refusal || !is_expected(finding));
+        findings.splice(0..0, found);
+        plan.prepared.facts.changes.clone_from(&self.design.changes);
+        Ok(plan)
+    }
+}
+
+impl Restored {
+    /// The copy, for what has to be done before its first start.
+    pub fn cluster(&self) -> &Cluster {
+        &self.copy
+    }
+
+    /// Starts the copy, and waits until its partitions are in sync. Returns the reports of all runs that have made it.
+    ///
+    /// # Errors
+    /// Fails if a node does not become ready.
+    pub async fn start(mut self) -> Result<Vec<Report>, Error> {
+        if self.fences_first {
+            let nodes = self.copy.config().cluster.start_order().iter();
+            let controllers = nodes.filter(|node| node.role.is_controller());
+            let controllers: Vec<NodeName> = controllers.map(|node| node.name.clone()).collect();
+            self.run(async |copy| copy.plan_power(Power::start().only(&controllers)).await)
+                .await?;
+            self.copy
+                .unless_interrupted(self.await_fencing(&controllers))
+                .await
+                .map_err(|error| {
+                    Error::new(
+                        error.outcome,
+                        "interrupted; the copy's controllers run, and its brokers are down",
+                    )
+                })??;
+        }
+        self.run(async |copy| copy.plan_power(Power::start()).await).await?;
+        Ok(self.reports)
+    }
+
+    /// Waits until no partition has a leader. Before that the metadata name the original's brokers as leaders, and a
+    /// broker of the copy would follow them. The controllers fence them after `broker.session.timeout.ms`.
+    async fn await_fencing(&self, controllers: &[NodeName]) -> Result<(), Error> {
+        let (begun, limit) = (Instant::now(), self.copy.config().settings.ready_timeout);
+        for name in controllers {
+            while let Err(why) = self.has_fenced(name).await {
+                if begun.elapsed() > limit {
+                    let text = format!(
+                        "{name}: the original's brokers are not fenced after {} s: {why}",
+                        limit.as_secs()
+                    );
+                    let hint = "the copy's brokers were not started, since they could fetch from the original; see the \
+                                log of this controller, and repeat the restore";
+                    return Err(Error::new(Outcome::Failed, text).hint(hint));
+                }
+                tokio::time::sleep(BETWEEN).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Judges by the controller's metadata log. The error says why not.
+    async fn has_fenced(&self, controller: &NodeName) -> Result<(), String> {
+        let node = self.copy.nodes().get(controller).ok_or("it is not a node")?;
+        let answer = node.kafka(KafkaQuestion::Topics).await.map_err(|error| chain(&error))?;
+        let KafkaAnswer::Topics(gathered) = answer else {
+            return Err(format!("it answers {answer:?}"));
+        };
+        let metadata = live::parse(&gathered).map_err(|error| chain(&error))?.metadata;
+        let metadata = metadata.ok_or("it has no metadata log")?;
+        let partitions = metadata.topics.values().flat_map(|topic| topic.partitions.values());
+        match partitions.filter(|partition| partition.leader >= 0).count() {
+            0 => Ok(()),
+            count => Err(format!("they lead {count} partitions")),
+        }
+    }
+
+    /// Locks the copy, makes a plan and runs it.
+    async fn run(&mut self, plan: impl AsyncFnOnce(&Cluster) -> Result<Plan, Error>) -> Result<(), Error> {
+        let how = Locking::new(&self.purpose).accepts(Accepts::NodesDown);
+        let session = self.copy.lock_as(how).await?;
+        let plan = match plan(&self.copy).await {
+            Ok(plan) => plan,
+            Err(error) => {
+                session.release().await;
+                return Err(error);
+            }
+        };
+        for finding in plan
+            .findings()
+            .iter()
+            .filter(|finding| finding.severity == Severity::Warning)
+        {
+            self.copy.tell(Event::Run(MonitorEvent::Warning {
+                message: finding.to_string(),
+                attention: false,
+            }));
+        }
+        let report = session.run(plan).await;
+        if !report.outcome.is_done() {
+            return Err(self.failure(&report));
+        }
+        self.reports.push(report);
+        Ok(())
+    }
+
+    fn failure(&self, report: &Report) -> Error {
+        let name = self.copy.name();
+        let cause = refusal(&report.findings).or_else(|| report.failures.first().map(ToString::to_string));
+        let cause = cause.unwrap_or_else(|| report.verdict.clone());
+        // A refusal promises that nothing was touched, which only holds for the first run.
+        let outcome = match report.outcome {
+            Outcome::Refused if !self.reports.is_empty() => Outcome::Failed,
+            outcome => outcome,
+        };
+        Error::new(outcome, format!("the copy {name} is not finished: {cause}")).hint(
+            "the original was not touched. Repeat the restore when the cause is gone; `kbo remove` with the copy's \
+             kbo.toml removes its containers",
+        )
+    }
+}
+
+/// The first reason for a refusal, and how many more there are.
+fn refusal(findings: &[Finding]) -> Option<String> {
+    let mut refusals = findings.iter().filter(|finding| finding.severity == Severity::Refusal);
+    let first = refusals.next()?;
+    Some(match refusals.count() {
+        0 => first.to_string(),
+        more => format!("{first}; and {more} more reasons"),
+    })
+}

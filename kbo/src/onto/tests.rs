@@ -1,0 +1,334 @@
+//! Designs of copies, from a backup of a controller and two brokers on three machines.
+
+use std::collections::BTreeMap;
+
+use kbo_core::inventory::{Dataset, Role};
+use kbo_core::manifest::{BackupKind, Manifest, NodeRecord};
+use serde_json::{Value, json};
+
+use super::Onto;
+use super::design::Design;
+use super::original::{Contents, MetadataLog};
+
+const ID: &str = "AkU3OEVBNTcwNTJENDM2Qg";
+const NODES: [(&str, &str); 3] = [("c1", "controller"), ("b1", "broker"), ("b2", "broker")];
+const ORIGINAL: [&str; 3] = ["192.0.2.1", "192.0.2.2", "192.0.2.3"];
+const OTHERS: [&str; 3] = ["198.51.100.1", "198.51.100.2", "198.51.100.3"];
+
+/// A kbo.toml whose nodes are on these hosts, with their directories below `/srv/NAME`.
+fn toml(name: &str, hosts: [&str; 3], more: &str) -> String {
+    let mut text =
+        format!("[cluster]\nname = '{name}'\n[storage]\ncold = '/cold'\n[ssh]\nssh_config = false\n{more}\n");
+    for ((node, role), host) in NODES.into_iter().zip(hosts) {
+        text.push_str(&format!(
+            "[[node]]\nname = '{name}-{node}'\nrole = '{role}'\nhost = '{host}'\n\
+             config = '/srv/{name}/{node}/config'\ndata = '/srv/{name}/{node}/data'\n"
+        ));
+    }
+    text
+}
+
+struct Backup {
+    manifest: Manifest,
+    contents: Contents,
+}
+
+fn backup() -> Backup {
+    let mut manifest = kbo_testing::manifest(&"20261124T030000Z".parse().unwrap(), BackupKind::Cluster, "prod");
+    manifest.cluster_id = ID.parse().ok();
+    let mut texts = vec![];
+    for (((node, role), host), id) in NODES.into_iter().zip(ORIGINAL).zip(1..) {
+        let binds = [
+            format!("/srv/prod/{node}/config:/etc/kafka:ro"),
+            format!("/srv/prod/{node}/data:/data"),
+        ];
+        let container = json!({
+            "Config": {
+                "Image": "apache/kafka:4.1.1", "Cmd": ["start", "/etc/kafka/server.properties"],
+                "Env": [format!("CLUSTER_ID={ID}"), format!("KAFKA_OPTS=-Djava.rmi.server.hostname={host}")],
+                "Labels": { "team": "data", "com.docker.compose.project": "prod" },
+            },
+            "HostConfig": { "NetworkMode": "host", "Binds": binds },
+        });
+        manifest.nodes.push(NodeRecord {
+            name: format!("prod-{node}").parse().unwrap(),
+            role: serde_json::from_value(json!(role)).unwrap(),
+            node_id: Some(id),
+            container: Some(container),
+            kafka_version: None,
+            clean_stop: None,
+            degraded: false,
+        });
+        for dataset in ["config", "data"] {
+            let archive = json!({
+                "name": format!("prod-{node}.{dataset}.tar.zst"), "node": format!("prod-{node}"), "dataset": dataset,
+                "size": 1, "sha256": "0".repeat(64), "raw_size": 1,
+                "dirs": [{ "path": format!("/srv/prod/{node}/{dataset}"), "prefix": "" }],
+            });
+            manifest.archives.push(serde_json::from_value(archive).unwrap());
+        }
+        let port = if id == 1 { 9093 } else { 9092 };
+        let properties = format!(
+            "controller.quorum.voters=1@192.0.2.1:9093\nlisteners=A://:{port}\nadvertised.listeners=A://{host}:{port}\n\
+             ssl.key.password=hunter2\n"
+        );
+        texts.push(BTreeMap::from([("server.properties".to_owned(), properties)]));
+    }
+    let log = MetadataLog::default();
+    Backup {
+        manifest,
+        contents: Contents { texts, log },
+    }
+}
+
+impl Backup {
+    fn onto(&self, copy: &str) -> Design {
+        self.designed(copy, false).unwrap()
+    }
+
+    fn designed(&self, copy: &str, new_id: bool) -> Result<Design, crate::Error> {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, copy).unwrap();
+        let onto = Onto::from_file(&file)?.new_cluster_id(new_id);
+        let original = crate::config::parse(&toml("prod", ORIGINAL, "")).unwrap();
+        Design::of(&original, &self.manifest, &self.contents, &onto)
+    }
+
+    fn container(&mut self, at: usize) -> &mut Value {
+        self.manifest.nodes[at].container.as_mut().unwrap()
+    }
+}
+
+fn properties(design: &Design, node: &str) -> String {
+    let changes = &design.changes[&(node.parse().unwrap(), Dataset::Config)];
+    String::from_utf8(changes.files["server.properties"].clone()).unwrap()
+}
+
+fn body<'a>(design: &'a Design, node: &str) -> &'a Value {
+    &design.bodies[&node.parse().unwrap()].0
+}
+
+#[track_caller]
+fn assert_refused(design: &Design, why: &str) {
+    let said: Vec<String> = design.findings.iter().map(|finding| finding.weighed()).collect();
+    assert!(
+        said.iter().any(|one| one.starts_with("refused") && one.contains(why)),
+        "{said:#?}"
+    );
+}
+
+#[test]
+fn a_copy_on_other_machines_needs_no_map() {
+    let design = backup().onto(&toml("test", OTHERS, ""));
+    assert_eq!(design.findings, []);
+    assert_eq!(
+        properties(&design, "test-b2"),
+        "controller.quorum.voters=1@198.51.100.1:9093\nlisteners=A://:9092\nadvertised.listeners=A://198.51.100.3:9092\n\
+         ssl.key.password=hunter2\n"
+    );
+    let body = body(&design, "test-b2");
+    let binds = json!(["/srv/test/b2/config:/etc/kafka:ro", "/srv/test/b2/data:/data"]);
+    assert_eq!(body["HostConfig"]["Binds"], binds);
+    assert_eq!(body["Env"][1], "KAFKA_OPTS=-Djava.rmi.server.hostname=198.51.100.3");
+    assert_eq!(body["Labels"], json!({ "team": "data" }));
+    let node = &design.manifest.nodes[2];
+    assert_eq!((node.name.as_str(), node.node_id), ("test-b2", Some(3)));
+    assert!(!format!("{:?} {:?}", design.nodes, design.changes).contains("hunter2"));
+}
+
+#[test]
+fn nodes_on_one_machine_are_refused_until_their_ports_are_mapped() {
+    let one = [OTHERS[0]; 3];
+    assert_refused(
+        &backup().onto(&toml("test", one, "")),
+        "port 9092 on 198.51.100.1 is taken by test-b1 of the copy",
+    );
+    let design = backup().onto(&toml("test", one, "[map.ports]\n'prod-b2:9092' = 9192\n9093 = 9193"));
+    assert_eq!(design.findings, []);
+    let expected = "voters=1@198.51.100.1:9193\nlisteners=A://:9192\nadvertised.listeners=A://198.51.100.1:9192\n";
+    assert!(properties(&design, "test-b2").contains(expected));
+    assert!(properties(&design, "test-b1").contains("A://198.51.100.1:9092"));
+}
+
+#[test]
+fn a_copy_on_the_machines_of_its_original_shares_no_container_directory_or_port() {
+    let itself = backup().onto(&toml("prod", ORIGINAL, ""));
+    assert_refused(&itself, "the name and the store of the original");
+    assert_refused(&itself, "the container prod-b1 on 192.0.2.2 is prod-b1 of the original");
+    assert_refused(&itself, "it would write to /srv/prod/b1/data");
+    let beside = backup().onto(&toml("test", ORIGINAL, ""));
+    assert_refused(&beside, "server.properties would still name 192.0.2.1:9093");
+    assert_refused(&beside, "port 9092 on 192.0.2.3 is taken by prod-b2 of the original");
+    let moved = backup().onto(&toml("test", ORIGINAL, "[map.ports]\n9092 = 19092\n9093 = 19093"));
+    assert_eq!(moved.findings, []);
+}
+
+#[test]
+fn an_address_of_the_controllers_that_no_node_has_must_be_mapped() {
+    let mut backup = backup();
+    let file = backup.contents.texts[1].get_mut("server.properties").unwrap();
+    file.push_str("controller.quorum.bootstrap.servers=quorum.example.org:9093\n");
+    assert_refused(
+        &backup.onto(&toml("test", OTHERS, "")),
+        "would still name quorum.example.org:9093",
+    );
+    let design = backup.onto(&toml(
+        "test",
+        OTHERS,
+        "[map.hosts]\n'quorum.example.org' = '198.51.100.1'",
+    ));
+    assert_eq!(design.findings, []);
+}
+
+#[test]
+fn a_node_whose_controllers_are_configured_outside_the_backup_is_refused() {
+    let mut backup = backup();
+    backup.contents.texts[1].clear();
+    assert_refused(
+        &backup.onto(&toml("test", OTHERS, "")),
+        "test-b1: the addresses of its controllers",
+    );
+}
+
+#[test]
+fn what_the_copy_says_about_a_container_wins_but_may_not_name_the_original() {
+    let more =
+        "[map.images]\n'apache/kafka:4.1.1' = 'mirror/kafka:4.1.1'\n[defaults.broker.container]\nmemory = '1g'\n";
+    let design = backup().onto(&toml("test", OTHERS, &format!("{more}image = 'apache/kafka:4.2.0'")));
+    assert_eq!(body(&design, "test-c1")["Image"], "mirror/kafka:4.1.1");
+    let broker = body(&design, "test-b1");
+    assert_eq!(
+        (&broker["Image"], &broker["HostConfig"]["Memory"]),
+        (&json!("apache/kafka:4.2.0"), &json!(1 << 30))
+    );
+    assert_eq!(
+        (&broker["Cmd"][0], &broker["HostConfig"]["NetworkMode"]),
+        (&json!("start"), &json!("host"))
+    );
+    let stale = format!("{more}environment = {{ KAFKA_CONTROLLER_QUORUM_VOTERS = '1@192.0.2.1:9093' }}");
+    assert_refused(
+        &backup().onto(&toml("test", OTHERS, &stale)),
+        "its container would still name 192.0.2.1:9093",
+    );
+}
+
+#[test]
+fn a_secret_that_the_backup_lacks_is_asked_for_by_name() {
+    let mut backup = backup();
+    backup.container(1)["Config"]["Env"] = json!(["KAFKA_SSL_KEY_PASSWORD=[redacted]"]);
+    assert_refused(
+        &backup.onto(&toml("test", OTHERS, "")),
+        "secret values of: KAFKA_SSL_KEY_PASSWORD",
+    );
+    let given = "[defaults.container]\nenvironment = { KAFKA_SSL_KEY_PASSWORD = 'x' }";
+    assert_eq!(backup.onto(&toml("test", OTHERS, given)).findings, []);
+}
+
+#[test]
+fn published_ports_follow_their_listeners() {
+    let mut backup = backup();
+    let host = &mut backup.container(1)["HostConfig"];
+    host["NetworkMode"] = json!("bridge");
+    host["PortBindings"] = json!({
+        "9092/tcp": [{ "HostIp": "192.0.2.2", "HostPort": "9092" }],
+        "7071/tcp": [{ "HostIp": "", "HostPort": "7071" }],
+    });
+    let design = backup.onto(&toml("test", OTHERS, "[map.ports]\n9092 = 19092\n7071 = 17071"));
+    let expected = json!({
+        "19092/tcp": [{ "HostIp": "198.51.100.2", "HostPort": "19092" }],
+        "7071/tcp": [{ "HostIp": "", "HostPort": "17071" }],
+    });
+    assert_eq!(body(&design, "test-b1")["HostConfig"]["PortBindings"], expected);
+}
+
+#[test]
+fn machines_become_containers_of_one_engine() {
+    let mut copy = "[cluster]\nname = 'test'\n[storage]\ncold = '/cold'\n[map.volumes]\n'/srv/prod' = '/tmp/test'\n\
+                    [defaults]\ntransport = 'docker'\nconfig = '/etc/kafka'\ndata = '/data'\n[defaults.container]\nnetwork = 'test'\n"
+        .to_owned();
+    copy.extend(NODES.map(|(node, role)| format!("[[node]]\nname = '{node}'\nrole = '{role}'\n")));
+    let design = backup().onto(&copy);
+    assert_eq!(design.findings, []);
+    assert!(
+        properties(&design, "b1").contains("voters=1@c1:9093\nlisteners=A://:9092\nadvertised.listeners=A://b1:9092")
+    );
+    assert_eq!(body(&design, "b1")["HostConfig"]["Binds"][1], "/tmp/test/b1/data:/data");
+}
+
+#[test]
+fn a_new_cluster_id_is_in_the_log_dirs_the_variables_and_the_manifest() {
+    let design = backup().designed(&toml("test", OTHERS, ""), true).unwrap();
+    let id = design.manifest.cluster_id.clone().unwrap();
+    assert_ne!(id.as_str(), ID);
+    assert_eq!(body(&design, "test-c1")["Env"][0], format!("CLUSTER_ID={id}"));
+    assert_eq!(
+        design.changes[&("test-c1".parse().unwrap(), Dataset::Data)].cluster_id,
+        Some(id)
+    );
+
+    let with_id = toml("test", OTHERS, "").replace("[storage]", "id = 'q1Sh-9_ISia_zwGINzRvyQ'\n[storage]");
+    let own = backup().designed(&with_id, true).unwrap().manifest.cluster_id;
+    assert_eq!(own.unwrap().as_str(), "q1Sh-9_ISia_zwGINzRvyQ");
+    assert!(backup().designed(&with_id, false).is_err());
+}
+
+#[test]
+fn voters_on_disk_are_pinned_by_name_and_refused_by_address() {
+    let with_voter = |host: &str, more: &str| {
+        let mut backup = backup();
+        backup.contents.log.voters.insert((1, (host.to_owned(), 9093)));
+        backup.onto(&toml("test", OTHERS, more))
+    };
+    let design = with_voter("c1.example.org", "");
+    assert_eq!(design.findings, []);
+    assert_eq!(
+        body(&design, "test-b2")["HostConfig"]["ExtraHosts"],
+        json!(["c1.example.org:198.51.100.1"])
+    );
+    assert_refused(
+        &with_voter("c1.example.org", "[map.ports]\n9093 = 9193"),
+        "[map.ports] changes that port",
+    );
+    assert_refused(&with_voter("192.0.2.1", ""), "would join the original's quorum");
+}
+
+#[test]
+fn combined_nodes_are_refused_if_a_leader_of_the_backup_has_only_an_address() {
+    let mut backup = backup();
+    backup
+        .contents
+        .log
+        .brokers
+        .insert((2, ("192.0.2.2".to_owned(), 9092), "A".to_owned()));
+    backup.contents.log.leaders.insert(2);
+    let design = backup.onto(&toml("test", OTHERS, ""));
+    assert!(design.has_leaders && design.findings.is_empty());
+
+    backup.manifest.nodes[0].role = Role::Combined;
+    let combined = |name, hosts| toml(name, hosts, "").replace("'controller'", "'combined'");
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, combined("test", OTHERS)).unwrap();
+    let (original, onto) = (
+        crate::config::parse(&combined("prod", ORIGINAL)),
+        Onto::from_file(&file),
+    );
+    let design = Design::of(&original.unwrap(), &backup.manifest, &backup.contents, &onto.unwrap());
+    assert_refused(&design.unwrap(), "could fetch records from the original");
+}
+
+#[test]
+fn nodes_pair_by_the_map_before_their_order_and_none_may_be_left_over() {
+    let design = backup().onto(&toml("test", OTHERS, "[map.nodes]\nprod-b2 = 'test-b1'"));
+    let pairs: Vec<(&str, &str)> = design
+        .nodes
+        .iter()
+        .map(|node| (node.of.as_str(), node.node.as_str()))
+        .collect();
+    assert_eq!(
+        pairs,
+        [("prod-c1", "test-c1"), ("prod-b1", "test-b2"), ("prod-b2", "test-b1")]
+    );
+    let more = toml("test", OTHERS, "") + "[[node]]\nname = 'b3'\nrole = 'broker'\nhost = '198.51.100.4'\ndata = '/d'";
+    let error = backup().designed(&more, false).err().unwrap();
+    assert_eq!(error.message, "the backup has no broker for the node b3 of test");
+}

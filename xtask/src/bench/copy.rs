@@ -1,0 +1,39 @@
+//! `kbo restore --onto`, compared with a restore of the same backup in place.
+
+use std::time::Instant;
+
+use anyhow::Result;
+
+use super::kbo::Kbo;
+use super::table::{Table, Wanted};
+use super::{median, ratio};
+use crate::e2e::beside::Beside;
+use crate::lab::{Kind, Lab};
+
+/// Measures on the Docker cluster. If that was down, it is taken down again.
+pub(super) fn measure(table: &mut Table, gb: u64, pairs: usize) -> Result<()> {
+    let was_up = Lab::open(Kind::Docker).is_ok();
+    let lab = Lab::up(Kind::Docker)?;
+    let kbo = Kbo::release(&lab)?;
+    let bytes = (gb * 1_000_000_000).to_string();
+    lab.client_run(["create", "--topic", "copied", "--partitions", "6"])?;
+    lab.client_run(["produce", "--topic", "copied", "--size", "1000", "--bytes", &bytes])?;
+    kbo.run(&["backup"])?;
+    let seconds = |more: &[&str]| -> Result<f64> {
+        let begun = Instant::now();
+        kbo.run(&[&["restore", "latest", "--yes", "--parallel", "3"], more].concat())?;
+        Ok(begun.elapsed().as_secs_f64())
+    };
+    let times = (0..pairs).map(|_| {
+        let in_place = seconds(&[])?;
+        let copy = Beside::like_the_lab(&lab)?;
+        Ok((seconds(&["--onto", &copy.file(), "--new-cluster-id"])?, in_place))
+    });
+    let (onto, in_place) = times.collect::<Result<(Vec<_>, Vec<_>)>>()?;
+    let (onto, in_place) = (median(onto), median(in_place));
+    let name = format!("a copy beside its original, until it serves / a restore in place, {gb} GB a broker");
+    let detail = format!("{onto:.1} s / {in_place:.1} s, median of {pairs} pairs");
+    table.add(ratio(name, onto, in_place, Wanted::AtMost(1.25), detail));
+    lab.client_run(["delete", "--topic", "copied"])?;
+    if was_up { Ok(()) } else { Lab::down(Kind::Docker) }
+}
