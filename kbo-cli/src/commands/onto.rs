@@ -30,8 +30,10 @@ pub(super) async fn run(context: &Context, args: &RestoreArgs, file: &Path) -> E
     let id = backup.id.clone();
     if has_certificates {
         // A set that cannot be used is refused before anything is created.
-        let copy = kbo.clone().store_alone().open().await?;
-        certificates(context, file, &copy, &[make(true)]).await?;
+        let copy = of_copy(context, file, kbo.clone().store_alone().open().await?);
+        let of_file =
+            |error: Error| Error::new(error.outcome, format!("{}: {error}", file.display())).maybe_hint(error.hint);
+        certs::try_out(&copy).await.map_err(of_file)?;
     }
     let plan = context.cluster.plan_onto(backup, &onto, kbo).await?;
     if args.dry_run {
@@ -47,7 +49,7 @@ pub(super) async fn run(context: &Context, args: &RestoreArgs, file: &Path) -> E
     let making = async {
         let restored = plan.restore().await?;
         if has_certificates {
-            certificates(context, file, restored.cluster(), &[make(false), deploy()]).await?;
+            certificates(&of_copy(context, file, restored.cluster().clone())).await?;
         }
         restored.start().await
     };
@@ -94,49 +96,44 @@ async fn agreed(context: &Context, args: &RestoreArgs, plan: &OntoPlan) -> Resul
     }
 }
 
-fn make(is_trial: bool) -> CertsAction {
-    CertsAction::Make(CertsMakeArgs {
-        force: false,
-        dry_run: is_trial,
-        output: None,
-        offline: is_trial,
-    })
-}
-
-fn deploy() -> CertsAction {
-    CertsAction::Deploy(CertsDeployArgs {
-        nodes: vec![],
-        restart: Some(RestartAfter::None),
-        force: false,
-        rollback: false,
-        dry_run: false,
-    })
-}
-
-/// Runs `kbo certs` on the copy.
-async fn certificates(context: &Context, file: &Path, copy: &Cluster, actions: &[CertsAction]) -> Result<(), Error> {
-    context.progress.closes();
-    let context = Context {
-        cluster: copy.clone(),
+/// The context of `kbo certs` for the copy.
+fn of_copy(context: &Context, file: &Path, copy: Cluster) -> Context {
+    Context {
+        cluster: copy,
         file: file.to_owned(),
-        // Then they print nothing but their findings.
+        // Then it prints nothing but its findings.
         global: Global {
             json: true,
             ..context.global.clone()
         },
         progress: context.progress.clone(),
+    }
+}
+
+/// Runs `kbo certs make` and `kbo certs deploy`.
+async fn certificates(copy: &Context) -> Result<(), Error> {
+    let make = CertsMakeArgs {
+        force: false,
+        dry_run: false,
+        output: None,
+        offline: false,
     };
-    for action in actions {
-        let done = certs::run(&context, action).await.and_then(Answer::done);
-        done.map_err(|error| {
-            // Once the nodes are asked, the copy has been restored.
-            let (outcome, state) = match action.is_offline() {
-                true => (error.outcome, "nothing was touched"),
-                false => (Outcome::Failed, "the copy is restored and was not started"),
-            };
-            let text = format!("[certs] of {}: {}; {state}", file.display(), error.message);
-            Error::new(outcome, text).maybe_hint(error.hint)
-        })?;
+    let deploy = CertsDeployArgs {
+        nodes: vec![],
+        restart: Some(RestartAfter::None),
+        force: false,
+        rollback: false,
+        dry_run: false,
+    };
+    copy.progress.closes();
+    for action in [CertsAction::Make(make), CertsAction::Deploy(deploy)] {
+        certs::run(copy, &action)
+            .await
+            .and_then(Answer::done)
+            .map_err(|error| {
+                let text = format!("the copy is restored, but was not started without its certificates: {error}");
+                Error::new(Outcome::Failed, text).maybe_hint(error.hint)
+            })?;
     }
     Ok(())
 }

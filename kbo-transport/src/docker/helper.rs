@@ -6,7 +6,7 @@ use std::io::{self, Read};
 
 use bollard::models::{
     ContainerCreateBody, ContainerInspectResponse, HealthConfig, HostConfig, HostConfigCgroupnsModeEnum,
-    HostConfigLogConfig, Mount, MountBindOptions, MountType, RestartPolicy, RestartPolicyNameEnum,
+    HostConfigLogConfig, Mount, MountType, RestartPolicy, RestartPolicyNameEnum,
 };
 use bytes::Bytes;
 use futures_util::stream::{self, Stream};
@@ -136,15 +136,13 @@ fn host_config(
         target: Some(target),
         ..Default::default()
     };
-    // Unlike the node's own mounts, these are not created by the engine unless it is told to.
-    let bind_options = settings.make_volumes.then(|| MountBindOptions {
-        create_mountpoint: Some(true),
-        ..Default::default()
-    });
-    let folders = layout.sources.iter().enumerate().map(|(n, source)| Mount {
-        bind_options: bind_options.clone(),
-        ..mount(MountType::BIND, source, target(n))
-    });
+    // The engine creates a missing directory if it is in `Binds`, and refuses it in `Mounts`. `Binds` cannot have a colon.
+    let (made, found): (Vec<_>, Vec<_>) =
+        (layout.sources.iter().enumerate()).partition(|(_, source)| settings.make_volumes && !source.contains(':'));
+    let made = made.into_iter().map(|(n, source)| format!("{source}:{}", target(n)));
+    let folders = found
+        .into_iter()
+        .map(|(n, source)| mount(MountType::BIND, source, target(n)));
     let volumes = layout
         .volumes
         .iter()
@@ -158,6 +156,7 @@ fn host_config(
     let of_the_machine = settings.freezes.then(|| "host".to_owned());
     let of_node = node.host_config.as_ref();
     HostConfig {
+        binds: settings.make_volumes.then(|| made.collect()),
         mounts: Some(folders.chain(volumes).chain([socket, cgroups]).collect()),
         pid_mode: of_the_machine,
         cpu_shares: settings.yields.then_some(BESIDE_KAFKA),

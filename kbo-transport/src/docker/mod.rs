@@ -62,7 +62,7 @@ pub struct DockerSettings {
     pub helper_image: Option<String>,
     /// Definition of the node's container. If the container does not exist, the helper is based on this.
     pub planned: Option<Body>,
-    /// Whether missing volumes of such a container may be created.
+    /// Whether missing volumes of such a container may be created, and missing parents of its directories.
     pub make_volumes: bool,
     /// Whether the agent may have to freeze the node's container. The helper then has access to the machine's cgroups,
     /// and the process that thaws the container survives it.

@@ -33,6 +33,13 @@ pub(super) async fn run(context: &Context, action: &CertsAction) -> Ended {
     }
 }
 
+/// Fails if `kbo certs make` would, whatever hosts the nodes have. Prints nothing.
+pub(super) async fn try_out(context: &Context) -> Result<(), Error> {
+    let report = seen(context, None, true).await?.report;
+    unless_refused(&report, false, "`kbo certs make --force` creates stores from it")?;
+    stores::Passwords::read(&context.config().certs).await.map(drop)
+}
+
 /// A set of certificates with the results of its check.
 struct CheckedSet {
     set: WildcardSet,
