@@ -316,6 +316,7 @@ impl Cluster {
             dirs: archive.dirs.clone(),
             raw_size: archive.raw_size,
             partitions: vec![],
+            changes: Default::default(),
         };
         let (mut source, mut done) = (self.stores().open_for_node(id, &archive.name).await?, 0);
         sandbox.unpack(&archive.node, request).await.map_err(failed)?;

@@ -3,7 +3,7 @@
 use kbo_core::topics::Acl;
 use sha2::Digest;
 
-use super::{Broker, Image, MOST, Partition, Topic, Uuid};
+use super::{Broker, Endpoint, Image, MOST, Partition, Topic, Uuid};
 
 /// Why a metadata record could not be parsed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -97,10 +97,12 @@ impl<'a> Reader<'a> {
         (0..length).map(|_| element(self)).collect()
     }
 
-    /// Host and port of a listener. Its name is skipped.
-    pub(super) fn endpoint(&mut self) -> Result<(String, u16), Malformed> {
-        self.text()?;
-        Ok((self.text()?.to_owned(), self.i16()?.cast_unsigned()))
+    pub(super) fn endpoint(&mut self) -> Result<Endpoint, Malformed> {
+        Ok(Endpoint {
+            listener: self.text()?.to_owned(),
+            host: self.text()?.to_owned(),
+            port: self.i16()?.cast_unsigned(),
+        })
     }
 
     fn ids(&mut self) -> Result<Vec<i32>, Malformed> {

@@ -136,10 +136,12 @@ fn host_config(
         target: Some(target),
         ..Default::default()
     };
-    let folders = layout
-        .sources
-        .iter()
-        .enumerate()
+    // The engine creates a missing directory if it is in `Binds`, and refuses it in `Mounts`. `Binds` cannot have a colon.
+    let (made, found): (Vec<_>, Vec<_>) =
+        (layout.sources.iter().enumerate()).partition(|(_, source)| settings.make_volumes && !source.contains(':'));
+    let made = made.into_iter().map(|(n, source)| format!("{source}:{}", target(n)));
+    let folders = found
+        .into_iter()
         .map(|(n, source)| mount(MountType::BIND, source, target(n)));
     let volumes = layout
         .volumes
@@ -154,6 +156,7 @@ fn host_config(
     let of_the_machine = settings.freezes.then(|| "host".to_owned());
     let of_node = node.host_config.as_ref();
     HostConfig {
+        binds: settings.make_volumes.then(|| made.collect()),
         mounts: Some(folders.chain(volumes).chain([socket, cgroups]).collect()),
         pid_mode: of_the_machine,
         cpu_shares: settings.yields.then_some(BESIDE_KAFKA),

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use kbo_archive::metadata;
+use kbo_archive::metadata::{self, Endpoint};
 use kbo_core::ids::NodeName;
 use kbo_core::inventory::{Dataset, Role};
 use kbo_core::manifest::{Manifest, NodeRecord};
@@ -18,8 +18,8 @@ use super::{HOST, ROOT, Subject, home, loopback, unpacked};
 use crate::kafka::{EngineFiles, NodeKafkaConfig, Process, Surroundings};
 
 type Properties = BTreeMap<String, String>;
-/// Hosts and ports of the members of a dynamic quorum, by `node.id`.
-type Voters = BTreeMap<i32, Vec<(String, u16)>>;
+/// The listeners of the members of a dynamic quorum, by `node.id`.
+type Voters = BTreeMap<i32, Vec<Endpoint>>;
 
 /// Parts of the keys that a rehearsal leaves out: addresses, paths, secrets, and plugins, which are not in a backup and talk to others.
 const LEFT_OUT: &str = "listener ssl sasl security password delegation.token super.users class reporters config.providers \
@@ -247,10 +247,11 @@ fn voters(members: &[Member]) -> Voters {
 fn adopt_endpoints(members: &mut [Member], voters: &Voters) -> BTreeMap<String, IpAddr> {
     let mut hosts = BTreeMap::new();
     for (number, member) in (1..).zip(members) {
-        let Some((host, port)) = voters.get(&member.id).and_then(|endpoints| endpoints.first()) else {
+        let Some(Endpoint { listener, host, port }) = voters.get(&member.id).and_then(|endpoints| endpoints.first())
+        else {
             continue;
         };
-        (member.controller.1, member.controller.2) = (host.clone(), *port);
+        member.controller = (listener.clone(), host.clone(), *port);
         let own = IpAddr::from(Ipv4Addr::from_bits(Ipv4Addr::new(127, 0, 1, 0).to_bits() + number));
         if host != "localhost" {
             hosts.entry(host.clone()).or_insert(host.parse().unwrap_or(own));
@@ -388,7 +389,17 @@ mod tests {
     #[test]
     fn voters_listen_where_the_metadata_log_says() {
         let mut all = [1, 2, 3].map(|id| member(id, Role::Combined, ""));
-        let voter = |id, host: &str| (id, vec![(host.to_owned(), 9093)]);
+        let voter = |id, host: &str| {
+            let (listener, host) = ("CONTROLLER".to_owned(), host.to_owned());
+            (
+                id,
+                vec![Endpoint {
+                    listener,
+                    host,
+                    port: 9093,
+                }],
+            )
+        };
         let hosts = adopt_endpoints(&mut all, &[voter(1, "c1.example.org"), voter(2, "10.0.0.2")].into());
         let hosts: Vec<String> = hosts
             .iter()

@@ -2,6 +2,7 @@
 //! kbo left.
 
 mod backup;
+pub(crate) mod beside;
 mod by_hand;
 mod centre;
 mod combined;
@@ -22,6 +23,7 @@ mod leases;
 mod menu;
 pub(crate) mod nodes;
 mod one_engine;
+mod onto;
 mod power;
 mod quorum;
 mod refusal;
@@ -120,6 +122,7 @@ fn cases(kind: Kind) -> Vec<Case> {
             embedding::CASES,
             instant::DOCKER_CASES,
             one_engine::CASES,
+            onto::CASES,
             stores::CASES,
             repository::CASES,
             drill::DOCKER_CASES,
