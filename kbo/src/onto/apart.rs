@@ -1,12 +1,15 @@
 //! Checks that a copy shares nothing with its original, and that its own nodes fit beside each other.
 
+use std::path::{Path, PathBuf};
+
 use kbo_core::config::{Access, Config};
 use kbo_core::ids::NodeName;
 use kbo_core::preflight::Finding;
+use kbo_core::text::some_of;
 use serde_json::Value;
 
 use super::addresses::Addresses;
-use super::container::{TEXTS, strings};
+use super::container::{JMX_PORTS, TEXTS, strings};
 use super::design::Made;
 use super::listening::Listening;
 use super::machine::Machine;
@@ -33,14 +36,7 @@ pub(super) fn judge(
     addresses: &Addresses<'_>,
     pins: &Pins,
 ) -> Vec<Finding> {
-    let mut findings = vec![];
-    if original.cluster_name == copy.cluster_name && original.storage.cold == copy.storage.cold {
-        let text = format!(
-            "the copy has the name and the store of the original, {}",
-            copy.cluster_name
-        );
-        findings.push(Finding::refusal(text).hint("give it another `name` under [cluster]"));
-    }
+    let mut findings = on_the_centre(original, copy);
     let mut taken = footprints(original, made);
     let originals = taken.len();
     for one in made {
@@ -56,6 +52,7 @@ pub(super) fn judge(
         found.extend(misleading(one, &taken[..originals]));
         found.extend(leftover(one, addresses, pins));
         found.extend(unfit(one));
+        found.extend(unsupplied(one, &own.places));
         findings.extend(found.into_iter().map(|finding| finding.on(&node.name)));
         taken.push(own);
     }
@@ -64,6 +61,58 @@ pub(super) fn judge(
         findings.push(Finding::warning(text).hint("set `source` and `dir` under [certs] of the copy"));
     }
     findings
+}
+
+/// What the two would share on the central machine.
+pub(super) fn on_the_centre(original: &Config, copy: &Config) -> Vec<Finding> {
+    let real = |path: &Path| {
+        path.canonicalize()
+            .or_else(|_| std::path::absolute(path))
+            .unwrap_or_else(|_| path.to_owned())
+    };
+    let stores = |config: &Config| -> Vec<PathBuf> {
+        let repositories = config.storage.repositories().map(|repository| &repository.path);
+        repositories
+            .chain([&config.storage.cold])
+            .map(|path| real(path))
+            .collect()
+    };
+    let mut findings = vec![];
+    // Its backups would count as the original's, for `latest` and for the rotation.
+    if original.cluster_name == copy.cluster_name && stores(copy).iter().any(|store| stores(original).contains(store)) {
+        let text = format!(
+            "the copy has the name and the store of the original, {}",
+            copy.cluster_name
+        );
+        findings.push(Finding::refusal(text).hint("give it another `name` under [cluster]"));
+    }
+    if original.certs.dir.is_some()
+        && copy.certs.dir.is_some()
+        && real(&original.certs.output) == real(&copy.certs.output)
+    {
+        let text = format!(
+            "its keystores would replace the original's in {}",
+            copy.certs.output.display()
+        );
+        findings.push(Finding::refusal(text).hint("set another `output` under [certs] of the copy"));
+    }
+    findings
+}
+
+/// A warning if a node moves to another machine, and mounts something that the restore does not bring there.
+fn unsupplied(one: &Made<'_>, written: &[String]) -> Option<Finding> {
+    let lacking = one
+        .mounts
+        .iter()
+        .filter(|mount| !written.iter().any(|place| overlap(place, &mount.source)));
+    let lacking: Vec<String> = lacking.map(|mount| mount.source.clone()).collect();
+    let text = format!(
+        "it mounts {}, which the backup does not have; what is missing there becomes an empty directory",
+        some_of(&lacking)
+    );
+    let has_moved = !one.pair.machine.is(&one.pair.original.machine);
+    (has_moved && !lacking.is_empty())
+        .then(|| Finding::warning(text).hint(format!("copy that to {} first", one.pair.machine)))
 }
 
 /// The original's nodes, as they were in the backup and as kbo.toml has them now.
@@ -107,8 +156,12 @@ pub(super) fn published(body: &Value) -> Vec<Endpoint> {
 }
 
 fn occupied(body: &Value, listening: &Listening) -> Vec<Endpoint> {
+    let variables = strings(&body["Env"]).filter_map(|entry| entry.split_once('='));
+    let jmx = variables
+        .filter(|(name, _)| JMX_PORTS.contains(name))
+        .filter_map(|(_, port)| Some((String::new(), port.parse().ok()?)));
     match body["HostConfig"]["NetworkMode"] == "host" {
-        true => listening.bound.clone(),
+        true => listening.bound.iter().cloned().chain(jmx).collect(),
         false => published(body),
     }
 }
@@ -211,6 +264,15 @@ fn unfit(one: &Made<'_>) -> Vec<Finding> {
     if pair.network.starts_with("container:") || strings(&one.body["HostConfig"]["VolumesFrom"]).next().is_some() {
         let text = "its container uses the network or the volumes of another container, which is not in the backup";
         findings.push(Finding::refusal(text).hint("give the original a network and mounts of its own"));
+    }
+    let mut variables = pair.stated.values.environment.keys();
+    if one.listening.has_tiered_storage
+        && !variables.any(|name| name.contains("RSM_CONFIG") || name.contains("REMOTE_LOG"))
+    {
+        let text =
+            "it would use the original's tiered storage, and its retention would delete the original's segments there";
+        let hint = "name a storage of its own in the `environment` of its container (KAFKA_RSM_CONFIG_...), or use `kbo replay`";
+        findings.push(Finding::refusal(text).hint(hint));
     }
     if let Some(unit) = &pair.node.unit {
         let text = format!("{unit} would run a container that kbo has not defined");

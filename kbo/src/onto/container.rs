@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use kbo_core::config::map::RawMap;
 use kbo_core::container::{Captured, captured};
+use kbo_core::ids::{ClusterId, ClusterName};
 use kbo_core::preflight::Finding;
 use serde_json::{Map, Value, json};
 
@@ -13,6 +14,12 @@ use super::pins::{Pin, Pins};
 use super::text::is_ip;
 use crate::containers::variables;
 use crate::error::Error;
+
+/// The label of a copy's containers, with its name. Only these are replaced without `--other-cluster`.
+pub(super) const LABEL: &str = "kbo.copy";
+
+/// Variables with which Kafka's scripts and images open a port for JMX.
+pub(super) const JMX_PORTS: [&str; 3] = ["JMX_PORT", "KAFKA_JMX_PORT", "KAFKA_JMX_RMI_PORT"];
 
 /// Labels by which other programs would take the copy for the original, and stop or remove it.
 const OWNERS_LABELS: [&str; 3] = ["com.docker.compose.", "io.podman.compose.", "PODMAN_SYSTEMD_UNIT"];
@@ -35,6 +42,9 @@ pub(super) struct Definer<'a> {
     pub(super) addresses: &'a Addresses<'a>,
     pub(super) pins: &'a Pins,
     pub(super) map: &'a RawMap,
+    /// The name of the copy.
+    pub(super) name: &'a ClusterName,
+    pub(super) new_id: Option<&'a ClusterId>,
 }
 
 impl Definer<'_> {
@@ -96,9 +106,13 @@ impl Definer<'_> {
             .unwrap_or(&old);
         let name = |entry: &str| entry.split('=').next().unwrap_or_default().to_owned();
         let kept = strings(&body["Env"]).filter(|entry| *image == old || !OF_THE_IMAGE.contains(&name(entry).as_str()));
-        let all: BTreeMap<String, &str> = kept
-            .chain(strings(&stated["Env"]))
-            .map(|entry| (name(entry), entry))
+        // Without the variable, apache/kafka formats with an id of its own at every start, and ends if the log dirs have another.
+        let id = self.new_id.map(|id| format!("CLUSTER_ID={id}"));
+        let all: BTreeMap<String, String> = kept
+            .map(|entry| self.with_jmx_port(entry))
+            .chain(strings(&stated["Env"]).map(str::to_owned))
+            .chain(id)
+            .map(|entry| (name(&entry), entry))
             .collect();
         body["Env"] = json!(all.into_values().collect::<Vec<_>>());
         body["Image"] = json!(image);
@@ -106,8 +120,20 @@ impl Definer<'_> {
             labels.retain(|name, _| !OWNERS_LABELS.iter().any(|owners| name.starts_with(owners)));
             labels.extend(stated["Labels"].as_object().cloned().unwrap_or_default());
         }
+        body["Labels"][LABEL] = json!(self.name);
         // kbo stops the container and starts it again. The original may have had a unit that creates it each time.
         body["HostConfig"]["AutoRemove"] = json!(false);
+    }
+
+    /// A variable with its port mapped, if that is one of the machine.
+    fn with_jmx_port(&self, entry: &str) -> String {
+        let jmx = entry
+            .split_once('=')
+            .filter(|(name, _)| JMX_PORTS.contains(name) && self.pair.network == "host");
+        match jmx.and_then(|(name, port)| Some((name, port.parse().ok()?))) {
+            Some((name, port)) => format!("{name}={}", self.addresses.port(self.at, port)),
+            None => entry.to_owned(),
+        }
     }
 
     /// Networks, addresses and names.

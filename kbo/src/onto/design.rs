@@ -28,6 +28,8 @@ use crate::error::Error;
 pub(super) struct Design {
     /// The backup's manifest, with the names and the cluster id of the copy.
     pub(super) manifest: Manifest,
+    /// The cluster id of the backup.
+    pub(super) original_id: Option<ClusterId>,
     pub(super) nodes: Vec<CopiedNode>,
     pub(super) bodies: BTreeMap<NodeName, Body>,
     pub(super) changes: BTreeMap<(NodeName, Dataset), Changes>,
@@ -67,6 +69,8 @@ impl Design {
                 addresses: &addresses,
                 pins: &pins,
                 map: &onto.map,
+                name: &onto.config.cluster_name,
+                new_id: new_id.as_ref(),
             };
             let mut body = definer.body(rewrite, &mut findings)?;
             let mounts = mounts(pair, &onto.map.volumes, &mut findings);
@@ -92,6 +96,7 @@ impl Design {
         let body = |made: &Made<'_>| (made.pair.node.name.clone(), Body(made.body.clone()));
         Ok(Self {
             manifest: renamed(backup, &pairs, new_id),
+            original_id: backup.cluster_id.clone(),
             nodes: nodes.collect(),
             bodies: made.iter().map(body).collect(),
             changes,

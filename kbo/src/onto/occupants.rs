@@ -7,12 +7,15 @@ use kbo_core::manifest::Manifest;
 use kbo_core::ports::node::{ContainerFacts, NodeFacts};
 use kbo_core::preflight::Finding;
 
+use super::container::LABEL;
 use crate::cluster::Cluster;
 
 /// Judges containers and files that exist already.
 pub(super) struct Occupants<'a> {
     pub(super) copy: &'a Cluster,
     pub(super) backup: &'a Manifest,
+    /// The cluster id of the original.
+    pub(super) original_id: Option<&'a ClusterId>,
     /// The cluster id that the copy's store has recorded: that of an earlier copy, which may be replaced.
     pub(super) earlier: Option<&'a ClusterId>,
     /// Whether the operator accepts the loss of anything else.
@@ -23,23 +26,28 @@ impl Occupants<'_> {
     pub(super) fn judge(&self, node: &Node, facts: &NodeFacts) -> Option<Finding> {
         let container = facts.container.as_ref().ok().and_then(Option::as_ref);
         let used = container.filter(|found| found.incarnation.as_ref().is_none_or(|run| run.has_run()));
+        let is_ours = |found: &ContainerFacts| found.definition["Config"]["Labels"][LABEL] == self.copy.name().as_str();
+        let foreign = used.filter(|found| !is_ours(found));
+        let mut ids = facts
+            .dirs
+            .iter()
+            .filter_map(|dir| dir.meta.as_ref()?.cluster_id.as_ref());
         // Two names of a machine cannot always be told apart from here.
-        if self.earlier.is_none() && used.is_some_and(|found| self.is_original(found)) {
+        if foreign.is_some_and(|found| self.is_original(found) || ids.any(|id| Some(id) == self.original_id)) {
             let text = format!(
-                "the container {} is the one that the backup was taken of",
+                "the container {} is a node of the cluster that the backup was taken of",
                 node.container
             );
             return Some(
                 Finding::refusal(text)
                     .on(&node.name)
-                    .hint("check `host` and `container` of this node"),
+                    .hint("check `host` and `container` of this node; if it is no node of the original, remove that container first"),
             );
         }
         let what = self.files(node, facts, container.is_some()).or_else(|| {
-            let used = used.filter(|_| self.earlier.is_none())?;
             Some(format!(
                 "its engine already has a container {} ({})",
-                node.container, used.image
+                node.container, foreign?.image
             ))
         })?;
         Some(match self.other_cluster {

@@ -165,6 +165,7 @@ impl OntoPlan {
         Occupants {
             copy,
             backup: &self.design.manifest,
+            original_id: self.design.original_id.as_ref(),
             earlier: self.earlier.as_ref(),
             other_cluster: self.onto.other_cluster,
         }

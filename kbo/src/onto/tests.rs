@@ -130,7 +130,7 @@ fn a_copy_on_other_machines_needs_no_map() {
     let binds = json!(["/srv/test/b2/config:/etc/kafka:ro", "/srv/test/b2/data:/data"]);
     assert_eq!(body["HostConfig"]["Binds"], binds);
     assert_eq!(body["Env"][1], "KAFKA_OPTS=-Djava.rmi.server.hostname=198.51.100.3");
-    assert_eq!(body["Labels"], json!({ "team": "data" }));
+    assert_eq!(body["Labels"], json!({ "team": "data", "kbo.copy": "test" }));
     let node = &design.manifest.nodes[2];
     assert_eq!((node.name.as_str(), node.node_id), ("test-b2", Some(3)));
     assert!(!format!("{:?} {:?}", design.nodes, design.changes).contains("hunter2"));
@@ -331,4 +331,57 @@ fn nodes_pair_by_the_map_before_their_order_and_none_may_be_left_over() {
     let more = toml("test", OTHERS, "") + "[[node]]\nname = 'b3'\nrole = 'broker'\nhost = '198.51.100.4'\ndata = '/d'";
     let error = backup().designed(&more, false).err().unwrap();
     assert_eq!(error.message, "the backup has no broker for the node b3 of test");
+}
+
+#[test]
+fn a_copy_shares_no_repository_and_no_tiered_storage_with_its_original() {
+    let mut backup = backup();
+    let file = backup.contents.texts[1].get_mut("server.properties").unwrap();
+    file.push_str("remote.log.storage.system.enable=true\n");
+    assert_refused(&backup.onto(&toml("test", OTHERS, "")), "the original's tiered storage");
+    let own = "[defaults.container]\nenvironment = { KAFKA_RSM_CONFIG_STORAGE_S3_BUCKET_NAME = 'test' }";
+    assert_eq!(backup.onto(&toml("test", OTHERS, own)).findings, []);
+
+    let config = |cold: &str, more: &str| {
+        let storage = format!("cold = '{cold}'\nrepository = '/repository'\npassword_file = '/password'");
+        crate::config::parse(&toml("prod", ORIGINAL, more).replace("cold = '/cold'", &storage)).unwrap()
+    };
+    let certs = "[certs]\nsource = '/pems'\ndir = '/etc/certs'";
+    let found = super::apart::on_the_centre(&config("/one", certs), &config("/other", certs));
+    let found: Vec<String> = found.into_iter().map(|finding| finding.message).collect();
+    assert!(
+        found[0].contains("the name and the store") && found[1].contains("keystores would replace"),
+        "{found:?}"
+    );
+}
+
+#[test]
+fn the_port_of_jmx_counts_in_the_network_of_the_machine() {
+    let mut backup = backup();
+    for at in [1, 2] {
+        backup.container(at)["Config"]["Env"] = json!(["KAFKA_JMX_PORT=9101"]);
+    }
+    let (one, map) = ([OTHERS[0]; 3], "[map.ports]\n'prod-b2:9092' = 9192\n");
+    assert_refused(
+        &backup.onto(&toml("test", one, map)),
+        "port 9101 on 198.51.100.1 is taken",
+    );
+    let design = backup
+        .designed(&toml("test", one, &format!("{map}'prod-b2:9101' = 9102")), true)
+        .unwrap();
+    assert_eq!(design.findings, []);
+    let id = format!("CLUSTER_ID={}", design.manifest.cluster_id.as_ref().unwrap());
+    assert_eq!(body(&design, "test-b2")["Env"], json!([id, "KAFKA_JMX_PORT=9102"]));
+}
+
+#[test]
+fn a_mount_that_the_backup_does_not_have_is_named() {
+    let mut backup = backup();
+    let binds = backup.container(1)["HostConfig"]["Binds"].as_array_mut().unwrap();
+    binds.push(json!("/opt/jmx:/jmx:ro"));
+    let findings = backup.onto(&toml("test", OTHERS, "")).findings;
+    assert!(
+        findings.len() == 1 && findings[0].message.contains("it mounts /opt/jmx"),
+        "{findings:?}"
+    );
 }

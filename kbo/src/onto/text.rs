@@ -87,7 +87,10 @@ fn is_host(before: &str, word: &str, after: &str, has_port: bool) -> bool {
         let end = before.get(before.len().saturating_sub(key.len())..);
         end.is_some_and(|end| end.eq_ignore_ascii_case(key))
     };
-    !is_in_path && (has_port || word.contains(['.', '[']) || BEFORE_A_NAME.iter().any(is_named))
+    // A principal is the name in a certificate, wherever that is presented.
+    !is_in_path
+        && !before.ends_with("CN=")
+        && (has_port || word.contains(['.', '[']) || BEFORE_A_NAME.iter().any(is_named))
 }
 
 /// Length of the name, number or IPv6 address in brackets with which a text begins.
@@ -138,7 +141,6 @@ mod tests {
             ("A://[fd00::1]:9092", "A://copy:9192"),
             ("${PEER:-kafka:9092}", "${PEER:-copy:9192}"),
             ("-Djava.rmi.server.hostname=kafka", "-Djava.rmi.server.hostname=copy"),
-            ("super.users=User:CN=k1.example.org", "super.users=User:CN=copy"),
         ] {
             assert_eq!(moved(old), new);
         }
@@ -149,6 +151,7 @@ mod tests {
         for text in [
             "/opt/kafka/bin User:kafka apache/kafka:4.1.1 kafka.Kafka",
             "/certs/k1.example.org/keystore.p12",
+            "super.users=User:CN=k1.example.org",
             "10.0.0.11:9092 110.0.0.1 kafka-2:9092 my-kafka:9092",
         ] {
             assert_eq!(moved(text), text);
