@@ -24,6 +24,7 @@ mod menu;
 pub(crate) mod nodes;
 mod one_engine;
 mod onto;
+mod onto_vms;
 mod power;
 mod quorum;
 mod refusal;
@@ -91,6 +92,7 @@ fn cases(kind: Kind) -> Vec<Case> {
             instant::SSH_CASES,
             by_hand::CASES,
             drill::SSH_CASES,
+            onto_vms::CASES,
             &long(topics::CASES),
             &long(replay::CASES),
             restore::CASES,

@@ -25,6 +25,11 @@ pub(super) const CASES: &[Case] = &[
     .long(),
     Case::new("a_secured_cluster_is_backed_up_and_restored", survives).long(),
     Case::new(
+        "a_backup_of_a_secured_cluster_is_rehearsed_copied_and_replayed",
+        elsewhere,
+    )
+    .long(),
+    Case::new(
         "a_renewed_secured_set_is_rolled_out_without_a_lost_record_and_taken_back",
         renewed,
     )
@@ -97,6 +102,42 @@ fn entered(world: &mut World) -> Result<()> {
             .expect(3, &["check"])?
             .says("as user lab")?
             .says("refused")?;
+    }
+    Ok(())
+}
+
+fn elsewhere(world: &mut World) -> Result<()> {
+    need(world)?;
+    let digest = world.seeded()?;
+    let id = text(&world.kbo.json(&["backup", "--instant"])?, "id")?;
+    world.kbo.json(&["drill", &id, "--on", &world.controller(1)])?;
+    super::onto_vms::copied(world, &id, &digest, world.lab.nodes().len())?;
+    // The central machine does not know the names in the certificates.
+    let hosts = format!(
+        "mount --bind {} /etc/hosts && exec \"$@\"",
+        world.lab.dir().join("hosts").display()
+    );
+    let (kbo, config) = (
+        world.kbo.program().display().to_string(),
+        world.lab.config_path().display().to_string(),
+    );
+    let replay = ["replay", &id, "--topic", "lz4", "--to", "secured-again"];
+    super::system(
+        &[
+            &[
+                "unshare", "--mount", "sh", "-c", &hosts, "sh", &kbo, "--config", &config,
+            ][..],
+            &replay,
+        ]
+        .concat(),
+    )?;
+    let replayed = world
+        .lab
+        .client_run(["digest", "--without-offsets", "--topic", "lz4", "secured-again"])?;
+    world.lab.client_run(["delete", "--topic", "secured-again"])?;
+    let [old, new] = ["lz4", "secured-again"].map(|topic| &replayed["topics"][topic]["read_committed"]["sha256"]);
+    if !old.is_string() || old != new {
+        bail!("the replayed topic differs: {replayed}");
     }
     Ok(())
 }
