@@ -212,6 +212,11 @@ fn unfit(one: &Made<'_>) -> Vec<Finding> {
         let text = "its container uses the network or the volumes of another container, which is not in the backup";
         findings.push(Finding::refusal(text).hint("give the original a network and mounts of its own"));
     }
+    if one.listening.has_remote_storage {
+        let text =
+            "it uses tiered storage, which is not in the backup: the copy would delete the original's remote segments";
+        findings.push(Finding::refusal(text).hint("write the topics into a new cluster with `kbo replay`"));
+    }
     if let Some(unit) = &pair.node.unit {
         let text = format!("{unit} would run a container that kbo has not defined");
         findings.push(Finding::refusal(text).hint("remove `unit` until the copy is made"));

@@ -27,6 +27,7 @@ pub(super) struct Listening {
     /// The listeners from which brokers fetch, in upper case; empty if that is left to Kafka's default.
     pub(super) among_brokers: Vec<String>,
     pub(super) has_keystore: bool,
+    pub(super) has_remote_storage: bool,
 }
 
 impl Listening {
@@ -71,6 +72,7 @@ impl Listening {
             "inter.broker.listener.name" | "security.inter.broker.protocol" => {
                 self.among_brokers.push(value.trim().to_ascii_uppercase());
             }
+            "remote.log.storage.system.enable" => self.has_remote_storage |= value.trim().eq_ignore_ascii_case("true"),
             _ => self.has_keystore |= key.contains("ssl.keystore."),
         }
     }

@@ -181,10 +181,7 @@ impl OntoPlan {
         let bytes = human(self.design.manifest.raw_bytes());
         let restore = format!("restore {bytes}, with the configuration rewritten while it is staged");
         let steps = [
-            (
-                !self.existing.is_empty(),
-                "stop the containers that exist, and replace those that differ",
-            ),
+            (!self.existing.is_empty(), "stop and remove the containers that exist"),
             (true, "create the containers, without starting them"),
             (true, restore.as_str()),
             (

@@ -7,7 +7,7 @@ use kbo_archive::topics::live;
 use kbo_core::ids::NodeName;
 use kbo_core::orchestrator::CreateRequest;
 use kbo_core::ports::monitor::MonitorEvent;
-use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion};
+use kbo_core::ports::node::{ContainerState, KafkaAnswer, KafkaQuestion};
 use kbo_core::preflight::{Finding, Severity};
 use kbo_core::report::{Outcome, Report, chain};
 
@@ -51,19 +51,13 @@ impl OntoPlan {
             fences_first: self.fences_first(),
             reports: vec![],
         };
-        // Whatever runs there must not start on the new files before its time.
+        // Remove the containers of an earlier copy. Their data stay until the new ones have been ready.
         if !self.existing.is_empty() {
-            made.run(async |copy| copy.plan_power(Power::stop()).await).await?;
+            made.run(async |copy| copy.plan_remove(&self.existing, false).await)
+                .await?;
         }
-        // Create the containers. Their directories are empty, or those of an earlier copy.
-        let request = CreateRequest::new(self.design.bodies.clone())
-            .recreate(true)
-            .start(false);
-        made.run(async |copy| copy.plan_create(&request).await).await?;
-        if !self.existing.is_empty() {
-            // A helper has the mounts of the container that it was made for.
-            made.copy = self.open().await?;
-        }
+        // Create the new containers, and leave them down.
+        made.run(async |copy| self.plan_create(copy).await).await?;
         // Restore. The nodes change the files while they stage them, so the original's voters never reach a disk.
         made.run(async |copy| self.plan_restore(copy).await).await?;
         Ok(made)
@@ -80,6 +74,23 @@ impl OntoPlan {
             manifest: self.design.manifest.clone(),
         });
         Ok(copy)
+    }
+
+    async fn plan_create(&self, copy: &Cluster) -> Result<Plan, Error> {
+        let request = CreateRequest::new(self.design.bodies.clone()).start(false);
+        let mut plan = copy.plan_create(&request).await?;
+        // It would be kept, with a definition that nobody has checked.
+        let there = plan
+            .prepared
+            .facts
+            .prior
+            .iter()
+            .filter(|(_, state)| **state != ContainerState::Missing);
+        let found: Vec<Finding> = there
+            .map(|(node, _)| Finding::refusal("somebody has created its container").on(node))
+            .collect();
+        plan.prepared.findings.extend(found);
+        Ok(plan)
     }
 
     async fn plan_restore(&self, copy: &Cluster) -> Result<Plan, Error> {

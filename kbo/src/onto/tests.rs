@@ -191,6 +191,16 @@ fn a_node_whose_controllers_are_configured_outside_the_backup_is_refused() {
 }
 
 #[test]
+fn a_cluster_with_tiered_storage_is_refused() {
+    let mut backup = backup();
+    backup.container(1)["Config"]["Env"] = json!(["KAFKA_REMOTE_LOG_STORAGE_SYSTEM_ENABLE=true"]);
+    assert_refused(
+        &backup.onto(&toml("test", OTHERS, "")),
+        "test-b1: it uses tiered storage",
+    );
+}
+
+#[test]
 fn what_the_copy_says_about_a_container_wins_but_may_not_name_the_original() {
     let more =
         "[map.images]\n'apache/kafka:4.1.1' = 'mirror/kafka:4.1.1'\n[defaults.broker.container]\nmemory = '1g'\n";
