@@ -40,6 +40,33 @@ fn a_brokers_log_dir_comes_back_as_it_was_and_nothing_stays_beside_it() {
 }
 
 #[test]
+fn changes_are_staged_in_place_of_the_archived_files_and_none_is_left_out() {
+    let (from, to) = (Machine::broker(), Machine::empty());
+    fs::write(from.data().join("notes"), "a longer text").unwrap();
+    take(&from.dirs);
+    let (bytes, report) = archive(&from.dirs).unwrap();
+    let mut request = request(&report, Dataset::Data);
+    request.changes.cluster_id = "q1Sh-9_ISia_zwGINzRvyQ".parse().ok();
+    request.changes.files.insert("notes".to_owned(), b"short".to_vec());
+    unpack(&request, &to.dirs, &bytes).unwrap();
+
+    let (old, stage) = (archived_prints(&from.data()), staged(&to.dirs[0]));
+    let differing = prints(&stage).into_iter().filter(|(path, print)| old[path] != *print);
+    assert_eq!(
+        differing.map(|(path, _)| path).collect::<Vec<_>>(),
+        ["meta.properties", "notes"]
+    );
+    assert_eq!(fs::read(stage.join("notes")).unwrap(), b"short");
+    let meta = kbo_archive::metaprops::parse(&fs::read_to_string(stage.join("meta.properties")).unwrap());
+    assert_eq!(meta.cluster_id, request.changes.cluster_id);
+
+    request.changes.files.insert("absent".to_owned(), vec![]);
+    let error = unpack(&request, &to.dirs, &bytes).unwrap_err();
+    assert_eq!(error.to_string(), "the archive has no file absent to change");
+    assert!(!stage.exists());
+}
+
+#[test]
 fn closed_and_stable_segments_are_linked_and_the_rest_is_copied() {
     let machine = Machine::broker();
     let report = take(&machine.dirs);

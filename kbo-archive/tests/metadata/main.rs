@@ -68,6 +68,17 @@ fn held() -> Vec<Held> {
 }
 
 #[test]
+fn a_broker_has_the_addresses_that_it_registered_and_a_static_quorum_has_no_voters() {
+    let image = image(&[LOG]).unwrap();
+    let endpoints: Vec<_> = image.brokers.values().flat_map(|broker| &broker.endpoints).collect();
+    assert!(
+        matches!(endpoints[..], [one] if one.listener == "PLAINTEXT" && one.port > 0),
+        "{endpoints:?}"
+    );
+    assert_eq!(image.voters, BTreeMap::new());
+}
+
+#[test]
 fn log_and_snapshots_tell_the_same() {
     let whole = image(&[LOG]).unwrap();
     assert_eq!(

@@ -5,7 +5,7 @@ use std::fs;
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
 
-use super::beside::{Beside, Side, never_talk};
+use super::beside::{Beside, Neighbour, Side, never_talk};
 use super::world::text;
 use super::{Case, World, data, nodes};
 use crate::lab::{Lab, Role};
@@ -21,7 +21,7 @@ pub(super) const CASES: &[Case] = &[
     )
     .long(),
     Case::new(
-        "a_copy_of_combined_nodes_with_a_dynamic_quorum_of_names_elects_its_own_leader",
+        "a_copy_of_a_dynamic_quorum_is_refused_with_addresses_and_runs_with_names",
         dynamic,
     )
     .long(),
@@ -96,40 +96,69 @@ fn instant(world: &mut World) -> Result<()> {
     data::same(&digest, &data::digest_by(on_ports)?)
 }
 
-/// The metadata log of an instant backup has the original's voters and its leading brokers, all by name.
+/// The metadata log of an instant backup has the original's voters and its leading brokers.
 fn dynamic(world: &mut World) -> Result<()> {
     let lab = &world.lab;
     let original = Beside::new(lab, "kbo-named", &[Role::Combined; 3], 111)?;
-    define_by_names(lab, &original)?;
+    define(lab, &original, |node| &node.ip)?;
     let kbo = world.kbo.configured(original.file().into());
     kbo.json(&["format", "--initial-controllers"])?;
     kbo.json(&["run"])?;
     original.client(&["create", "--topic", "plain"])?;
     original.client(&["produce", "--topic", "plain", "--records", "1000"])?;
     let digest = original.client(&["digest", "--topic", "plain"])?;
-    kbo.json(&["backup", "--instant"])?;
 
+    // With addresses it is refused.
     let copy = Beside::new(lab, "kbo-copy", &[Role::Combined; 3], 121)?;
     let restore = ["restore", "latest", "--onto", &copy.file(), "--yes"];
-    let volumes = copy.volumes_of(&original.dir());
-    copy.configure(&volumes, |_| String::new())?;
-    kbo.expect(3, &restore)?
-        .says("the copy would join the original's quorum")?;
-    copy.configure(&volumes, Beside::in_the_lab)?;
+    copy.configure(&copy.volumes_of(&original.dir()), Beside::in_the_lab)?;
+    let (of_voters, of_leaders) = (
+        "would join the original's quorum",
+        "could fetch records from the original",
+    );
+    kbo.json(&["backup", "--instant"])?;
+    kbo.expect(3, &restore)?.says(of_voters)?.says(of_leaders)?;
+
+    // The ways out that the refusals name.
+    kbo.json(&["backup", "--cold"])?;
+    if kbo.expect(3, &restore)?.tells(of_leaders) {
+        bail!("brokers still lead in a backup of the stopped cluster");
+    }
+    define(lab, &original, |node| &node.name)?;
+    kbo.json(&["restart", "--rolling"])?;
+    kbo.json(&["backup", "--instant"])?;
     never_talk(lab, &original.side(), &copy.side(), || {
         kbo.json(&restore)?;
         data::same(&digest, &copy.client(&["digest", "--topic", "plain"])?)?;
         diverge(&|args| original.client(args), &|args| copy.client(args))
-    })
+    })?;
+
+    // The copy's quorum has replaced the original's names with its own.
+    let of_copy = kbo.configured(copy.file().into());
+    of_copy.json(&["backup", "--instant"])?;
+    let third = Beside::new(lab, "kbo-third", &[Role::Combined; 3], 131)?;
+    third.configure(&third.volumes_of(&copy.dir()), Beside::in_the_lab)?;
+    let plan = of_copy.json(&["restore", "latest", "--onto", &third.file(), "--dry-run"])?;
+    let pinned = plan["data"]["plan"]["pinned"]
+        .as_object()
+        .context("no names are pinned")?;
+    if !pinned.keys().eq(copy.nodes.iter().map(|node| &node.name)) {
+        bail!("the copy's metadata log has the names {pinned:?}");
+    }
+    Ok(())
 }
 
-/// Writes the kbo.toml and the properties of combined nodes that know each other by name. Clients use their addresses.
-fn define_by_names(lab: &Lab, cluster: &Beside<'_>) -> Result<()> {
-    let servers: Vec<String> = cluster.nodes.iter().map(|node| format!("{}:9093", node.name)).collect();
+/// Writes the kbo.toml and the properties of combined nodes that know each other by `host`. Clients use their addresses.
+fn define(lab: &Lab, cluster: &Beside<'_>, host: fn(&Neighbour) -> &String) -> Result<()> {
+    let servers: Vec<String> = cluster
+        .nodes
+        .iter()
+        .map(|node| format!("{}:9093", host(node)))
+        .collect();
     let config = |name: &str| cluster.dir().join("config").join(name);
     let lab_node = &lab.nodes()[0].name;
     for (at, node) in cluster.nodes.iter().enumerate() {
-        let (name, dir) = (&node.name, config(&node.name));
+        let (host, dir) = (host(node), config(&node.name));
         fs::create_dir_all(dir.join("secrets"))?;
         for file in ["log4j2.properties", "log4j.properties"] {
             fs::copy(lab.config_dir(lab_node)?.join(file), dir.join(file))?;
@@ -137,7 +166,7 @@ fn define_by_names(lab: &Lab, cluster: &Beside<'_>) -> Result<()> {
         let properties = format!(
             "process.roles=broker,controller\nnode.id={}\ncontroller.quorum.bootstrap.servers={}\n\
              listeners=PLAINTEXT://:9092,INTERNAL://:9094,CONTROLLER://:9093\n\
-             advertised.listeners=PLAINTEXT://{}:9092,INTERNAL://{name}:9094,CONTROLLER://{name}:9093\n\
+             advertised.listeners=PLAINTEXT://{}:9092,INTERNAL://{host}:9094,CONTROLLER://{host}:9093\n\
              listener.security.protocol.map=PLAINTEXT:PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT\n\
              controller.listener.names=CONTROLLER\ninter.broker.listener.name=INTERNAL\n\
              log.dirs=/var/lib/kafka/data\nlog.cleaner.dedupe.buffer.size=8388608\n",

@@ -17,6 +17,7 @@ use crate::{lab, say, tidy};
 /// cases of the longest path that it begins with.
 const CASES: &[(&str, &[&str])] = &[
     ("kbo/", &["examples_of_the_library"]),
+    ("kbo/src/onto/", &["a_copy_serves_clients"]),
     ("kbo/src/replay/", &["replayed_topics"]),
     ("kbo-archive/src/", &["tar_zstd_and_sha256sum", "a_backup_under_load"]),
     ("kbo-archive/src/snapshot/fence.rs", &["an_instant_backup"]),
