@@ -31,7 +31,8 @@ pub fn read(parts: &[Part<'_>]) -> Result<Image, String> {
         .iter()
         .filter_map(|part| Some((end_of_snapshot(part.name)?, part)))
         .max_by_key(|(at, _)| *at);
-    if let Some((_, part)) = snapshot {
+    if let Some(((_, epoch), part)) = snapshot {
+        image.epoch = epoch;
         file(&mut image, part, None)?;
     }
     // Offsets in a snapshot are independent of the log.
@@ -131,6 +132,8 @@ fn batch(image: &mut Image, batch: &[u8], from: Option<i64>, before: &mut Option
         ));
     }
     image.time = image.time.max(time);
+    let epoch = i32::from_be_bytes([batch[12], batch[13], batch[14], batch[15]]);
+    image.epoch = image.epoch.max(epoch);
     // Control records are of the quorum itself: leaders, voters, the ends of a snapshot.
     let is_control = attributes & CONTROL != 0;
     let mut rest = Reader(&batch[HEADER..]);
@@ -159,6 +162,7 @@ fn batch(image: &mut Image, batch: &[u8], from: Option<i64>, before: &mut Option
                 if let Some(before) = before.take() {
                     *image = Image {
                         time: image.time,
+                        epoch: image.epoch,
                         ..before
                     };
                 }

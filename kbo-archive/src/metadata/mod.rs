@@ -47,6 +47,8 @@ pub struct Image {
     pub acls: BTreeMap<Uuid, Acl>,
     /// SCRAM users with their mechanisms, see [`Metadata::users`].
     pub users: BTreeMap<String, BTreeMap<String, String>>,
+    /// The latest epoch of the quorum in what was read.
+    pub epoch: i32,
     /// The last offset read.
     pub end: i64,
     /// Timestamp of the newest batch, in milliseconds since 1970. The controllers append one every half second, so this

@@ -28,15 +28,16 @@ pub(super) struct Contents {
     pub(super) log: MetadataLog,
 }
 
-/// The addresses in the controllers' metadata logs, by node.id. What any of them says counts, since it is not known
-/// which one will lead.
+/// The addresses in the controllers' metadata logs, by node.id. What any of them says counts, since each controller
+/// starts with its own.
 #[derive(Debug, Default)]
 pub(super) struct MetadataLog {
     /// Those of a dynamic quorum's voters.
     pub(super) voters: BTreeSet<(i32, Endpoint)>,
     /// Those under which brokers have registered, with the names of the listeners.
     pub(super) brokers: BTreeSet<(i32, Endpoint, String)>,
-    /// The brokers that lead a partition with followers. A cluster that was stopped in order has none.
+    /// The brokers that lead a partition with followers, in a log that can win the first election. A cluster that was
+    /// stopped in order has none.
     pub(super) leaders: BTreeSet<i32>,
 }
 
@@ -69,7 +70,7 @@ impl Contents {
     /// Reads the configuration of all nodes, and the metadata logs of the controllers. Blocks.
     pub(super) fn read(backup: &dyn Opened, watch: &Watch<'_>) -> Result<Self, Error> {
         let manifest = backup.manifest();
-        let mut contents = Self::default();
+        let (mut contents, mut leaders) = (Self::default(), vec![]);
         for node in &manifest.nodes {
             let mut texts = TextFiles::default();
             if let Some(archive) = manifest.archive(&node.name, Dataset::Config) {
@@ -83,8 +84,10 @@ impl Contents {
             };
             if let Some(image) = metadata_log(backup, archive, watch)? {
                 contents.log.add(&image);
+                leaders.push(((image.epoch, image.end), leaders_in(&image)));
             }
         }
+        contents.log.leaders = electable(&leaders);
         Ok(contents)
     }
 }
@@ -100,10 +103,22 @@ impl MetadataLog {
             self.brokers
                 .extend(endpoints.map(|one| (*id, address(one), one.listener.clone())));
         }
-        let partitions = image.topics.values().flat_map(|topic| topic.partitions.values());
-        let followed = partitions.filter(|partition| partition.leader >= 0 && partition.replicas.len() > 1);
-        self.leaders.extend(followed.map(|partition| partition.leader));
     }
+}
+
+fn leaders_in(image: &Image) -> BTreeSet<i32> {
+    let partitions = image.topics.values().flat_map(|topic| topic.partitions.values());
+    let followed = partitions.filter(|partition| partition.leader >= 0 && partition.replicas.len() > 1);
+    followed.map(|partition| partition.leader).collect()
+}
+
+/// The brokers in those logs that are as recent as a majority, by epoch and last offset. No other controller is elected,
+/// and no broker acts before it has caught up with the elected one. The log of a combined node that stopped first still
+/// has the others as leaders.
+pub(super) fn electable(logs: &[((i32, i64), BTreeSet<i32>)]) -> BTreeSet<i32> {
+    let has_majority = |end: &(i32, i64)| logs.iter().filter(|(other, _)| other <= end).count() * 2 > logs.len();
+    let electable = logs.iter().filter(|(end, _)| has_majority(end));
+    electable.flat_map(|(_, brokers)| brokers.iter().copied()).collect()
 }
 
 /// The nodes of a backup. `config` is the original's. Blocks while names are resolved.

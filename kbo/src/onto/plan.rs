@@ -5,8 +5,9 @@ use std::fmt;
 
 use futures_util::future::join_all;
 use kbo_archive::topics::Watch;
+use kbo_core::config::Config;
 use kbo_core::ids::{BackupId, ClusterId, ClusterName, NodeName};
-use kbo_core::inventory::{Dataset, Role};
+use kbo_core::inventory::{self, Dataset, Role};
 use kbo_core::ports::node::FactsRequest;
 use kbo_core::preflight::{Finding, refuses};
 use kbo_core::report::Outcome;
@@ -93,7 +94,9 @@ impl Cluster {
             original: self.clone(),
             backup,
             onto: onto.clone(),
-            kbo: kbo.containers(design.bodies.clone()),
+            kbo: kbo
+                .containers(design.bodies.clone())
+                .configure(|config| with_ids(config, &design)),
             design,
             earlier: None,
             existing: vec![],
@@ -107,6 +110,19 @@ impl Cluster {
             .findings
             .sort_by_key(|finding| std::cmp::Reverse(finding.severity));
         Ok(plan)
+    }
+}
+
+/// Notes the id of each node. A start waits only for the replicas of nodes whose ids it knows.
+fn with_ids(config: &mut Config, design: &Design) {
+    let mut nodes = config.cluster.start_order().to_vec();
+    for node in &mut nodes {
+        let copied = design.nodes.iter().find(|copied| copied.node == node.name);
+        node.node_id = copied.and_then(|copied| copied.node_id);
+    }
+    let order: Vec<String> = nodes.iter().map(|node| node.name.to_string()).collect();
+    if let Ok(cluster) = inventory::Cluster::new(nodes, Some(&order)) {
+        config.cluster = cluster;
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use kbo_archive::topics::live;
 use kbo_core::ids::NodeName;
 use kbo_core::orchestrator::CreateRequest;
+use kbo_core::plan::Previous;
 use kbo_core::ports::monitor::MonitorEvent;
 use kbo_core::ports::node::{ContainerState, KafkaAnswer, KafkaQuestion};
 use kbo_core::preflight::{Finding, Severity};
@@ -94,9 +95,15 @@ impl OntoPlan {
     }
 
     async fn plan_restore(&self, copy: &Cluster) -> Result<Plan, Error> {
-        let mut plan = copy
-            .plan_restore(Restore::of(self.backup.clone()).other_cluster(true))
-            .await?;
+        // Anything but empty directories is refused then, so there is nothing to keep.
+        let is_first = self.earlier.is_none() && !self.onto.other_cluster;
+        let previous = if is_first {
+            Previous::Discard
+        } else {
+            Previous::UntilReady
+        };
+        let restore = Restore::of(self.backup.clone()).other_cluster(true).previous(previous);
+        let mut plan = copy.plan_restore(restore).await?;
         // A prompt may have taken hours, and only now do the nodes show what their containers mount.
         let nodes = copy.config().cluster.start_order().iter();
         let found = nodes.filter_map(|node| {

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::Onto;
 use super::design::Design;
-use super::original::{Contents, MetadataLog};
+use super::original::{Contents, MetadataLog, electable};
 
 const ID: &str = "AkU3OEVBNTcwNTJENDM2Qg";
 const NODES: [(&str, &str); 3] = [("c1", "controller"), ("b1", "broker"), ("b2", "broker")];
@@ -324,6 +324,14 @@ fn combined_nodes_are_refused_if_a_leader_of_the_backup_has_only_an_address() {
     );
     let design = Design::of(&original.unwrap(), &backup.manifest, &backup.contents, &onto.unwrap());
     assert_refused(&design.unwrap(), "could fetch records from the original");
+}
+
+#[test]
+fn leaders_count_only_in_the_logs_of_controllers_that_can_be_elected() {
+    let stopped_first = [((3, 90), [1, 2].into()), ((4, 120), [].into()), ((4, 121), [].into())];
+    assert_eq!(electable(&stopped_first), [].into());
+    let long_but_old = [((3, 200), [1].into()), ((4, 120), [2].into()), ((4, 121), [3].into())];
+    assert_eq!(electable(&long_but_old), [2, 3].into());
 }
 
 #[test]
