@@ -265,14 +265,10 @@ fn unfit(one: &Made<'_>) -> Vec<Finding> {
         let text = "its container uses the network or the volumes of another container, which is not in the backup";
         findings.push(Finding::refusal(text).hint("give the original a network and mounts of its own"));
     }
-    let mut variables = pair.stated.values.environment.keys();
-    if one.listening.has_tiered_storage
-        && !variables.any(|name| name.contains("RSM_CONFIG") || name.contains("REMOTE_LOG"))
-    {
+    if one.listening.has_remote_storage {
         let text =
-            "it would use the original's tiered storage, and its retention would delete the original's segments there";
-        let hint = "name a storage of its own in the `environment` of its container (KAFKA_RSM_CONFIG_...), or use `kbo replay`";
-        findings.push(Finding::refusal(text).hint(hint));
+            "it uses tiered storage, which is not in the backup: the copy would delete the original's remote segments";
+        findings.push(Finding::refusal(text).hint("write the topics into a new cluster with `kbo replay`"));
     }
     if let Some(unit) = &pair.node.unit {
         let text = format!("{unit} would run a container that kbo has not defined");

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::Onto;
 use super::design::Design;
-use super::original::{Contents, MetadataLog};
+use super::original::{Contents, MetadataLog, electable};
 
 const ID: &str = "AkU3OEVBNTcwNTJENDM2Qg";
 const NODES: [(&str, &str); 3] = [("c1", "controller"), ("b1", "broker"), ("b2", "broker")];
@@ -191,6 +191,16 @@ fn a_node_whose_controllers_are_configured_outside_the_backup_is_refused() {
 }
 
 #[test]
+fn a_cluster_with_tiered_storage_is_refused() {
+    let mut backup = backup();
+    backup.container(1)["Config"]["Env"] = json!(["KAFKA_REMOTE_LOG_STORAGE_SYSTEM_ENABLE=true"]);
+    assert_refused(
+        &backup.onto(&toml("test", OTHERS, "")),
+        "test-b1: it uses tiered storage",
+    );
+}
+
+#[test]
 fn what_the_copy_says_about_a_container_wins_but_may_not_name_the_original() {
     let more =
         "[map.images]\n'apache/kafka:4.1.1' = 'mirror/kafka:4.1.1'\n[defaults.broker.container]\nmemory = '1g'\n";
@@ -317,6 +327,14 @@ fn combined_nodes_are_refused_if_a_leader_of_the_backup_has_only_an_address() {
 }
 
 #[test]
+fn leaders_count_only_in_the_logs_of_controllers_that_can_be_elected() {
+    let stopped_first = [((3, 90), [1, 2].into()), ((4, 120), [].into()), ((4, 121), [].into())];
+    assert_eq!(electable(&stopped_first), [].into());
+    let long_but_old = [((3, 200), [1].into()), ((4, 120), [2].into()), ((4, 121), [3].into())];
+    assert_eq!(electable(&long_but_old), [2, 3].into());
+}
+
+#[test]
 fn nodes_pair_by_the_map_before_their_order_and_none_may_be_left_over() {
     let design = backup().onto(&toml("test", OTHERS, "[map.nodes]\nprod-b2 = 'test-b1'"));
     let pairs: Vec<(&str, &str)> = design
@@ -334,14 +352,7 @@ fn nodes_pair_by_the_map_before_their_order_and_none_may_be_left_over() {
 }
 
 #[test]
-fn a_copy_shares_no_repository_and_no_tiered_storage_with_its_original() {
-    let mut backup = backup();
-    let file = backup.contents.texts[1].get_mut("server.properties").unwrap();
-    file.push_str("remote.log.storage.system.enable=true\n");
-    assert_refused(&backup.onto(&toml("test", OTHERS, "")), "the original's tiered storage");
-    let own = "[defaults.container]\nenvironment = { KAFKA_RSM_CONFIG_STORAGE_S3_BUCKET_NAME = 'test' }";
-    assert_eq!(backup.onto(&toml("test", OTHERS, own)).findings, []);
-
+fn a_copy_shares_no_repository_and_no_folder_of_keystores_with_its_original() {
     let config = |cold: &str, more: &str| {
         let storage = format!("cold = '{cold}'\nrepository = '/repository'\npassword_file = '/password'");
         crate::config::parse(&toml("prod", ORIGINAL, more).replace("cold = '/cold'", &storage)).unwrap()

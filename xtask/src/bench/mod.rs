@@ -56,7 +56,7 @@ pub struct Args {
     /// Only measure `kbo restore --onto`, in Docker, with the first size of --gb
     #[arg(long, conflicts_with_all = ["local", "brokers", "instant", "records"])]
     copy: bool,
-    /// Only measure `kbo cat`, `kbo replay` and `kbo drill`, in Docker, with the last size of --gb
+    /// Only measure `kbo cat`, `kbo replay`, `kbo drill` and `kbo restore --topic`, in Docker, with the last size of --gb
     #[arg(long, conflicts_with_all = ["local", "brokers", "instant"])]
     records: bool,
     /// Only run the benchmarks that need no cluster: archive, verify and unpack on this machine

@@ -40,6 +40,7 @@ pub(super) fn alone(table: &mut Table, gb: u64, pairs: usize) -> Result<()> {
     let what = format!("{gb} GB a broker");
     measure(&lab, &kbo, table, &what, pairs)?;
     super::drill::measure(&kbo, table, &what, "local")?;
+    super::windows::topic(&lab, &kbo, table, &what, pairs)?;
     Lab::down(Kind::Docker)
 }
 
