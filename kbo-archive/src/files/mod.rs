@@ -38,7 +38,7 @@ fn staged_name(run: &RunId) -> String {
 }
 
 /// Carries out a request in `dir`, the local path of the directory that the request names. A directory that must be
-/// created gets `owner`, unless its files name an owner.
+/// created gets `owner`, unless its files name an owner. So do the first files in an empty directory of root's.
 ///
 /// # Errors
 /// [`Error::State`] if the request is invalid or does not match what is there; otherwise filesystem errors. After an
@@ -66,7 +66,7 @@ pub fn carry_out(dir: &Path, request: &FilesRequest, owner: Option<(u32, u32)>) 
     mend(&folder)?;
     match request {
         FilesRequest::Look { names, .. } => report(&folder, names.iter().map(String::as_str)),
-        FilesRequest::Stage { run, files, .. } => stage(&folder, run, files),
+        FilesRequest::Stage { run, files, .. } => stage(&folder, run, files, owner),
         FilesRequest::Commit { run, .. } => commit(&folder, run),
         FilesRequest::Undo { run, .. } => undo(&folder, run),
         FilesRequest::Rollback { .. } => roll_back(&folder),
@@ -85,7 +85,7 @@ fn nothing_kept(dir: &Path) -> Error {
     }
 }
 
-fn stage(dir: &Folder, run: &RunId, files: &[NewFile]) -> Result<FilesReport, Error> {
+fn stage(dir: &Folder, run: &RunId, files: &[NewFile], kafka: Option<(u32, u32)>) -> Result<FilesReport, Error> {
     if kept(dir)?.is_some_and(|(_, record)| record.run == *run) {
         return Err(Error::state(format!(
             "run {run} has already installed its files in {}",
@@ -100,8 +100,10 @@ fn stage(dir: &Folder, run: &RunId, files: &[NewFile]) -> Result<FilesReport, Er
     for left in dir.names()?.iter().filter(|left| left.starts_with(STAGED)) {
         dir.remove(left)?;
     }
+    // An engine creates the missing source of a mount for root, whoever runs Kafka.
+    let is_unused = dir.stat()?.st_uid == 0 && dir.names()?.is_empty();
     let folder = dir.make_folder(&name)?;
-    let placed = write_all(dir, &folder, run, files).inspect_err(|_| {
+    let placed = write_all(dir, &folder, run, files, kafka.filter(|_| is_unused)).inspect_err(|_| {
         if let Err(error) = dir.remove(&name) {
             tracing::warn!(%error, "cannot remove the staged files");
         }
@@ -113,7 +115,13 @@ fn stage(dir: &Folder, run: &RunId, files: &[NewFile]) -> Result<FilesReport, Er
     })
 }
 
-fn write_all(dir: &Folder, folder: &Folder, run: &RunId, files: &[NewFile]) -> Result<Vec<PlacedFile>, Error> {
+fn write_all(
+    dir: &Folder,
+    folder: &Folder,
+    run: &RunId,
+    files: &[NewFile],
+    usual: Option<(u32, u32)>,
+) -> Result<Vec<PlacedFile>, Error> {
     let mut placed = Vec::new();
     let mut noted = Vec::new();
     for file in files {
@@ -122,7 +130,7 @@ fn write_all(dir: &Folder, folder: &Folder, run: &RunId, files: &[NewFile]) -> R
             // Use the directory's owner: a link's own owner says nothing about who reads its target.
             Some(_) | None => dir.stat()?,
         };
-        let owner = file.owner.unwrap_or((replaced.st_uid, replaced.st_gid));
+        let owner = file.owner.or(usual).unwrap_or((replaced.st_uid, replaced.st_gid));
         folder.write(&file.name, &file.bytes, Some(owner), file.mode)?;
         let Some((handle, stat)) = folder.read(&file.name)? else {
             return Err(Error::state(format!("{} vanished", folder.path(&file.name).display())));

@@ -514,6 +514,19 @@ fn owners_are_as_asked_for_or_nothing_is_staged() {
     }
 }
 
+#[test]
+fn the_first_files_in_a_folder_that_an_engine_has_created_belong_to_kafka() {
+    let (dir, user) = (tempfile::tempdir().unwrap(), rustix::process::geteuid().as_raw());
+    let owner = || {
+        let staged = carry_out(dir.path(), &staging(1, &[("keystore.p12", "key")]), Some((4711, 4712)));
+        staged.unwrap().files[0].uid
+    };
+    assert_eq!(owner(), if user == 0 { 4711 } else { user });
+    // Somebody has set up this folder, and meant its owner.
+    std::fs::write(dir.path().join("ca.pem"), "").unwrap();
+    assert_eq!(owner(), user);
+}
+
 fn any_request() -> impl Strategy<Value = FilesRequest> {
     let files = proptest::sample::subsequence(NAMES.to_vec(), 1..=3);
     let stage = (0..3_usize, files, "[a-z]{0,4}", 0..0o1000_u32).prop_map(|(n, names, text, mode)| {
