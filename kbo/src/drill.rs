@@ -127,11 +127,12 @@ impl Drilled {
             return format!("backup {id} FAILED its rehearsal{under}: {first}");
         };
         format!(
-            "backup {id} passed its rehearsal{under}: operational after {seconds:.0} s; {} records {} {} partitions and the offsets of {} groups are as in the backup",
+            "backup {id} passed its rehearsal{under}: operational after {seconds:.0} s; {} records {} {} partitions and the offsets of {} {} are as in the backup",
             found.records,
             if found.sampled { "at the ends of" } else { "in" },
             found.partitions,
-            found.groups
+            found.groups,
+            if found.groups == 1 { "group" } else { "groups" }
         )
     }
 }

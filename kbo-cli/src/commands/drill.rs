@@ -45,11 +45,8 @@ async fn rehearse(context: &Context, args: &DrillArgs) -> Result<Drilled, Error>
     let mut drill = Drill::default();
     let usual = &context.config().drill;
     (drill.keep, drill.image) = (args.keep, args.image.clone());
-    drill.sample = args.sample || usual.sample == Some(true);
-    drill.on = engine(
-        context,
-        args.on.as_ref().or(usual.on.as_ref()).map_or("local", String::as_str),
-    )?;
+    drill.sample = args.sample || usual.sample;
+    drill.on = engine(context, args.on.as_ref().unwrap_or(&usual.on))?;
     let finding = show::found(context, &args.backup, Wanted::Datasets(&[Dataset::Data]));
     let id = context.cluster.unless_interrupted(finding).await??.id;
     let (progress, task) = (&context.progress, Mutex::new(None));

@@ -64,9 +64,18 @@ pub struct Config {
     /// `metrics.textfile`
     pub metrics_textfile: Option<PathBuf>,
     /// `drill`
-    pub drill: raw::RawDrill,
+    pub drill: Drill,
     /// `certs`
     pub certs: Certs,
+}
+
+/// How backups are rehearsed unless the command line says otherwise.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Drill {
+    /// `drill.on`
+    pub on: String,
+    /// `drill.sample`
+    pub sample: bool,
 }
 
 /// Location of the backups.

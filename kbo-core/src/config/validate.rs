@@ -85,7 +85,10 @@ impl Config {
             log_file: raw.log.file.as_deref().map(|file| expand(file, home)),
             hooks: super::hooks::hooks(&raw.hooks, home)?,
             metrics_textfile: super::hooks::textfile(&raw.metrics, home)?,
-            drill: raw.drill.clone(),
+            drill: super::Drill {
+                on: raw.drill.on.clone().unwrap_or_else(|| "local".to_owned()),
+                sample: raw.drill.sample.unwrap_or(false),
+            },
             certs,
         })
     }
