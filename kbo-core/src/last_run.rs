@@ -216,10 +216,15 @@ impl LastRuns {
         }
     }
 
-    /// The last rehearsal that has judged this backup, if there was one.
+    /// The last rehearsal that has judged this backup, if there was one. A sample cannot acquit a backup in which a whole rehearsal has
+    /// found a fault.
     pub fn rehearsal_of(&self, id: &BackupId) -> Option<(&RunRecord, &Rehearsal)> {
         let runs = self.history.iter().rev().filter(|run| run.id.as_ref() == Some(id));
-        runs.filter_map(|run| Some((run, run.rehearsal.as_ref()?))).next()
+        let mut judged = runs.filter_map(|run| Some((run, run.rehearsal.as_ref()?)));
+        let last = judged.next()?;
+        let whole = judged.find(|(_, rehearsal)| !rehearsal.sampled);
+        let stands = |(_, whole): &(_, &Rehearsal)| last.1.sampled && last.1.has_passed() && !whole.has_passed();
+        whole.filter(stands).or(Some(last))
     }
 
     /// The last run of a schedule, if there was one.
@@ -263,6 +268,29 @@ mod tests {
         }
         let ends: Vec<i64> = runs.history.iter().map(|run| run.ended.as_second()).collect();
         assert_eq!(ends, (60..160).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn only_a_whole_rehearsal_acquits_a_backup_that_has_failed_a_whole_one() {
+        let (id, mut runs): (BackupId, _) = ("20261122T030000Z".parse().unwrap(), LastRuns::default());
+        let mut passes_after = |ended, sampled, findings: &[&str]| {
+            let rehearsal = Rehearsal {
+                sampled,
+                operational_seconds: Some(9.0),
+                findings: findings.iter().map(|&finding| finding.to_owned()).collect(),
+                ..Rehearsal::default()
+            };
+            let (id, rehearsal) = (Some(id.clone()), Some(rehearsal));
+            runs.take(&RunRecord {
+                id: id.clone(),
+                rehearsal,
+                ..run(ended, Outcome::Done, None)
+            });
+            runs.rehearsal_of(&id.unwrap()).unwrap().1.has_passed()
+        };
+        assert!(passes_after(10, true, &[]));
+        assert!(!passes_after(20, false, &["forged"]) && !passes_after(30, true, &[]));
+        assert!(passes_after(40, false, &[]) && !passes_after(50, true, &["cut"]));
     }
 
     #[test]

@@ -37,6 +37,11 @@ pub(super) async fn run(context: &Context, args: &DrillArgs) -> Ended {
     let (id, outcome, verdict) = (drilled.id.clone(), drilled.outcome(), drilled.verdict());
     let warnings = attended.rehearsed(id, drilled.rehearsal.clone(), outcome, verdict.clone());
     drilled.warnings.extend(warnings.await);
+    // cron sends mail about any output.
+    let is_scheduled = args.schedule.is_some() && context.global.quiet && !context.global.json;
+    if is_scheduled && outcome == Outcome::Done && drilled.warnings.is_empty() {
+        return Ok(Answer::silent(outcome));
+    }
     let answer = Answer::new(outcome, &drilled).lifted().about(Some(&drilled.id));
     Ok(answer.verdict(verdict).warnings(drilled.warnings))
 }

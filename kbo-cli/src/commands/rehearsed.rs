@@ -67,7 +67,10 @@ impl Rehearsals {
     /// could not be carried out.
     pub(super) fn alarms(&self, newest: Option<&BackupId>, now: Timestamp) -> Vec<String> {
         let of_newest = newest.and_then(|id| self.of(id));
-        let of_another = self.last().filter(|last| Some(&last.backup) != newest);
+        let of_another = self
+            .last()
+            .filter(|last| Some(&last.backup) != newest)
+            .and_then(|last| self.of(&last.backup));
         let failed = of_newest.into_iter().chain(of_another).filter(|one| !one.passed);
         let failed = failed.map(|one| {
             let (id, when) = (&one.backup, ago(one.ended, now));

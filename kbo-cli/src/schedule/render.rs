@@ -133,12 +133,16 @@ impl Job {
     /// # Errors
     /// Fails if a path cannot be expressed in a unit file.
     pub(crate) fn service(&self) -> Result<String, Unrenderable> {
-        let writable = paths(&self.writable)?;
+        let mut writable = paths(&self.writable)?;
         let mounts = paths(&self.all_paths())?;
         let private_tmp = match self.all_paths().iter().any(|path| is_temporary(path)) {
             true => "no",
             false => "yes",
         };
+        // The way to the engine of another host is a socket there.
+        if self.schedule.kind == RunKind::Drill && private_tmp == "no" {
+            writable += " /tmp";
+        }
         let more = if self.has_local_node {
             ""
         } else {

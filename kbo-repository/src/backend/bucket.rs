@@ -30,7 +30,7 @@ use super::{Backend, Entry, Kind, Vouched};
 use crate::crypto::hash;
 use ahead::Ahead;
 use credentials::Keys;
-use problem::{GARBLED, Problem};
+use problem::Problem;
 use wire::{Checksum, Counts, Wire};
 
 /// How long a server is waited for that has answered before. No cluster is down meanwhile: a backup uploads after the nodes have started.
@@ -316,22 +316,23 @@ impl Backend for Bucket {
 
     fn read(&self, kind: Kind, name: &str) -> io::Result<Vec<u8>> {
         let object = self.object(&kind.place(name));
-        let get = || {
-            self.ask(|to| {
-                let (s3, object) = (to.reading.clone(), object.clone());
-                async move { s3.get_opts(&object, GetOptions::default()).await?.bytes().await }
-            })
+        let whole = self.ask(|to| {
+            let (s3, object) = (to.reading.clone(), object.clone());
+            async move { s3.get_opts(&object, GetOptions::default()).await?.bytes().await }
+        });
+        let is_it = |bytes: &Bytes| kind == Kind::Config || hash(bytes).to_string() == name;
+        let is_doubtful = match &whole {
+            Ok(bytes) => !is_it(bytes),
+            Err(error) => error.kind() == io::ErrorKind::InvalidData,
         };
-        // The server has no checksum of what other programs have uploaded, so only the name tells that a response is not the object.
-        let mut bytes = get()?;
-        for _ in 1..GARBLED {
-            if kind == Kind::Config || hash(&bytes).to_string() == name {
-                break;
+        // A response that was cut short on its way looks like a damaged object. One with a range says how long it should be.
+        if is_doubtful && let Some(Vouched { size: size @ 1.., .. }) = self.vouched(kind, name)? {
+            let again = self.range(&object, 0, usize::try_from(size).map_err(io::Error::other)?)?;
+            if kind != Kind::Config && is_it(&again) {
+                return Ok(again.into());
             }
-            self.counts.repeated.fetch_add(1, Ordering::Relaxed);
-            bytes = get()?;
         }
-        Ok(bytes.into())
+        Ok(whole?.into())
     }
 
     fn read_at(&self, kind: Kind, name: &str, at: u64, length: usize) -> io::Result<Vec<u8>> {

@@ -94,8 +94,8 @@ fn faults_of_the_network_one_after_the_other_are_not_taken_for_damage() {
         bucket(&server, format!("http://{}", proxy.address))
     };
     let mixed = &[Fault::Status(500), Fault::Status(503), Fault::Half];
-    assert_eq!(after(mixed).read(Kind::Pack, &name).unwrap(), content);
     for faults in [mixed, &[Fault::Half; 3]] {
+        assert_eq!(after(faults).read(Kind::Pack, &name).unwrap(), content);
         assert_eq!(
             after(faults).read_at(Kind::Pack, &name, 10, 900).unwrap(),
             content[..900]

@@ -29,8 +29,8 @@ pub(super) fn ended(node: &NodeName) -> Result<Option<String>, NodeError> {
             "its image has no Java, or no jars of Kafka where images usually have them",
             "name another one with --image, such as apache/kafka of the same version",
         ),
-        // Killed, or ended by `ExitOnOutOfMemoryError`.
-        "137" | "3" => failed(
+        // SIGKILL, SIGTERM, or `ExitOnOutOfMemoryError`.
+        "137" | "143" | "3" => failed(
             NodeErrorKind::State,
             "Kafka was killed or ran out of memory",
             "rehearse on a machine with more memory (--on)",

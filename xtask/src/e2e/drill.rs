@@ -22,6 +22,11 @@ pub(super) const DOCKER_CASES: &[Case] = &[
         unserved,
     )
     .long(),
+    Case::new(
+        "a_rehearsal_passes_an_instant_backup_under_load_from_a_repository",
+        under_load,
+    )
+    .long(),
     Case::new("a_rehearsal_is_cut_off_and_stays_only_if_it_is_kept", kept).long(),
 ];
 
@@ -73,6 +78,23 @@ fn sound_and_forged(world: &mut World) -> Result<()> {
         (nodes::containers(&world.lab)?, on_engine(world)?) == before,
         "the engine's containers or volumes have changed"
     );
+    Ok(())
+}
+
+fn under_load(world: &mut World) -> Result<()> {
+    world.seeded()?;
+    let (kbo, _) = repository::configured(world)?;
+    let kbo = kbo.with("KBO_STORAGE_COLD", fresh_store(world));
+    kbo.expect(0, &["repository", "init"])?;
+    let probe = world.lab.probe(data::LOADED)?;
+    let made = kbo.json(&["backup", "--instant"]);
+    probe.finish()?;
+    let id = text(&made?, "id")?;
+    // A schedule says nothing if all is well.
+    let ran = kbo.expect(0, &["--quiet", "drill", "--schedule", "weekly"])?;
+    ensure!(ran.stdout.is_empty(), "{}", ran.stdout);
+    let recorded = &kbo.json(&["show", &id])?["data"]["last_rehearsal"];
+    ensure!(recorded["passed"] == true, "{recorded}");
     Ok(())
 }
 

@@ -17,8 +17,8 @@ use crate::{lab, say, tidy};
 /// cases of the longest path that it begins with.
 const CASES: &[(&str, &[&str])] = &[
     ("kbo/", &["examples_of_the_library"]),
-    ("kbo/src/drill.rs", &["a_rehearsal_passes"]),
-    ("kbo-transport/src/drill/", &["a_rehearsal_passes"]),
+    ("kbo/src/drill.rs", &["a_rehearsal_passes_a_sound"]),
+    ("kbo-transport/src/drill/", &["a_rehearsal_passes_a_sound"]),
     ("kbo/src/onto/", &["a_copy_serves_clients"]),
     ("kbo/src/replay/", &["replayed_topics"]),
     ("kbo-archive/src/", &["tar_zstd_and_sha256sum", "a_backup_under_load"]),

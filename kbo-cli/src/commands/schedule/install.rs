@@ -464,8 +464,13 @@ fn surprises(config: &Config, kind: Kind, file: &Path, place: &Place, scheduler:
             ));
         }
     }
+    let (is_drill, on) = (kind == Kind::Drill, &config.drill.on);
+    if is_drill && on == "local" && std::env::var_os("DOCKER_HOST").is_some() {
+        warnings.push("DOCKER_HOST is set here but not for the scheduled run: set `on` under [drill]".to_owned());
+    }
+    let logs_in = kind.is_backup() || is_drill && on != "local" && !on.contains("://");
     let hosts = config.access.values().filter_map(|access| match access {
-        Access::Ssh(ssh) if kind.is_backup() => Some(ssh.way()),
+        Access::Ssh(ssh) if logs_in => Some(ssh.way()),
         _ => None,
     });
     let (mut agent, mut locked) = (false, vec![]);

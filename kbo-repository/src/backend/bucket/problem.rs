@@ -6,7 +6,7 @@ use std::io;
 use kbo_core::text::{clip, one_line};
 
 /// Attempts to get a response that makes sense.
-pub(super) const GARBLED: u32 = 3;
+const GARBLED: u32 = 3;
 
 /// Why a request came to nothing.
 #[derive(Debug, Clone, PartialEq, Eq)]
