@@ -49,6 +49,16 @@ pub(super) struct Times {
     pub(super) shifted: u64,
 }
 
+impl Times {
+    /// Of the records of both.
+    pub(super) fn and(self, other: Self) -> Self {
+        Self {
+            oldest: self.oldest.into_iter().chain(other.oldest).min(),
+            shifted: self.shifted + other.shifted,
+        }
+    }
+}
+
 /// Settings of a topic; `None` for the cluster's default.
 pub(super) type FinalSettings = BTreeMap<String, Option<String>>;
 

@@ -9,7 +9,7 @@ use kbo_core::topics::{Codec, Picture, Topic};
 use kbo_transport::kafka::remote::{Producer, Settings};
 
 use super::map::{Line, Map, Maps, Selection, Times};
-use super::sending::{Sending, partition_of};
+use super::sending::{Sending, Shared, partition_of};
 use super::tail::Tail;
 use super::topic::{Ready, has_policy, number};
 use super::{Existing, Reached, Replay, ReplayEvent, Replayed, Target, groups, of_kafka};
@@ -17,6 +17,8 @@ use crate::Error;
 
 /// Bytes of a batch, unless the topic allows less.
 const BATCH: i64 = 1 << 20;
+/// Partitions that are replayed at once. Each has one batch under way, and waits for all its replicas.
+const READERS: usize = 6;
 
 pub(super) struct Replayer<'a> {
     pub(super) replay: &'a Replay,
@@ -74,20 +76,19 @@ impl Replayer<'_> {
             self.judge(map.times, settings);
             return Ok(());
         }
-        let mut times = Times::default();
-        let mut sending = Sending::new(self.target, self.to, self.producer(settings)?, map, tails);
-        let read = self.read(&mut |from, record| {
-            times.oldest = times.oldest.into_iter().chain(record.timestamp).min();
-            times.shifted += u64::from(Producer::timestamp(record) != record.timestamp);
-            let to = match (self.replay.partitions, record.key) {
-                (None, _) => from,
-                (Some(count), Some(key)) => partition_of(key, count),
-                (Some(count), None) => from % count,
-            };
-            sending.take(from, to, record)
+        let sending = Shared::new(Sending::new(self.target, self.to, self.producer(settings)?, map, tails));
+        let times = std::thread::scope(|scope| {
+            let (this, sending) = (&*self, &sending);
+            let shares = this.shares().into_iter();
+            let readers: Vec<_> = shares
+                .map(|share| scope.spawn(move || this.send(&share, sending)))
+                .collect();
+            let times = readers.into_iter().map(|reader| reader.join());
+            let times = times.map(|times| times.unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
+            times.fold(Times::default(), Times::and)
         });
-        let ended = sending.finish(read);
-        (self.report.written, self.report.unconfirmed) = sending.counts();
+        let ended = sending.lock().finish();
+        (self.report.written, self.report.unconfirmed) = sending.lock().counts();
         drop(sending);
         self.judge(times, settings);
         ended?;
@@ -123,41 +124,68 @@ impl Replayer<'_> {
             .map_err(of_kafka)
     }
 
-    /// Passes on the chosen records of the backup with their partition.
-    fn read(&self, take: &mut (dyn FnMut(i32, &Record<'_>) -> Result<(), Error> + Send)) -> Result<(), Error> {
-        let Replay { since, until, .. } = *self.replay;
-        let time = |time: Option<Timestamp>, open| time.map_or(open, Timestamp::as_millisecond);
+    /// The partitions of the backup that are replayed, divided among the readers.
+    fn shares(&self) -> Vec<Vec<i32>> {
+        let partitions = self.topic.partitions.keys().copied();
+        let partitions: Vec<i32> = partitions.filter(|number| self.replay.reads(*number)).collect();
+        // If several of them go into one, their order must be the same in each run.
+        let readers = self.replay.partitions.map_or(READERS, |_| 1).min(partitions.len());
+        let share = |first| partitions.iter().copied().skip(first).step_by(readers).collect();
+        (0..readers).map(share).collect()
+    }
+
+    /// Sends the chosen records of these partitions. A failure is noted in `sending`.
+    fn send(&self, share: &[i32], sending: &Shared<'_>) -> Times {
+        let (mut times, mut count) = (Times::default(), 0_u64);
+        let mut take = |from, record: &Record<'_>| {
+            count += 1;
+            if count.is_multiple_of(256) {
+                self.progress(from, record.offset);
+            }
+            times = times.and(Times {
+                oldest: record.timestamp,
+                shifted: u64::from(Producer::timestamp(record) != record.timestamp),
+            });
+            let to = match (self.replay.partitions, record.key) {
+                (None, _) => from,
+                (Some(count), Some(key)) => partition_of(key, count),
+                (Some(count), None) => from % count,
+            };
+            Ok(sending.take(from, to, record))
+        };
+        let has_ended = || self.target.cancel.is_asked() || !sending.lock().attempt(|_| Ok(()));
         let watch = Watch {
             progress: &|_, _| {},
-            cancel: &|| self.target.cancel.is_asked(),
+            cancel: &has_ended,
         };
-        // Stores differ in the order of partitions. That matters if several of them go into one.
-        let passes = match (self.replay.partitions, self.replay.partition) {
-            (Some(_), None) => self.topic.partitions.keys().copied().map(Some).collect(),
-            (_, partition) => vec![partition],
+        let Replay { since, until, .. } = *self.replay;
+        let time = |time: Option<Timestamp>, open| time.map_or(open, Timestamp::as_millisecond);
+        let chosen = Chosen {
+            topic: self.replay.topic.clone(),
+            partition: None,
+            offsets: 0..i64::MAX,
+            times: since.or(until).map(|_| time(since, i64::MIN)..time(until, i64::MAX)),
+            key: None,
+            committed_only: true,
         };
-        for partition in passes {
-            let chosen = Chosen {
-                topic: self.replay.topic.clone(),
-                partition,
-                offsets: 0..i64::MAX,
-                times: since.or(until).map(|_| time(since, i64::MIN)..time(until, i64::MAX)),
-                key: None,
-                committed_only: true,
-            };
-            let (mut taken, mut count) = (Ok(()), 0_u64);
-            let read = cat(self.backup, self.picture, &chosen, &watch, &mut |from, record| {
-                count += 1;
-                if count.is_multiple_of(256) {
-                    self.progress(from, record.offset);
-                }
-                taken = take(from, record);
-                Ok(taken.is_ok())
-            });
-            taken?;
-            read?;
+        // Stores differ in the order of partitions, so those that go into one are read one by one.
+        let mut passes = share.chunks(self.replay.partitions.map_or(share.len(), |_| 1));
+        let read = passes.try_for_each(|some| cat(self.backup, &self.only(some), &chosen, &watch, &mut take));
+        sending.lock().attempt(|_| Ok(read?));
+        times
+    }
+
+    /// The backup as if it had only these partitions of the topic.
+    fn only(&self, numbers: &[i32]) -> Picture {
+        let partition = |number: &i32| Some((*number, self.topic.partitions.get(number)?.clone()));
+        let topic = Topic {
+            partitions: numbers.iter().filter_map(partition).collect(),
+            ..Topic::default()
+        };
+        Picture {
+            topics: [(self.replay.topic.clone(), topic)].into(),
+            ..Picture::default()
         }
-        Ok(())
     }
 
     fn progress(&self, partition: i32, offset: i64) {

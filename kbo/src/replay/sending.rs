@@ -1,6 +1,7 @@
 //! Writes records, and notes where Kafka has put them.
 
 use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use kbo_archive::topics::{Record, records_of};
@@ -12,8 +13,12 @@ use super::tail::{Fetched, Tail, fingerprint};
 use super::{Target, of_kafka};
 use crate::Error;
 
-/// Bytes of records that are under way at most.
-const UNDER_WAY: usize = 32 << 20;
+/// Bytes of records that are under way at most, in all and to one partition.
+const UNDER_WAY: (usize, usize) = (32 << 20, 4 << 20);
+/// Bytes that are queued between two looks at what became of them.
+const UNWATCHED: usize = 256 << 10;
+/// rdkafka's own poll cannot wait for news: it always uses up its time limit.
+const POLL: Duration = Duration::from_millis(1);
 /// What librdkafka needs for a record, and for each of its headers, besides their content.
 const OVERHEAD: (usize, usize) = (400, 64);
 /// Bytes that all partitions together read back at a time.
@@ -46,6 +51,8 @@ struct Lane {
     tail: Tail,
     /// Records under way, with their memory.
     unconfirmed: VecDeque<(Place, usize)>,
+    /// The sum of that memory.
+    under_way: usize,
     /// Records of this run that Kafka has confirmed.
     confirmed: usize,
 }
@@ -60,7 +67,41 @@ pub(super) struct Sending<'a> {
     under_way: usize,
     unwatched: usize,
     saved: Instant,
+    /// Whether Kafka's reports can no longer be followed.
     has_failed: bool,
+    /// The first error, which ends all readers.
+    failure: Option<Error>,
+}
+
+/// Sending, for several readers at once. Each partition of the target must have only one of them.
+pub(super) struct Shared<'a>(Mutex<Sending<'a>>);
+
+impl<'a> Shared<'a> {
+    pub(super) fn new(sending: Sending<'a>) -> Self {
+        Self(Mutex::new(sending))
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, Sending<'a>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Writes a record of partition `from` to partition `to`, unless it is there already. Waits while too much is under way. Returns whether
+    /// the replay goes on.
+    pub(super) fn take(&self, from: i32, to: i32, record: &Record<'_>) -> bool {
+        let mut sending = self.lock();
+        let mut goes_on = sending.attempt(|sending| sending.take(from, to, record));
+        if goes_on && (sending.unwatched >= UNWATCHED || !sending.has_room(to)) {
+            sending.unwatched = 0;
+            goes_on = sending.attempt(Sending::watch);
+        }
+        while goes_on && !sending.has_room(to) {
+            drop(sending);
+            std::thread::sleep(POLL);
+            sending = self.lock();
+            goes_on = sending.attempt(Sending::watch);
+        }
+        goes_on
+    }
 }
 
 impl<'a> Sending<'a> {
@@ -75,6 +116,7 @@ impl<'a> Sending<'a> {
             noted: filled.records,
             tail,
             unconfirmed: VecDeque::new(),
+            under_way: 0,
             confirmed: 0,
         });
         Self {
@@ -87,11 +129,24 @@ impl<'a> Sending<'a> {
             unwatched: 0,
             saved: Instant::now(),
             has_failed: false,
+            failure: None,
         }
     }
 
-    /// Writes a record of partition `from` to partition `to`, unless it is there already.
-    pub(super) fn take(&mut self, from: i32, to: i32, record: &Record<'_>) -> Result<(), Error> {
+    /// Does something unless the replay has failed. Returns whether it goes on.
+    pub(super) fn attempt(&mut self, work: impl FnOnce(&mut Self) -> Result<(), Error>) -> bool {
+        if self.failure.is_none() {
+            self.failure = work(self).err();
+        }
+        self.failure.is_none()
+    }
+
+    fn has_room(&self, to: i32) -> bool {
+        let lane = self.lanes.get(to as usize);
+        self.under_way <= UNDER_WAY.0 && lane.is_none_or(|lane| lane.under_way <= UNDER_WAY.1)
+    }
+
+    fn take(&mut self, from: i32, to: i32, record: &Record<'_>) -> Result<(), Error> {
         let (old, topic, at) = ((from, record.offset), self.topic, to as usize);
         let bytes = (FETCHED / self.lanes.len().max(1)) as i32;
         let Some(lane) = self.lanes.get_mut(at) else {
@@ -117,29 +172,24 @@ impl<'a> Sending<'a> {
         }
         let number = lane.confirmed + lane.unconfirmed.len();
         if let Err(error) = self.producer.send(to, record, number) {
-            // If an earlier record has failed, its report has the cause.
-            self.wait(|sending| sending.under_way == 0)?;
+            // What came before it is written, so that the replay ends exactly here.
+            self.drain()?;
             return Err(unwritten(old, topic, to, of_kafka(error)));
         }
         let size = memory(record);
         lane.unconfirmed.push_back((old, size));
+        lane.under_way += size;
         self.under_way += size;
         self.unwatched += size;
-        // A broker takes any sequence number from a producer that it does not know. So if it refused the first batch, as it does while it
-        // creates the partition, the second one could overtake it.
-        if number == 0 || self.unwatched >= 256 << 10 {
-            self.unwatched = 0;
-            self.wait(|sending| sending.under_way <= UNDER_WAY && sending.lanes[at].confirmed > 0)?;
-        }
         Ok(())
     }
 
-    /// Waits for the records under way, and saves the map. `read` tells how reading the backup has ended.
-    pub(super) fn finish(&mut self, read: Result<(), Error>) -> Result<(), Error> {
-        let ended = read.and_then(|()| self.wait(|sending| sending.under_way == 0));
+    /// Waits for the records under way, and saves the map.
+    pub(super) fn finish(&mut self) -> Result<(), Error> {
+        let ended = self.failure.take().map_or_else(|| self.drain(), Err);
         let begun = Instant::now();
         while self.under_way > 0 && !self.has_failed && begun.elapsed() < GRACE && self.collect().is_ok() {
-            std::thread::sleep(Duration::from_millis(1));
+            std::thread::sleep(POLL);
         }
         ended.and(self.map.save())?;
         for (partition, lane) in self.lanes.iter().enumerate() {
@@ -159,23 +209,28 @@ impl<'a> Sending<'a> {
         (sum(|lane| lane.confirmed), sum(|lane| lane.unconfirmed.len()))
     }
 
-    fn wait(&mut self, is_over: impl Fn(&Self) -> bool) -> Result<(), Error> {
-        while !self.target.cancel.is_asked() {
-            self.collect()?;
-            if is_over(self) {
-                return Ok(());
-            }
-            // rdkafka's own poll cannot wait for news: it always uses up its time limit.
-            std::thread::sleep(Duration::from_millis(1));
+    /// Waits until nothing is under way.
+    fn drain(&mut self) -> Result<(), Error> {
+        self.watch()?;
+        while self.under_way > 0 {
+            std::thread::sleep(POLL);
+            self.watch()?;
         }
-        Err(Error::new(Outcome::Interrupted, "interrupted"))
+        Ok(())
+    }
+
+    fn watch(&mut self) -> Result<(), Error> {
+        match self.target.cancel.is_asked() {
+            true => Err(Error::new(Outcome::Interrupted, "interrupted")),
+            false => self.collect(),
+        }
     }
 
     /// Moves the records that Kafka has confirmed into the map.
     fn collect(&mut self) -> Result<(), Error> {
         loop {
             let deliveries = self.producer.deliveries();
-            if deliveries.len() == 0 {
+            if deliveries.is_empty() {
                 break;
             }
             for delivery in deliveries {
@@ -192,6 +247,7 @@ impl<'a> Sending<'a> {
                     .inspect_err(|_| self.has_failed = true)?;
                 lane.unconfirmed.pop_front();
                 lane.confirmed += 1;
+                lane.under_way -= size;
                 self.under_way -= size;
                 if lane.unconfirmed.is_empty() {
                     lane.unconfirmed.shrink_to_fit();

@@ -4,6 +4,7 @@
 //! interface has no topic ids, no log end offsets, and drops the reason that a broker gives for a refusal. This module finds the right
 //! broker for each, and repeats it as long as waiting may help.
 
+mod batches;
 mod entrances;
 mod logs;
 mod producer;

@@ -12,12 +12,32 @@ use rdkafka::message::{DeliveryResult, Header, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _, ProducerContext};
 use rdkafka::{ClientConfig, ClientContext, Message};
 
+use super::batches::Batches;
 use super::{PATIENCE, Remote};
+
+/// The most bytes that a record, and each of its headers, take in a batch besides their content.
+const FRAMING: (usize, usize) = (36, 10);
 
 /// Writes to one topic. It queues whatever it is given, so its caller has to limit what is under way. Dropping it discards the queue.
 pub struct Producer {
     inner: BaseProducer<Reports>,
     topic: String,
+    batches: Batches<Waiting>,
+    /// Records that librdkafka has, and has not reported.
+    under_way: usize,
+    /// After a failure nothing more is sent.
+    has_failed: bool,
+    /// A record that librdkafka did not take. It is reported last, because the report of an earlier one may have the cause.
+    refused: Option<Report>,
+}
+
+/// A record that librdkafka does not have yet.
+struct Waiting {
+    number: usize,
+    timestamp: Option<i64>,
+    key: Option<Vec<u8>>,
+    value: Option<Vec<u8>>,
+    headers: Option<OwnedHeaders>,
 }
 
 /// What became of a record.
@@ -54,6 +74,8 @@ impl Remote {
             .set("socket.nagle.disable", "true")
             .set("compression.type", codec.as_str())
             .set("batch.size", batch.to_string())
+            // Long enough to pass it a batch.
+            .set("linger.ms", "3")
             // The broker decides what is too large, after compression.
             .set("message.max.bytes", "1000000000")
             .set("queue.buffering.max.messages", "10000000")
@@ -69,6 +91,10 @@ impl Remote {
         Ok(Producer {
             inner,
             topic: topic.to_owned(),
+            batches: Batches::new(usize::try_from(batch).unwrap_or(0)),
+            under_way: 0,
+            has_failed: false,
+            refused: None,
         })
     }
 
@@ -114,12 +140,13 @@ impl Producer {
         record.timestamp.map(|time| time.max(1))
     }
 
-    /// Queues a record.
+    /// Queues a record. It is sent by later calls of [`Self::deliveries`].
     ///
     /// # Errors
-    /// Fails if an earlier record has failed, or the name of a header is not UTF-8.
-    pub fn send(&self, partition: i32, record: &Record<'_>, number: usize) -> Result<(), NodeError> {
-        let mut headers = None;
+    /// Fails if the name of a header is not UTF-8.
+    pub fn send(&mut self, partition: i32, record: &Record<'_>, number: usize) -> Result<(), NodeError> {
+        let length = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
+        let (mut headers, mut bytes) = (None, FRAMING.0 + length(record.key) + length(record.value));
         for &(name, value) in &record.headers {
             let key = std::str::from_utf8(name).map_err(|_| {
                 NodeError::new(
@@ -129,28 +156,60 @@ impl Producer {
             })?;
             let earlier = headers.unwrap_or_else(|| OwnedHeaders::new_with_capacity(record.headers.len()));
             headers = Some(earlier.insert(Header { key, value }));
+            bytes += FRAMING.1 + name.len() + length(value);
         }
-        let queued = self.inner.send(BaseRecord {
-            topic: &self.topic,
-            partition: Some(partition),
-            payload: record.value,
-            key: record.key,
-            timestamp: Some(Self::timestamp(record).unwrap_or(-1)),
+        let waiting = Waiting {
+            number,
+            timestamp: Self::timestamp(record),
+            key: record.key.map(<[u8]>::to_vec),
+            value: record.value.map(<[u8]>::to_vec),
             headers,
-            delivery_opaque: number,
-        });
-        queued.map_err(|(error, _)| self.explained(&error))
+        };
+        self.batches.add(partition, waiting, bytes);
+        Ok(())
     }
 
-    /// What became of the records of one batch, if there is news. Does not wait.
-    pub fn deliveries(&self) -> impl ExactSizeIterator<Item = Delivery> {
+    /// Sends what is due, and returns what became of the records of one batch, if there is news. Does not wait.
+    pub fn deliveries(&mut self) -> Vec<Delivery> {
         self.inner.poll(Duration::ZERO);
-        let reports = std::mem::take(&mut *lock(&self.inner.context().deliveries));
-        reports.into_iter().map(|(number, partition, offset)| Delivery {
+        let mut reports = std::mem::take(&mut *lock(&self.inner.context().deliveries));
+        self.under_way -= reports.len();
+        for (_, partition, offset) in &reports {
+            self.has_failed |= offset.is_err();
+            self.batches.confirmed(*partition);
+        }
+        while !self.has_failed
+            && let Some((partition, batch)) = self.batches.next()
+        {
+            self.refused = batch
+                .into_iter()
+                .try_for_each(|record| self.pass(partition, record))
+                .err();
+            self.has_failed = self.refused.is_some();
+        }
+        reports.extend(self.refused.take_if(|_| self.under_way == 0));
+        let delivery = |(number, partition, offset): Report| Delivery {
             number,
             partition,
             offset: offset.map_err(|error| self.explained(&error)),
-        })
+        };
+        reports.into_iter().map(delivery).collect()
+    }
+
+    /// Gives a record to librdkafka.
+    fn pass(&mut self, partition: i32, record: Waiting) -> Result<(), Report> {
+        let queued = self.inner.send(BaseRecord {
+            topic: &self.topic,
+            partition: Some(partition),
+            payload: record.value.as_deref(),
+            key: record.key.as_deref(),
+            timestamp: Some(record.timestamp.unwrap_or(-1)),
+            headers: record.headers,
+            delivery_opaque: record.number,
+        });
+        queued.map_err(|(error, _)| (record.number, partition, Err(error)))?;
+        self.under_way += 1;
+        Ok(())
     }
 
     fn explained(&self, error: &KafkaError) -> NodeError {

@@ -28,7 +28,7 @@ fn each_partition_is_read_at_its_leader() {
     assert_ne!(topic.leaders[&0], topic.leaders[&1]);
     assert_eq!(topic.id.len(), 32);
 
-    let producer = remote.producer("orders", Codec::None, 1 << 20).unwrap();
+    let mut producer = remote.producer("orders", Codec::None, 1 << 20).unwrap();
     let record = Record {
         offset: 0,
         timestamp: None,
@@ -37,6 +37,7 @@ fn each_partition_is_read_at_its_leader() {
         headers: vec![],
     };
     producer.send(1, &record, 0).unwrap();
+    assert!(producer.deliveries().is_empty());
     // Waits until the record is there.
     let (batches, next) = remote.fetch("orders", 1, 0, 1 << 20).unwrap();
     assert!(batches.windows(9).any(|bytes| bytes == b"the value"));
