@@ -44,6 +44,7 @@ pub mod segment;
 pub mod snapshot;
 pub mod stage;
 mod staged;
+pub mod standard_streams;
 pub mod store;
 pub mod swap;
 mod tarfmt;
@@ -51,6 +52,7 @@ pub mod topics;
 mod tree;
 mod unpacked;
 pub mod work;
+mod write_behind;
 pub mod writer;
 
 pub use error::Error;

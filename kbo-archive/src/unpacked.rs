@@ -10,12 +10,14 @@ use kbo_core::ports::node::StageReport;
 use rustix::fs::{Gid, Mode, Timespec, Timestamps, Uid};
 
 use crate::error::{At, Error};
+use crate::write_behind::WriteBehind;
 
 /// The file that is being unpacked, if any, and the totals so far.
 #[derive(Default)]
 pub(crate) struct Output {
     pub(crate) current: Option<(File, PathBuf)>,
     pub(crate) report: StageReport,
+    behind: WriteBehind,
 }
 
 impl Output {
@@ -25,7 +27,9 @@ impl Output {
             return Ok(());
         };
         self.report.bytes += bytes.len() as u64;
-        file.write_all(bytes).at("write", path)
+        file.write_all(bytes).at("write", path)?;
+        self.behind.wrote(file, bytes.len() as u64);
+        Ok(())
     }
 
     /// Ends the current file, if there is one, with `last`.
@@ -34,7 +38,7 @@ impl Output {
             return Ok(());
         };
         self.report.files += 1;
-        last(&file, &path)
+        last(&file, &path).map(|()| self.behind.end(file))
     }
 }
 

@@ -1,7 +1,12 @@
 //! Encryption and authentication in restic's format: a random nonce of 16 bytes, AES-256-CTR, and a Poly1305-AES tag over
 //! the ciphertext.
 
+use std::ops::Range;
+
+use bytes::Bytes;
 use kbo_core::manifest::Sha256;
+use openssl::cipher;
+use openssl::cipher_ctx::CipherCtx;
 use openssl::error::ErrorStack;
 use openssl::memcmp;
 use openssl::pkey::{Id, PKey};
@@ -74,12 +79,9 @@ impl Key {
     pub(crate) fn seal_onto(&self, plain: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
         let (nonce, before) = (random::<PART>()?, out.len());
         out.extend(nonce);
-        out.resize(before + PART + plain.len(), 0);
-        let encrypted = &mut out[before + PART..];
-        match self
-            .apply(&nonce, plain, encrypted)
-            .and_then(|()| self.tag(&nonce, encrypted))
-        {
+        out.extend_from_slice(plain);
+        let content = &mut out[before + PART..];
+        match self.apply(&nonce, content).and_then(|()| self.tag(&nonce, content)) {
             Ok(tag) => out.extend(tag),
             Err(error) => {
                 out.truncate(before);
@@ -91,22 +93,38 @@ impl Key {
 
     /// Returns the plaintext, or `None` if the data was changed or sealed with another key.
     pub(crate) fn open(&self, sealed: &[u8]) -> Result<Option<Vec<u8>>, Error> {
+        let Some((nonce, encrypted)) = self.authentic(sealed)? else {
+            return Ok(None);
+        };
+        let mut plain = sealed[encrypted].to_vec();
+        self.apply(&nonce, &mut plain).map_err(refused)?;
+        Ok(Some(plain))
+    }
+
+    /// The same in the memory of the sealed form.
+    pub(crate) fn open_in_place(&self, mut sealed: Vec<u8>) -> Result<Option<Bytes>, Error> {
+        let Some((nonce, content)) = self.authentic(&sealed)? else {
+            return Ok(None);
+        };
+        self.apply(&nonce, &mut sealed[content.clone()]).map_err(refused)?;
+        Ok(Some(Bytes::from(sealed).slice(content)))
+    }
+
+    /// The nonce and the place of the ciphertext, if the tag is right.
+    fn authentic(&self, sealed: &[u8]) -> Result<Option<([u8; PART], Range<usize>)>, Error> {
         let (Some((nonce, rest)), true) = (sealed.split_first_chunk::<PART>(), sealed.len() >= OVERHEAD) else {
             return Ok(None);
         };
         let (encrypted, tag) = rest.split_at(rest.len() - PART);
-        if !memcmp::eq(&self.tag(nonce, encrypted).map_err(refused)?, tag) {
-            return Ok(None);
-        }
-        let mut plain = vec![0; encrypted.len()];
-        self.apply(nonce, encrypted, &mut plain).map_err(refused)?;
-        Ok(Some(plain))
+        let is_right = memcmp::eq(&self.tag(nonce, encrypted).map_err(refused)?, tag);
+        Ok(is_right.then_some((*nonce, PART..PART + encrypted.len())))
     }
 
     /// Encrypts or decrypts: CTR mode is the same in both directions.
-    fn apply(&self, nonce: &[u8; PART], from: &[u8], to: &mut [u8]) -> Result<(), ErrorStack> {
-        let mut crypter = Crypter::new(Cipher::aes_256_ctr(), Mode::Encrypt, &self.encrypt, Some(nonce))?;
-        crypter.update(from, to).map(drop)
+    fn apply(&self, nonce: &[u8; PART], bytes: &mut [u8]) -> Result<(), ErrorStack> {
+        let mut context = CipherCtx::new()?;
+        context.encrypt_init(Some(cipher::Cipher::aes_256_ctr()), Some(&self.encrypt), Some(nonce))?;
+        context.cipher_update_inplace(bytes, bytes.len()).map(drop)
     }
 
     fn tag(&self, nonce: &[u8; PART], encrypted: &[u8]) -> Result<[u8; PART], ErrorStack> {
@@ -144,11 +162,13 @@ mod tests {
             let plain = vec![7; length];
             let sealed = key().seal(&plain).unwrap();
             assert_eq!(sealed.len(), length + OVERHEAD);
+            assert_eq!(key().open_in_place(sealed.clone()).unwrap().unwrap(), plain);
             assert_eq!(key().open(&sealed).unwrap(), Some(plain));
             for at in 0..sealed.len() {
                 let mut changed = sealed.clone();
                 changed[at] ^= 0x10;
                 assert_eq!(key().open(&changed).unwrap(), None, "byte {at} of {length}");
+                assert_eq!(key().open_in_place(changed).unwrap(), None, "byte {at} of {length}");
             }
             assert_eq!(key().open(&sealed[1..]).unwrap(), None);
         }

@@ -2,6 +2,7 @@
 
 use std::io::{self, Write};
 
+use bytes::Bytes;
 use kbo_archive::chunked::{Chunk, Writer};
 use kbo_archive::repack::{Assembler, Item};
 use kbo_core::manifest::Sha256;
@@ -121,11 +122,11 @@ impl<W: Write> Output for InChunks<'_, W> {
 }
 
 /// A chunk as it is stored: one frame. The node checks its content.
-pub(crate) fn stored(repository: &Repository, reader: &mut Reader<'_>, id: Sha256) -> Result<(Chunk, Vec<u8>), Error> {
+pub(crate) fn stored(repository: &Repository, reader: &mut Reader<'_>, id: Sha256) -> Result<(Chunk, Bytes), Error> {
     if let Some((blob, frame)) = reader.next(id)
         && let Some(length) = blob.uncompressed_length
     {
-        return Ok((Chunk { id, length }, frame));
+        return Ok((Chunk { id, length }, frame.into()));
     }
     let places: Vec<(Known, Blob)> = repository.index().find(BlobKind::Data, id).collect();
     for (pack, blob) in places {
@@ -136,12 +137,15 @@ pub(crate) fn stored(repository: &Repository, reader: &mut Reader<'_>, id: Sha25
         let sealed = repository
             .backend()
             .read_at(Kind::Pack, &name, at, blob.length as usize);
-        if let Some(frame) = sealed.ok().and_then(|sealed| repository.key().open(&sealed).ok()?) {
+        if let Some(frame) = sealed
+            .ok()
+            .and_then(|sealed| repository.key().open_in_place(sealed).ok()?)
+        {
             return Ok((Chunk { id, length }, frame));
         }
     }
     // It is not compressed, or damaged. This says what is wrong.
     let content = repository.blob(BlobKind::Data, id)?;
     let length = length_of(id, &content)?;
-    Ok((Chunk { id, length }, compressed(&content)?))
+    Ok((Chunk { id, length }, compressed(&content)?.into()))
 }

@@ -31,23 +31,26 @@ pub fn join(
     let mut path = None;
     // Bytes that fill up the last file, and those of the tar so far.
     let (mut unpadded, mut done) = (0, 0);
+    // What a record adds to the archive. Its memory is used again for the next one.
+    let mut bytes = vec![];
     while !cancel() {
         let record = records.read()?;
-        let bytes = match &record {
+        match &record {
             Record::Entry(item) => {
-                let between = [vec![0; unpadded], item.header()].concat();
+                bytes.clear();
+                bytes.resize(unpadded, 0);
+                bytes.extend(item.header());
                 (path, unpadded) = (Some(item.path.clone()), padding(item.size()));
-                between
             }
             Record::Chunk(chunk, frame) => {
                 let of = path.as_deref().unwrap_or("the list of files");
-                decompress(*chunk, frame).map_err(|error| Error::Damaged(format!("{of}: {error}")))?
+                decompress(*chunk, frame, &mut bytes).map_err(|error| Error::Damaged(format!("{of}: {error}")))?;
             }
-            Record::List(_) => vec![0; unpadded + 2 * BLOCK],
+            Record::List(_) => bytes = vec![0; unpadded + 2 * BLOCK],
             Record::End { size, .. } => {
                 return Ok((*size, sum.map_or_else(|| records.outline().sha256(), Sum::finish)));
             }
-        };
+        }
         sum.iter_mut().for_each(|sum| sum.update(&bytes));
         match record {
             Record::List(length) => {
@@ -55,6 +58,7 @@ pub fn join(
                 sum.iter_mut().for_each(|sum| sum.list(length));
             }
             Record::Chunk(..) if path.is_none() => continue,
+            Record::Chunk(_, frame) => records.reuse(frame),
             _ => {}
         }
         tar.write_all(&bytes).map_err(failed_to_write)?;

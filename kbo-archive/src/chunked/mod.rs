@@ -51,13 +51,16 @@ pub fn compress(content: &[u8]) -> io::Result<Vec<u8>> {
     zstd::bulk::compress(content, LEVEL)
 }
 
-/// The content of a chunk, checked by its hash.
+/// Replaces `content` with that of a chunk, checked by its hash.
 ///
 /// # Errors
 /// [`Error::Damaged`] if the frame has another content, or more than the chunk's length.
-pub fn decompress(chunk: Chunk, frame: &[u8]) -> Result<Vec<u8>, Error> {
-    let content = zstd::bulk::decompress(frame, chunk.length as usize).map_err(|error| damaged(chunk, &error))?;
-    compare(chunk, content.len() as u64, sha2::Sha256::new_with_prefix(&content)).map(|()| content)
+pub fn decompress(chunk: Chunk, frame: &[u8], content: &mut Vec<u8>) -> Result<(), Error> {
+    content.clear();
+    content.reserve_exact(chunk.length as usize);
+    let read = zstd::bulk::Decompressor::new().and_then(|mut zstd| zstd.decompress_to_buffer(frame, content));
+    read.map_err(|error| damaged(chunk, &error))?;
+    compare(chunk, content.len() as u64, sha2::Sha256::new_with_prefix(content))
 }
 
 /// Checks a frame like [`decompress`], without having its whole content in memory.

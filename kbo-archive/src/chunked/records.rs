@@ -117,6 +117,8 @@ pub struct Records<R: Read> {
     left: u64,
     outline: Outline,
     has_list: bool,
+    /// Memory for the next frame.
+    spare: Vec<u8>,
 }
 
 fn damaged(why: impl std::fmt::Display) -> Error {
@@ -131,12 +133,20 @@ impl<R: Read> Records<R> {
             left: 0,
             outline: Outline::default(),
             has_list: false,
+            spare: vec![],
         }
     }
 
     /// The archive that the records so far make.
     pub fn outline(&self) -> &Outline {
         &self.outline
+    }
+
+    /// Takes the frame of a chunk back. To get megabytes from the system for each one takes longer than to read them.
+    pub(super) fn reuse(&mut self, frame: Vec<u8>) {
+        if frame.capacity() > self.spare.capacity() {
+            self.spare = frame;
+        }
     }
 
     /// Reads the next record. After [`Record::End`], the source has ended.
@@ -174,7 +184,7 @@ impl<R: Read> Records<R> {
     }
 
     fn entry(&mut self, length: usize) -> Result<Record, Error> {
-        let entry = self.bytes(length)?;
+        let entry = self.bytes(vec![], length)?;
         let item: Item = serde_json::from_slice(&entry).map_err(damaged)?;
         let size = item.size();
         self.begins(size)?;
@@ -188,7 +198,8 @@ impl<R: Read> Records<R> {
     fn chunk(&mut self, frame: usize) -> Result<Record, Error> {
         let id = Sha256(self.array()?);
         let length = u32::from_be_bytes(self.array()?);
-        let frame = self.bytes(frame)?;
+        let room = std::mem::take(&mut self.spare);
+        let frame = self.bytes(room, frame)?;
         if !(1..=chunk::LONGEST).contains(&(length as usize)) {
             return Err(damaged(format!("chunk {id} cannot have {length} bytes")));
         }
@@ -224,8 +235,9 @@ impl<R: Read> Records<R> {
         Ok(array)
     }
 
-    fn bytes(&mut self, length: usize) -> Result<Vec<u8>, Error> {
-        let mut bytes = vec![0; length];
+    fn bytes(&mut self, mut bytes: Vec<u8>, length: usize) -> Result<Vec<u8>, Error> {
+        bytes.reserve_exact(length.saturating_sub(bytes.len()));
+        bytes.resize(length, 0);
         self.fill(&mut bytes)?;
         Ok(bytes)
     }

@@ -274,7 +274,7 @@ fn a_check_refuses_what_decompressing_refuses() {
         .map(Vec::as_slice)
         .chain([&frame[..frame.len() - 1], b"", b"no frame"])
     {
-        assert!(check(chunk, other).is_err() && decompress(chunk, other).is_err());
+        assert!(check(chunk, other).is_err() && decompress(chunk, other, &mut vec![]).is_err());
     }
 }
 

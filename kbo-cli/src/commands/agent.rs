@@ -74,7 +74,8 @@ pub(crate) fn store() -> ExitCode {
         replace,
         repository: kbo::stores::repository,
     };
-    let served = runtime.block_on(kbo_archive::store::serve(std::io::stdin(), std::io::stdout(), services));
+    let served = kbo_archive::standard_streams::open()
+        .and_then(|(input, output)| runtime.block_on(kbo_archive::store::serve(input, output, services)));
     // Some threads may be blocked in system calls until the disk answers.
     std::process::exit(i32::from(served.is_err()));
 }

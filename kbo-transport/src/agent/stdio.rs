@@ -2,17 +2,18 @@
 
 use std::fs::File;
 use std::io::Read;
-use std::os::fd::AsFd;
+use std::os::unix::fs::FileTypeExt;
 
 use bytes::{Bytes, BytesMut};
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use tokio::net::unix::pipe;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio_util::io::StreamReader;
 
 use super::serve::{AgentLimits, serve};
 
-/// Size of a read from standard input, in bytes: the capacity of a pipe.
+/// Size of a read from standard input, in bytes, unless it is a pipe.
 const PORTION: usize = 64 << 10;
 
 /// Serves standard input and output, which is what `kbo agent` does.
@@ -34,20 +35,21 @@ pub async fn serve_stdio(limits: AgentLimits) -> Result<(), NodeError> {
     let mut hangup = signal(SignalKind::hangup()).map_err(|error| failed("handle signals", &error))?;
     tokio::spawn(async move { while hangup.recv().await.is_some() {} });
 
-    let stdout = std::io::stdout()
-        .as_fd()
-        .try_clone_to_owned()
-        .map_err(|error| failed("use its output", &error))?;
-    let writer = tokio::fs::File::from_std(File::from(stdout));
-    let chunks = stdin_chunks().map_err(|error| failed("use its input", &error))?;
-    let mut chunks = Box::pin(chunks);
+    let unusable = |error| failed("use its input and output", &error);
+    let (input, output) = kbo_archive::standard_streams::open().map_err(unusable)?;
+    let is_pipe = |stream: &File| stream.metadata().is_ok_and(|it| it.file_type().is_fifo());
+    // sshd, container engines and kbo itself pass pipes. Those need neither a thread nor a copy.
+    if is_pipe(&input) && is_pipe(&output) {
+        let reader = pipe::Receiver::from_file(input).map_err(unusable)?;
+        return serve(reader, pipe::Sender::from_file(output).map_err(unusable)?, limits).await;
+    }
+    let mut chunks = Box::pin(chunks_of(input).map_err(unusable)?);
     let stream = futures_util::stream::poll_fn(move |context| chunks.poll_recv(context));
-    serve(StreamReader::new(stream), writer, limits).await
+    serve(StreamReader::new(stream), tokio::fs::File::from_std(output), limits).await
 }
 
 /// Reads standard input in a separate thread, because the runtime would wait for its own threads at the end.
-fn stdin_chunks() -> std::io::Result<mpsc::Receiver<std::io::Result<Bytes>>> {
-    let mut stdin = File::from(std::io::stdin().as_fd().try_clone_to_owned()?);
+fn chunks_of(mut stdin: File) -> std::io::Result<mpsc::Receiver<std::io::Result<Bytes>>> {
     let (sender, receiver) = mpsc::channel(2);
     std::thread::Builder::new().name("stdin".to_owned()).spawn(move || {
         loop {

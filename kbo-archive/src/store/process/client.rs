@@ -460,7 +460,7 @@ async fn send_all(mut frames: UnboundedReceiver<Frame>, input: impl AsyncWrite +
 
 impl State {
     async fn receive_all(self: Arc<Self>, output: impl AsyncRead + Unpin) {
-        let mut output = BufReader::with_capacity(256 * 1024, output);
+        let mut output = BufReader::new(output);
         let why = loop {
             match Frame::receive(&mut output).await {
                 Ok(frame) => self.take(frame),

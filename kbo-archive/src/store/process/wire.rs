@@ -125,8 +125,13 @@ impl Frame {
         let mut header = [0; HEADER];
         from.read_exact(&mut header).await?;
         let (length, kind, number) = Self::parse(header)?;
-        let mut body = vec![0; length];
-        from.read_exact(&mut body).await?;
+        let mut body = Vec::with_capacity(length);
+        let mut rest = from.take(length as u64);
+        while body.len() < length {
+            if rest.read_buf(&mut body).await? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+        }
         Ok(Self {
             kind,
             number,
