@@ -4,10 +4,13 @@ use anyhow::{Context, Result};
 
 use crate::lab::Lab;
 
-/// Topic for these files.
+/// Topic for these files, and what the names of further ones begin with.
 pub(super) const TOPIC: &str = "bench-files";
 
 pub(super) const PARTITIONS: u64 = 200;
+
+/// Partitions that are created at once. A controller refuses more than 10,000.
+const AT_ONCE: u64 = 4000;
 
 /// Creates about `files` files on every broker. Returns the actual number on one of them.
 pub(super) fn fill(lab: &Lab, files: u64) -> Result<usize> {
@@ -31,6 +34,7 @@ pub(super) fn fill(lab: &Lab, files: u64) -> Result<usize> {
     let rounds_told = rounds.to_string();
     produce(
         lab,
+        TOPIC,
         rounds * PARTITIONS,
         &partitions,
         &["--rounds", &rounds_told, "--pause-ms", "60"],
@@ -39,21 +43,25 @@ pub(super) fn fill(lab: &Lab, files: u64) -> Result<usize> {
     lab.count_files(&broker.name)
 }
 
-/// Creates a topic with this number of partitions, with one or two records in each.
+/// Creates topics with this number of partitions in all, with one or two records in each.
 pub(super) fn spread(lab: &Lab, partitions: u64) -> Result<()> {
     crate::say(&format!("bench: creating {partitions} partitions"));
-    let count = partitions.to_string();
-    lab.client_run(["create", "--topic", TOPIC, "--partitions", &count])?;
-    produce(lab, 2 * partitions, &count, &[])
+    for number in 0..partitions.div_ceil(AT_ONCE) {
+        let (topic, share) = (format!("{TOPIC}-{number}"), AT_ONCE.min(partitions - number * AT_ONCE));
+        let count = share.to_string();
+        lab.client_run(["create", "--topic", &topic, "--partitions", &count])?;
+        produce(lab, &topic, 2 * share, &count, &[])?;
+    }
+    Ok(())
 }
 
 /// Writes small records. There is one key per partition, so that they spread evenly.
-fn produce(lab: &Lab, records: u64, keys: &str, how: &[&str]) -> Result<()> {
+fn produce(lab: &Lab, topic: &str, records: u64, keys: &str, how: &[&str]) -> Result<()> {
     let records = records.to_string();
     let args = [
         "produce",
         "--topic",
-        TOPIC,
+        topic,
         "--records",
         &records,
         "--size",

@@ -103,13 +103,8 @@ impl<'a> Bench<'a> {
         }
         let measured = measure(self);
         // The next one begins with an empty cluster, whatever this one has left.
-        let cleared = clear(&self.lab).and_then(|()| {
-            let list = self.lab.client_run(["list"])?;
-            match list["topics"].get(files::TOPIC) {
-                Some(_) => self.lab.client_run(["delete", "--topic", files::TOPIC]).map(drop),
-                None => Ok(()),
-            }
-        });
+        let cleared =
+            clear(&self.lab).and_then(|()| self.lab.client_run(["forget", "--prefix", files::TOPIC]).map(drop));
         if let Err(error) = measured.and(cleared) {
             self.table.leave_out(&what, &format!("{error:#}").replace('\n', " "));
         }
