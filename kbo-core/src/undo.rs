@@ -82,7 +82,7 @@ impl<'a> History<'a> {
                 }
                 Entry::UndoStarted { .. } => history.undoing = true,
                 Entry::Failed { .. } => history.has_failed = true,
-                Entry::Keeping { .. } | Entry::StartedAlone { .. } | Entry::End { .. } => {}
+                Entry::Keeping { .. } | Entry::StartedAlone { .. } | Entry::Topic { .. } | Entry::End { .. } => {}
             }
         }
         history

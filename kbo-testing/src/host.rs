@@ -28,6 +28,7 @@ use kbo_core::ports::clock::Clock;
 use kbo_core::ports::listener::ListenerFacts;
 use kbo_core::ports::node::*;
 use kbo_core::ports::stream::{ByteSink, ByteSource, StreamError};
+use kbo_core::ports::topics::Admin;
 
 /// Time that a node takes to exchange the contents of its mount points.
 const ENTRY_BY_ENTRY: Duration = Duration::from_secs(1);
@@ -365,7 +366,10 @@ impl NodeKafka for FakeHost {
         })
     }
 
-    async fn topics(&self, _: &TopicsRequest) -> Result<TopicsAnswer, NodeError> {
+    async fn topics(&self, request: &TopicsRequest) -> Result<TopicsAnswer, NodeError> {
+        if *request == TopicsRequest::Admin(Admin::WakeCoordinators) {
+            return Ok(TopicsAnswer::Done);
+        }
         Err(NodeError::new(
             NodeErrorKind::State,
             "the fake cluster has no single topics",

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kbo_core::topics::{Codec, Metadata, Replica, Segment, Transaction};
+use kbo_core::topics::{COMMITS, Codec, Metadata, Replica, Segment, Transaction};
 
 use super::commits::Commits;
 use super::index::{Lines, Offsets};
@@ -11,9 +11,6 @@ use crate::metadata::{Malformed, Reader};
 use crate::metaprops;
 use crate::rules::{DirClass, dir_class, segment_file};
 use crate::segment::{CODEC, CONTROL, DELETE_HORIZON, HEADER, Header, Keep, Passed, TRANSACTIONAL};
-
-/// Kafka's topic of committed offsets.
-const COMMITS: &str = "__consumer_offsets";
 
 /// Longest text that is noted. The checkpoint of a hundred thousand partitions takes a few megabytes.
 const LONGEST_TEXT: usize = 32 << 20;

@@ -125,6 +125,17 @@ pub enum Entry {
         /// Whether it was started on the run's data, which the node had agreed to keep.
         on_trial: bool,
     },
+    /// A restore of topics is about to delete or create a topic, or has created it. Its undo changes only topics that it knows.
+    Topic {
+        /// Time of the entry.
+        at: Timestamp,
+        /// The topic's name.
+        name: String,
+        /// Its id, as Kafka prints it; `None` before it is created.
+        id: Option<String>,
+        /// The end offsets of its partitions with the records that are set aside. Empty if it has none of those, and gets none.
+        ends: Vec<i64>,
+    },
     /// The undo begins; the entries that follow are its steps.
     UndoStarted {
         /// Time before the first step of the undo.

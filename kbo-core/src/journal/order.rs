@@ -71,6 +71,7 @@ impl<'a> Before<'a> {
             | Entry::Failed { .. }
             | Entry::TakenOver { .. }
             | Entry::StartedAlone { .. }
+            | Entry::Topic { .. }
             | Entry::UndoStarted { .. } => {}
         }
         Ok(())

@@ -10,6 +10,7 @@
 
 mod aftermath;
 mod containers;
+mod coordinators;
 mod dead;
 mod execute;
 mod fence;

@@ -113,8 +113,6 @@ pub(super) struct Results {
     pub(super) discarded: Vec<Kept>,
     /// Nodes that could not be told that the run is kept, and why.
     pub(super) unforgotten: BTreeMap<NodeName, NodeError>,
-    /// Ids of the topics that are restored, by name.
-    pub(super) topic_ids: BTreeMap<String, String>,
 }
 
 /// State of a run in progress.

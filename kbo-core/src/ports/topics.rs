@@ -1,4 +1,4 @@
-//! What a restore of single topics asks of a broker's node.
+//! What a restore asks of a broker's node about topics and groups.
 
 use std::collections::BTreeMap;
 
@@ -42,6 +42,10 @@ pub enum Admin {
     Config(String),
     /// The same with the defaults.
     EffectiveConfig(String),
+    /// Reads `retention.ms` and `cleanup.policy` for topics that do not set them, from the broker with this `node.id`.
+    Defaults(i32),
+    /// Checks that the broker's group coordinators answer. It writes only to those that do not, which wakes them.
+    WakeCoordinators,
     /// Lists the groups that the broker coordinates.
     Groups,
     /// Creates a topic, unless one of that name exists.

@@ -11,5 +11,8 @@ pub use diff::{Difference, Subject, diff};
 pub use holdings::{Acl, Assigned, Codec, Committed, Holdings, Metadata, Replica, Segment, TopicMetadata, Transaction};
 pub use picture::{Held, Partition, Picture, Topic, is_internal};
 
+/// Kafka's topic of committed offsets.
+pub const COMMITS: &str = "__consumer_offsets";
+
 #[cfg(test)]
 mod tests;

@@ -7,13 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use kbo_core::ports::topics::PartitionName;
-use kbo_core::topics::{Holdings, Partition, Picture, Replica, is_internal};
+use kbo_core::topics::{COMMITS, Holdings, Partition, Picture, Replica, is_internal};
 
 /// Offsets that a sample reads at each end of a partition.
 const SAMPLE: i64 = 100;
-
-/// The topic with the offsets of groups.
-pub(super) const COMMITS: &str = "__consumer_offsets";
 
 /// What a backup promises.
 #[derive(Debug, Default)]

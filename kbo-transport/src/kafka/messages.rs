@@ -49,6 +49,7 @@ requests! {
     // The requests of `admin`, in versions that Kafka 2.8 to 4.1 support. Share groups came with 4.1.
     AlterConfigsRequest: AlterConfigs, 2, 2;
     CreateTopicsRequest: CreateTopics, 5, 5;
+    DeleteGroupsRequest: DeleteGroups, 2, 2;
     DeleteTopicsRequest: DeleteTopics, 6, 6;
     DescribeConfigsRequest: DescribeConfigs, 4, 4;
     DescribeShareGroupOffsetsRequest: DescribeShareGroupOffsets, 0, 0;

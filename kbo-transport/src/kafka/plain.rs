@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion, PartitionState, QuorumState};
 use kbo_core::ports::topics::PartitionName;
 
-use super::admin::{Broker, Fetch, Fetched, Position};
+use super::admin::{Broker, Fetch, Fetched, own_group, partition_of};
 use super::client::{Attempt, ClientError};
 
 /// How long a connection is used for new requests. Each has at least that long for its answer.
@@ -81,13 +81,10 @@ impl Plain {
         Ok(positions.map(|(name, position)| (name, position.offset)).collect())
     }
 
-    /// Commits an offset for a group without members. The broker must be its coordinator.
-    pub(crate) fn commit(&mut self, group: &str, partition: &PartitionName) -> Result<(), Unanswered> {
-        let position = Position {
-            offset: 0,
-            metadata: String::new(),
-        };
-        self.ask(|broker| broker.commit(group, &[(partition.clone(), position)].into()))
+    /// Makes the coordinator of a group, which the broker must be, write to its log. `partitions` is the number of such logs.
+    pub(crate) fn wake(&mut self, group: &str, partitions: usize) -> Result<(), Unanswered> {
+        let neighbour = partition_of(group, partitions).and_then(|number| own_group(number, partitions));
+        neighbour.map_or(Ok(()), |neighbour| self.ask(|broker| broker.write_for(&neighbour)))
     }
 
     fn attempt(&self, limit: Duration) -> Attempt<'static> {

@@ -249,6 +249,16 @@ fn undone(world: &mut World) -> Result<()> {
     run.interrupt()?;
     run.end()?.expect(130)?;
     data::same(&today, &client.state(&all)?).context("after Ctrl-C")?;
+
+    // The undo has filled the topics that it created again, and has not given all of them their settings and groups.
+    let mut run = world.kbo.spawn(&words(&restore))?;
+    run.await_steps(&[format!("stop {}", world.broker(3))])?;
+    run.interrupt()?;
+    ensure!(run.says("is back under a new topic id")?, "no topic was put back");
+    run.kill()?;
+    world.kbo.expect(0, &["recover"])?;
+    world.lab.wait_ready(WHOLE)?;
+    data::same(&today, &client.state(&all)?).context("after a kill during the undo")?;
     nodes::untouched(&world.lab, &controllers)?;
     nothing_is_kept(&world.kbo)?;
     client.clear()

@@ -27,6 +27,13 @@ pub(super) fn wrong(text: String, hint: &str) -> StepError {
     NodeError::new(NodeErrorKind::State, text).hint(hint).into()
 }
 
+/// Where the partitions end on their leaders, in order, by the result of [`Brokers::extents`].
+pub(super) fn ends(extents: Vec<(NodeName, Extent)>) -> Vec<i64> {
+    let led = extents.into_iter().filter(|(_, extent)| extent.readable.is_some());
+    let ends: BTreeMap<i32, i64> = led.map(|(_, extent)| (extent.name.number, extent.end)).collect();
+    ends.into_values().collect()
+}
+
 fn unexpected<T>(answer: &TopicsAnswer) -> Result<T, StepError> {
     Err(StepError::Other(format!("unexpected answer {answer:?}")))
 }
@@ -128,6 +135,22 @@ impl Brokers<'_> {
             TopicsAnswer::Config(config) => Ok(config),
             other => unexpected(&other),
         }
+    }
+
+    /// The answer of each broker to [`Admin::Defaults`]; empty if it gives none.
+    pub(super) async fn defaults(&self) -> Vec<BTreeMap<String, String>> {
+        let asked = self.plan.brokers.iter().map(async |(node, id)| {
+            let request = TopicsRequest::Admin(Admin::Defaults(*id));
+            match self.o.transport(node).ok()?.topics(&request).await {
+                Ok(TopicsAnswer::Config(config)) => Some(config),
+                _ => None,
+            }
+        });
+        join_all(asked)
+            .await
+            .into_iter()
+            .map(Option::unwrap_or_default)
+            .collect()
     }
 
     /// The groups of all coordinators.

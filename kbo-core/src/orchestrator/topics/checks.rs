@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::brokers::{Brokers, wrong};
+use super::brokers::{Brokers, ends, wrong};
 use crate::orchestrator::run::StepError;
 use crate::plan::{PlannedTopic, PlannedTopics};
 use crate::ports::topics::Admin;
@@ -57,9 +57,10 @@ impl Brokers<'_> {
         Ok((findings, plan))
     }
 
-    /// Fails if an undo would bring back stale settings, or replicas that have stopped at different offsets.
-    pub(super) async fn check_unchanged(&self) -> Result<(), StepError> {
-        let mut before = vec![];
+    /// Fails if an undo would bring back stale settings, or replicas that have stopped at different offsets. Returns the name, the id and the end
+    /// offsets of each topic that exists.
+    pub(super) async fn check_unchanged(&self) -> Result<Vec<(&String, &String, Vec<i64>)>, StepError> {
+        let (mut before, mut found) = (vec![], vec![]);
         for (name, topic) in &self.plan.topics {
             let Some(former) = &topic.former else { continue };
             let config = self.config(Admin::Config(name.clone())).await?;
@@ -78,8 +79,9 @@ impl Brokers<'_> {
                 let text = format!("clients are writing to {name}, so an undo could lose their records");
                 return Err(wrong(text, "stop its producers, and run the command again"));
             }
+            found.push((name, &former.id, ends(now)));
         }
-        Ok(())
+        Ok(found)
     }
 
     /// Reasons not to replace the topics now.

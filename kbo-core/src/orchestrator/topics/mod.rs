@@ -2,6 +2,7 @@
 
 mod brokers;
 mod checks;
+mod known;
 mod revert;
 mod steps;
 

@@ -1,12 +1,13 @@
 //! Undoes what a restore of topics has changed in Kafka's metadata. That needs running brokers, so it follows the undo
 //! of the nodes.
 //!
-//! It uses only the journal and the brokers' answers, so it can be repeated. It never deletes a topic that has records:
-//! clients may have written for hours before a dead run is recovered.
+//! It uses only the journal and the brokers' answers, so it can be repeated. It never deletes a topic that has records of
+//! clients: they may have written for hours before a dead run is recovered.
 
 use std::collections::BTreeMap;
 
-use super::brokers::{Brokers, wrong};
+use super::brokers::{Brokers, ends, wrong};
+use super::known::is_untouched;
 use crate::ids::NodeName;
 use crate::journal::Entry;
 use crate::machine::{Event, Phase};
@@ -108,7 +109,13 @@ impl Run<'_> {
         }
         self.put_back(brokers, &emptied).await?;
         for (name, former) in emptied {
-            brokers.extents(name, &former.shape.replicas).await?;
+            let now = ends(brokers.extents(name, &former.shape.replicas).await?);
+            let then = self.ends_of(&former.id).unwrap_or_default();
+            if let Some((number, (now, then))) = now.iter().zip(&then).enumerate().find(|(_, (now, then))| now < then) {
+                self.attend(format!(
+                    "{name}-{number} ends at offset {now} instead of {then}; `kbo status` shows what was set aside"
+                ));
+            }
             brokers.configure(name, &former.shape).await?;
             for (group, offsets) in &former.groups {
                 if let Err(error) = brokers.commit(group, offsets).await {
@@ -141,16 +148,16 @@ impl Run<'_> {
         {
             return Ok(None);
         }
-        let is_empty = async |now: &Described| {
-            let extents = brokers.extents(name, &now.replicas).await?;
-            Ok::<_, StepError>(extents.iter().all(|(_, extent)| extent.end == 0))
+        let may_go = async |now: &Described| {
+            let found = ends(brokers.extents(name, &now.replicas).await?);
+            Ok::<_, StepError>(is_untouched(&found, &self.ends_of(&now.id).unwrap_or_default()))
         };
         match (&topic.former, now) {
             (Some(former), Some(now)) if former.id == now.id => brokers.configure(name, &former.shape).await?,
-            (Some(former), Some(now)) if topic.is_created && !is_empty(now).await? => {
+            (Some(former), Some(now)) if topic.is_created && !may_go(now).await? => {
                 brokers.configure(name, &former.shape).await?;
                 let text = format!(
-                    "{name} was deleted and created again, and has records now, from clients or from an interrupted undo; kbo puts back neither its groups' offsets nor the records that it had"
+                    "{name} was deleted and created again, and has records of clients now; kbo puts back neither its groups' offsets nor the records that it had"
                 );
                 return Err(wrong(
                     text,
@@ -159,11 +166,14 @@ impl Run<'_> {
             }
             (Some(former), _) if topic.is_created => {
                 let replacing = now.map(|now| &now.id);
+                self.note_topic(name, None, vec![]).await?;
                 brokers.create(name, &former.shape, replacing).await?;
-                brokers.created(name, &former.shape, replacing).await?;
+                let id = brokers.created(name, &former.shape, replacing).await?;
+                self.note_topic(name, Some(&id), self.ends_of(&former.id).unwrap_or_default())
+                    .await?;
                 return Ok(Some(former));
             }
-            (None, Some(now)) if now.replicas == topic.shape.replicas => match is_empty(now).await? {
+            (None, Some(now)) if now.replicas == topic.shape.replicas => match may_go(now).await? {
                 true => {
                     // The next topic of this name must not inherit the suspended retention, see `Brokers::configure`.
                     brokers.alter(name, &Shape::default()).await?;

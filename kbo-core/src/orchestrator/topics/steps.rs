@@ -38,7 +38,9 @@ impl Run<'_> {
                 if let Some(finding) = brokers.obstacles().await?.into_iter().next() {
                     return Err(wrong(finding.message, &finding.hint.unwrap_or_default()));
                 }
-                brokers.check_unchanged().await?;
+                for (name, id, ends) in brokers.check_unchanged().await? {
+                    self.note_topic(name, Some(id), ends).await?;
+                }
             }
             TopicTask::Prepare => self.prepare_topics(&brokers).await?,
             TopicTask::Verify => {
@@ -73,37 +75,6 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Whether the topic with this id is the one that the run has found or created. Asks for attention if not.
-    pub(super) async fn may_change(
-        &self,
-        brokers: &Brokers<'_>,
-        name: &str,
-        topic: &PlannedTopic,
-        id: &str,
-    ) -> Result<bool, StepError> {
-        if topic.former.as_ref().is_some_and(|former| former.id == id) {
-            return Ok(true);
-        }
-        let known = self.results().topic_ids.get(name).cloned();
-        let is_ours = match known {
-            Some(known) => known == id,
-            // The journal lacks the new id, so a recovery knows the topic by its suspended retention.
-            None if topic.is_created => {
-                let config = brokers.config(Admin::Config(name.to_owned())).await?;
-                ["retention.ms", "retention.bytes"]
-                    .into_iter()
-                    .all(|key| config.get(key).is_some_and(|value| value == "-1"))
-            }
-            None => false,
-        };
-        if !is_ours {
-            self.attend(format!(
-                "{name} stays as it is: somebody else may have created it; check its records, configuration and groups"
-            ));
-        }
-        Ok(is_ours)
-    }
-
     /// Gives a topic the backup's configuration, except for a `retention.ms` that would delete restored records.
     async fn configure_restored(
         &self,
@@ -113,12 +84,14 @@ impl Run<'_> {
     ) -> Result<(), StepError> {
         let now = self.o.clock.now().as_millisecond();
         let age = topic.oldest.map_or(0, |oldest| now.saturating_sub(oldest));
-        if !expires(&topic.shape.config, age) {
+        let would_expire = |mut defaults: BTreeMap<String, String>| {
+            defaults.extend(topic.shape.config.clone());
+            expires(&defaults, age)
+        };
+        if !brokers.defaults().await.into_iter().any(would_expire) {
             brokers.configure(name, &topic.shape).await?;
-            // The brokers tell their default only once it applies.
-            let mut config = brokers.config(Admin::EffectiveConfig(name.to_owned())).await?;
-            config.extend(topic.shape.config.clone());
-            if !expires(&config, age) {
+            // Whoever may not read a broker's configuration learns its default only once that applies.
+            if !would_expire(brokers.config(Admin::EffectiveConfig(name.to_owned())).await?) {
                 return Ok(());
             }
         }
@@ -184,8 +157,8 @@ impl Run<'_> {
     async fn prepare_topics(&self, brokers: &Brokers<'_>) -> Result<(), StepError> {
         for (name, topic) in &brokers.plan.topics {
             let former = topic.former.as_ref().map(|former| &former.id);
-            let mut id = former.cloned();
             if topic.is_created {
+                self.note_topic(name, None, vec![]).await?;
                 let requested = brokers.create(name, &topic.shape, former).await;
                 if former.is_some() {
                     // The wait may outlast the files. Errors count the second time, when the brokers have closed them.
@@ -196,19 +169,18 @@ impl Run<'_> {
                 if former.is_some() {
                     self.set_aside_again(brokers).await?;
                 }
-                id = Some(created?);
+                self.note_topic(name, Some(&created?), vec![]).await?;
             }
             brokers.alter(name, &topic.shape.suspended()).await?;
-            self.results().topic_ids.extend(id.map(|id| (name.clone(), id)));
         }
         Ok(())
     }
 
     async fn verify_topics(&self, brokers: &Brokers<'_>) -> Result<(), StepError> {
-        let (described, ids) = (brokers.described(None).await?, self.results().topic_ids.clone());
+        let described = brokers.described(None).await?;
         for (name, topic) in &brokers.plan.topics {
             let now = described.get(name);
-            if !now.is_some_and(|now| ids.get(name) == Some(&now.id) && now.replicas == topic.shape.replicas) {
+            if !now.is_some_and(|now| self.ends_of(&now.id).is_some() && now.replicas == topic.shape.replicas) {
                 let text = format!("somebody else has deleted or reassigned {name} during the restore");
                 return Err(wrong(
                     text,

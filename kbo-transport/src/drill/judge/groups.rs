@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use kbo_core::ports::node::NodeError;
 use kbo_core::rehearsal::Rehearsal;
+use kbo_core::topics::COMMITS;
 
 use super::{Judge, Progress};
-use crate::drill::expected::{COMMITS, Commit};
+use crate::drill::expected::Commit;
 use crate::kafka::{Plain, Unanswered};
 
 impl Judge {
@@ -42,24 +43,10 @@ impl Judge {
         };
         // A coordinator that was loaded after a crash may answer from an earlier state until its next write (docs/instant.md).
         let partitions = self.expected.partitions.iter().filter(|log| log.name.topic == COMMITS);
-        if let Some(neighbour) = neighbour(group, partitions.count()) {
-            let _ = coordinator.commit(&neighbour, &wrong.partition);
-        }
+        let _ = coordinator.wake(group, partitions.count());
         let (served, partition, offset) = (of(wrong), &wrong.partition, wrong.offset);
         Err(not_yet(format!(
             "Kafka has it at offset {served} of {partition}, the backup at {offset}"
         )))
     }
-}
-
-/// The name of a new group in the same partition of [`COMMITS`]. Kafka goes by Java's `String.hashCode`.
-fn neighbour(group: &str, partitions: usize) -> Option<String> {
-    let partition = |name: &str| {
-        let hash = name
-            .encode_utf16()
-            .fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
-        (hash.checked_abs().unwrap_or(0).unsigned_abs() as usize).checked_rem(partitions)
-    };
-    let mut names = (0..100_000).map(|number| format!("kbo-drill-{number}"));
-    names.find(|name| partition(name) == partition(group))
 }

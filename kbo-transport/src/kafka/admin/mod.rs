@@ -4,6 +4,7 @@
 //! Responses are decoded here, for the reason given in [`super::wire`]. All of them begin with the time for which the
 //! client is throttled.
 
+mod coordinators;
 mod fetch;
 mod groups;
 mod topics;
@@ -23,6 +24,7 @@ use super::config::shown;
 use super::messages::{ApiRequest, ApiVersions};
 use super::wire::{Malformed, Reader};
 
+pub(super) use coordinators::{own_group, partition_of};
 pub(crate) use fetch::{Fetch, Fetched};
 pub use groups::Position;
 pub(super) use topics::{DEBUGGER, TOPIC};
@@ -71,6 +73,8 @@ impl Broker {
             Admin::Offsets(partitions) => return self.extents(partitions).map(TopicsAnswer::Offsets),
             Admin::Config(topic) => return self.config(topic, false).map(TopicsAnswer::Config),
             Admin::EffectiveConfig(topic) => return self.config(topic, true).map(TopicsAnswer::Config),
+            Admin::Defaults(id) => return self.defaults(*id).map(TopicsAnswer::Config),
+            Admin::WakeCoordinators => self.wake_coordinators()?,
             Admin::Groups => return self.groups().map(TopicsAnswer::Groups),
             Admin::Create {
                 topic,

@@ -31,8 +31,9 @@ const TIMEOUT: i32 = 8000;
 /// The replica id in ListOffsets. Only the leader answers a consumer; every replica answers a debugger.
 const CONSUMER: i32 = -1;
 pub(in crate::kafka) const DEBUGGER: i32 = -2;
-/// The type of a resource that has a configuration.
+/// The types of resources that have a configuration.
 pub(in crate::kafka) const TOPIC: i8 = 2;
+const BROKER: i8 = 4;
 /// The times that stand for the ends of a log.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -230,10 +231,20 @@ impl Broker {
         name: &str,
         with_defaults: bool,
     ) -> Result<BTreeMap<String, String>, ClientError> {
+        self.settings(TOPIC, name, with_defaults)
+    }
+
+    /// What the broker with this id does to the records of topics that do not say.
+    pub(super) fn defaults(&mut self, id: i32) -> Result<BTreeMap<String, String>, ClientError> {
+        self.settings(BROKER, &id.to_string(), true)
+            .map(|broker| for_topics(&broker))
+    }
+
+    fn settings(&mut self, of: i8, name: &str, with_defaults: bool) -> Result<BTreeMap<String, String>, ClientError> {
         /// The source of a topic's own settings.
         const OWN: u8 = 1;
         let resource = DescribeConfigsResource::default()
-            .with_resource_type(TOPIC)
+            .with_resource_type(of)
             .with_resource_name(text(name))
             .with_configuration_keys(None);
         let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
@@ -276,5 +287,41 @@ impl Broker {
             single(r, |r| Ok((r.i16()?, owned(r)?, r.array::<1>()?, owned(r)?)))
         })?;
         self.check(&format!("AlterConfigs of {name}"), code, &message)
+    }
+}
+
+/// A broker's retention under the names that topics use. The finest unit that is set counts (`KafkaConfig.logRetentionTimeMillis`).
+fn for_topics(broker: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let in_ms = |(unit, ms): (&str, i64)| {
+        let count: i64 = broker.get(&format!("log.retention.{unit}"))?.trim().parse().ok()?;
+        Some(count.saturating_mul(ms).max(-1).to_string())
+    };
+    let units = [("ms", 1), ("minutes", 60_000), ("hours", 3_600_000)];
+    let settings = [
+        ("retention.ms", units.into_iter().find_map(in_ms)),
+        ("cleanup.policy", broker.get("log.cleanup.policy").cloned()),
+    ];
+    let known = settings.into_iter();
+    known
+        .filter_map(|(key, value)| Some((key.to_owned(), value?)))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::for_topics;
+
+    #[test]
+    fn the_finest_unit_of_a_brokers_retention_counts() {
+        let retention = |ms: &str, minutes: &str, hours: &str| {
+            let set = [("ms", ms), ("minutes", minutes), ("hours", hours)];
+            let broker = set.map(|(unit, value)| (format!("log.retention.{unit}"), value.to_owned()));
+            for_topics(&broker.into()).remove("retention.ms")
+        };
+        assert_eq!(retention("", "", "168").unwrap(), "604800000");
+        assert_eq!(retention("", "2", "168").unwrap(), "120000");
+        assert_eq!(retention("5", "2", "168").unwrap(), "5");
+        assert_eq!(retention("", "", "-1").unwrap(), "-1");
+        assert_eq!(retention("", "", ""), None);
     }
 }
