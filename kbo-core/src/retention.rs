@@ -3,12 +3,15 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use std::collections::BTreeSet;
+
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::ids::BackupId;
 use crate::manifest::BackupKind;
+use crate::ports::store::Place;
 
 /// Retention of one kind of backup. A backup stays if any of these rules keeps it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -101,6 +104,8 @@ pub struct Candidate {
     pub condition: Condition,
     /// Whether an unfinished run reads or writes it.
     pub in_use: bool,
+    /// The stores that have it.
+    pub place: Place,
     /// Whether it is only where kbo may not delete anything.
     pub undeletable: bool,
 }
@@ -131,7 +136,8 @@ pub struct Decision {
 /// Decides about each candidate. The result has the same order.
 ///
 /// Rules that count backups skip incomplete ones and those dated in the future, and prefer backups of cleanly stopped
-/// nodes. So a bad backup never displaces one that can be restored.
+/// nodes. So a bad backup never displaces one that can be restored. Nor does a backup in the other store: each counts its own, and a
+/// backup that both have is kept as long as one of them keeps it.
 pub fn decide(now: Timestamp, policies: &Policies, candidates: &[Candidate]) -> Vec<Decision> {
     let mut decisions: Vec<Decision> = candidates
         .iter()
@@ -145,12 +151,12 @@ pub fn decide(now: Timestamp, policies: &Policies, candidates: &[Candidate]) -> 
             reasons: unconditional(candidate, candidates, now),
         })
         .collect();
-    for kind in BackupKind::ALL {
+    for (kind, is_counted) in counted_together() {
         let policy = policies.of(kind);
         let mut dated: Vec<(Timestamp, usize)> = candidates
             .iter()
             .enumerate()
-            .filter(|(_, candidate)| candidate.kind == kind)
+            .filter(|(_, candidate)| is_counted(candidate))
             .filter_map(|(at, candidate)| Some((candidate.created.filter(|created| *created <= now)?, at)))
             .collect();
         // Newest first.
@@ -172,6 +178,8 @@ pub fn decide(now: Timestamp, policies: &Policies, candidates: &[Candidate]) -> 
         }
     }
     for (decision, candidate) in decisions.iter_mut().zip(candidates) {
+        let mut told = BTreeSet::new();
+        decision.reasons.retain(|reason| told.insert(reason.clone()));
         decision.keep = !decision.reasons.is_empty();
         if !decision.keep {
             let limit = policies.of(decision.kind).days;
@@ -188,6 +196,14 @@ pub fn decide(now: Timestamp, policies: &Policies, candidates: &[Candidate]) -> 
         }
     }
     decisions
+}
+
+/// The groups in which backups displace each other: those of one kind in one store.
+pub(crate) fn counted_together() -> impl Iterator<Item = (BackupKind, impl Fn(&Candidate) -> bool)> {
+    let groups = BackupKind::ALL
+        .into_iter()
+        .flat_map(|kind| Place::STORES.map(|has| (kind, has)));
+    groups.map(|(kind, has)| (kind, move |one: &Candidate| one.kind == kind && has(one.place)))
 }
 
 /// A reason to ask the operator before anything is deleted; `None` if rotation may proceed.

@@ -49,6 +49,8 @@ pub struct Settings {
     pub retired: BTreeSet<i32>,
     /// Retention policies for the rotation after a backup; `None` for no rotation.
     pub retention: Option<Policies>,
+    /// Whether new backups go into a repository.
+    pub has_repository: bool,
     /// Whether nothing is deleted in the repository: another machine rotates it.
     pub append_only: bool,
 }
@@ -75,6 +77,7 @@ impl Default for Settings {
             allow_degraded: false,
             retired: BTreeSet::new(),
             retention: None,
+            has_repository: false,
             append_only: false,
         }
     }

@@ -144,9 +144,26 @@ fn pid_space() -> Option<String> {
     Some(format!("{} {}", boot.trim(), namespace.display()))
 }
 
+/// The file that a lock has now.
+#[derive(Clone, Copy)]
+struct Written {
+    id: Sha256,
+    time: Timestamp,
+    /// Whether an earlier one was gone or stale when it was replaced.
+    has_lapsed: bool,
+}
+
+impl Written {
+    /// Whether it keeps others out. They remove a stale lock, or ignore it if they may not.
+    fn counts(&self, repository: &Repository) -> Result<bool, Error> {
+        let is_there = repository.names(Kind::Lock)?.contains(&self.id);
+        Ok(is_there && Timestamp::now().duration_since(self.time) < STALE)
+    }
+}
+
 /// A lock that is held. Dropping it removes the file. The lock of an unfinished backup stays, as if the process had died.
 pub(crate) struct Guard {
-    id: Arc<Mutex<Sha256>>,
+    id: Arc<Mutex<Written>>,
     is_claim: bool,
     /// Tells the thread to end, and whether to remove the file.
     end: Sender<bool>,
@@ -163,7 +180,11 @@ impl Guard {
         let lock = Lock::new(exclusive, claim);
         let is_claim = lock.kbo.is_some();
         let first = write(repository, &lock)?;
-        let id = Arc::new(Mutex::new(first));
+        let id = Arc::new(Mutex::new(Written {
+            id: first,
+            time: lock.time,
+            has_lapsed: false,
+        }));
         let (end, ended) = channel();
         let (kept, repository_of_keeper) = (Arc::clone(&id), Arc::clone(repository));
         let keeper = std::thread::Builder::new()
@@ -177,7 +198,7 @@ impl Guard {
                     }
                 };
                 if removes {
-                    let last = *current(&kept);
+                    let last = current(&kept).id;
                     remove(&repository_of_keeper, last);
                 }
             });
@@ -231,6 +252,25 @@ impl Guard {
         }
     }
 
+    /// Makes sure that an exclusive lock has kept others out all the time. A process that was suspended, or a `kbo repository unlock --all`,
+    /// lets them in, and what was unused before may be part of their backups.
+    ///
+    /// # Errors
+    /// Fails if it has not, or if the locks cannot be listed.
+    pub(crate) fn confirm(&self, repository: &Repository) -> Result<(), Error> {
+        loop {
+            let written = *current(&self.id);
+            if !written.has_lapsed && written.counts(repository)? {
+                return Ok(());
+            }
+            // Otherwise it has just been refreshed.
+            if current(&self.id).id == written.id {
+                let why = std::io::Error::other("its lock has expired or was removed; nothing is lost, run it again");
+                return Err(Error::io("go on changing", repository.backend().root().display())(why));
+            }
+        }
+    }
+
     /// Removes the lock, and returns once it is gone.
     pub(crate) fn release(mut self) {
         let _ = self.end.send(true);
@@ -244,12 +284,12 @@ impl Drop for Guard {
     fn drop(&mut self) {
         // The keeper thread removes the file, because dropping the lock must not wait for a disk.
         let _ = self.end.send(!self.is_claim);
-        let last = *current(&self.id);
+        let last = current(&self.id).id;
         held().remove(&last);
     }
 }
 
-fn current(id: &Mutex<Sha256>) -> MutexGuard<'_, Sha256> {
+fn current(id: &Mutex<Written>) -> MutexGuard<'_, Written> {
     id.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -265,16 +305,23 @@ fn write(repository: &Repository, lock: &Lock) -> Result<Sha256, Error> {
 }
 
 /// Replaces the lock file with a new one. Files in a repository never change.
-fn refresh(repository: &Repository, lock: &Lock, id: &Mutex<Sha256>) {
+fn refresh(repository: &Repository, lock: &Lock, id: &Mutex<Written>) {
     let lock = Lock {
         time: Timestamp::now(),
         ..lock.clone()
     };
     match write(repository, &lock) {
         Ok(next) => {
-            let before = std::mem::replace(&mut *current(id), next);
-            held().remove(&before);
-            remove(repository, before);
+            let before = *current(id);
+            // Only an exclusive lock is ever asked.
+            let has_lapsed = before.has_lapsed || lock.exclusive && !before.counts(repository).unwrap_or(false);
+            *current(id) = Written {
+                id: next,
+                time: lock.time,
+                has_lapsed,
+            };
+            held().remove(&before.id);
+            remove(repository, before.id);
         }
         Err(error) => tracing::warn!("the repository's lock cannot be refreshed: {error}"),
     }

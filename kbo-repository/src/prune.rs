@@ -40,12 +40,12 @@ pub(crate) fn prune(repository: &Arc<Repository>) -> Result<Pruned, Error> {
         ));
     }
     let lock = Guard::take(repository, true, None)?;
-    let pruned = pruned(repository);
+    let pruned = pruned(repository, &lock);
     lock.release();
     pruned
 }
 
-fn pruned(repository: &Repository) -> Result<Pruned, Error> {
+fn pruned(repository: &Repository, lock: &Guard) -> Result<Pruned, Error> {
     repair_index(repository)?;
     repository.refresh()?;
     let (used, lost) = (used(repository)?, listed_as_lost(repository)?);
@@ -55,7 +55,9 @@ fn pruned(repository: &Repository) -> Result<Pruned, Error> {
         let lacking = lacking.len();
         tracing::warn!("backups need {lacking} chunks that are lost; `kbo repository check` names these backups");
     }
-    let mut goes = rewrite_index(repository, &|pack| needed.contains(&pack))?;
+    // Rewriting has the old index and the new one in memory.
+    drop(used);
+    let mut goes = rewrite_index(repository, lock, &|pack| needed.contains(&pack))?;
     let listed = repository.backend().list(Kind::Pack);
     let listed = listed.map_err(Error::io("list the packs of", repository.backend().root().display()))?;
     let named: HashSet<Sha256> = repository.index().packs().iter().map(|pack| pack.id).collect();
@@ -64,6 +66,8 @@ fn pruned(repository: &Repository) -> Result<Pruned, Error> {
         let has = |blobs: Vec<Blob>| blobs.iter().any(|blob| lacking.contains(&(blob.kind, blob.id)));
         !lacking.is_empty() && repository.contents(pack).map_or(true, has)
     };
+    // No backup that begins from now on finds these packs in the index.
+    lock.confirm(repository)?;
     let now = SystemTime::now();
     let mut pruned = Pruned::default();
     for entry in listed {
@@ -138,7 +142,11 @@ fn used(repository: &Repository) -> Result<Blobs, Error> {
 }
 
 /// Rewrites the index files that name packs to be removed. Returns these packs.
-pub(crate) fn rewrite_index(repository: &Repository, stays: &dyn Fn(Sha256) -> bool) -> Result<HashSet<Sha256>, Error> {
+pub(crate) fn rewrite_index(
+    repository: &Repository,
+    lock: &Guard,
+    stays: &dyn Fn(Sha256) -> bool,
+) -> Result<HashSet<Sha256>, Error> {
     let (mut goes, mut changed) = (HashSet::new(), vec![]);
     for name in repository.names(Kind::Index)? {
         let file: IndexFile = repository.load(Kind::Index, name)?;
@@ -152,6 +160,7 @@ pub(crate) fn rewrite_index(repository: &Repository, stays: &dyn Fn(Sha256) -> b
     // keep the fewest packs come first, because they free the most space.
     changed.sort_by_key(|(_, kept)| kept.len());
     for (name, packs) in changed {
+        lock.confirm(repository)?;
         if !packs.is_empty() {
             repository.save(Kind::Index, &IndexFile { packs })?;
         }

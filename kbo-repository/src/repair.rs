@@ -41,12 +41,12 @@ pub struct Repaired {
 /// [`Error::Locked`] if others work on the repository for longer than `wait`; it cannot be read or written.
 pub(crate) fn repair(repository: &Arc<Repository>, damaged: &[Sha256], wait: Duration) -> Result<Repaired, Error> {
     let lock = Guard::awaited(repository, true, None, wait)?;
-    let repaired = repaired(repository, damaged);
+    let repaired = repaired(repository, &lock, damaged);
     lock.release();
     repaired
 }
 
-fn repaired(repository: &Arc<Repository>, damaged: &[Sha256]) -> Result<Repaired, Error> {
+fn repaired(repository: &Arc<Repository>, lock: &Guard, damaged: &[Sha256]) -> Result<Repaired, Error> {
     let index_files = repair_index(repository)?;
     repository.refresh()?;
     let mut repaired = Repaired {
@@ -89,7 +89,7 @@ fn repaired(repository: &Arc<Repository>, damaged: &[Sha256]) -> Result<Repaired
         }
     }
     saver.flush()?;
-    rewrite_index(repository, &|pack| !damaged.contains(&pack))?;
+    rewrite_index(repository, lock, &|pack| !damaged.contains(&pack))?;
     Ok(repaired)
 }
 

@@ -193,6 +193,12 @@ impl Saver {
         Ok(())
     }
 
+    /// Indexes the packs that are durable. Without that nobody uses them, and a prune leaves them for a day.
+    pub(crate) fn index_written(&self) -> Result<(), Error> {
+        let packs = std::mem::take(&mut self.state().written);
+        if packs.is_empty() { Ok(()) } else { self.index(packs) }
+    }
+
     /// Writes what is left, so that everything is durable and indexed. Returns the total number of bytes added.
     pub(crate) fn flush(&self) -> Result<u64, Error> {
         for kind in [BlobKind::Data, BlobKind::Tree] {
@@ -204,10 +210,7 @@ impl Saver {
         while let Some(pack) = self.uploads.next(&self.repository)? {
             self.note(pack)?;
         }
-        let packs = std::mem::take(&mut self.state().written);
-        if !packs.is_empty() {
-            self.index(packs)?;
-        }
+        self.index_written()?;
         let state = self.state();
         let mut claims = state.claimed.iter();
         // An archive ends with a look at what it has offered. What a node offers after that would be missing from the others' archives.

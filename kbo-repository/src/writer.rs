@@ -258,6 +258,12 @@ impl BackupWriter for Writer {
                 return Err(shared.refused("a committed backup cannot be abandoned"));
             }
             // No backup refers to the data that it has added. The next backup reuses it, or the next prune removes it.
+            if let Err(error) = shared.saver.index_written() {
+                tracing::warn!(
+                    "what the backup has stored stays unused for a day: {}",
+                    kbo_core::report::chain(&error)
+                );
+            }
             shared.end(Phase::Abandoned);
             Ok(())
         })

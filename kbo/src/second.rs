@@ -89,6 +89,7 @@ fn candidate(backup: &Listed) -> Candidate {
         pinned: backup.pinned,
         condition: condition(backup),
         in_use: false,
+        place: backup.place,
         undeletable: false,
     }
 }

@@ -48,17 +48,17 @@ pub(super) async fn run(context: &Context, args: &CopyArgs) -> Ended {
     Ok(Answer::new(outcome, &data).verdict(verdict))
 }
 
-/// The cluster's backups that are not in the target.
+/// The cluster's backups in the other store. If the target has one too, that copy may be damaged.
 async fn all(context: &Context, to: Which) -> Result<Vec<BackupId>, Error> {
     let name = context.cluster.name();
     let listed = context.cluster.backups().await?;
     let ours = listed.iter().filter(|backup| {
         let is_ours = backup.manifest.as_ref().is_ok_and(|manifest| manifest.cluster == *name);
-        is_ours
-            && matches!(
-                (backup.place, to),
-                (Place::Store, Which::Repository) | (Place::Repository { .. }, Which::Store)
-            )
+        let is_only_there = matches!(
+            (backup.place, to),
+            (Place::Store, Which::Store) | (Place::Repository { .. }, Which::Repository)
+        );
+        is_ours && !is_only_there
     });
     Ok(ours.map(|backup| backup.id.clone()).collect())
 }

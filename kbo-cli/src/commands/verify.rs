@@ -163,7 +163,10 @@ async fn every_one(context: &Context, args: &VerifyArgs) -> Ended {
         let chosen: Vec<Listed> = chosen.collect();
         let task = context.progress.task("verifying", chosen.iter().map(bytes).sum());
         one_by_one(context, args, store.backups(), chosen, &task, &mut all.backups).await?;
-        if has_repository && !args.deep {
+        if has_repository && args.deep {
+            // A backup whose snapshot cannot be read was not among those above.
+            files_of_repository(context, Reading::Nothing, &mut all).await?;
+        } else if has_repository {
             task.is_now("verifying the repository".to_owned());
             whole_repository(context, Reading::Part(args.part.unwrap_or(Part::WHOLE)), &mut all).await?;
         }
@@ -221,15 +224,25 @@ async fn one_by_one(
 
 /// Looks at each chunk of the repository once, and not once for every backup that has it.
 async fn whole_repository(context: &Context, read: Reading, all: &mut Verified) -> Result<(), Error> {
+    let inspected = files_of_repository(context, read, all).await?;
+    for report in repository::store(context)?.reports(&inspected.found).await? {
+        tell(context, report, &mut all.backups);
+    }
+    Ok(())
+}
+
+/// Inspects the repository, and reports its damaged files.
+async fn files_of_repository(
+    context: &Context,
+    read: Reading,
+    all: &mut Verified,
+) -> Result<kbo::kbo_repository::Inspected, Error> {
     let inspected = repository::inspect(context, read).await?;
     for finding in &inspected.found.files {
         output::error_line(&one_line(&format!("repository: {finding}")));
     }
     all.repository.clone_from(&inspected.found.files);
-    for report in repository::store(context)?.reports(&inspected.found).await? {
-        tell(context, report, &mut all.backups);
-    }
-    Ok(())
+    Ok(inspected)
 }
 
 /// Prints the result of a backup, and adds it to the others.

@@ -175,6 +175,25 @@ fn a_damaged_copy_does_not_count_as_copied() {
         code == 5 && verdict.contains("the store has a damaged copy"),
         "{code} {verdict}"
     );
+    assert_eq!(scene.verdict(&["copy", "--all", "--to", "store"]).0, 5);
+}
+
+#[test]
+fn every_depth_of_verify_finds_a_snapshot_that_cannot_be_read() {
+    let scene = with_repository();
+    done(&scene, &["repository", "init"]);
+    done(&scene, &["copy", ID, "--to", "repository"]);
+    let mut snapshots = fs::read_dir(repository(&scene).join("snapshots")).unwrap();
+    let snapshot = snapshots.next().unwrap().unwrap().path();
+    fs::remove_file(&snapshot).unwrap();
+    fs::write(snapshot, [7; 300]).unwrap();
+    for depth in ["--quick", "--deep"] {
+        let (code, verdict) = scene.verdict(&["verify", "--all", depth]);
+        assert!(
+            code == 5 && verdict.contains("REPOSITORY HAS DAMAGED FILES"),
+            "{depth}: {verdict}"
+        );
+    }
 }
 
 #[test]
@@ -304,6 +323,7 @@ async fn expired_backups_stay_in_an_append_only_repository_and_the_rotation_says
     let scene = with_repository();
     done(&scene, &["repository", "init"]);
     add(&scene, "20200101T030000Z").await;
+    add(&scene, "20200102T030000Z").await;
     let file = scene.temp.path().join("kbo.toml");
     let text = fs::read_to_string(&file).unwrap();
     fs::write(&file, text.replace("[storage]\n", "[storage]\nappend_only = true\n")).unwrap();
@@ -313,7 +333,7 @@ async fn expired_backups_stay_in_an_append_only_repository_and_the_rotation_says
     assert!(rotated["data"]["removed"].as_array().unwrap().is_empty());
     let reasons = rotated["data"]["decisions"][0]["reasons"].to_string();
     assert!(reasons.contains("append-only"), "{rotated}");
-    assert_eq!(stores(&scene), ["repository", "store"]);
+    assert_eq!(stores(&scene), ["repository", "repository", "store"]);
 }
 
 #[test]
@@ -358,6 +378,11 @@ async fn a_rotation_prunes_the_repository_after_it_has_released_the_lock() {
     let scene = Arc::new(with_repository());
     done(&scene, &["repository", "init"]);
     add(&scene, "20200101T030000Z").await;
+    // If only one stayed in the repository, the rotation would read it first.
+    for hours in [1, 2] {
+        let recent = jiff::Timestamp::now() - jiff::SignedDuration::from_hours(hours);
+        add(&scene, kbo_core::ids::BackupId::at(recent).as_str()).await;
+    }
     let rotated = Arc::clone(&scene);
     let rotating = tokio::task::spawn_blocking(move || done(&rotated, &["rotate", "--yes"]));
     // Nothing but the prune locks the repository here, and it keeps its lock for 200 ms at least.

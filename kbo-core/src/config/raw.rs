@@ -113,7 +113,7 @@ pub struct RawStorage {
     pub password_command: Option<String>,
     /// `none` if anybody with access to the files may read the backups: the password is then `kbo`. Default: encrypted.
     pub encryption: Option<String>,
-    /// Time to wait until others who keep kbo out of the repository, such as a `restic prune`, are done. Default 600.
+    /// Time to wait until others who keep kbo out of the repository, such as a `restic prune`, are done. Default 1900.
     pub lock_wait_seconds: Option<u64>,
     /// Delete nothing in the repository but kbo's own locks: another machine rotates and prunes it. Default false.
     pub append_only: Option<bool>,

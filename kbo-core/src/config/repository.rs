@@ -41,8 +41,8 @@ impl Repository {
     }
 }
 
-/// How long kbo waits for a lock of others unless kbo.toml says otherwise.
-pub const LOCK_WAIT: Duration = Duration::from_secs(600);
+/// How long kbo waits for a lock of others unless kbo.toml says otherwise: longer than the lock of a dead process lasts.
+pub const LOCK_WAIT: Duration = Duration::from_secs(1900);
 
 /// Source of a repository's password. The configuration never contains the password itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

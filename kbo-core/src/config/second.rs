@@ -24,7 +24,7 @@ pub struct RawSecond {
     pub password_command: Option<String>,
     /// `none` if anybody with access to the files may read the backups. Default: encrypted.
     pub encryption: Option<String>,
-    /// Time to wait until others who keep kbo out of it are done. Default: ten minutes.
+    /// Time to wait until others who keep kbo out of it are done. Default: 1900 seconds.
     pub lock_wait_seconds: Option<u64>,
     /// Delete nothing there but kbo's own locks: another machine rotates and prunes it. Default: no.
     pub append_only: Option<bool>,

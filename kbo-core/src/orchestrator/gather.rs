@@ -151,6 +151,7 @@ impl Orchestrator {
                 allow_degraded: self.settings.allow_degraded,
                 unasked: &kafka.unasked,
                 store,
+                deduplicates: self.settings.has_repository,
                 ratios: &past.ratios,
                 adopted_id: past.adopted_id.as_ref(),
                 warn_free_percent: self.settings.warn_free_percent,

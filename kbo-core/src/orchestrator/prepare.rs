@@ -13,7 +13,7 @@ use crate::manifest::{ArchiveRecord, BackupKind, Manifest, pair};
 use crate::plan::{Leftovers, Mode, Overlap, Plan, Step};
 use crate::ports::monitor::MonitorEvent;
 use crate::ports::node::{DirFacts, LinkProbe};
-use crate::ports::store::Listed;
+use crate::ports::store::{Listed, Place};
 use crate::preflight::{COPY_RATE, Finding, Purpose, kept_by_another, refuses};
 use crate::retention::{Candidate, Condition};
 use crate::rotation::{PlannedRotation, RotationRequest};
@@ -71,6 +71,10 @@ impl Orchestrator {
             pinned: false,
             condition: Condition::Good,
             in_use: false,
+            place: match self.settings.has_repository {
+                true => Place::Repository { added: None },
+                false => Place::Store,
+            },
             undeletable: false,
         });
         Some(self.judged(policies, &candidates, identity, &request).into())

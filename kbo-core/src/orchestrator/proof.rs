@@ -7,10 +7,10 @@ use sha2::Digest;
 
 use super::{Orchestrator, Rotation};
 use crate::ids::BackupId;
-use crate::manifest::{BackupKind, Sha256};
+use crate::manifest::Sha256;
 use crate::ports::store::StoreError;
 use crate::report::chain;
-use crate::retention::{Candidate, Condition};
+use crate::retention::{Candidate, Condition, counted_together};
 
 /// Result of reading a backup.
 enum Read {
@@ -30,8 +30,8 @@ impl Orchestrator {
         rotation: &mut Rotation,
         of_this_run: Option<&BackupId>,
     ) {
-        for kind in BackupKind::ALL {
-            let of_kind = || (0..candidates.len()).filter(|at| candidates[*at].kind == kind);
+        for (_, is_counted) in counted_together() {
+            let of_kind = || (0..candidates.len()).filter(|at| is_counted(&candidates[*at]));
             let best = of_kind().map(|at| candidates[at].condition).max();
             let is_best = |at: &usize| Some(candidates[*at].condition) == best;
             let stay: Vec<usize> = of_kind()

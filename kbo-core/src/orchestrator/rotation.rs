@@ -189,6 +189,7 @@ impl Orchestrator {
                 in_use: used.contains(&listed.id),
                 id: listed.id.clone(),
                 kind: listed.kind,
+                place: listed.place,
                 undeletable: self.settings.append_only && matches!(listed.place, Place::Repository { .. }),
             })
         };

@@ -135,6 +135,12 @@ pub enum Place {
 }
 
 impl Place {
+    /// For each of the two stores, whether a place includes it.
+    pub(crate) const STORES: [fn(Place) -> bool; 2] = [
+        |place| !matches!(place, Place::Repository { .. }),
+        |place| place != Place::Store,
+    ];
+
     /// Its name in messages.
     pub fn as_str(self) -> &'static str {
         match self {

@@ -189,6 +189,8 @@ pub struct Input<'a> {
     pub unasked: &'a BTreeMap<NodeName, NodeError>,
     /// Size and free space of the store; `None` if it has none, or does not report them.
     pub store: Option<Space>,
+    /// Whether it is a repository, to which a backup adds only what is new.
+    pub deduplicates: bool,
     /// Stored bytes per raw byte by dataset, from the last backup of the same kind.
     pub ratios: &'a BTreeMap<Dataset, f64>,
     /// Cluster id of the store's backups of this name.

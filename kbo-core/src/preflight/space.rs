@@ -119,6 +119,13 @@ impl Judge<'_> {
             }
         }
         let all = known.saturating_add(unknown);
+        // After a first backup that has filled most of the disk, the second one may need next to nothing.
+        if known > space.free && self.input.deduplicates {
+            let (free, known) = (human(space.free), human(known));
+            let text =
+                format!("the repository has {free} free, and this backup may add {known} if it is like the last one");
+            return self.warn(None, text, Some(MAKE_ROOM.to_owned()));
+        }
         if known > space.free || all <= space.free {
             return self.space(None, "the store", all.min(known.max(space.free)), space, MAKE_ROOM);
         }

@@ -17,6 +17,7 @@ fn aged(hours: i64) -> Candidate {
         pinned: false,
         condition: Condition::Good,
         in_use: false,
+        place: Place::Store,
         undeletable: false,
     }
 }
@@ -46,6 +47,18 @@ fn expired_backups_of_an_append_only_repository_stay_and_say_why() {
     assert!(decisions.iter().all(|decision| decision.keep));
     assert_eq!(decisions[0].reasons, ["older than 30 days", APPEND_ONLY]);
     assert!(!decisions[1].reasons.contains(&APPEND_ONLY.to_owned()));
+}
+
+#[test]
+fn each_store_keeps_its_own_last_backup() {
+    let mut candidates = [aged(60 * 24), aged(50 * 24), aged(40 * 24), aged(1)];
+    candidates[2].place = Place::Repository { added: None };
+    candidates[3].place = Place::Repository { added: None };
+    assert_eq!(kept(Policy::default(), &candidates), [false, true, false, true]);
+    candidates[3].place = Place::Both { added: None };
+    assert_eq!(kept(Policy::default(), &candidates), [false, false, false, true]);
+    let reasons = &decide(now(), &Policies::default(), &candidates)[3].reasons;
+    assert_eq!(reasons.len(), 2, "{reasons:?}");
 }
 
 #[test]

@@ -35,6 +35,7 @@ struct Bench {
     allow_degraded: bool,
     unasked: BTreeMap<NodeName, NodeError>,
     store: Option<Space>,
+    deduplicates: bool,
     ratios: BTreeMap<Dataset, f64>,
     adopted_id: Option<ClusterId>,
 }
@@ -64,6 +65,7 @@ impl Bench {
                 free: 1 << 40,
                 size: 1 << 40,
             }),
+            deduplicates: false,
             ratios: BTreeMap::new(),
             adopted_id: None,
         }
@@ -119,6 +121,7 @@ impl Bench {
             allow_degraded: self.allow_degraded,
             unasked: &self.unasked,
             store: self.store,
+            deduplicates: self.deduplicates,
             ratios: &self.ratios,
             adopted_id: self.adopted_id.as_ref(),
             warn_free_percent: 20,

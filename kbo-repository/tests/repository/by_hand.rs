@@ -1,8 +1,11 @@
 //! The program of docs/repository.md restores a broker without kbo and without restic.
 
 use std::process::Command;
+use std::sync::Arc;
 
+use kbo_core::ids::ClusterName;
 use kbo_core::manifest::BackupKind;
+use kbo_repository::Directory;
 
 use crate::support::{PASSWORD, Scene, backup, backup_of, content, dev, has};
 
@@ -22,6 +25,11 @@ async fn the_documents_program_restores_a_broker() {
     backup(&store, &scene, &one, 2).await.unwrap();
     // It has no data.
     backup_of(BackupKind::Config, &store, &scene, &one, 3).await.unwrap();
+    // Neither a later backup of another cluster nor what a killed run has left may get in its way.
+    let (twin, other): (_, ClusterName) = (Scene::new(), "other".parse().unwrap());
+    let shared = scene.store_of(other.clone(), Arc::new(Directory::new(scene.path())));
+    backup(&shared, &twin, &other, 4).await.unwrap();
+    std::fs::write(scene.path().join("index/.kbo-unfinished-7"), "half").unwrap();
     let program = DOCUMENT
         .split("```python\n")
         .nth(1)
@@ -35,17 +43,12 @@ async fn the_documents_program_restores_a_broker() {
             at("by_hand.py"),
             scene.path(),
             at("password"),
+            "dev".into(),
             "nodes/b1/data".into(),
             at("restored"),
         ])
         .output()
         .unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let files = |dir: &std::path::Path| -> Vec<_> {
-        content(dir)
-            .into_iter()
-            .map(|(path, (bytes, mode, _))| (path, bytes, mode))
-            .collect()
-    };
-    assert!(files(&scene.node("b1")) == files(&at("restored")));
+    assert!(content(&scene.node("b1")) == content(&at("restored")));
 }

@@ -47,6 +47,36 @@ impl Pruning {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_prune_that_has_lost_its_lock_deletes_nothing_of_a_later_backup() {
+    let (scene, one) = (Scene::new(), dev());
+    let store = scene.store();
+    backup(&store, &scene, &one, 1).await.unwrap();
+    store.remove(&id(1)).await.unwrap();
+    let (goes_on, may_go_on) = channel::<()>();
+    let (has_looked, looked) = channel();
+    let may_go_on = Mutex::new(may_go_on);
+    // It lists the packs once it knows which chunks are used.
+    let backend = watched(&scene, move |access, kind| {
+        if (access, kind) == (Access::List, Kind::Pack) {
+            let _ = has_looked.send(());
+            let _ = may_go_on.lock().unwrap().recv();
+        }
+        Ok(())
+    });
+    let suspended = scene.store_of(dev(), backend);
+    let pruned = tokio::spawn(async move { suspended.prune().await });
+    looked.recv().unwrap();
+    files(&scene, "locks")
+        .iter()
+        .for_each(|lock| fs::remove_file(lock).unwrap());
+    backup(&store, &scene, &one, 2).await.unwrap();
+    drop(goes_on);
+    let pruned = pruned.await.unwrap();
+    assert!(is_whole(&scene.store(), &id(2)).await);
+    assert!(kbo_core::report::chain(&pruned.unwrap_err()).contains("its lock has expired"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_pinned_read_or_begun_beside_a_prune() {
     let (scene, one) = (Scene::new(), dev());
     let store = scene.store().waits(Duration::ZERO);

@@ -255,6 +255,16 @@ async fn a_small_store_refuses_only_a_backup_that_is_known_not_to_fit() {
             Some(Warning),
         ),
         (
+            "repository that its first backup has filled by more than half",
+            cold(),
+            |bench| {
+                bench.data().bytes = 4000;
+                (bench.ratios, bench.deduplicates) = (both(0.55), true);
+                bench.store = Some(Space { free: 1800, size: 4000 });
+            },
+            Some(Warning),
+        ),
+        (
             "store that fits by history",
             cold(),
             |bench| {
