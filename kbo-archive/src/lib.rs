@@ -56,4 +56,5 @@ mod write_behind;
 pub mod writer;
 
 pub use error::Error;
+pub use lock::holder as lock_holder;
 pub use work::DirSpec;

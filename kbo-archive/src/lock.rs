@@ -106,6 +106,15 @@ impl Drop for DirLock {
 /// Whether a process holds the lock. It is queried without taking it, since a starting Kafka would fail on a taken lock.
 /// If the query fails, the lock counts as free.
 pub(crate) fn is_locked(log_dir: &Path) -> bool {
+    queried(log_dir).is_some()
+}
+
+/// The process that holds Kafka's lock on a log dir; `None` if it is free, or its holder is in a PID namespace that this process cannot see.
+pub fn holder(log_dir: &Path) -> Option<u32> {
+    u32::try_from(queried(log_dir)?.pid?.as_raw_nonzero().get()).ok()
+}
+
+fn queried(log_dir: &Path) -> Option<Flock> {
     // Do not block on a pipe of that name.
     let flags = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed();
     let file = OpenOptions::new()
@@ -113,7 +122,7 @@ pub(crate) fn is_locked(log_dir: &Path) -> bool {
         .custom_flags(flags)
         .open(log_dir.join(NAME));
     let asked = |file: File| fcntl_getlk(&file, &Flock::from(FlockType::WriteLock)).ok().flatten();
-    file.ok().and_then(asked).is_some()
+    file.ok().and_then(asked)
 }
 
 /// Whether a process holds the lock. An unlocked file does not count: before 3.8, a clean stop leaves one.

@@ -43,11 +43,9 @@ const HARDENING: &str = "\
 NoNewPrivileges=yes
 PrivateDevices=yes
 ProtectClock=yes
-ProtectControlGroups=yes
 ProtectHostname=yes
 ProtectKernelLogs=yes
 ProtectKernelModules=yes
-ProtectKernelTunables=yes
 LockPersonality=yes
 RestrictNamespaces=yes
 RestrictRealtime=yes
@@ -55,8 +53,11 @@ RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK
 SystemCallArchitectures=native
 ";
 
-/// Additional restrictions without a local node. With one, the agent has to copy files together with their modes.
+/// Additional restrictions without a local node. With one, the agent has to copy files together with their modes, and to
+/// write to its container's cgroup below /sys for an instant backup.
 const HARDENING_WITHOUT_LOCAL_NODES: &str = "\
+ProtectControlGroups=yes
+ProtectKernelTunables=yes
 RestrictSUIDSGID=yes
 CapabilityBoundingSet=CAP_CHOWN CAP_DAC_OVERRIDE CAP_DAC_READ_SEARCH CAP_FOWNER CAP_KILL CAP_SETGID CAP_SETUID
 ";

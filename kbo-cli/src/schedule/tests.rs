@@ -291,3 +291,17 @@ fn the_packaged_units_are_those_that_are_rendered() {
         assert_eq!(Schedule::read(packaged), None, "an example is no schedule of kbo's");
     }
 }
+
+#[test]
+fn the_service_of_a_local_node_may_freeze_its_container() {
+    for has_local_node in [false, true] {
+        let job = Job {
+            has_local_node,
+            ..job(at("03:00"))
+        };
+        let service = job.service().unwrap();
+        for read_only in ["ProtectControlGroups=yes", "ProtectKernelTunables=yes"] {
+            assert_eq!(service.contains(read_only), !has_local_node, "{service}");
+        }
+    }
+}

@@ -8,6 +8,7 @@ use super::members::node_id;
 use super::{Input, Judge, Severity};
 use crate::ids::NodeName;
 use crate::inventory::Node;
+use crate::machine::Mode;
 use crate::ports::node::{BrokerState, NodeFacts, PartitionState, Presence};
 use crate::text::some_of;
 
@@ -56,7 +57,11 @@ impl Judge<'_> {
                     node.container
                 );
                 let mend = format!("start it and let it recover: kbo start {}", node.name);
-                self.find(severity, Some(node), message, hint(&mend));
+                match self.mode() == Some(Mode::Instant) {
+                    // Its files are like those of the frozen brokers, and there is no outage to be had for nothing.
+                    true => self.warn(Some(node), message, Some(mend)),
+                    false => self.find(severity, Some(node), message, hint(&mend)),
+                }
             }
             if broken.fenced.contains(&node.name) {
                 let message = format!(

@@ -182,6 +182,7 @@ impl LocalNode {
         let Freezing { roots, switch } = self.freezing.clone();
         blocking(move || {
             let freezer = Freezer::find(&roots, &found.facts.id)?;
+            data.iter().try_for_each(|dir| stops_its_kafka(&freezer, dir))?;
             let taken = snapshot::take(&run, &others)?;
             let files = snapshot::Fence::link(&run, &data)?;
             let noted = data.first().map(|first| note(&Place::of(first)?, &run, &freezer));
@@ -326,6 +327,22 @@ impl LocalNode {
                 Ok::<_, NodeError>(())
             })
             .await;
+        }
+    }
+}
+
+/// Fails if the Kafka that writes to a log dir would not be frozen: kbo.toml may name another container with the same volume.
+fn stops_its_kafka(freezer: &Freezer, dir: &DirSpec) -> Result<(), NodeError> {
+    let holder = || kbo_archive::lock_holder(&dir.path);
+    // One that has just ended is in no cgroup either.
+    match holder().filter(|pid| !freezer.has(*pid) && holder() == Some(*pid)) {
+        None => Ok(()),
+        Some(pid) => {
+            let text = format!(
+                "process {pid} holds Kafka's lock on {}, and is not in the container that would be frozen",
+                dir.label
+            );
+            Err(NodeError::new(NodeErrorKind::State, text).hint("see `container` in kbo.toml"))
         }
     }
 }

@@ -144,6 +144,11 @@ impl Freezer {
         }
     }
 
+    /// Whether freezing stops this process.
+    pub(crate) fn has(&self, pid: u32) -> bool {
+        has(&self.dir, &pid.to_string())
+    }
+
     /// Whether freezing has been requested, even if it is not complete.
     fn is_freeze_requested(&self) -> io::Result<bool> {
         let said = fs::read_to_string(self.switch())?;
@@ -193,6 +198,13 @@ impl Freezer {
             }
         }
     }
+}
+
+/// Whether a process is in a cgroup or below it.
+fn has(dir: &Path, pid: &str) -> bool {
+    let own = fs::read_to_string(dir.join("cgroup.procs")).unwrap_or_default();
+    let mut below = fs::read_dir(dir).into_iter().flatten().flatten();
+    own.lines().any(|line| line == pid) || below.any(|entry| entry.path().is_dir() && has(&entry.path(), pid))
 }
 
 /// Finds the directory of a container's cgroup. Engines name it `<id>`, `docker-<id>.scope` or `libpod-<id>.scope`.

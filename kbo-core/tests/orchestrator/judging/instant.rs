@@ -215,6 +215,19 @@ async fn partitions_under_their_min_isr_are_refused_unless_that_is_accepted() {
 }
 
 #[tokio::test]
+async fn a_broker_that_has_crashed_refuses_only_a_cold_backup() {
+    let mut bench = Bench::new().await;
+    let container = bench.broker().container.as_mut().expect("an engine");
+    container.as_mut().expect("a container").state = ContainerState::Stopped;
+    bench.data().locked = false;
+    for (mode, severity) in [(Mode::Cold, Severity::Refusal), (Mode::Instant, Severity::Warning)] {
+        let findings = bench.judge(&backup(mode));
+        let crash = findings.iter().find(|one| one.message.contains("did not stop cleanly"));
+        assert_eq!(crash.map(|finding| finding.severity), Some(severity), "{findings:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_container_that_keeps_restarting_is_refused_though_it_runs_when_it_is_looked_at() {
     let broker = |state: ContainerState, restarts: u32, fenced: bool| {
         move |bench: &mut Bench| {
