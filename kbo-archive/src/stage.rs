@@ -25,6 +25,7 @@ use crate::swap;
 use crate::tarfmt::{Item, ItemKind};
 use crate::unpacked::{Output, set_attributes, times};
 use crate::work::{self, DirSpec, Place};
+use crate::write_behind::WriteBehind;
 
 /// Unpacks an archive into the run's work folders beside `dirs`, the directories of the node's dataset, and verifies it
 /// by its hash. The archive may arrive whole or in chunks ([`crate::chunked`]). It does not touch the live directories. An earlier
@@ -174,7 +175,10 @@ fn stage_all(
         roots,
         folders: BTreeMap::new(),
         links: Vec::new(),
-        output: Output::default(),
+        output: Output {
+            behind: Some(WriteBehind::default()),
+            ..Output::default()
+        },
     };
     let mut changing = Changing::new(request, &mut unpacker);
     reader::unpack_received(request, &mut changing, source, progress, cancel)?;

@@ -17,7 +17,8 @@ use crate::write_behind::WriteBehind;
 pub(crate) struct Output {
     pub(crate) current: Option<(File, PathBuf)>,
     pub(crate) report: StageReport,
-    behind: WriteBehind,
+    /// `None` for files that are read again at once.
+    pub(crate) behind: Option<WriteBehind>,
 }
 
 impl Output {
@@ -28,7 +29,9 @@ impl Output {
         };
         self.report.bytes += bytes.len() as u64;
         file.write_all(bytes).at("write", path)?;
-        self.behind.wrote(file, bytes.len() as u64);
+        if let Some(behind) = &mut self.behind {
+            behind.wrote(file, bytes.len() as u64);
+        }
         Ok(())
     }
 
@@ -38,7 +41,11 @@ impl Output {
             return Ok(());
         };
         self.report.files += 1;
-        last(&file, &path).map(|()| self.behind.end(file))
+        last(&file, &path)?;
+        if let Some(behind) = &mut self.behind {
+            behind.end(file);
+        }
+        Ok(())
     }
 }
 

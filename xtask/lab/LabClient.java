@@ -42,12 +42,15 @@ import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.AlterConfigOp;
 import org.apache.kafka.clients.admin.ConfigEntry;
 import org.apache.kafka.clients.admin.ConsumerGroupListing;
+import org.apache.kafka.clients.admin.FeatureUpdate;
+import org.apache.kafka.clients.admin.ListTopicsOptions;
 import org.apache.kafka.clients.admin.NewPartitionReassignment;
 import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.clients.admin.RecordsToDelete;
 import org.apache.kafka.clients.admin.ScramCredentialInfo;
 import org.apache.kafka.clients.admin.ScramMechanism;
 import org.apache.kafka.clients.admin.TopicDescription;
+import org.apache.kafka.clients.admin.UpdateFeaturesOptions;
 import org.apache.kafka.clients.admin.UserScramCredentialUpsertion;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.ConsumerRecords;
@@ -60,6 +63,7 @@ import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.Node;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.TopicPartitionInfo;
+import org.apache.kafka.common.TopicPartitionReplica;
 import org.apache.kafka.common.compress.Compression;
 import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.errors.UnknownTopicOrPartitionException;
@@ -129,6 +133,8 @@ public final class LabClient {
             case "quorum" -> quorum();
             case "trim" -> trim();
             case "raise-epochs" -> raiseEpochs();
+            case "move" -> move();
+            case "share" -> share();
             case "read-group" -> readGroup();
             case "open-transaction" -> openTransaction();
             case "join" -> join();
@@ -485,6 +491,51 @@ public final class LabClient {
         print(Map.of("raised", text("topic")));
     }
 
+    /** Moves the only replica of partition 0 to the broker --to, and there into another log dir than Kafka has chosen. */
+    private void move() throws Exception {
+        int broker = (int) number("to", 0);
+        TopicPartition partition = new TopicPartition(text("topic"), 0);
+        TopicPartitionReplica replica = new TopicPartitionReplica(partition.topic(), 0, broker);
+        try (Admin admin = admin()) {
+            admin.alterPartitionReassignments(Map.of(partition, Optional.of(new NewPartitionReassignment(List.of(broker))))).all().get();
+            while (!partitionsOf(admin).get(partition).equals(List.of(broker))) {
+                Thread.sleep(100);
+            }
+            String other = admin.describeLogDirs(List.of(broker)).allDescriptions().get().get(broker).entrySet().stream()
+                .filter(dir -> !dir.getValue().replicaInfos().containsKey(partition)).findFirst().orElseThrow().getKey();
+            admin.alterReplicaLogDirs(Map.of(replica, other)).all().get();
+            while (!other.equals(admin.describeReplicaLogDirs(List.of(replica)).all().get().get(replica).getCurrentReplicaLogDir())) {
+                Thread.sleep(100);
+            }
+            print(Map.of("moved", other));
+        }
+    }
+
+    /** Turns share groups on, and lets one begin to read a topic. By reflection, because the client also runs with Kafka 3.9. */
+    private void share() throws Exception {
+        try (Admin admin = admin()) {
+            FeatureUpdate on = new FeatureUpdate((short) 1, FeatureUpdate.UpgradeType.UPGRADE);
+            admin.updateFeatures(Map.of("share.version", on), new UpdateFeaturesOptions()).all().get();
+        }
+        Properties config = clientConfig();
+        config.put("group.id", text("group"));
+        config.put("key.deserializer", ByteArrayDeserializer.class.getName());
+        config.put("value.deserializer", ByteArrayDeserializer.class.getName());
+        Class<?> type = Class.forName("org.apache.kafka.clients.consumer.KafkaShareConsumer");
+        // A broker refuses the consumer until it has learnt of the feature.
+        Thread.sleep(1000);
+        int records = 0;
+        try (AutoCloseable consumer = (AutoCloseable) type.getConstructor(Properties.class).newInstance(config);
+                KafkaProducer<byte[], byte[]> producer = new KafkaProducer<>(probeConfig())) {
+            type.getMethod("subscribe", Collection.class).invoke(consumer, List.of(text("topic")));
+            for (int polls = 0; polls < 200 && records == 0; polls++) {
+                producer.send(new ProducerRecord<>(text("topic"), numbered(polls))).get();
+                records = ((ConsumerRecords<?, ?>) type.getMethod("poll", Duration.class).invoke(consumer, Duration.ofMillis(300))).count();
+            }
+        }
+        print(Map.of("records", records));
+    }
+
     /** Reads from a group's offsets to the end, and commits as applications do: with the leader epoch of the last record. */
     private void readGroup() throws Exception {
         long records = 0;
@@ -574,8 +625,8 @@ public final class LabClient {
         try (Admin admin = admin()) {
             Set<String> names = new TreeSet<>();
             Set<String> wanted = new TreeSet<>(options.getOrDefault("topic", List.of()));
-            for (String name : admin.listTopics().names().get()) {
-                if (!name.startsWith("__") && (wanted.isEmpty() || wanted.contains(name))) {
+            for (String name : admin.listTopics(new ListTopicsOptions().listInternal(true)).names().get()) {
+                if (wanted.isEmpty() ? !name.startsWith("__") : wanted.contains(name)) {
                     names.add(name);
                 }
             }
@@ -1140,24 +1191,7 @@ public final class LabClient {
         last.forEach((key, number) -> log.println("k " + key + " " + number));
     }
 
-    /**
-     * Writes to the partition of __consumer_offsets that has a group. A coordinator that was loaded after a crash may have missed the last advance
-     * of its high watermark, and then answers nobody until the next write (docs/instant.md).
-     */
-    private void wakeCoordinator(String group, TopicPartition any) throws Exception {
-        // Groups are spread by their hash codes, over 10 partitions in the lab and 50 by default.
-        String neighbour = "awake";
-        for (int n = 0; Math.abs(neighbour.hashCode() % 50) != Math.abs(group.hashCode() % 50); n++) {
-            neighbour = "awake-" + n;
-        }
-        try (Admin admin = admin()) {
-            admin.alterConsumerGroupOffsets(neighbour, Map.of(any, new OffsetAndMetadata(0))).all().get();
-            admin.deleteConsumerGroups(List.of(neighbour)).all().get();
-        }
-    }
-
     private void logCommitted(KafkaConsumer<byte[], byte[]> consumer, String kind, PrintStream log) throws Exception {
-        wakeCoordinator(consumer.groupMetadata().groupId(), consumer.assignment().iterator().next());
         consumer.committed(consumer.assignment()).forEach((partition, offset) -> {
             if (offset != null) {
                 log.println(kind + " " + partition.partition() + " " + offset.offset());

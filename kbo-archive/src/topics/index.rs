@@ -187,6 +187,9 @@ pub fn parse(index: &[u8]) -> Result<Holdings, Error> {
         replica.high_watermark = high_watermark;
         // Records before it were deleted, even if their segment is still there.
         replica.start = start.map_or(replica.start, |start| start.max(replica.start));
+        replica.records = replica
+            .records
+            .min(u64::try_from(replica.end.saturating_sub(replica.start)).unwrap_or(0));
     }
     Ok(holdings)
 }

@@ -70,6 +70,8 @@ struct Row<'a> {
     /// Settings that differ from the brokers' defaults.
     config: &'a BTreeMap<String, String>,
     records: u64,
+    /// From the first offset to the end, of all partitions. Markers of transactions and compaction make it larger than `records`.
+    offsets: u64,
     /// Size of one replica of each partition.
     bytes: u64,
     earliest: Option<String>,
@@ -190,6 +192,9 @@ impl<'a> Row<'a> {
             partition_count: topic.partitions.len(),
             replication: topic.replication(),
             config: &topic.config,
+            offsets: replicas()
+                .map(|replica| replica.end.saturating_sub(replica.start).max(0).unsigned_abs())
+                .sum(),
             records: replicas().map(|replica| replica.records).sum(),
             bytes: replicas().map(|replica| replica.bytes).sum(),
             earliest: replicas().filter_map(|replica| replica.earliest).min().map(moment),
@@ -214,10 +219,12 @@ impl<'a> Row<'a> {
             self.partition_count.to_string(),
             self.replication.to_string(),
             self.records.to_string(),
+            self.offsets.to_string(),
             human(self.bytes),
             or_dash(self.earliest.as_ref()),
             or_dash(self.latest.as_ref()),
             codecs.join(","),
+            self.id.unwrap_or("-").to_owned(),
             remarks.join(" "),
         ]
     }
@@ -296,13 +303,15 @@ impl TopicsOutput<'_> {
                 "PARTITIONS",
                 "REPLICAS",
                 "RECORDS",
+                "OFFSETS",
                 "SIZE",
                 "FIRST",
                 "LAST",
                 "CODECS",
+                "ID",
                 "",
             ];
-            table(&head, self.topics.iter().map(Row::cells), &[1, 2, 3, 4]);
+            table(&head, self.topics.iter().map(Row::cells), &[1, 2, 3, 4, 5]);
         }
         let partitions = self.topics.iter().flat_map(|topic| {
             let partitions = topic.partitions.iter().flatten();

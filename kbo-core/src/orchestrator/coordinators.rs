@@ -3,17 +3,20 @@
 use futures_util::future::join_all;
 
 use super::run::Run;
-use crate::cancel::Urgency;
 use crate::ids::NodeName;
 use crate::machine::Operation;
 use crate::ports::topics::{Admin, TopicsAnswer, TopicsRequest};
 
 impl Run<'_> {
-    /// After a restore of an instant backup, waits until the group coordinators answer. The partitions must have their ISRs.
+    /// Waits until the group coordinators answer, if the run may have started brokers on an instant backup. A restore of a stopped cluster
+    /// leaves that to a later start, which does not know where the data are from.
     pub(super) async fn wake_coordinators(&self) {
         let (plan, source) = (&self.prepared.plan, self.prepared.facts.source.as_ref());
-        let is_instant = source.is_some_and(|backup| !backup.consistency.is_cold());
-        if plan.operation != Operation::Restore || plan.topics.is_some() || !is_instant || self.is_undoing() {
+        let is_due = match plan.operation {
+            Operation::Restore => plan.topics.is_none() && source.is_some_and(|backup| !backup.consistency.is_cold()),
+            operation => matches!(operation, Operation::Start | Operation::Create),
+        };
+        if !is_due || self.is_undoing() || self.o.cancel.is_asked() {
             return;
         }
         let brokers = self.up().into_iter().filter(|node| node.role.is_broker());
@@ -34,12 +37,17 @@ impl Run<'_> {
         let (request, from) = (TopicsRequest::Admin(Admin::WakeCoordinators), self.o.clock.monotonic());
         let transport = self.o.transport(node).map_err(|error| error.to_string())?;
         loop {
-            let answer = transport.topics(&request).await.map_err(|error| error.to_string())?;
-            let TopicsAnswer::NotYet(why) = answer else {
-                return Ok(());
+            let why = match transport.topics(&request).await {
+                Ok(TopicsAnswer::NotYet(why)) => why,
+                Ok(_) => return Ok(()),
+                // Such as for lack of ACLs, which nothing else in these runs needs.
+                Err(error) => {
+                    tracing::info!("{node}: its group coordinators are not checked: {error}");
+                    return Ok(());
+                }
             };
             let waited = self.o.clock.monotonic().saturating_sub(from);
-            if waited >= self.o.settings.isr_timeout || self.o.cancel.urgency() >= Urgency::Hurry {
+            if waited >= self.o.settings.isr_timeout || self.o.cancel.is_asked() {
                 return Err(why);
             }
             self.o.clock.sleep(self.o.settings.poll).await;

@@ -196,9 +196,8 @@ impl Run<'_> {
             _ => Expected::On(self.node_ids(&up)),
         };
         let short = self.o.await_isr(&up, expected).await;
-        if short.is_empty() {
-            Box::pin(self.wake_coordinators()).await;
-        } else if !self.is_undoing() && self.o.cancel.urgency() >= Urgency::Hurry {
+        Box::pin(self.wake_coordinators()).await;
+        if !short.is_empty() && !self.is_undoing() && self.o.cancel.urgency() >= Urgency::Hurry {
             // Nobody waited for the result, so it says nothing about the state that the run left behind.
             let text = format!(
                 "interrupted while waiting for {} partitions: {}",
@@ -210,7 +209,7 @@ impl Run<'_> {
                 Operation::Restore => self.attend(text),
                 _ => self.warn(text),
             }
-        } else {
+        } else if !short.is_empty() {
             let limit = self.o.settings.isr_timeout.as_secs();
             let text = format!(
                 "after {limit} s {} partitions are degraded: {}",

@@ -76,6 +76,8 @@ pub enum Admin {
         group: String,
         /// The offsets to commit.
         offsets: Vec<Committed>,
+        /// Whether they replace those that the group has.
+        overwrites: bool,
     },
 }
 

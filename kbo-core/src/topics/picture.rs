@@ -48,9 +48,15 @@ pub struct Held {
     pub replica: Replica,
 }
 
-/// Whether a topic is Kafka's own, such as `__consumer_offsets`.
+/// Whether a topic is Kafka's own, such as `__consumer_offsets`. Others may begin with two underscores too, as Debezium's do.
 pub fn is_internal(topic: &str) -> bool {
-    topic.starts_with("__")
+    let own = [
+        "__transaction_state",
+        "__share_group_state",
+        "__cluster_metadata",
+        "__remote_log_metadata",
+    ];
+    topic == super::COMMITS || own.contains(&topic)
 }
 
 impl Picture {

@@ -175,9 +175,16 @@ impl Replayer<'_> {
         times
     }
 
-    /// The backup as if it had only these partitions of the topic.
+    /// The backup as if it had only these partitions of the topic, and their open transactions had been aborted. What others have committed
+    /// behind those is replayed too.
     fn only(&self, numbers: &[i32]) -> Picture {
-        let partition = |number: &i32| Some((*number, self.topic.partitions.get(number)?.clone()));
+        let partition = |number: &i32| {
+            let mut partition = self.topic.partitions.get(number)?.clone();
+            if let Some(held) = &mut partition.held {
+                held.replica.aborted.append(&mut held.replica.open);
+            }
+            Some((*number, partition))
+        };
         let topic = Topic {
             partitions: numbers.iter().filter_map(partition).collect(),
             ..Topic::default()
@@ -300,7 +307,7 @@ impl Replayer<'_> {
             }
             if stable < held.replica.end {
                 self.warn(format!(
-                    "a transaction was open in {name}-{partition}: the records from offset {stable} on are left out"
+                    "a transaction was open in {name}-{partition} from offset {stable} on: its records are left out"
                 ));
             }
         }

@@ -25,6 +25,11 @@ pub(super) const CASES: &[Case] = &[
         dynamic,
     )
     .long(),
+    Case::new(
+        "a_span_of_time_is_replayed_into_another_cluster_with_one_broker",
+        replayed,
+    )
+    .long(),
 ];
 
 /// Topics that are created after the copy, one in each cluster.
@@ -146,6 +151,54 @@ fn dynamic(world: &mut World) -> Result<()> {
         bail!("the copy's metadata log has the names {pinned:?}");
     }
     Ok(())
+}
+
+/// The topic has three replicas, and a transaction is open in it before the records that are wanted.
+fn replayed(world: &mut World) -> Result<()> {
+    const TOPIC: &str = "far-away";
+    let lab = &world.lab;
+    let other = Beside::new(lab, "kbo-other", &[Role::Combined], 141)?;
+    define(lab, &other, |node| &node.ip)?;
+    let of_other = world.kbo.configured(other.file().into());
+    of_other.json(&["format", "--initial-controllers"])?;
+    of_other.json(&["run"])?;
+
+    let mut client = lab.client_serving()?;
+    client.run(&["create", "--topic", TOPIC, "--config", "min.insync.replicas=2"])?;
+    client.run(&["produce", "--topic", TOPIC, "--records", "100"])?;
+    let since = between_records()?;
+    client.run(&["open-transaction", "--topic", TOPIC])?;
+    client.run(&["produce", "--topic", TOPIC, "--records", "300", "--seed", "2"])?;
+    let until = between_records()?;
+    client.run(&["produce", "--topic", TOPIC, "--records", "500", "--seed", "3"])?;
+    let id = text(&world.kbo.json(&["backup", "--instant"])?, "id")?;
+    client.run(&["release"])?;
+    let digest = ["digest", "--without-offsets", "--topic", TOPIC, "a-part"];
+    let original = client.run(&digest)?;
+    client.run(&["delete", "--topic", TOPIC])?;
+
+    let replay = ["replay", &id, "--topic", TOPIC, "--cluster", &other.file()];
+    world.kbo.expect(0, &replay)?.says("a transaction was open")?;
+    let span = ["--to", "a-part", "--since", &since, "--until", &until];
+    world.kbo.expect(0, &[&replay[..], &span].concat())?;
+    let found = other.client(&digest)?;
+    let of = |digest: &Value, topic: &str| digest["topics"][topic]["read_committed"].clone();
+    if of(&original, TOPIC)["count"] != 900
+        || of(&found, TOPIC) != of(&original, TOPIC)
+        || of(&found, "a-part")["count"] != 300
+    {
+        bail!("the other cluster has {found}, the original had {original}");
+    }
+    Ok(())
+}
+
+/// A time that is later than that of every record so far.
+fn between_records() -> Result<String> {
+    std::thread::sleep(std::time::Duration::from_millis(2));
+    let now = std::process::Command::new("date")
+        .args(["-u", "+%FT%T.%3NZ"])
+        .output()?;
+    Ok(String::from_utf8(now.stdout)?.trim().to_owned())
 }
 
 /// Writes the kbo.toml and the properties of combined nodes that know each other by `host`. Clients use their addresses.

@@ -121,16 +121,28 @@ fn elsewhere(world: &mut World) -> Result<()> {
         world.kbo.program().display().to_string(),
         world.lab.config_path().display().to_string(),
     );
-    let replay = ["replay", &id, "--topic", "lz4", "--to", "secured-again"];
-    super::system(
-        &[
-            &[
-                "unshare", "--mount", "sh", "-c", &hosts, "sh", &kbo, "--config", &config,
-            ][..],
-            &replay,
-        ]
-        .concat(),
-    )?;
+    let (bootstrap, properties) = (
+        world.lab.bootstrap(),
+        world.lab.client_properties().display().to_string(),
+    );
+    let as_a_client = ["--bootstrap", &bootstrap, "--command-config", &properties];
+    for (partition, how) in [("0", &[][..]), ("1", &as_a_client), ("2", &[])] {
+        let with_names = [
+            "unshare", "--mount", "sh", "-c", &hosts, "sh", &kbo, "--config", &config,
+        ];
+        let replay = [
+            "replay",
+            &id,
+            "--topic",
+            "lz4",
+            "--to",
+            "secured-again",
+            "--append",
+            "--partition",
+            partition,
+        ];
+        super::system(&[&with_names[..], &replay, how].concat())?;
+    }
     let replayed = world
         .lab
         .client_run(["digest", "--without-offsets", "--topic", "lz4", "secured-again"])?;

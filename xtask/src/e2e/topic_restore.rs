@@ -26,8 +26,14 @@ pub(super) const CASES: &[Case] = &[
     .long(),
 ];
 
-pub(super) const DOCKER_CASES: &[Case] =
-    &[Case::new("single_topics_come_back_on_combined_nodes_with_two_log_dirs", combined).long()];
+pub(super) const DOCKER_CASES: &[Case] = &[
+    Case::new("single_topics_come_back_on_combined_nodes_with_two_log_dirs", combined).long(),
+    Case::new(
+        "single_topics_come_back_where_their_replicas_are_now_unless_they_are_shared",
+        moved,
+    )
+    .long(),
+];
 
 /// The topics that are restored, named after what happens to them since the backup.
 const RESTORED: &str = "one-polluted one-deleted one-recreated one-widened one-open";
@@ -82,9 +88,26 @@ impl Client {
     fn others(&mut self) -> Result<String> {
         let list = self.run("list")?;
         let names = list["topics"].as_object().context("the list has no topics")?.keys();
-        // Compaction may run at any time.
+        // Compaction may run at any time, see `latest`.
         let names = names.filter(|name| !words(RESTORED).contains(&name.as_str()) && *name != "compacted");
         Ok(names.cloned().collect::<Vec<_>>().join(" "))
+    }
+
+    /// The last value of each key in the compacted topics that are not restored. Those of groups are in [`Self::state`].
+    fn latest(&mut self) -> Result<Vec<Value>> {
+        let digest = self.run("digest --topic __transaction_state compacted")?;
+        let topics = digest["topics"]
+            .as_object()
+            .context("the digest has no topics")?
+            .values();
+        let hashes: Vec<Value> = topics
+            .map(|topic| topic["read_committed"]["latest_sha256"].clone())
+            .collect();
+        ensure!(
+            !hashes.is_empty() && hashes.iter().all(Value::is_string),
+            "nothing to compare in {digest}"
+        );
+        Ok(hashes)
     }
 
     /// Fills the topics. A transaction stays open.
@@ -145,23 +168,70 @@ fn instant(world: &mut World) -> Result<()> {
 }
 
 fn combined(world: &mut World) -> Result<()> {
+    with_two_log_dirs(world, true, instant)
+}
+
+/// Plays a case on a cluster of its own.
+fn with_two_log_dirs(world: &mut World, combined: bool, case: fn(&mut World) -> Result<()>) -> Result<()> {
     let version = world.lab.kafka_version().to_owned();
     let reshape = |world: &mut World, shape: Shape| -> Result<()> {
         Lab::down(Kind::Docker)?;
         *world = World::with(Lab::up_as(&shape, Some(&version))?, world.kbo.clone());
         Ok(())
     };
-    let outcome = reshape(
-        world,
-        Shape {
-            combined: true,
-            log_dirs: 2,
-            ..Shape::default()
-        },
-    )
-    .and_then(|()| instant(world));
+    let shape = Shape {
+        combined,
+        log_dirs: 2,
+        ..Shape::default()
+    };
+    let outcome = reshape(world, shape).and_then(|()| case(world));
     reshape(world, Shape::default())?;
     outcome
+}
+
+/// One topic has gone to another broker and log dir since the backup, and the only broker of the other one is gone.
+fn moved(world: &mut World) -> Result<()> {
+    with_two_log_dirs(world, false, |world| {
+        const BOTH: &str = "one-moved one-orphan";
+        let mut client = Client::new(world)?;
+        let ids: Vec<u32> = world.lab.brokers().map(|broker| broker.id).collect();
+        for topic in words(BOTH) {
+            client.script(&format!(
+                "create --topic {topic} --partitions 1 --replication 1 --config min.insync.replicas=1
+                move --topic {topic} --to {}
+                produce --topic {topic}",
+                ids[2]
+            ))?;
+        }
+        let then = client.state(BOTH)?;
+        let id = text(&world.kbo.json(&["backup", "--instant"])?, "id")?;
+        client.script(&format!(
+            "move --topic one-moved --to {}
+            produce --topic one-moved --seed 2
+            delete --topic one-orphan",
+            ids[0]
+        ))?;
+        world.lab.stop(&world.broker(3))?;
+        let restore = format!("restore {id} --topic {BOTH} --yes");
+        world.kbo.expect(0, &words(&restore))?;
+        data::same(&then, &client.state(BOTH)?)?;
+        world.kbo.expect(0, &["start"])?;
+        data::same(&then, &client.state(BOTH)?).context("with the old broker back")?;
+
+        // Share groups came with Kafka 4.1.
+        if world.lab.kafka_version() >= "4.1" {
+            let shared = client.run("share --topic one-moved --group one-sharers")?;
+            ensure!(shared["records"] != 0, "the share group has read nothing");
+            world
+                .kbo
+                .expect(3, &words(&restore))?
+                .says("the share group one-sharers")?;
+            world
+                .kbo
+                .expect(0, &["restore", &id, "--topic", "one-orphan", "--dry-run"])?;
+        }
+        Ok(())
+    })
 }
 
 fn exactly(world: &mut World, kbo: &Kbo, backup: &str) -> Result<()> {
@@ -183,7 +253,7 @@ fn exactly(world: &mut World, kbo: &Kbo, backup: &str) -> Result<()> {
         .says("the group one-readers has members")?;
     client.diverge()?;
     let others = client.others()?;
-    let today = client.state(&others)?;
+    let (today, latest) = (client.state(&others)?, client.latest()?);
     kbo.expect(0, &words(&format!("{restore} --dry-run")))?
         .says("one-recreated is DELETED")?;
     nodes::untouched(&world.lab, &before)?;
@@ -194,6 +264,10 @@ fn exactly(world: &mut World, kbo: &Kbo, backup: &str) -> Result<()> {
     nodes::untouched(&world.lab, &before).context("separate controllers must stay up")?;
     data::same(&then, &client.state(RESTORED)?).context("the restored topics")?;
     data::same(&today, &client.state(&others)?).context("the other topics")?;
+    ensure!(
+        latest == client.latest()?,
+        "transactions or compacted topics have changed"
+    );
 
     // With epochs above the new topic's, the ISR would not take these records, and a group would read none of them.
     client.script(
@@ -250,12 +324,28 @@ fn undone(world: &mut World) -> Result<()> {
     run.end()?.expect(130)?;
     data::same(&today, &client.state(&all)?).context("after Ctrl-C")?;
 
-    // The undo has filled the topics that it created again, and has not given all of them their settings and groups.
+    // The undo has filled two topics that it created again, and has given only the first one its settings and groups.
+    client.script(
+        "delete --topic one-widened
+        create --topic one-widened --partitions 4
+        produce --topic one-widened
+        read-group --topic one-widened --group one-readers",
+    )?;
+    let mut today = client.state(&all)?;
     let mut run = world.kbo.spawn(&words(&restore))?;
     run.await_steps(&[format!("stop {}", world.broker(3))])?;
     run.interrupt()?;
-    ensure!(run.says("is back under a new topic id")?, "no topic was put back");
+    ensure!(run.says("one-recreated is back")?, "no topic was put back");
     run.kill()?;
+    client.run("produce --topic one-widened --records 10 --seed 3")?;
+    let written = client.state("one-widened")?;
+    ensure!(
+        written["groups"].get("one-readers").is_none(),
+        "the undo was killed too late"
+    );
+    for view in ["read_committed", "read_uncommitted"] {
+        today["topics"]["one-widened"][view] = written["topics"]["one-widened"][view].clone();
+    }
     world.kbo.expect(0, &["recover"])?;
     world.lab.wait_ready(WHOLE)?;
     data::same(&today, &client.state(&all)?).context("after a kill during the undo")?;

@@ -78,7 +78,7 @@ impl Lab {
     }
 
     /// Returns the path of the client properties. The file exists only while the cluster is secured.
-    pub(super) fn client_properties(&self) -> PathBuf {
+    pub(crate) fn client_properties(&self) -> PathBuf {
         self.dir().join("client.properties")
     }
 

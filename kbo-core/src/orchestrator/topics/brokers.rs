@@ -203,10 +203,15 @@ impl Brokers<'_> {
         .await
     }
 
-    /// Commits a group's offsets and reads them back.
-    pub(super) async fn commit(&self, group: &str, offsets: &[Committed]) -> Result<(), StepError> {
+    /// Commits a group's offsets and reads them back. Unless it `overwrites`, only where the group has none.
+    pub(super) async fn commit(&self, group: &str, offsets: &[Committed], overwrites: bool) -> Result<(), StepError> {
         let (group, offsets) = (group.to_owned(), offsets.to_vec());
-        self.change(Admin::Commit { group, offsets }).await
+        self.change(Admin::Commit {
+            group,
+            offsets,
+            overwrites,
+        })
+        .await
     }
 
     /// Creates a topic with suspended retention. It replaces the one with the id `replaced`.

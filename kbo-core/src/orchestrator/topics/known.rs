@@ -1,16 +1,55 @@
 //! Which topics are the run's own, by its journal. A name says nothing: anybody can delete a topic and create another.
 
+use std::collections::BTreeSet;
+
 use super::brokers::Brokers;
 use crate::journal::Entry;
 use crate::orchestrator::run::{Run, StepError};
-use crate::plan::PlannedTopic;
+use crate::plan::{PlannedTopic, Step};
 use crate::ports::topics::Admin;
 
-/// Whether no client has written to a topic that kbo has created. Each partition is then empty, or has exactly what was set aside: an
-/// undo that was killed may have filled only some replicas.
-pub(super) fn is_untouched(ends: &[i64], set_aside: &[i64]) -> bool {
-    let mut ends = ends.iter().enumerate();
-    ends.all(|(number, end)| *end == 0 || set_aside.get(number) == Some(end))
+/// How far an undo has got with filling a topic that it has created again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Filled {
+    /// No node has kept the records that were set aside.
+    No,
+    /// Some nodes may have, and others have swapped back.
+    Partly,
+    /// All nodes have. This is the undo's point of no return.
+    Wholly,
+}
+
+impl Filled {
+    /// By the entries from the topic's creation to the next undo. A node keeps what it has swapped by cleaning up.
+    fn by(entries: &[Entry], topic_id: &str) -> Self {
+        let is_creation = |entry: &Entry| matches!(entry, Entry::Topic { id: Some(id), ends, .. } if id == topic_id && !ends.is_empty());
+        let since = entries.iter().skip_while(|entry| !is_creation(entry));
+        let (mut swapped, mut filled) = (BTreeSet::new(), Self::No);
+        for entry in since.take_while(|entry| !matches!(entry, Entry::UndoStarted { .. } | Entry::TakenOver { .. })) {
+            match entry {
+                Entry::Intent {
+                    step: Step::Swap { node, .. },
+                    ..
+                } => _ = swapped.insert(node),
+                Entry::Intent {
+                    step: Step::Clean { .. },
+                    ..
+                } if !swapped.is_empty() => filled = Self::Partly,
+                Entry::Done {
+                    step: Step::Clean { node, .. },
+                    ..
+                } if swapped.remove(node) && swapped.is_empty() => return Self::Wholly,
+                _ => {}
+            }
+        }
+        filled
+    }
+
+    /// Whether a topic with these end offsets has no record of a client.
+    pub(super) fn is_untouched(self, ends: &[i64], set_aside: &[i64]) -> bool {
+        let mut ends = ends.iter().enumerate();
+        ends.all(|(number, end)| *end == 0 || self == Self::Partly && set_aside.get(number) == Some(end))
+    }
 }
 
 impl Run<'_> {
@@ -26,6 +65,11 @@ impl Run<'_> {
             Entry::Topic { id: Some(id), ends, .. } if id == topic_id => Some(ends.clone()),
             _ => None,
         })
+    }
+
+    /// How far the topic with this id was filled.
+    pub(super) fn filled(&self, topic_id: &str) -> Filled {
+        Filled::by(&self.results().entries, topic_id)
     }
 
     /// Whether the run has requested a topic of this name, and has not learnt its id.
@@ -65,14 +109,75 @@ impl Run<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::is_untouched;
+    use jiff::Timestamp;
+
+    use super::*;
+    use crate::journal::StepOutcome;
 
     #[test]
-    fn a_topic_is_untouched_if_each_partition_is_empty_or_as_it_was_set_aside() {
-        assert!(is_untouched(&[0, 0], &[]));
-        assert!(is_untouched(&[7, 0, 9], &[7, 8, 9]));
-        assert!(!is_untouched(&[0, 1], &[]));
-        assert!(!is_untouched(&[7, 3], &[7, 8]));
-        assert!(!is_untouched(&[7, 9], &[7, 8]));
+    fn a_topic_is_back_once_every_node_that_has_swapped_has_cleaned_up() {
+        let at = Timestamp::UNIX_EPOCH;
+        let intent = |step| Entry::Intent {
+            at,
+            step,
+            container: None,
+        };
+        let swap = |node: &str| {
+            intent(Step::Swap {
+                node: node.parse().unwrap(),
+                datasets: vec![],
+                previous_of: None,
+            })
+        };
+        let clean = |node: &str| Step::Clean {
+            node: node.parse().unwrap(),
+            keep_previous: false,
+            until_ready: false,
+        };
+        let done = |step| Entry::Done {
+            at,
+            step,
+            outcome: StepOutcome::Done,
+            container: None,
+        };
+        let created = Entry::Topic {
+            at,
+            name: "t".to_owned(),
+            id: Some("new".to_owned()),
+            ends: vec![7],
+        };
+        let all = [
+            created,
+            swap("b1"),
+            swap("b2"),
+            intent(clean("b1")),
+            done(clean("b1")),
+            done(clean("b2")),
+        ];
+        for (written, wanted) in [
+            (1, Filled::No),
+            (3, Filled::No),
+            (4, Filled::Partly),
+            (5, Filled::Partly),
+            (6, Filled::Wholly),
+        ] {
+            // A recovery cleans up too, after it has swapped back.
+            let recovery = [Entry::UndoStarted { at }, done(clean("b1")), done(clean("b2"))];
+            assert_eq!(
+                Filled::by(&[&all[..written], &recovery].concat(), "new"),
+                wanted,
+                "after {written} entries"
+            );
+        }
+        assert_eq!(Filled::by(&all, "another"), Filled::No);
+    }
+
+    #[test]
+    fn records_are_kbos_own_only_where_it_may_have_left_exactly_so_many() {
+        assert!(Filled::No.is_untouched(&[0, 0], &[7, 8]));
+        assert!(!Filled::No.is_untouched(&[7, 0], &[7, 8]));
+        assert!(Filled::Partly.is_untouched(&[7, 0], &[7, 8]));
+        assert!(!Filled::Partly.is_untouched(&[7, 3], &[7, 8]));
+        assert!(!Filled::Partly.is_untouched(&[7, 9], &[7, 8]));
     }
 }

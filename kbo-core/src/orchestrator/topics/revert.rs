@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::brokers::{Brokers, ends, wrong};
-use super::known::is_untouched;
+use super::known::Filled;
 use crate::ids::NodeName;
 use crate::journal::Entry;
 use crate::machine::{Event, Phase};
@@ -94,9 +94,18 @@ impl Run<'_> {
             );
         }
         let described = brokers.described(None).await?;
-        let mut emptied = vec![];
-        for name in brokers.plan.topics.keys() {
-            match self.revert_topic(brokers, name, described.get(name)).await {
+        let (mut emptied, mut filled) = (vec![], vec![]);
+        for (name, topic) in &brokers.plan.topics {
+            let now = described.get(name);
+            if let Some((former, now)) = topic.deleted().zip(now)
+                && now.id != former.id
+                && self.filled(&now.id) == Filled::Wholly
+            {
+                // An earlier undo was killed after that, and clients may have used the topic since.
+                filled.push((name, former));
+                continue;
+            }
+            match self.revert_topic(brokers, name, now).await {
                 Ok(former) => emptied.extend(former.map(|former| (name, former))),
                 Err(StepError::Node(error)) if matches!(error.kind, NodeErrorKind::State | NodeErrorKind::Refused) => {
                     self.leave_to_a_person(&error.into());
@@ -104,11 +113,10 @@ impl Run<'_> {
                 Err(error) => return Err(error),
             }
         }
-        if emptied.is_empty() {
-            return Ok(());
+        if !emptied.is_empty() {
+            self.put_back(brokers, &emptied).await?;
         }
-        self.put_back(brokers, &emptied).await?;
-        for (name, former) in emptied {
+        for (name, former) in emptied.into_iter().chain(filled) {
             let now = ends(brokers.extents(name, &former.shape.replicas).await?);
             let then = self.ends_of(&former.id).unwrap_or_default();
             if let Some((number, (now, then))) = now.iter().zip(&then).enumerate().find(|(_, (now, then))| now < then) {
@@ -118,7 +126,7 @@ impl Run<'_> {
             }
             brokers.configure(name, &former.shape).await?;
             for (group, offsets) in &former.groups {
-                if let Err(error) = brokers.commit(group, offsets).await {
+                if let Err(error) = brokers.commit(group, offsets, false).await {
                     self.attend(format!(
                         "the group {group} has lost its offsets in {name}: {}",
                         chain(&error)
@@ -150,7 +158,10 @@ impl Run<'_> {
         }
         let may_go = async |now: &Described| {
             let found = ends(brokers.extents(name, &now.replicas).await?);
-            Ok::<_, StepError>(is_untouched(&found, &self.ends_of(&now.id).unwrap_or_default()))
+            Ok::<_, StepError>(
+                self.filled(&now.id)
+                    .is_untouched(&found, &self.ends_of(&now.id).unwrap_or_default()),
+            )
         };
         match (&topic.former, now) {
             (Some(former), Some(now)) if former.id == now.id => brokers.configure(name, &former.shape).await?,

@@ -62,7 +62,7 @@ impl Run<'_> {
             }
             TopicTask::Commit => {
                 for (group, offsets) in &brokers.plan.groups {
-                    if let Err(error) = brokers.commit(group, offsets).await {
+                    if let Err(error) = brokers.commit(group, offsets, true).await {
                         self.tell_uncommitted(group, &chain(&error));
                     }
                 }

@@ -191,7 +191,7 @@ impl Choice<'_> {
             .map(|replica| format!("{name}-{} from offset {}", replica.partition, replica.last_stable()))
             .collect();
         if !open.is_empty() {
-            let text = "transactions that were open at the time of the backup are aborted, each by a marker at the end";
+            let text = "transactions that were open at the time of the backup are aborted, each by a marker at the end, even if their commit had begun";
             findings.push(Finding::warning(format!("{text}: {}", some_of(&open))));
         }
         let (had, gets) = (then.replication(), topic.shape.replicas.first().map_or(0, Vec::len));
@@ -204,7 +204,13 @@ impl Choice<'_> {
         let is_other = topic.former.as_ref().map(|former| &former.id) != then.id.as_ref();
         let is_wrong = |offset: &Committed| topic.is_created || is_other || self.then.end(offset) < Some(offset.offset);
         let groups = topic.former.iter().flat_map(|former| &former.groups);
-        let wrong = groups.filter(|(group, offsets)| !restored.contains_key(*group) && offsets.iter().any(is_wrong));
+        let stays = |group: &String, offset: &Committed| {
+            let mut restored = restored.get(group).into_iter().flatten();
+            restored.all(|restored| restored.partition != offset.partition)
+        };
+        // Of a topic that is created, a group that is restored has exactly the backup's offsets.
+        let groups = groups.filter(|(group, _)| !(topic.is_created && restored.contains_key(*group)));
+        let wrong = groups.filter(|(group, offsets)| offsets.iter().any(|one| is_wrong(one) && stays(group, one)));
         let wrong: Vec<String> = wrong.map(|(group, _)| group.clone()).collect();
         if !wrong.is_empty() {
             let fate = match topic.is_created {

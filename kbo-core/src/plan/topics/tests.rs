@@ -265,6 +265,15 @@ fn groups_go_back_only_on_request_and_those_that_will_not_fit_are_named() {
 }
 
 #[test]
+fn a_restored_group_is_named_if_it_keeps_an_offset_beyond_the_end_of_another_partition() {
+    let then = read_to(50, picture("a", &[&[1], &[1]]));
+    let mut today = read_to(101, picture("a", &[&[1], &[1]]));
+    today.groups.get_mut("g").unwrap()[0].partition = 1;
+    let (_, told) = chosen_with(true, &then, &today);
+    assert!(told.contains("that g committed"), "{told}");
+}
+
+#[test]
 fn records_expire_only_beyond_a_retention_that_deletes() {
     for (key, value, expires) in [
         ("retention.ms", "999999998", true),

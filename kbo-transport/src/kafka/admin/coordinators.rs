@@ -15,17 +15,20 @@ impl Broker {
     /// Succeeds if the broker's coordinators answer. Otherwise it writes to those that hang, and the next call removes that again.
     ///
     /// To delete a group that does not exist writes nothing, but waits until the coordinator is level with its log, for 5 s by default.
+    /// Partitions that lack replicas are left out: they may have a better reason to wait.
     pub(super) fn wake_coordinators(&mut self) -> Result<(), ClientError> {
         let Some((_, partitions)) = self.metadata(&[COMMITS.to_owned()])?.topics.remove(COMMITS) else {
             return Ok(());
         };
-        let groups = (0..partitions.len()).filter_map(|number| own_group(number, partitions.len()));
+        let own = partitions.iter().enumerate();
+        let own = own.filter(|(_, one)| Some(one.leader) == self.node_id && one.isr.len() == one.replicas.len());
+        let groups = own.filter_map(|(number, _)| own_group(number, partitions.len()));
         let request =
             DeleteGroupsRequest::default().with_groups_names(groups.map(|name| GroupId(text(&name))).collect());
         let mut hanging = 0;
         for (group, code) in self.call(&request, |r, _| structs(r, |r| Ok((owned(r)?, r.i16()?))))? {
             match ResponseError::try_from_code(code) {
-                Some(ResponseError::GroupIdNotFound | ResponseError::NotCoordinator) => {}
+                Some(ResponseError::GroupIdNotFound) => {}
                 Some(ResponseError::CoordinatorNotAvailable) => {
                     hanging += 1;
                     self.write_for(&group)?;
@@ -60,7 +63,9 @@ pub(in crate::kafka) fn partition_of(group: &str, partitions: usize) -> Option<u
 
 /// The name of a group of kbo's own in a partition of [`COMMITS`].
 pub(in crate::kafka) fn own_group(partition: usize, partitions: usize) -> Option<String> {
-    let mut names = (0..100_000).map(|number| format!("kbo-wake-{number}"));
+    // Digits alone do not reach every partition if their number is a multiple of 31.
+    let ends = (0..10_000).flat_map(|number| ('0'..='z').map(move |last| (number, last)));
+    let mut names = ends.map(|(number, last)| format!("kbo-wake-{number}{last}"));
     names.find(|name| partition_of(name, partitions) == Some(partition))
 }
 

@@ -52,6 +52,8 @@ pub(super) fn perform(
 pub(super) struct Broker {
     connection: Connection,
     apis: ApiVersions,
+    /// Its `node.id`, if the caller knows it.
+    node_id: Option<i32>,
     /// The hint for a request that is not authorised.
     acls: &'static str,
 }
@@ -59,7 +61,12 @@ pub(super) struct Broker {
 impl Broker {
     pub(super) fn connect(attempt: &Attempt<'_>, acls: &'static str) -> Result<Self, ClientError> {
         let (connection, apis) = attempt.enter()?;
-        Ok(Self { connection, apis, acls })
+        Ok(Self {
+            connection,
+            apis,
+            node_id: attempt.node_id,
+            acls,
+        })
     }
 
     /// The SASL mechanism of the login.
@@ -89,10 +96,21 @@ impl Broker {
             }
             Admin::Delete(id) => self.delete(id)?,
             Admin::Configure { topic, config, dry_run } => self.configure(topic, config, *dry_run)?,
-            Admin::Commit { group, offsets } => {
+            Admin::Commit {
+                group,
+                offsets,
+                overwrites,
+            } => {
                 // This makes Kafka create `__consumer_offsets`, if no group has needed it yet.
                 self.coordinator(group)?;
-                self.commit(group, &offsets.iter().map(Position::of).collect())?;
+                let mut positions: BTreeMap<_, _> = offsets.iter().map(Position::of).collect();
+                if !overwrites {
+                    let committed = self.committed(group, None)?;
+                    positions.retain(|partition, _| committed.get(partition).is_none_or(|found| found.offset < 0));
+                }
+                if !positions.is_empty() {
+                    self.commit(group, &positions)?;
+                }
             }
         }
         Ok(TopicsAnswer::Done)
