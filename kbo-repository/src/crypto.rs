@@ -22,6 +22,8 @@ const PART: usize = 16;
 /// How many bytes longer the sealed form is.
 pub(crate) const OVERHEAD: usize = 2 * PART;
 
+type Nonce = [u8; PART];
+
 /// An encryption key with its authentication key.
 #[derive(Clone)]
 pub(crate) struct Key {
@@ -111,7 +113,7 @@ impl Key {
     }
 
     /// The nonce and the place of the ciphertext, if the tag is right.
-    fn authentic(&self, sealed: &[u8]) -> Result<Option<([u8; PART], Range<usize>)>, Error> {
+    fn authentic(&self, sealed: &[u8]) -> Result<Option<(Nonce, Range<usize>)>, Error> {
         let (Some((nonce, rest)), true) = (sealed.split_first_chunk::<PART>(), sealed.len() >= OVERHEAD) else {
             return Ok(None);
         };
