@@ -99,7 +99,7 @@ impl Store {
         made.waits(self.wait)
     }
 
-    /// Waits up to `limit` for others to unlock the repository. Without this, it waits up to ten minutes.
+    /// Waits up to `limit` for others to unlock the repository. Without this, it waits up to 1,900 s.
     #[must_use]
     pub fn waits(self, limit: Duration) -> Self {
         Self { wait: limit, ..self }

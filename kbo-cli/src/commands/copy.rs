@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kbo::{CopyProgress, Wanted, Which};
 use kbo_core::ids::BackupId;
 use kbo_core::manifest::ArchiveRecord;
-use kbo_core::ports::store::Place;
+use kbo_core::ports::store::{BackupStore, Place};
 use serde_json::json;
 
 use super::{Context, Ended, Error, Outcome, second, show};
@@ -48,17 +48,23 @@ pub(super) async fn run(context: &Context, args: &CopyArgs) -> Ended {
     Ok(Answer::new(outcome, &data).verdict(verdict))
 }
 
-/// The cluster's backups in the other store. If the target has one too, that copy may be damaged.
+/// The cluster's backups of which the target has no whole copy.
 async fn all(context: &Context, to: Which) -> Result<Vec<BackupId>, Error> {
     let name = context.cluster.name();
     let listed = context.cluster.backups().await?;
+    let mut there = match context.cluster.stores().get(to) {
+        Some(target) => target.list().await?,
+        None => vec![],
+    };
+    there.retain(|copy| copy.missing.is_some());
     let ours = listed.iter().filter(|backup| {
         let is_ours = backup.manifest.as_ref().is_ok_and(|manifest| manifest.cluster == *name);
-        let is_only_there = matches!(
-            (backup.place, to),
-            (Place::Store, Which::Store) | (Place::Repository { .. }, Which::Repository)
-        );
-        is_ours && !is_only_there
+        let is_due = match backup.place {
+            Place::Store => to == Which::Repository,
+            Place::Repository { .. } => to == Which::Store,
+            Place::Both { .. } => there.iter().any(|damaged| damaged.id == backup.id),
+        };
+        is_ours && is_due
     });
     Ok(ours.map(|backup| backup.id.clone()).collect())
 }

@@ -1,11 +1,16 @@
 //! Kafka starts on an instant backup as after a crash, and a group coordinator can hang then (docs/instant.md).
 
+use std::time::Duration;
+
 use futures_util::future::join_all;
 
 use super::run::Run;
 use crate::ids::NodeName;
 use crate::machine::Operation;
 use crate::ports::topics::{Admin, TopicsAnswer, TopicsRequest};
+
+/// How long a broker's coordinators are waited for. It takes 5 s to notice one that hangs.
+const PATIENCE: Duration = Duration::from_secs(30);
 
 impl Run<'_> {
     /// Waits until the group coordinators answer, if the run may have started brokers on an instant backup. A restore of a stopped cluster
@@ -40,14 +45,15 @@ impl Run<'_> {
             let why = match transport.topics(&request).await {
                 Ok(TopicsAnswer::NotYet(why)) => why,
                 Ok(_) => return Ok(()),
-                // Such as for lack of ACLs, which nothing else in these runs needs.
+                Err(error) if self.prepared.plan.operation == Operation::Restore => return Err(error.to_string()),
+                // Such as for lack of ACLs, which nothing else in a start needs.
                 Err(error) => {
                     tracing::info!("{node}: its group coordinators are not checked: {error}");
                     return Ok(());
                 }
             };
             let waited = self.o.clock.monotonic().saturating_sub(from);
-            if waited >= self.o.settings.isr_timeout || self.o.cancel.is_asked() {
+            if waited >= PATIENCE || self.o.cancel.is_asked() {
                 return Err(why);
             }
             self.o.clock.sleep(self.o.settings.poll).await;

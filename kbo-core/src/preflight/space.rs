@@ -119,8 +119,8 @@ impl Judge<'_> {
             }
         }
         let all = known.saturating_add(unknown);
-        // After a first backup that has filled most of the disk, the second one may need next to nothing.
-        if known > space.free && self.input.deduplicates {
+        // After a first backup that has filled most of the disk, the second one may need a hundredth of that.
+        if self.input.deduplicates && (known / 100..known).contains(&space.free) {
             let (free, known) = (human(space.free), human(known));
             let text =
                 format!("the repository has {free} free, and this backup may add {known} if it is like the last one");

@@ -116,7 +116,9 @@ impl Run<'_> {
         if !emptied.is_empty() {
             self.put_back(brokers, &emptied).await?;
         }
-        for (name, former) in emptied.into_iter().chain(filled) {
+        for &(name, former) in emptied.iter().chain(&filled) {
+            // What a consumer has committed while the topic was empty does not fit its records.
+            let overwrites = filled.iter().all(|(other, _)| *other != name);
             let now = ends(brokers.extents(name, &former.shape.replicas).await?);
             let then = self.ends_of(&former.id).unwrap_or_default();
             if let Some((number, (now, then))) = now.iter().zip(&then).enumerate().find(|(_, (now, then))| now < then) {
@@ -126,7 +128,7 @@ impl Run<'_> {
             }
             brokers.configure(name, &former.shape).await?;
             for (group, offsets) in &former.groups {
-                if let Err(error) = brokers.commit(group, offsets, false).await {
+                if let Err(error) = brokers.commit(group, offsets, overwrites).await {
                     self.attend(format!(
                         "the group {group} has lost its offsets in {name}: {}",
                         chain(&error)

@@ -265,6 +265,16 @@ async fn a_small_store_refuses_only_a_backup_that_is_known_not_to_fit() {
             Some(Warning),
         ),
         (
+            "full repository",
+            cold(),
+            |bench| {
+                bench.data().bytes = 4000;
+                (bench.ratios, bench.deduplicates) = (both(0.55), true);
+                bench.store = Some(Space { free: 0, size: 4000 });
+            },
+            Some(Refusal),
+        ),
+        (
             "store that fits by history",
             cold(),
             |bench| {

@@ -15,13 +15,13 @@ impl Broker {
     /// Succeeds if the broker's coordinators answer. Otherwise it writes to those that hang, and the next call removes that again.
     ///
     /// To delete a group that does not exist writes nothing, but waits until the coordinator is level with its log, for 5 s by default.
-    /// Partitions that lack replicas are left out: they may have a better reason to wait.
+    /// Partitions whose leader has lost all its followers are left out: they usually wait for `min.insync.replicas`.
     pub(super) fn wake_coordinators(&mut self) -> Result<(), ClientError> {
         let Some((_, partitions)) = self.metadata(&[COMMITS.to_owned()])?.topics.remove(COMMITS) else {
             return Ok(());
         };
         let own = partitions.iter().enumerate();
-        let own = own.filter(|(_, one)| Some(one.leader) == self.node_id && one.isr.len() == one.replicas.len());
+        let own = own.filter(|(_, one)| Some(one.leader) == self.node_id && one.isr.len() >= one.replicas.len().min(2));
         let groups = own.filter_map(|(number, _)| own_group(number, partitions.len()));
         let request =
             DeleteGroupsRequest::default().with_groups_names(groups.map(|name| GroupId(text(&name))).collect());
