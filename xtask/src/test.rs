@@ -48,6 +48,8 @@ pub enum Suite {
     Reference,
     /// Unit, property and conformance tests, including those that need sshd and a container engine.
     Unit,
+    /// kbo on one combined node, several cases at once (needs root).
+    Single,
     /// kbo on six containers on one engine (needs root).
     Docker,
     /// kbo on six VMs, over SSH (needs root).
@@ -77,17 +79,14 @@ impl Suite {
             Self::S3 => "cargo xtask s3",
             Self::Dist => "cargo xtask dist --check",
             Self::Restic => "cargo test --test repository, with a newer restic",
+            Self::Single => "end-to-end tests, single",
             Self::Ssh => "end-to-end tests, ssh",
             Self::Docker => "end-to-end tests, docker",
         }
     }
 
-    fn cluster(self) -> Option<Kind> {
-        match self {
-            Self::Ssh => Some(Kind::Ssh),
-            Self::Docker => Some(Kind::Docker),
-            _ => None,
-        }
+    fn is_end_to_end(self) -> bool {
+        matches!(self, Self::Single | Self::Ssh | Self::Docker)
     }
 }
 
@@ -195,15 +194,14 @@ pub fn run(args: &Args) -> Result<ExitCode> {
         if suite == Suite::Docker && is_whole {
             ahead = Some(Ahead::begin());
         }
-        let due = ahead.take_if(|_| suite.cluster().is_none());
-        summary.stage(suite, |tally| match suite.cluster() {
-            Some(_) if args.fast => Ended::NotRun("skipped by --fast".to_owned()),
-            Some(kind) => end_to_end(kind, &choice, tally),
-            None if args.fast && matches!(suite, Suite::Dist | Suite::S3) => {
+        let due = ahead.take_if(|_| !suite.is_end_to_end());
+        summary.stage(suite, |tally| match suite {
+            Suite::Single | Suite::Ssh | Suite::Docker | Suite::Dist | Suite::S3 if args.fast => {
                 Ended::NotRun("skipped by --fast".to_owned())
             }
-            None if suite == Suite::Dist => packages(),
-            None => {
+            Suite::Single | Suite::Ssh | Suite::Docker => end_to_end(suite, &choice, tally),
+            Suite::Dist => packages(),
+            _ => {
                 due.into_iter().for_each(Ahead::end);
                 outcome(plain(suite, ci))
             }
@@ -228,9 +226,13 @@ fn near(base: &str) -> Result<ExitCode> {
         all: false,
         again: false,
     };
-    for (suite, kind) in [(Suite::Ssh, Kind::Ssh), (Suite::Docker, Kind::Docker)] {
-        if !choice.names.is_empty() && choice.has_any(kind) {
-            summary.stage(suite, |tally| end_to_end(kind, &choice, tally));
+    for (suite, has_cases) in [
+        (Suite::Single, choice.has_single()),
+        (Suite::Ssh, choice.has_any(Kind::Ssh)),
+        (Suite::Docker, choice.has_any(Kind::Docker)),
+    ] {
+        if !choice.names.is_empty() && has_cases {
+            summary.stage(suite, |tally| end_to_end(suite, &choice, tally));
         }
     }
     Ok(summary.conclude(false))
@@ -278,7 +280,7 @@ fn plain(suite: Suite, ci: bool) -> Result<()> {
         }
         Suite::Restic => restic::test(),
         Suite::S3 => s3::tests(s3::Server::default()),
-        Suite::Dist | Suite::Ssh | Suite::Docker => Ok(()),
+        Suite::Dist | Suite::Single | Suite::Ssh | Suite::Docker => Ok(()),
     }
 }
 
@@ -290,11 +292,16 @@ fn packages() -> Ended {
     }
 }
 
-fn end_to_end(kind: Kind, choice: &Choice, tally: &mut Tally) -> Ended {
+fn end_to_end(suite: Suite, choice: &Choice, tally: &mut Tally) -> Ended {
     if let Err(error) = lab::possible().and_then(|()| lab::install(PROGRAMS)) {
         return Ended::NotRun(format!("{error:#}"));
     }
-    match e2e::suite(kind, choice) {
+    let played = match suite {
+        Suite::Ssh => e2e::suite(Kind::Ssh, choice),
+        Suite::Docker => e2e::suite(Kind::Docker, choice),
+        _ => e2e::single::suite(choice),
+    };
+    match played {
         Ok(suite) => {
             tally.passed += suite.passed;
             tally.failed += suite.failed;
@@ -360,7 +367,7 @@ impl Summary {
                 tally.left
             ));
         }
-        if self.stages.iter().any(|(suite, ..)| suite.cluster().is_some()) {
+        if self.stages.iter().any(|(suite, ..)| suite.is_end_to_end()) {
             crate::print(&format!("{} passed, {} failed", tally.passed, tally.failed));
         }
         match bad {

@@ -35,6 +35,7 @@ pub(crate) mod retention;
 mod schedule;
 mod secured;
 mod setup;
+pub(crate) mod single;
 mod store;
 mod stores;
 mod tls;
@@ -50,19 +51,26 @@ use crate::lab::{Kind, Lab};
 pub(crate) use store::{left_in_store, system};
 pub(crate) use world::{World, find, text};
 
-/// An end-to-end test case.
-#[derive(Clone, Copy)]
-pub(crate) struct Case {
+/// An end-to-end test case, which runs on a `W`.
+pub(crate) struct Case<W = World> {
     /// The expected behaviour, as a name.
     pub(crate) name: &'static str,
     /// Runs the case. An error means that it failed.
-    pub(crate) prove: fn(&mut World) -> Result<()>,
+    pub(crate) prove: fn(&mut W) -> Result<()>,
     /// Whether the case only runs with `--all` or if selected by name.
     is_long: bool,
 }
 
-impl Case {
-    const fn new(name: &'static str, prove: fn(&mut World) -> Result<()>) -> Self {
+// Derived ones would ask the same of `W`.
+impl<W> Copy for Case<W> {}
+impl<W> Clone for Case<W> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<W> Case<W> {
+    const fn new(name: &'static str, prove: fn(&mut W) -> Result<()>) -> Self {
         Self {
             name,
             prove,
@@ -150,6 +158,7 @@ pub(crate) fn names() -> Vec<&'static str> {
         .into_iter()
         .flat_map(cases)
         .map(|case| case.name)
+        .chain(single::cases().into_iter().map(|case| case.name))
         .collect()
 }
 
@@ -181,7 +190,12 @@ impl Choice {
         cases(kind).iter().any(|case| self.has(case))
     }
 
-    fn has(&self, case: &Case) -> bool {
+    /// Whether any of its cases runs on a single node.
+    pub(crate) fn has_single(&self) -> bool {
+        single::cases().iter().any(|case| self.has(case))
+    }
+
+    fn has<W>(&self, case: &Case<W>) -> bool {
         match self.names.is_empty() {
             true => self.all || !case.is_long,
             false => self.names.iter().any(|name| case.name.contains(name)),

@@ -50,13 +50,8 @@ fn mount_point(volume: &str) -> Result<PathBuf> {
 /// Makes sure that an engine is running, loads the image and starts Kafka.
 pub(super) fn up(state: &State) -> Result<()> {
     packages::ensure(packages::COMMON)?;
-    let archive = image::archive(&state.kafka_version)?;
     Engine::ensure()?;
-    let tag = image::tag(&state.kafka_version);
-    if !docker().args(["image", "inspect", &tag]).succeeds() {
-        crate::say("lab: loading the image");
-        docker().arg("load").stdin(&archive)?.run()?;
-    }
+    let tag = image::load(&state.kafka_version)?;
     let dir = paths::lab_dir(Kind::Docker)?;
     let nodes = kafka::nodes_of(Kind::Docker, &state.shape);
     docker()

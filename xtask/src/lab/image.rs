@@ -35,6 +35,16 @@ pub(super) fn archive(version: &str) -> Result<PathBuf> {
     Ok(archive)
 }
 
+/// Loads the image into this machine's engine unless it is there, and returns its name.
+pub(super) fn load(version: &str) -> Result<String> {
+    let (archive, tag) = (archive(version)?, tag(version));
+    if !engine::docker().args(["image", "inspect", &tag]).succeeds() {
+        crate::say("lab: loading the image");
+        engine::docker().arg("load").stdin(&archive)?.run()?;
+    }
+    Ok(tag)
+}
+
 /// Returns the folder with Kafka's jars for the lab's client. Creates it on first use.
 pub(super) fn jars(version: &str) -> Result<PathBuf> {
     let cache = paths::cache_dir()?;

@@ -21,6 +21,7 @@ mod paths;
 pub(crate) mod secured;
 mod shape;
 mod shell;
+mod single;
 mod ssh_cluster;
 mod state;
 mod vm;
@@ -43,6 +44,7 @@ pub use node::Lab;
 pub(crate) use paths::workspace;
 pub use shape::Shape;
 pub use shell::Output;
+pub(crate) use single::Single;
 
 /// Domain of the host names of all nodes.
 pub const DOMAIN: &str = "lab.kbo.test";

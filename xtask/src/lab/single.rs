@@ -1,0 +1,220 @@
+//! One combined node in a container, configured by variables like the image apache/kafka. Each has a name and a port of its own, so
+//! several run at once, and beside the clusters.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::net::TcpListener;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail};
+use serde_json::Value;
+
+use super::client::{Client, Served};
+use super::engine::{self, docker};
+use super::{image, kafka, packages, paths};
+
+const LABEL: &str = "kbo.lab.single";
+
+/// What the node starts with. Few partitions for Kafka's own topics make it start faster.
+const VARIABLES: [(&str, &str); 16] = [
+    ("KAFKA_NODE_ID", "1"),
+    ("KAFKA_PROCESS_ROLES", "broker,controller"),
+    ("KAFKA_CONTROLLER_LISTENER_NAMES", "CONTROLLER"),
+    ("KAFKA_CONTROLLER_QUORUM_VOTERS", "1@kafka:9093"),
+    ("KAFKA_LOG_DIRS", Single::DATA),
+    ("KAFKA_AUTO_CREATE_TOPICS_ENABLE", "false"),
+    ("KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR", "1"),
+    ("KAFKA_OFFSETS_TOPIC_NUM_PARTITIONS", "3"),
+    ("KAFKA_TRANSACTION_STATE_LOG_REPLICATION_FACTOR", "1"),
+    ("KAFKA_TRANSACTION_STATE_LOG_NUM_PARTITIONS", "3"),
+    ("KAFKA_TRANSACTION_STATE_LOG_MIN_ISR", "1"),
+    ("KAFKA_SHARE_COORDINATOR_STATE_TOPIC_REPLICATION_FACTOR", "1"),
+    ("KAFKA_SHARE_COORDINATOR_STATE_TOPIC_MIN_ISR", "1"),
+    ("KAFKA_GROUP_INITIAL_REBALANCE_DELAY_MS", "0"),
+    ("KAFKA_LOG_CLEANER_DEDUPE_BUFFER_SIZE", "8388608"),
+    ("CLUSTER_ID", "kboLabSingleNode00001Q"),
+];
+
+const DOCKERFILE: &str = "\
+FROM BASE
+COPY --chown=1000:1000 root/ /
+VOLUME /var/lib/kafka/data
+CMD [\"/etc/kafka/docker/run\"]
+";
+
+/// A node that is a cluster by itself. Dropping it removes its container and volumes.
+pub(crate) struct Single {
+    /// Name of the container, and of its named volume.
+    pub(crate) name: String,
+    /// Variables for the next container.
+    pub(crate) variables: BTreeMap<String, String>,
+    /// Mounts for the next container, as `SOURCE:TARGET`.
+    pub(crate) mounts: Vec<String>,
+    image: String,
+    port: u16,
+    client: Option<Served>,
+}
+
+impl Single {
+    /// The image's declared volume, and at first the log dir.
+    pub(crate) const DATA: &str = "/var/lib/kafka/data";
+    /// The engine, as kbo is told of it.
+    pub(crate) const ENGINE: &str = engine::SOCKET;
+
+    /// Builds image and client, which all nodes share, and returns the image's name. An engine must be running.
+    pub(crate) fn prepare() -> Result<String> {
+        packages::ensure(packages::COMMON)?;
+        let _lock = paths::lock()?;
+        let version = version();
+        let base = image::load(&version)?;
+        let context = paths::cache_dir()?.join("single-image");
+        let defaults = context.join("root/etc/kafka/docker");
+        for dir in [&defaults, &context.join("root/opt/kafka/config")] {
+            fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
+        }
+        for (name, text) in kafka::alone("/tmp/kraft-combined-logs") {
+            fs::write(defaults.join(name), text)?;
+        }
+        // Apache's class copies these, whichever its version reads.
+        for name in ["log4j2.yaml", "tools-log4j2.yaml", "tools-log4j.properties"] {
+            fs::write(defaults.join(name), "")?;
+        }
+        fs::copy(paths::source("start-by-variables.sh")?, defaults.join("run"))?;
+        fs::write(context.join("Dockerfile"), DOCKERFILE.replace("BASE", &base))?;
+        let tag = format!("kbo-lab/kafka-by-variables:{version}");
+        let build = docker()
+            .env("DOCKER_BUILDKIT", "0")
+            .args(["build", "--quiet", "--tag", &tag]);
+        build.arg(&context).run()?;
+        client(0).map(|_| tag)
+    }
+
+    /// Chooses a name and a port. Nothing runs before [`Single::create`].
+    pub(crate) fn new(image: &str) -> Result<Self> {
+        let port = free_port()?;
+        let name = format!("kbo-single-{port}");
+        let listeners = [
+            ("KAFKA_LISTENERS", format!("PLAINTEXT://:{port},CONTROLLER://:9093")),
+            ("KAFKA_ADVERTISED_LISTENERS", format!("PLAINTEXT://localhost:{port}")),
+        ];
+        let variables = VARIABLES.map(|(name, value)| (name, value.to_owned()));
+        let variables = variables.into_iter().chain(listeners);
+        Ok(Self {
+            variables: variables.map(|(name, value)| (name.to_owned(), value)).collect(),
+            mounts: vec![format!("{name}:{}", Self::DATA)],
+            name,
+            image: image.to_owned(),
+            port,
+            client: None,
+        })
+    }
+
+    /// Where clients on this machine connect.
+    pub(crate) fn bootstrap(&self) -> String {
+        format!("localhost:{}", self.port)
+    }
+
+    /// A folder for the files of this node's case.
+    pub(crate) fn dir(&self) -> Result<PathBuf> {
+        Ok(paths::workspace()?.join("target/lab/single").join(&self.name))
+    }
+
+    /// Sets a variable for the next container.
+    pub(crate) fn set(&mut self, name: &str, value: &str) {
+        self.variables.insert(name.to_owned(), value.to_owned());
+    }
+
+    /// Creates the container, in place of an earlier one and its anonymous volumes, and waits for its Kafka.
+    pub(crate) fn create(&mut self) -> Result<()> {
+        self.launch()?;
+        self.wait_ready()
+    }
+
+    /// The same, without waiting.
+    pub(crate) fn launch(&mut self) -> Result<()> {
+        let _ = self.docker(&["stop", &self.name]);
+        let _ = self.docker(&["rm", "--force", "--volumes", &self.name]);
+        let variables = self.variables.iter();
+        docker()
+            .args(["run", "--detach", "--hostname", "kafka", "--name", &self.name])
+            .args(["--label", LABEL, "--stop-timeout", kafka::STOP_TIMEOUT])
+            .arg(format!("--publish=127.0.0.1:{0}:{0}", self.port))
+            .args(variables.map(|(name, value)| format!("--env={name}={value}")))
+            .args(self.mounts.iter().map(|mount| format!("--volume={mount}")))
+            .arg(&self.image)
+            .run()
+    }
+
+    /// Removes the container and all its data.
+    pub(crate) fn wipe(&mut self) -> Result<()> {
+        let _ = self.docker(&["rm", "--force", "--volumes", &self.name]);
+        self.docker(&["volume", "rm", "--force", &self.name]).map(drop)
+    }
+
+    /// Waits until Kafka has started.
+    pub(crate) fn wait_ready(&mut self) -> Result<()> {
+        let begun = Instant::now();
+        loop {
+            let state = self.docker(&[
+                "inspect",
+                "--format={{.State.Running}} {{.State.StartedAt}}",
+                &self.name,
+            ])?;
+            let (runs, since) = state.trim().split_once(' ').context("the container has no state")?;
+            let log = self.docker(&["logs", "--since", since, &self.name])?;
+            if log.contains("Kafka Server started") {
+                return Ok(());
+            }
+            if runs != "true" || begun.elapsed() > Duration::from_secs(180) {
+                let lines: Vec<&str> = log.lines().collect();
+                let last = lines[lines.len().saturating_sub(15)..].join("\n");
+                bail!("Kafka does not start in {}:\n{last}", self.name);
+            }
+            std::thread::sleep(Duration::from_millis(400));
+        }
+    }
+
+    /// Runs a subcommand of the lab's client, and returns its JSON document. What one leaves open stays so for the next.
+    pub(crate) fn client(&mut self, args: &[&str]) -> Result<Value> {
+        let served = match &mut self.client {
+            Some(served) => served,
+            none => none.insert(client(self.port)?.serve()?),
+        };
+        served.run(args)
+    }
+
+    /// Runs a command of the engine, and returns its standard output.
+    pub(crate) fn docker(&self, args: &[&str]) -> Result<String> {
+        docker().args(args).output()
+    }
+}
+
+impl Drop for Single {
+    fn drop(&mut self) {
+        // What a failed case has left is in the way of nobody, and its transcripts say more than the container.
+        let _ = self.wipe();
+    }
+}
+
+fn version() -> String {
+    kafka::wanted_version().unwrap_or_else(|| kafka::DEFAULT_VERSION.to_owned())
+}
+
+fn client(port: u16) -> Result<Client> {
+    let version = version();
+    Client::new(image::jars(&version)?, &version, format!("localhost:{port}"), None)
+}
+
+/// Returns a port below those that the kernel gives to connections, which could take it while the container is down.
+fn free_port() -> Result<u16> {
+    static NEXT: std::sync::atomic::AtomicU32 = std::sync::atomic::AtomicU32::new(0);
+    for _ in 0..1000 {
+        let number = std::process::id() * 64 + NEXT.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        let port = 20_000 + u16::try_from(number % 12_000)?;
+        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
+            return Ok(port);
+        }
+    }
+    bail!("no port is free on the loopback interface")
+}
