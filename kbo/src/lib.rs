@@ -72,8 +72,9 @@
 //!
 //! Two processes do work outside your program: an agent that is copied to the nodes, and one that accesses the
 //! store's disk and can be abandoned if that disk hangs. Both run the program `kbo` of this crate's version.
-//! [`Kbo::open`] looks for it in `PATH`, or takes the path given to [`Kbo::program`], and checks its version. Your
-//! own program is never started for this, unless [`Kbo::program_is_this`] declares that it can serve as kbo.
+//! [`Kbo::open`] looks for it in `PATH`, or takes the path given to [`Kbo::program`], and refuses another
+//! version or protocol. Your own program is never started for this, unless [`Kbo::program_is_this`] declares that it
+//! can serve as kbo.
 //!
 //! # During a run
 //!

@@ -201,8 +201,8 @@ impl Kbo {
     /// ```
     ///
     /// # Errors
-    /// Fails if the program cannot be found or is not kbo of this version, or if a file named in kbo.toml cannot be
-    /// read.
+    /// Fails if the program cannot be found or is not kbo of this version and protocol, or if a file named in kbo.toml
+    /// cannot be read.
     pub async fn open(mut self) -> Result<Cluster, Error> {
         let program = self.program.found().await?;
         let monitor: Arc<dyn Monitor> = Arc::new(Watched(Arc::clone(&self.watch)));

@@ -6,7 +6,8 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use kbo_archive::store::StoreProgram;
-use kbo_core::report::Outcome;
+use kbo_transport::agent::proto::Hello;
+use kbo_transport::agent::read_hello;
 use kbo_transport::process::ChildCarrier;
 use tokio::process::Command;
 
@@ -27,7 +28,7 @@ pub(crate) enum Program {
 }
 
 impl Program {
-    /// Resolves the path. A program other than the running one is checked to be kbo of this version.
+    /// Resolves the path. A program other than the running one is checked to be kbo of this version and protocol.
     pub(crate) async fn found(&self) -> Result<Self, Error> {
         let file = match self {
             Program::This => return Ok(Program::This),
@@ -85,29 +86,41 @@ fn installed(path: Option<OsString>) -> Result<PathBuf, Error> {
     })
 }
 
-/// Checks that a program is kbo of this crate's version. The protocol between the two has no version negotiation.
+/// Checks that a program is kbo of this crate's version and protocol. The two do not negotiate either.
 async fn is_kbo(file: &Path) -> Result<(), Error> {
-    let shown = file.display();
-    let failed = |why: String| Error::usage(format!("cannot get the version of {shown}: {why}"));
+    let (shown, ours) = (file.display(), Hello::ours());
+    let version = output(file, "--version").await?;
+    let version = String::from_utf8_lossy(&version);
+    // Another program might take the word `agent` for a file to work on.
+    let text = if version.starts_with("kbo ") {
+        // Builds of one version can differ in their protocol. An agent names it, and ends if it gets no input.
+        match read_hello(output(file, "agent").await?.as_slice()).await {
+            Ok(theirs) if theirs == ours => return Ok(()),
+            Ok(theirs) => format!("{shown} is {theirs}, but this library needs {ours}"),
+            Err(error) => format!("{shown} is not {ours}: its agent does not name a protocol: {error}"),
+        }
+    } else {
+        let told = kbo_core::text::clip(version.lines().next().unwrap_or_default(), 80);
+        format!("{shown} is not {ours}: `--version` printed {told:?}")
+    };
+    Err(Error::usage(text).hint(format!(
+        "install the kbo {} that belongs to this library, or set its path with `Kbo::program`",
+        ours.version
+    )))
+}
+
+/// What a program prints if it is started with one argument and no input.
+async fn output(file: &Path, argument: &str) -> Result<Vec<u8>, Error> {
+    let failed = |why: String| Error::usage(format!("cannot get the version of {}: {why}", file.display()));
     let asking = Command::new(file)
-        .arg("--version")
+        .arg(argument)
         .stdin(Stdio::null())
         .stderr(Stdio::null())
         .kill_on_drop(true)
         .output();
-    let answer = match tokio::time::timeout(TO_ANSWER, asking).await {
-        Ok(answer) => answer.map_err(|error| failed(error.to_string()))?,
-        Err(_) => return Err(failed(format!("no answer within {} s", TO_ANSWER.as_secs()))),
-    };
-    let wanted = concat!("kbo ", env!("CARGO_PKG_VERSION"));
-    let told = String::from_utf8_lossy(&answer.stdout);
-    match told.trim() == wanted {
-        true => Ok(()),
-        false => {
-            let told = kbo_core::text::clip(told.lines().next().unwrap_or_default(), 80).into_owned();
-            let text = format!("{shown} is not {wanted}: `--version` printed {told:?}");
-            Err(Error::new(Outcome::Usage, text).hint("set the path of a kbo of this version with `Kbo::program`"))
-        }
+    match tokio::time::timeout(TO_ANSWER, asking).await {
+        Ok(answer) => Ok(answer.map_err(|error| failed(error.to_string()))?.stdout),
+        Err(_) => Err(failed(format!("no answer within {} s", TO_ANSWER.as_secs()))),
     }
 }
 
@@ -116,27 +129,54 @@ mod tests {
     use std::fs;
     use std::os::unix::fs::PermissionsExt;
 
+    use kbo_transport::agent::proto::{MAGIC, encode};
+
     use super::*;
 
-    /// A program that prints this line whatever its arguments are.
-    fn program(folder: &Path, says: &str) -> PathBuf {
+    /// A program that prints a version, and as an agent these bytes.
+    fn program(folder: &Path, version: &str, as_agent: &[u8]) -> PathBuf {
         let file = folder.join("kbo");
-        fs::write(&file, format!("#!/bin/sh\necho '{says}'\n")).unwrap();
+        fs::write(folder.join("kbo.agent"), as_agent).unwrap();
+        let script = format!("#!/bin/sh\n[ \"$1\" = agent ] && exec cat \"$0.agent\"\necho '{version}'\n");
+        fs::write(&file, script).unwrap();
         fs::set_permissions(&file, fs::Permissions::from_mode(0o755)).unwrap();
         file
     }
 
+    fn greeting(version: &str, protocol: u32) -> Vec<u8> {
+        let version = version.to_owned();
+        let hello = encode(&Hello { protocol, version }).unwrap();
+        let length = u32::try_from(hello.len()).unwrap().to_be_bytes();
+        [&MAGIC[..], &length, &[1], &hello].concat()
+    }
+
     #[tokio::test]
-    async fn only_kbo_of_this_version_is_taken_for_kbo() {
+    async fn only_kbo_of_this_version_and_protocol_is_taken_for_kbo() {
         let temp = tempfile::tempdir().unwrap();
-        let own = concat!("kbo ", env!("CARGO_PKG_VERSION"));
-        let file = program(temp.path(), own);
+        let Hello { protocol, version } = Hello::ours();
+        let own = format!("kbo {version}");
+        let file = program(temp.path(), &own, &greeting(&version, protocol));
         let found = Program::At(file.clone()).found().await.unwrap();
         assert_eq!(found.file(), Some(file.canonicalize().unwrap().as_path()));
         assert_eq!(installed(Some(temp.path().into())).unwrap(), file);
-        for other in ["kbo 0.0.1", "grep (GNU grep) 3.11", ""] {
-            let error = Program::At(program(temp.path(), other)).found().await.unwrap_err();
-            assert!(error.message.contains("is not kbo"), "{error:?}");
+        let of_0_2 = include_bytes!("../../kbo-transport/testdata/0.2/hello").to_vec();
+        for (other, as_agent, named) in [
+            ("kbo 0.1.0", of_0_2, "is kbo 0.1.0 (protocol 11)"),
+            (own.as_str(), greeting(&version, 999), "(protocol 999)"),
+            ("kbo 0.0.1", greeting("0.0.1", protocol), "is kbo 0.0.1"),
+            (own.as_str(), vec![], "is not kbo"),
+            ("grep (GNU grep) 3.11", vec![], "is not kbo"),
+            ("", vec![], "is not kbo"),
+        ] {
+            let other = Program::At(program(temp.path(), other, &as_agent));
+            let error = other.found().await.unwrap_err();
+            for text in [
+                named,
+                &Hello::ours().to_string(),
+                found.file().unwrap().to_str().unwrap(),
+            ] {
+                assert!(error.message.contains(text), "{text}: {error:?}");
+            }
         }
         assert!(Program::At(temp.path().join("none")).found().await.is_err());
         assert!(installed(Some("/nowhere".into())).is_err() && installed(None).is_err());

@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use super::limits::ClientLimits;
 use super::proto::{Frame, Hello, MAGIC, Open, ProtoError, Reply, decode, encode};
-use super::wire::{Inbox, Outbox, spawn_reader, spawn_writer};
+use super::wire::{Inbox, Outbox, read_frame, spawn_reader, spawn_writer};
 use crate::carrier::{AgentPipe, Carrier};
 use crate::local::NodeSpec;
 
@@ -85,19 +85,9 @@ impl Connection {
     }
 
     async fn begin(&mut self, spec: &NodeSpec, standing: Standing) -> Result<Result<Reply, NodeError>, ProtoError> {
-        let ours = Hello::ours();
-        match self.next().await? {
-            Frame::Hello(json) => {
-                let theirs: Hello = decode(&json)?;
-                if theirs != ours {
-                    let text = format!(
-                        "it is kbo {} (protocol {}), this is kbo {} (protocol {})",
-                        theirs.version, theirs.protocol, ours.version, ours.protocol
-                    );
-                    return Err(ProtoError::Message(text));
-                }
-            }
-            other => return Err(ProtoError::Unexpected(other.name())),
+        let (theirs, ours) = (hello(self.next().await?)?, Hello::ours());
+        if theirs != ours {
+            return Err(ProtoError::Message(format!("it is {theirs}, this is {ours}")));
         }
         self.send(Frame::Open(encode(&Open::from(spec).standing(standing))?))
             .await?;
@@ -145,6 +135,26 @@ async fn with_complaints(text: String, complaints: &Arc<dyn Fn() -> String + Sen
     match complaints().trim() {
         "" => text,
         said => format!("{text}; stderr: {said}"),
+    }
+}
+
+/// Reads the version and the protocol with which every agent, also that of an earlier release, begins its output.
+///
+/// # Errors
+/// Fails if the output is not that of an agent.
+pub async fn read_hello(mut output: impl AsyncRead + Unpin) -> Result<Hello, ProtoError> {
+    let mut magic = [0; MAGIC.len()];
+    output.read_exact(&mut magic).await?;
+    if magic != *MAGIC {
+        return Err(ProtoError::Message("the output is not that of an agent".to_owned()));
+    }
+    hello(read_frame(&mut output).await?)
+}
+
+fn hello(frame: Frame) -> Result<Hello, ProtoError> {
+    match frame {
+        Frame::Hello(json) => decode(&json),
+        other => Err(ProtoError::Unexpected(other.name())),
     }
 }
 

@@ -25,6 +25,7 @@ mod tests;
 mod wire;
 
 pub use client::RemoteNode;
+pub use connection::read_hello;
 pub use limits::ClientLimits;
 pub use serve::{AgentLimits, serve};
 pub use stdio::serve_stdio;

@@ -31,7 +31,7 @@ pub use super::json::{decode, decode_and_wipe, encode};
 pub const MAGIC: &[u8; 8] = b"\0kbo-ag\n";
 
 /// Version of the protocol. Both ends must use the same one.
-pub const PROTOCOL: u32 = 11;
+pub const PROTOCOL: u32 = 12;
 
 /// Maximum payload of a message, in bytes.
 pub const MAX_MESSAGE: usize = 4 << 20;
@@ -217,6 +217,13 @@ impl Hello {
             protocol: PROTOCOL,
             version: env!("CARGO_PKG_VERSION").to_owned(),
         }
+    }
+}
+
+impl std::fmt::Display for Hello {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let version = kbo_core::text::clip(&self.version, 40);
+        write!(f, "kbo {version} (protocol {})", self.protocol)
     }
 }
 
