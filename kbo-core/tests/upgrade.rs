@@ -1,6 +1,6 @@
-//! Journals of version 0.1.0 from a real cluster, where kbo was killed in the window. They are undone as that version
-//! would have done it. The files in `testdata/0.1.0` must never be replaced. Journals of later formats are in
-//! `orchestrator/refused.rs`.
+//! Journals of earlier releases from real clusters, where kbo was killed in the window. They are undone as that release
+//! would have done it. The files in `testdata/0.1.0` (of 0.1) and `testdata/0.2` must never be replaced. Journals of
+//! later formats are in `orchestrator/refused.rs`.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -9,29 +9,32 @@ use kbo_core::journal::{Entry, order};
 use kbo_core::manifest::{Consistency, FenceProof};
 use kbo_core::undo::undo_steps;
 
-fn cluster() -> Cluster {
-    let node = |role: Role, number: u8| Node {
-        name: format!("kafka-{role}-{number}").parse().unwrap(),
+fn node(name: &str, role: Role) -> Node {
+    Node {
+        name: name.parse().unwrap(),
         role,
-        container: format!("kafka-{role}-{number}"),
+        container: name.to_owned(),
         config: Some("/data/cluster/config".to_owned()),
         other_config: std::collections::BTreeMap::new(),
         data: vec!["/data/cluster/data".to_owned()],
         node_id: None,
         unit: None,
-    };
-    let controllers = (1..=3).map(|number| node(Role::Controller, number));
-    let brokers = (1..=3).map(|number| node(Role::Broker, number));
-    Cluster::new(controllers.chain(brokers).collect(), None).unwrap()
+    }
 }
 
+/// The undo on the six nodes of the journals of 0.1.
 fn undo(journal: &str) -> Vec<String> {
+    let three = |role: Role| (1..=3).map(move |number| node(&format!("kafka-{role}-{number}"), role));
+    undo_on(three(Role::Controller).chain(three(Role::Broker)).collect(), journal)
+}
+
+fn undo_on(nodes: Vec<Node>, journal: &str) -> Vec<String> {
     let entries: Vec<Entry> = journal
         .lines()
         .map(|line| serde_json::from_str(line).unwrap())
         .collect();
     assert_eq!(order::check(&entries), Ok(()));
-    let steps = undo_steps(&entries, &cluster());
+    let steps = undo_steps(&entries, &Cluster::new(nodes, None).unwrap());
     steps.iter().map(ToString::to_string).collect()
 }
 
@@ -63,6 +66,25 @@ fn a_restore_of_0_1_0_that_was_killed_after_its_swap_is_swapped_back_before_anyt
         3,
         "controllers first: {steps:#?}"
     );
+}
+
+/// Whether the steps have these words, in this order. Later releases may add steps.
+fn has_in_order(steps: &[String], words: &[&str]) -> bool {
+    let mut steps = steps.iter();
+    words.iter().all(|word| steps.any(|step| step.contains(word)))
+}
+
+#[test]
+fn restores_of_0_2_that_were_killed_after_their_start_are_stopped_swapped_back_and_started() {
+    let whole = include_str!("../testdata/0.2/journal-of-a-restore.jsonl");
+    let of_a_topic = include_str!("../testdata/0.2/journal-of-a-restore-of-a-topic.jsonl");
+    for (journal, swapped) in [(whole, "back config and data"), (of_a_topic, "back data")] {
+        let steps = undo_on(vec![node("kafka", Role::Combined)], journal);
+        assert!(
+            has_in_order(&steps, &["stop kafka", swapped, "start kafka", "kafka is ready"]),
+            "{steps:#?}"
+        );
+    }
 }
 
 #[test]

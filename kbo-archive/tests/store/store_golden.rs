@@ -9,10 +9,11 @@ use kbo_core::inventory::{Dataset, Role};
 use kbo_core::manifest::{
     ArchiveRecord, BackupKind, Consistency, DirRecord, FileKind, FileList, Manifest, NodeRecord, Window,
 };
+use kbo_core::ports::control::Control;
 use kbo_core::ports::node::{CleanDir, CleanStopProof};
 use kbo_core::ports::store::{BackupStore, BackupWriter};
 
-use crate::golden::testdata;
+use crate::golden::{copy, scratch, stage_one, testdata};
 use crate::sample::{ID, dev, id, new_store, put, sha256};
 
 #[tokio::test]
@@ -65,6 +66,33 @@ async fn is_read(store: &DirStore, format: u32) {
 
     let report = verify_backup(store, &id(ID), Arc::new(|_, _, _| {})).await.unwrap();
     assert!(report.is_ok(), "{report:?}");
+}
+
+#[tokio::test]
+async fn the_store_of_0_2_is_restored_and_its_notes_are_read() {
+    let (_temp, store) = copy("0.2");
+    let listed = store.list().await.unwrap();
+    let kinds: Vec<BackupKind> = listed.iter().map(|backup| backup.kind).collect();
+    assert_eq!(kinds, [BackupKind::Cluster, BackupKind::Config]);
+    let pin = listed[0].pin.as_ref().unwrap();
+    assert_eq!(pin.reason.as_deref(), Some("kept for later versions"));
+    for backup in &listed {
+        let report = verify_backup(&store, &backup.id, Arc::new(|_, _, _| {})).await.unwrap();
+        assert!(report.is_ok(), "{report:?}");
+        for archive in &backup.manifest.as_ref().unwrap().archives {
+            let staged = stage_one(&store, &backup.id, archive, scratch().path()).await.unwrap();
+            let files = store.files(&backup.id, &archive.name).await.unwrap();
+            let files = files.iter().filter(|file| matches!(file.kind, FileKind::File { .. }));
+            assert!(!staged.is_empty() && staged.len() == files.count(), "{}", archive.name);
+        }
+        let runs = store.last_runs(&dev(), backup.kind.into()).await.unwrap();
+        assert!(runs.last.is_some(), "{runs:?}");
+    }
+    let adopted = store.adopted_id(&dev()).await.unwrap();
+    assert_eq!(adopted, Some("kboLabSingleNode00001Q".parse().unwrap()));
+    let journals = store.open_journals(&dev()).await.unwrap();
+    assert_eq!(journals.len(), 1);
+    assert_eq!(journals[0].entries().await.unwrap().len(), 10);
 }
 
 /// A manifest that uses every field.

@@ -123,6 +123,15 @@ fn every_call_of_kbo_in_the_documents_is_one_that_kbo_takes() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
+/// The file has every command of that release with each of its flags and choices. It is never replaced.
+#[test]
+fn every_call_of_0_2_is_still_taken() {
+    let calls: Vec<&str> = include_str!("../../testdata/0.2/commands.txt").lines().collect();
+    let refused = |call: &&str| Some(format!("`{call}`: {}", complaint(call)?));
+    assert!(calls.len() > 200, "only {} calls were found", calls.len());
+    assert_eq!(calls.iter().filter_map(refused).collect::<Vec<_>>(), [""; 0]);
+}
+
 #[test]
 fn every_command_that_a_sentence_names_is_there() {
     let mut wrong = vec![];

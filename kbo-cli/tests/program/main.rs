@@ -28,6 +28,8 @@ mod topics;
 mod upgrade;
 
 // What they share with each other, and with the tests of other crates.
+#[path = "../scene/answers.rs"]
+mod answers;
 #[path = "../authority/mod.rs"]
 mod authority;
 #[path = "../scene/mod.rs"]

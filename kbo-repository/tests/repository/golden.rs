@@ -1,5 +1,5 @@
 //! Every version reads what an earlier one has written. `testdata/v1` is the repository of kbo's first release that had one: a pinned backup of
-//! two brokers, and one of a configuration. It is never replaced.
+//! two brokers, and one of a configuration. `testdata/0.2` is of that release, from a real broker. They are never replaced.
 
 use std::fs;
 use std::path::Path;
@@ -10,7 +10,7 @@ use kbo_core::ports::store::BackupStore;
 use kbo_repository::Part;
 
 use crate::restic::restic;
-use crate::support::{Scene, backup, batch_of, dev, has_restic, id, is_whole, noise};
+use crate::support::{Scene, backup, batch_of, dev, has_restic, id, is_restored, is_whole, noise};
 
 /// Nine megabytes of records that compress to almost nothing: enough for some cuts.
 fn write_long_log(scene: &Scene) {
@@ -49,6 +49,30 @@ async fn the_first_repository_is_listed_verified_restored_and_continued() {
         added < 20_000,
         "the same records are cut as they were: {added} bytes added"
     );
+    if has_restic() {
+        restic(&scene, &["check", "--read-data"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_repository_of_0_2_is_listed_verified_restored_and_continued() {
+    let scene = Scene::of(20);
+    scene.takes(&Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/0.2"));
+    let store = scene.store();
+    let listed = store.list().await.unwrap();
+    let kinds: Vec<BackupKind> = listed.iter().map(|backup| backup.kind).collect();
+    assert_eq!(kinds, [BackupKind::Cluster, BackupKind::Config]);
+    let pin = listed[0].pin.as_ref().unwrap();
+    assert_eq!(pin.reason.as_deref(), Some("kept for later versions"));
+    assert!(listed[0].manifest.as_ref().unwrap().consistency.fence().is_some());
+    assert!(is_whole(&store, &listed[0].id).await);
+    for backup in &listed {
+        assert!(is_restored(&store, &backup.id).await, "{}", backup.id);
+    }
+
+    backup(&store, &scene, &dev(), 3).await.unwrap();
+    let checked = store.opened().unwrap().check(Some(Part::WHOLE), &mut |_, _| true);
+    assert_eq!(checked.unwrap().lines(), [""; 0]);
     if has_restic() {
         restic(&scene, &["check", "--read-data"]);
     }

@@ -1,6 +1,7 @@
 //! End-to-end tests on one combined node. Each case has a node of its own, and several run at once, because they mostly wait for Kafka.
 
 mod basics;
+mod release;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -24,6 +25,7 @@ pub(super) type Case = super::Case<Scene>;
 pub(super) fn cases() -> Vec<Case> {
     [
         // One line for each file of cases.
+        release::CASES,
         basics::CASES,
     ]
     .concat()
