@@ -1,5 +1,7 @@
 //! Development tasks. The command line is in `main.rs`.
 
+#[path = "../../kbo-cli/tests/scene/answers.rs"]
+mod answers;
 pub mod audit;
 pub mod bench;
 pub mod damage;
@@ -16,6 +18,7 @@ pub mod reference;
 mod reliability;
 mod restic;
 pub mod s3;
+pub mod semver;
 pub mod sim;
 pub mod soak;
 #[path = "../../kbo-cli/tests/scene/terminal.rs"]
@@ -26,6 +29,7 @@ pub mod soak;
 mod terminal;
 pub mod test;
 pub mod tidy;
+mod tool;
 mod unit;
 
 /// Prints progress or an error to standard error. Standard output is reserved for the result of a task.

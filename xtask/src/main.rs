@@ -24,6 +24,8 @@ enum Task {
     Tidy,
     /// Check the dependencies against deny.toml: licences, sources and known vulnerabilities (needs cargo-deny).
     Audit(xtask::audit::Args),
+    /// Check that the libraries have no breaking change since the last release (installs cargo-semver-checks).
+    Semver(xtask::semver::Args),
     /// Generate docs/reference, the tables of commands and keys, from the code.
     Reference(xtask::reference::Args),
     /// Build the packages: .tar.zst and .deb, with a static binary, manual pages, completions, units and examples.
@@ -60,6 +62,7 @@ fn main() -> ExitCode {
         Task::S3(args) => xtask::s3::run(&args),
         Task::Tidy => xtask::tidy::run(),
         Task::Audit(args) => xtask::audit::run(&args),
+        Task::Semver(args) => xtask::semver::run(&args),
         Task::Dist(args) => xtask::dist::run(&args),
         Task::Reference(args) => xtask::reference::run(&args),
         Task::Lab { command } => xtask::lab::run(command),

@@ -23,6 +23,9 @@ use near::Near;
 /// them out.
 pub(crate) const EVERYTHING: [&str; 3] = ["test", "--workspace", "--all-features"];
 
+/// The lowest priority, for work beside tests that measure times.
+pub(crate) const NICE: i32 = 19;
+
 /// The lints, and the documentation.
 const CLIPPY: [&str; 7] = [
     "clippy",
@@ -189,12 +192,18 @@ pub fn run(args: &Args) -> Result<ExitCode> {
         again: ci,
     };
     let mut summary = Summary::default();
-    let mut ahead = None;
+    // Each is begun as early as it disturbs nothing, and ended before the first suite that needs it.
+    let mut lab = is_whole.then(Ahead::lab);
+    let mut compilers: Vec<Ahead> = is_whole.then(Ahead::tools).into_iter().collect();
     for suite in Suite::value_variants().iter().copied().filter(wanted) {
-        if suite == Suite::Docker && is_whole {
-            ahead = Some(Ahead::begin());
+        if suite == Suite::Single && is_whole {
+            compilers.push(Ahead::lints());
         }
-        let due = ahead.take_if(|_| !suite.is_end_to_end());
+        let due: Vec<Ahead> = match suite {
+            Suite::Unit => lab.take().into_iter().collect(),
+            Suite::Clippy => std::mem::take(&mut compilers),
+            _ => vec![],
+        };
         summary.stage(suite, |tally| match suite {
             Suite::Single | Suite::Ssh | Suite::Docker | Suite::Dist | Suite::S3 if args.fast => {
                 Ended::NotRun("skipped by --fast".to_owned())
@@ -273,10 +282,10 @@ fn plain(suite: Suite, ci: bool) -> Result<()> {
         Suite::Reference => reference::check(),
         Suite::Unit => {
             lab::install(PROGRAMS)?;
-            // First built, which shows how far it is; then run, of which only failures are worth a line. The Docker carrier is tried on a
-            // real engine.
-            cargo(&[&EVERYTHING[..], &["--no-run"]].concat())?;
-            lab::with_engine(|| unit::run(ci))
+            let mut programs = unit::built()?;
+            programs.push(unit::Program::documentation());
+            // The Docker carrier is tried on a real engine.
+            lab::with_engine(|| unit::run(&programs, ci))
         }
         Suite::Restic => restic::test(),
         Suite::S3 => s3::tests(s3::Server::default()),

@@ -1,72 +1,148 @@
-//! Runs the unit tests, and repeats those that failed.
+//! Runs the test programs, several at once, and repeats the tests that failed.
 
-use std::io::{BufRead, BufReader};
+mod program;
+
+use std::fs::{self, File};
+use std::num::NonZero;
+use std::path::Path;
 use std::process::Stdio;
+use std::sync::{Mutex, PoisonError};
+use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
 
 use crate::say;
-use crate::test::{EVERYTHING, cargo_command};
+use crate::test::NICE;
+pub(crate) use program::{Program, built};
 
-/// Runs all unit tests. With `again`, repeats failed tests once. If they then pass, they are reported as flaky, and the
-/// suite succeeds.
+/// Programs that run at once, besides those that only compute. More would slow down the tests that measure time.
+const AT_ONCE: usize = 3;
+
+/// Crates whose tests have a fake clock and never wait. They get the processor time that the others leave.
+const COMPUTING: [&str; 3] = ["kbo-core", "kbo-testing", "kbo-fuzz"];
+
+/// Programs that share an image on the container engine. They run one after the other.
+const ON_THE_ENGINE: [&str; 2] = ["agent_process", "docker_carrier"];
+
+/// Programs that take long and mostly wait, for timeouts and other processes. They start first, with more threads.
+const WAITING: [&str; 3] = ["program", "ssh_carrier", "kbo_transport"];
+
+/// Runs the programs. With `again`, repeats failed tests once, one program at a time. If they then pass, they are
+/// reported as flaky, and the suite succeeds.
 ///
 /// # Errors
 ///
 /// Fails if a test does (with `again`, twice), or if a test program crashed.
-pub(crate) fn run(again: bool) -> Result<()> {
-    let first = attempt(&[])?;
-    if first.passed {
+pub(crate) fn run(programs: &[Program], again: bool) -> Result<()> {
+    run_in(&crate::target_dir()?.join("unit"), programs, again)
+}
+
+/// The same, with the output of each program as a file in `logs`.
+fn run_in(logs: &Path, programs: &[Program], again: bool) -> Result<()> {
+    fs::create_dir_all(logs).with_context(|| format!("cannot create {}", logs.display()))?;
+    let failures = at_once(logs, programs)?;
+    if failures.is_empty() {
         return Ok(());
     }
-    // A test program without a harness names no tests. It runs again whatever the filter says.
-    let failed = match first.failed.is_empty() {
-        true => "a test program without a list of its tests".to_owned(),
-        false => first.failed.join(", "),
-    };
-    if !again || first.is_cut_short {
+    let named =
+        |(program, outcome): &(&Program, Outcome)| format!("{} [{}]", program.title(), outcome.failed.join(", "));
+    let failed = failures.iter().map(named).collect::<Vec<_>>().join(", ");
+    if !again || failures.iter().any(|(_, outcome)| outcome.is_cut_short) {
         bail!("tests failed: {failed}");
     }
     say(&format!("repeating failed tests: {failed}"));
-    let names = first.failed.iter().map(String::as_str);
-    let filter: Vec<&str> = ["--exact", "no test has this name"].into_iter().chain(names).collect();
-    if !attempt(&filter)?.passed {
-        bail!("tests failed twice: {failed}");
+    for (program, first) in &failures {
+        // A test program without a harness names no tests, so all of it runs again. So does the documentation, whose filter takes no
+        // names with spaces.
+        let names = first.failed.iter().map(String::as_str);
+        let mut filter: Vec<&str> = ["--exact"].into_iter().chain(names).collect();
+        if first.failed.is_empty() || first.failed.iter().any(|name| name.contains(' ')) {
+            filter.clear();
+        }
+        if !attempt(logs, program, &filter)?.passed {
+            bail!("tests failed twice: {failed}");
+        }
     }
     say(&format!("!! FLAKY: failed, but passed when repeated: {failed}"));
     Ok(())
 }
 
-/// Result of a run of `cargo test`.
+/// Runs every program once, and returns those that failed.
+fn at_once<'a>(logs: &Path, programs: &'a [Program]) -> Result<Vec<(&'a Program, Outcome)>> {
+    let is_among = |names: &[&str], name: &str| names.contains(&name);
+    let (computing, others): (Vec<_>, Vec<_>) = programs.iter().partition(|one| is_among(&COMPUTING, &one.package));
+    let (on_the_engine, mut others): (Vec<_>, Vec<_>) =
+        others.into_iter().partition(|one| is_among(&ON_THE_ENGINE, &one.name));
+    others.sort_by_key(|one| !is_among(&WAITING, &one.name));
+    let queue = Mutex::new(others.into_iter());
+    let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
+
+    let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
+    let threads = format!("--test-threads={}", 2 * processors);
+    let work = |programs: &mut dyn Iterator<Item = &'a Program>| {
+        let mut failures = vec![];
+        for program in programs {
+            let more = is_among(&WAITING, &program.name).then_some(threads.as_str());
+            let outcome = attempt(logs, program, more.as_slice())?;
+            if !outcome.passed {
+                failures.push((program, outcome));
+            }
+        }
+        anyhow::Ok(failures)
+    };
+    std::thread::scope(|scope| {
+        let mut lanes = vec![
+            scope.spawn(|| {
+                // On Linux the priority belongs to the thread, and the programs that it starts inherit it.
+                let _ = rustix::process::nice(NICE);
+                work(&mut computing.into_iter())
+            }),
+            scope.spawn(|| work(&mut on_the_engine.into_iter().chain(std::iter::from_fn(next)))),
+        ];
+        lanes.extend((1..AT_ONCE).map(|_| scope.spawn(|| work(&mut std::iter::from_fn(next)))));
+        let mut failures = vec![];
+        for lane in lanes {
+            failures.extend(lane.join().ok().context("a thread has panicked")??);
+        }
+        Ok(failures)
+    })
+}
+
+/// Result of a test program.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Outcome {
     passed: bool,
     /// Names of the failed tests.
     failed: Vec<String>,
-    /// Whether a test program crashed, so that some results are missing.
+    /// Whether it crashed, so that some results are missing.
     is_cut_short: bool,
 }
 
-fn attempt(filter: &[&str]) -> Result<Outcome> {
-    let mut cargo = cargo_command()?
-        .args(EVERYTHING)
-        .args(["--quiet", "--no-fail-fast"])
-        .arg("--")
-        .args(filter)
-        .stdout(Stdio::piped())
-        .spawn()
-        .context("cannot run cargo test")?;
-    let output = cargo.stdout.take().context("cargo test has no output")?;
-    let lines = BufReader::new(output).split(b'\n').map_while(Result::ok);
-    let outcome = read(
-        lines
-            .map(|line| String::from_utf8_lossy(&line).into_owned())
-            .inspect(|line| crate::print(line)),
-    );
-    let status = cargo.wait().context("cannot wait for cargo test")?;
+/// Runs a program, and prints its output in one piece.
+fn attempt(logs: &Path, program: &Program, arguments: &[&str]) -> Result<Outcome> {
+    let (title, begun) = (program.title(), Instant::now());
+    // Not a pipe: a process that a test leaves behind would keep that open.
+    let path = logs.join(title.replace('/', "-")).with_extension("log");
+    let log = File::create(&path).with_context(|| format!("cannot create {}", path.display()))?;
+    let status = program
+        .command()?
+        .arg("--quiet")
+        .args(arguments)
+        .stdin(Stdio::null())
+        .stdout(log.try_clone()?)
+        .stderr(log)
+        .status()
+        .with_context(|| format!("cannot run {title}"))?;
+    let output = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
+    let output = String::from_utf8_lossy(&output);
+    crate::print(&format!(
+        "-- {title} ({} s)\n{}",
+        begun.elapsed().as_secs(),
+        output.trim()
+    ));
     Ok(Outcome {
         passed: status.success(),
-        ..outcome
+        ..read(output.lines().map(str::to_owned))
     })
 }
 
@@ -102,6 +178,53 @@ mod tests {
         let read = outcome(text);
         assert_eq!(read.failed, ["a::one", "b.rs - two (line 3)"]);
         assert!(!read.is_cut_short);
+    }
+
+    #[test]
+    fn programs_run_at_once_unless_they_share_the_engine() {
+        let temp = tempfile::tempdir().unwrap();
+        let script = |package, name, script: &str| Program::script(temp.path(), package, name, script);
+        let meet =
+            "touch \"$0.up\"; for _ in $(seq 600); do [ $(ls *.up | wc -l) = 3 ] && exit; sleep 0.1; done; exit 1";
+        let alone = "mkdir engine && sleep 0.2 && rmdir engine && touch \"$0.ran\"";
+        let programs = [
+            script("kbo-core", "computing", meet),
+            script("kbo-cli", "program", meet),
+            script("kbo", "other", meet),
+            script("kbo-transport", ON_THE_ENGINE[0], alone),
+            script("kbo-transport", ON_THE_ENGINE[1], alone),
+        ];
+        run_in(temp.path(), &programs, false).unwrap();
+        for name in ON_THE_ENGINE {
+            assert!(temp.path().join(name).with_extension("ran").exists(), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_failure_counts_unless_its_tests_pass_when_they_are_repeated() {
+        let temp = tempfile::tempdir().unwrap();
+        let fail = "printf 'running 2 tests\\nfailures:\\n    a::one\\n\\ntest result: FAILED\\n'; exit 101";
+        let flaky = format!("[ \"$*\" = '--quiet --exact a::one' ] && exit; {fail}");
+        let verdict = |package, script: &str, again| {
+            let programs = [Program::script(temp.path(), package, "tests", script)];
+            run_in(temp.path(), &programs, again).map_err(|error| error.to_string())
+        };
+        let failed = |text: &str| Err(text.to_owned());
+        assert_eq!(verdict("kbo", &flaky, true), Ok(()));
+        assert_eq!(
+            verdict("kbo", &flaky, false),
+            failed("tests failed: kbo/tests [a::one]")
+        );
+        assert_eq!(
+            verdict("kbo-core", fail, true),
+            failed("tests failed twice: kbo-core/tests [a::one]")
+        );
+        assert_eq!(
+            verdict("kbo", "exit 1", true),
+            failed("tests failed twice: kbo/tests []")
+        );
+        let crash = "echo 'running 2 tests'; exit 134";
+        assert_eq!(verdict("kbo", crash, true), failed("tests failed: kbo/tests []"));
     }
 
     #[test]

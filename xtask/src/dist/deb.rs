@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 
 use super::{For, Target, output, tree};
-use crate::{lab, say, test};
+use crate::lab;
 
 /// Version to install if cargo-deb is missing.
 const CARGO_DEB: &str = "3.8.0";
@@ -43,35 +43,5 @@ pub(super) fn make(folder: &Path, from: &Path, target: &Target, epoch: u64, purp
 
 /// Returns the path of cargo-deb. Installs it below `target` if it is not in PATH.
 pub(crate) fn cargo_deb() -> Result<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let own = crate::target_dir()?.join("tools");
-    let mut folders: Vec<PathBuf> = std::env::split_paths(&path).collect();
-    folders.push(own.join("bin"));
-    let find = || {
-        folders
-            .iter()
-            .map(|folder| folder.join("cargo-deb"))
-            .find(|file| file.is_file())
-    };
-    if let Some(tool) = find() {
-        return Ok(tool);
-    }
-    say(&format!(
-        "dist: installing cargo-deb {CARGO_DEB} into {} (takes some minutes, once)",
-        own.display()
-    ));
-    let mut command = test::cargo_command()?;
-    // A debug build is fast enough, because the system's xz does the compression.
-    command.args([
-        "install",
-        "cargo-deb",
-        "--version",
-        CARGO_DEB,
-        "--locked",
-        "--quiet",
-        "--debug",
-        "--root",
-    ]);
-    output(command.arg(&own).env("CARGO_PROFILE_DEV_DEBUG", "false"))?;
-    find().context("cargo-deb is still missing after its installation")
+    crate::tool::installed("cargo-deb", CARGO_DEB)
 }

@@ -36,7 +36,7 @@ fn disaster(world: &mut World) -> Result<()> {
     let digest = world.seeded()?;
     let report = world.kbo.json(&["backup"])?;
     world.note_window("backup", &report);
-    let id = text(&report, "id")?;
+    let id = world.remember(&report, digest.clone())?.id;
     world.kbo.expect(0, &["verify", &id])?;
     nodes::recorded(world, &id)?;
     data::unchanged(&world.lab, &digest).context("after the backup")?;

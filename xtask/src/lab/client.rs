@@ -183,7 +183,7 @@ impl Served {
 
 /// Compiles the client for a version of Kafka, unless this was done since the source last changed. Returns the folder
 /// with the classes.
-fn compile(jars: &Path, version: &str) -> Result<PathBuf> {
+pub(super) fn compile(jars: &Path, version: &str) -> Result<PathBuf> {
     let source = paths::source("LabClient.java")?;
     let classes = paths::cache_dir()?.join("classes").join(version);
     let made = |file: &Path| fs::metadata(file).and_then(|found| found.modified()).ok();

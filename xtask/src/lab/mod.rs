@@ -279,6 +279,15 @@ pub fn install(programs: &[(&'static str, &'static str)]) -> Result<()> {
     packages::ensure(programs)
 }
 
+/// Installs and builds what every cluster needs: programs, the image and the client.
+pub(crate) fn prepare() -> Result<()> {
+    packages::ensure(&[packages::COMMON, packages::SSH].concat())?;
+    let _lock = paths::lock()?;
+    let version = kafka::wanted_version().unwrap_or_else(|| kafka::DEFAULT_VERSION.to_owned());
+    image::archive(&version)?;
+    client::compile(&image::jars(&version)?, &version).map(drop)
+}
+
 /// The lab creates namespaces, bridges and container engines, which requires root.
 fn require_root() -> Result<()> {
     let uid = shell::Cmd::new("id")

@@ -1,37 +1,64 @@
-//! Compiles what the later suites need while the suites on clusters wait for Kafka, which they do for a third of their time.
+//! Prepares what later suites need while the earlier ones leave a processor idle: those on clusters wait for Kafka for a third of their
+//! time. Nothing is judged here. Each suite does the same again, finds it done, and reports what fails.
 
 use std::thread::JoinHandle;
 
-use super::{CLIPPY, DOC, cargo_with};
-use crate::{dist, s3, say};
+use super::{CLIPPY, DOC, NICE, PROGRAMS, cargo_with};
+use crate::{dist, lab, s3, say};
 
-/// The lowest priority, because the cases on clusters measure times.
-const NICE: i32 = 19;
-
-/// The work in the background.
-pub(super) struct Ahead(JoinHandle<()>);
+/// Work in the background.
+pub(super) struct Ahead {
+    what: &'static str,
+    thread: JoinHandle<()>,
+}
 
 impl Ahead {
-    /// Nothing is judged here. Each suite does the same again, finds it done, and reports what fails.
-    pub(super) fn begin() -> Self {
-        Self(std::thread::spawn(|| {
-            // On Linux the priority belongs to the thread, and the programs that it starts inherit it.
-            if rustix::process::nice(NICE).is_err() {
-                return;
-            }
+    /// Installs programs, and builds the lab's image and client. Much of that waits for downloads. It may start and stop an engine, so
+    /// it has to end before a test uses one.
+    pub(super) fn lab() -> Self {
+        let thread = std::thread::spawn(|| {
+            let _ = lab::possible()
+                .and_then(|()| lab::install(PROGRAMS))
+                .and_then(|()| lab::prepare());
+        });
+        Self {
+            what: "the lab's image",
+            thread,
+        }
+    }
+
+    /// Builds the programs of others.
+    pub(super) fn tools() -> Self {
+        Self::when_idle("the S3 server and cargo-deb", || {
             let _ = s3::built(s3::Server::default());
+            let _ = dist::cargo_deb();
+        })
+    }
+
+    /// Runs lints and rustdoc. They lock cargo's target directory, so all tests have to be built by now.
+    pub(super) fn lints() -> Self {
+        Self::when_idle("lints and documentation", || {
             for args in [&CLIPPY[..], &DOC] {
                 let _ = cargo_with(args).map(|mut cargo| cargo.output());
             }
-            let _ = dist::cargo_deb();
-        }))
+        })
     }
 
-    /// Waits until all is compiled.
+    fn when_idle(what: &'static str, work: fn()) -> Self {
+        let thread = std::thread::spawn(move || {
+            // On Linux the priority belongs to the thread, and the programs that it starts inherit it.
+            if rustix::process::nice(NICE).is_ok() {
+                work();
+            }
+        });
+        Self { what, thread }
+    }
+
+    /// Waits until it is done.
     pub(super) fn end(self) {
-        if !self.0.is_finished() {
-            say("waiting for the compilers that ran beside the clusters");
+        if !self.thread.is_finished() {
+            say(&format!("waiting for {}", self.what));
         }
-        let _ = self.0.join();
+        let _ = self.thread.join();
     }
 }

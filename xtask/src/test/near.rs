@@ -5,13 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
 
-use super::{EVERYTHING, cargo_command};
-use crate::{lab, say, tidy};
+use crate::{lab, say, tidy, unit};
 
 /// Sources, and the cases on a real cluster that show best whether they still do what they should: parts of their names. A file has the
 /// cases of the longest path that it begins with.
@@ -162,28 +161,11 @@ impl Near {
 
     /// Builds all test programs, and runs those of the crates that are touched.
     pub(super) fn run(&self) -> Result<()> {
-        let mut failed = vec![];
-        for program in built()? {
-            let has_changed = self.changed.contains(&program.package);
-            if !(has_changed || program.is_unit && self.users.contains(&program.package)) {
-                continue;
-            }
-            say(&format!("-- {} of {}", program.name, program.package));
-            // As cargo runs them.
-            let status = Command::new(&program.file)
-                .arg("--quiet")
-                .current_dir(&program.folder)
-                .env("CARGO_MANIFEST_DIR", &program.folder)
-                .status()
-                .with_context(|| format!("cannot run {}", program.file.display()))?;
-            if !status.success() {
-                failed.push(format!("{} of {}", program.name, program.package));
-            }
-        }
-        match failed.is_empty() {
-            true => Ok(()),
-            false => bail!("{}", failed.join(", ")),
-        }
+        let mut programs = unit::built()?;
+        programs.retain(|program| {
+            self.changed.contains(&program.package) || program.is_unit && self.users.contains(&program.package)
+        });
+        unit::run(&programs, false)
     }
 }
 
@@ -223,53 +205,6 @@ fn packages(metadata: &Value, root: &Path) -> BTreeMap<String, Package> {
         }
     };
     all.iter().map(|one| (text(&one["name"]), package(one))).collect()
-}
-
-/// A test program.
-struct Program {
-    package: String,
-    name: String,
-    /// Whether it holds the tests that stand in the sources themselves.
-    is_unit: bool,
-    folder: PathBuf,
-    file: PathBuf,
-}
-
-fn built() -> Result<Vec<Program>> {
-    let output = cargo_command()?
-        .args(EVERYTHING)
-        .args(["--no-run", "--message-format=json-render-diagnostics"])
-        .stderr(Stdio::inherit())
-        .output()
-        .context("cannot run cargo test")?;
-    if !output.status.success() {
-        bail!("the tests do not build ({})", output.status);
-    }
-    let text = String::from_utf8_lossy(&output.stdout);
-    let messages = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-    Ok(messages.filter_map(|message| program(&message)).collect())
-}
-
-/// What a message of cargo tells of a test program; nothing where it is about something else.
-fn program(message: &Value) -> Option<Program> {
-    let target = &message["target"];
-    if message["profile"]["test"] != true {
-        return None;
-    }
-    let folder = Path::new(message["manifest_path"].as_str()?).parent()?.to_owned();
-    // `path+file:///kbo/kbo-core#0.1.0`, or `...#name@0.1.0` where the folder is named otherwise.
-    let (place, version) = message["package_id"].as_str()?.rsplit_once('#')?;
-    let package = match version.split_once('@') {
-        Some((name, _)) => name,
-        None => place.rsplit('/').next()?,
-    };
-    Some(Program {
-        package: package.to_owned(),
-        name: target["name"].as_str()?.to_owned(),
-        is_unit: target["kind"][0] != "test",
-        folder,
-        file: message["executable"].as_str()?.into(),
-    })
 }
 
 #[cfg(test)]
@@ -327,19 +262,5 @@ mod tests {
                 assert!(names.iter().any(|name| name.contains(case)), "no case is named {case}");
             }
         }
-    }
-
-    #[test]
-    fn test_programs_are_told_from_what_else_cargo_builds() {
-        let message = |kind: &str, is_test: bool| {
-            json!({
-                "package_id": "path+file:///root/fuzz#kbo-fuzz@0.1.0", "manifest_path": "/root/fuzz/Cargo.toml",
-                "target": { "kind": [kind], "name": "x" }, "profile": { "test": is_test }, "executable": "/target/x",
-            })
-        };
-        let unit = program(&message("lib", true)).unwrap();
-        assert_eq!((unit.package.as_str(), unit.is_unit), ("kbo-fuzz", true));
-        assert!(!program(&message("test", true)).unwrap().is_unit);
-        assert!(program(&message("bin", false)).is_none());
     }
 }
