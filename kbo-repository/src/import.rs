@@ -30,7 +30,7 @@ impl Store {
     ///
     /// # Errors
     /// [`StoreError::Taken`] if the repository has it; [`StoreError::Format`] if the file is no export, is truncated or damaged;
-    /// [`StoreError::Unsupported`] for a backup of kbo 0.1.0.
+    /// [`StoreError::Unsupported`] for a backup of kbo 0.1.
     pub async fn import(
         &self,
         from: Box<dyn Read + Send>,
@@ -125,7 +125,7 @@ impl Receiver for Importing {
         if manifest.format < FORMAT {
             return Err(StoreError::Unsupported {
                 path: format!("backup {}", manifest.id),
-                why: "kbo 0.1.0 made it, and its archives do not list their files; import it with --to store, then `kbo copy` it"
+                why: "kbo 0.1 made it, and its archives do not list their files; import it with --to store, then `kbo copy` it"
                     .to_owned(),
             });
         }
