@@ -92,14 +92,19 @@ fn bytes(dir: &Path) -> u64 {
 }
 
 /// Moves the data that the run's swap replaced to where they are kept. If the directory did not exist before, an empty
-/// one is kept, so that a swap back finds one for each directory of the run. Returns the new path, or `None` if nothing
-/// was swapped.
+/// one is kept, so that a swap back finds one for each directory of the run. After a swap back, the restored data
+/// are kept on request, with what clients wrote to them. Returns the new path, or `None` if there is nothing to keep.
 pub(crate) fn keep(place: &Place, run: &RunId, why: Why) -> Result<Option<PathBuf>, Error> {
     if let Some(to) = partitions::keep(place, run)? {
         return Ok(Some(to));
     }
     let to = path(place, run, why);
-    if let Some(replaced) = swap::replaced(run, place)? {
+    let undone = if why == Why::Asked {
+        swap::undone(run, place)?
+    } else {
+        None
+    };
+    if let Some(replaced) = swap::replaced(run, place)?.or(undone) {
         if fs::symlink_metadata(&to).is_ok() {
             return Err(Error::state(format!("{} already exists", to.display())));
         }

@@ -278,6 +278,13 @@ pub(crate) fn replaced(run: &RunId, place: &Place) -> Result<Option<PathBuf>, Er
     Ok((is_swapped && look(&stage)?.is_some()).then_some(stage))
 }
 
+/// The path of the directory that the run has staged in its work folder, if that is not live.
+pub(crate) fn undone(run: &RunId, place: &Place) -> Result<Option<PathBuf>, Error> {
+    let stage = Staged::dir(place, run);
+    let is_staged = Staged::read(place, run)?.is_some() && look(&stage)?.is_some();
+    Ok((is_staged && live_set(run, place)? == Some(Set::Former)).then_some(stage))
+}
+
 /// Whether the data that the run staged are live.
 pub(crate) fn is_swapped(run: &RunId, place: &Place) -> Result<bool, Error> {
     Ok(live_set(run, place)? == Some(Set::Staged))

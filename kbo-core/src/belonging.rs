@@ -97,6 +97,7 @@ mod tests {
             caveats: vec![],
             damage: None,
             degraded: vec![],
+            holds: vec![],
             nodes: vec![],
             archives: vec![],
         }

@@ -95,6 +95,9 @@ pub struct Manifest {
     /// All other partitions are backed up completely.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub degraded: Vec<String>,
+    /// Topics whose retention an earlier restore had extended, with their original values.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub holds: Vec<crate::hold::Hold>,
     /// The nodes, in start order.
     pub nodes: Vec<NodeRecord>,
     /// The archives, ordered by node.

@@ -5,12 +5,14 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::hold::Hold;
 use crate::ids::{BackupId, NodeName, RunId};
 use crate::kept::Kept;
 use crate::machine::{Operation, Phase};
 use crate::manifest::BackupKind;
 use crate::preflight::Finding;
 use crate::rotation::Rotation;
+use crate::served::Served;
 use crate::text::human;
 
 /// Outcome of a run. Each has its own exit code.
@@ -225,6 +227,12 @@ pub struct Report {
     /// Result of the rotation that followed the backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rotation: Option<Rotation>,
+    /// What Kafka was seen to serve of a restore.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub served: Option<Served>,
+    /// The topics whose retention the run has extended.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub holds: Vec<Hold>,
     /// Replaced data that nodes keep, from this run or earlier ones.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub kept: Vec<Kept>,

@@ -7,7 +7,7 @@ use crate::ids::NodeName;
 use crate::inventory::{Cluster, Dataset, Node};
 use crate::journal::{Entry, StepOutcome};
 use crate::machine::{Operation, Phase};
-use crate::plan::{Plan, Prior, Step, Undo, starts};
+use crate::plan::{Plan, Prior, Step, TopicTask, Undo, starts};
 use crate::planted::{self, Planted};
 use crate::ports::node::StopOutcome;
 
@@ -56,6 +56,13 @@ pub fn forgotten(entries: &[Entry], cluster: &Cluster) -> Vec<NodeName> {
     };
     let gone = history.stopped.iter().filter(|name| cluster.node(name).is_none());
     gone.filter(was_up).cloned().collect()
+}
+
+/// Whether all brokers of a restore of whole log dirs have served clients on the restored data, which may have their records.
+pub(crate) fn has_served(entries: &[Entry]) -> bool {
+    let is_whole = |plan: &Plan| plan.operation == Operation::Restore && plan.topics.is_none();
+    let is_proof = |entry: &Entry| matches!(entry, Entry::Intent { step, .. } if *step == TopicTask::Verify.into());
+    matches!(entries.first(), Some(Entry::Begin { plan, .. }) if is_whole(plan)) && entries.iter().any(is_proof)
 }
 
 impl<'a> History<'a> {
@@ -236,7 +243,12 @@ pub fn undo_steps(entries: &[Entry], cluster: &Cluster) -> Vec<Step> {
         .iter()
         .filter(|node| history.worked_on.contains(&node.name));
     // Replaced data that the operator asked to keep stay, unless they have been swapped back.
-    let keep_previous = history.operational && plan.keeps_previous();
+    // So do restored data that are swapped back after they have served clients.
+    let keep_previous = if history.operational {
+        plan.keeps_previous()
+    } else {
+        has_served(entries)
+    };
     // A restore that ended before it checked the whole cluster proves nothing about the data, so the replaced data
     // stay. The operator agreed to lose what a format replaces.
     let is_kept =

@@ -90,6 +90,7 @@ fn nodes(count: usize) -> ExitCode {
         beside: None,
     };
     let scenario = Scenario {
+        lacks: None,
         shape: Shape::new(3, 0, count.saturating_sub(3).max(1)),
         policy: "no",
         boots_in: Duration::from_secs(2),

@@ -36,6 +36,7 @@ pub(super) struct World {
     /// Registered brokers and voters that do not belong to the nodes.
     pub(super) strangers: Vec<BrokerState>,
     pub(super) strange_voters: Vec<(i32, i64)>,
+    pub(super) serving: super::Serving,
     pub(super) violations: Vec<String>,
     /// Actions on the nodes, with their times.
     pub(super) deeds: Vec<(Duration, String)>,
@@ -87,6 +88,7 @@ impl FakeCluster {
             partitions,
             strangers: vec![],
             strange_voters: vec![],
+            serving: super::Serving::default(),
             violations: vec![],
             deeds: vec![],
             settles_at: Duration::MAX,

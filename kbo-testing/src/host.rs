@@ -27,6 +27,7 @@ use kbo_core::inventory::{Dataset, Role};
 use kbo_core::ports::clock::Clock;
 use kbo_core::ports::listener::ListenerFacts;
 use kbo_core::ports::node::*;
+use kbo_core::ports::serving::{ServingAnswer, ServingRequest};
 use kbo_core::ports::stream::{ByteSink, ByteSource, StreamError};
 use kbo_core::ports::topics::Admin;
 
@@ -374,6 +375,10 @@ impl NodeKafka for FakeHost {
             NodeErrorKind::State,
             "the fake cluster has no single topics",
         ))
+    }
+
+    async fn serving(&self, request: &ServingRequest) -> Result<ServingAnswer, NodeError> {
+        self.world().serve(&self.name, request, self.cluster.clock().elapsed())
     }
 
     async fn listeners(&self, handshake: bool) -> Result<Vec<ListenerFacts>, NodeError> {

@@ -19,6 +19,7 @@ use kbo_core::inventory::Dataset;
 use kbo_core::ports::clock::Clock;
 use kbo_core::ports::listener::ListenerFacts;
 use kbo_core::ports::node::*;
+use kbo_core::ports::serving::{ServingAnswer, ServingRequest};
 use kbo_core::ports::stream::{ByteSink, ByteSource};
 
 /// Grace period of a lease until a stop sets another one.
@@ -295,6 +296,11 @@ impl NodeKafka for FakeNode {
     async fn topics(&self, request: &TopicsRequest) -> Result<TopicsAnswer, NodeError> {
         drop(self.world().await?);
         self.host.topics(request).await
+    }
+
+    async fn serving(&self, request: &ServingRequest) -> Result<ServingAnswer, NodeError> {
+        drop(self.world().await?);
+        self.host.serving(request).await
     }
 
     async fn listeners(&self, handshake: bool) -> Result<Vec<ListenerFacts>, NodeError> {

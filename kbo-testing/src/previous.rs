@@ -25,11 +25,16 @@ impl World {
         if node.lease.as_ref().is_some_and(|held| held.run == *run && !held.start) {
             node.lease = None;
         }
-        let work = node.work.remove(run)?;
+        let mut work = node.work.remove(run)?;
         // An interrupted swap must be undone before the folder is removed.
         node.between.take_if(|between| between == run);
-        if let Some(of) = work.previous_of.filter(|_| !work.replaced.is_empty()) {
-            node.previous.remove(&of);
+        match &work.previous_of {
+            Some(of) if !work.replaced.is_empty() => drop(node.previous.remove(of)),
+            // After a swap back, the restored data are kept on request.
+            None if keep == Keep::Previous && work.replaced.is_empty() => {
+                work.replaced = std::mem::take(&mut work.staged)
+            }
+            _ => {}
         }
         let mut kept = vec![];
         if keep != Keep::Nothing && !work.replaced.is_empty() {

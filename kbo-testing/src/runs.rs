@@ -51,6 +51,7 @@ pub fn manifest(id: &BackupId, kind: BackupKind, cluster: &str) -> Manifest {
         caveats: vec![],
         damage: Some(vec![]),
         degraded: vec![],
+        holds: vec![],
         nodes: vec![],
         archives: vec![],
     }

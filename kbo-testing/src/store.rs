@@ -54,6 +54,7 @@ struct Content {
     journals: BTreeMap<RunId, JournalState>,
     locks: BTreeMap<String, Locks>,
     adopted: BTreeMap<ClusterName, ClusterId>,
+    restores: BTreeMap<ClusterName, kbo_core::hold::Restores>,
     last: BTreeMap<(ClusterName, RunKind), LastRuns>,
     written: u64,
     room: Option<u64>,

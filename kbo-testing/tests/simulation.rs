@@ -20,8 +20,17 @@ fn seeds() -> std::ops::Range<u64> {
 
 #[test]
 fn nothing_that_must_never_be_is_found_in_any_play() {
+    play_all(Scenario::played);
+}
+
+#[test]
+fn nor_is_it_found_where_restores_are_held_and_proven() {
+    play_all(Scenario::proven);
+}
+
+fn play_all(scenario_of: fn(u64) -> Scenario) {
     for seed in seeds() {
-        let scenario = Scenario::played(seed);
+        let scenario = scenario_of(seed);
         let Some(broken) = breaks(&scenario) else { continue };
         let small = shrink(&scenario);
         let played = play(&small);
@@ -120,6 +129,7 @@ fn restored(shape: Shape, restore: Act) -> Scenario {
     Scenario {
         shape,
         policy: "no",
+        lacks: None,
         boots_in: Duration::from_secs(2),
         on_mounts: false,
         expires: false,

@@ -163,6 +163,7 @@ pub struct Restore {
     pub(crate) previous: Previous,
     pub(crate) topics: Option<Vec<String>>,
     pub(crate) groups: bool,
+    pub(crate) lets_expire: bool,
 }
 
 impl Restore {
@@ -175,6 +176,7 @@ impl Restore {
             previous: Previous::UntilReady,
             topics: None,
             groups: false,
+            lets_expire: false,
         }
     }
 
@@ -188,7 +190,7 @@ impl Restore {
     }
 
     /// Restores only these topics, exactly, into the running cluster. Everything else stays as it is. Only the brokers
-    /// that hold them are restarted. Of the other options, only [`Self::groups`] applies.
+    /// that hold them are restarted. Of the other options, only [`Self::groups`] and [`Self::let_expire`] apply.
     #[must_use]
     pub fn topics(mut self, topics: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.topics = Some(topics.into_iter().map(Into::into).collect());
@@ -199,6 +201,14 @@ impl Restore {
     #[must_use]
     pub fn groups(mut self, are_restored: bool) -> Self {
         self.groups = are_restored;
+        self
+    }
+
+    /// Whether Kafka may delete the records and offsets that have expired since the backup. By default their retention is extended by its
+    /// age.
+    #[must_use]
+    pub fn let_expire(mut self, lets_expire: bool) -> Self {
+        self.lets_expire = lets_expire;
         self
     }
 

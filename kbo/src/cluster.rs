@@ -13,7 +13,7 @@ use kbo_core::inventory::Dataset;
 use kbo_core::manifest::BackupKind;
 use kbo_core::orchestrator::{
     BackupRequest, CreateRequest, Formatting, KeptData, Orchestrator, Prepared, RestoreRequest, Rotation,
-    RotationRequest,
+    RotationRequest, ServingOptions,
 };
 use kbo_core::plan::Prior;
 use kbo_core::ports::node::{NodeError, NodeTransport};
@@ -228,17 +228,30 @@ impl Cluster {
     /// # Errors
     /// Fails if the backup's manifest cannot be read.
     pub async fn plan_restore(&self, restore: impl Into<Restore>) -> Result<Plan, Error> {
+        let restore: Restore = restore.into();
+        if restore.topics.is_some() {
+            return self.plan_topic_restore(restore).await;
+        }
+        let mut serving = ServingOptions::default();
+        if restore.datasets.contains(&Dataset::Data) {
+            serving = self.expectation(&restore.backup.id).await?;
+        }
+        self.plan_whole_restore(restore, serving).await
+    }
+
+    pub(crate) async fn plan_whole_restore(
+        &self,
+        restore: Restore,
+        mut serving: ServingOptions,
+    ) -> Result<Plan, Error> {
+        serving.lets_expire = restore.lets_expire;
         let Restore {
             backup,
             datasets,
             other_cluster,
             previous,
-            topics,
-            groups,
-        } = restore.into();
-        if let Some(topics) = topics {
-            return self.plan_topic_restore(&backup, topics, groups).await;
-        }
+            ..
+        } = restore;
         let manifest = self.0.orchestrator.store.manifest(&backup.id).await?;
         let names: Vec<String> = datasets.iter().map(Dataset::to_string).collect();
         let names = names.join(" and ");
@@ -260,7 +273,9 @@ impl Cluster {
             other_cluster,
             previous,
         };
-        let mut plan = self.planned(self.0.orchestrator.prepare_restore(request)).await?;
+        let mut plan = self
+            .planned_with(self.0.orchestrator.prepare_restore(request), serving)
+            .await?;
         if let Some(id) = adopts {
             plan.adopt(id);
         }
@@ -370,8 +385,18 @@ impl Cluster {
     }
 
     pub(crate) async fn planned(&self, preparing: impl Future<Output = Prepared>) -> Result<Plan, Error> {
+        self.planned_with(preparing, crate::serving::of_files()).await
+    }
+
+    pub(crate) async fn planned_with(
+        &self,
+        preparing: impl Future<Output = Prepared>,
+        serving: ServingOptions,
+    ) -> Result<Plan, Error> {
         self.reaches_nodes()?;
-        let prepared = self.unless_interrupted(preparing).await?;
+        let mut prepared = self.unless_interrupted(preparing).await?;
+        self.unless_interrupted(self.0.orchestrator.plan_serving(&mut prepared, serving))
+            .await?;
         Ok(Plan::new(self, prepared))
     }
 

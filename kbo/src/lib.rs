@@ -47,6 +47,8 @@
 //! ```
 //!
 //! [`Restore`] has options: single topics, the data only, what happens to the replaced data, a backup of another cluster.
+//! [`Report::served`] tells what Kafka was seen to serve, and [`Report::holds`] whose retention was extended for the age of the backup.
+//! [`Session::release_holds`] sets it back.
 //!
 //! # Stops and starts
 //!
@@ -135,6 +137,7 @@ mod program;
 mod recovery;
 pub mod replay;
 mod second;
+mod serving;
 mod session;
 pub mod ssh_config;
 pub mod stores;

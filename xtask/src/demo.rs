@@ -2,6 +2,7 @@
 
 use std::io::IsTerminal;
 use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 use std::time::Instant;
 
@@ -18,21 +19,26 @@ pub struct Args {
     /// Keep the cluster running afterwards
     #[arg(long)]
     keep: bool,
-    /// Only run the demo itself, without the cleanup
+    /// Only run the demo itself, without the cleanup, and write the proof's line to this file
     #[arg(long, hide = true)]
-    told: bool,
+    told: Option<PathBuf>,
 }
 
 /// Runs the demo and then always cleans up. The shell ignores Ctrl-C, so that only the demo ends.
 const SCRIPT: &str = r#"
 trap : INT TERM
-"$0" demo --told
+"$0" demo --told "$2"
 code=$?
 if [ "$1" = keep ]; then
     echo "The cluster is still running. Inspect it with: cargo xtask lab status. Remove it with: cargo xtask lab down docker"
 else
     echo "== Cleaning up: containers, volumes, network, and the engine if the demo started it"
     "$0" lab down docker || code=1
+fi
+if [ -s "$2" ]; then
+    printf '\n== %s\n' "What kbo itself has proven, as after every restore"
+    cat "$2"
+    rm "$2"
 fi
 exit $code
 "#;
@@ -43,9 +49,9 @@ exit $code
 ///
 /// Fails if the cluster does not start, or if data differ after the restore.
 pub fn run(args: &Args) -> Result<ExitCode> {
-    if args.told {
+    if let Some(file) = &args.told {
         let begun = Instant::now();
-        show()?;
+        std::fs::write(file, show()? + "\n").with_context(|| format!("cannot write {}", file.display()))?;
         print(&format!("\nDone in {} s.\n", begun.elapsed().as_secs()));
         return Ok(ExitCode::SUCCESS);
     }
@@ -56,6 +62,7 @@ pub fn run(args: &Args) -> Result<ExitCode> {
         .args(["-c", SCRIPT])
         .arg(program)
         .arg(if stays { "keep" } else { "remove" })
+        .arg(lab::workspace()?.join(format!("target/demo-{}.txt", std::process::id())))
         .exec();
     Err(failed).context("cannot run sh")
 }
@@ -69,7 +76,8 @@ fn step(text: &str) {
     print(&format!("\n{bold}== {text}{plain}"));
 }
 
-fn show() -> Result<()> {
+/// Returns the line of the proof.
+fn show() -> Result<String> {
     step("Building kbo (takes some minutes the first time)");
     lab::install(test::BUILD)?;
     let program = test::kbo_program()?;
@@ -85,8 +93,8 @@ fn show() -> Result<()> {
     shown
 }
 
-/// Everything from writing the records to the proof.
-fn act(world: &World) -> Result<()> {
+/// Everything from writing the records to the proof, whose line it returns.
+fn act(world: &World) -> Result<String> {
     step(
         "Writing records: plain, gzip, snappy, lz4, zstd, compacted and transactional; committing offsets for two groups",
     );
@@ -134,7 +142,14 @@ fn act(world: &World) -> Result<()> {
     if world.lab.list_data(&broker)?.is_empty() {
         bail!("{broker} is still empty");
     }
-    Ok(())
+    let verdict = restore["data"]["verdict"].as_str().unwrap_or_default();
+    let proof = verdict
+        .split(';')
+        .next()
+        .filter(|proof| proof.starts_with("restored and served"));
+    Ok(proof
+        .with_context(|| format!("the restore is not proven: {verdict}"))?
+        .to_owned())
 }
 
 fn window(report: &Value) -> Result<f64> {

@@ -47,6 +47,8 @@ pub struct Image {
     pub acls: BTreeMap<Uuid, Acl>,
     /// SCRAM users with their mechanisms, see [`Metadata::users`].
     pub users: BTreeMap<String, BTreeMap<String, String>>,
+    /// The first producer id that no broker has been given.
+    pub next_producer_id: i64,
     /// The latest epoch of the quorum in what was read.
     pub epoch: i32,
     /// The last offset read.
@@ -173,6 +175,8 @@ pub struct Partition {
 pub struct Broker {
     /// Whether it is fenced: registered, but not alive.
     pub fenced: bool,
+    /// Names its registration, of which each start makes a new one.
+    pub epoch: i64,
     /// Its online log dirs; empty before metadata.version 3.7.
     pub log_dirs: Vec<Uuid>,
     /// The listeners that it advertises.

@@ -182,6 +182,11 @@ pub(super) fn apply(image: &mut Image, value: &[u8], time: i64) -> Result<Mark, 
             bounded(image.features.len())?;
             image.features.insert(name, level);
         }
+        15 => {
+            // Skip the broker that has got the last block, and its epoch.
+            r.take(4 + 8)?;
+            image.next_producer_id = r.i64()?;
+        }
         17 => registration(image, &mut r)?,
         18 => acl(image, &mut r)?,
         19 => drop(image.acls.remove(&r.uuid()?)),
@@ -214,8 +219,7 @@ fn register(image: &mut Image, r: &mut Reader<'_>, version: u64) -> Result<(), M
     if version >= 2 {
         r.i8()?;
     }
-    // Skip the incarnation id and the broker epoch.
-    r.take(16 + 8)?;
+    let (_incarnation, epoch) = (r.uuid()?, r.i64()?);
     let endpoints = r.list(6, |r| {
         let endpoint = r.endpoint()?;
         r.take(2)?;
@@ -230,6 +234,7 @@ fn register(image: &mut Image, r: &mut Reader<'_>, version: u64) -> Result<(), M
     r.text()?;
     let mut broker = Broker {
         fenced: r.i8()? != 0,
+        epoch,
         log_dirs: Vec::new(),
         endpoints,
     };
@@ -309,10 +314,12 @@ fn setting(image: &mut Image, r: &mut Reader<'_>) -> Result<(), Malformed> {
     const TOPIC: i8 = 2;
     const BROKER: i8 = 4;
     /// What topics take over from the brokers.
-    const NEEDED: [&str; 3] = [
+    const NEEDED: [&str; 5] = [
         "unclean.leader.election.enable",
         "min.insync.replicas",
         "log.preallocate",
+        "log.retention.ms",
+        "log.cleanup.policy",
     ];
     let (kind, name, key, value) = (r.i8()?, r.text()?, r.text()?, r.text_or_null()?);
     if !(kind == TOPIC || kind == BROKER && name.is_empty() && NEEDED.contains(&key)) {

@@ -165,7 +165,8 @@ pub fn check_undone(run: &RunId, dirs: &[DirSpec]) -> Result<(), Error> {
         return Ok(());
     }
     Err(Error::state(format!(
-        "what clients wrote before the undo is no longer in the topics; it is kept in {}",
+        "what clients wrote before the undo is no longer in the topics; it is kept in {}, at the end of each partition's last .log file; \
+         `kafka-dump-log.sh --print-data-log --files FILE` prints the records for a producer to send again",
         found.join(", ")
     )))
 }

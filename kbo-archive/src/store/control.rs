@@ -1,6 +1,7 @@
 //! The store's control directory `.kbo`: locks, journals and records of the runs on a cluster.
 
 use async_trait::async_trait;
+use kbo_core::hold::Restores;
 use kbo_core::ids::{ClusterId, ClusterName, RunId};
 use kbo_core::last_run::{LastRuns, RunKind, RunRecord};
 use kbo_core::ports::control::{Control, LockOwner, StoreLock};
@@ -8,7 +9,7 @@ use kbo_core::ports::journal::Journal;
 use kbo_core::ports::store::StoreError;
 
 use super::durable::blocking;
-use super::{DirStore, identity, journal, last, lock};
+use super::{DirStore, identity, journal, last, lock, restores};
 
 #[async_trait]
 impl Control for DirStore {
@@ -46,6 +47,16 @@ impl Control for DirStore {
     async fn adopt(&self, cluster: &ClusterName, id: &ClusterId) -> Result<(), StoreError> {
         let (layout, cluster, id) = (self.layout.clone(), cluster.clone(), id.clone());
         blocking(move || identity::write(&layout, &cluster, &id)).await
+    }
+
+    async fn restores(&self, cluster: &ClusterName) -> Result<Restores, StoreError> {
+        let path = restores::path(&self.layout, cluster);
+        blocking(move || restores::read(&path)).await
+    }
+
+    async fn note_restores(&self, cluster: &ClusterName, noted: &Restores) -> Result<(), StoreError> {
+        let (layout, cluster, noted) = (self.layout.clone(), cluster.clone(), noted.clone());
+        blocking(move || restores::write(&layout, &cluster, &noted)).await
     }
 
     async fn open_journals(&self, cluster: &ClusterName) -> Result<Vec<Box<dyn Journal>>, StoreError> {

@@ -34,6 +34,7 @@ mod private;
 mod process;
 mod read;
 mod reading;
+mod restores;
 mod sealed;
 mod select;
 mod served;

@@ -50,6 +50,7 @@ fn note_finding(name: &Path, path: &Path) -> Option<String> {
     let is_of = |wanted: &str| name.extension().is_some_and(|extension| extension == wanted);
     match folder {
         "identity" if is_of("json") => identity::read_note(path).err().map(|error| error.to_string()),
+        "restores" if is_of("json") => super::restores::read(path).err().map(|error| error.to_string()),
         "last" if is_of("json") => last::finding(path),
         "journal" if is_of(journal::EXTENSION) => journal::finding(path),
         "writing" => sweep::claim_finding(path),

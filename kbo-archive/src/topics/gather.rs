@@ -186,6 +186,7 @@ impl Passing {
         if let Some(producer) = producer {
             self.open.entry(producer).or_insert(batch.first);
         }
+        self.found.producer = self.found.producer.max(Some(header.producer));
         let count = u64::try_from(header.count).unwrap_or(0);
         // Compaction puts another time into the field of the first one.
         let earliest = (header.attributes & DELETE_HORIZON == 0).then_some(header.base_timestamp);

@@ -134,6 +134,7 @@ fn full() -> Manifest {
         caveats: vec!["the stop was unclean".to_owned()],
         damage: None,
         degraded: vec![],
+        holds: vec![],
         nodes: vec![
             node("c1", Role::Controller, None),
             node("b1", Role::Broker, Some(clean_stop)),

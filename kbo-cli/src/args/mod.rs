@@ -23,7 +23,7 @@ pub(crate) use certs::{CertsAction, CertsArgs, CertsCheckArgs, CertsDeployArgs, 
 pub(crate) use containers::{CreateArgs, FormatArgs, OrderArgs, PowerArgs, RestartArgs};
 pub(crate) use drill::{DrillArgs, RelayAgentArgs};
 pub(crate) use generate::{CompletionsArgs, GenerateArgs, Generated};
-pub(crate) use previous::{PreviousAction, PreviousArgs, ReplacedArgs};
+pub(crate) use previous::{PreviousAction, PreviousArgs, ReleaseArgs, ReplacedArgs};
 pub(crate) use repository::{CopyArgs, CopyTarget, KeyAction, RepositoryAction, RepositoryArgs, RepositoryCheckArgs};
 pub(crate) use schedule::{InstallArgs, Kind, RemoveArgs, ScheduleAction, ScheduleArgs, ScheduleRoot};
 pub(crate) use setup::{ImportConfigArgs, InitArgs, SshSetupArgs, SurveyArgs};
@@ -87,6 +87,8 @@ pub(crate) enum Command {
     Restore(RestoreArgs),
     /// Return to the data that a restore replaced, or delete it
     Previous(PreviousArgs),
+    /// Give topics their original retention again, which a restore has extended
+    Release(ReleaseArgs),
     /// List the backups
     List,
     /// Show the details of a backup
@@ -318,6 +320,9 @@ pub(crate) struct RestoreArgs {
     /// Delete the replaced data at the end, even on nodes that were not started or are not ready
     #[arg(long, conflicts_with = "keep_previous")]
     pub(crate) discard_previous: bool,
+    /// Let Kafka delete the records and offsets that have expired since the backup, instead of holding their retention
+    #[arg(long)]
+    pub(crate) let_expire: bool,
     /// Allow a backup of another cluster id, or replacing another node's data
     #[arg(long)]
     pub(crate) other_cluster: bool,

@@ -1,4 +1,4 @@
-//! Arguments of `kbo previous`.
+//! Arguments of the commands for what restores leave behind: `kbo previous` and `kbo release`.
 
 use clap::{Args, Subcommand};
 use kbo_core::ids::RunId;
@@ -41,4 +41,17 @@ pub(crate) struct ReplacedArgs {
     /// Do not ask for confirmation
     #[arg(short, long)]
     pub(crate) yes: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ReleaseArgs {
+    /// Topics whose retention is held, as shown by `kbo status` [default: all]
+    #[arg(value_name = "TOPIC")]
+    pub(crate) topics: Vec<String>,
+    /// Only holds that are past their end date, so that no restored record expires early
+    #[arg(long)]
+    pub(crate) ended: bool,
+    /// Show what would be done without changing anything
+    #[arg(long)]
+    pub(crate) dry_run: bool,
 }

@@ -25,6 +25,7 @@ mod power;
 mod previous;
 mod recover;
 mod rehearsed;
+mod release;
 mod replay;
 mod report;
 mod repository;
@@ -152,6 +153,7 @@ async fn dispatch(cli: &Cli) -> Ended {
             Some(file) => on(cli, Needs::StoreLong, async |c| onto::run(c, args, file).await).await,
             None => on(cli, Needs::Change, async |c| restore::run(c, args).await).await,
         },
+        Command::Release(args) => on(cli, Needs::Change, async |c| release::run(c, args).await).await,
         Command::Previous(args) => on(cli, Needs::Change, async |c| previous::run(c, &args.action).await).await,
         Command::Start(args) => on(cli, Needs::Change, async |c| power::start(c, args).await).await,
         Command::Stop(args) => on(cli, Needs::Change, async |c| power::stop(c, args).await).await,

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use kbo::onto::{Onto, OntoPlan};
 use kbo::{Cluster, Report, Wanted};
+use kbo_core::hold::Hold;
 use kbo_core::preflight::Severity;
 use serde_json::json;
 
@@ -16,7 +17,8 @@ use crate::{open, output};
 pub(super) async fn run(context: &Context, args: &RestoreArgs, file: &Path) -> Ended {
     let onto = Onto::from_file(file)?
         .new_cluster_id(args.new_cluster_id)
-        .other_cluster(args.other_cluster);
+        .other_cluster(args.other_cluster)
+        .let_expire(args.let_expire);
     let mut config = onto.config().clone();
     config.settings.overlap.nodes = args.order.parallel.unwrap_or(config.settings.overlap.nodes);
     let (name, has_certificates) = (config.cluster_name.clone(), config.certs.dir.is_some());
@@ -141,6 +143,9 @@ async fn certificates(copy: &Context) -> Result<(), Error> {
 fn answer(context: &Context, shown: &serde_json::Value, reports: &[Report], verdict: String) -> Answer {
     let warnings: Vec<String> = reports.iter().flat_map(|report| report.warnings.clone()).collect();
     let attention: Vec<&String> = reports.iter().flat_map(|report| &report.attention).collect();
+    let holds: Vec<Hold> = reports.iter().flat_map(|report| report.holds.clone()).collect();
+    let served = reports.iter().rev().find_map(|report| report.served.as_ref());
+    let verdict = served.map_or(verdict.clone(), |served| served.verdict(&verdict, &holds));
     // They were already printed during the runs, except with -q.
     if context.global.quiet {
         let told = warnings.iter().chain(attention.iter().copied());

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use kbo_core::belonging::Identity;
-use kbo_core::ids::NodeName;
+use kbo_core::hold::{Hold, Restores};
+use kbo_core::ids::{NodeName, RunId};
 use kbo_core::kept::Kept;
 use kbo_core::orchestrator::condition;
 use kbo_core::ports::store::Listed;
@@ -45,6 +46,10 @@ struct Status {
     needs_recovery: bool,
     /// Data that restores have replaced and the nodes still keep.
     kept: Vec<Kept>,
+    /// Topics whose retention a restore has extended.
+    holds: Vec<Hold>,
+    /// The run of a restore that Kafka has not been seen to serve.
+    unproven_restore: Option<RunId>,
     schedules: Vec<Look>,
 }
 
@@ -85,6 +90,11 @@ pub(super) async fn run(context: &Context, args: &ScheduleRoot) -> Ended {
     // They come first, because the verdict has room for one warning.
     warnings.splice(..0, rehearsals.alarms(last.backup.map(|backup| &backup.id), now));
     let second = SecondStatus::of(context, now, &mut warnings).await;
+    let restores = cluster.restores().await.unwrap_or_else(|error| {
+        warnings.push(format!("it is unknown whether restores have left holds: {error}"));
+        Restores::default()
+    });
+    warnings.extend(Hold::overdue(&restores.holds, now));
     let outcome = match needs_recovery || nodes.iter().any(|node| node.error.is_some()) {
         true => Outcome::Failed,
         false => Outcome::Done,
@@ -100,6 +110,8 @@ pub(super) async fn run(context: &Context, args: &ScheduleRoot) -> Ended {
         second,
         needs_recovery,
         kept,
+        holds: restores.holds,
+        unproven_restore: restores.unproven.map(|unproven| unproven.run),
         schedules,
     };
     let verdict = status.verdict(&last, &warnings, now);
@@ -252,6 +264,13 @@ impl Status {
         output::spans(&[(Tone::Plain, "last rehearsed    ".to_owned()), rehearsed]);
         if let Some(second) = &self.second {
             second.show(now);
+        }
+        if let Some(run) = &self.unproven_restore {
+            output::line(&format!("the restore of run {run} is unproven; `kbo start` proves it"));
+        }
+        if !self.holds.is_empty() {
+            output::line("retention holds; `kbo release` sets the original values again:");
+            self.holds.iter().for_each(|hold| output::line(&format!("  {hold}")));
         }
         for kept in &self.kept {
             let until = match kept.until_ready {

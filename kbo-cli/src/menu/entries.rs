@@ -200,6 +200,7 @@ pub(super) const ENTRIES: &[Entry] = &[
         &[option("File to write (empty for a summary here)", "--html", "kbo-report.html", true)], Consent::Free),
     entry(Group::Cluster, "Recover", "clean up after an interrupted run", &["recover"], &[], Consent::Question),
     entry(Group::Cluster, "Go back", "to the data that the last restore replaced, if still kept", &["previous", "restore"], &[], Consent::AsksItself),
+    entry(Group::Cluster, "Release", "end the holds of restores on the retention of topics", &["release"], &[], Consent::Plan),
     entry(Group::Cluster, "Discard", "delete the data that a restore replaced", &["previous", "discard"], &[], Consent::AsksItself),
 
     entry(Group::SetUp, "Write kbo.toml", "from the containers on the nodes", &["init"], &[], Consent::Free),

@@ -16,6 +16,7 @@ use crate::ports::node::{
     FenceReport, FenceRequest, FormatReport, FormatRequest, Held, NodeError, NodeErrorKind, NodeFacts, SnapshotReport,
     SnapshotRequest, StageReport, StageRequest, StartedAlone, SwapOutcome, SwapRequest, TopicsAnswer, TopicsRequest,
 };
+use crate::ports::serving::{ServingAnswer, ServingRequest};
 use crate::ports::stream::ByteSource;
 
 /// Time limits of the agent.
@@ -147,6 +148,15 @@ impl<H: Host> Agent<H> {
             TopicsRequest::SetAside { run, .. } | TopicsRequest::StageAside { run, .. } => self.own(Some(run)).await?,
         }
         self.node.topics(request).await
+    }
+
+    /// Asks what Kafka serves, or keeps it from deleting that.
+    ///
+    /// # Errors
+    /// Fails if the lease is lost or the node reports an error.
+    pub async fn serving(&mut self, request: &ServingRequest) -> Result<ServingAnswer, NodeError> {
+        self.still_holds()?;
+        self.node.serving(request).await
     }
 
     /// The client has ended the session properly. There is nothing to undo.

@@ -345,9 +345,10 @@ impl Run<'_> {
         let not_back = self.not_back();
         let mut results = self.results.into_inner().unwrap_or_else(PoisonError::into_inner);
         results.not_back = not_back;
+        let serving = self.serving.into_inner().unwrap_or_else(PoisonError::into_inner);
         Report {
             rotation,
-            ..report(self.prepared, results, phase)
+            ..report(self.prepared, results, serving, phase)
         }
     }
 
@@ -383,6 +384,7 @@ impl Run<'_> {
     async fn end(&self, phase: Phase) -> Option<Rotation> {
         self.abandon_unfinished().await;
         self.look_after_kept(phase).await;
+        self.forget_unproven(phase).await;
         self.warn_of_space_on_nodes(phase).await;
         if phase == Phase::Stuck {
             // Keep the journal open for `kbo recover`, and keep the leases. Nodes that this run could not start again

@@ -13,6 +13,7 @@ use super::Orchestrator;
 use super::fence::REST;
 use super::readiness::is_near;
 use super::rotation::backups_of;
+use super::serving::ServingFacts;
 use crate::belonging::Identity;
 use crate::ids::{BackupId, ClusterId, NodeName, RunId};
 use crate::inventory::{Dataset, Node, Role};
@@ -50,6 +51,7 @@ pub struct Facts {
     pub source: Option<Manifest>,
     /// How the restored files differ from that backup, if they are for a copy of its cluster.
     pub changes: BTreeMap<(NodeName, Dataset), Changes>,
+    pub(crate) serving: ServingFacts,
 }
 
 impl Facts {
@@ -65,6 +67,7 @@ impl Facts {
             comparisons: BTreeMap::new(),
             source: None,
             changes: BTreeMap::new(),
+            serving: ServingFacts::default(),
         }
     }
 
@@ -172,6 +175,7 @@ impl Orchestrator {
                     comparisons: BTreeMap::new(),
                     source: None,
                     changes: BTreeMap::new(),
+                    serving: ServingFacts::default(),
                 },
                 findings,
                 journals,

@@ -15,6 +15,7 @@ use crate::ports::monitor::MonitorEvent;
 use crate::ports::node::{CleanRequest, ContainerState, FactsRequest, KafkaAnswer, KafkaQuestion, NodeError};
 use crate::preflight::{Finding, Purpose};
 use crate::text::some_of;
+use crate::undo::has_served;
 
 /// The kept data, and the nodes that could not tell what they keep.
 pub type KeptData = (Vec<Kept>, Vec<(NodeName, NodeError)>);
@@ -238,7 +239,8 @@ impl Run<'_> {
                 }
             }
         }
-        if self.is_restore() && (phase == Phase::Done || self.is_kept()) {
+        let has_served = has_served(&self.results().entries);
+        if self.is_restore() && (phase == Phase::Done || self.is_kept() || has_served) {
             let (now, unknown) = self.o.kept().await;
             for (name, error) in unknown {
                 tracing::warn!("{name}: cannot tell whether it keeps replaced data: {error}");
@@ -272,7 +274,7 @@ impl Run<'_> {
             return Some(format!("what {name} keeps of it is not known: {error}"));
         }
         if !self.results().attention.is_empty() {
-            return Some("partitions are degraded".to_owned());
+            return Some("the run needs attention".to_owned());
         }
         let (states, _) = self.o.states().await;
         let up = |node: &&Node| states.get(&node.name) == Some(&ContainerState::Running);

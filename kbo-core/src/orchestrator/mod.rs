@@ -31,6 +31,7 @@ mod recover;
 mod refused;
 mod rotation;
 mod run;
+mod serving;
 mod space;
 mod steps;
 mod topics;
@@ -62,6 +63,7 @@ pub use kept::KeptData;
 pub use recover::Recovered;
 pub use refused::RefusedJournal;
 pub use rotation::condition;
+pub use serving::{IndexReader, ServingOptions};
 pub use topics::TopicRestoreRequest;
 
 /// A cluster with its store, and everything needed to work on them.

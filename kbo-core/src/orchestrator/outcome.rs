@@ -2,6 +2,7 @@
 
 use super::Prepared;
 use super::run::Results;
+use super::serving::Serving;
 use crate::ids::{BackupId, NodeName};
 use crate::kept::Kept;
 use crate::machine::{Operation, Phase};
@@ -21,13 +22,13 @@ pub(super) fn unstarted(prepared: Prepared, outcome: Outcome, verdict: &str, fai
         failures: failure.into_iter().collect(),
         ..Results::default()
     };
-    let mut report = report(prepared, results, Phase::Refused);
+    let mut report = report(prepared, results, Serving::default(), Phase::Refused);
     report.outcome = outcome;
     verdict.clone_into(&mut report.verdict);
     report
 }
 
-pub(super) fn report(prepared: Prepared, results: Results, phase: Phase) -> Report {
+pub(super) fn report(prepared: Prepared, results: Results, serving: Serving, phase: Phase) -> Report {
     let kept = super::keeping::is_kept(&results.entries);
     let outcome = match phase {
         Phase::Done if !results.damage.is_empty() => Outcome::Damaged,
@@ -82,6 +83,8 @@ pub(super) fn report(prepared: Prepared, results: Results, phase: Phase) -> Repo
         stored_bytes: nodes.iter().map(|node| node.stored_bytes).sum(),
         nodes,
         rotation: None,
+        served: serving.served.filter(|_| phase == Phase::Done),
+        holds: if outcome.is_done() { serving.held } else { vec![] },
         kept: results.kept,
         discarded: results.discarded,
         requests: None,
@@ -108,6 +111,9 @@ pub(super) fn report(prepared: Prepared, results: Results, phase: Phase) -> Repo
     let beyond_recovery = results.beyond_recovery && phase == Phase::RolledBack;
     report.verdict = verdict(&report, id.as_ref(), &prepared.plan, &damage, kept, beyond_recovery);
     report.verdict.push_str(&kept_data_note(&report));
+    if let Some(served) = &report.served {
+        report.verdict = served.verdict(&report.verdict, &report.holds);
+    }
     report
 }
 
@@ -118,6 +124,18 @@ const KEPT: &str = "the new data are in place and stay, but the run did not fini
 /// restore.
 fn kept_data_note(report: &Report) -> String {
     let is_own = |kept: &&Kept| kept.run == report.run && kept.until_ready;
+    if report.operation == Operation::Restore && !report.outcome.is_done() {
+        let undone = report
+            .kept
+            .iter()
+            .find(|kept| kept.run == report.run && !kept.until_ready);
+        if let Some(kept) = undone {
+            return format!(
+                "; what clients wrote meanwhile is kept with the restored data: {}",
+                kept.commands()
+            );
+        }
+    }
     if report.operation == Operation::Restore {
         return match report.kept.iter().find(is_own) {
             Some(kept) => format!(

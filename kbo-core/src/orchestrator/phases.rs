@@ -18,10 +18,12 @@ use crate::report::chain;
 impl Run<'_> {
     /// Performs all steps of a phase.
     pub(super) async fn phase(&self, phase: Phase) -> Event {
+        Box::pin(self.look_before(phase)).await;
         self.before(phase).await;
         let mut result = match self.prepared.plan.phase(phase) {
             None => Ok(()),
             Some(planned) if phase == Phase::Archiving => self.archive_watched(planned).await,
+            Some(planned) if phase == Phase::Staging => self.watched(planned).await,
             Some(_) if phase == Phase::Cleaning && self.prepared.plan.operation.makes_backup() => {
                 self.side_by_side(&self.still_pinned()).await
             }
@@ -30,6 +32,9 @@ impl Run<'_> {
         };
         if result.is_ok() {
             result = self.after(phase).await;
+        }
+        if result.is_ok() {
+            Box::pin(self.note_unproven(phase)).await;
         }
         if result.is_ok() && self.is_at_return(phase) {
             result = self.keep().await;

@@ -90,6 +90,7 @@ impl Run<'_> {
             caveats,
             damage: Some(results.damage.clone()),
             degraded,
+            holds: self.prepared.facts.serving.holds.clone(),
             nodes: self
                 .o
                 .cluster

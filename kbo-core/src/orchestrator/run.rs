@@ -8,6 +8,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 
 use super::gated::Gate;
+use super::serving::Serving;
 use super::window::StartedByOthers;
 use super::{Orchestrator, Prepared};
 use crate::ids::{NodeName, RunId};
@@ -145,6 +146,7 @@ pub(super) struct Run<'a> {
     /// Nodes that somebody else has stopped. They stay down.
     left_alone: Mutex<BTreeSet<NodeName>>,
     pub(super) ran: StartedByOthers,
+    pub(super) serving: Mutex<Serving>,
 }
 
 /// Why a run does not continue.
@@ -202,6 +204,7 @@ impl<'a> Run<'a> {
             seen,
             left_alone: Mutex::default(),
             ran: StartedByOthers::default(),
+            serving: Mutex::default(),
         }
     }
 

@@ -1,6 +1,7 @@
 //! Monitors free space on the nodes while archives are made. Files that Kafka deletes stay on the disk as long as a
-//! snapshot links them.
+//! snapshot links them. The same while a restore unpacks beside the data of a running Kafka.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -25,6 +26,11 @@ impl Run<'_> {
     /// removed at once, starting with that node's, and the undo does the rest.
     pub(super) async fn archive_watched(&self, planned: &PlannedPhase) -> Result<(), Halt> {
         self.share_lock().await;
+        self.watched(planned).await
+    }
+
+    /// The same for archives or staging: once a disk is too full, the work folders go.
+    pub(super) async fn watched(&self, planned: &PlannedPhase) -> Result<(), Halt> {
         let mut archiving = Box::pin(self.side_by_side(planned));
         let (node, error) = tokio::select! {
             biased;
@@ -40,7 +46,10 @@ impl Run<'_> {
         }
         // A stream that cannot end blocks the connection that is needed to remove the snapshot.
         drop(archiving);
-        self.unpin(&node).await;
+        // For a restore, these steps would say that it is kept. Its undo does nothing else anyway.
+        if !self.is_restore() {
+            self.unpin(&node).await;
+        }
         Err(Halt::Failed)
     }
 
@@ -61,17 +70,15 @@ impl Run<'_> {
     /// Completes when a node's free space is below the floor, otherwise never.
     async fn watch_space(&self) -> (NodeName, NodeError) {
         let steps = self.prepared.plan.steps();
-        let watches: Vec<_> = steps
-            .filter_map(|step| match step {
-                Step::Snapshot { node, datasets } | Step::Link { node, datasets }
-                    if datasets.contains(&Dataset::Data) =>
-                {
-                    Some(node)
-                }
-                _ => None,
-            })
-            .map(|node| Box::pin(self.watch_node(node)))
-            .collect();
+        let nodes = steps.filter_map(|step| match step {
+            Step::Snapshot { node, datasets } | Step::Link { node, datasets } if datasets.contains(&Dataset::Data) => {
+                Some(node)
+            }
+            Step::Stage { node, .. } | Step::StagePartitions { node, .. } if self.was_up(node) => Some(node),
+            _ => None,
+        });
+        let nodes: BTreeSet<&NodeName> = nodes.collect();
+        let watches: Vec<_> = nodes.into_iter().map(|node| Box::pin(self.watch_node(node))).collect();
         match watches.is_empty() {
             true => pending().await,
             false => select_all(watches).await.0,
@@ -102,7 +109,8 @@ impl Run<'_> {
                 Err(error) => {
                     is_told = true;
                     self.warn(format!(
-                        "{node}: cannot monitor its free space while it is archived: {error}"
+                        "{node}: cannot monitor its free space while it is {}: {error}",
+                        if self.is_restore() { "staged" } else { "archived" }
                     ));
                 }
             }
@@ -110,6 +118,9 @@ impl Run<'_> {
     }
 
     fn breach(&self, node: &NodeName, dirs: &[DirSpace]) -> Option<NodeError> {
+        if self.is_restore() {
+            return self.breach_of_staging(node, dirs);
+        }
         let floor = self.o.settings.node_free_floor;
         let short = |dir: &&DirSpace| dir.size > 0 && dir.free < floor.of(dir.size);
         let DirSpace { path, free, size } = dirs.iter().find(short)?;
@@ -124,6 +135,30 @@ impl Run<'_> {
             "make room there, or lower limits.node_free_floor (now {floor}): files that Kafka deletes stay on the disk until the archives are complete"
         );
         Some(NodeError::new(NodeErrorKind::NoSpace, message).hint(hint))
+    }
+
+    /// A restore may go below the floor as far as its own files take it: it may be what frees the disk. It ends if others have taken half
+    /// of what those would have left.
+    fn breach_of_staging(&self, node: &NodeName, dirs: &[DirSpace]) -> Option<NodeError> {
+        let (plan, facts) = (&self.prepared.plan, &self.prepared.facts);
+        let need: u64 = match &plan.topics {
+            Some(topics) => topics.staged_on(node).iter().map(|(_, one)| one.bytes).sum(),
+            None => facts.source.as_ref()?.archive(node, Dataset::Data)?.raw_size,
+        };
+        let before = &facts.nodes.get(node)?.as_ref().ok()?.dirs;
+        let is_short = |dir: &&DirSpace| {
+            let free = before
+                .iter()
+                .find(|known| known.path == dir.path)
+                .map_or(0, |known| known.free);
+            dir.free < (free.saturating_sub(need) / 2).min(self.o.settings.node_free_floor.of(dir.size))
+        };
+        let DirSpace { path, free, .. } = dirs.iter().find(is_short)?;
+        let message = format!(
+            "{path} on {node} has only {} free now: the restore is aborted and its files are removed before Kafka runs out of space",
+            human(*free)
+        );
+        Some(NodeError::new(NodeErrorKind::NoSpace, message).hint("make room there, and run the command again"))
     }
 
     /// Removes the snapshot of a node whose archives are durable. If this fails, it is tried again after the commit,

@@ -47,6 +47,9 @@ impl Run<'_> {
             Step::Stage { node, dataset } => self.stage(node, node, *dataset, vec![]).await,
             Step::StagePartitions { node, from } => self.stage_partitions(node, from).await,
             Step::SetAside { node } => self.set_aside(node).await.map(done),
+            Step::Topics { task } if self.prepared.plan.topics.is_none() => {
+                Box::pin(self.serving_task(*task)).await.map(done)
+            }
             Step::Topics { task } => Box::pin(self.topic_task(*task)).await.map(done),
             Step::Swap { .. } | Step::SwapBack { .. } => self.swap(step).await,
             Step::Clean {

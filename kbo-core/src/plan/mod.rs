@@ -11,6 +11,7 @@ mod made;
 mod restore;
 mod reversal;
 mod runbook;
+mod serving;
 mod shown;
 mod step;
 mod topics;
@@ -37,6 +38,7 @@ pub use made::{PlannedContainer, PlannedFormat};
 pub use restore::Previous;
 pub use reversal::{Failing, Undo};
 pub(crate) use runbook::starts;
+pub use serving::PlannedServing;
 pub use step::Step;
 pub(crate) use topics::Choice;
 pub use topics::{FormerTopic, PlannedTopic, PlannedTopics, TopicTask};
@@ -117,6 +119,9 @@ pub struct Plan {
     /// For a restore of single topics: what happens to them. Its swaps exchange partitions instead of log dirs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topics: Option<PlannedTopics>,
+    /// For a restore of data, and for the start after an unproven one: the holds, and what else Kafka needs to serve it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub serving: Option<PlannedServing>,
 }
 
 /// State of every container before the run. Nodes that were down are neither stopped nor started.
@@ -171,6 +176,7 @@ impl Plan {
             rotation: None,
             fenced: BTreeSet::new(),
             topics: None,
+            serving: None,
         }
     }
 

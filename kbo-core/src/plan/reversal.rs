@@ -27,7 +27,7 @@ pub enum Undo<'s> {
     KeepNew,
     /// Removed containers are gone, and the nodes that were stopped for that stay down.
     KeepDown,
-    /// Once the nodes are back, the topics are put back as the plan has found them.
+    /// Once the nodes are back, the topics are put back as the plan has found them. For all data, swapping back has done that.
     RevertTopics,
 }
 

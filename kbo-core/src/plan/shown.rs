@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::{Plan, Previous, Step};
+use super::{Plan, Previous, Step, TopicTask};
 use crate::ids::NodeName;
 use crate::machine::Operation;
 
@@ -13,6 +13,11 @@ impl fmt::Display for Plan {
             writeln!(f, "{line}")?;
         }
         section(f, "topics", self.topics.iter().flat_map(|topics| topics.lines()))?;
+        section(
+            f,
+            "retention holds",
+            self.serving.iter().flat_map(|serving| serving.lines()),
+        )?;
         section(f, "leftovers of dead runs", self.leftovers.lines())?;
         for planned in &self.phases {
             let manner = match planned.is_parallel() && planned.steps.len() > 1 {
@@ -25,6 +30,13 @@ impl fmt::Display for Plan {
                 self.parts(&planned.steps).map(|part| match part {
                     [Step::Swap { node, .. }] if self.topics.is_some() => {
                         format!("swap the topics' partitions on {node}")
+                    }
+                    [
+                        Step::Topics {
+                            task: TopicTask::Commit,
+                        },
+                    ] if self.topics.is_none() => {
+                        "commit the offsets of groups that would expire, and read them back".to_owned()
                     }
                     part => shown(part),
                 }),

@@ -64,15 +64,15 @@ pub struct FormerTopic {
     pub groups: BTreeMap<String, Vec<Committed>>,
 }
 
-/// A step of a restore of topics that concerns the whole cluster.
+/// A step through Kafka's protocol that concerns the whole cluster. A restore of all data has `Prepare`, `Verify` and `Commit` too.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TopicTask {
     /// Repeat the checks of preflight: staging may have taken hours.
     Check,
-    /// Delete and create topics, and suspend their retention and compaction.
+    /// Move the producer ids on, and hold retention. Single topics are deleted and created, without retention and compaction.
     Prepare,
-    /// Compare ids and offsets of all replicas with the backup.
+    /// Compare ids and offsets with the backup.
     Verify,
     /// Give the topics the configuration of the backup.
     Configure,
@@ -88,8 +88,8 @@ impl fmt::Display for TopicTask {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             TopicTask::Check => "check the topics and their clients once more",
-            TopicTask::Prepare => "prepare the topics and suspend their retention",
-            TopicTask::Verify => "verify ids and offsets of every replica",
+            TopicTask::Prepare => "prepare the topics' retention and the producer ids",
+            TopicTask::Verify => "verify ids and offsets: prove that Kafka serves the backup",
             TopicTask::Configure => "give the topics the backup's configuration",
             TopicTask::Commit => "commit the groups' offsets and read them back",
             TopicTask::DropAside => "remove the partitions that were set aside",

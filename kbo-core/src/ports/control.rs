@@ -4,6 +4,7 @@ use async_trait::async_trait;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use crate::hold::Restores;
 use crate::ids::{ClusterId, ClusterName, RunId};
 use crate::last_run::{LastRuns, RunKind, RunRecord};
 use crate::ports::journal::Journal;
@@ -60,6 +61,20 @@ pub trait Control: Send + Sync {
 
     /// Notes the cluster id that belongs to a name from now on. Backups with other ids are left unchanged.
     async fn adopt(&self, cluster: &ClusterName, id: &ClusterId) -> Result<(), StoreError>;
+
+    /// The holds that restores have made, and the restore that is unproven.
+    async fn restores(&self, _cluster: &ClusterName) -> Result<Restores, StoreError> {
+        Ok(Restores::default())
+    }
+
+    /// Replaces what [`Self::restores`] returns. The caller must hold the lock.
+    async fn note_restores(&self, cluster: &ClusterName, _restores: &Restores) -> Result<(), StoreError> {
+        Err(StoreError::Io {
+            action: "record the restores of",
+            path: cluster.to_string(),
+            source: std::io::ErrorKind::Unsupported.into(),
+        })
+    }
 
     /// Results of the last runs of this kind.
     async fn last_runs(&self, cluster: &ClusterName, kind: RunKind) -> Result<LastRuns, StoreError>;

@@ -236,6 +236,7 @@ pub enum CleanRequest {
     /// Everything of this run: snapshots, staged data and replaced data.
     Run(RunId),
     /// Everything of this run except the replaced data, which are kept as `<directory>.previous-<run>`.
+    /// After a swap back it keeps the restored data instead.
     RunKeepingPrevious(RunId),
     /// The same, kept as `<directory>.until-ready-<run>` until the node has been ready on the new data. If there was no
     /// directory, an empty one is kept in its place.

@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use crate::ids::{NodeName, RunId};
 use crate::inventory::Dataset;
 use crate::ports::node::*;
+use crate::ports::serving::{ServingAnswer, ServingRequest};
 use crate::ports::stream::{ByteSink, ByteSource};
 
 /// A transport that wraps another one and adds something around each operation.
@@ -156,6 +157,10 @@ impl<D: Decorator> NodeKafka for D {
     async fn topics(&self, request: &TopicsRequest) -> Result<TopicsAnswer, NodeError> {
         self.pass(Asked::Topics(request), &|| self.inner().topics(request))
             .await
+    }
+
+    async fn serving(&self, request: &ServingRequest) -> Result<ServingAnswer, NodeError> {
+        self.pass(Asked::Kafka, &|| self.inner().serving(request)).await
     }
 
     async fn listeners(&self, handshake: bool) -> Result<Vec<ListenerFacts>, NodeError> {

@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::ports::entrance::Entrances;
 use crate::ports::listener::ListenerFacts;
-use crate::ports::node::{Named, NodeError};
+use crate::ports::node::{Named, NodeError, NodeErrorKind};
+use crate::ports::serving::{ServingAnswer, ServingRequest};
 use crate::ports::topics::{TopicsAnswer, TopicsRequest};
 
 /// The Kafka process of a node, queried over its own protocol.
@@ -31,6 +32,12 @@ pub trait NodeKafka: Named {
 
     /// Inspects or changes topics and groups, for a restore of single topics.
     async fn topics(&self, request: &TopicsRequest) -> Result<TopicsAnswer, NodeError>;
+
+    /// Asks what Kafka serves, or keeps it from deleting that, after a restore. With the default, restores are unproven.
+    async fn serving(&self, _request: &ServingRequest) -> Result<ServingAnswer, NodeError> {
+        let text = "its transport cannot ask what Kafka serves";
+        Err(NodeError::new(NodeErrorKind::State, text))
+    }
 }
 
 /// A query to the node's own Kafka listener.

@@ -17,6 +17,7 @@ pub mod listener;
 pub mod monitor;
 pub mod node;
 pub mod owner;
+pub mod serving;
 pub mod store;
 pub mod stream;
 pub mod topics;

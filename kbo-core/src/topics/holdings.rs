@@ -137,6 +137,9 @@ pub struct Replica {
     /// The latest time of a record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub latest: Option<i64>,
+    /// The highest producer id in its batches: negative if they have none, `None` in the indexes of kbo 0.2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub producer: Option<i64>,
     /// Codecs of its batches.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub codecs: BTreeSet<Codec>,

@@ -46,6 +46,13 @@ async fn crash_everywhere(shape: Shape, job: Job, leases_run_off: bool) {
 }
 
 #[tokio::test]
+async fn a_restore_killed_at_any_operation_of_holds_and_proof_is_recovered_from() {
+    for leases_run_off in [false, true] {
+        crash_everywhere(Shape::new(1, 0, 2), Job::ProvenRestore, leases_run_off).await;
+    }
+}
+
+#[tokio::test]
 async fn a_backup_killed_at_any_operation_is_recovered_from() {
     for shape in SHAPES {
         crash_everywhere(shape, BACKUP, false).await;

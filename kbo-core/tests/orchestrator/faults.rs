@@ -56,6 +56,11 @@ async fn a_fault_at_any_operation_of_a_restore_leaves_the_cluster_as_found_or_re
 }
 
 #[tokio::test]
+async fn a_fault_at_any_operation_of_holds_and_proof_leaves_the_cluster_as_found_or_restored() {
+    fail_everywhere(Shape::new(1, 0, 2), Job::ProvenRestore, Effect::Fail(NodeErrorKind::Io)).await;
+}
+
+#[tokio::test]
 async fn a_fault_at_any_operation_of_nodes_that_go_at_once_leaves_the_cluster_as_found_or_restored() {
     // The simulation covers the other faults.
     fail_everywhere(GROUPS, RESTORE, Effect::Fail(NodeErrorKind::Unreachable)).await;

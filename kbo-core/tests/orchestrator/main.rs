@@ -31,5 +31,6 @@ mod refused;
 mod rotating;
 mod runbooks;
 mod scene;
+mod serving;
 mod space;
 mod undisturbed;

@@ -251,7 +251,7 @@ async fn preflight_finds_what_speaks_against_a_run() {
                         .prepare_backup(kbo_core::orchestrator::BackupRequest { kind })
                         .await
                 }
-                Job::Restore { .. } => {
+                Job::Restore { .. } | Job::ProvenRestore => {
                     let request = kbo_core::orchestrator::RestoreRequest {
                         manifest: scene.store.manifest_of(&scene.visible[0]).expect("a manifest"),
                         datasets: vec![Dataset::Config, Dataset::Data],

@@ -20,7 +20,17 @@ pub(crate) type Content = BTreeMap<(NodeName, Dataset), Vec<Files>>;
 pub(crate) enum Job {
     Backup(BackupKind),
     Instant(BackupKind),
-    Restore { keep_previous: bool },
+    Restore {
+        keep_previous: bool,
+    },
+    /// A restore with its holds and its proof.
+    ProvenRestore,
+}
+
+impl Job {
+    fn restores(self) -> bool {
+        matches!(self, Job::Restore { .. } | Job::ProvenRestore)
+    }
 }
 
 pub(crate) const BACKUP: Job = Job::Backup(BackupKind::Cluster);
@@ -48,7 +58,7 @@ impl Scene {
         let cluster = FakeCluster::new(shape);
         let store = MemoryStore::default();
         let restored = cluster.content();
-        if matches!(job, Job::Restore { .. }) {
+        if job.restores() {
             let orchestrator = cluster.orchestrator(&store, None);
             let report = backup(&orchestrator, BackupKind::Cluster).await;
             assert_eq!(report.outcome, Outcome::Done, "{report:?}");
@@ -86,17 +96,22 @@ impl Scene {
     pub(crate) async fn run(&self, orchestrator: &Orchestrator) -> Report {
         match self.job {
             Job::Backup(kind) | Job::Instant(kind) => backup(orchestrator, kind).await,
-            Job::Restore { keep_previous } => {
+            job => {
                 let id = self.visible.first().expect("a backup to restore");
                 let manifest = self.store.manifest_of(id).expect("its manifest");
+                let options = self.cluster.serving_options(&manifest);
                 let prepared = orchestrator.prepare_restore(RestoreRequest {
-                    previous: match keep_previous {
-                        true => Previous::Keep,
-                        false => Previous::UntilReady,
+                    previous: match job {
+                        Job::Restore { keep_previous: true } => Previous::Keep,
+                        _ => Previous::UntilReady,
                     },
                     ..restoring(manifest, vec![Dataset::Config, Dataset::Data])
                 });
-                orchestrator.execute_alone(prepared.await).await
+                let mut prepared = prepared.await;
+                if job == Job::ProvenRestore {
+                    orchestrator.plan_serving(&mut prepared, options).await;
+                }
+                orchestrator.execute_alone(prepared).await
             }
         }
     }
@@ -162,7 +177,7 @@ impl Scene {
     fn check_content(&self, done: bool, context: &str) {
         let now = self.cluster.content();
         match self.job {
-            Job::Restore { .. } if done => assert_eq!(now, self.restored, "restored: {context}"),
+            job if job.restores() && done => assert_eq!(now, self.restored, "restored: {context}"),
             _ => assert_eq!(now, self.original, "untouched: {context}"),
         }
     }
@@ -208,7 +223,7 @@ impl Scene {
         assert_eq!(self.cluster.leftovers(), Vec::<String>::new(), "{label}");
         assert_eq!(self.store.unfinished(), vec![], "{label}");
         let now = self.cluster.content();
-        let is_restored = matches!(self.job, Job::Restore { .. }) && now == self.restored;
+        let is_restored = self.job.restores() && now == self.restored;
         assert!(is_restored || now == self.original, "neither old nor new data: {label}");
     }
 

@@ -13,7 +13,7 @@ use kbo_core::ports::node::NodeErrorKind;
 use kbo_core::report::Outcome;
 use kbo_testing::{Effect, FakeClock, Faults, Moment, Shape};
 
-use crate::scene::{BACKUP, Job, Scene, backup};
+use crate::scene::{BACKUP, Job, RESTORE, Scene, backup};
 
 const SHAPE: Shape = Shape::new(1, 0, 3);
 
@@ -131,6 +131,28 @@ async fn nodes_are_looked_at_only_while_they_hold_a_snapshot() {
         // One request may already be in progress.
         assert!(looks <= 1, "{node}: {operations:?}");
     }
+}
+
+#[tokio::test]
+async fn a_node_that_runs_short_of_space_while_it_is_staged_ends_the_restore_before_anything_is_stopped() {
+    let scene = Scene::new(SHAPE, RESTORE).await;
+    let operations = Scene::operations(SHAPE, RESTORE).await;
+    let staging = operations.iter().position(|what| what == "c1: stage").expect("staging");
+    let cluster = scene.cluster.clone();
+    let fills = move || cluster.with("b2", |node| node.free = 1 << 20);
+    let faults = Faults::none(scene.cluster.clock()).and(staging, Moment::Before, Effect::Call(Arc::new(fills)));
+    let report = scene.run(&slow(&scene, &faults)).await;
+    scene.check(&report, "a full disk");
+    assert_eq!(
+        (report.outcome, report.window_seconds),
+        (Outcome::Failed, None),
+        "{report:#?}"
+    );
+    assert!(
+        report.verdict.contains("on b2 has only 1.0 MiB free"),
+        "{}",
+        report.verdict
+    );
 }
 
 #[tokio::test]

@@ -151,6 +151,14 @@ async fn a_cluster_id_is_noted_by_name(here: &dyn Control, there: &dyn Control) 
         assert_eq!(there.adopted_id(&dev).await.expect("the note"), Some(id));
     }
     assert_eq!(there.adopted_id(&other).await.expect("no id"), None);
+
+    let hold = serde_json::json!({
+        "topic": "t", "original_ms": null, "normal_ms": 5, "held_ms": 9, "until": "2026-01-01T00:00:00Z", "bytes": 1
+    });
+    let restores = serde_json::from_value(serde_json::json!({ "holds": [hold] })).expect("a hold");
+    here.note_restores(&dev, &restores).await.expect("a note");
+    assert_eq!(there.restores(&dev).await.expect("the note"), restores);
+    assert_eq!(there.restores(&other).await.expect("no note").holds, []);
 }
 
 async fn the_last_runs_are_known_by_kind(here: &dyn Control, there: &dyn Control) {

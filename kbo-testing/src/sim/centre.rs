@@ -140,8 +140,8 @@ pub(super) fn orchestrator(stage: &Arc<Stage>, centre: &Centre, store: MemorySto
     orchestrator
 }
 
-/// Carries out a job from beginning to end.
-pub(super) async fn command(orchestrator: &Orchestrator, job: Job) -> Ended {
+/// Carries out a job from beginning to end. If there is a cluster to be `proven`, restores and starts do that.
+pub(super) async fn command(orchestrator: &Orchestrator, job: Job, proven: Option<&FakeCluster>) -> Ended {
     let purpose = format!("{job:?}");
     let lock = match job {
         Job::Backup(BackupKind::Config) => orchestrator.control.lock_beside(&orchestrator.name, &purpose).await,
@@ -152,12 +152,15 @@ pub(super) async fn command(orchestrator: &Orchestrator, job: Job) -> Ended {
         Err(StoreError::Locked { .. } | StoreError::Waits { .. }) => return Ended::with(Outcome::Locked),
         Err(_) => return Ended::with(Outcome::Failed),
     };
-    let ended = under_lock(orchestrator, job, &*lock).await;
+    let ended = under_lock(orchestrator, job, (&*lock, proven)).await;
     let _ = lock.release().await;
     ended
 }
 
-async fn under_lock(orchestrator: &Orchestrator, job: Job, lock: &dyn StoreLock) -> Ended {
+/// The lock, and the cluster if it is proven.
+type Under<'a> = (&'a dyn StoreLock, Option<&'a FakeCluster>);
+
+async fn under_lock(orchestrator: &Orchestrator, job: Job, lock: Under<'_>) -> Ended {
     if job == Job::Recover {
         return match orchestrator.recover().await {
             Ok(recovered) => Ended::of_recovery(&recovered),
@@ -173,7 +176,7 @@ async fn under_lock(orchestrator: &Orchestrator, job: Job, lock: &dyn StoreLock)
     ended
 }
 
-async fn ordered(orchestrator: &Orchestrator, job: Job, lock: &dyn StoreLock) -> Ended {
+async fn ordered(orchestrator: &Orchestrator, job: Job, lock: Under<'_>) -> Ended {
     match job {
         Job::Backup(kind) => {
             let prepared = orchestrator.prepare_backup(BackupRequest { kind });
@@ -308,9 +311,19 @@ async fn latest(orchestrator: &Orchestrator) -> Option<Manifest> {
 async fn run(
     orchestrator: &Orchestrator,
     prepared: impl Future<Output = Prepared>,
-    lock: &dyn StoreLock,
+    (lock, proven): Under<'_>,
     source: Option<Manifest>,
 ) -> Ended {
+    let prepared = async {
+        let mut prepared = prepared.await;
+        if let Some(cluster) = proven {
+            let options = source.as_ref().map(|manifest| cluster.serving_options(manifest));
+            orchestrator
+                .plan_serving(&mut prepared, options.unwrap_or_default())
+                .await;
+        }
+        prepared
+    };
     let prepared = tokio::select! {
         biased;
         prepared = prepared => prepared,

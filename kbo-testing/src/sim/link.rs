@@ -18,6 +18,7 @@ use kbo_core::inventory::Dataset;
 use kbo_core::ports::clock::Clock;
 use kbo_core::ports::listener::ListenerFacts;
 use kbo_core::ports::node::*;
+use kbo_core::ports::serving::{ServingAnswer, ServingRequest};
 use kbo_core::ports::stream::{ByteSink, ByteSource, StreamError};
 
 /// The action of an agent for a call.
@@ -349,6 +350,10 @@ impl NodeKafka for Link {
 
     async fn topics(&self, request: &TopicsRequest) -> Result<TopicsAnswer, NodeError> {
         asks!(self, Topics, None, |agent, request| agent.topics(&request)).await
+    }
+
+    async fn serving(&self, request: &ServingRequest) -> Result<ServingAnswer, NodeError> {
+        asks!(self, Kafka, None, |agent, request| agent.serving(&request)).await
     }
 
     async fn listeners(&self, handshake: bool) -> Result<Vec<ListenerFacts>, NodeError> {

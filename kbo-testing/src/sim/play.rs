@@ -66,6 +66,7 @@ fn played(scenario: &Scenario, is_told: bool) -> Played {
         node.defined = Some(serde_json::json!({ "Image": "the first" }));
     });
     let tasks = Tasks::default();
+    cluster.serving(|kafka| (kafka.is_proven, kafka.lacks) = (scenario.lacks.is_some(), scenario.lacks.unwrap_or(0)));
     let stage = Stage::new(cluster, retention(scenario), tasks.clone(), is_told);
     let mut executor = Executor::new(tasks.clone(), stage.clock(), scenario.order);
     let ended: Arc<Mutex<Option<Result<(), String>>>> = Arc::default();
@@ -226,7 +227,8 @@ fn sent(stage: &Arc<Stage>, centre: &Centre, store: MemoryStore, after: u64, job
             clock.sleep(Duration::from_secs(after)).await;
             of.say(format_args!("== beside: {job:?}"));
         }
-        let _ = end.send(centre::command(&orchestrator, job).await);
+        let proven = of.cluster.serving(|kafka| kafka.is_proven).then_some(&of.cluster);
+        let _ = end.send(centre::command(&orchestrator, job, proven).await);
     });
     ended
 }

@@ -23,6 +23,8 @@ pub struct Scenario {
     pub expires: bool,
     /// Mode of the backups.
     pub mode: Mode,
+    /// If set, restores are held and proven, and the brokers lack so many records of each partition.
+    pub lacks: Option<i64>,
     /// The commands for kbo, in order.
     pub acts: Vec<Act>,
     /// Determines the order of tasks that are ready at the same time.
@@ -253,6 +255,7 @@ impl Scenario {
         }
         Self {
             shape: shape(&mut dice),
+            lacks: None,
             policy: ["no", "no", "unless-stopped", "always"][dice.usize(..4)],
             boots_in: Duration::from_secs([2, 2, 2, 150][dice.usize(..4)]),
             on_mounts: false,
@@ -278,6 +281,14 @@ impl Scenario {
     /// The scenario that `cargo xtask sim` plays for a seed.
     pub fn played(seed: u64) -> Self {
         Self::basic(seed).widened(seed).expiring(seed)
+    }
+
+    /// The same with holds and proofs. In one of four the proof fails.
+    pub fn proven(seed: u64) -> Self {
+        Self {
+            lacks: Some(i64::from((seed / 4).is_multiple_of(4))),
+            ..Self::played(seed)
+        }
     }
 
     /// The same with faults only at operations, and without `kbo start`, mount points and expiry. One in four has instant backups.

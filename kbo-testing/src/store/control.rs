@@ -3,6 +3,7 @@
 use std::sync::{Arc, Weak};
 
 use async_trait::async_trait;
+use kbo_core::hold::Restores;
 use kbo_core::ids::{ClusterId, ClusterName, RunId};
 use kbo_core::journal::Entry;
 use kbo_core::last_run::{LastRuns, RunKind, RunRecord};
@@ -59,6 +60,20 @@ impl Control for MemoryStore {
     async fn adopt(&self, cluster: &ClusterName, id: &ClusterId) -> Result<(), StoreError> {
         self.around("adopt", |content| {
             content.adopted.insert(cluster.clone(), id.clone());
+        })
+        .await
+    }
+
+    async fn restores(&self, cluster: &ClusterName) -> Result<Restores, StoreError> {
+        self.around("restores", |content| {
+            content.restores.get(cluster).cloned().unwrap_or_default()
+        })
+        .await
+    }
+
+    async fn note_restores(&self, cluster: &ClusterName, restores: &Restores) -> Result<(), StoreError> {
+        self.around("note_restores", |content| {
+            content.restores.insert(cluster.clone(), restores.clone());
         })
         .await
     }

@@ -11,6 +11,7 @@ use kbo_core::ports::node::{
     ArchiveReport, ArchiveRequest, NodeError, NodeErrorKind, NodeLease, StageReport, StageRequest,
 };
 use kbo_core::ports::stream::{ByteSink, ByteSource, StreamError};
+use serde::Serialize;
 use tokio::sync::Mutex;
 
 use super::connection::Connection;
@@ -110,8 +111,13 @@ impl<C: Carrier + 'static> RemoteNode<C> {
 
     /// Performs a call without bulk data.
     async fn call(&self, request: Request) -> Result<Reply, NodeError> {
+        self.call_as(&request, &request).await
+    }
+
+    /// Sends `message`, which concerns the lease and may be repeated as `request` does.
+    async fn call_as(&self, request: &Request, message: &(impl Serialize + Sync)) -> Result<Reply, NodeError> {
         let mut slot = self.slot.lock().await;
-        slot.before(&request);
+        slot.before(request);
         let mut repeat = request.may_be_repeated();
         loop {
             // The connection leaves the slot during the call, so that a dropped call does not leave a half-used
@@ -124,7 +130,7 @@ impl<C: Carrier + 'static> RemoteNode<C> {
                 // the lease then.
                 slot.standing.lets_go();
             }
-            match self.exchange(&mut connection, &request).await {
+            match self.exchange(&mut connection, message).await {
                 Ok(reply) => {
                     slot.connection = Some(connection);
                     if let Reply::Claim(report) = &reply {
@@ -222,7 +228,7 @@ impl<C: Carrier + 'static> RemoteNode<C> {
         }
     }
 
-    async fn exchange(&self, connection: &mut Connection, request: &Request) -> Result<Reply, Failed> {
+    async fn exchange(&self, connection: &mut Connection, request: &(impl Serialize + Sync)) -> Result<Reply, Failed> {
         connection.send(Frame::Request(encode(request)?)).await?;
         self.reply(connection).await
     }

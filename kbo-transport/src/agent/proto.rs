@@ -18,6 +18,7 @@ use kbo_core::ports::node::{
     SnapshotRequest, StageReport, StageRequest, StartOutcome, StopOutcome, StopRequest, SwapOutcome, SwapRequest,
     TopicSetup, TopicsAnswer, TopicsRequest,
 };
+use kbo_core::ports::serving::ServingRequest;
 use kbo_core::ports::stream::CutKey;
 use serde::{Deserialize, Serialize};
 
@@ -281,6 +282,26 @@ pub enum Request {
     Listeners(bool),
     /// Inspects or changes topics and groups.
     Topics(TopicsRequest),
+}
+
+/// What the client asks for beside a [`Request`], whose variants are fixed. The answer travels as the text of `KafkaAnswer::Topics`, which
+/// may have any length.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Call {
+    Serving(ServingRequest),
+    #[serde(skip)]
+    Request(Request),
+}
+
+impl Call {
+    /// Parses the payload of [`Frame::Request`]. An untagged enum would leave copies of secrets in memory.
+    pub(crate) fn decode(json: Bytes) -> Result<Self, ProtoError> {
+        if json.starts_with(b"{\"serving\":") {
+            return decode(&json);
+        }
+        decode_and_wipe(json).map(Call::Request)
+    }
 }
 
 impl Request {

@@ -6,16 +6,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kbo_core::agent::{Agent, AgentTimes, Leases, Standing};
+use kbo_core::ports::node::KafkaAnswer;
 use kbo_core::ports::node::{
     ArchiveRequest, NodeContainer, NodeData, NodeError, NodeErrorKind, NodeFiles, NodeKafka, StageRequest,
 };
+use kbo_core::ports::serving::ServingRequest;
 use kbo_core::ports::stream::{ByteSource, CutKey};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use self::frames::{FrameSink, FrameSource, Incoming, progress, send_reply};
-use super::proto::{Frame, Hello, MAGIC, Open, ProtoError, Reply, Request, decode_and_wipe, encode};
+use super::proto::{Call, Frame, Hello, MAGIC, Open, ProtoError, Reply, Request, decode_and_wipe, encode};
 use super::shelf::{DiskShelf, new_holder};
 use super::wire::{Inbox, Outbox, spawn_reader, spawn_writer};
 use crate::local::{Engine, Freezing, LocalNode, NodeSpec};
@@ -150,8 +152,9 @@ impl Session {
                 None => return Gone::Vanished(ProtoError::Ended),
             };
             let outcome = match frame {
-                Frame::Request(json) => match decode_and_wipe::<Request>(json) {
-                    Ok(request) => self.answer(request).await,
+                Frame::Request(json) => match Call::decode(json) {
+                    Ok(Call::Request(request)) => self.answer(request).await,
+                    Ok(Call::Serving(request)) => self.serving(&request).await,
                     Err(error) => Err(error),
                 },
                 // The abort was sent before the client received the reply.
@@ -200,6 +203,15 @@ impl Session {
             send_reply(&self.outbox, reply).await;
         }
         lost
+    }
+
+    async fn serving(&mut self, request: &ServingRequest) -> Result<(), ProtoError> {
+        let reply = match self.agent.serving(request).await {
+            Ok(answer) => Ok(serde_json::to_string(&answer).map_err(super::json::unencodable)?),
+            Err(error) => Err(error),
+        };
+        send_reply(&self.outbox, reply.map(|text| Reply::Kafka(KafkaAnswer::Topics(text)))).await;
+        Ok(())
     }
 
     /// Performs the operations without bulk data.

@@ -47,6 +47,7 @@ requests! {
     SaslAuthenticateRequest: SaslAuthenticate, 1, 1;
 
     // The requests of `admin`, in versions that Kafka 2.8 to 4.1 support. Share groups came with 4.1.
+    AllocateProducerIdsRequest: AllocateProducerIds, 0, 0;
     AlterConfigsRequest: AlterConfigs, 2, 2;
     CreateTopicsRequest: CreateTopics, 5, 5;
     DeleteGroupsRequest: DeleteGroups, 2, 2;
@@ -57,6 +58,7 @@ requests! {
     FetchRequest: Fetch, 11, 11;
     FindCoordinatorRequest: FindCoordinator, 3, 3;
     IncrementalAlterConfigsRequest: IncrementalAlterConfigs, 0, 0;
+    InitProducerIdRequest: InitProducerId, 2, 2;
     // Version 5 has the type of a group.
     ListGroupsRequest: ListGroups, 4, 5;
     ListOffsetsRequest: ListOffsets, 6, 6;

@@ -50,6 +50,9 @@ pub(crate) use version::version_in;
 pub(crate) use launch::{Image, Launch, Starts};
 pub(crate) use sources::EffectiveConfig;
 
+// What it does with restored data.
+pub(crate) use admin::topic_defaults;
+
 // Whether it is ready.
 pub use credentials::Credentials;
 pub use prober::{Answered, Prober, Timeouts};

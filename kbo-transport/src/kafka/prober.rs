@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use kbo_core::ids::ClusterId;
 use kbo_core::ports::listener::{ListenerFacts, Shown};
 use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind};
+use kbo_core::ports::serving::{Recipient, ServingAnswer, ServingRequest};
 use kbo_core::ports::topics::{Admin, TopicsAnswer};
 
 use super::admin;
@@ -119,6 +120,21 @@ impl Prober {
             .converse(Side::Broker, move |attempt| admin::perform(attempt, &cluster, &request))
             .await?;
         Ok(answer.unwrap_or_else(TopicsAnswer::NotYet))
+    }
+
+    /// Like [`Self::administer`], for the broker or the controller. The latter needs a broker that is `registered` to move producer ids.
+    pub(crate) async fn serve(
+        &self,
+        cluster: ClusterId,
+        request: ServingRequest,
+        registered: Option<admin::Registration>,
+    ) -> Result<ServingAnswer, NodeError> {
+        let side = match admin::recipient(&request) {
+            Recipient::Controller => Side::Controller,
+            _ => Side::Broker,
+        };
+        let talk = move |attempt: &Attempt<'_>| admin::serve(attempt, &cluster, &request, registered);
+        Ok(self.converse(side, talk).await?.unwrap_or_else(ServingAnswer::NotYet))
     }
 
     /// Tries `talk` at one address after the other. The inner error tells why there is no answer yet.

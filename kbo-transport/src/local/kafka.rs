@@ -11,6 +11,7 @@ use kbo_core::ports::node::{
     ContainerState, KafkaAnswer, KafkaQuestion, ListenerFacts, Mount, NodeContainer as _, NodeError, NodeKafka,
     QuorumSetup, TopicsAnswer, TopicsRequest,
 };
+use kbo_core::ports::serving::{ServingAnswer, ServingRequest};
 
 use super::engine::Inspected;
 use super::{LocalNode, blocking};
@@ -174,6 +175,10 @@ impl NodeKafka for LocalNode {
             TopicsRequest::CheckUndone(run) => blocking(move || partitions::check_undone(&run, &dirs)).await?,
         }
         Ok(TopicsAnswer::Done)
+    }
+
+    async fn serving(&self, request: &ServingRequest) -> Result<ServingAnswer, NodeError> {
+        self.serve(request).await
     }
 
     async fn listeners(&self, handshake: bool) -> Result<Vec<ListenerFacts>, NodeError> {

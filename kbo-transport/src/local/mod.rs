@@ -13,6 +13,7 @@ mod freezer;
 mod host;
 mod kafka;
 pub mod paths;
+mod serving;
 mod setup;
 mod spec;
 mod starting;

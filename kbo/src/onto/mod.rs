@@ -60,6 +60,7 @@ pub struct Onto {
     stated: BTreeMap<NodeName, Stated>,
     new_cluster_id: bool,
     other_cluster: bool,
+    lets_expire: bool,
 }
 
 impl Onto {
@@ -84,6 +85,7 @@ impl Onto {
             stated: of_nodes,
             new_cluster_id: false,
             other_cluster: false,
+            lets_expire: false,
         })
     }
 
@@ -103,6 +105,13 @@ impl Onto {
     #[must_use]
     pub fn other_cluster(mut self, is_accepted: bool) -> Self {
         self.other_cluster = is_accepted;
+        self
+    }
+
+    /// As [`Restore::let_expire`](crate::Restore::let_expire).
+    #[must_use]
+    pub fn let_expire(mut self, lets_expire: bool) -> Self {
+        self.lets_expire = lets_expire;
         self
     }
 

@@ -8,6 +8,7 @@ use kbo_archive::topics::Watch;
 use kbo_core::config::Config;
 use kbo_core::ids::{BackupId, ClusterId, ClusterName, NodeName};
 use kbo_core::inventory::{self, Dataset, Role};
+use kbo_core::orchestrator::ServingOptions;
 use kbo_core::ports::node::FactsRequest;
 use kbo_core::preflight::{Finding, refuses};
 use kbo_core::report::Outcome;
@@ -28,6 +29,7 @@ use crate::open::Kbo;
 /// `Display` shows what `kbo` prints with `--dry-run`. Neither that nor its JSON has the values of variables or the
 /// content of files.
 pub struct OntoPlan {
+    pub(super) serving: ServingOptions,
     pub(super) original: Cluster,
     pub(super) backup: Backup,
     pub(super) onto: Onto,
@@ -89,7 +91,12 @@ impl Cluster {
             Design::of(original.config(), opened.manifest(), &contents, &wanted)
         });
         let design = self.unless_interrupted(designing).await?;
-        let design = design.map_err(|error| Error::new(Outcome::Failed, format!("a thread died: {error}")))??;
+        let mut design = design.map_err(|error| Error::new(Outcome::Failed, format!("a thread died: {error}")))??;
+        let mut serving = self.expectation(&backup.id).await?;
+        serving.starts_later = true;
+        let holds = serving.expectation.iter().filter(|_| !onto.lets_expire);
+        let holds = holds.flat_map(|expectation| expectation.holds_at(kbo_core::ports::clock::now()));
+        (design.findings).extend(holds.map(|hold| Finding::note(format!("retention is held for {hold}"))));
         let mut plan = OntoPlan {
             original: self.clone(),
             backup,
@@ -98,6 +105,7 @@ impl Cluster {
                 .containers(design.bodies.clone())
                 .configure(|config| with_ids(config, &design)),
             design,
+            serving,
             earlier: None,
             existing: vec![],
         };

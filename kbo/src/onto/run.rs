@@ -103,7 +103,8 @@ impl OntoPlan {
             Previous::UntilReady
         };
         let restore = Restore::of(self.backup.clone()).other_cluster(true).previous(previous);
-        let mut plan = copy.plan_restore(restore).await?;
+        let restore = restore.let_expire(self.onto.lets_expire);
+        let mut plan = copy.plan_whole_restore(restore, self.serving.clone()).await?;
         // A prompt may have taken hours, and only now do the nodes show what their containers mount.
         let nodes = copy.config().cluster.start_order().iter();
         let found = nodes.filter_map(|node| {

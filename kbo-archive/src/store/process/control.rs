@@ -1,6 +1,7 @@
 //! The client side of the locks, the journals and the notes.
 
 use async_trait::async_trait;
+use kbo_core::hold::Restores;
 use kbo_core::ids::{ClusterId, ClusterName, RunId};
 use kbo_core::last_run::{LastRuns, RunKind, RunRecord};
 use kbo_core::ports::control::{Control, LockOwner, StoreLock};
@@ -57,6 +58,16 @@ impl Control for ProcessStore {
     async fn adopt(&self, cluster: &ClusterName, id: &ClusterId) -> Result<(), StoreError> {
         let (cluster, id) = (cluster.clone(), id.clone());
         self.call(Call::Adopt { cluster, id }).await
+    }
+
+    async fn restores(&self, cluster: &ClusterName) -> Result<Restores, StoreError> {
+        let cluster = cluster.clone();
+        self.call(Call::Restores { cluster }).await
+    }
+
+    async fn note_restores(&self, cluster: &ClusterName, restores: &Restores) -> Result<(), StoreError> {
+        let (cluster, restores) = (cluster.clone(), Box::new(restores.clone()));
+        self.call(Call::NoteRestores { cluster, restores }).await
     }
 
     async fn open_journals(&self, cluster: &ClusterName) -> Result<Vec<Box<dyn Journal>>, StoreError> {

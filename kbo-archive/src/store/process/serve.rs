@@ -299,6 +299,8 @@ impl PendingCall {
             Call::Share { lock } => self.answer(&self.share(lock).await),
             Call::Release { lock } => self.answer(&self.release(lock).await),
             Call::Id => self.answer(&control.id().await),
+            Call::Restores { cluster } => self.answer(&control.restores(&cluster).await),
+            Call::NoteRestores { cluster, restores } => self.answer(&control.note_restores(&cluster, &restores).await),
             Call::AdoptedId { cluster } => self.answer(&control.adopted_id(&cluster).await),
             Call::Adopt { cluster, id } => self.answer(&control.adopt(&cluster, &id).await),
             Call::OpenJournals { cluster } => {

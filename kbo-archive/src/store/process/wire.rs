@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kbo_core::config::repository::Repository;
+use kbo_core::hold::Restores;
 use kbo_core::ids::{BackupId, ClusterId, ClusterName, RunId};
 use kbo_core::journal::Entry;
 use kbo_core::last_run::{RunKind, RunRecord};
@@ -236,6 +237,13 @@ pub(super) enum Call {
         cluster: ClusterName,
         id: ClusterId,
     },
+    Restores {
+        cluster: ClusterName,
+    },
+    NoteRestores {
+        cluster: ClusterName,
+        restores: Box<Restores>,
+    },
     OpenJournals {
         cluster: ClusterName,
     },
@@ -316,6 +324,8 @@ impl Call {
             Call::Prune => "remove what no backup needs",
             Call::Requests => "count the requests",
             Call::AdoptedId { .. } => "read the adopted cluster id",
+            Call::Restores { .. } => "read the holds of restores",
+            Call::NoteRestores { .. } => "record the holds of restores",
             Call::Adopt { .. } => "adopt a cluster id",
             Call::OpenJournals { .. } | Call::Entries { .. } | Call::ReadableEntries { .. } => "read the journals",
             Call::BeginJournal { .. } => "begin the journal",
@@ -384,6 +394,8 @@ impl Call {
             | Call::Requests
             | Call::AdoptedId { .. }
             | Call::Create { .. }
+            | Call::Restores { .. }
+            | Call::NoteRestores { .. }
             | Call::OpenJournals { .. }
             | Call::BeginJournal { .. }
             | Call::Append { .. }

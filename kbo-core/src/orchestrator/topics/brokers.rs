@@ -137,22 +137,6 @@ impl Brokers<'_> {
         }
     }
 
-    /// The answer of each broker to [`Admin::Defaults`]; empty if it gives none.
-    pub(super) async fn defaults(&self) -> Vec<BTreeMap<String, String>> {
-        let asked = self.plan.brokers.iter().map(async |(node, id)| {
-            let request = TopicsRequest::Admin(Admin::Defaults(*id));
-            match self.o.transport(node).ok()?.topics(&request).await {
-                Ok(TopicsAnswer::Config(config)) => Some(config),
-                _ => None,
-            }
-        });
-        join_all(asked)
-            .await
-            .into_iter()
-            .map(Option::unwrap_or_default)
-            .collect()
-    }
-
     /// The groups of all coordinators.
     pub(super) async fn groups(&self) -> Result<Vec<LiveGroup>, StepError> {
         let mut all = vec![];

@@ -19,7 +19,7 @@ use crate::ports::monitor::MonitorEvent;
 use crate::preflight::{Finding, Purpose, refuses};
 use crate::report::chain;
 use crate::text::human;
-use crate::topics::Picture;
+use crate::topics::{Picture, Topic};
 use brokers::Brokers;
 
 /// How long preflight waits for a broker's answer.
@@ -60,7 +60,6 @@ impl Orchestrator {
             archives: archives(&manifest),
             brokers: self.ids_of_running_brokers(&look.facts),
             with_groups: request.groups,
-            now: self.clock.now(),
         };
         let unfit = unfit(&manifest, &look.facts);
         let (mut topics, findings) = choice.of(if unfit.is_none() { &request.topics } else { &[] });
@@ -89,6 +88,10 @@ impl Orchestrator {
         let mut plan = Plan::restore_topics(RunId::at(self.clock.now()), topics, &self.cluster, &look.facts.prior);
         plan.backup = Some((manifest.id.clone(), manifest.kind));
         look.facts.source = Some(manifest);
+        let is_today = |(name, then): (&String, &Topic)| {
+            then.id.is_some() && request.today.topics.get(name).is_some_and(|today| today.id == then.id)
+        };
+        look.facts.serving.is_same_history = request.then.topics.iter().any(is_today);
         self.prepared(plan, look)
     }
 

@@ -1,7 +1,5 @@
 //! The steps that only a restore of topics has.
 
-use std::collections::BTreeMap;
-
 use super::brokers::{Brokers, wrong};
 use crate::ids::NodeName;
 use crate::inventory::Dataset;
@@ -11,15 +9,6 @@ use crate::plan::{PlannedTopic, TopicTask};
 use crate::ports::node::CleanRequest;
 use crate::ports::topics::{Admin, TopicsRequest};
 use crate::report::chain;
-
-/// Whether these settings are known to delete a segment of this age, in milliseconds.
-fn expires(config: &BTreeMap<String, String>, age: i64) -> bool {
-    let deletes = config
-        .get("cleanup.policy")
-        .is_none_or(|policy| policy.contains("delete"));
-    let retention = config.get("retention.ms").and_then(|ms| ms.trim().parse::<i64>().ok());
-    deletes && retention.is_some_and(|ms| (0..age).contains(&ms))
-}
 
 impl Run<'_> {
     pub(super) fn brokers(&self) -> Result<Brokers<'_>, StepError> {
@@ -42,15 +31,21 @@ impl Run<'_> {
                     self.note_topic(name, Some(id), ends).await?;
                 }
             }
-            TopicTask::Prepare => self.prepare_topics(&brokers).await?,
+            TopicTask::Prepare => {
+                self.skip_producer_ids().await;
+                self.drain_producer_ids().await?;
+                self.prepare_topics(&brokers).await?;
+            }
             TopicTask::Verify => {
                 // The brokers serve again. If they have to stop once more, the undo ends the window.
                 self.close_window();
                 self.verify_topics(&brokers)
                     .await
                     .inspect_err(|_| self.results().window = None)?;
+                self.note_topics_served();
             }
             TopicTask::Configure => {
+                self.learn_defaults().await;
                 // Before a recovery gets here, a topic may have been deleted.
                 for (name, now) in &brokers.described(None).await? {
                     if let Some(topic) = brokers.plan.topics.get(name)
@@ -62,8 +57,9 @@ impl Run<'_> {
             }
             TopicTask::Commit => {
                 for (group, offsets) in &brokers.plan.groups {
-                    if let Err(error) = brokers.commit(group, offsets, true).await {
-                        self.tell_uncommitted(group, &chain(&error));
+                    match brokers.commit(group, offsets, true).await {
+                        Ok(()) => self.serving().served.iter_mut().for_each(|served| served.groups += 1),
+                        Err(error) => self.tell_uncommitted(group, &chain(&error)),
                     }
                 }
             }
@@ -82,23 +78,29 @@ impl Run<'_> {
         name: &str,
         topic: &PlannedTopic,
     ) -> Result<(), StepError> {
-        let now = self.o.clock.now().as_millisecond();
-        let age = topic.oldest.map_or(0, |oldest| now.saturating_sub(oldest));
-        let would_expire = |mut defaults: BTreeMap<String, String>| {
-            defaults.extend(topic.shape.config.clone());
-            expires(&defaults, age)
-        };
-        if !brokers.defaults().await.into_iter().any(would_expire) {
+        let planned = self.prepared.plan.serving.clone().unwrap_or_default();
+        let mut hold = self.hold_for(name, topic, None);
+        if hold.is_none() || planned.lets_expire {
+            self.remember(&planned.earlier).await;
             brokers.configure(name, &topic.shape).await?;
-            // Whoever may not read a broker's configuration learns its default only once that applies.
-            if !would_expire(brokers.config(Admin::EffectiveConfig(name.to_owned())).await?) {
-                return Ok(());
-            }
+            // Neither a broker nor its files may have told the default before it applies.
+            let effective = brokers.config(Admin::EffectiveConfig(name.to_owned())).await?;
+            hold = self.hold_for(name, topic, Some(&effective));
         }
-        self.attend(format!("{name} has expired records, so it gets retention.ms=-1; check its first offsets, and set its retention with kafka-configs.sh"));
+        let Some(hold) = hold else { return Ok(()) };
+        if planned.lets_expire {
+            (self.serving().served.iter_mut()).for_each(|served| served.expiring.push(name.to_owned()));
+            return Ok(());
+        }
+        self.remember(std::slice::from_ref(&hold)).await;
         let mut shape = topic.shape.clone();
-        shape.config.insert("retention.ms".to_owned(), "-1".to_owned());
-        brokers.configure(name, &shape).await
+        shape.config.insert("retention.ms".to_owned(), hold.held_ms.to_string());
+        brokers.configure(name, &shape).await?;
+        self.attend(format!(
+            "{name} has records that would expire early, so its retention is held"
+        ));
+        self.serving().held.push(hold);
+        Ok(())
     }
 
     /// Links the segments begun since the topics were set aside: Kafka keeps the files of a deleted topic for a minute.

@@ -2,17 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use jiff::Timestamp;
-
 use super::{FormerTopic, PlannedTopic, PlannedTopics};
 use crate::ids::NodeName;
 use crate::ports::topics::{PartitionName, Shape, StagedPartition};
 use crate::preflight::Finding;
 use crate::text::some_of;
 use crate::topics::{Committed, Picture, Topic, is_internal};
-
-/// Kafka's default of `retention.ms`.
-const WEEK: i64 = 7 * 24 * 3_600_000;
 
 /// The input of the decisions.
 pub(crate) struct Choice<'a> {
@@ -26,7 +21,6 @@ pub(crate) struct Choice<'a> {
     pub(crate) brokers: BTreeMap<NodeName, i32>,
     /// Whether committed offsets are restored.
     pub(crate) with_groups: bool,
-    pub(crate) now: Timestamp,
 }
 
 impl Choice<'_> {
@@ -185,7 +179,7 @@ impl Choice<'_> {
 
     /// What the operator should know before the topic is restored.
     fn remarks(&self, name: &str, then: &Topic, topic: &PlannedTopic) -> Vec<Finding> {
-        let mut findings = Vec::from_iter(self.expiry(name, then));
+        let mut findings = vec![];
         let open = then.replicas().filter(|replica| !replica.open.is_empty());
         let open: Vec<String> = open
             .map(|replica| format!("{name}-{} from offset {}", replica.partition, replica.last_stable()))
@@ -222,29 +216,6 @@ impl Choice<'_> {
             findings.push(Finding::warning(text).hint(hint));
         }
         findings
-    }
-
-    /// A warning if the topic's own retention will delete restored records.
-    fn expiry(&self, name: &str, then: &Topic) -> Option<Finding> {
-        let deletes = then
-            .config
-            .get("cleanup.policy")
-            .is_none_or(|policy| policy.contains("delete"));
-        let own: Option<i64> = then.config.get("retention.ms").and_then(|ms| ms.trim().parse().ok());
-        let retention = Some(own.unwrap_or(WEEK)).filter(|ms| deletes && *ms >= 0)?;
-        let oldest = then
-            .replicas()
-            .filter_map(|replica| replica.segments.first()?.latest)
-            .min()?;
-        let limit = match own {
-            Some(ms) => format!("its retention.ms ({ms})"),
-            None => "7 days, the brokers' retention by default".to_owned(),
-        };
-        (self.now.as_millisecond().saturating_sub(oldest) > retention).then(|| {
-            let text =
-                format!("{name} has records older than {limit}: if they have expired, kbo leaves retention.ms=-1");
-            Finding::warning(text).hint("`kbo cat` reads them from the backup")
-        })
     }
 }
 

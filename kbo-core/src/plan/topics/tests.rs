@@ -61,7 +61,6 @@ fn chosen_with(with_groups: bool, then: &Picture, today: &Picture) -> (PlannedTo
         archives: BTreeMap::from([("archive".to_owned(), (name(9), true))]),
         brokers: (1..=3).map(|id| (name(id), id)).collect(),
         with_groups,
-        now: Timestamp::from_second(1_000_000).unwrap(),
     };
     let (plan, findings) = choice.of(&["t".to_owned()]);
     (plan, findings.iter().map(|finding| finding.weighed()).collect())
@@ -171,13 +170,8 @@ fn what_cannot_be_restored_exactly_is_refused() {
 }
 
 #[test]
-fn expired_records_and_offsets_beyond_the_end_are_warned_of() {
-    let then = changed(|topic| {
-        held(topic).replica.segments.push(Segment {
-            latest: Some(0),
-            ..Segment::default()
-        })
-    });
+fn offsets_beyond_the_end_are_warned_of() {
+    let then = changed(|_| {});
     let mut today = picture("a", &[&[1]]);
     let committed = Committed {
         topic: "t".to_owned(),
@@ -189,10 +183,7 @@ fn expired_records_and_offsets_beyond_the_end_are_warned_of() {
     };
     today.groups.insert("g".to_owned(), vec![committed]);
     let (_, told) = chosen(&then, &today);
-    assert!(
-        told.contains("older than 7 days") && told.contains("that g committed in t stay"),
-        "{told}"
-    );
+    assert!(told.contains("that g committed in t stay"), "{told}");
 }
 
 #[test]
@@ -274,27 +265,14 @@ fn a_restored_group_is_named_if_it_keeps_an_offset_beyond_the_end_of_another_par
 }
 
 #[test]
-fn records_expire_only_beyond_a_retention_that_deletes() {
-    for (key, value, expires) in [
-        ("retention.ms", "999999998", true),
-        ("retention.ms", "999999999", false),
-        ("retention.ms", "-1", false),
-        ("cleanup.policy", "compact", false),
-    ] {
-        let then = changed(|topic| {
-            topic.config.insert(key.to_owned(), value.to_owned());
-            held(topic).replica.segments.push(Segment {
-                latest: Some(1),
-                ..Segment::default()
-            });
+fn the_plan_has_the_time_from_which_retention_counts() {
+    let then = changed(|topic| {
+        held(topic).replica.segments.push(Segment {
+            latest: Some(1),
+            ..Segment::default()
         });
-        let (plan, told) = chosen(&then, &then);
-        assert_eq!(
-            (plan.topics["t"].oldest, told.contains("older than")),
-            (Some(1), expires),
-            "{told}"
-        );
-    }
+    });
+    assert_eq!(chosen(&then, &then).0.topics["t"].oldest, Some(1));
 }
 
 #[test]

@@ -4,10 +4,11 @@ use async_trait::async_trait;
 use kbo_core::ids::{NodeName, RunId};
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::*;
+use kbo_core::ports::serving::{ServingAnswer, ServingRequest};
 use kbo_core::ports::stream::{ByteSink, ByteSource};
 
 use super::{RemoteNode, unexpected};
-use crate::agent::proto::{Reply, Request};
+use crate::agent::proto::{Call, Reply, Request, decode};
 use crate::carrier::Carrier;
 
 fn done(reply: Reply) -> Result<(), NodeError> {
@@ -122,6 +123,15 @@ impl<C: Carrier + 'static> NodeKafka for RemoteNode<C> {
 
     async fn topics(&self, request: &TopicsRequest) -> Result<TopicsAnswer, NodeError> {
         call!(self, Request::Topics(request.clone()), Reply::Topics)
+    }
+
+    async fn serving(&self, request: &ServingRequest) -> Result<ServingAnswer, NodeError> {
+        let (question, call) = (Request::Kafka(KafkaQuestion::Topics), Call::Serving(request.clone()));
+        let answer = match self.call_as(&question, &call).await? {
+            Reply::Kafka(KafkaAnswer::Topics(text)) => decode(text.as_bytes()),
+            other => Err(unexpected(&other)),
+        };
+        answer.map_err(|error| NodeError::new(NodeErrorKind::Agent, error.to_string()))
     }
 
     async fn listeners(&self, handshake: bool) -> Result<Vec<ListenerFacts>, NodeError> {

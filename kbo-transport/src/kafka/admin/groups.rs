@@ -40,22 +40,32 @@ impl Position {
 }
 
 impl Broker {
-    /// The groups that this broker coordinates.
-    pub(super) fn groups(&mut self) -> Result<Vec<LiveGroup>, ClientError> {
+    /// Name, state and type of the groups that this broker coordinates. The type is in lower case, and empty before Kafka 3.8.
+    fn listed(&mut self) -> Result<Vec<(String, String, String)>, ClientError> {
         let (code, listed) = self.call(&ListGroupsRequest::default(), |r, version| {
             let code = r.i16()?;
             let groups = structs(r, |r| {
                 let (name, _protocol, state) = (owned(r)?, r.string()?, owned(r)?);
-                Ok((name, state, version >= 5 && owned(r)?.eq_ignore_ascii_case("share")))
+                let kind = if version >= 5 { owned(r)? } else { String::new() };
+                Ok((name, state, kind.to_ascii_lowercase()))
             })?;
             Ok((code, groups))
         })?;
-        self.check("ListGroups", code, "")?;
+        self.check("ListGroups", code, "").map(|()| listed)
+    }
+
+    /// Whether a group uses the consumer protocol of KIP-848.
+    pub(super) fn is_of_kip_848(&mut self, group: &str) -> Result<bool, ClientError> {
+        Ok((self.listed()?.iter()).any(|(name, _, kind)| name == group && kind == "consumer"))
+    }
+
+    /// The groups that this broker coordinates.
+    pub(super) fn groups(&mut self) -> Result<Vec<LiveGroup>, ClientError> {
         let mut groups = vec![];
-        for (name, state, is_share) in listed {
+        for (name, state, kind) in self.listed()? {
             groups.push(LiveGroup {
                 has_members: !matches!(state.to_ascii_lowercase().as_str(), "empty" | "dead"),
-                shares: if is_share { self.shares(&name)? } else { vec![] },
+                shares: if kind == "share" { self.shares(&name)? } else { vec![] },
                 name,
             });
         }
@@ -94,6 +104,23 @@ impl Broker {
 
     /// Commits offsets at the group's coordinator, and reads them back. Fails if the group has members.
     pub(in crate::kafka) fn commit(&mut self, group: &str, positions: &Positions) -> Result<(), ClientError> {
+        if self.commit_for(group, positions, None)? {
+            return Ok(());
+        }
+        let error = NodeError::new(NodeErrorKind::Refused, format!("the group {group} has members"));
+        Err(ClientError::Failed(error.hint("stop its consumers")))
+    }
+
+    /// The same, but returns false if the group has members. With `period_ms` the offsets last that long from now, however long the group
+    /// has been empty.
+    pub(super) fn commit_for(
+        &mut self,
+        group: &str,
+        positions: &Positions,
+        period_ms: Option<i64>,
+    ) -> Result<bool, ClientError> {
+        /// The last version of OffsetCommit with a period.
+        const WITH_PERIOD: i16 = 4;
         let all: Vec<_> = positions.iter().collect();
         let by_topic = all.chunk_by(|one, next| one.0.topic == next.0.topic);
         let partition = |(name, position): &(&PartitionName, &Position)| {
@@ -112,10 +139,15 @@ impl Broker {
         let request = OffsetCommitRequest::default()
             .with_group_id(GroupId(text(group)))
             .with_topics(topics.collect());
-        for (name, code) in self.call(&request, |r, _| partitions(r, Reader::i16))? {
+        let codes = match period_ms {
+            Some(ms) => self.call_in(WITH_PERIOD, &request.with_retention_time_ms(ms), |r, _| {
+                partitions(r, Reader::i16)
+            }),
+            None => self.call(&request, |r, _| partitions(r, Reader::i16)),
+        };
+        for (name, code) in codes? {
             if code == ResponseError::UnknownMemberId.code() {
-                let error = NodeError::new(NodeErrorKind::Refused, format!("the group {group} has members"));
-                return Err(ClientError::Failed(error.hint("stop its consumers")));
+                return Ok(false);
             }
             self.check(&format!("OffsetCommit of {name}"), code, "")?;
         }
@@ -130,7 +162,7 @@ impl Broker {
             Some((name, _)) => Err(ClientError::NotYet(format!(
                 "the offset committed in {name} is not read back"
             ))),
-            None => Ok(()),
+            None => Ok(true),
         }
     }
 

@@ -7,6 +7,8 @@
 mod coordinators;
 mod fetch;
 mod groups;
+mod producers;
+mod serving;
 mod topics;
 
 use std::collections::BTreeMap;
@@ -27,6 +29,9 @@ use super::wire::{Malformed, Reader};
 pub(super) use coordinators::{own_group, partition_of};
 pub(crate) use fetch::{Fetch, Fetched};
 pub use groups::Position;
+pub(crate) use producers::Registration;
+pub(super) use serving::{recipient, serve};
+pub(crate) use topics::topic_defaults;
 pub(super) use topics::{DEBUGGER, TOPIC};
 
 const RESTORE_ACLS: &str =
@@ -122,7 +127,16 @@ impl Broker {
         request: &R,
         decode: impl FnOnce(&mut Reader<'_>, i16) -> Result<T, Malformed>,
     ) -> Result<T, ClientError> {
-        let version = common::<R>(&self.apis)?;
+        self.call_in(common::<R>(&self.apis)?, request, decode)
+    }
+
+    /// The same in a version other than the newest.
+    fn call_in<R: ApiRequest, T>(
+        &mut self,
+        version: i16,
+        request: &R,
+        decode: impl FnOnce(&mut Reader<'_>, i16) -> Result<T, Malformed>,
+    ) -> Result<T, ClientError> {
         let body = self.connection.call(version, request)?;
         let mut reader = Reader::new(&body, R::API.response_header_version(version) > 0);
         reader.i32()?;

@@ -29,14 +29,14 @@ use crate::kafka::wire::Malformed;
 /// How long the controller may take, in milliseconds: less than the connection has.
 const TIMEOUT: i32 = 8000;
 /// The replica id in ListOffsets. Only the leader answers a consumer; every replica answers a debugger.
-const CONSUMER: i32 = -1;
+pub(super) const CONSUMER: i32 = -1;
 pub(in crate::kafka) const DEBUGGER: i32 = -2;
 /// The types of resources that have a configuration.
 pub(in crate::kafka) const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 /// The times that stand for the ends of a log.
-const LATEST: i64 = -1;
-const EARLIEST: i64 = -2;
+pub(super) const LATEST: i64 = -1;
+pub(super) const EARLIEST: i64 = -2;
 
 /// A Metadata response.
 pub(in crate::kafka) struct ClusterMetadata {
@@ -50,6 +50,18 @@ pub(in crate::kafka) struct ClusterMetadata {
 impl Broker {
     /// Never creates a topic.
     pub(in crate::kafka) fn metadata(&mut self, topics: &[String]) -> Result<ClusterMetadata, ClientError> {
+        let (metadata, errors) = self.metadata_with_errors(topics)?;
+        for (name, code) in errors {
+            self.check(&format!("Metadata of {name}"), code, "")?;
+        }
+        Ok(metadata)
+    }
+
+    /// The same, with the error code of each topic that the broker refuses to describe.
+    pub(super) fn metadata_with_errors(
+        &mut self,
+        topics: &[String],
+    ) -> Result<(ClusterMetadata, Vec<(String, i16)>), ClientError> {
         let topics = topics
             .iter()
             .map(|name| MetadataRequestTopic::default().with_name(Some(topic_name(name))));
@@ -71,14 +83,15 @@ impl Broker {
             })?;
             Ok((brokers, id, topics))
         })?;
-        let mut topics = BTreeMap::new();
+        let (mut topics, mut errors) = (BTreeMap::new(), vec![]);
         for (code, name, topic) in answered {
-            if code != ResponseError::UnknownTopicOrPartition.code() {
-                self.check(&format!("Metadata of {name}"), code, "")?;
-                topics.insert(name, topic);
+            match ResponseError::try_from_code(code) {
+                None => drop(topics.insert(name, topic)),
+                Some(ResponseError::UnknownTopicOrPartition) => {}
+                Some(_) => errors.push((name, code)),
             }
         }
-        Ok(ClusterMetadata { id, brokers, topics })
+        Ok((ClusterMetadata { id, brokers, topics }, errors))
     }
 
     /// Describes those of the topics that exist. Fails if the broker is not one of `cluster`.
@@ -237,7 +250,7 @@ impl Broker {
     /// What the broker with this id does to the records of topics that do not say.
     pub(super) fn defaults(&mut self, id: i32) -> Result<BTreeMap<String, String>, ClientError> {
         self.settings(BROKER, &id.to_string(), true)
-            .map(|broker| for_topics(&broker))
+            .map(|broker| topic_defaults(&broker))
     }
 
     fn settings(&mut self, of: i8, name: &str, with_defaults: bool) -> Result<BTreeMap<String, String>, ClientError> {
@@ -291,7 +304,7 @@ impl Broker {
 }
 
 /// A broker's retention under the names that topics use. The finest unit that is set counts (`KafkaConfig.logRetentionTimeMillis`).
-fn for_topics(broker: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+pub(crate) fn topic_defaults(broker: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let in_ms = |(unit, ms): (&str, i64)| {
         let count: i64 = broker.get(&format!("log.retention.{unit}"))?.trim().parse().ok()?;
         Some(count.saturating_mul(ms).max(-1).to_string())
@@ -300,6 +313,10 @@ fn for_topics(broker: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let settings = [
         ("retention.ms", units.into_iter().find_map(in_ms)),
         ("cleanup.policy", broker.get("log.cleanup.policy").cloned()),
+        (
+            "offsets.retention.minutes",
+            broker.get("offsets.retention.minutes").cloned(),
+        ),
     ];
     let known = settings.into_iter();
     known
@@ -309,14 +326,14 @@ fn for_topics(broker: &BTreeMap<String, String>) -> BTreeMap<String, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::for_topics;
+    use super::topic_defaults;
 
     #[test]
     fn the_finest_unit_of_a_brokers_retention_counts() {
         let retention = |ms: &str, minutes: &str, hours: &str| {
             let set = [("ms", ms), ("minutes", minutes), ("hours", hours)];
             let broker = set.map(|(unit, value)| (format!("log.retention.{unit}"), value.to_owned()));
-            for_topics(&broker.into()).remove("retention.ms")
+            topic_defaults(&broker.into()).remove("retention.ms")
         };
         assert_eq!(retention("", "", "168").unwrap(), "604800000");
         assert_eq!(retention("", "2", "168").unwrap(), "120000");

@@ -2,6 +2,7 @@
 
 mod basics;
 mod release;
+mod served;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -26,6 +27,7 @@ pub(super) fn cases() -> Vec<Case> {
     [
         // One line for each file of cases.
         release::CASES,
+        served::CASES,
         basics::CASES,
     ]
     .concat()

@@ -1,0 +1,42 @@
+//! The holds that restores have made and the restore that is unproven, in a file per cluster.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use kbo_core::hold::Restores;
+use kbo_core::ids::ClusterName;
+use kbo_core::ports::store::StoreError;
+
+use super::durable::{ensure_dir, format, io as failed, replace};
+use super::layout::Layout;
+use super::sealed;
+
+/// Upper limit for the file. An unproven restore takes some 200 bytes for each partition and each committed offset.
+const LONGEST: u64 = 256 << 20;
+
+pub(super) fn path(layout: &Layout, cluster: &ClusterName) -> PathBuf {
+    layout.notes("restores").join(format!("{cluster}.json"))
+}
+
+/// Empty if no restore has left anything.
+pub(super) fn read(path: &Path) -> Result<Restores, StoreError> {
+    let text = match crate::regular::read_to_string(path, LONGEST) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Restores::default()),
+        text => text.map_err(failed("read", path))?,
+    };
+    sealed::unseal(text.as_bytes()).map_err(|why| {
+        format(
+            path,
+            format!("{why}; note the original retention of its topics, and remove the file"),
+        )
+    })
+}
+
+pub(super) fn write(layout: &Layout, cluster: &ClusterName, restores: &Restores) -> Result<(), StoreError> {
+    layout.ensure()?;
+    let _alone = layout.hold()?;
+    let path = path(layout, cluster);
+    ensure_dir(path.parent().unwrap_or(Path::new(".")))?;
+    let text = sealed::seal(restores).map_err(|why| format(&path, why))?;
+    replace(&path, &path.with_extension("json.tmp"), text.as_bytes())
+}

@@ -1,0 +1,82 @@
+//! `kbo release`: ends the holds that restores have put on the retention of topics.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use kbo::Cluster;
+use kbo_core::hold::Hold;
+use kbo_core::text::some_of;
+use serde::Serialize;
+
+use super::{Context, Ended, Error, Outcome, locking};
+use crate::answer::Answer;
+use crate::args::ReleaseArgs;
+use crate::output;
+
+#[derive(Serialize)]
+struct Release {
+    /// The holds that were released, or that a dry run would release.
+    released: Vec<Hold>,
+    /// The reason for each topic that is still held.
+    failures: BTreeMap<String, String>,
+}
+
+pub(super) async fn run(context: &Context, args: &ReleaseArgs) -> Ended {
+    let (mut released, failures) = if args.dry_run {
+        (chosen(&context.cluster, args).await?, BTreeMap::new())
+    } else {
+        let session = context.cluster.lock_as(locking("release holds")).await?;
+        let holds = chosen(&session, args).await;
+        let failures = session.release_holds(holds.as_deref().unwrap_or_default()).await;
+        session.release().await;
+        (holds?, failures)
+    };
+    released.retain(|hold| !failures.contains_key(&hold.topic));
+    let now = Timestamp::now();
+    for hold in released.iter().filter(|_| !context.global.json) {
+        let original = hold
+            .original_ms
+            .map_or("the brokers' default".to_owned(), |ms| ms.to_string());
+        let early =
+            (hold.until > now).then_some("; restored records that are older than that expire at Kafka's next check");
+        output::line(&format!(
+            "{}: retention.ms from {} to {original}{}",
+            hold.topic,
+            hold.held_ms,
+            early.unwrap_or_default()
+        ));
+    }
+    for (topic, why) in &failures {
+        output::error_line(&format!("failed: {topic}: {why}"));
+    }
+    let names = |topics: Vec<String>| some_of(&topics);
+    let (outcome, verdict) = if !failures.is_empty() {
+        let held = names(failures.keys().cloned().collect());
+        let verdict =
+            format!("still held: {held}; the cluster must run, and kbo's principal needs ALTER_CONFIGS on the topics");
+        (Outcome::Failed, verdict)
+    } else if args.dry_run {
+        (Outcome::Done, "dry run; nothing was touched".to_owned())
+    } else if released.is_empty() {
+        (Outcome::Done, "there is no hold to release".to_owned())
+    } else {
+        let topics = names(released.iter().map(|hold| hold.topic.clone()).collect());
+        (
+            Outcome::Done,
+            format!("the original retention applies again to {topics}"),
+        )
+    };
+    Ok(Answer::new(outcome, &Release { released, failures }).verdict(verdict))
+}
+
+async fn chosen(cluster: &Cluster, args: &ReleaseArgs) -> Result<Vec<Hold>, Error> {
+    let mut holds = cluster.unless_interrupted(cluster.restores()).await??.holds;
+    if let Some(topic) = (args.topics.iter()).find(|topic| holds.iter().all(|hold| hold.topic != **topic)) {
+        let error = Error::new(Outcome::Usage, format!("the retention of {topic} is not held"));
+        return Err(error.hint("`kbo status` shows the holds"));
+    }
+    let now = Timestamp::now();
+    holds.retain(|hold| args.topics.is_empty() || args.topics.contains(&hold.topic));
+    holds.retain(|hold| !args.ended || hold.until <= now);
+    Ok(holds)
+}

@@ -1,0 +1,136 @@
+//! Compares the offsets of groups with the backup, and gives those that would expire a new period.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::having;
+use crate::orchestrator::run::Run;
+use crate::ports::serving::{GroupState, Recipient, ServingAnswer, ServingRequest};
+use crate::served::{Expectation, Served};
+use crate::text::some_of;
+use crate::topics::Committed;
+
+/// Groups in one request.
+const AT_ONCE: usize = 50;
+/// Members in a backup count until their session has ended, after 45 s by default. Those that stay longer are alive.
+const SESSION: Duration = Duration::from_secs(60);
+
+/// The first of the offsets that a group lacks, or is behind. Later ones are commits of its consumers.
+fn lacking<'a>(offsets: &'a [Committed], now: &BTreeMap<String, BTreeMap<i32, i64>>) -> Option<&'a Committed> {
+    let live = |one: &Committed| now.get(&one.topic)?.get(&one.partition).copied();
+    offsets.iter().find(|one| live(one) < Some(one.offset))
+}
+
+impl Run<'_> {
+    /// Adds these groups to what is served, or to what is unproven.
+    pub(super) async fn compare_groups(&self, expectation: &Expectation, mut names: Vec<String>, served: &mut Served) {
+        let mut reasons = vec![];
+        for is_last in [false, true] {
+            let mut states = self
+                .ask_coordinators(&names, |some| ServingRequest::Groups(some.to_vec()))
+                .await;
+            reasons.clear();
+            names.retain(|name| {
+                let offsets = expectation.groups.get(name).map_or(&[][..], Vec::as_slice);
+                let reason = match states.remove(name) {
+                    Some(GroupState::Offsets(now)) => lacking(offsets, &now).map(|one| {
+                        format!(
+                            "{name} is not at offset {} of {}-{}",
+                            one.offset, one.topic, one.partition
+                        )
+                    }),
+                    Some(GroupState::Denied(why)) => Some(format!("{name} ({why})")),
+                    _ => Some(format!("{name} has no coordinator that answers")),
+                };
+                served.groups += usize::from(reason.is_none());
+                reasons.extend(reason.clone());
+                reason.is_some()
+            });
+            if names.is_empty() || is_last {
+                break;
+            }
+            // A coordinator that hangs serves older offsets.
+            Box::pin(self.wake_coordinators()).await;
+        }
+        (served.unproven).extend((!reasons.is_empty()).then(|| format!("the groups {}", some_of(&reasons))));
+    }
+
+    pub(super) async fn renew_groups(&self) {
+        let (expectation, names) = (self.expectation(), self.serving().renewing.clone());
+        let period_ms = self.serving().settings.defaults.offsets_ms;
+        let request = |some: &[String]| ServingRequest::Renew {
+            groups: (some
+                .iter()
+                .filter_map(|name| Some((name.clone(), expectation.groups.get(name)?.clone()))))
+            .collect(),
+            period_ms,
+        };
+        let (mut left, mut failed, from) = (names.clone(), vec![], self.o.clock.monotonic());
+        while !left.is_empty() {
+            let mut states = self.ask_coordinators(&left, request).await;
+            left.retain(|name| match states.remove(name) {
+                Some(GroupState::Offsets(_)) => false,
+                Some(GroupState::Busy) => true,
+                state => {
+                    let why = if let Some(GroupState::Denied(why)) = state {
+                        why
+                    } else {
+                        "no coordinator answers".to_owned()
+                    };
+                    failed.push(format!("{name} ({why})"));
+                    false
+                }
+            });
+            if !left.is_empty() && (self.o.cancel.is_asked() || !self.o.waits(from, SESSION).await) {
+                break;
+            }
+        }
+        if !failed.is_empty() {
+            self.attend(format!(
+                "the offsets of these groups may expire at Kafka's next check, because kbo cannot renew them: {}; `kbo topics --groups` shows them",
+                some_of(&failed)
+            ));
+        }
+        let mut served = self.serving().served.take().unwrap_or_default();
+        self.compare_groups(&expectation, names, &mut served).await;
+        let mut serving = self.serving();
+        serving.served = Some(served);
+        // After an interruption the next start sees to those that still have members.
+        serving.renewing = if self.o.cancel.is_asked() { left } else { vec![] };
+    }
+
+    /// Asks all brokers until each group's coordinator has answered, or nothing changes any more.
+    async fn ask_coordinators(
+        &self,
+        names: &[String],
+        request: impl Fn(&[String]) -> ServingRequest,
+    ) -> BTreeMap<String, GroupState> {
+        let brokers = having(&self.up(), Recipient::Broker);
+        let (mut states, mut from) = (BTreeMap::new(), self.o.clock.monotonic());
+        loop {
+            let open: Vec<String> = names
+                .iter()
+                .filter(|name| !states.contains_key(*name))
+                .cloned()
+                .collect();
+            let (known, mut may_answer) = (states.len(), false);
+            for some in open.chunks(AT_ONCE) {
+                let request = request(some);
+                for answer in join_all(brokers.iter().map(|node| self.o.ask_node(&node.name, &request))).await {
+                    may_answer |= answer.is_ok();
+                    if let Ok(ServingAnswer::Groups(told)) = answer {
+                        states.extend(told);
+                    }
+                }
+            }
+            if states.len() > known {
+                from = self.o.clock.monotonic();
+            }
+            if states.len() >= names.len() || !may_answer || !self.o.waits(from, self.patience()).await {
+                return states;
+            }
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! Compares what the brokers serve with the backup.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::having;
+use crate::orchestrator::run::{Run, StepError};
+use crate::ports::node::{NodeError, NodeErrorKind};
+use crate::ports::serving::{Recipient, ServingAnswer, ServingRequest};
+use crate::served::{Comparison, Served};
+use crate::text::some_of;
+
+/// How long the proof waits without progress. A broker answers before it knows its topics, and leads them later still.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// The same if brokers are down, whose partitions may stay without a leader.
+const BRIEF: Duration = Duration::from_secs(10);
+/// Topics in one request.
+const AT_ONCE: usize = 2000;
+
+impl Run<'_> {
+    /// Fails if Kafka certainly does not serve the backup, and the run can still be undone.
+    pub(super) async fn prove(&self) -> Result<(), StepError> {
+        let expectation = self.expectation();
+        let mut comparison = Comparison::new(&expectation);
+        let silence = self.compare(&mut comparison).await;
+        let faults = comparison.faults();
+        let mut served = comparison.served(silence.as_deref());
+        if !faults.is_empty() {
+            let text = format!("Kafka does not serve the restored data: {}", some_of(&faults));
+            if self.is_restore() {
+                let hint = "look for these names in the brokers' logs; to keep such a restore, run `kbo stop`, the restore, and `kbo start`";
+                return Err(NodeError::new(NodeErrorKind::State, text).hint(hint).into());
+            }
+            self.attend(text);
+            served.unproven = vec!["Kafka does not serve all of it".to_owned()];
+        }
+        let aging = expectation.aging(self.o.clock.now(), self.serving().settings.defaults);
+        let at_risk: Vec<String> = expectation.needed(&aging).into_iter().map(|hold| hold.topic).collect();
+        let holds = self.planned_serving().is_some_and(|planned| !planned.lets_expire);
+        let deleted = comparison.deleted.iter();
+        let (early, due): (Vec<_>, Vec<_>) = deleted.partition(|(topic, _)| holds && at_risk.contains(topic));
+        let listed = |topics: Vec<(_, &Vec<String>)>| {
+            let partitions: Vec<String> = topics.into_iter().flat_map(|(_, lines)| lines.clone()).collect();
+            (!partitions.is_empty()).then(|| some_of(&partitions))
+        };
+        if let Some(partitions) = listed(early) {
+            self.attend(format!(
+                "Kafka was faster than the hold, and has deleted restored records: {partitions}; `kbo cat` reads them from the backup"
+            ));
+        }
+        if let Some(partitions) = listed(due) {
+            self.warn(format!("Kafka has deleted restored records already: {partitions}"));
+        }
+        if self.is_restore() && !holds {
+            served.expiring = at_risk;
+        }
+        let renewing = if holds { expectation.expiring(&aging) } else { vec![] };
+        let others = expectation.groups.keys().filter(|name| !renewing.contains(name));
+        self.compare_groups(&expectation, others.cloned().collect(), &mut served)
+            .await;
+        let mut serving = self.serving();
+        serving.is_final = !faults.is_empty() || expectation.doubt.is_some() && comparison.open().is_empty();
+        (serving.served, serving.renewing) = (Some(served), renewing);
+        Ok(())
+    }
+
+    pub(super) fn patience(&self) -> Duration {
+        if self.are_all_brokers_up() { PATIENCE } else { BRIEF }
+    }
+
+    /// Asks the brokers until all is judged, or nothing changes any more. Returns why a broker has not answered the last time.
+    async fn compare(&self, comparison: &mut Comparison<'_>) -> Option<String> {
+        let brokers = having(&self.up(), Recipient::Broker);
+        let mut from = self.o.clock.monotonic();
+        loop {
+            let (left, mut silence, mut may_answer) = (comparison.left(), None, false);
+            for asked in comparison.open().chunks(AT_ONCE) {
+                let request = ServingRequest::Topics(asked.to_vec());
+                for answer in join_all(brokers.iter().map(|node| self.o.ask_node(&node.name, &request))).await {
+                    may_answer |= answer.is_ok();
+                    match answer {
+                        Ok(ServingAnswer::Topics(told)) => comparison.answer(asked, &told),
+                        Ok(ServingAnswer::NotYet(why)) => silence = Some(why),
+                        Ok(other) => silence = Some(format!("unexpected answer {other:?}")),
+                        Err(error) => silence = Some(error.to_string()),
+                    }
+                }
+            }
+            if comparison.left() < left {
+                from = self.o.clock.monotonic();
+            }
+            if comparison.open().is_empty() || !may_answer || !self.o.waits(from, self.patience()).await {
+                return silence;
+            }
+        }
+    }
+
+    /// Notes that every replica of the plan's single topics is as in the backup.
+    pub(in crate::orchestrator) fn note_topics_served(&self) {
+        let mut serving = self.serving();
+        serving.served = serving.expectation.as_ref().map(|expectation| Served {
+            topics: expectation.topics.len(),
+            records: expectation.records(),
+            ..Served::default()
+        });
+    }
+}

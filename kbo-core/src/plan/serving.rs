@@ -1,0 +1,59 @@
+//! The part of a plan that proves a restore, and keeps Kafka from deleting it.
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::{Plan, Step, TopicTask};
+use crate::hold::Hold;
+use crate::machine::Phase;
+use crate::text::some_of;
+
+/// What a run does so that Kafka serves restored data. The run extends holds by the time that it takes to get there, and judges by the
+/// restored settings: it may hold further topics, and its report has them all.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PlannedServing {
+    /// The time of the restored data.
+    pub taken: Timestamp,
+    /// Whether retention and groups are left as they are.
+    pub lets_expire: bool,
+    /// The topics whose retention is extended.
+    pub holds: Vec<Hold>,
+    /// The groups that get a new period.
+    pub renewed: Vec<String>,
+    /// No producer id below this may be issued afterwards; `None` if that cannot happen anyway.
+    pub producer_floor: Option<i64>,
+    /// For single topics: whether their records have producer ids that the cluster would issue again.
+    pub(crate) ids_collide: bool,
+    /// The holds that were in force in the restored data.
+    pub(crate) earlier: Vec<Hold>,
+}
+
+impl PlannedServing {
+    pub(super) fn lines(&self) -> Vec<String> {
+        let groups =
+            (!self.renewed.is_empty()).then(|| format!("a new period for the offsets of {}", some_of(&self.renewed)));
+        self.holds.iter().map(Hold::to_string).chain(groups).collect()
+    }
+}
+
+impl Plan {
+    /// Adds the steps for a whole cluster that runs after this plan, as far as its controllers and brokers do. They change the restored
+    /// data only, so swapping back undoes them.
+    pub(crate) fn prove(&mut self, has_quorum: bool, has_brokers: bool, has_groups: bool) {
+        for planned in self.phases.iter_mut().filter(|_| has_quorum) {
+            let steps = &mut planned.steps;
+            match planned.phase {
+                Phase::Starting => {
+                    // Before the first broker starts, unless it is a controller too.
+                    let quorum = steps.iter().position(|step| *step == Step::AwaitQuorum);
+                    steps.insert(quorum.map_or(0, |at| at + 1), TopicTask::Prepare.into());
+                    // In a restore, the last step before the point of no return.
+                    steps.extend(has_brokers.then_some(Step::from(TopicTask::Verify)));
+                }
+                Phase::Settling if has_brokers && has_groups => steps.push(TopicTask::Commit.into()),
+                _ => {}
+            }
+        }
+    }
+}

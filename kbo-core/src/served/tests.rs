@@ -1,0 +1,132 @@
+use super::*;
+use crate::topics::{Assigned, Metadata, Replica, TopicMetadata};
+
+/// The topic `t` of one partition from offset 10, whose replicas on the nodes 1, 2, ... end at `ends`. Node 1 leads.
+fn backup(ends: &[i64], high_watermark: i64, is_degraded: bool) -> Expectation {
+    let ids: Vec<i32> = (1..).take(ends.len()).collect();
+    let assigned = Assigned {
+        replicas: ids.clone(),
+        isr: ids.clone(),
+        leader: 1,
+        ..Assigned::default()
+    };
+    let topic = TopicMetadata {
+        id: "then".to_owned(),
+        partitions: [(0, assigned)].into(),
+        ..TopicMetadata::default()
+    };
+    let node = |(id, end): (&i32, &i64)| {
+        let replica = Replica {
+            topic: "t".to_owned(),
+            start: 10,
+            end: *end,
+            high_watermark: Some(high_watermark),
+            records: (end - 10).cast_unsigned(),
+            bytes: 1,
+            ..Replica::default()
+        };
+        let metadata = Metadata {
+            topics: [("t".to_owned(), topic.clone())].into(),
+            ..Metadata::default()
+        };
+        let holdings = Holdings {
+            node: Some(*id),
+            metadata: Some(metadata),
+            replicas: vec![replica],
+        };
+        (id.to_string(), holdings)
+    };
+    let nodes = ids.iter().zip(ends).map(node).collect();
+    Expectation {
+        is_counted: true,
+        ..Expectation::read(Timestamp::UNIX_EPOCH, nodes, |_| is_degraded)
+    }
+}
+
+fn known(id: &str, offsets: [i64; 3]) -> Option<LiveTopic> {
+    let (id, led) = (id.to_owned(), [(0, offsets)].into());
+    Some(LiveTopic::Known { id, led })
+}
+
+fn compared(expectation: &Expectation, answers: Vec<Option<LiveTopic>>) -> Comparison<'_> {
+    let mut comparison = Comparison::new(expectation);
+    for answer in answers {
+        let told = answer.map(|topic| ("t".to_owned(), topic)).into_iter().collect();
+        comparison.answer(&comparison.open(), &told);
+    }
+    comparison
+}
+
+#[test]
+fn an_uncommitted_tail_and_new_records_are_no_fault() {
+    let backup = backup(&[1110, 1100, 1105], 900, false);
+    for (end, summary) in [(1100, "1,090 records"), (5000, "1,100 records")] {
+        let comparison = compared(&backup, vec![known("then", [10, end, end])]);
+        assert_eq!(comparison.faults(), [""; 0]);
+        let served = comparison.served(None);
+        assert_eq!(served.to_string(), format!("1 topic, {summary}, 0 groups"));
+        assert_eq!(served.unproven, [""; 0]);
+    }
+}
+
+#[test]
+fn an_end_below_what_every_replica_had_is_a_fault_that_later_records_do_not_hide() {
+    let answers = vec![known("then", [10, 1099, 1099]), known("then", [10, 2000, 2000])];
+    let backup = backup(&[1110, 1100], 900, false);
+    assert_eq!(
+        compared(&backup, answers).faults(),
+        ["t-0 ends at offset 1099 instead of 1100"]
+    );
+}
+
+#[test]
+fn a_partition_that_was_degraded_is_unproven_and_no_fault() {
+    let backup = backup(&[100], 100, true);
+    let comparison = compared(&backup, vec![known("then", [10, 50, 50])]);
+    assert_eq!(comparison.faults(), [""; 0]);
+    assert!(comparison.served(None).unproven[0].contains("t-0 ends at offset 50"));
+}
+
+#[test]
+fn a_topic_is_missing_only_if_brokers_answer_and_none_knows_it() {
+    let backup = backup(&[100], 100, false);
+    let faults = |answers| compared(&backup, answers).faults();
+    assert_eq!(faults(vec![]), [""; 0]);
+    assert_eq!(faults(vec![None, None]), ["the topic t is missing"]);
+    assert_eq!(faults(vec![None, known("then", [10, 100, 100]), None]), [""; 0]);
+    assert_eq!(
+        faults(vec![known("other", [10, 100, 100]), None]),
+        ["t has the id other instead of then"]
+    );
+}
+
+#[test]
+fn what_is_denied_or_not_readable_yet_is_unproven() {
+    let backup = backup(&[100], 100, false);
+    for answer in [
+        Some(LiveTopic::Denied("no ACL".to_owned())),
+        known("then", [10, 99, 100]),
+    ] {
+        let comparison = compared(&backup, vec![answer]);
+        let served = comparison.served(None);
+        assert_eq!((served.topics, served.records, served.unproven.len()), (0, Some(0), 1));
+        assert_eq!(comparison.faults(), [""; 0]);
+    }
+}
+
+#[test]
+fn records_that_kafka_has_deleted_already_are_named_and_not_counted() {
+    let backup = backup(&[100], 100, false);
+    let comparison = compared(&backup, vec![known("then", [40, 100, 100])]);
+    assert_eq!(comparison.deleted["t"], ["t-0 begins at offset 40 instead of 10"]);
+    assert_eq!(comparison.served(None).records, Some(60));
+}
+
+#[test]
+fn counts_have_separators() {
+    let counts = [0, 999, 1000, 669_262, 1_234_567].map(|count| counted(count, "record"));
+    assert_eq!(
+        counts.join("; "),
+        "0 records; 999 records; 1,000 records; 669,262 records; 1,234,567 records"
+    );
+}

@@ -1,0 +1,171 @@
+//! The proof that Kafka serves a restore, the holds on retention, and the producer ids.
+
+use std::time::Duration;
+
+use kbo_core::inventory::Dataset;
+use kbo_core::machine::Operation;
+use kbo_core::manifest::BackupKind;
+use kbo_core::orchestrator::{BackupRequest, Prepared, ServingOptions};
+use kbo_core::report::{Outcome, Report};
+use kbo_testing::Shape;
+
+use crate::scene::{Alone, Job, SHAPES, Scene, restoring};
+
+async fn restore(scene: &Scene, lets_expire: bool) -> Prepared {
+    let (orchestrator, manifest) = (
+        scene.orchestrator(None),
+        scene.store.manifest_of(&scene.visible[0]).unwrap(),
+    );
+    let mut options = scene.cluster.serving_options(&manifest);
+    options.lets_expire = lets_expire;
+    let mut prepared = orchestrator
+        .prepare_restore(restoring(manifest, vec![Dataset::Data]))
+        .await;
+    orchestrator.plan_serving(&mut prepared, options).await;
+    prepared
+}
+
+async fn run(scene: &Scene, prepared: Prepared) -> Report {
+    scene.orchestrator(None).execute_alone(prepared).await
+}
+
+async fn power(scene: &Scene, operation: Operation) -> Report {
+    let orchestrator = scene.orchestrator(None);
+    let mut prepared = orchestrator.prepare_power(operation, &[], false).await;
+    orchestrator
+        .plan_serving(&mut prepared, ServingOptions::default())
+        .await;
+    run(scene, prepared).await
+}
+
+fn warnings(prepared: &Prepared) -> String {
+    prepared.findings.iter().map(|finding| finding.weighed()).collect()
+}
+
+#[tokio::test]
+async fn an_old_backup_is_held_before_brokers_start_and_proven() {
+    for shape in SHAPES {
+        let scene = Scene::with(shape, Job::ProvenRestore, |cluster| {
+            cluster.serving(|kafka| kafka.next_producer_id = 7000);
+        });
+        let scene = scene.await;
+        let prepared = restore(&scene, false).await;
+        let plan = prepared.plan.to_string();
+        assert!(plan.contains("retention holds:\n  orders: retention.ms 3"), "{plan}");
+        let report = run(&scene, prepared).await;
+        scene.check(&report, "proven");
+        assert_eq!(report.outcome, Outcome::Done, "{report:#?}");
+        let verdict = &report.verdict;
+        assert!(
+            verdict.starts_with("restored and served: 1 topic, 300 records, 1 group; "),
+            "{verdict}"
+        );
+        let kafka = scene.cluster.serving(|kafka| kafka.clone());
+        assert_eq!(kafka.retentions["orders"], report.holds[0].held_ms);
+        assert!(report.holds[0].held_ms > 3_660_000 && !kafka.was_late, "{kafka:?}");
+        assert!(kafka.next_producer_id > 17_000, "{kafka:?}");
+        assert_eq!(kafka.renewed, ["billing"]);
+        let restores = scene.orchestrator(None).restores().await.unwrap();
+        assert_eq!((restores.holds, restores.unproven), (report.holds, None));
+    }
+}
+
+#[tokio::test]
+async fn a_restore_that_is_not_served_is_undone_and_keeps_what_clients_wrote() {
+    let scene = Scene::new(Shape::THREE_AND_THREE, Job::ProvenRestore).await;
+    scene.cluster.serving(|kafka| kafka.lacks = 1);
+    let report = run(&scene, restore(&scene, false).await).await;
+    scene.check(&report, "disproven");
+    assert_eq!(report.outcome, Outcome::Failed, "{report:#?}");
+    for text in [
+        "orders-0 ends at offset 99 instead of 100",
+        "what clients wrote meanwhile is kept",
+    ] {
+        assert!(report.verdict.contains(text), "{}", report.verdict);
+    }
+    assert_eq!((report.served, report.holds), (None, vec![]));
+    let orchestrator = scene.orchestrator(None);
+    assert_eq!(orchestrator.restores().await.unwrap().unproven, None);
+    let back = run(&scene, orchestrator.prepare_go_back(Some(&report.run)).await).await;
+    assert_eq!(back.outcome, Outcome::Done, "{back:#?}");
+    assert_ne!(scene.cluster.content(), scene.original);
+}
+
+#[tokio::test]
+async fn the_next_start_proves_and_holds_what_was_restored_onto_stopped_nodes_and_undoes_nothing() {
+    for (lacks, outcome) in [(0, Outcome::Done), (1, Outcome::Attention)] {
+        let scene = Scene::new(Shape::THREE_AND_THREE, Job::ProvenRestore).await;
+        power(&scene, Operation::Stop).await;
+        let prepared = restore(&scene, false).await;
+        let warned = warnings(&prepared);
+        assert!(
+            warned.contains("cannot hold retention: orders loses all its records"),
+            "{warned}"
+        );
+        let report = run(&scene, prepared).await;
+        assert_eq!(report.outcome, Outcome::Done, "{report:#?}");
+        assert!(
+            report.verdict.contains("unproven") && !report.verdict.contains("served"),
+            "{}",
+            report.verdict
+        );
+
+        scene.cluster.serving(|kafka| kafka.lacks = lacks);
+        let restored = scene.cluster.content();
+        let started = power(&scene, Operation::Start).await;
+        assert_eq!(started.outcome, outcome, "{started:#?}");
+        assert_eq!(
+            started.verdict.starts_with("restored and served"),
+            lacks == 0,
+            "{}",
+            started.verdict
+        );
+        assert_eq!((started.holds.len(), scene.cluster.content()), (1, restored));
+        // The replaced data stay as long as the restore is in doubt.
+        assert_eq!(started.discarded.is_empty(), lacks > 0);
+        assert_eq!(power(&scene, Operation::Start).await.served, None);
+    }
+}
+
+#[tokio::test]
+async fn what_kbo_may_not_or_should_not_hold_is_told_before_the_stop() {
+    for (denies, outcome, cause) in [
+        (true, Outcome::Attention, "not authorised"),
+        (false, Outcome::Done, "--let-expire"),
+    ] {
+        let scene = Scene::new(Shape::SINGLE, Job::ProvenRestore).await;
+        scene.cluster.serving(|kafka| kafka.denies = denies);
+        let prepared = restore(&scene, !denies).await;
+        let warned = warnings(&prepared);
+        assert!(
+            warned.contains(cause) && warned.contains("orders loses all its records"),
+            "{warned}"
+        );
+        let report = run(&scene, prepared).await;
+        assert_eq!((report.outcome, &report.holds), (outcome, &vec![]), "{report:#?}");
+        assert!(report.verdict.contains("orders"), "{}", report.verdict);
+        assert!(scene.cluster.serving(|kafka| kafka.retentions.is_empty()));
+    }
+}
+
+#[tokio::test]
+async fn a_backup_records_the_holds_and_warns_after_their_end_until_they_are_released() {
+    let scene = Scene::new(Shape::SINGLE, Job::ProvenRestore).await;
+    let holds = run(&scene, restore(&scene, false).await).await.holds;
+    let orchestrator = scene.orchestrator(None);
+    let back_up = async || {
+        scene.cluster.clock().advance(Duration::from_secs(600));
+        let kind = BackupKind::Cluster;
+        let mut prepared = orchestrator.prepare_backup(BackupRequest { kind }).await;
+        orchestrator
+            .plan_serving(&mut prepared, ServingOptions::default())
+            .await;
+        let warns = warnings(&prepared).contains("kbo release");
+        let id = run(&scene, prepared).await.id.unwrap();
+        (warns, scene.store.manifest_of(&id).unwrap().holds)
+    };
+    assert_eq!(back_up().await, (true, holds.clone()));
+    assert_eq!(orchestrator.release(&holds).await, [].into());
+    assert!(scene.cluster.serving(|kafka| kafka.retentions.is_empty()));
+    assert_eq!(back_up().await, (false, vec![]));
+}

@@ -1,0 +1,175 @@
+//! What the fake cluster's Kafka serves after a restore, and what it does with holds and producer ids.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kbo_core::ids::NodeName;
+use kbo_core::manifest::Manifest;
+use kbo_core::orchestrator::ServingOptions;
+use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind};
+use kbo_core::ports::serving::{GroupState, LiveTopic, NodeSettings, Recipient, ServingAnswer, ServingRequest};
+use kbo_core::served::Expectation;
+use kbo_core::topics::{Assigned, Committed, Holdings, Metadata, Replica, Segment, TopicMetadata};
+
+use super::cluster::{FakeCluster, World};
+
+/// Records in each partition.
+const RECORDS: i64 = 100;
+const TOPIC_ID: &str = "orders-id";
+const GROUP: &str = "billing";
+
+/// The state of the fake Kafka, which keeps records and offsets for a minute. Tests change it through [`FakeCluster::serving`].
+#[derive(Debug, Clone, Default)]
+pub struct Serving {
+    /// `retention.ms` of the topics that have their own.
+    pub retentions: BTreeMap<String, i64>,
+    /// The first producer id that has not been issued.
+    pub next_producer_id: i64,
+    /// Whether the simulation proves restores.
+    pub(crate) is_proven: bool,
+    /// Records that the brokers lack at the end of each partition.
+    pub lacks: i64,
+    /// Whether kbo may not change anything.
+    pub denies: bool,
+    /// Whether a retention was set while a separate broker ran, which might have deleted records before.
+    pub was_late: bool,
+    /// The groups that were renewed.
+    pub renewed: Vec<String>,
+}
+
+impl FakeCluster {
+    /// Reads or changes the state of Kafka.
+    pub fn serving<T>(&self, with: impl FnOnce(&mut Serving) -> T) -> T {
+        with(&mut self.world().serving)
+    }
+
+    /// What the index of this backup would say: every partition has 100 records of the backup's time, and one group has read them.
+    pub fn serving_options(&self, manifest: &Manifest) -> ServingOptions {
+        let time = manifest.created.as_millisecond();
+        let (mut metadata, mut replicas) = (Metadata::default(), vec![]);
+        for (topic, partition, ids) in self.world().partitions.clone() {
+            let assigned = Assigned {
+                isr: ids.clone(),
+                replicas: ids,
+                ..Assigned::default()
+            };
+            let described: &mut TopicMetadata = metadata.topics.entry(topic.clone()).or_default();
+            TOPIC_ID.clone_into(&mut described.id);
+            described.partitions.insert(partition, assigned);
+            let committed = Committed {
+                topic: topic.clone(),
+                partition,
+                offset: RECORDS,
+                epoch: -1,
+                metadata: String::new(),
+                time,
+            };
+            replicas.push(Replica {
+                topic,
+                partition,
+                end: RECORDS,
+                high_watermark: Some(RECORDS),
+                records: RECORDS.cast_unsigned(),
+                bytes: 1000,
+                segments: vec![Segment {
+                    base: 0,
+                    bytes: 1000,
+                    latest: Some(time),
+                }],
+                committed: [(GROUP.to_owned(), vec![committed])].into(),
+                ..Replica::default()
+            });
+        }
+        let holdings = Holdings {
+            node: self
+                .world()
+                .partitions
+                .first()
+                .and_then(|(_, _, ids)| ids.first().copied()),
+            metadata: Some(metadata),
+            replicas,
+        };
+        let mut options = ServingOptions::default();
+        options.expectation = Some(Expectation::of(manifest, vec![("data".to_owned(), holdings)]));
+        options
+    }
+}
+
+impl World {
+    pub(super) fn serve(
+        &mut self,
+        name: &NodeName,
+        request: &ServingRequest,
+        now: Duration,
+    ) -> Result<ServingAnswer, NodeError> {
+        let question = match request {
+            ServingRequest::Settings => {
+                let mut settings = NodeSettings::default();
+                let defaults = [("retention.ms", "60000"), ("offsets.retention.minutes", "1")];
+                settings.defaults = defaults.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+                settings.retentions.clone_from(&self.serving.retentions);
+                settings.next_producer_id = self.serving.next_producer_id;
+                return Ok(ServingAnswer::Settings(settings));
+            }
+            ServingRequest::Retain { at, .. } | ServingRequest::SkipProducerIds { at, .. }
+                if *at == Recipient::Controller =>
+            {
+                KafkaQuestion::Quorum
+            }
+            _ => KafkaQuestion::Alive,
+        };
+        match self.answer(name, question, now)? {
+            KafkaAnswer::Alive => {}
+            KafkaAnswer::Quorum(quorum) if quorum.leader_id >= 0 => {}
+            other => return Ok(ServingAnswer::NotYet(format!("{other:?}"))),
+        }
+        Ok(match request {
+            ServingRequest::Retain { .. } | ServingRequest::SkipProducerIds { .. } if self.serving.denies => {
+                return Err(NodeError::new(NodeErrorKind::Refused, "not authorised"));
+            }
+            ServingRequest::Retain { values, dry_run, .. } => {
+                for (topic, value) in values.iter().filter(|_| !dry_run) {
+                    self.serving.retentions.remove(topic);
+                    self.serving.retentions.extend(value.map(|ms| (topic.clone(), ms)));
+                }
+                let is_up = |node: &super::NodeState| !node.role.is_controller() && node.container.is_up();
+                self.serving.was_late |= !dry_run && self.nodes.values().any(is_up);
+                ServingAnswer::Retained(BTreeMap::new())
+            }
+            ServingRequest::SkipProducerIds { floor, .. } => {
+                let first = self.serving.next_producer_id;
+                self.serving.next_producer_id = first.max(*floor);
+                ServingAnswer::Skipped(first)
+            }
+            ServingRequest::Topics(names) => ServingAnswer::Topics(self.led(name, names, now)),
+            ServingRequest::Renew { groups, .. } => {
+                self.serving.renewed = groups.keys().cloned().collect();
+                self.groups()
+            }
+            _ => self.groups(),
+        })
+    }
+
+    fn led(&self, broker: &NodeName, names: &[String], now: Duration) -> BTreeMap<String, LiveTopic> {
+        let (partitions, end) = (self.partitions_at(now), RECORDS - self.serving.lacks);
+        let topic = |name: &String| {
+            let led = partitions
+                .iter()
+                .filter(|one| one.topic == *name && one.leader == self.nodes[broker].node_id);
+            let (id, led) = (
+                TOPIC_ID.to_owned(),
+                led.map(|one| (one.partition, [0, end, end])).collect(),
+            );
+            (name.clone(), LiveTopic::Known { id, led })
+        };
+        names.iter().map(topic).collect()
+    }
+
+    fn groups(&self) -> ServingAnswer {
+        let mut offsets: BTreeMap<String, BTreeMap<i32, i64>> = BTreeMap::new();
+        for (topic, partition, _) in &self.partitions {
+            offsets.entry(topic.clone()).or_default().insert(*partition, RECORDS);
+        }
+        ServingAnswer::Groups([(GROUP.to_owned(), GroupState::Offsets(offsets))].into())
+    }
+}

@@ -1,0 +1,70 @@
+//! Answers what decides the fate of restored data from the node's files, and passes other requests on to its Kafka.
+
+use std::collections::BTreeMap;
+
+use kbo_archive::metadata::{self, Image};
+use kbo_archive::{Error, partitions};
+use kbo_core::inventory::Dataset;
+use kbo_core::ports::node::NodeError;
+use kbo_core::ports::serving::{NodeSettings, Recipient, ServingAnswer, ServingRequest};
+
+use super::{LocalNode, blocking};
+use crate::kafka::topic_defaults;
+
+impl LocalNode {
+    pub(super) async fn serve(&self, request: &ServingRequest) -> Result<ServingAnswer, NodeError> {
+        let mut registered = None;
+        match *request {
+            ServingRequest::Settings => return self.settings().await.map(ServingAnswer::Settings),
+            ServingRequest::SkipProducerIds {
+                at: Recipient::Controller,
+                floor: floor @ 1..,
+            } => {
+                let image = self.image().await?;
+                if image.next_producer_id >= floor {
+                    return Ok(ServingAnswer::Skipped(image.next_producer_id));
+                }
+                // The broker that has registered last is the least likely to do so again.
+                let brokers = image.brokers.iter().map(|(id, broker)| (*id, broker.epoch));
+                registered = brokers.max_by_key(|(_, epoch)| *epoch);
+            }
+            _ => {}
+        }
+        let dirs = self.spec.dirs_of(&[Dataset::Data]);
+        let cluster = blocking(move || partitions::cluster_id(&dirs)).await?;
+        self.prober().await?.serve(cluster, request.clone(), registered).await
+    }
+
+    /// The state at the end of the node's metadata log; empty if it has none.
+    async fn image(&self) -> Result<Image, NodeError> {
+        let dirs = self.spec.dirs_of(&[Dataset::Data]);
+        blocking(move || {
+            let mut images = dirs.iter().filter_map(|dir| metadata::read_in(&dir.path).transpose());
+            images
+                .next()
+                .unwrap_or_else(|| Ok(Image::default()))
+                .map_err(Error::Damaged)
+        })
+        .await
+    }
+
+    async fn settings(&self) -> Result<NodeSettings, NodeError> {
+        let (image, config) = tokio::join!(self.image(), self.kafka_now());
+        let mut image = image?;
+        let config = config.inspect_err(|error| tracing::debug!(%error, "the broker's defaults are unknown"));
+        let own = config.iter().flat_map(|(config, ..)| config.own.entries());
+        // The others may be secret.
+        let own = own.filter(|(key, _)| key.contains(".retention.") || key.ends_with(".cleanup.policy"));
+        let mut broker: BTreeMap<String, String> = own.map(|(key, value)| (key.into(), value.into())).collect();
+        broker.extend(image.configs.remove("").unwrap_or_default());
+        let retentions = image.configs.into_iter().filter_map(|(topic, config)| {
+            let retention = config.get("retention.ms")?.trim().parse().ok()?;
+            Some((topic, retention))
+        });
+        let mut settings = NodeSettings::default();
+        settings.defaults = topic_defaults(&broker);
+        settings.retentions = retentions.collect();
+        (settings.metadata_end, settings.next_producer_id) = (image.end, image.next_producer_id);
+        Ok(settings)
+    }
+}

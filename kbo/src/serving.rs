@@ -1,0 +1,104 @@
+//! What Kafka has to serve after a restore, and the holds that keep it from deleting that.
+
+use std::collections::BTreeMap;
+
+use kbo_archive::topics::{Opened, Watch, holdings, live, unindexed};
+use kbo_core::hold::{Hold, Restores};
+use kbo_core::ids::BackupId;
+use kbo_core::orchestrator::ServingOptions;
+use kbo_core::report::{Outcome, chain};
+use kbo_core::served::Expectation;
+use kbo_core::topics::Holdings;
+
+use crate::cluster::Cluster;
+use crate::error::Error;
+use crate::session::Session;
+
+impl Cluster {
+    /// What restores have left: the holds in force on the retention of topics, and a restore that the next start proves.
+    ///
+    /// ```no_run
+    /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
+    /// for hold in cluster.restores().await?.holds {
+    ///     println!("{hold}");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// Fails if the store cannot be read.
+    pub async fn restores(&self) -> Result<Restores, Error> {
+        Ok(self.0.orchestrator.restores().await?)
+    }
+
+    /// What the restore of a whole backup has to serve, or why that is unknown. Staging reports a backup that cannot be read.
+    pub(crate) async fn expectation(&self, id: &BackupId) -> Result<ServingOptions, Error> {
+        let reading = self.read_backup(id, |opened, watch| {
+            if unindexed(opened)? > 0 {
+                return Ok(None);
+            }
+            Ok(Some(Expectation::of(opened.manifest(), named_holdings(opened, watch)?)))
+        });
+        // The thread may hang on the store's disk.
+        let limit = self.config().settings.store_timeout;
+        let mut options = of_files();
+        match self.unless_interrupted(tokio::time::timeout(limit, reading)).await? {
+            Ok(Ok(Some(expectation))) => options.expectation = Some(expectation),
+            Ok(Ok(None)) => options.unindexed = Some("the backup has no index of its records".to_owned()),
+            Ok(Err(error)) => options.unindexed = Some(format!("the backup's index cannot be read: {error}")),
+            Err(_) => options.unindexed = Some(format!("the backup's index was not read in {} s", limit.as_secs())),
+        }
+        Ok(options)
+    }
+
+    /// Reads from a backup on a thread of its own.
+    pub(crate) async fn read_backup<T: Send + 'static>(
+        &self,
+        id: &BackupId,
+        read: impl FnOnce(&dyn Opened, &Watch<'_>) -> Result<T, kbo_archive::Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let (opened, cancel) = (self.look_into(id).await?, self.cancel().clone());
+        let reading = tokio::task::spawn_blocking(move || {
+            let watch = Watch {
+                progress: &|_, _| {},
+                cancel: &|| cancel.is_asked(),
+            };
+            read(&*opened, &watch)
+        });
+        let read = reading.await;
+        Ok(read.map_err(|error| Error::new(Outcome::Failed, format!("a thread died: {error}")))??)
+    }
+}
+
+/// The options of a run that learns from the nodes' files what Kafka has to serve.
+pub(crate) fn of_files() -> ServingOptions {
+    let mut options = ServingOptions::default();
+    options.read_index = Some(|index| live::parse(index).map_err(|error| chain(&error)));
+    options
+}
+
+/// What each archive of data holds, with its name.
+pub(crate) fn named_holdings(
+    opened: &dyn Opened,
+    watch: &Watch<'_>,
+) -> Result<Vec<(String, Holdings)>, kbo_archive::Error> {
+    let nodes = holdings(opened, watch)?.into_iter();
+    Ok(nodes.map(|(archive, held)| (archive.name.clone(), held)).collect())
+}
+
+impl Session {
+    /// Gives held topics their original retention again, after which Kafka deletes what has expired by it. Returns the topics for which
+    /// this failed, each with the reason.
+    ///
+    /// ```no_run
+    /// # async fn example(session: kbo::Session) -> Result<(), kbo::Error> {
+    /// let holds = session.restores().await?.holds;
+    /// for (topic, why) in session.release_holds(&holds).await {
+    ///     println!("{topic}: {why}");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn release_holds(&self, holds: &[Hold]) -> BTreeMap<String, String> {
+        self.0.orchestrator.release(holds).await
+    }
+}

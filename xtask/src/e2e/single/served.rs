@@ -1,0 +1,184 @@
+//! Restores are proven by what Kafka serves, and it goes on serving that.
+
+use std::fs;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+
+use super::{Case, Scene, text};
+
+pub(super) const CASES: &[Case] = &[
+    Case::new(
+        "a_backup_older_than_its_retention_stays_served_until_its_holds_are_released",
+        old,
+    ),
+    Case::new("no_producer_id_is_issued_twice_after_a_restore", producers),
+    Case::new(
+        "a_restore_that_kafka_does_not_serve_is_undone_or_called_unproven",
+        disproven,
+    ),
+];
+
+/// Long enough for several of Kafka's checks, as [`old`] sets them.
+const CHECKS: Duration = Duration::from_secs(6);
+
+impl Scene {
+    fn retention(&mut self, topic: &str) -> Result<Option<i64>> {
+        let described = self.node.client(&["describe", "--topic", topic])?;
+        Ok(described["retention.ms"].as_str().and_then(|ms| ms.parse().ok()))
+    }
+
+    /// Each of five idempotent producers writes its first record.
+    fn five_producers(&mut self, topic: &str) -> Result<()> {
+        (0..5).try_for_each(|_| self.produce(topic, 1))
+    }
+}
+
+fn old(scene: &mut Scene) -> Result<()> {
+    for (name, value) in [
+        ("KAFKA_LOG_RETENTION_MS", "60000"),
+        ("KAFKA_LOG_RETENTION_CHECK_INTERVAL_MS", "1000"),
+        ("KAFKA_LOG_INITIAL_TASK_DELAY_MS", "5000"),
+        ("KAFKA_OFFSETS_RETENTION_MINUTES", "1"),
+        ("KAFKA_OFFSETS_RETENTION_CHECK_INTERVAL_MS", "1000"),
+    ] {
+        scene.node.set(name, value);
+    }
+    scene.start()?;
+    scene.create_topic("forever", &["retention.ms=-1"])?;
+    scene.create_topic("own", &["retention.ms=59000"])?;
+    scene.create_topic("default", &[])?;
+    scene.create_topic("mixed", &["cleanup.policy=compact,delete"])?;
+    scene.produce("forever", 1000)?;
+    scene
+        .node
+        .client(&["commit-group", "--topic", "forever", "--group", "assigned"])?;
+    scene
+        .node
+        .client(&["read-group", "--topic", "forever", "--group", "classic"])?;
+    scene.produce("own", 100)?;
+    scene.produce("default", 100)?;
+    scene
+        .node
+        .client(&["produce", "--topic", "mixed", "--records", "100", "--keys", "100"])?;
+    let (backup, taken) = (scene.back_up()?, Instant::now());
+    let then = scene.digest()?;
+    std::thread::sleep(Duration::from_secs(62).saturating_sub(taken.elapsed()));
+    scene.has_records("own", 0)?;
+
+    let plan = scene.kbo.expect(0, &["restore", &backup, "--dry-run"])?;
+    let plan = plan
+        .says("instead of 59000 until")?
+        .says("a new period for the offsets of assigned, classic")?;
+    ensure!(
+        !plan.tells("forever: retention.ms"),
+        "a topic without retention is held"
+    );
+    let unheld = scene
+        .kbo
+        .expect(0, &["restore", &backup, "--dry-run", "--let-expire"])?;
+    unheld.says("own loses all its records")?;
+    let restored = scene.kbo.expect(0, &["restore", &backup, "--yes"])?;
+    let last = restored.stderr.lines().chain(restored.stdout.lines()).last();
+    ensure!(
+        last.is_some_and(|line| line.starts_with("restored and served: 4 topics, 1,300 records, 2 groups")),
+        "the last line is {last:?}"
+    );
+    std::thread::sleep(CHECKS);
+    ensure!(
+        scene.digest()? == then,
+        "Kafka has deleted something: {}",
+        scene.digest()?
+    );
+    scene.kbo.expect(0, &["status"])?.says("own: retention.ms")?;
+
+    // A backup under the holds knows the original values, also in a store that does not.
+    let held = scene.back_up()?;
+    fs::remove_dir_all(scene.dir.join("cold/.kbo/restores"))?;
+    let topic = scene.kbo.expect(7, &["restore", &backup, "--topic", "own", "--yes"])?;
+    topic.says("restored and served: 1 topic, 100 records")?;
+    std::thread::sleep(CHECKS);
+    scene.has_records("own", 100)?;
+    scene.kbo.expect(0, &["restore", &held, "--yes"])?;
+    scene.has_records("default", 100)?;
+    let most = i64::try_from(taken.elapsed().as_millis())? + 70_000;
+    let extended = scene.retention("default")?;
+    ensure!(
+        extended.is_some_and(|ms| ms < most),
+        "holds have added up to {extended:?}"
+    );
+    scene.kbo.expect(0, &["release"])?;
+    let now = ["own", "default", "mixed"].map(|topic| scene.retention(topic).ok());
+    ensure!(
+        now == [Some(Some(59_000)), Some(None), Some(None)],
+        "the retentions are {now:?}"
+    );
+    ensure!(
+        !scene.kbo.expect(0, &["status"])?.tells("hold"),
+        "status still shows holds"
+    );
+    Ok(())
+}
+
+fn producers(scene: &mut Scene) -> Result<()> {
+    scene.start()?;
+    scene.create_topic("t", &[])?;
+    let before_all = scene.back_up()?;
+    scene.five_producers("t")?;
+    let backup = text(&scene.kbo.json(&["backup"])?, "id")?;
+
+    scene.node.wipe()?;
+    scene.node.create()?;
+    scene.kbo.expect(0, &["restore", &backup, "--topic", "t", "--yes"])?;
+    scene.five_producers("t")?;
+    scene.has_records("t", 10)?;
+
+    // The restored controller has issued no id yet, and producers that have one may still be running.
+    scene.node.client(&["join", "--topic", "t", "--group", "readers"])?;
+    let restored = scene.kbo.expect(0, &["restore", &before_all, "--yes"])?;
+    restored.says("consumers of the groups readers are connected")?;
+    scene.produce("t", 1)?;
+    let segment = data_dir(scene)?.join("t-0/00000000000000000000.log");
+    let batch = fs::read(&segment).with_context(|| format!("cannot read {}", segment.display()))?;
+    let id = i64::from_be_bytes(batch.get(43..51).context("the segment has no batch")?.try_into()?);
+    ensure!(
+        id > 100_000,
+        "a new producer has the id {id}, which the replaced cluster may have issued"
+    );
+    Ok(())
+}
+
+fn data_dir(scene: &Scene) -> Result<std::path::PathBuf> {
+    let volume = ["volume", "inspect", "--format={{.Mountpoint}}", &scene.node.name];
+    Ok(Path::new(scene.node.docker(&volume)?.trim()).to_owned())
+}
+
+fn disproven(scene: &mut Scene) -> Result<()> {
+    scene.start()?;
+    scene.create_topic("orders", &[])?;
+    scene.produce("orders", 100)?;
+    let backup = scene.back_up()?;
+    scene.produce("orders", 20)?;
+
+    // The disk loses a partition between the swap and the start of Kafka, which then creates an empty one.
+    let mut run = scene.kbo.spawn(&["restore", &backup, "--yes"])?;
+    run.await_steps(&[format!("swap data of {}", scene.node.name)])?;
+    fs::remove_dir_all(data_dir(scene)?.join("orders-0"))?;
+    let undone = run.end()?.expect(1)?.says("orders-0 ends at offset 0 instead of 100")?;
+    undone.says("what clients wrote meanwhile is kept")?;
+    scene.has_records("orders", 120)?;
+
+    let back = scene.kbo.expect(0, &["previous", "restore", "--yes"])?;
+    back.says("restored and served: 1 topic, 0 groups")?;
+    scene.has_records("orders", 0)?;
+
+    scene.kbo.expect(0, &["stop"])?;
+    scene.kbo.expect(0, &["restore", &backup, "--yes"])?.says("unproven")?;
+    scene.kbo.expect(0, &["status"])?.says("is unproven")?;
+    scene
+        .kbo
+        .expect(0, &["start"])?
+        .says("restored and served: 1 topic, 100 records, 0 groups")?;
+    scene.has_records("orders", 100)
+}
