@@ -49,6 +49,7 @@ import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.clients.admin.RecordsToDelete;
 import org.apache.kafka.clients.admin.ScramCredentialInfo;
 import org.apache.kafka.clients.admin.ScramMechanism;
+import org.apache.kafka.clients.admin.OffsetSpec;
 import org.apache.kafka.clients.admin.TopicDescription;
 import org.apache.kafka.clients.admin.UpdateFeaturesOptions;
 import org.apache.kafka.clients.admin.UserScramCredentialUpsertion;
@@ -207,6 +208,11 @@ public final class LabClient {
             try {
                 TopicDescription found = admin.describeTopics(List.of(topic)).allTopicNames().get().get(topic);
                 if (found.partitions().size() == partitions && found.partitions().stream().allMatch(LabClient::full)) {
+                    // A leader is named before it has its log. If it refuses a producer's first batch and takes the second, the first
+                    // one is out of sequence for good. This request is repeated until every leader answers.
+                    Map<TopicPartition, OffsetSpec> ends = new HashMap<>();
+                    found.partitions().forEach(p -> ends.put(new TopicPartition(topic, p.partition()), OffsetSpec.latest()));
+                    admin.listOffsets(ends).all().get();
                     return;
                 }
             } catch (ExecutionException error) {
