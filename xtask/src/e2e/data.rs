@@ -21,45 +21,13 @@ pub(crate) fn seed(lab: &Lab) -> Result<()> {
 pub(crate) fn seed_less(lab: &Lab, share: u64) -> Result<()> {
     let list = lab.client_run(["list"])?;
     let missing = |topic: &str| list["topics"].get(topic).is_none();
-    let fill = |topic: &str| -> Result<()> {
-        let compaction: &[&str] = match topic {
-            "compacted" => &["--config", "cleanup.policy=compact", "segment.bytes=1048576"],
-            _ => &[],
-        };
-        lab.client_run([&["create", "--topic", topic], compaction].concat())?;
-        let (bytes, how): (u64, &[&str]) = match topic {
-            "plain" => (20_000_000, &["--size", "2000", "--headers"]),
-            "compacted" => (8_000_000, &["--keys", "500"]),
-            "transactional" => (5_000_000, &["--transactional", "--headers"]),
-            LOADED => return Ok(()),
-            codec => (5_000_000, &["--headers", "--keys", "100", "--compression", codec]),
-        };
-        let bytes = (bytes / share).to_string();
-        lab.client_run([&["produce", "--topic", topic, "--bytes", &bytes], how].concat())?;
-        match topic {
-            "plain" => lab
-                .client_run(["commit-group", "--group", "halfway", "--topic", topic])
-                .map(drop),
-            "transactional" => lab
-                .client_run([
-                    "commit-group",
-                    "--group",
-                    "at-the-end",
-                    "--topic",
-                    topic,
-                    "--percent",
-                    "100",
-                ])
-                .map(drop),
-            _ => Ok(()),
-        }
-    };
+    let fill = |topic: &str| fill(topic, share, |args| lab.client_run(args));
     let wanted: Vec<&str> = TOPICS
         .into_iter()
         .chain([LOADED])
         .filter(|topic| missing(topic))
         .collect();
-    // Starting the client takes most of the time, so two threads share the topics.
+    // Much of the time is spent waiting, so two threads share the topics.
     let (left, right) = wanted.split_at(wanted.len() / 2);
     std::thread::scope(|scope| {
         let lane = scope.spawn(|| left.iter().try_for_each(|topic| fill(topic)));
@@ -69,6 +37,30 @@ pub(crate) fn seed_less(lab: &Lab, share: u64) -> Result<()> {
             .and(result)
     })
     .context("cannot fill the topics")
+}
+
+/// Creates a topic, and writes one in `share` of its records.
+pub(super) fn fill(topic: &str, share: u64, mut client: impl FnMut(&[&str]) -> Result<Value>) -> Result<()> {
+    let compaction: &[&str] = match topic {
+        "compacted" => &["--config", "cleanup.policy=compact", "segment.bytes=1048576"],
+        _ => &[],
+    };
+    client(&[&["create", "--topic", topic], compaction].concat())?;
+    let (bytes, how): (u64, &[&str]) = match topic {
+        "plain" => (20_000_000, &["--size", "2000", "--headers"]),
+        "compacted" => (8_000_000, &["--keys", "500"]),
+        "transactional" => (5_000_000, &["--transactional", "--headers"]),
+        LOADED => return Ok(()),
+        codec => (5_000_000, &["--headers", "--keys", "100", "--compression", codec]),
+    };
+    let bytes = (bytes / share).to_string();
+    client(&[&["produce", "--topic", topic, "--bytes", &bytes], how].concat())?;
+    let (group, percent) = match topic {
+        "plain" => ("halfway", "50"),
+        "transactional" => ("at-the-end", "100"),
+        _ => return Ok(()),
+    };
+    client(&["commit-group", "--group", group, "--topic", topic, "--percent", percent]).map(drop)
 }
 
 /// Writes `bytes` of records to [`SINCE`], the topic for data newer than the backup.

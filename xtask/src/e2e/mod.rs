@@ -12,7 +12,6 @@ pub(crate) mod data;
 pub(crate) mod disks;
 mod docker;
 mod drill;
-mod embedding;
 mod engines;
 mod hangs;
 mod instant;
@@ -129,12 +128,10 @@ fn cases(kind: Kind) -> Vec<Case> {
         Kind::Docker => [
             setup::DOCKER_CASES,
             docker::CASES,
-            embedding::CASES,
             instant::DOCKER_CASES,
             one_engine::CASES,
             onto::CASES,
             stores::CASES,
-            repository::CASES,
             drill::DOCKER_CASES,
             topics::CASES,
             replay::CASES,

@@ -227,16 +227,21 @@ pub(crate) fn recorded(world: &super::World, id: &str) -> Result<()> {
             .iter()
             .find(|record| record["name"] == node.name.as_str())
             .with_context(|| format!("the manifest has no node {}", node.name))?;
-        let version = world.lab.kafka_version();
-        if record["kafka_version"] != version || record["clean_stop"]["clean"] != true || record["node_id"].is_null() {
-            bail!(
-                "wrong record in the manifest for {}, which runs Kafka {version}: version {}, clean stop {}, node id {}",
-                node.name,
-                record["kafka_version"],
-                record["clean_stop"],
-                record["node_id"],
-            );
-        }
+        is_recorded(record, world.lab.kafka_version())?;
+    }
+    Ok(())
+}
+
+/// The same for one node of a manifest.
+pub(super) fn is_recorded(record: &serde_json::Value, version: &str) -> Result<()> {
+    if record["kafka_version"] != version || record["clean_stop"]["clean"] != true || record["node_id"].is_null() {
+        bail!(
+            "wrong record in the manifest for {}, which runs Kafka {version}: version {}, clean stop {}, node id {}",
+            record["name"],
+            record["kafka_version"],
+            record["clean_stop"],
+            record["node_id"],
+        );
     }
     Ok(())
 }

@@ -5,6 +5,7 @@ use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, ExitStatus};
+use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
@@ -178,6 +179,43 @@ impl Served {
     /// Whether it is still there.
     pub fn is_there(&mut self) -> bool {
         matches!(self.0.child.try_wait(), Ok(None))
+    }
+}
+
+/// Clients of one cluster that wait for their next subcommand. A case has some ten, and each start of Java takes a processor for seconds.
+#[derive(Debug, Default)]
+pub(super) struct Pool(Mutex<Vec<Served>>);
+
+impl Pool {
+    /// Subcommands that close their connections and leave nothing else behind in the process.
+    const SHARING: [&str; 8] = [
+        "ready",
+        "list",
+        "create",
+        "delete",
+        "produce",
+        "commit-group",
+        "digest",
+        "digest-lines",
+    ];
+
+    /// Like [`Client::run`], but in a process that runs already where that makes no difference.
+    pub(super) fn run<S: AsRef<OsStr>>(&self, client: &Client, args: impl IntoIterator<Item = S>) -> Result<Value> {
+        let args: Vec<S> = args.into_iter().collect();
+        let words: Option<Vec<&str>> = args.iter().map(|arg| arg.as_ref().to_str()).collect();
+        // Java reads the hosts file of a secured cluster by an option, so a process cannot change between the two kinds.
+        let words = words
+            .filter(|words| client.secure.is_none() && words.first().is_some_and(|name| Self::SHARING.contains(name)));
+        let Some(words) = words else {
+            return client.run(&args);
+        };
+        let idle = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let waiting = idle().pop().and_then(|mut served| served.is_there().then_some(served));
+        let mut served = waiting.map_or_else(|| client.serve(), Ok)?;
+        // One that has failed is not used again.
+        let answer = served.run(&words)?;
+        idle().push(served);
+        Ok(answer)
     }
 }
 

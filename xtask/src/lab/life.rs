@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
+use super::client::Pool;
 use super::node::Lab;
 use super::state::State;
 use super::{Kind, Shape, docker_cluster, kafka, paths, ssh_cluster, vm};
@@ -90,6 +91,7 @@ impl Lab {
             kind,
             state,
             nodes: kafka::nodes_of(kind, shape),
+            clients: Pool::default(),
         };
         crate::say("lab: waiting for Kafka");
         let brokers = lab.brokers().count().to_string();
@@ -164,6 +166,7 @@ impl Lab {
         Ok(State::load(kind)?.filter(|_| ours).map(|state| Self {
             kind,
             nodes: kafka::nodes_of(kind, &state.shape),
+            clients: Pool::default(),
             state,
         }))
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
 
-use super::client::{Client, Probe, Secure, Served};
+use super::client::{Client, Pool, Probe, Secure, Served};
 use super::kafka::{self, Node};
 use super::shell::{Cmd, Output};
 use super::state::State;
@@ -24,6 +24,7 @@ pub struct Lab {
     pub(super) kind: Kind,
     pub(super) state: State,
     pub(super) nodes: Vec<Node>,
+    pub(super) clients: Pool,
 }
 
 impl Lab {
@@ -338,7 +339,7 @@ impl Lab {
     pub fn wait_ready(&self, limit: Duration) -> Result<()> {
         let (brokers, limit) = (self.brokers().count().to_string(), limit.as_secs().to_string());
         let args = ["ready", "--brokers", &brokers, "--timeout", &limit];
-        self.client()?.run(args).map(drop)
+        self.client_run(args).map(drop)
     }
 
     /// Runs the lab's Kafka client and returns the JSON document that it prints.
@@ -347,7 +348,7 @@ impl Lab {
     ///
     /// Fails with the error message of the client.
     pub fn client_run<S: AsRef<OsStr>>(&self, args: impl IntoIterator<Item = S>) -> Result<Value> {
-        self.client()?.run(args)
+        self.clients.run(&self.client()?, args)
     }
 
     /// Runs the client with other broker addresses, for cases that change the configuration of nodes.
@@ -369,7 +370,7 @@ impl Lab {
     ///
     /// Fails with the error message of the client.
     pub fn digest(&self) -> Result<Value> {
-        self.client()?.run(["digest"])
+        self.client_run(["digest"])
     }
 
     /// Starts a client that writes continuously, to measure how long the cluster is unavailable.

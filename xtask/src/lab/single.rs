@@ -90,6 +90,11 @@ impl Single {
         client(0).map(|_| tag)
     }
 
+    /// The version of Kafka.
+    pub(crate) fn version() -> String {
+        version()
+    }
+
     /// Chooses a name and a port. Nothing runs before [`Single::create`].
     pub(crate) fn new(image: &str) -> Result<Self> {
         let port = free_port()?;
