@@ -11,7 +11,7 @@ use kbo_core::secret::Secret;
 
 use crate::backend::{self, Backend, Bucket, Directory, Kind};
 use crate::error::Error;
-use crate::password::{PUBLISHED, new_password, password};
+use crate::password::{PUBLISHED, Readings, new_password};
 use crate::repository::Repository;
 
 /// What the operator must know about a repository that was just created.
@@ -42,11 +42,15 @@ pub fn create_like(settings: &Settings, first: Option<&Repository>) -> Result<Cr
         write_password(file, &new_password()?)?;
         created.password_file = Some(file.clone());
     }
-    let password = password(&settings.password)?;
+    let readings = Readings::of(&settings.password)?;
+    let password = &readings.first;
     let text = text(&settings.path, &settings.password);
     match &settings.bucket {
-        Some(bucket) => in_bucket(&Arc::new(Bucket::new(bucket)), &password, &text, first)?,
-        None => in_folder(&settings.path, &password, &text, first)?,
+        Some(bucket) => in_bucket(&Arc::new(Bucket::new(bucket)), password, &text, first)?,
+        None => in_folder(&settings.path, password, &text, first)?,
+    }
+    if readings.of_restic.is_some() {
+        readings.complete(&Repository::open(backend::of(settings), password)?)?;
     }
     Ok(created)
 }

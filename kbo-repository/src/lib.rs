@@ -55,7 +55,7 @@ pub use init::{Created, create, create_like, write_password};
 pub use keys::KeyInfo;
 pub use locks::Lock;
 pub use pack::{list as list_pack, parse as parse_pack};
-pub use password::{PUBLISHED, new_password, password};
+pub use password::{PUBLISHED, new_password, password, password_for};
 pub use repair::Repaired;
 pub use repository::Repository;
 pub use server::ByServer;

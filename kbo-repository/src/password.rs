@@ -1,4 +1,7 @@
 //! Reads the password of a repository.
+//!
+//! kbo takes the first line of a file or of a command's output. restic takes all of it, without the blanks at its ends. If the two
+//! readings differ, a new password gets a key for each, and either opens a repository.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -9,8 +12,11 @@ use kbo_archive::regular;
 use kbo_core::config::repository::Password;
 use kbo_core::secret::Secret;
 
+use crate::backend::Backend;
 use crate::crypto::random;
 use crate::error::Error;
+use crate::keys;
+use crate::repository::Repository;
 
 /// The published password, for repositories that anybody with access to the files may read.
 pub const PUBLISHED: &str = "kbo";
@@ -26,13 +32,104 @@ pub fn new_password() -> Result<Secret, Error> {
     Ok(Secret::new(hex::encode(random::<16>()?)))
 }
 
-/// Reads the password.
+/// Reads the password: the first line, or what restic reads if that line is empty.
 ///
 /// # Errors
-/// Fails if the file is missing or readable by others, if the command fails, or if the first line is empty.
+/// Fails if the file is missing or readable by others, if the command fails, or if there is no password in it.
 pub fn password(from: &Password) -> Result<Secret, Error> {
+    Ok(Readings::of(from)?.first)
+}
+
+/// Reads the password in the way that opens a key of this repository. Warns if restic cannot open it with the same file.
+///
+/// # Errors
+/// As for [`password`]. A wrong password is left to [`Repository::open`].
+pub fn password_for(backend: &dyn Backend, from: &Password) -> Result<Secret, Error> {
+    let Readings { first, of_restic } = Readings::of(from)?;
+    let Some(of_restic) = of_restic else { return Ok(first) };
+    if key_of(backend, &of_restic)?.is_some() {
+        return Ok(of_restic);
+    }
+    if let Password::File(file) = from
+        && key_of(backend, &first)?.is_some()
+    {
+        let file = kbo_core::text::quoted(&file.display().to_string());
+        tracing::warn!(
+            "restic cannot open {} with {file}, because it reads blanks and further lines differently: \
+             `kbo repository key add --password-file {file}` adds a key for it (with --second for the second repository)",
+            backend.root().display()
+        );
+    }
+    Ok(first)
+}
+
+/// The id of the key that a password opens.
+fn key_of(backend: &dyn Backend, password: &Secret) -> Result<Option<String>, Error> {
+    // Whoever opens the repository reports one that is missing or cannot be reached.
+    let Ok(mut opened) = keys::opened(backend, password) else {
+        return Ok(None);
+    };
+    Ok(opened.next().transpose()?.map(|(_, id)| id))
+}
+
+/// The password of a file or a command.
+pub(crate) struct Readings {
+    pub(crate) first: Secret,
+    /// What restic reads, if that differs.
+    pub(crate) of_restic: Option<Secret>,
+}
+
+impl Readings {
+    pub(crate) fn of(from: &Password) -> Result<Self, Error> {
+        let text = Secret::new(text(from)?);
+        let text = text.expose();
+        let line = text.lines().next().unwrap_or_default().trim_end_matches('\r');
+        let whole = text.strip_prefix('\u{feff}').unwrap_or(text).trim();
+        let first = if line.is_empty() { whole } else { line };
+        if first.is_empty() {
+            return Err(unusable(from, "its first line is empty"));
+        }
+        Ok(Self {
+            first: Secret::new(first),
+            of_restic: (whole != first && !whole.is_empty()).then(|| Secret::new(whole)),
+        })
+    }
+
+    /// Gives each reading a key unless it has one. Returns the id of the last.
+    pub(crate) fn complete(&self, repository: &Repository) -> Result<String, Error> {
+        let key = |password| match key_of(&**repository.backend(), password)? {
+            Some(id) => Ok(id),
+            None => repository.add_key(password),
+        };
+        let first = key(&self.first)?;
+        let Some(of_restic) = &self.of_restic else {
+            return Ok(first);
+        };
+        let second = key(of_restic)?;
+        tracing::warn!(
+            "restic reads this password differently, because of blanks or further lines, so it has two keys: {first:.12} and {second:.12}"
+        );
+        Ok(second)
+    }
+}
+
+impl Repository {
+    /// Adds the password of a file or a command, so that both kbo and restic open the repository with it. Returns the id of its key.
+    ///
+    /// # Errors
+    /// Fails if the password cannot be read, or a key cannot be written.
+    pub fn add_key_from(&self, from: &Password) -> Result<String, Error> {
+        let readings = Readings::of(from)?;
+        match readings.of_restic {
+            Some(_) => readings.complete(self),
+            None => self.add_key(&readings.first),
+        }
+    }
+}
+
+fn text(from: &Password) -> Result<String, Error> {
     let text = match from {
-        Password::Published => return Ok(Secret::new(PUBLISHED)),
+        Password::Published => PUBLISHED.to_owned(),
         Password::File(file) => {
             let credentials = std::env::var_os("CREDENTIALS_DIRECTORY");
             match credential(file, credentials.as_deref().map(Path::new)) {
@@ -46,11 +143,7 @@ pub fn password(from: &Password) -> Result<Secret, Error> {
         }
         Password::Command(command) => printed(command)?,
     };
-    let first = text.lines().next().unwrap_or_default().trim_end_matches('\r');
-    match first.is_empty() {
-        true => Err(unusable(from, "its first line is empty")),
-        false => Ok(Secret::new(first)),
-    }
+    Ok(text)
 }
 
 fn unusable(from: &Password, why: impl Into<String>) -> Error {

@@ -28,7 +28,7 @@ use crate::check;
 use crate::dataset::{assemble, assemble_in_chunks};
 use crate::error::Error;
 use crate::locks::{self, Guard};
-use crate::password::password;
+use crate::password::password_for;
 use crate::prune::prune;
 use crate::repository::Repository;
 use crate::stream::Outgoing;
@@ -154,7 +154,7 @@ impl Store {
             Some(repository) => repository,
             None => {
                 let password = match &shared.password {
-                    PasswordOf::Settings(from) => password(from)?,
+                    PasswordOf::Settings(from) => password_for(&*shared.backend, from)?,
                     PasswordOf::Given(password) => password.clone(),
                 };
                 let repository = Repository::open(Arc::clone(&shared.backend), &password)?;

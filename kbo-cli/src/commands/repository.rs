@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use kbo::kbo_repository::{
-    Inspected, Part, Reading, Repaired, Repository, Store, create_like, new_password, password, write_password,
+    Inspected, Part, Reading, Repaired, Repository, Store, create_like, new_password, write_password,
 };
 use kbo_archive::store::Served;
 use kbo_core::config::repository::{Password, Repository as Settings};
@@ -103,7 +103,7 @@ async fn add_offline(context: &Context, first: &Password) -> Option<PathBuf> {
         if !written.exists() {
             write_password(&written, &new_password()?)?;
         }
-        repository.add_key(&password(&Password::File(written))?)
+        repository.add_key_from(&Password::File(written))
     })
     .await;
     output::error_line(&match &added {
@@ -260,7 +260,7 @@ async fn key(context: &Context, action: &KeyAction) -> Ended {
 async fn add(context: &Context, file: Option<&Path>) -> Ended {
     let from = file.map(|file| Password::File(file.to_owned()));
     let (key, new) = with(context, move |repository| match from {
-        Some(from) => Ok((repository.add_key(&password(&from)?)?, None)),
+        Some(from) => Ok((repository.add_key_from(&from)?, None)),
         None => {
             let new = new_password()?;
             Ok((repository.add_key(&new)?, Some(new)))

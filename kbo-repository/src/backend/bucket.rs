@@ -7,6 +7,7 @@
 mod ahead;
 mod credentials;
 mod problem;
+mod role;
 mod wire;
 
 use std::io;
@@ -31,6 +32,7 @@ use crate::crypto::hash;
 use ahead::Ahead;
 use credentials::Keys;
 use problem::Problem;
+use role::Role;
 use wire::{Checksum, Counts, Wire};
 
 /// How long a server is waited for that has answered before. No cluster is down meanwhile: a backup uploads after the nodes have started.
@@ -110,6 +112,8 @@ impl Connected {
         }
         if let Some(keys) = Keys::new(&settings.credentials) {
             builder = builder.with_credentials(Arc::new(keys));
+        } else if let Some(role) = Role::of(&builder)? {
+            builder = builder.with_credentials(Arc::new(role));
         }
         let asking = ClientOptions::new().with_default_headers(headers).with_allow_http(true);
         let reading = builder.clone().with_client_options(asking).build();
@@ -251,6 +255,7 @@ impl Bucket {
     pub(crate) fn refuses_to_overwrite(&self, config: &[u8]) -> io::Result<bool> {
         match self.put(&Kind::Config.place(""), config, &PutMode::Create) {
             Ok(()) => Ok(false),
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => Ok(false),
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(true),
             Err(error) => Err(error),
         }
@@ -358,6 +363,14 @@ impl Backend for Bucket {
         match self.put(&kind.place(name), bytes, &PutMode::Create) {
             // The first attempt may have succeeded without an answer.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists && self.read(kind, name)? == bytes => Ok(()),
+            // Backblaze B2 and Alibaba OSS do not know `If-None-Match`.
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => match self.read(kind, name) {
+                Ok(_) => Err(io::ErrorKind::AlreadyExists.into()),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                    self.put(&kind.place(name), bytes, &PutMode::Overwrite)
+                }
+                Err(error) => Err(error),
+            },
             written => written,
         }
     }

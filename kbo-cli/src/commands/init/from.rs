@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use kbo::kbo_repository::{Backend, KnownCluster, Repository, password, write_password};
+use kbo::kbo_repository::{Backend, KnownCluster, Repository, password_for, write_password};
 use kbo::{Secret, config, definition};
 use kbo_core::config::Config;
 use kbo_core::config::bucket::SCHEME;
@@ -33,7 +33,7 @@ struct InitFromOutput<'a> {
 pub(super) async fn run(place: &str, args: &InitArgs, global: &Global) -> Ended {
     let (place, endpoint) = &from(place)?;
     let backend = config::repository_at(place)?;
-    let secret = secret(args).await?;
+    let secret = secret(args, Arc::clone(&backend)).await?;
     let (opened, at) = (secret.clone(), Arc::clone(&backend));
     let clusters = terminal::blocking(move || Repository::open(at, &opened)?.clusters()).await??;
     let known = chosen(place, clusters, args).await?;
@@ -112,9 +112,9 @@ fn from(place: &str) -> Result<(String, Option<String>), Error> {
 }
 
 /// The password of the repository, from a file or the terminal.
-async fn secret(args: &InitArgs) -> Result<Secret, Error> {
+async fn secret(args: &InitArgs, backend: Arc<dyn Backend>) -> Result<Secret, Error> {
     if let Some(file) = args.password_file.clone() {
-        return Ok(terminal::blocking(move || password(&Password::File(file))).await??);
+        return Ok(terminal::blocking(move || password_for(&*backend, &Password::File(file))).await??);
     }
     let typed = terminal::password("Password of the repository: ".to_owned()).await?;
     typed.ok_or_else(|| {
@@ -156,7 +156,7 @@ async fn keep(config: &Config, backend: Arc<dyn Backend>, secret: Secret, global
         return Ok(());
     }
     let opened = terminal::blocking(move || {
-        let found = password(&Password::File(file))?;
+        let found = password_for(&*backend, &Password::File(file))?;
         match found == secret {
             true => Ok(()),
             // A repository may have several.

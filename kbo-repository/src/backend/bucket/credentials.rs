@@ -108,10 +108,7 @@ impl CredentialProvider for Keys {
                     Some(_) => Problem::Lost { server, why },
                     None => Problem::Other(why),
                 };
-                return Err(object_store::Error::Generic {
-                    store: "S3",
-                    source: Box::new(problem),
-                });
+                return Err(problem.into());
             }
         };
         *self.known.lock().unwrap_or_else(PoisonError::into_inner) = Some((Arc::clone(&key), until));

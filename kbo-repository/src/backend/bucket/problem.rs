@@ -36,8 +36,8 @@ pub(super) enum Problem {
     },
     /// What arrived cannot be what was sent.
     Garbled(String),
-    /// There is no access key.
-    Keyless,
+    /// There is no access key, and the machine's role gives none for this reason.
+    Keyless(String),
     /// Anything else.
     Other(String),
 }
@@ -99,7 +99,7 @@ impl Problem {
             Self::Short { .. } => true,
             // If it is garbled each time, it is so on the server's disk.
             Self::Garbled(_) => garbled < GARBLED,
-            Self::Keyless | Self::Other(_) => false,
+            Self::Keyless(_) | Self::Other(_) => false,
         }
     }
 
@@ -111,6 +111,10 @@ impl Problem {
             Self::Refused { status: 412, .. } => io::ErrorKind::AlreadyExists,
             // The object ends before the range that was asked for.
             Self::Refused { status: 416, .. } => io::ErrorKind::UnexpectedEof,
+            // Alibaba OSS may send this code with status 400.
+            Self::Refused { status, code, .. } if *status == 501 || code == "NotImplemented" => {
+                io::ErrorKind::Unsupported
+            }
             Self::Refused { status: 507, .. } => io::ErrorKind::StorageFull,
             Self::Garbled(_) => io::ErrorKind::InvalidData,
             _ => io::ErrorKind::Other,
@@ -153,12 +157,16 @@ impl std::fmt::Display for Problem {
                 f.write_str(")")
             }
             Self::Lost { server, why } if why.contains("certificate") => {
-                write!(f, "the certificate of {server} is not trusted: {why}; set ca under [s3]")
+                write!(
+                    f,
+                    "the certificate of {server} is not trusted: {why}; set ca under [s3]"
+                )
             }
             Self::Lost { server, why } => write!(f, "{server} does not answer: {why}"),
             Self::Short { sent, of } => write!(f, "the server sent {sent} bytes of {of}"),
-            Self::Keyless => f.write_str(
-                "there is no access key: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or credentials_file under [s3]",
+            Self::Keyless(why) => write!(
+                f,
+                "there is no access key: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or credentials_file under [s3] ({why})",
             ),
             Self::Garbled(why) | Self::Other(why) => f.write_str(why),
         }
@@ -166,6 +174,15 @@ impl std::fmt::Display for Problem {
 }
 
 impl Error for Problem {}
+
+impl From<Problem> for object_store::Error {
+    fn from(problem: Problem) -> Self {
+        Self::Generic {
+            store: "S3",
+            source: Box::new(problem),
+        }
+    }
+}
 
 impl From<Problem> for io::Error {
     fn from(problem: Problem) -> Self {

@@ -24,13 +24,13 @@ use super::problem::Problem;
 use crate::backend::LONGEST;
 use crate::crypto::hash;
 
-/// Who answers for the role of a machine in Amazon's cloud.
-const METADATA: &str = "169.254.169.254";
 /// The checksum of an object. Servers send it if the request has a header that asks for it.
 const CHECKSUM: &str = "x-amz-checksum-sha256";
 
 /// Time to connect.
 const CONNECT: Duration = Duration::from_secs(10);
+/// Time to connect to the service for the machine's role, which most machines do not have, and time for its answer.
+const LOCAL: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(20)];
 /// Time for a request without what it moves.
 const ANSWER: Duration = Duration::from_secs(60);
 /// Time for a response of any length.
@@ -46,6 +46,8 @@ pub(super) struct Wire {
     client: Client,
     counts: Arc<Counts>,
     pace: Option<Arc<Pace>>,
+    /// Time for every request, if that does not depend on what it moves.
+    limit: Option<Duration>,
 }
 
 /// What a server says of an object's content.
@@ -146,6 +148,22 @@ impl Wire {
             client: client.build().map_err(of_key("the HTTP client"))?,
             counts: Arc::clone(counts),
             pace: settings.upload_limit.map(pace),
+            limit: None,
+        })
+    }
+
+    /// The connections to the service for the machine's role. A proxy would see the key, or fetch that of its own machine.
+    pub(super) fn local() -> io::Result<Self> {
+        let [connect, answer] = LOCAL;
+        let client = Client::builder()
+            .no_proxy()
+            .connect_timeout(connect)
+            .redirect(redirect::Policy::none());
+        Ok(Self {
+            client: client.build().map_err(io::Error::other)?,
+            counts: Arc::default(),
+            pace: None,
+            limit: Some(answer),
         })
     }
 
@@ -176,28 +194,19 @@ fn failed(problem: Problem) -> HttpError {
 impl HttpService for Wire {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let (parts, body) = request.into_parts();
-        let is_metadata = parts.uri.host() == Some(METADATA);
         let server = format!(
             "{}://{}",
             parts.uri.scheme_str().unwrap_or("https"),
             parts.uri.authority().map_or("", |authority| authority.as_str())
         );
-        let lost = |error: reqwest::Error| {
-            failed(match is_metadata {
-                true => Problem::Keyless,
-                false => Problem::lost(&server, &error),
-            })
-        };
+        let lost = |error: reqwest::Error| failed(Problem::lost(&server, &error));
         let url = parts.uri.to_string().parse::<reqwest::Url>();
         let url = url.map_err(|error| failed(Problem::Other(format!("{server}: {error}"))))?;
         self.counts.count(&parts.method, parts.uri.query());
         let (method, bytes) = (parts.method, body.content_length());
         let mut sent = reqwest::Request::new(method.clone(), url);
         *sent.headers_mut() = parts.headers;
-        *sent.timeout_mut() = Some(match is_metadata {
-            true => Duration::from_secs(2),
-            false => self.limit(&method, bytes as u64),
-        });
+        *sent.timeout_mut() = Some(self.limit.unwrap_or_else(|| self.limit(&method, bytes as u64)));
         if bytes > 0 {
             let pace = self.pace.clone();
             let pieces = BodyStream::new(body).then(move |piece| {
