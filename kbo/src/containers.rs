@@ -38,7 +38,7 @@ pub(crate) fn planned(config: &Config) -> BTreeMap<NodeName, Body> {
         .collect()
 }
 
-/// A request to format the nodes whose container kbo.toml defines, with this cluster id.
+/// A request to format the nodes with this cluster id: as kbo.toml defines their containers, or else as these exist.
 ///
 /// ```no_run
 /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
@@ -54,7 +54,7 @@ pub(crate) fn planned(config: &Config) -> BTreeMap<NodeName, Body> {
 pub fn formatting(config: &Config, cluster_id: ClusterId) -> Result<Formatting, Error> {
     let mut bodies = bodies(config)?;
     let nodes = config.containers.iter().filter_map(|(name, definition)| {
-        let properties = definition.properties.clone()?;
+        let properties = definition.properties.clone().unwrap_or_default();
         Some((
             name.clone(),
             (bodies.remove(name)?, properties, definition.data.clone()),

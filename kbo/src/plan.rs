@@ -9,7 +9,7 @@ use kbo_core::manifest::Manifest;
 use kbo_core::orchestrator::Prepared;
 use kbo_core::plan::Plan as Steps;
 use kbo_core::ports::node::{NodeError, NodeFacts};
-use kbo_core::preflight::{Finding, refuses};
+use kbo_core::preflight::{Finding, Severity, refuses};
 
 use crate::cluster::{Cluster, Inner};
 
@@ -64,6 +64,32 @@ impl Plan {
     /// Whether any finding refuses the run.
     pub fn is_refused(&self) -> bool {
         refuses(&self.prepared.findings)
+    }
+
+    /// Whether only clients refuse the run: members of a group whose offsets are restored, or an open transaction.
+    pub fn is_refused_for_clients(&self) -> bool {
+        let mut refusals = self
+            .findings()
+            .iter()
+            .filter(|finding| finding.severity == Severity::Refusal);
+        self.is_refused() && refusals.all(|finding| finding.is_of_clients)
+    }
+
+    /// Turns such refusals into warnings, for a caller that stops the clients first. The run checks again before it changes anything.
+    pub fn expect_clients_to_stop(&mut self) {
+        if !self.is_refused_for_clients() {
+            return;
+        }
+        for finding in self
+            .prepared
+            .findings
+            .iter_mut()
+            .filter(|finding| finding.is_of_clients)
+        {
+            finding.severity = Severity::Warning;
+            finding.hint =
+                Some("the restore is refused unless these clients are stopped first, as by a `before` hook".to_owned());
+        }
     }
 
     /// The facts about each node, or why they are unknown.

@@ -15,6 +15,7 @@ pub(super) async fn run(context: &Context, args: &BackupArgs) -> Ended {
         // A dry run changes nothing and takes no lock, so it also works while a backup is running.
         return Ok(conduct::dry_run(context, &context.cluster.plan_backup(kind).await?));
     }
+    super::schedule::obstacles::warn(context, args.schedule.as_ref());
     let attended = Attended::of_backup(context, args);
     let how = match kind {
         BackupKind::Config => locking("backup of configuration").beside_archives(),

@@ -48,6 +48,8 @@ pub(super) async fn run(context: &Context) -> Ended {
 pub(super) struct Checked {
     pub(super) outcome: Outcome,
     plan: Plan,
+    /// Those of the plan, and what keeps schedules from running.
+    findings: Vec<Finding>,
     /// Addresses taken from `~/.ssh/config`, by node.
     addresses: BTreeMap<NodeName, String>,
     /// Unsupported lines of `~/.ssh/config`, without duplicates.
@@ -62,8 +64,15 @@ pub(super) async fn examine(context: &Context) -> Result<Checked, Error> {
         true => Outcome::Refused,
         false => Outcome::Done,
     };
+    let obstacles = super::schedule::obstacles::of_cluster(context).into_iter();
     let mut checked = Checked {
         outcome,
+        findings: plan
+            .findings()
+            .iter()
+            .cloned()
+            .chain(obstacles.map(Finding::warning))
+            .collect(),
         plan,
         addresses: BTreeMap::new(),
         unfollowed: BTreeSet::new(),
@@ -82,7 +91,7 @@ pub(super) async fn examine(context: &Context) -> Result<Checked, Error> {
 
 impl Checked {
     fn verdict(&self) -> &'static str {
-        match (self.outcome, self.plan.findings().len()) {
+        match (self.outcome, self.findings.len()) {
             (Outcome::Refused, _) => "a backup would be refused",
             (_, 0) => "no problems found: a backup would run",
             (..) => "a backup would run; see the warnings",
@@ -98,7 +107,7 @@ impl Checked {
             error: facts.as_ref().err().map(ToString::to_string),
         });
         Check {
-            findings: self.plan.findings(),
+            findings: &self.findings,
             not_followed: &self.unfollowed,
             nodes: nodes.collect(),
             verdict: self.verdict(),
@@ -139,7 +148,7 @@ impl Checked {
                 "note: kbo does not follow {line}; if the host needs it, set it in kbo.toml (`jump` under [ssh])"
             ));
         }
-        let findings = self.plan.findings().iter();
+        let findings = self.findings.iter();
         findings.for_each(|finding| output::line(&finding.weighed()));
         Answer::silent(self.outcome).verdict(self.verdict())
     }

@@ -14,6 +14,7 @@ use crate::args::{CopyArgs, CopyTarget};
 use crate::output;
 
 pub(super) async fn run(context: &Context, args: &CopyArgs) -> Ended {
+    super::schedule::obstacles::warn(context, args.schedule.as_ref());
     let to = match args.to {
         CopyTarget::Store => Which::Store,
         CopyTarget::Repository if !context.global.second => Which::Repository,

@@ -18,6 +18,7 @@ use crate::{interrupt, output, passphrases};
 
 pub(super) async fn run(context: &Context, args: &DrillArgs) -> Ended {
     interrupt::note_no_undo();
+    super::schedule::obstacles::warn(context, args.schedule.as_ref());
     let cancel = context.cluster.cancel().clone();
     let schedule = args.schedule.clone();
     let attended = Attended::drill(

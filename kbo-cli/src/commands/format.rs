@@ -10,20 +10,27 @@ use crate::args::FormatArgs;
 use crate::output;
 
 pub(super) async fn run(context: &Context, args: &FormatArgs) -> Ended {
-    let (cluster_id, is_new) = cluster_id(context, args)?;
+    let (mut cluster_id, is_new) = cluster_id(context, args)?;
     let quorum = match (&args.initial_controllers, args.standalone) {
         (Some(given), _) => Quorum::InitialControllers(given.clone()),
         (None, true) => Quorum::Standalone,
         (None, false) => Quorum::AsConfigured,
     };
-    let request = formatting(context.config(), cluster_id.clone())?
+    let mut request = formatting(context.config(), cluster_id.clone())?
         .only(&power::chosen(context, &args.nodes)?)
         .quorum(quorum)
         .delete_data(may_delete_data(context, args)?);
+    request.prefers_id_of_containers = is_new;
     if args.dry_run {
         return Ok(conduct::dry_run(context, &context.cluster.plan_format(&request).await?));
     }
-    let plan = async |session: &Session| planned(context, session, request).await;
+    let plan = async |session: &Session| {
+        let plan = planned(context, session, request).await?;
+        if let Some(format) = plan.steps().formats.values().next() {
+            cluster_id = format.cluster_id.clone();
+        }
+        Ok(plan)
+    };
     let report = conduct::run(context, locking("format"), plan).await?;
     let answer = conduct::answer(context, &report, &[]);
     if report.outcome == Outcome::Done && is_new && !context.global.quiet {

@@ -8,6 +8,7 @@ mod by_server;
 mod cat;
 mod certs;
 mod check;
+mod clients;
 mod completions;
 mod conduct;
 mod copy;

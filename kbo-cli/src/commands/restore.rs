@@ -5,7 +5,7 @@ use kbo_core::inventory::Dataset;
 use kbo_core::plan::{PlannedTopics, Previous};
 
 use super::attended::Attended;
-use super::{Context, Ended, Error, conduct};
+use super::{Context, Ended, Error, clients, conduct};
 use crate::args::{Only, RestoreArgs};
 use crate::output;
 
@@ -36,7 +36,10 @@ pub(super) async fn run(context: &Context, args: &RestoreArgs) -> Ended {
         restore = restore.topics(&args.topic).groups(args.groups);
     }
     if args.dry_run {
-        return Ok(conduct::dry_run(context, &context.cluster.plan_restore(restore).await?));
+        return Ok(conduct::dry_run(
+            context,
+            &clients::plan_before_hooks(&context.cluster, &restore).await?,
+        ));
     }
     let accepts = if is_whole { Accepts::Unfinished } else { Accepts::Whole };
     let how = Locking::new(format!("restore {id}")).accepts(accepts);
@@ -53,15 +56,22 @@ async fn planned(
     session: &Session,
     restore: Restore,
 ) -> Result<Plan, Error> {
-    let mut plan = session.plan_restore(restore.clone()).await?;
+    let mut plan = clients::plan_before_hooks(session, &restore).await?;
     if !args.yes && !plan.is_refused() {
         attended.asks();
-        plan = agreed(context, attended, session, restore, plan).await?;
+        plan = agreed(context, attended, session, restore.clone(), plan).await?;
     }
     if !plan.is_refused() {
         // Hooks may print to the same terminal.
         context.progress.closes();
         attended.before().await?;
+        if let Some(replanned) = clients::plan_after_hooks(session, &restore, &plan).await? {
+            let is_same = replanned.steps().phases == plan.steps().phases;
+            plan = replanned;
+            if !args.yes && !is_same && !plan.is_refused() {
+                plan = agreed(context, attended, session, restore, plan).await?;
+            }
+        }
     }
     if args.yes && !context.global.quiet {
         plan.steps().about.iter().for_each(|line| output::error_line(line));
@@ -112,7 +122,7 @@ async fn agreed(
         for finding in &moved {
             output::error_line(&format!("making a new plan: {}", finding.message));
         }
-        let replanned = session.plan_restore(restore.clone()).await?;
+        let replanned = clients::plan_before_hooks(session, &restore).await?;
         let is_same = replanned.steps().phases == plan.steps().phases && topics(&replanned) == topics(&plan);
         plan = replanned;
         if is_same || plan.is_refused() {

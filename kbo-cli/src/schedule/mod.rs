@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use cron::Cron;
 pub(crate) use late::due;
-pub(crate) use render::{Job, Unrenderable};
+pub(crate) use render::{Job, Unrenderable, writable_in};
 
 /// A text that is not a valid time or name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -134,8 +134,9 @@ impl Job {
     /// # Errors
     /// Fails if a path cannot be expressed in a unit file.
     pub(crate) fn service(&self) -> Result<String, Unrenderable> {
-        let mut writable = paths(&self.writable)?;
-        let mounts = paths(&self.all_paths())?;
+        // Without the dash, a missing folder would keep the service from starting, and no hook would tell of the failed backup.
+        let mut writable = paths(&self.writable, "-")?;
+        let mounts = paths(&self.all_paths(), "")?;
         let private_tmp = match self.all_paths().iter().any(|path| is_temporary(path)) {
             true => "no",
             false => "yes",
@@ -282,9 +283,42 @@ fn utf8(path: &Path) -> Result<&str, Unrenderable> {
     }
 }
 
-fn paths(paths: &[PathBuf]) -> Result<String, Unrenderable> {
-    let words = paths.iter().map(|path| Ok(unit_word(utf8(path)?, false)));
+fn paths(paths: &[PathBuf], prefix: &str) -> Result<String, Unrenderable> {
+    let words = paths
+        .iter()
+        .map(|path| Ok(unit_word(&format!("{prefix}{}", utf8(path)?), false)));
     Ok(words.collect::<Result<Vec<_>, Unrenderable>>()?.join(" "))
+}
+
+/// The folders that a service may write to, each with whether the service fails to start without it.
+pub(crate) fn writable_in(service: &str) -> Vec<(PathBuf, bool)> {
+    let lists = service
+        .lines()
+        .filter_map(|line| line.trim().strip_prefix("ReadWritePaths="));
+    let folder = |word: String| {
+        (
+            PathBuf::from(word.trim_start_matches(['-', '+'])),
+            !word.starts_with('-'),
+        )
+    };
+    lists.flat_map(unit_words).map(folder).collect()
+}
+
+/// Reads words that [`unit_word`] has written.
+fn unit_words(list: &str) -> Vec<String> {
+    let (mut words, mut word, mut is_quoted) = (vec![], String::new(), false);
+    let mut characters = list.chars();
+    while let Some(c) = characters.next() {
+        match c {
+            '"' => is_quoted = !is_quoted,
+            '\\' | '%' => word.extend(characters.next()),
+            ' ' if !is_quoted => words.push(std::mem::take(&mut word)),
+            c => word.push(c),
+        }
+    }
+    words.push(word);
+    words.retain(|word| !word.is_empty());
+    words
 }
 
 /// Quotes a word for a unit file if necessary, and escapes specifiers. `$` is special in commands only.

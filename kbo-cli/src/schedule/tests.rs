@@ -180,7 +180,8 @@ fn paths_are_quoted_as_each_reader_wants_it() {
         service.contains(r#"--config "/etc/it's 100%%/$$x/kbo.toml" backup"#),
         "{service}"
     );
-    assert!(service.contains(r#"ReadWritePaths="/a b/c%%d\"e""#), "{service}");
+    assert!(service.contains(r#"ReadWritePaths="-/a b/c%%d\"e""#), "{service}");
+    assert_eq!(writable_in(&service), [(job.writable[0].clone(), false)]);
     for path in ["/a\nb", "relative/kbo.toml"] {
         job.schedule.config = path.into();
         assert!(job.crontab().is_err() && job.service().is_err(), "{path:?}");

@@ -107,6 +107,11 @@ impl Place {
         self.is_image
     }
 
+    /// The passwd file of an image; `None` for this machine.
+    pub(crate) fn image_users(&self) -> Option<PathBuf> {
+        self.is_image.then(|| self.of_run(Path::new("/etc/passwd")))
+    }
+
     fn folder(&self, scheduler: Scheduler) -> PathBuf {
         self.root.join(match scheduler {
             Scheduler::Systemd => "etc/systemd/system",

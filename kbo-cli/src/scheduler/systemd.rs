@@ -1,6 +1,7 @@
 //! Calls systemctl and systemd-analyze.
 
-use std::path::PathBuf;
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, bail};
@@ -53,6 +54,19 @@ impl Systemctl {
         self.call(&["daemon-reload"])
     }
 
+    /// How the last run of a service failed, if kbo had no chance to report it.
+    pub(crate) fn unreported_failure(&self, service: &str) -> Option<String> {
+        let arguments = ["show", "--property=Result,ExecMainStatus", service];
+        let shown = run(&self.program.display().to_string(), &arguments).ok()?;
+        let value = |key: &str| shown.lines().find_map(|line| line.strip_prefix(key));
+        match (value("Result=")?, value("ExecMainStatus=")?.parse::<u8>().ok()?) {
+            // systemd's own exit codes, such as 203 for a missing program and 226 for a missing folder.
+            ("exit-code", status @ 200..) => Some(format!("systemd could not start kbo (status {status})")),
+            ("success" | "exit-code", _) => None,
+            (result, _) => Some(format!("systemd reports {result}")),
+        }
+    }
+
     /// Removes the file that records when a timer last fired.
     fn forget(&self, timer: &str) -> anyhow::Result<()> {
         remove(&self.stamps.join(format!("stamp-{timer}"))).map(drop)
@@ -61,6 +75,19 @@ impl Systemctl {
     fn call(&self, arguments: &[&str]) -> anyhow::Result<()> {
         run(&self.program.display().to_string(), arguments).map(drop)
     }
+}
+
+/// The text of a unit, followed by the files that `systemctl edit` adds to it. What cannot be read is left out.
+pub(crate) fn with_drop_ins(unit: &Path) -> String {
+    let entries = fs::read_dir(format!("{}.d", unit.display())).into_iter().flatten();
+    let mut files: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
+    files.retain(|file| file.extension().is_some_and(|ending| ending == "conf"));
+    files.sort();
+    files.insert(0, unit.to_owned());
+    let texts = files
+        .iter()
+        .filter_map(|file| kbo_archive::regular::read_to_string(file, 1 << 16).ok());
+    texts.collect::<Vec<_>>().join("\n")
 }
 
 fn run(program: &str, arguments: &[&str]) -> anyhow::Result<String> {

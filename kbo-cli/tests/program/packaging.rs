@@ -107,3 +107,32 @@ fn what_is_generated_is_written_and_named_and_a_folder_that_is_a_file_is_said() 
         "{verdict}"
     );
 }
+
+/// The engine cannot create the mount point of a declared volume in a read-only mount, so such a container never starts.
+#[test]
+fn no_document_mounts_a_folder_above_a_volume_that_the_images_declare() {
+    const DECLARED: [&str; 3] = ["/etc/kafka/secrets", "/mnt/shared/config", "/var/lib/kafka/data"];
+    let documents = [
+        packaging("examples"),
+        packaging("../docs"),
+        packaging("../docs/runbooks"),
+    ]
+    .concat();
+    let mut seen = 0;
+    for document in documents.iter().filter(|path| path.is_file()) {
+        let text = fs::read_to_string(document).unwrap();
+        let of_key = text
+            .split("config_mount = \"")
+            .skip(1)
+            .filter_map(|rest| rest.split('"').next());
+        let of_mounts = text
+            .split('"')
+            .filter_map(|word| word.strip_suffix(":ro")?.rsplit(':').next());
+        for target in of_key.chain(of_mounts) {
+            let is_above = |volume: &str| volume != target && Path::new(volume).starts_with(target);
+            assert!(!DECLARED.into_iter().any(is_above), "{}: {target}", document.display());
+            seen += 1;
+        }
+    }
+    assert!(seen > 0);
+}

@@ -1,6 +1,7 @@
 //! Installing, showing and removing schedules below a separate root directory. systemd itself verifies the unit
 //! files.
 
+mod obstacles;
 mod surroundings;
 
 use std::fs;
@@ -149,7 +150,7 @@ fn systemd_finds_nothing_wrong_with_the_units_whatever_the_paths() {
         .lines()
         .find_map(|line| line.strip_prefix("ReadWritePaths="))
         .unwrap();
-    assert!(writable.split(' ').all(|path| path != "/"), "{writable}");
+    assert!(writable.split(' ').all(|path| path != "-/"), "{writable}");
     let warnings = document["warnings"].to_string();
     assert!(
         warnings.contains("beside /data, which is /") && warnings.contains("--writable /"),

@@ -68,7 +68,9 @@ impl Scene {
         command
             .args(arguments)
             .env("KBO_CONFIG", self.temp.path().join("kbo.toml"))
-            .env("HOME", self.temp.path());
+            .env("HOME", self.temp.path())
+            // No test may ask a cloud for the role of the machine that it runs on.
+            .env("AWS_EC2_METADATA_DISABLED", "true");
         command
     }
 

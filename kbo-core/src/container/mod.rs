@@ -3,6 +3,7 @@
 mod body;
 mod captured;
 mod difference;
+mod existing;
 mod redact;
 
 use std::collections::BTreeMap;
@@ -14,6 +15,8 @@ use serde_json::Value;
 
 pub use captured::{Captured, captured};
 pub use difference::{Difference, differences};
+pub use existing::copied_once;
+pub(crate) use existing::{command_names, mounted_at, variable};
 pub use redact::redact;
 
 /// A container as defined in kbo.toml, with all defaults applied.

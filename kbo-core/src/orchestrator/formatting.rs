@@ -1,5 +1,7 @@
 //! The formatting of log dirs: looked at, planned, and its step taken.
 
+mod recipe;
+
 use std::collections::BTreeMap;
 
 use super::run::{Run, StepError};
@@ -12,6 +14,7 @@ use crate::plan::{Plan, PlannedFormat};
 use crate::ports::monitor::MonitorEvent;
 use crate::ports::node::{NodeError, NodeErrorKind, Presence, QuorumSetup};
 use crate::preflight::{Finding, Purpose};
+use recipe::Recipe;
 
 /// A request to format log dirs.
 #[derive(Debug, Clone)]
@@ -20,10 +23,13 @@ pub struct Formatting {
     /// The nodes; all if empty.
     pub chosen: Vec<NodeName>,
     /// For each node a container definition, which provides image, user and mounts, and the paths of the properties
-    /// file and log dirs.
+    /// file and log dirs. The first path is empty if variables configure Kafka. A node that is not here, or has neither a file
+    /// nor such variables, is formatted with the image and the settings of its existing container.
     pub nodes: BTreeMap<NodeName, (Body, String, Vec<String>)>,
     /// The id to write.
     pub cluster_id: ClusterId,
+    /// Whether the id that the containers start with, if they have one, is written instead.
+    pub prefers_id_of_containers: bool,
     /// How the new quorum gets its voters.
     pub quorum: Quorum,
     /// Whether log dirs with data may be replaced.
@@ -44,6 +50,7 @@ impl Formatting {
             chosen: vec![],
             nodes,
             cluster_id,
+            prefers_id_of_containers: false,
             quorum: Quorum::AsConfigured,
             delete_data: false,
             fresh,
@@ -93,7 +100,18 @@ impl Orchestrator {
         let mut plan = Plan::format(RunId::at(self.clock.now()), &request.chosen, &self.cluster);
         look.findings.extend(self.unknown(&request.chosen));
         let mut setups: BTreeMap<NodeName, QuorumSetup> = BTreeMap::new();
-        for (name, setup) in self.setups(request).await {
+        let recipes = self.cluster.start_order().iter().filter_map(|node| {
+            let facts = look.facts.nodes.get(&node.name).and_then(|facts| facts.as_ref().ok());
+            Some((node.name.clone(), Recipe::of(node, request, facts)?))
+        });
+        let recipes: BTreeMap<NodeName, Recipe> = recipes.collect();
+        let demanded = recipes
+            .values()
+            .find_map(|recipe| recipe.cluster_id.as_ref()?.parse().ok());
+        let cluster_id: ClusterId = demanded
+            .filter(|_| request.prefers_id_of_containers)
+            .unwrap_or_else(|| request.cluster_id.clone());
+        for (name, setup) in self.setups(&recipes).await {
             match setup {
                 Ok(setup) => drop(setups.insert(name, setup)),
                 Err(error) if is_chosen(&name) => look.findings.push(Finding {
@@ -112,17 +130,22 @@ impl Orchestrator {
             }
         };
         for node in self.cluster.start_order().iter().filter(|node| is_chosen(&node.name)) {
-            let Some((body, properties, log_dirs)) = request.nodes.get(&node.name) else {
-                let hint = "set its image under [defaults.container], and its `config` directory";
-                let text = "kbo.toml lacks the image or the properties file for formatting it";
+            let Some(recipe) = recipes.get(&node.name) else {
+                let hint = "set its image under [defaults.container], and its `config` directory or Kafka's variables; or create its container";
+                let text = "it has no container, and kbo.toml lacks the image or the settings for formatting it";
                 look.findings.push(Finding::refusal(text).on(&node.name).hint(hint));
                 continue;
             };
+            if let Some(id) = recipe.cluster_id.as_ref().filter(|id| *id != cluster_id.as_str()) {
+                let text = format!("its container starts only on log dirs with the cluster id {id}, not {cluster_id}");
+                let hint = format!("set CLUSTER_ID={cluster_id} in the container, or format with the id {id}");
+                look.findings.push(Finding::refusal(text).on(&node.name).hint(hint));
+            }
             let format = PlannedFormat {
-                container: body.clone().into(),
-                properties: properties.clone(),
-                log_dirs: log_dirs.clone(),
-                cluster_id: request.cluster_id.clone(),
+                container: recipe.body.clone().into(),
+                properties: recipe.properties.clone(),
+                log_dirs: recipe.log_dirs.clone(),
+                cluster_id: cluster_id.clone(),
                 arguments: arguments.get(&node.name).cloned().unwrap_or_default(),
             };
             plan.formats.insert(node.name.clone(), format);
@@ -130,13 +153,14 @@ impl Orchestrator {
         self.prepared(plan, look)
     }
 
-    async fn setups(&self, request: &Formatting) -> Vec<(NodeName, Result<QuorumSetup, NodeError>)> {
+    async fn setups(&self, recipes: &BTreeMap<NodeName, Recipe>) -> Vec<(NodeName, Result<QuorumSetup, NodeError>)> {
         self.on_all(|node, transport| async move {
-            let properties = request
-                .nodes
-                .get(&node.name)
-                .map(|(_, properties, _)| properties.as_str());
-            transport.quorum_setup(properties.unwrap_or("server.properties")).await
+            let recipe = recipes.get(&node.name);
+            let properties = recipe.map_or("server.properties", |recipe| &recipe.properties);
+            match recipe.and_then(Recipe::quorum) {
+                Some(setup) => Ok(setup),
+                None => transport.quorum_setup(properties).await,
+            }
         })
         .await
     }

@@ -45,7 +45,7 @@ impl fmt::Display for PlannedContainer {
 pub struct PlannedFormat {
     /// Container definition whose image, user and mounts are used.
     pub container: PlannedContainer,
-    /// Path of Kafka's properties file in the container.
+    /// Path of Kafka's properties file in the container; empty if the settings are those of the container.
     pub properties: String,
     /// The log dirs as paths in the container.
     pub log_dirs: Vec<String>,
@@ -81,7 +81,10 @@ impl fmt::Display for PlannedFormat {
         } = self;
         writeln!(f, "cluster id: {cluster_id}")?;
         writeln!(f, "log dirs: {}", log_dirs.join(" "))?;
-        writeln!(f, "properties file: {properties}")?;
+        match properties.as_str() {
+            "" => writeln!(f, "settings: those of its container")?,
+            file => writeln!(f, "properties file: {file}")?,
+        }
         if !arguments.is_empty() {
             writeln!(f, "arguments: {}", arguments.join(" "))?;
         }

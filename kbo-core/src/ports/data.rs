@@ -265,7 +265,8 @@ pub struct FormatRequest {
     pub run: RunId,
     /// Container definition whose image, user and mounts are used.
     pub body: Body,
-    /// Path of Kafka's properties file in the container.
+    /// Path of Kafka's properties file in the container. If it is empty, the settings are the variables of `body`, or else those of the
+    /// existing container.
     pub properties: String,
     /// Log dirs as paths in the container, in the order of the node's data directories.
     pub targets: Vec<String>,

@@ -24,6 +24,8 @@ pub trait NodeKafka: Named {
     async fn kafka(&self, question: KafkaQuestion) -> Result<KafkaAnswer, NodeError>;
 
     /// Reads the quorum's configuration from the node's properties file, given by its path in the container.
+    ///
+    /// If `properties` is empty, the settings are those with which the existing container starts.
     async fn quorum_setup(&self, properties: &str) -> Result<QuorumSetup, NodeError>;
 
     /// Lists the node's listeners. With `handshake`, includes the certificates that TLS listeners present.

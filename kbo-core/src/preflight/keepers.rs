@@ -126,6 +126,7 @@ pub(crate) fn removed_when_stopped(node: &Node, facts: &NodeFacts) -> Option<Fin
         } else {
             Severity::Warning
         },
+        is_of_clients: false,
         node: Some(node.name.clone()),
         message: match lost {
             Some(dir) => format!("{message}, and the volume with {dir} in it"),

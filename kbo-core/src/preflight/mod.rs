@@ -59,6 +59,9 @@ pub struct Finding {
     /// How to solve it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
+    /// Whether it ends when the clients of a topic stop.
+    #[serde(skip)]
+    pub is_of_clients: bool,
 }
 
 impl Finding {
@@ -68,6 +71,7 @@ impl Finding {
             node: None,
             message: message.into(),
             hint: None,
+            is_of_clients: false,
         }
     }
 
@@ -97,6 +101,13 @@ impl Finding {
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
+        self
+    }
+
+    /// Marks it as one that ends when the clients of a topic stop.
+    #[must_use]
+    pub(crate) fn of_clients(mut self) -> Self {
+        self.is_of_clients = true;
         self
     }
 
@@ -253,6 +264,7 @@ impl Judge<'_> {
             node: node.map(|node| node.name.clone()),
             message,
             hint,
+            is_of_clients: false,
         });
     }
 

@@ -4,6 +4,7 @@ use jiff::SignedDuration;
 
 use super::log_dirs::is_same;
 use super::{Judge, Purpose};
+use crate::container::copied_once;
 use crate::ids::RunId;
 use crate::inventory::{Dataset, Node};
 use crate::machine::Mode;
@@ -72,6 +73,11 @@ impl Judge<'_> {
 
     fn container(&mut self, node: &Node, container: &ContainerFacts, facts: &NodeFacts) {
         self.left_frozen(node, facts);
+        if matches!(self.input.purpose, Purpose::Restore { datasets, .. } if datasets.contains(&Dataset::Config)) {
+            let dirs = node.dirs(Dataset::Config);
+            self.findings
+                .extend(dirs.iter().filter_map(|dir| copied_once(node, container, dir)));
+        }
         match container.state {
             ContainerState::Paused => self.refuse(
                 Some(node),

@@ -4,11 +4,15 @@ use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, Read};
 
+use bollard::Docker;
+use bollard::errors::Error;
 use bollard::models::{
-    ContainerCreateBody, ContainerInspectResponse, HealthConfig, HostConfig, HostConfigCgroupnsModeEnum,
-    HostConfigLogConfig, Mount, MountType, RestartPolicy, RestartPolicyNameEnum,
+    ContainerCreateBody, ContainerCreateResponse, ContainerInspectResponse, HealthConfig, HostConfig,
+    HostConfigCgroupnsModeEnum, HostConfigLogConfig, Mount, MountType, RestartPolicy, RestartPolicyNameEnum,
 };
+use bollard::query_parameters::{CreateContainerOptions, CreateImageOptions};
 use bytes::Bytes;
+use futures_util::TryStreamExt;
 use futures_util::stream::{self, Stream};
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 
@@ -21,6 +25,9 @@ use crate::local::CGROUPS_IN_HELPER;
 pub(super) const SOCKET: &str = "/var/run/docker.sock";
 /// Name of the program in the helper's root directory, which exists in every image.
 pub(super) const PROGRAM: &str = "kbo-agent";
+
+/// An image without files, for a helper whose node has lost its image.
+const EMPTY_IMAGE: &str = "localhost/kbo-helper:empty";
 
 /// The networks from which the listeners of the node's container can be reached.
 #[derive(Debug, PartialEq, Eq)]
@@ -62,7 +69,7 @@ impl Network {
 }
 
 /// Generates a name that shows which container the helper belongs to.
-pub(super) fn name(container: &str) -> String {
+fn name(container: &str) -> String {
     let mut random = [0; 4];
     if openssl::rand::rand_bytes(&mut random).is_err() {
         random = std::process::id().to_be_bytes();
@@ -117,6 +124,52 @@ pub(super) fn body(
         host_config: Some(host_config(settings, node, layout, network, socket)),
         ..Default::default()
     })
+}
+
+/// Creates the helper. The image of the node's container may be gone: the containerd image store drops it when its tag is built again.
+/// The program needs nothing from an image, so the one that has the tag now will do, or an empty one.
+pub(super) async fn create(
+    docker: &Docker,
+    settings: &DockerSettings,
+    node: &ContainerInspectResponse,
+    body: ContainerCreateBody,
+) -> Result<ContainerCreateResponse, Error> {
+    let create = async |image: Option<String>| {
+        let options = CreateContainerOptions {
+            name: Some(name(&settings.container)),
+            ..Default::default()
+        };
+        let body = ContainerCreateBody { image, ..body.clone() };
+        docker.create_container(Some(options), body).await
+    };
+    let is_gone = async |image: &Option<String>| {
+        let Some(image) = image else { return true };
+        matches!(
+            docker.inspect_image(image).await,
+            Err(Error::DockerResponseServerError { status_code: 404, .. })
+        )
+    };
+    let created = create(body.image.clone()).await;
+    if created.is_ok() || settings.helper_image.is_some() || !is_gone(&body.image).await {
+        return created;
+    }
+    let tag = node.config.as_ref().and_then(|config| config.image.clone());
+    if !is_gone(&tag).await {
+        return create(tag).await;
+    }
+    let empty = Some(EMPTY_IMAGE.to_owned());
+    if is_gone(&empty).await {
+        let options = CreateImageOptions {
+            from_src: Some("-".to_owned()),
+            repo: empty.clone(),
+            ..Default::default()
+        };
+        // Two empty blocks are a tar without entries.
+        let tar = bollard::body_full(vec![0; 1024].into());
+        let imported = docker.create_image(Some(options), Some(tar), None);
+        imported.try_for_each(|_| async { Ok(()) }).await?;
+    }
+    create(empty).await
 }
 
 /// The helper's weight against the 1024 of each Kafka, while that serves clients. It counts only if the processors are all busy. At the same

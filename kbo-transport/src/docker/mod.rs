@@ -21,8 +21,7 @@ use async_trait::async_trait;
 use bollard::Docker;
 use bollard::models::{ContainerInspectResponse, EndpointSettings, NetworkConnectRequest};
 use bollard::query_parameters::{
-    AttachContainerOptions, CreateContainerOptions, InspectContainerOptions, ListContainersOptions,
-    RemoveContainerOptions, StartContainerOptions, UploadToContainerOptions,
+    AttachContainerOptions, RemoveContainerOptions, StartContainerOptions, UploadToContainerOptions,
 };
 use kbo_core::container::Body;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
@@ -30,6 +29,7 @@ use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use crate::binary::{AgentBinary, machines};
 use crate::carrier::{AgentPipe, Carrier};
 use crate::complaints::Complaints;
+use crate::engine_api::containers;
 use crate::local::DOCKER_SOCKET;
 use mounts::Layout;
 pub(crate) use throwaway::Throwaway;
@@ -129,7 +129,7 @@ impl DockerCarrier {
     /// Inspects the node's container. If it does not exist, derives the result from its definition.
     async fn inspect(&self, docker: &Docker) -> Result<Node, NodeError> {
         let name = &self.settings.container;
-        let error = match docker.inspect_container(name, None::<InspectContainerOptions>).await {
+        let error = match containers::inspect(docker, name).await {
             Ok(node) => return Ok(Node::Found(Box::new(node))),
             Err(error) => error,
         };
@@ -191,28 +191,20 @@ impl DockerCarrier {
     }
 
     async fn sweep_labelled(&self, docker: &Docker, labels: Vec<String>) {
-        let filters = [
-            ("label".to_owned(), labels),
-            (
-                "status".to_owned(),
-                vec!["created".to_owned(), "exited".to_owned(), "dead".to_owned()],
-            ),
-        ];
-        let options = ListContainersOptions {
-            all: true,
-            filters: Some(filters.into()),
-            ..Default::default()
-        };
-        let found = match docker.list_containers(Some(options)).await {
+        let found = match containers::list(docker, &labels).await {
             Ok(found) => found,
             Err(error) => return tracing::debug!(%error, "cannot list helper containers"),
         };
         let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
         for helper in found {
-            let created = Duration::from_secs(helper.created.unwrap_or_default().try_into().unwrap_or_default());
-            let fresh = now.saturating_sub(created) < STALE;
-            let never_started = helper.state.is_some_and(|state| state.as_ref() == "created");
-            if let (Some(id), false) = (helper.id, fresh && never_started) {
+            let created = Duration::from_secs(helper.created.try_into().unwrap_or_default());
+            let is_abandoned = match helper.state.as_str() {
+                "created" | "configured" | "initialized" => now.saturating_sub(created) >= STALE,
+                "exited" | "dead" | "stopped" => true,
+                _ => false,
+            };
+            if is_abandoned {
+                let id = helper.id;
                 tracing::info!(
                     id,
                     node = self.settings.container,
@@ -265,12 +257,7 @@ impl DockerCarrier {
     ) -> Result<String, NodeError> {
         let network = helper::Network::of(node);
         let body = helper::body(&self.settings, node, layout, &network, socket)?;
-        let options = CreateContainerOptions {
-            name: Some(helper::name(&self.settings.container)),
-            ..Default::default()
-        };
-        let created = docker
-            .create_container(Some(options), body)
+        let created = helper::create(docker, &self.settings, node, body)
             .await
             .map_err(|error| self.error("create a helper container", &error))?;
         for warning in &created.warnings {

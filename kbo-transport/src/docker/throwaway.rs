@@ -5,13 +5,14 @@ use std::time::{Duration, Instant};
 
 use bollard::Docker;
 use bollard::errors::Error;
-use bollard::query_parameters::{CreateContainerOptions, InspectContainerOptions, StartContainerOptions};
+use bollard::query_parameters::{CreateContainerOptions, StartContainerOptions};
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use serde_json::{Value, json};
 
 use super::{DockerCarrier, DockerSettings, engine, helper, planned};
 use crate::binary::AgentBinary;
 use crate::carrier::AgentPipe;
+use crate::engine_api::containers;
 
 /// Time for the engine to remove a container, and the gigabytes in its volume.
 const REMOVAL: Duration = Duration::from_secs(120);
@@ -88,11 +89,7 @@ impl Throwaway {
         self.carrier.remove(&self.docker, name).await;
         let begun = Instant::now();
         loop {
-            match self
-                .docker
-                .inspect_container(name, None::<InspectContainerOptions>)
-                .await
-            {
+            match containers::inspect(&self.docker, name).await {
                 Ok(_) if begun.elapsed() < REMOVAL => tokio::time::sleep(Duration::from_millis(200)).await,
                 found => return matches!(found, Err(Error::DockerResponseServerError { status_code: 404, .. })),
             }

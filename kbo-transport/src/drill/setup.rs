@@ -29,12 +29,14 @@ const LEFT_OUT: &str = "listener ssl sasl security password delegation.token sup
 const NEVER: &str = "2000000000";
 
 /// Settings that keep the data as they are, and let all of them be read. Most backups are older than the retention of their topics.
-const STILL: [(&str, &str); 10] = [
+const STILL: [(&str, &str); 11] = [
     ("log.initial.task.delay.ms", NEVER),
     ("log.retention.check.interval.ms", NEVER),
     ("log.cleaner.enable", "false"),
     ("offsets.retention.check.interval.ms", NEVER),
     ("transaction.abort.timed.out.transaction.cleanup.interval.ms", NEVER),
+    // The share coordinator deletes old records of `__share_group_state` itself, whatever the retention.
+    ("share.coordinator.state.topic.prune.interval.ms", NEVER),
     ("auto.leader.rebalance.enable", "false"),
     ("unclean.leader.election.enable", "false"),
     // Quotas are in the metadata log. No rate exceeds them if it is the average of months.

@@ -1,5 +1,6 @@
 //! Uses of an engine's API that a node, the Docker carrier and the survey share.
 
+pub(crate) mod containers;
 pub(crate) mod files;
 pub(crate) mod volumes;
 

@@ -7,7 +7,7 @@ use kbo_core::ports::node::{NodeError, NodeErrorKind};
 
 use super::launch::Process;
 use super::properties::{Properties, Quiet};
-use super::sources::EffectiveConfig;
+use super::sources::{EffectiveConfig, env_properties};
 use super::surroundings::Surroundings;
 
 /// The settings of a node's Kafka that kbo needs.
@@ -81,6 +81,11 @@ impl NodeKafkaConfig {
     /// Extracts the settings from Kafka's properties.
     pub fn from_properties(properties: &Properties, source: Option<PathBuf>) -> Result<Self, NodeError> {
         Self::of(EffectiveConfig::plain(Quiet::new(properties.clone()), source))
+    }
+
+    /// Extracts the settings from the variables of a container.
+    pub(crate) fn of_variables(env: &[(String, String)]) -> Result<Self, NodeError> {
+        Self::of(EffectiveConfig::plain(env_properties(env), None))
     }
 
     fn of(told: EffectiveConfig) -> Result<Self, NodeError> {

@@ -283,7 +283,7 @@ fn unreadable(error: NodeError) -> NodeError {
 
 /// Kafka's properties from the environment of apache/kafka and cp-kafka (`KAFKA_`), and of images with the prefix
 /// `KAFKA_CFG_`.
-fn env_properties(env: &[(String, String)]) -> Quiet {
+pub(super) fn env_properties(env: &[(String, String)]) -> Quiet {
     let known = env.iter().filter_map(|(name, value)| {
         let rest = name.strip_prefix("KAFKA_")?;
         let rest = rest.strip_prefix("CFG_").unwrap_or(rest);

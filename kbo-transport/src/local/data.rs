@@ -125,6 +125,10 @@ impl NodeData for LocalNode {
             );
             return Err(NodeError::new(NodeErrorKind::State, text));
         }
+        let settings = match request.properties.as_str() {
+            "" => Some(format::settings(&self.kafka_without_file(body).await?, request)),
+            _ => None,
+        };
         let owner = format::owner(&body.0, &image);
         let staged = blocking({
             let (run, dirs) = (run.clone(), dirs.clone());
@@ -142,7 +146,7 @@ impl NodeData for LocalNode {
         let name = format!("{}.kbo-format-{run}", self.spec.container);
         let (code, output) = self
             .engine
-            .run_once(&name, &format::one_shot(request, &outside))
+            .run_once(&name, &format::one_shot(request, settings.as_deref(), &outside))
             .await?;
         if code != 0 {
             let text = format!("kafka-storage failed with exit code {code}: {}", output.trim());

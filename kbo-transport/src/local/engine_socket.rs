@@ -8,9 +8,8 @@ use bollard::Docker;
 use bollard::errors::Error as BollardError;
 use bollard::models::{ContainerCreateBody, ContainerInspectResponse, ContainerStateStatusEnum as Status};
 use bollard::query_parameters::{
-    CreateContainerOptions, CreateImageOptions, InspectContainerOptions, KillContainerOptions, LogsOptions,
-    RemoveContainerOptions, RenameContainerOptions, StartContainerOptions, StopContainerOptions, TopOptions,
-    WaitContainerOptions,
+    CreateContainerOptions, CreateImageOptions, KillContainerOptions, LogsOptions, RemoveContainerOptions,
+    RenameContainerOptions, StartContainerOptions, StopContainerOptions, TopOptions, WaitContainerOptions,
 };
 use futures_util::{StreamExt, TryStreamExt};
 use jiff::Timestamp;
@@ -23,7 +22,7 @@ use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep};
 
 use super::engine::{Engine, Inspected};
-use crate::engine_api::{chain, files, io_kind, volumes};
+use crate::engine_api::{chain, containers, files, io_kind, volumes};
 
 /// Time limit for requests that do not wait for a container.
 const REQUEST: Duration = Duration::from_secs(60);
@@ -126,7 +125,7 @@ impl Engine for EngineSocket {
     async fn inspect(&self, container: &str) -> Result<Option<Inspected>, NodeError> {
         let container = checked(container)?;
         let client = self.client().await?;
-        let look = || client.inspect_container(container, None::<InspectContainerOptions>);
+        let look = || containers::inspect(client, container);
         let looked = match look().await {
             // Try again, because one slow answer from a busy engine is no reason to undo a run.
             Err(BollardError::RequestTimeoutError) => look().await,
@@ -194,7 +193,7 @@ impl Engine for EngineSocket {
         let container = checked(container)?;
         let client = self.client().await?;
         let failed = |error| self.failed(&format!("send a signal to {container}"), &error);
-        let found = client.inspect_container(container, None::<InspectContainerOptions>);
+        let found = containers::inspect(client, container);
         let config = found.await.map_err(failed)?.config.unwrap_or_default();
         let signal = config.stop_signal.filter(|signal| !signal.is_empty());
         let options = KillContainerOptions {
@@ -234,11 +233,7 @@ impl Engine for EngineSocket {
 
     async fn raw(&self, container: &str) -> Result<Option<Value>, NodeError> {
         let container = checked(container)?;
-        let found = self
-            .client()
-            .await?
-            .inspect_container(container, None::<InspectContainerOptions>)
-            .await;
+        let found = containers::inspect(self.client().await?, container).await;
         match found {
             Ok(response) => Ok(Some(serde_json::to_value(response).unwrap_or_default())),
             Err(BollardError::DockerResponseServerError { status_code: 404, .. }) => Ok(None),
@@ -404,7 +399,7 @@ fn inspected(response: ContainerInspectResponse) -> Inspected {
         Some(Status::RESTARTING) => ContainerState::Restarting,
         Some(Status::PAUSED) => ContainerState::Paused,
         Some(Status::CREATED | Status::EXITED | Status::DEAD | Status::REMOVING) => ContainerState::Stopped,
-        // Some engines report no status, but do report whether the container is running.
+        // Some engines report no status, or one that Docker does not have, but do report whether the container is running.
         Some(Status::EMPTY) | None => match response.state.as_ref().and_then(|state| state.running) {
             Some(true) => ContainerState::Running,
             _ => ContainerState::Stopped,

@@ -1,14 +1,21 @@
 //! Formats log dirs with Kafka's own tool, in a container that runs once. The new log dirs are created beside the live
 //! ones and then swapped in.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use kbo_core::ports::node::{FormatRequest, NodeError, NodeErrorKind};
 use serde_json::{Value, json};
 
+use crate::kafka::{Endpoint, NodeKafkaConfig};
+
+/// Where the container writes the settings of a node without a properties file. Every user may, in every image.
+const WRITTEN: &str = "/dev/shm/kbo-format.properties";
+
 /// Looks for the tool in the paths of common images. As a last resort for images without scripts, it calls Java
 /// directly.
 const SCRIPT: &str = r#"set -eu
+[ -z "${KBO_SETTINGS:-}" ] || printf %s "$KBO_SETTINGS" > "$KBO_SETTINGS_FILE"
 for tool in kafka-storage kafka-storage.sh /opt/kafka/bin/kafka-storage.sh /opt/bitnami/kafka/bin/kafka-storage.sh; do
   if command -v "$tool" >/dev/null 2>&1; then exec "$tool" "$@"; fi
 done
@@ -19,9 +26,54 @@ echo "this image has no kafka-storage" >&2
 exit 127
 "#;
 
+/// A properties file with what the tool reads of a configuration: roles, quorum, log dirs and listeners. The images' start scripts would
+/// write one, but they also format in their own way. The log dirs record no security protocol, so it needs no secret.
+pub(super) fn settings(config: &NodeKafkaConfig, request: &FormatRequest) -> String {
+    const KEPT: &str = "process.roles node.id controller.quorum.voters controller.quorum.bootstrap.servers controller.listener.names \
+        advertised.listeners metadata.log.dir";
+    let own = |key: &str| config.own.get(key).map(str::trim).filter(|value| !value.is_empty());
+    let mut lines: Vec<(&str, String)> = KEPT
+        .split(' ')
+        .filter_map(|key| Some((key, own(key)?.to_owned())))
+        .collect();
+    // Without `listeners`, the start scripts take the advertised ones.
+    let listeners = match own("listeners") {
+        None if !config.advertised.is_empty() => &config.advertised,
+        _ => &config.listeners,
+    };
+    lines.extend(
+        own("listeners")
+            .or(own("advertised.listeners"))
+            .map(|list| ("listeners", list.to_owned())),
+    );
+    let controllers = &config.controller_listener_names;
+    let names = listeners
+        .iter()
+        .chain(&config.advertised)
+        .map(|listener| &listener.name);
+    let protocols: BTreeSet<String> = names
+        .chain(controllers)
+        .map(|name| format!("{name}:PLAINTEXT"))
+        .collect();
+    lines.push(("listener.security.protocol.map", Vec::from_iter(protocols).join(",")));
+    let is_for_clients = |listener: &&Endpoint| !controllers.contains(&listener.name);
+    let between_brokers = config.advertised.iter().chain(listeners).find(is_for_clients);
+    lines.extend(between_brokers.map(|listener| ("inter.broker.listener.name", listener.name.clone())));
+    // Confluent and Bitnami set them in their scripts.
+    let dirs = if config.log_dirs.is_empty() {
+        &request.targets
+    } else {
+        &config.log_dirs
+    };
+    lines.push(("log.dirs", dirs.join(",")));
+    let line = |(key, value): &(&str, String)| format!("{key}={}\n", value.replace('\\', "\\\\").replace('\n', "\\n"));
+    lines.iter().map(line).collect()
+}
+
 /// The definition of the container. It is the node's own, with a different program, without network, and with `staged`
-/// as log dirs. These are paths on the engine's machine, in the order of the request's targets.
-pub(super) fn one_shot(request: &FormatRequest, staged: &[PathBuf]) -> Value {
+/// as log dirs. These are paths on the engine's machine, in the order of the request's targets. `settings` take the place of a
+/// properties file.
+pub(super) fn one_shot(request: &FormatRequest, settings: Option<&str>, staged: &[PathBuf]) -> Value {
     let mut body = request.body.0.clone();
     let mut arguments = vec![
         "kbo-format".to_owned(),
@@ -29,7 +81,7 @@ pub(super) fn one_shot(request: &FormatRequest, staged: &[PathBuf]) -> Value {
         "-t".to_owned(),
         request.cluster_id.to_string(),
         "-c".to_owned(),
-        request.properties.clone(),
+        settings.map_or(request.properties.as_str(), |_| WRITTEN).to_owned(),
     ];
     arguments.extend(request.arguments.iter().cloned());
     body["Entrypoint"] = json!(["/bin/sh", "-c", SCRIPT]);
@@ -37,7 +89,14 @@ pub(super) fn one_shot(request: &FormatRequest, staged: &[PathBuf]) -> Value {
     // The JVM's port for remote management is useless here, and the node's container may already be using it.
     let is_jmx = |entry: &Value| entry.as_str().is_some_and(|entry| entry.contains("JMX"));
     let environment = body["Env"].as_array().cloned().unwrap_or_default();
-    body["Env"] = environment.into_iter().filter(|entry| !is_jmx(entry)).collect();
+    let own = settings.map(|text| {
+        [
+            json!(format!("KBO_SETTINGS={text}")),
+            json!(format!("KBO_SETTINGS_FILE={WRITTEN}")),
+        ]
+    });
+    let environment = environment.into_iter().filter(|entry| !is_jmx(entry));
+    body["Env"] = environment.chain(own.into_iter().flatten()).collect();
     if let Some(body) = body.as_object_mut() {
         for name in ["ExposedPorts", "NetworkingConfig", "Healthcheck"] {
             body.remove(name);
@@ -98,7 +157,11 @@ pub(super) fn check(staged: &[PathBuf], request: &FormatRequest) -> Result<(), N
         Some((_, target)) => {
             let text = format!(
                 "kafka-storage wrote no meta.properties to {target}: log.dirs in {} lists other directories",
-                request.properties
+                if request.properties.is_empty() {
+                    "the container"
+                } else {
+                    &request.properties
+                }
             );
             Err(NodeError::new(NodeErrorKind::State, text)
                 .hint("set `data_mount` of the container and log.dirs to the same path"))

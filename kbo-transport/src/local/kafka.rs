@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use kbo_archive::{facts, partitions, topics};
+use kbo_core::container::Body;
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::entrance::Entrances;
 use kbo_core::ports::node::{
@@ -13,7 +14,7 @@ use kbo_core::ports::node::{
 };
 
 use super::engine::Inspected;
-use super::{LocalNode, blocking};
+use super::{LocalNode, blocking, environment};
 use crate::kafka::{
     Addresses, Credentials, EngineFiles, NodeKafkaConfig, Prober, Process, Surroundings, Timeouts, remote, version_in,
 };
@@ -44,8 +45,12 @@ impl LocalNode {
         self.kafka_of(process, &container.env, &container.facts.mounts).await
     }
 
-    /// The same for a server that is started with `properties`, even if the container does not exist yet.
+    /// The same for a server that is started with `properties`, even if the container does not exist yet. Without a path, it is
+    /// the existing container's.
     pub(super) async fn kafka_with(&self, properties: &str) -> Result<NodeKafkaConfig, NodeError> {
+        if properties.is_empty() {
+            return Ok(self.kafka_now().await?.0);
+        }
         let process = Process {
             command: vec!["kafka-server-start".to_owned(), properties.to_owned()],
             working_dir: String::new(),
@@ -55,6 +60,14 @@ impl LocalNode {
             None => (vec![], vec![]),
         };
         self.kafka_of(process, &env, &mounts).await.0
+    }
+
+    /// The configuration of a node that is formatted without a properties file: the variables of its definition, or else that of its container.
+    pub(super) async fn kafka_without_file(&self, body: &Body) -> Result<NodeKafkaConfig, NodeError> {
+        match serde_json::from_value(body.0["Env"].clone()) {
+            Ok(pairs) => NodeKafkaConfig::of_variables(&environment(pairs, None)),
+            Err(_) => self.kafka_with("").await,
+        }
     }
 
     async fn kafka_of(

@@ -2,12 +2,12 @@
 
 use bollard::Docker;
 use bollard::models::ContainerInspectResponse;
-use bollard::query_parameters::{InspectContainerOptions, ListContainersOptions, TopOptions};
+use bollard::query_parameters::TopOptions;
 use kbo_core::ports::node::{EngineMount, MetaProperties, NodeError};
 
 use super::judge::{InspectedContainer, InspectedMount};
 use crate::docker::{DockerSettings, engine};
-use crate::engine_api::{files, volumes};
+use crate::engine_api::{containers, files, volumes};
 use crate::kafka::{EngineFiles, Process};
 use crate::local::environment;
 
@@ -17,19 +17,13 @@ pub(super) async fn connect(host: &str) -> Result<Docker, NodeError> {
 
 /// Inspects all containers, including stopped ones.
 pub(super) async fn containers(docker: &Docker, host: &str) -> Result<Vec<InspectedContainer>, NodeError> {
-    let options = ListContainersOptions {
-        all: true,
-        ..ListContainersOptions::default()
-    };
-    let listed = docker
-        .list_containers(Some(options))
+    let listed = containers::list(docker, &[])
         .await
         .map_err(|error| engine::explain(host, "list the containers", &error))?;
     let mut seen = vec![];
     for container in listed {
-        let Some(id) = container.id else { continue };
         // Skip a container that has been removed since the listing.
-        if let Ok(inspected) = docker.inspect_container(&id, None::<InspectContainerOptions>).await {
+        if let Ok(inspected) = containers::inspect(docker, &container.id).await {
             let by_engine = volumes::by_engine(docker, inspected.mounts.as_deref().unwrap_or_default()).await;
             let mut container = self::seen(inspected);
             for mount in &mut container.mounts {

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::TcpListener;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
@@ -51,7 +51,8 @@ pub(crate) struct Single {
     pub(crate) variables: BTreeMap<String, String>,
     /// Mounts for the next container, as `SOURCE:TARGET`.
     pub(crate) mounts: Vec<String>,
-    image: String,
+    /// Image of the next container.
+    pub(crate) image: String,
     port: u16,
     client: Option<Served>,
 }
@@ -82,7 +83,7 @@ impl Single {
         }
         fs::copy(paths::source("start-by-variables.sh")?, defaults.join("run"))?;
         fs::write(context.join("Dockerfile"), DOCKERFILE.replace("BASE", &base))?;
-        let tag = format!("kbo-lab/kafka-by-variables:{version}");
+        let tag = Self::base_image();
         let build = docker()
             .env("DOCKER_BUILDKIT", "0")
             .args(["build", "--quiet", "--tag", &tag]);
@@ -108,6 +109,21 @@ impl Single {
             port,
             client: None,
         })
+    }
+
+    /// Builds an image with the node's name, for the next container.
+    pub(crate) fn build(&mut self, context: &Path) -> Result<()> {
+        self.image = format!("kbo-lab/{}", self.name);
+        let build = docker().env("DOCKER_BUILDKIT", "0");
+        build
+            .args(["build", "--quiet", "--tag", &self.image])
+            .arg(context)
+            .run()
+    }
+
+    /// The image that all nodes share.
+    pub(crate) fn base_image() -> String {
+        format!("kbo-lab/kafka-by-variables:{}", version())
     }
 
     /// Where clients on this machine connect.

@@ -8,9 +8,11 @@ use kbo::{Plan, Power, Session};
 use kbo_certs::Expectation;
 use kbo_certs::check::Finding;
 use kbo_core::config::certs::{RestartKind, StoreFormat};
+use kbo_core::container;
 use kbo_core::deploy::{Compared, Deployment, Target, Undone};
 use kbo_core::ids::{NodeName, RunId};
 use kbo_core::ports::files::NewFile;
+use kbo_core::ports::node::FactsRequest;
 use kbo_core::report::{Failure, Report as RunReport};
 use serde::Serialize;
 
@@ -56,6 +58,8 @@ struct Work<'a> {
     /// The set to deploy; `None` for a rollback.
     set: Option<Written>,
     restart: RestartKind,
+    /// When Kafka reads the files without a restart by kbo.
+    next_start: &'static str,
 }
 
 pub(super) async fn run(context: &Context, args: &CertsDeployArgs) -> Ended {
@@ -98,7 +102,18 @@ pub(super) async fn run(context: &Context, args: &CertsDeployArgs) -> Ended {
         Some(RestartAfter::None) => RestartKind::None,
         None => certs.restart,
     };
+    let copied = context
+        .cluster
+        .unless_interrupted(copied_once(context, &nodes, dir))
+        .await?;
+    let next_start = if copied.is_empty() {
+        "at its next start"
+    } else {
+        "only after what the warnings say"
+    };
+    document.warnings = copied;
     let mut work = Work {
+        next_start,
         context,
         args,
         nodes,
@@ -124,6 +139,18 @@ pub(super) async fn run(context: &Context, args: &CertsDeployArgs) -> Ended {
         }
     }
     Ok(answer(context, document))
+}
+
+/// Warnings about nodes whose Kafka does not read the files at a restart. The deployment itself reports nodes that do not answer.
+async fn copied_once(context: &Context, nodes: &[NodeName], dir: &str) -> Vec<String> {
+    let of_node = async |name: &NodeName| {
+        let request = FactsRequest { datasets: vec![] };
+        let facts = context.cluster.nodes().get(name)?.facts(&request).await.ok()?;
+        let finding = container::copied_once(context.config().cluster.node(name)?, &facts.container.ok()??, dir)?;
+        Some(finding.to_string())
+    };
+    let found = futures_util::future::join_all(nodes.iter().map(of_node)).await;
+    found.into_iter().flatten().collect()
 }
 
 /// An id that no earlier deployment has. Ids have a resolution of one second, so this waits for the next second while
@@ -350,7 +377,7 @@ impl Work<'_> {
             other.join("; ")
         );
         match self.restart {
-            RestartKind::None => document.verdict += "; Kafka reads them at its next start",
+            RestartKind::None => document.verdict += &format!("; Kafka reads them {}", self.next_start),
             RestartKind::Rolling | RestartKind::Cluster => {
                 document.outcome = Some(Outcome::Failed);
                 document.verdict += "; restart Kafka with `kbo certs deploy --restart rolling` (or cluster)";
@@ -377,7 +404,7 @@ impl Work<'_> {
             count => format!("{count} nodes"),
         };
         match self.restart {
-            RestartKind::None => format!("{what} on {nodes}; Kafka reads it at its next start"),
+            RestartKind::None => format!("{what} on {nodes}; Kafka reads it {}", self.next_start),
             _ => format!("{what} on {nodes}, and they have been restarted"),
         }
     }

@@ -4,17 +4,14 @@ use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
 use kbo::config::{load_for, variables};
-use kbo_archive::work::written_for;
-use kbo_core::config::bucket::Credentials;
-use kbo_core::config::repository::{Password, Repository};
+use kbo_core::config::repository::Password;
 use kbo_core::config::{Access, Config};
 use kbo_core::ids::ScheduleName;
-use kbo_core::inventory::Node;
 use kbo_core::plan::Mode;
 use serde::Serialize;
 
 use super::super::{Context, Ended, Error, Outcome};
-use super::{folders, listed};
+use super::{folders, listed, needs};
 use crate::answer::Answer;
 use crate::args::{InstallArgs, Kind};
 use crate::output;
@@ -230,9 +227,9 @@ struct Owner {
 fn owner(args: &InstallArgs, place: &Place) -> Result<Owner, Error> {
     let name = &args.user;
     // An image has its own users.
-    let found = match place.is_image() {
-        true => users::in_file(&place.of_run(Path::new("/etc/passwd")), name).map_err(anyhow::Error::from),
-        false => users::here(name),
+    let found = match place.image_users() {
+        Some(passwd) => users::in_file(&passwd, name).map_err(anyhow::Error::from),
+        None => users::here(name),
     };
     let found = found.map_err(|error| Error::new(Outcome::Failed, format!("--user {name}: {error:#}")))?;
     match found {
@@ -282,6 +279,11 @@ fn config(context: &Context, args: &InstallArgs, owner: &Owner) -> Result<Config
     if args.kind == Kind::Copy && config.storage.second.is_none() {
         return Err(Error::no_second());
     }
+    let settings = needs::shell_settings(&config, args.kind.into());
+    if let Some(setting) = settings.iter().find(|setting| setting.is_server()) {
+        let hint = format!("{} of {}", setting.remedy(), file.display());
+        return Err(usage(setting.to_string()).hint(hint));
+    }
     let paths = [
         Some(&config.storage.cold),
         config.log_file.as_ref(),
@@ -313,13 +315,10 @@ fn job(config: &Config, file: &Path, args: &InstallArgs, when: When, warnings: &
     };
     let kind = args.kind.into();
     let store = absolute(&config.storage.cold)?;
-    let parent = |path: &Path| Ok::<_, Error>(absolute(path)?.parent().unwrap_or(Path::new("/")).to_owned());
-    let mut writable = vec![store.clone()];
+    let mut writable = needs::folders(config, kind, warnings)
+        .map_err(|error| usage(format!("a folder in {} has no absolute path: {error}", file.display())))?;
     let mut secrets = vec![];
-    for repository in repositories(config, args.kind) {
-        if repository.bucket.is_none() {
-            writable.push(absolute(&repository.path)?);
-        }
+    for repository in needs::repositories(config, kind) {
         if let Password::File(file) = &repository.password
             && !file.starts_with("~")
         {
@@ -327,36 +326,11 @@ fn job(config: &Config, file: &Path, args: &InstallArgs, when: When, warnings: &
         }
     }
     secrets.dedup();
-    for file in config.log_file.iter().chain(&config.metrics_textfile) {
-        writable.push(parent(file)?);
-    }
     for folder in &args.writable {
         writable.push(absolute(folder)?);
     }
     let mut readable = vec![program.clone()];
     readable.extend(config.files());
-    let mut has_local_node = false;
-    for (name, access) in config.access.iter().filter(|_| args.kind.is_backup()) {
-        match access {
-            Access::Local => {
-                has_local_node = true;
-                // kbo's work folder on a node lies beside the directory it belongs to, or inside it if that is a
-                // mount point.
-                let node = config.cluster.node(name);
-                for dir in node.map(Node::all_dirs).into_iter().flatten().map(PathBuf::from) {
-                    match written_for(&dir).filter(|beside| *beside != Path::new("/")) {
-                        Some(beside) => writable.push(beside.to_owned()),
-                        None => warnings.push(format!(
-                            "node {name}: kbo has to write beside {}, which is / and not writable for a systemd service, so its backups fail: \
-                             move the directory further down, or install with --writable /",
-                            dir.display()
-                        )),
-                    }
-                }
-            }
-            Access::Ssh(_) | Access::Docker { .. } => {}
-        }
-    }
     // The home directory of a user in an image may be unknown here.
     readable.retain(|path| !path.starts_with("~"));
     for path in &mut readable {
@@ -381,16 +355,8 @@ fn job(config: &Config, file: &Path, args: &InstallArgs, when: When, warnings: &
         writable,
         readable,
         secrets,
-        has_local_node,
+        has_local_node: needs::local_nodes(config, kind).next().is_some(),
     })
-}
-
-/// The repositories that the runs of a schedule open. A backup must not depend on the second one's disk.
-fn repositories(config: &Config, kind: Kind) -> impl Iterator<Item = &Repository> {
-    config
-        .storage
-        .repositories()
-        .take(if kind == Kind::Copy { 2 } else { 1 })
 }
 
 fn now_in_seconds() -> Timestamp {
@@ -451,19 +417,12 @@ fn surprises(config: &Config, kind: Kind, file: &Path, place: &Place, scheduler:
             file.display()
         ));
     }
-    let has_key_here = std::env::var_os("AWS_ACCESS_KEY_ID").is_some();
-    for (repository, section) in repositories(config, kind).zip(["s3", "second.s3"]) {
-        if has_key_here
-            && repository
-                .bucket
-                .as_ref()
-                .is_some_and(|bucket| bucket.credentials == Credentials::Usual)
-        {
-            warnings.push(format!(
-                "AWS_ACCESS_KEY_ID is set here but not for the scheduled run: set credentials_file under [{section}]"
-            ));
-        }
-    }
+    let settings = needs::shell_settings(config, kind.into());
+    warnings.extend(
+        settings
+            .iter()
+            .map(|setting| format!("{setting}: {}", setting.remedy())),
+    );
     let (is_drill, on) = (kind == Kind::Drill, &config.drill.on);
     if is_drill && on == "local" && std::env::var_os("DOCKER_HOST").is_some() {
         warnings.push("DOCKER_HOST is set here but not for the scheduled run: set `on` under [drill]".to_owned());

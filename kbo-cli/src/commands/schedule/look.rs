@@ -17,6 +17,7 @@ use kbo_core::retention::Condition;
 use serde::Serialize;
 
 use super::super::Context;
+use super::obstacles;
 use crate::schedule::{When, due};
 use crate::scheduler::{self, Installed, Place, Scheduler};
 
@@ -45,6 +46,8 @@ pub(in crate::commands) struct Look {
     due_since: Option<Timestamp>,
     /// Whether a backup, a copy or a rehearsal is overdue.
     late: bool,
+    /// Why its runs fail, as far as that is known beforehand.
+    pub(super) obstacles: Vec<String>,
 }
 
 /// A complete backup.
@@ -143,7 +146,13 @@ pub(in crate::commands) async fn looks(context: &Context, root: Option<&Path>) -
         let Some(known) = stores.get(&root) else {
             continue;
         };
-        let look = look(found, known, now, &mut warnings).await;
+        let obstacles = obstacles::of(context, &place, &found);
+        // They come first, because a verdict has room for one warning.
+        warnings.splice(..0, obstacles.iter().cloned());
+        let look = Look {
+            obstacles,
+            ..look(found, known, now, &mut warnings).await
+        };
         if look.late {
             warnings.push(look.lateness());
         }
@@ -217,6 +226,7 @@ async fn look(found: Installed, known: &Known, now: Timestamp, warnings: &mut Ve
         last_good,
         due_since: due.as_ref().map(|due| due.since),
         late: due.is_some_and(|due| due.late),
+        obstacles: vec![],
         name: schedule.name,
         kind: schedule.kind,
         mode: schedule.mode,

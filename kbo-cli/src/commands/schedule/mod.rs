@@ -3,6 +3,8 @@
 mod folders;
 mod install;
 pub(super) mod look;
+mod needs;
+pub(super) mod obstacles;
 mod remove;
 mod show;
 

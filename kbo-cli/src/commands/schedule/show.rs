@@ -19,13 +19,20 @@ struct ScheduleShowOutput<'a> {
 pub(super) async fn run(context: &Context, args: &ScheduleRoot) -> Ended {
     let Looks { schedules, warnings } = looks(context, args.root.as_deref()).await;
     let cluster = context.config().cluster_name.to_string();
-    let verdict = match schedules.len() {
+    let mut verdict = match schedules.len() {
         0 => format!(
             "cluster {cluster} has no schedule; to create one: kbo schedule install --kind cluster --at \"03:00\""
         ),
         1 => format!("1 schedule of cluster {cluster}"),
         more => format!("{more} schedules of cluster {cluster}"),
     };
+    let failing = schedules.iter().filter(|look| !look.obstacles.is_empty()).count();
+    let mut outcome = Outcome::Done;
+    // The machine of an image may have the folders that this one lacks.
+    if failing > 0 && args.root.is_none() {
+        verdict += &format!("; {failing} cannot run: see the warnings");
+        outcome = Outcome::Attention;
+    }
     warnings
         .iter()
         .for_each(|warning| output::error_line(&format!("warning: {warning}")));
@@ -42,7 +49,7 @@ pub(super) async fn run(context: &Context, args: &ScheduleRoot) -> Ended {
         cluster,
         schedules: &schedules,
     };
-    Ok(Answer::new(Outcome::Done, &data).warnings(warnings).verdict(verdict))
+    Ok(Answer::new(outcome, &data).warnings(warnings).verdict(verdict))
 }
 
 fn row(look: &Look) -> Vec<String> {

@@ -117,3 +117,30 @@ fn a_node_that_cannot_take_the_files_keeps_them_all_away() {
     assert_eq!(code, 3, "{document}");
     assert_eq!(document["data"]["failures"][0]["node"], "k1", "{document}");
 }
+
+#[test]
+fn a_container_that_copies_its_stores_once_is_not_said_to_read_them_at_its_next_start() {
+    for (mounted, is_copied) in [
+        ("/bitnami/kafka/config/certs", true),
+        ("/opt/bitnami/kafka/config/certs", false),
+    ] {
+        let scene = deployable();
+        let inspected = serde_json::json!({
+            "Id": "k1", "State": { "Status": "exited", "StartedAt": "2026-11-22T03:00:00Z" },
+            "Config": { "Cmd": ["/opt/bitnami/scripts/kafka/run.sh"] },
+            "Mounts": [{ "Type": "bind", "Source": scene.path("node/stores"), "Destination": mounted }],
+        });
+        let engine = crate::engines::engine(&scene.path("engine"), inspected);
+        let text = fs::read_to_string(scene.path("kbo.toml")).unwrap();
+        fs::write(
+            scene.path("kbo.toml"),
+            format!("{text}[engine]\nsocket = {:?}\n", engine.address),
+        )
+        .unwrap();
+        scene.make(&[]);
+        let (code, document) = scene.json(&["certs", "deploy"]);
+        let is_warned = document["warnings"].to_string().contains("docker exec k1 rm");
+        let is_promised = document["data"]["verdict"].to_string().contains("at its next start");
+        assert_eq!((code, is_warned, is_promised), (0, is_copied, !is_copied), "{document}");
+    }
+}

@@ -86,8 +86,9 @@ impl Brokers<'_> {
 
     /// Reasons not to replace the topics now.
     pub(super) async fn obstacles(&self) -> Result<Vec<Finding>, StepError> {
-        let mut findings = vec![];
+        let (mut findings, mut of_clients) = (vec![], vec![]);
         let mut refuse = |text: String, hint: &str| findings.push(Finding::refusal(text).hint(hint));
+        let mut in_use = |text: String, hint: &str| of_clients.push(Finding::refusal(text).hint(hint).of_clients());
         let described = self.described(None).await?;
         for (name, topic) in &self.plan.topics {
             let now = described.get(name);
@@ -111,7 +112,7 @@ impl Brokers<'_> {
             });
             let open: Vec<String> = open.collect();
             if !open.is_empty() {
-                refuse(
+                in_use(
                     format!(
                         "a transaction is open in {}: it would lose a part of its records",
                         some_of(&open)
@@ -124,7 +125,7 @@ impl Brokers<'_> {
             let name = &group.name;
             if group.has_members && self.plan.groups.contains_key(name) {
                 let text = format!("the group {name} has members, so its offsets cannot be restored");
-                refuse(text, "stop its consumers, or leave out --groups");
+                in_use(text, "stop its consumers, or leave out --groups");
             }
             if let Some(topic) = group.shares.iter().find(|topic| self.plan.topics.contains_key(*topic)) {
                 refuse(
@@ -135,6 +136,7 @@ impl Brokers<'_> {
                 );
             }
         }
+        findings.append(&mut of_clients);
         Ok(findings)
     }
 

@@ -1,6 +1,7 @@
 //! End-to-end tests on one combined node. Each case has a node of its own, and several run at once, because they mostly wait for Kafka.
 
 mod basics;
+mod images;
 mod release;
 
 use std::fs;
@@ -26,6 +27,7 @@ pub(super) fn cases() -> Vec<Case> {
     [
         // One line for each file of cases.
         release::CASES,
+        images::CASES,
         basics::CASES,
     ]
     .concat()

@@ -1,0 +1,78 @@
+//! Inspects and lists containers. The client library refuses a whole answer for one word that Docker does not have, and Podman has
+//! several: `stopped` and `initialized` as states, `stopped` and `reset` as health, `never` as restart policy.
+
+use std::collections::HashMap;
+
+use bollard::Docker;
+use bollard::errors::Error;
+use bollard::models::{
+    ContainerInspectResponse, ContainerStateStatusEnum, HealthStatusEnum, HostConfigCgroupnsModeEnum,
+    HostConfigIsolationEnum, RestartPolicyNameEnum,
+};
+use futures_util::TryStreamExt;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+/// A container in the engine's list.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct Summary {
+    pub(crate) id: String,
+    #[serde(default)]
+    pub(crate) state: String,
+    /// Seconds since 1970.
+    #[serde(default)]
+    pub(crate) created: i64,
+}
+
+/// Inspects a container. Words that only its engine knows are left out; `State.Running` then tells the state.
+pub(crate) async fn inspect(docker: &Docker, container: &str) -> Result<ContainerInspectResponse, Error> {
+    let mut found: Value = get(docker, format!("/containers/{}/json", encoded(container))).await?;
+    forget_unknown::<ContainerStateStatusEnum>(&mut found, "/State/Status");
+    forget_unknown::<HealthStatusEnum>(&mut found, "/State/Health/Status");
+    forget_unknown::<RestartPolicyNameEnum>(&mut found, "/HostConfig/RestartPolicy/Name");
+    forget_unknown::<HostConfigCgroupnsModeEnum>(&mut found, "/HostConfig/CgroupnsMode");
+    forget_unknown::<HostConfigIsolationEnum>(&mut found, "/HostConfig/Isolation");
+    Ok(serde_json::from_value(found)?)
+}
+
+/// Lists the containers that have all these labels, stopped ones included.
+pub(crate) async fn list(docker: &Docker, labels: &[String]) -> Result<Vec<Summary>, Error> {
+    let filters = HashMap::from_iter((!labels.is_empty()).then_some(("label", labels)));
+    let filters = serde_json::to_string::<HashMap<_, _>>(&filters)?;
+    get(
+        docker,
+        format!("/containers/json?all=true&filters={}", encoded(&filters)),
+    )
+    .await
+}
+
+fn forget_unknown<Word: DeserializeOwned>(document: &mut Value, pointer: &str) {
+    if let Some(word) = document.pointer_mut(pointer)
+        && Word::deserialize(&*word).is_err()
+    {
+        *word = Value::Null;
+    }
+}
+
+/// The document at a path of the engine's API. The library returns unparsed bytes only for downloads, so this redirects one.
+async fn get<T: DeserializeOwned>(docker: &Docker, path: String) -> Result<T, Error> {
+    let redirected = docker.clone().with_request_modifier(move |mut request| {
+        if let Ok(uri) = request.uri().to_string().replace("/containers/-/export", &path).parse() {
+            *request.uri_mut() = uri;
+        }
+        request
+    });
+    let bytes: Vec<_> = redirected.export_container("-").try_collect().await?;
+    Ok(serde_json::from_slice(&bytes.concat())?)
+}
+
+/// Percent-encodes a part of an address.
+fn encoded(text: &str) -> String {
+    let encoded = |byte: u8| match byte {
+        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' => char::from(byte).to_string(),
+        _ => format!("%{byte:02X}"),
+    };
+    text.bytes().map(encoded).collect()
+}
