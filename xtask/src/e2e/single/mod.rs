@@ -2,6 +2,7 @@
 
 mod basics;
 mod disasters;
+mod images;
 mod release;
 mod served;
 
@@ -30,6 +31,7 @@ pub(super) fn cases() -> Vec<Case> {
         release::CASES,
         served::CASES,
         disasters::CASES,
+        images::CASES,
         basics::CASES,
     ]
     .concat()
