@@ -71,6 +71,25 @@ pub fn open_given(path: &Path) -> io::Result<File> {
     }
 }
 
+/// Reads a file of at most `longest` bytes. A longer one is refused before it takes memory.
+///
+/// # Errors
+/// As for [`open`]; `InvalidData` if the file is longer.
+pub fn read(path: &Path, longest: u64) -> io::Result<Vec<u8>> {
+    let (file, mut bytes) = (open(path)?, vec![]);
+    check_length(file.metadata()?.len(), longest)?;
+    file.take(longest.saturating_add(1)).read_to_end(&mut bytes)?;
+    check_length(bytes.len() as u64, longest).map(|()| bytes)
+}
+
+pub(crate) fn check_length(length: u64, longest: u64) -> io::Result<()> {
+    if length > longest {
+        let why = format!("it is longer than {longest} bytes");
+        return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+    }
+    Ok(())
+}
+
 /// Reads a text file of at most `longest` bytes.
 ///
 /// # Errors
@@ -90,11 +109,7 @@ pub fn read_given(path: &Path, longest: u64) -> io::Result<String> {
 fn text_of(file: File, longest: u64) -> io::Result<String> {
     let mut text = String::new();
     file.take(longest.saturating_add(1)).read_to_string(&mut text)?;
-    if text.len() as u64 > longest {
-        let why = format!("it is longer than {longest} bytes");
-        return Err(io::Error::new(io::ErrorKind::InvalidData, why));
-    }
-    Ok(text)
+    check_length(text.len() as u64, longest).map(|()| text)
 }
 
 #[cfg(test)]

@@ -58,7 +58,7 @@ pub(crate) struct Header {
     pub(crate) total: u64,
     pub(crate) epoch: i32,
     pub(crate) magic: i8,
-    crc: u32,
+    pub(crate) crc: u32,
     pub(crate) last_offset: i64,
     pub(crate) count: i32,
     pub(crate) last_offset_delta: i32,
@@ -66,6 +66,7 @@ pub(crate) struct Header {
     pub(crate) base_timestamp: i64,
     pub(crate) max_timestamp: i64,
     pub(crate) producer: i64,
+    pub(crate) producer_epoch: i16,
 }
 
 /// The attribute bits that tell how the records are compressed.
@@ -96,11 +97,12 @@ impl Header {
             base_timestamp: i64::from_be_bytes(array(bytes, 27)),
             max_timestamp: i64::from_be_bytes(array(bytes, 35)),
             producer: i64::from_be_bytes(array(bytes, 43)),
+            producer_epoch: i16::from_be_bytes(array(bytes, 51)),
         }
     }
 
     /// Whether compaction has removed records from it, or may do so later.
-    fn is_compacted(&self) -> bool {
+    pub(crate) fn is_compacted(&self) -> bool {
         self.count <= self.last_offset_delta || self.attributes & DELETE_HORIZON != 0
     }
 

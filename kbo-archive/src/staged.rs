@@ -1,7 +1,6 @@
 //! The marker of a staged directory: staging writes it, and the swap reads it.
 
 use std::fs::{self, File};
-use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -46,10 +45,7 @@ impl Staged {
     /// Reads the marker; `None` if staging was not completed.
     pub(crate) fn read(place: &Place, run: &RunId) -> Result<Option<Self>, Error> {
         let path = Self::marker(place, run);
-        let bytes = match crate::regular::open(&path).and_then(|mut file| {
-            let mut bytes = Vec::new();
-            file.read_to_end(&mut bytes).map(|_| bytes)
-        }) {
+        let bytes = match crate::regular::read(&path, 64 << 20) {
             Ok(bytes) => bytes,
             Err(error) if work::is_gone(&error) => return Ok(None),
             Err(error) => return Err(error).at("read", &path),

@@ -76,24 +76,34 @@ impl Bulk {
         }
     }
 
-    /// Prints a line: on a terminal without what it would obey, elsewhere as it is.
-    pub(crate) fn line(&mut self, line: &[u8]) -> std::io::Result<()> {
+    /// Ends the line that was written. A terminal gets it without what it would obey, any other output as it is.
+    pub(crate) fn end_line(&mut self) -> std::io::Result<()> {
         if self.is_terminal {
-            print_raw(&printable(&String::from_utf8_lossy(line)));
+            print_raw(&printable(&String::from_utf8_lossy(&std::mem::take(&mut self.pending))));
             return Ok(());
         }
-        self.pending.extend_from_slice(line);
-        self.pending.push(b'\n');
+        self.write_all(b"\n")?;
         // A search with few matches should show each at once.
-        let is_due = self.flushed.is_none_or(|at| at.elapsed() >= Self::SOON);
-        match is_due || self.pending.len() >= Self::ENOUGH {
-            true => self.flush(),
-            false => Ok(()),
+        if self.flushed.is_none_or(|at| at.elapsed() >= Self::SOON) {
+            self.flush()?;
         }
+        Ok(())
+    }
+}
+
+/// Takes the parts of a line, which may be far longer than its record.
+impl Write for Bulk {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        if self.pending.len() >= Self::ENOUGH && !self.is_terminal {
+            self.flush()?;
+        }
+        let count = bytes.len().min(Self::ENOUGH);
+        self.pending.extend_from_slice(&bytes[..count]);
+        Ok(count)
     }
 
     /// Writes the lines that wait.
-    pub(crate) fn flush(&mut self) -> std::io::Result<()> {
+    fn flush(&mut self) -> std::io::Result<()> {
         let mut stdout = std::io::stdout().lock();
         let written = stdout.write_all(&self.pending).and_then(|()| stdout.flush());
         self.pending.clear();

@@ -116,6 +116,7 @@
 
 mod backup;
 mod cluster;
+pub mod comparison;
 pub mod config;
 pub mod containers;
 mod copy;

@@ -1,6 +1,6 @@
 //! Plans the restore of single topics.
 
-use kbo_archive::topics::{Watch, look};
+use kbo_archive::topics::{Watch, find_decided, look};
 use kbo_core::orchestrator::TopicRestoreRequest;
 use kbo_core::report::Outcome;
 use kbo_core::text::some_of;
@@ -24,13 +24,14 @@ impl Cluster {
         }
         let manifest = self.0.orchestrator.store.manifest(&backup.id).await?;
         let opened = self.unless_interrupted(self.look_into(&backup.id)).await??;
-        let cancel = self.cancel().clone();
+        let (cancel, names) = (self.cancel().clone(), topics.clone());
         let looking = tokio::task::spawn_blocking(move || {
             let watch = Watch {
                 progress: &|_, _| {},
                 cancel: &|| cancel.is_asked(),
             };
-            look(&*opened, &watch)
+            let mut then = look(&*opened, &watch)?;
+            find_decided(&*opened, &mut then, &names, &watch).map(|()| then)
         });
         let then = self.unless_interrupted(looking).await?;
         let then = then.map_err(|error| Error::new(Outcome::Failed, format!("a thread died: {error}")))??;

@@ -1,13 +1,15 @@
 //! Looks into backups: the topics and groups that they hold, and their records.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
 use kbo_archive::topics::{Opened, live};
 use kbo_core::ids::{BackupId, NodeName};
-use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion};
+use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion, NodeTransport};
+use kbo_core::ports::topics::{Admin, PartitionName, TopicsAnswer, TopicsRequest};
 use kbo_core::report::{Outcome, chain};
-use kbo_core::topics::Picture;
+use kbo_core::topics::{Holdings, Picture, is_internal};
 
 use crate::cluster::Cluster;
 use crate::error::Error;
@@ -49,7 +51,7 @@ impl Cluster {
     }
 
     /// What the cluster holds now, by the files of its brokers, and the brokers that did not answer, with the reason. The replicas have no
-    /// numbers and times of records.
+    /// numbers and times of records. Their offsets are those that a running broker tells.
     ///
     /// ```no_run
     /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
@@ -65,15 +67,9 @@ impl Cluster {
         let brokers = self.config().cluster.start_order();
         let brokers = brokers.iter().filter(|node| node.role.is_broker());
         let asked = brokers.filter_map(|node| Some((&node.name, self.nodes().get(&node.name)?)));
-        let answers =
-            join_all(asked.map(|(name, node)| async move { (name, node.kafka(KafkaQuestion::Topics).await) }));
+        let answers = join_all(asked.map(|(name, node)| async move { (name, holdings(&**node).await) }));
         let (mut nodes, mut silent) = (vec![], vec![]);
-        for (name, answer) in answers.await {
-            let holdings = match answer {
-                Ok(KafkaAnswer::Topics(gathered)) => live::parse(&gathered).map_err(|error| chain(&error)),
-                Ok(other) => Err(format!("it answers {other:?}")),
-                Err(error) => Err(chain(&error)),
-            };
+        for (name, holdings) in answers.await {
             match holdings {
                 Ok(holdings) => nodes.push((name.to_string(), holdings)),
                 Err(why) => silent.push((name.clone(), why)),
@@ -84,6 +80,37 @@ impl Cluster {
             _ => Ok((Picture::of(nodes), silent)),
         }
     }
+}
+
+/// What a broker holds, or why it does not tell.
+async fn holdings(node: &dyn NodeTransport) -> Result<Holdings, String> {
+    let mut holdings = match node.kafka(KafkaQuestion::Topics).await.map_err(|error| chain(&error))? {
+        KafkaAnswer::Topics(gathered) => live::parse(&gathered).map_err(|error| chain(&error))?,
+        other => return Err(format!("it answers {other:?}")),
+    };
+    // Kafka writes down first offsets only once a minute. If it does not run or does not tell, its files are all that is known.
+    let replicas = holdings
+        .replicas
+        .iter_mut()
+        .filter(|replica| !is_internal(&replica.topic));
+    let mut replicas: BTreeMap<_, _> = replicas
+        .map(|replica| (PartitionName::new(&replica.topic, replica.partition), replica))
+        .collect();
+    if !replicas.is_empty() {
+        let request = TopicsRequest::Admin(Admin::Offsets(replicas.keys().cloned().collect()));
+        match node.topics(&request).await {
+            Ok(TopicsAnswer::Offsets(extents)) => {
+                for extent in extents {
+                    if let Some(replica) = replicas.get_mut(&extent.name) {
+                        replica.last_batch = replica.last_batch.filter(|_| replica.end == extent.end);
+                        (replica.start, replica.end) = (extent.start, extent.end);
+                    }
+                }
+            }
+            other => tracing::debug!("a broker does not tell its offsets: {other:?}"),
+        }
+    }
+    Ok(holdings)
 }
 
 impl From<kbo_archive::Error> for Error {

@@ -64,6 +64,10 @@ import org.apache.kafka.common.Node;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.TopicPartitionInfo;
 import org.apache.kafka.common.TopicPartitionReplica;
+import org.apache.kafka.common.acl.AccessControlEntry;
+import org.apache.kafka.common.acl.AclBinding;
+import org.apache.kafka.common.acl.AclOperation;
+import org.apache.kafka.common.acl.AclPermissionType;
 import org.apache.kafka.common.compress.Compression;
 import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.errors.UnknownTopicOrPartitionException;
@@ -72,6 +76,9 @@ import org.apache.kafka.common.header.internals.RecordHeaders;
 import org.apache.kafka.common.record.MemoryRecords;
 import org.apache.kafka.common.record.SimpleRecord;
 import org.apache.kafka.common.record.TimestampType;
+import org.apache.kafka.common.resource.PatternType;
+import org.apache.kafka.common.resource.ResourcePattern;
+import org.apache.kafka.common.resource.ResourceType;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 import org.apache.kafka.common.utils.Utils;
@@ -137,6 +144,9 @@ public final class LabClient {
             case "share" -> share();
             case "read-group" -> readGroup();
             case "open-transaction" -> openTransaction();
+            case "decide-transaction" -> decideTransaction();
+            case "many-headers" -> manyHeaders();
+            case "allow" -> allow();
             case "join" -> join();
             case "release" -> release();
             case "forget" -> forget();
@@ -564,6 +574,52 @@ public final class LabClient {
             producer.send(new ProducerRecord<>(text("topic"), 0, null, numbered(number))).get();
         }
         print(Map.of("open", text("topic")));
+    }
+
+    /** Commits 20 records in a topic that refuses the marker: the commit is decided, and stays so until its coordinator restarts. */
+    private void decideTransaction() throws Exception {
+        Properties config = probeConfig();
+        config.put("transactional.id", "lab-" + text("topic") + "-decided");
+        try (KafkaProducer<byte[], byte[]> producer = new KafkaProducer<>(config); Admin admin = admin()) {
+            producer.initTransactions();
+            producer.beginTransaction();
+            for (int number = 0; number < 20; number++) {
+                producer.send(new ProducerRecord<>(text("topic"), 0, null, numbered(number))).get();
+            }
+            ConfigResource topic = new ConfigResource(ConfigResource.Type.TOPIC, text("topic"));
+            ConfigEntry limit = new ConfigEntry("max.message.bytes", "0");
+            admin.incrementalAlterConfigs(Map.of(topic, List.of(new AlterConfigOp(limit, AlterConfigOp.OpType.SET)))).all().get();
+            // Nothing tells when the log has the setting, or when the marker has failed.
+            Thread.sleep(1500);
+            producer.commitTransaction();
+            Thread.sleep(1500);
+            admin.incrementalAlterConfigs(Map.of(topic, List.of(new AlterConfigOp(limit, AlterConfigOp.OpType.DELETE)))).all().get();
+        }
+        print(Map.of("decided", text("topic")));
+    }
+
+    /** Writes a record with --headers empty headers, which compression makes a few kilobytes. */
+    private void manyHeaders() throws Exception {
+        Properties config = probeConfig();
+        config.put("compression.type", "gzip");
+        config.put("max.request.size", "30000000");
+        config.put("request.timeout.ms", "60000");
+        Header empty = new RecordHeaders().add("", null).lastHeader("");
+        try (KafkaProducer<byte[], byte[]> producer = new KafkaProducer<>(config)) {
+            List<Header> headers = Collections.nCopies((int) number("headers", 0), empty);
+            producer.send(new ProducerRecord<>(text("topic"), 0, (byte[]) null, numbered(0), headers)).get();
+        }
+        print(Map.of("written", text("topic")));
+    }
+
+    /** Allows clients without a login only these --operations on the topics whose names begin with --prefix. */
+    private void allow() throws Exception {
+        ResourcePattern topics = new ResourcePattern(ResourceType.TOPIC, text("prefix"), PatternType.PREFIXED);
+        try (Admin admin = admin()) {
+            admin.createAcls(options.get("operations").stream().map(name -> new AclBinding(topics,
+                new AccessControlEntry("User:ANONYMOUS", "*", AclOperation.fromString(name), AclPermissionType.ALLOW))).toList()).all().get();
+        }
+        print(Map.of("allowed", text("prefix")));
     }
 
     /** Is a member of a group until release. */

@@ -2,7 +2,7 @@
 
 /// The leader epochs of a partition, oldest first: epoch and first offset.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Epochs(Vec<(i32, i64)>);
+pub(crate) struct Epochs(Vec<(i32, i64)>);
 
 impl Epochs {
     /// Parses `0`, a count, then lines of `epoch offset`. An empty file has no epochs: Kafka creates the file with the
@@ -11,7 +11,7 @@ impl Epochs {
     ///
     /// # Errors
     /// Fails on text that Kafka would not read, and on epochs that do not ascend.
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let mut lines = text.lines();
         if text.is_empty() {
             return Ok(Self::default());
@@ -37,6 +37,11 @@ impl Epochs {
             found if found == count => Ok(Self(epochs)),
             found => Err(format!("{count} epochs expected, {found} found")),
         }
+    }
+
+    /// The oldest epoch and its first offset.
+    pub(crate) fn first(&self) -> Option<(i32, i64)> {
+        self.0.first().copied()
     }
 
     /// Returns a mismatch with a log that ends before `end` and whose last batch has leader epoch `last`.

@@ -8,7 +8,7 @@
 //! docs/kafka-files.md lists what is not a fault: gaps left by compaction, messages older than the record batch format,
 //! empty files. After an unclean stop, truncated ends are not faults either.
 
-mod checkpoints;
+pub(crate) mod checkpoints;
 mod indexes;
 mod log_dir;
 mod partition;

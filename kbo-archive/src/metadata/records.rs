@@ -65,7 +65,7 @@ impl<'a> Reader<'a> {
     }
 
     /// A length that may be null, as in compact strings and arrays.
-    fn length(&mut self) -> Result<Option<usize>, Malformed> {
+    pub(crate) fn length(&mut self) -> Result<Option<usize>, Malformed> {
         let length = usize::try_from(self.unsigned()?).map_err(|_| Malformed("a length is too large"))?;
         Ok(length.checked_sub(1))
     }
@@ -114,7 +114,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Calls `field` with the tag and content of each tagged field.
-    pub(super) fn tags(
+    pub(crate) fn tags(
         &mut self,
         mut field: impl FnMut(u64, &mut Reader<'a>) -> Result<(), Malformed>,
     ) -> Result<(), Malformed> {
@@ -143,6 +143,20 @@ pub(super) enum Mark {
     Abort,
 }
 
+/// A later version may have a field between those that are read here.
+pub(super) const TOO_NEW: Malformed = Malformed("a record has a version from a Kafka after 4.3: use a newer kbo");
+
+/// The newest version in Kafka 4.3 of each kind of record that matters; `None` for a kind that is skipped.
+fn newest_version(key: u64) -> Option<u64> {
+    match key {
+        0 => Some(4),
+        17 => Some(3),
+        3 | 5 => Some(2),
+        1 | 2 | 4 | 7..=9 | 11 | 12 | 15 | 18 | 19 | 22..=25 => Some(0),
+        _ => None,
+    }
+}
+
 /// Applies the value of a record, written at `time`, to the image.
 pub(super) fn apply(image: &mut Image, value: &[u8], time: i64) -> Result<Mark, Malformed> {
     let mut r = Reader(value);
@@ -150,6 +164,9 @@ pub(super) fn apply(image: &mut Image, value: &[u8], time: i64) -> Result<Mark, 
         return Err(Malformed("its frame version is not supported"));
     }
     let (key, version) = (r.unsigned()?, r.unsigned()?);
+    if newest_version(key).is_some_and(|newest| version > newest) {
+        return Err(TOO_NEW);
+    }
     match key {
         0 => register(image, &mut r, version)?,
         1 => drop(image.brokers.remove(&r.i32()?)),

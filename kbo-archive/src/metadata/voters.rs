@@ -1,7 +1,7 @@
 //! The voters of a dynamic quorum (KIP-853), from the control records of the metadata log.
 
 use super::Image;
-use super::records::{Malformed, Reader};
+use super::records::{Malformed, Reader, TOO_NEW};
 
 /// The key of a `VotersRecord`: version 0 of the control record type `KRAFT_VOTERS`.
 const KEY: [u8; 4] = [0, 0, 0, 6];
@@ -12,7 +12,9 @@ pub(super) fn apply(image: &mut Image, key: &[u8], value: &[u8]) -> Result<(), M
         return Ok(());
     }
     let mut r = Reader(value);
-    let _version = r.i16()?;
+    if r.i16()? != 0 {
+        return Err(TOO_NEW);
+    }
     let voters = r.list(4 + 16, |r| {
         let id = r.i32()?;
         // The id of its directory.

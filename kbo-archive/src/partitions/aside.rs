@@ -118,7 +118,7 @@ pub fn stage_aside(run: &RunId, partitions: &[(PartitionName, i64)], dirs: &[Dir
                 start,
                 resets_epochs: true,
                 is_clean: false,
-                aborts: false,
+                commits: None,
             }
             .apply(&to)?;
             left.remove(&name);

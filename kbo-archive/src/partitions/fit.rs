@@ -9,6 +9,7 @@ use std::path::Path;
 use super::open;
 use super::producers::{Producers, is_open_in};
 use crate::error::{At, Error};
+use crate::regular;
 use crate::rules::segment_file;
 use crate::segment::{CONTROL, HEADER, Header, array};
 
@@ -18,15 +19,17 @@ const INTERVAL: u64 = 4096;
 const SHORTEST: u64 = 26;
 /// Bytes of a control batch's record that tell how a transaction ended.
 const MARKER: u64 = 32;
+/// Bytes of a snapshot of producers: enough for five million of them.
+const LONGEST_SNAPSHOT: u64 = 256 << 20;
 
 /// What is known of a copy, and what it needs.
-pub(super) struct Fitting {
+pub(super) struct Fitting<'a> {
     /// Records before this offset are deleted.
     pub(super) start: i64,
     pub(super) resets_epochs: bool,
     pub(super) is_clean: bool,
-    /// Whether open transactions are aborted.
-    pub(super) aborts: bool,
+    /// Producers whose open transaction is committed, while all others are aborted; `None` leaves them open.
+    pub(super) commits: Option<&'a [i64]>,
 }
 
 /// What the batches so far have shown.
@@ -53,7 +56,7 @@ struct Indexes {
     aborted: Vec<u8>,
 }
 
-impl Fitting {
+impl Fitting<'_> {
     /// Changes the copy in `dir`. Returns its offsets.
     pub(super) fn apply(&self, dir: &Path) -> Result<Range<i64>, Error> {
         let names = open(dir)?.names()?;
@@ -84,10 +87,9 @@ impl Fitting {
             };
             log.end = log.end.max(*base);
             self.walk(&path, is_last, &mut log, &mut indexes).at("read", &path)?;
-            if is_last && self.aborts && log.producers.has_open() {
-                let markers = log
-                    .producers
-                    .aborts(log.end, log.epochs.last().map_or(0, |(epoch, _)| *epoch));
+            if let Some(commits) = self.commits.filter(|_| is_last && log.producers.has_open()) {
+                let epoch = log.epochs.last().map_or(0, |(epoch, _)| *epoch);
+                let markers = log.producers.markers(log.end, epoch, commits);
                 let file = File::options().append(true).open(&path);
                 file.and_then(|mut file| file.write_all(&markers)).at("write", &path)?;
                 self.walk(&path, is_last, &mut log, &mut indexes).at("read", &path)?;
@@ -99,7 +101,7 @@ impl Fitting {
         }
 
         match snapshots.last() {
-            Some(path) => is_changed |= is_open_in(&fs::read(path).at("read", path)?),
+            Some(path) => is_changed |= is_open_in(&regular::read(path, LONGEST_SNAPSHOT).at("read", path)?),
             None if self.is_clean && !log.producers.is_empty() => {
                 return Err(refused(
                     "has no producer snapshot, although a clean stop writes one: files are missing",

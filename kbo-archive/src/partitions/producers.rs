@@ -35,10 +35,7 @@ impl Producers {
         if header.producer < 0 {
             return None;
         }
-        let (epoch, sequence) = (
-            i16::from_be_bytes(array(bytes, 51)),
-            i32::from_be_bytes(array(bytes, 53)),
-        );
+        let (epoch, sequence) = (header.producer_epoch, i32::from_be_bytes(array(bytes, 53)));
         let producer = self.all.entry(header.producer).or_default();
         let last = producer.last.filter(|_| producer.epoch == epoch);
         *producer = Producer {
@@ -75,13 +72,15 @@ impl Producers {
         !self.open.is_empty()
     }
 
-    /// The markers that abort the open transactions, from `offset` on. Like those of `kafka-transactions.sh abort` they
+    /// The markers that end the open transactions, from `offset` on; those of `commits` commit. Like those of `kafka-transactions.sh abort` they
     /// have the producer's own epoch. They depend on the log alone, so all replicas get the same bytes.
-    pub(super) fn aborts(&self, offset: i64, leader_epoch: i32) -> Vec<u8> {
+    pub(super) fn markers(&self, offset: i64, leader_epoch: i32, commits: &[i64]) -> Vec<u8> {
         // Length, attributes, time and offset; the key: version 0, type ABORT; the value: version 0, coordinator epoch
         // 0, which fences nobody; no headers. Lengths are ZigZag-encoded.
         const RECORD: [u8; 17] = [32, 0, 0, 0, 8, 0, 0, 0, 0, 12, 0, 0, 0, 0, 0, 0, 0];
         const LENGTH: i32 = 49 + 17;
+        /// The low byte of the type, which is 1 for COMMIT.
+        const TYPE: usize = 8;
         let mut markers = vec![];
         let open = self.all.iter().filter(|(id, _)| self.open.contains_key(id));
         for (number, (id, producer)) in (0..).zip(open) {
@@ -90,7 +89,9 @@ impl Producers {
             rest.extend([producer.time, producer.time, *id].map(i64::to_be_bytes).as_flattened());
             rest.extend(producer.epoch.to_be_bytes());
             rest.extend([NONE, 1].map(i32::to_be_bytes).as_flattened());
-            rest.extend(RECORD);
+            let mut record = RECORD;
+            record[TYPE] = commits.contains(id).into();
+            rest.extend(record);
             markers.extend(offset.saturating_add(number).to_be_bytes());
             markers.extend([LENGTH, leader_epoch].map(i32::to_be_bytes).as_flattened());
             markers.push(2);

@@ -14,11 +14,11 @@ use crate::{clean, kept, snapshot, stage, swap, writer};
 
 const LOG: &str = "00000000000000000000.log";
 const STARTS: &str = "log-start-offset-checkpoint";
-const AS_IT_IS: Fitting = Fitting {
+const AS_IT_IS: Fitting<'_> = Fitting {
     start: 0,
     resets_epochs: false,
     is_clean: true,
-    aborts: true,
+    commits: Some(&[]),
 };
 
 type Files = BTreeMap<String, Vec<u8>>;
@@ -88,6 +88,7 @@ fn staged(root: &Path) -> [DirSpec; 1] {
         bytes: 100,
         resets_epochs: false,
         is_clean: true,
+        commits: vec![],
     };
     let request = StageRequest {
         run: run(),
@@ -103,7 +104,7 @@ fn staged(root: &Path) -> [DirSpec; 1] {
     today
 }
 
-fn fitted(fitting: &Fitting, log: &[u8]) -> Result<(i64, Files), Error> {
+fn fitted(fitting: &Fitting<'_>, log: &[u8]) -> Result<(i64, Files), Error> {
     let dir = tempfile::tempdir().unwrap();
     write(dir.path().join(LOG), log);
     Ok((fitting.apply(dir.path())?.end, files(dir.path())))
@@ -264,13 +265,35 @@ fn open_transactions_are_aborted_in_log_index_and_snapshot() {
     let (_, files) = fitted(
         &Fitting {
             is_clean: false,
-            aborts: false,
+            commits: None,
             ..AS_IT_IS
         },
         &log,
     )
     .unwrap();
     assert!(producers::is_open_in(&files["00000000000000000020.snapshot"]));
+}
+
+#[test]
+fn a_transaction_whose_commit_was_decided_is_committed_beside_one_that_is_aborted() {
+    let log = [transactional(0, 41), transactional(10, 42)].concat();
+    let fitting = Fitting {
+        is_clean: false,
+        commits: Some(&[41]),
+        ..AS_IT_IS
+    };
+    let (end, files) = fitted(&fitting, &log).unwrap();
+    let mut types = vec![];
+    crate::topics::records_of(&files[LOG][log.len()..], &mut |marker| {
+        types.push(marker.key.unwrap()[3])
+    })
+    .unwrap();
+    assert_eq!((end, types), (22, vec![1, 0]));
+    assert_eq!(
+        files["00000000000000000000.txnindex"],
+        [&[0, 0], [42_i64, 10, 21, 22].map(i64::to_be_bytes).as_flattened()].concat()
+    );
+    assert!(!producers::is_open_in(&files["00000000000000000022.snapshot"]));
 }
 
 #[test]

@@ -51,7 +51,7 @@ pub(crate) fn unpack(
             start: partition.start,
             resets_epochs: partition.resets_epochs,
             is_clean: partition.is_clean,
-            aborts: true,
+            commits: Some(&partition.commits),
         };
         let (name, found, wanted) = (
             partition.name.clone(),

@@ -20,6 +20,8 @@ use super::sealed::{self, Seal};
 
 /// Number of finished journals kept per cluster, for later investigation.
 const KEPT: usize = 20;
+/// Bytes of a journal. The plan of a restore of topics takes some hundred for each partition.
+const LONGEST: u64 = 256 << 20;
 pub(super) const EXTENSION: &str = "jsonl";
 const DONE: &str = "done";
 /// Suffix of a journal that cannot be used for an undo. The file stays until a person removes it.
@@ -157,11 +159,7 @@ impl Lines {
     }
 
     fn text(&self) -> Result<Vec<u8>, StoreError> {
-        let mut text = Vec::new();
-        crate::regular::open(&self.path)
-            .and_then(|mut file| io::Read::read_to_end(&mut file, &mut text))
-            .map_err(failed("read", &self.path))?;
-        Ok(text)
+        crate::regular::read(&self.path, LONGEST).map_err(failed("read", &self.path))
     }
 
     fn read<T: DeserializeOwned>(&self) -> Result<Vec<T>, StoreError> {
@@ -214,6 +212,7 @@ fn is_torn(line: &[u8]) -> bool {
 /// The length up to the end of the last complete line.
 fn whole_length(file: &File) -> io::Result<u64> {
     let length = file.metadata()?.len();
+    crate::regular::check_length(length, LONGEST)?;
     let mut text = vec![0; usize::try_from(length).map_err(io::Error::other)?];
     file.read_exact_at(&mut text, 0)?;
     let last = text.split_inclusive(|c| *c == b'\n').next_back().unwrap_or_default();
@@ -223,11 +222,7 @@ fn whole_length(file: &File) -> io::Result<u64> {
 /// Returns what is wrong with a journal. The last line may be incomplete, since the run may still be writing it or may
 /// have died.
 pub(super) fn finding(path: &Path) -> Option<String> {
-    let read = crate::regular::open(path).and_then(|mut file| {
-        let mut text = Vec::new();
-        io::Read::read_to_end(&mut file, &mut text).map(|_| text)
-    });
-    match read {
+    match crate::regular::read(path, LONGEST) {
         // The run has ended since the folder was read.
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         Err(error) => Some(error.to_string()),

@@ -7,7 +7,7 @@ use kbo_core::topics::{Held, Picture, Replica};
 
 use super::look::within;
 use super::opened::{Files, Opened, Watch};
-use super::records::{Record, records};
+use super::records::{Entry, Record, records};
 use crate::error::Error;
 use crate::rules::segment_file;
 use crate::segment::{CONTROL, HEADER, Header, Keep, Passed, TRANSACTIONAL, Verifier};
@@ -166,11 +166,19 @@ impl Files for Reading<'_, '_> {
         let Some(visible) = replicas.get(folder.as_str()) else {
             return Ok(());
         };
-        let mut each = |record: &Record<'_>| {
-            if !is_wanted(chosen, &visible.offsets, record) {
+        let mut each = |entry: &Entry<'_>| {
+            if !is_wanted(chosen, &visible.offsets, &entry.record) {
                 return Ok(());
             }
-            match take(visible.replica.partition, record)? {
+            let partition = visible.replica.partition;
+            let record = entry.decode().map_err(|error| match error {
+                Error::State { what, hint } => Error::State {
+                    what: format!("{}-{partition}: {what}", chosen.topic),
+                    hint,
+                },
+                error => error,
+            })?;
+            match take(partition, &record)? {
                 true => Ok(()),
                 false => {
                     *is_over = true;

@@ -7,6 +7,8 @@ use kbo_core::topics::Codec;
 use lz4_flex::frame::FrameDecoder;
 use twox_hash::XxHash32;
 
+use crate::segment::Keep;
+
 /// Largest zstd window, as a power of two in bytes. Kafka's own producers use at most 27, at level 22.
 const WINDOW_LOG: u32 = 27;
 
@@ -75,6 +77,9 @@ impl<'a> Snappy<'a> {
         let claimed = snap::raw::decompress_len(block).map_err(io::Error::other)?;
         if claimed > block.len().saturating_mul(22) {
             return Err(damaged("a snappy block claims more than it can hold"));
+        }
+        if claimed > Keep::MOST {
+            return Err(damaged("a snappy block is larger than 256 MiB"));
         }
         snap::raw::Decoder::new()
             .decompress_vec(block)

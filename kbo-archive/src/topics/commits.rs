@@ -59,6 +59,22 @@ impl Commits {
         }
     }
 
+    /// The offsets that each open transaction would commit, with their groups.
+    pub(super) fn pending(&self) -> BTreeMap<i64, Vec<(String, Committed)>> {
+        let offset = |change: &Change| {
+            let current = self
+                .groups
+                .get(&change.group)
+                .and_then(|group| group.get(&change.place));
+            let is_newest = current.is_none_or(|(at, _)| *at < change.at);
+            Some((change.group.clone(), change.committed.clone().filter(|_| is_newest)?))
+        };
+        let pending = self.pending.iter();
+        pending
+            .map(|(producer, changes)| (*producer, changes.iter().filter_map(offset).collect()))
+            .collect()
+    }
+
     pub(super) fn finish(self) -> BTreeMap<String, Vec<Committed>> {
         let groups = self.groups.into_iter().filter(|(_, offsets)| !offsets.is_empty());
         groups

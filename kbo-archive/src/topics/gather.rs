@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use kbo_core::topics::{COMMITS, Codec, Metadata, Replica, Segment, Transaction};
+use kbo_core::topics::{COMMITS, Codec, Deletion, Metadata, Replica, Segment, Transaction};
 
 use super::commits::Commits;
 use super::index::{Lines, Offsets};
 use super::records::records;
+use crate::deep::checkpoints::Epochs;
 use crate::metadata::{Malformed, Reader};
 use crate::metaprops;
 use crate::rules::{DirClass, dir_class, segment_file};
@@ -15,12 +16,17 @@ use crate::segment::{CODEC, CONTROL, DELETE_HORIZON, HEADER, Header, Keep, Passe
 /// Longest text that is noted. The checkpoint of a hundred thousand partitions takes a few megabytes.
 const LONGEST_TEXT: usize = 32 << 20;
 
+/// Commits that are noted for each replica. The markers of a transaction reach its partitions within moments of each other.
+const LATEST_COMMITS: usize = 32;
+
 /// Takes notes of the files of an archive, in its order. Only the current replica is in memory; the others are in the index, compressed.
 #[derive(Default)]
 pub(crate) struct Gatherer {
     index: Lines,
     replica: Option<Passing>,
     text: Option<(Text, Vec<u8>)>,
+    /// When the current file was written, in milliseconds since 1970.
+    modified: Option<i64>,
 }
 
 /// A small file that is noted.
@@ -28,6 +34,8 @@ pub(crate) struct Gatherer {
 enum Text {
     /// The id of the current replica's topic.
     TopicId,
+    /// The current replica's leader epochs.
+    Epochs,
     /// The `node.id` in `meta.properties`.
     Node,
     /// Offsets of all replicas in a log dir.
@@ -51,11 +59,26 @@ impl Gatherer {
                 replica.segment(base, size);
                 None
             }
+            (Some(_), _) if file == "leader-epoch-checkpoint" => Some(Text::Epochs),
             (Some(_), _) => (file == "partition.metadata").then_some(Text::TopicId),
             (None, _) if file == "meta.properties" => Some(Text::Node),
             (None, _) => Offsets::of(folder, file).map(Text::Offsets),
         };
         self.text = text.map(|text| (text, vec![]));
+        self.modified = None;
+    }
+
+    /// Tells when the file was written, in milliseconds since 1970.
+    pub(crate) fn modified(&mut self, time: i64) {
+        self.modified = Some(time);
+    }
+
+    /// The header of the last batch of a replica whose segments do not pass.
+    pub(super) fn tail(&mut self, header: &Header) {
+        if let Some(replica) = &mut self.replica {
+            replica.found.end = replica.found.end.max(header.last_offset.saturating_add(1));
+            replica.found.last_batch = checksum(header);
+        }
     }
 
     /// What a verifier has to keep of the file's batches.
@@ -96,9 +119,13 @@ impl Gatherer {
                 let id = text.lines().find_map(|line| line.strip_prefix("topic_id:"));
                 replica.found.topic_id = id.map(|id| id.trim().to_owned());
             }
+            (Text::Epochs, Some(replica)) => {
+                let first = Epochs::parse(&text).ok().and_then(|epochs| epochs.first());
+                replica.first_epoch = first.zip(self.modified);
+            }
             (Text::Node, _) => self.index.node(metaprops::parse(&text).node_id),
-            (Text::Offsets(of), _) => self.index.offsets(of, text),
-            (Text::TopicId, None) => {}
+            (Text::Offsets(of), _) => self.index.offsets(of, text, self.modified),
+            (Text::TopicId | Text::Epochs, None) => {}
         }
     }
 
@@ -126,6 +153,10 @@ struct Passing {
     open: BTreeMap<i64, i64>,
     /// Only for partitions of [`COMMITS`].
     commits: Option<Commits>,
+    /// The first offset of each leader epoch, by the batches.
+    epochs: BTreeMap<i32, i64>,
+    /// The first entry of its checkpoint of epochs, and when that was written.
+    first_epoch: Option<((i32, i64), i64)>,
 }
 
 impl Passing {
@@ -140,6 +171,8 @@ impl Passing {
         }
         Some(Self {
             open: BTreeMap::new(),
+            epochs: BTreeMap::new(),
+            first_epoch: None,
             commits: (topic == COMMITS).then(Commits::default),
             found: Replica {
                 topic,
@@ -165,6 +198,9 @@ impl Passing {
     }
 
     fn batch(&mut self, batch: &Passed<'_>) {
+        if batch.epoch > self.found.epoch {
+            self.epochs.entry(batch.epoch).or_insert(batch.first);
+        }
         if batch.epoch >= 0 {
             self.found.epoch = batch.epoch;
         }
@@ -177,14 +213,16 @@ impl Passing {
 
     fn records(&mut self, header: &Header, batch: &Passed<'_>) {
         let producer = (header.attributes & TRANSACTIONAL != 0).then_some(header.producer);
+        self.found.last_batch = checksum(header);
         if header.attributes & CONTROL != 0 {
-            if let (Some(producer), Ok(Some(is_committed))) = (producer, is_committed(batch.content)) {
-                self.end_transaction(producer, is_committed, batch.last);
+            if let (Some(_), Ok(Some(is_committed))) = (producer, is_committed(batch.content)) {
+                self.end_transaction(header, is_committed);
             }
             return;
         }
         if let Some(producer) = producer {
             self.open.entry(producer).or_insert(batch.first);
+            self.found.endings.epochs.insert(producer, header.producer_epoch);
         }
         let count = u64::try_from(header.count).unwrap_or(0);
         // Compaction puts another time into the field of the first one.
@@ -192,8 +230,8 @@ impl Passing {
         self.count(count, header.attributes, earliest, Some(header.max_timestamp));
         if let Some(commits) = &mut self.commits {
             // A damaged batch is reported by whoever verifies it.
-            let _ = records(batch, &mut |record| {
-                commits.add(record, producer);
+            let _ = records(batch, &mut |entry| {
+                commits.add(&entry.record, producer);
                 Ok(())
             });
         }
@@ -229,15 +267,24 @@ impl Passing {
         }
     }
 
-    fn end_transaction(&mut self, producer: i64, is_committed: bool, last: i64) {
+    fn end_transaction(&mut self, marker: &Header, is_committed: bool) {
+        let (producer, last) = (marker.producer, marker.last_offset);
         if let Some(commits) = &mut self.commits {
             commits.end(producer, is_committed);
         }
         let Some(first) = self.open.remove(&producer) else {
             return;
         };
+        let endings = &mut self.found.endings;
+        let epoch = endings.epochs.remove(&producer);
         if !is_committed {
             self.found.aborted.push(Transaction { producer, first, last });
+        } else if let Some(epoch) = epoch.filter(|epoch| *epoch < marker.producer_epoch) {
+            endings.commits.retain(|(other, _)| *other != producer);
+            if endings.commits.len() == LATEST_COMMITS {
+                endings.commits.remove(0);
+            }
+            endings.commits.push((producer, epoch));
         }
     }
 
@@ -247,9 +294,22 @@ impl Passing {
         self.found.open = open
             .map(|(producer, first)| Transaction { producer, first, last })
             .collect();
+        if let Some(((epoch, before), time)) = self.first_epoch
+            && self.found.start < before
+            && before <= self.found.end
+        {
+            let deletion = self.found.deletion.insert(Deletion::default());
+            (deletion.before, deletion.time) = (before, time);
+            deletion.is_certain = self.epochs.get(&epoch).is_some_and(|first| *first < before);
+        }
+        self.found.endings.offsets = self.commits.as_ref().map(Commits::pending).unwrap_or_default();
         self.found.committed = self.commits.map(Commits::finish).unwrap_or_default();
         self.found
     }
+}
+
+fn checksum(header: &Header) -> Option<u32> {
+    (!header.is_compacted()).then_some(header.crc)
 }
 
 /// How the transaction ended that a control batch ends; `None` for control batches of other kinds. The batch is never compressed.

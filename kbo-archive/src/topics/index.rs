@@ -26,6 +26,11 @@ const FOOT: usize = 4 + MARK.len();
 
 /// Longest index that is read: enough for a million partitions.
 const LONGEST: u64 = 1 << 30;
+/// Its longest line, which has the metadata of all of them.
+const LONGEST_LINE: u64 = 128 << 20;
+
+/// The time that a broker may take between looking at its first offsets and writing their checkpoint, in milliseconds.
+const CHECKPOINTING: i64 = 1000;
 
 /// A line of the index.
 #[derive(Debug, Serialize, Deserialize)]
@@ -38,6 +43,9 @@ enum Line {
     Offsets {
         of: Offsets,
         text: String,
+        /// When it was written, in milliseconds since 1970.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        modified: Option<i64>,
     },
     Metadata(Metadata),
 }
@@ -78,8 +86,8 @@ impl Lines {
         self.add(&Line::Replica(Box::new(replica)));
     }
 
-    pub(super) fn offsets(&mut self, of: Offsets, text: String) {
-        self.add(&Line::Offsets { of, text });
+    pub(super) fn offsets(&mut self, of: Offsets, text: String, modified: Option<i64>) {
+        self.add(&Line::Offsets { of, text, modified });
     }
 
     pub(super) fn metadata(&mut self, metadata: Metadata) {
@@ -144,11 +152,18 @@ pub fn read<R: Read + Seek>(mut file: R, archive: &ArchiveRecord) -> Result<Opti
     if mark != *MARK || u64::from(length) + FOOT as u64 > list.size {
         return Ok(None);
     }
+    if u64::from(length) > LONGEST {
+        return Err(too_long());
+    }
     file.seek(SeekFrom::End(-(i64::from(length) + FOOT as i64)))
         .map_err(failed)?;
     let mut index = vec![];
     file.take(u64::from(length)).read_to_end(&mut index).map_err(failed)?;
     Ok(Some(index))
+}
+
+fn too_long() -> Error {
+    Error::state("the index of topics is longer than 1 GiB, or has a line of more than 128 MiB")
 }
 
 /// Parses an index.
@@ -161,22 +176,32 @@ pub fn parse(index: &[u8]) -> Result<Holdings, Error> {
     let mut text = BufReader::new(text).take(LONGEST);
     let (mut holdings, mut offsets) = (Holdings::default(), vec![]);
     let mut line = vec![];
-    while text.read_until(b'\n', &mut line).map_err(|error| damaged(&error))? > 0 {
+    loop {
+        let read = (&mut text).take(LONGEST_LINE).read_until(b'\n', &mut line);
+        match read.map_err(|error| damaged(&error))? as u64 {
+            0 => break,
+            length if length == LONGEST_LINE || text.limit() == 0 => return Err(too_long()),
+            _ => {}
+        }
         match serde_json::from_slice(&line).map_err(|error| damaged(&error))? {
             Line::Node(id) => holdings.node = id.or(holdings.node),
             Line::Replica(replica) => holdings.replicas.push(*replica),
-            Line::Offsets { of, text } => offsets.push((of, text)),
+            Line::Offsets { of, text, modified } => offsets.push((of, text, modified)),
             Line::Metadata(metadata) => holdings.metadata = Some(metadata),
         }
         line.clear();
     }
     let (mut high_watermarks, mut starts) = (HashMap::new(), HashMap::new());
-    for (of, text) in offsets {
+    let mut checkpointed = HashMap::new();
+    for (of, text, modified) in offsets {
         // Kafka leaves an empty file until there is something to write. `verify --deep` reports a damaged one.
         let offsets = checkpoint::Offsets::parse(&text).unwrap_or_default();
         match of {
             Offsets::HighWatermarks(dir) => high_watermarks.insert(dir, offsets),
-            Offsets::Starts(dir) => starts.insert(dir, offsets),
+            Offsets::Starts(dir) => {
+                checkpointed.extend(modified.map(|time| (dir.clone(), time)));
+                starts.insert(dir, offsets)
+            }
         };
     }
     for replica in &mut holdings.replicas {
@@ -187,6 +212,18 @@ pub fn parse(index: &[u8]) -> Result<Holdings, Error> {
         replica.high_watermark = high_watermark;
         // Records before it were deleted, even if their segment is still there.
         replica.start = start.map_or(replica.start, |start| start.max(replica.start));
+        // What Kafka had deleted before it wrote that checkpoint is in it.
+        let since = checkpointed
+            .get(dir)
+            .map_or(i64::MIN, |time| time.saturating_sub(CHECKPOINTING));
+        let deletion = replica
+            .deletion
+            .filter(|one| one.before > replica.start && one.time >= since);
+        replica.start = deletion
+            .filter(|one| one.is_certain)
+            .map_or(replica.start, |one| one.before);
+        replica.deletion = deletion.filter(|one| !one.is_certain);
+        replica.stored_records = replica.records;
         replica.records = replica
             .records
             .min(u64::try_from(replica.end.saturating_sub(replica.start)).unwrap_or(0));

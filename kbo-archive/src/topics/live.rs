@@ -11,7 +11,8 @@ use kbo_core::topics::Holdings;
 use super::gather::Gatherer;
 use super::index;
 use crate::error::{At, Error};
-use crate::segment::{Keep, Verifier};
+use crate::rules::segment_file;
+use crate::segment::{self, Header, Keep, Verifier};
 use crate::work::DirSpec;
 use crate::{metadata, records, regular};
 
@@ -35,8 +36,12 @@ pub fn gather(log_dirs: &[DirSpec]) -> Result<String, Error> {
                 note(&mut gatherer, &place, &path)?;
                 continue;
             }
-            for file in names(&path)? {
-                note(&mut gatherer, &format!("{place}/{file}"), &path.join(&file))?;
+            let files = names(&path)?;
+            for file in &files {
+                note(&mut gatherer, &format!("{place}/{file}"), &path.join(file))?;
+            }
+            if let Some(header) = last_batch(&path, &files) {
+                gatherer.tail(&header);
             }
         }
     }
@@ -55,10 +60,24 @@ pub fn parse(gathered: &str) -> Result<Holdings, Error> {
         false => index::parse(&index)?,
     };
     for replica in &mut holdings.replicas {
-        // The log itself was not read.
+        // The last batch cannot be found in a preallocated segment.
         replica.end = replica.end.max(replica.high_watermark.unwrap_or(0));
     }
     Ok(holdings)
+}
+
+/// The header of the last batch in a partition's last segment. The checkpoints are some seconds behind.
+fn last_batch(dir: &Path, files: &[String]) -> Option<Header> {
+    let (base, file) = files.iter().rev().find_map(|file| match segment_file(file)? {
+        (base, "log") => Some((base, dir.join(file))),
+        _ => None,
+    })?;
+    let (log, index) = (
+        regular::open(&file).ok()?,
+        regular::open(&file.with_extension("index")).ok(),
+    );
+    let whole = segment::whole_batches(&log, log.metadata().ok()?.len(), base, index.as_ref()).ok()??;
+    (whole.end > 0).then(|| Header::parse(&whole.tail))
 }
 
 /// The names in a directory, in order. Kafka may have deleted the directory meanwhile.

@@ -18,7 +18,16 @@ use crate::segment::Verifier;
 pub(super) const METADATA: &str = "__cluster_metadata-0";
 
 /// Most bytes of a metadata log that are read.
-pub(super) const LONGEST_METADATA: usize = 1 << 30;
+const LONGEST_METADATA: u64 = 2 << 30;
+
+/// Adds the size of a file to that of a metadata log which is read into memory.
+pub(super) fn count_metadata(bytes: &mut u64, size: u64) -> Result<(), Error> {
+    *bytes = bytes.saturating_add(size);
+    if *bytes > LONGEST_METADATA {
+        return Err(Error::state("the metadata log is longer than 2 GiB"));
+    }
+    Ok(())
+}
 
 /// Bytes of data that [`look`] has to read because their archives have no index.
 ///
@@ -95,6 +104,8 @@ struct Scan {
     metadata: BTreeMap<String, Vec<u8>>,
     /// The one that is passing.
     passing: Option<String>,
+    /// Their size.
+    metadata_bytes: u64,
 }
 
 impl Scan {
@@ -131,6 +142,7 @@ impl Files for Scan {
         self.verifier = None;
         if is_metadata {
             if file.ends_with(".log") || file.ends_with(".checkpoint") {
+                count_metadata(&mut self.metadata_bytes, size)?;
                 self.passing = Some(file.to_owned());
             }
         } else if file.ends_with(".log") {
@@ -142,9 +154,7 @@ impl Files for Scan {
     fn content(&mut self, bytes: &[u8]) -> Result<(), Error> {
         let gatherer = &mut self.gatherer;
         if let Some(file) = &self.passing {
-            let file = self.metadata.entry(file.clone()).or_default();
-            let room = LONGEST_METADATA.saturating_sub(file.len());
-            file.extend_from_slice(&bytes[..bytes.len().min(room)]);
+            self.metadata.entry(file.clone()).or_default().extend_from_slice(bytes);
         } else if let Some(verifier) = &mut self.verifier {
             verifier.feed_each(bytes, &mut |batch| gatherer.batch(&batch));
         } else {

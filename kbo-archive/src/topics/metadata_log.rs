@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use kbo_core::manifest::ArchiveRecord;
 
-use super::look::{LONGEST_METADATA, METADATA, within};
+use super::look::{METADATA, count_metadata, within};
 use super::opened::{Files, Opened, Watch};
 use crate::error::Error;
 use crate::metadata::{self, Image, Part};
@@ -52,10 +52,7 @@ impl Files for Log {
         if !name.ends_with(".log") && !name.ends_with(".checkpoint") {
             return Ok(false);
         }
-        self.bytes = self.bytes.saturating_add(size);
-        if self.bytes > 2 * LONGEST_METADATA as u64 {
-            return Err(Error::state("the metadata log is too long to be read"));
-        }
+        count_metadata(&mut self.bytes, size)?;
         self.passing = (name.to_owned(), vec![]);
         Ok(true)
     }

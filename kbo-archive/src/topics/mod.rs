@@ -7,6 +7,8 @@
 mod cat;
 mod codec;
 mod commits;
+mod decided;
+mod digest;
 mod gather;
 mod index;
 pub mod live;
@@ -15,14 +17,18 @@ mod metadata_log;
 mod opened;
 mod pick;
 mod records;
+mod recount;
 mod tally;
 
 pub use cat::{Chosen, cat};
+pub use decided::find_decided;
+pub use digest::{Digest, Excerpt, digests};
 pub use index::read as read_index;
 pub use look::{holdings, look, unindexed};
 pub use metadata_log::metadata_log;
 pub use opened::{Files, Opened, Watch, pass};
 pub use records::{Record, records_of};
+pub use recount::recount;
 pub use tally::{Counted, Tally, tally};
 
 pub(crate) use gather::{Gatherer, is_committed};

@@ -24,8 +24,52 @@ pub struct Record<'a> {
     pub headers: Vec<(&'a [u8], Option<&'a [u8]>)>,
 }
 
+/// Most headers of a [`Record`]. An empty one takes two bytes before compression, and a hundred in `kbo cat` or in a producer.
+const MOST_HEADERS: i64 = 100_000;
+
+/// A record whose headers are still encoded, so that their number costs no memory.
+pub(super) struct Entry<'a> {
+    /// Without headers.
+    pub(super) record: Record<'a>,
+    pub(super) header_count: i64,
+    pub(super) headers: &'a [u8],
+}
+
+impl<'a> Entry<'a> {
+    /// The record with its headers.
+    ///
+    /// # Errors
+    /// Fails if they are too many.
+    pub(super) fn decode(&self) -> Result<Record<'a>, Error> {
+        let (offset, count) = (self.record.offset, self.header_count);
+        if count > MOST_HEADERS {
+            return Err(Error::State {
+                what: format!(
+                    "the record at offset {offset} has {count} headers, but kbo reads at most {MOST_HEADERS}"
+                ),
+                hint: Some(
+                    "leave it out, with --offset for `kbo cat` or with --since and --until; `kbo restore --topic` has no such limit",
+                ),
+            });
+        }
+        let mut record = self.record.clone();
+        self.each_header(|name, value| record.headers.push((name, value)))
+            .map_err(|why| Error::Damaged(format!("the record at offset {offset} cannot be read: {why}")))?;
+        Ok(record)
+    }
+
+    fn each_header(&self, mut each: impl FnMut(&'a [u8], Option<&'a [u8]>)) -> Result<(), Malformed> {
+        let mut r = Reader(self.headers);
+        for _ in 0..self.header_count {
+            let name = bytes_or_null(&mut r)?.ok_or(Malformed("a header has no name"))?;
+            each(name, bytes_or_null(&mut r)?);
+        }
+        Ok(())
+    }
+}
+
 /// Takes one record after the other.
-pub(super) type Each<'a> = dyn FnMut(&Record<'_>) -> Result<(), Error> + 'a;
+pub(super) type Each<'a> = dyn FnMut(&Entry<'_>) -> Result<(), Error> + 'a;
 
 /// Why records could not be read. Errors of the callback are passed through.
 enum Failure {
@@ -68,14 +112,14 @@ pub(super) fn records(batch: &Passed<'_>, each: &mut Each<'_>) -> Result<(), Err
 /// Reads all records of a segment in memory, including control records.
 ///
 /// # Errors
-/// [`Error::Damaged`] at the first batch that cannot be read.
+/// [`Error::Damaged`] at the first batch that cannot be read; [`Error::State`] at a record with more than 100,000 headers.
 pub fn records_of(segment: &[u8], each: &mut dyn FnMut(&Record<'_>)) -> Result<(), Error> {
     let mut verifier = Verifier::default().keeping(Keep::All);
     let mut read = Ok(());
     verifier.feed_each(segment, &mut |batch| {
         if read.is_ok() {
-            read = records(&batch, &mut |record| {
-                each(record);
+            read = records(&batch, &mut |entry| {
+                each(&entry.decode()?);
                 Ok(())
             });
         }
@@ -90,14 +134,21 @@ fn of_batch(header: &Header, content: &[u8], each: &mut Each<'_>) -> Result<(), 
     for _ in 0..header.count {
         let length = length(&mut input)?;
         bytes.clear();
+        // A vector that grows by itself would take up to twice as much.
+        let reserved = bytes.try_reserve_exact(length as usize);
+        reserved.map_err(|_| {
+            Failure::Taking(Error::state(format!(
+                "there is no memory for a record of {length} bytes"
+            )))
+        })?;
         if (&mut input).take(length).read_to_end(&mut bytes)? as u64 != length {
             return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
         }
-        let mut record = parse(header, &bytes)?;
+        let mut entry = parse(header, &bytes)?;
         if header.attributes & LOG_APPEND_TIME != 0 {
-            record.timestamp = time(header.max_timestamp);
+            entry.record.timestamp = time(header.max_timestamp);
         }
-        each(&record).map_err(Failure::Taking)?;
+        each(&entry).map_err(Failure::Taking)?;
     }
     Ok(())
 }
@@ -122,6 +173,7 @@ fn length(input: &mut dyn BufRead) -> Result<u64, Failure> {
             let length = (number >> 1, number & 1);
             return match length {
                 (length, 0) if length <= Keep::MOST as u64 => Ok(length),
+                (_, 0) => Err(Malformed("a record is larger than 256 MiB").into()),
                 _ => Err(Malformed("a record has an impossible length").into()),
             };
         }
@@ -129,23 +181,27 @@ fn length(input: &mut dyn BufRead) -> Result<u64, Failure> {
     Err(Malformed("a number is too long").into())
 }
 
-fn parse<'a>(header: &Header, bytes: &'a [u8]) -> Result<Record<'a>, Malformed> {
+fn parse<'a>(header: &Header, bytes: &'a [u8]) -> Result<Entry<'a>, Malformed> {
     let mut r = Reader(bytes);
     r.i8()?;
     let (time_delta, offset_delta) = (r.signed()?, r.signed()?);
     let (key, value) = (bytes_or_null(&mut r)?, bytes_or_null(&mut r)?);
-    let mut headers = vec![];
-    for _ in 0..r.signed()? {
-        let name = bytes_or_null(&mut r)?.ok_or(Malformed("a header has no name"))?;
-        headers.push((name, bytes_or_null(&mut r)?));
-    }
-    Ok(Record {
+    let record = Record {
         offset: header.base_offset.saturating_add(offset_delta),
         timestamp: time(header.base_timestamp.saturating_add(time_delta)),
         key,
         value,
-        headers,
-    })
+        headers: vec![],
+    };
+    let entry = Entry {
+        record,
+        header_count: r.signed()?,
+        headers: r.0,
+    };
+    if entry.header_count <= MOST_HEADERS {
+        entry.each_header(|_, _| {})?;
+    }
+    Ok(entry)
 }
 
 fn bytes_or_null<'a>(r: &mut Reader<'a>) -> Result<Option<&'a [u8]>, Malformed> {
@@ -181,13 +237,18 @@ impl<'a> Message<'a> {
         })
     }
 
-    fn record(&self, offset: i64, timestamp: Option<i64>) -> Record<'a> {
-        Record {
+    fn entry(&self, offset: i64, timestamp: Option<i64>) -> Entry<'a> {
+        let record = Record {
             offset,
             timestamp,
             key: self.key,
             value: self.value,
             headers: vec![],
+        };
+        Entry {
+            record,
+            header_count: 0,
+            headers: &[],
         }
     }
 }
@@ -198,31 +259,41 @@ fn of_message(offset: i64, header: &[u8], content: &[u8], each: &mut Each<'_>) -
     let message = Message::parse(magic, content)?;
     let codec = codec_of(i16::from(message.attributes))?;
     if codec == Codec::None {
-        return each(&message.record(offset, message.timestamp)).map_err(Failure::Taking);
+        return each(&message.entry(offset, message.timestamp)).map_err(Failure::Taking);
     }
     let compressed = message.value.ok_or(Malformed("a compressed message is empty"))?;
     let mended = (magic == 0 && codec == Codec::Lz4).then(|| codec::mended_lz4(compressed));
     let mut set = vec![];
     let input = codec::open(codec, mended.as_deref().unwrap_or(compressed))?;
     input.take(Keep::MOST as u64).read_to_end(&mut set)?;
-
-    let mut inner = vec![];
-    let mut r = Reader(&set);
-    while !r.0.is_empty() {
-        let (offset, size) = (r.i64()?, r.i32()?);
-        let size = usize::try_from(size).map_err(|_| Malformed("a message has no length"))?;
-        let mut r = Reader(r.take(size)?);
-        // Skip the checksum: that of the outer message covers it.
-        r.i32()?;
-        inner.push((offset, Message::parse(r.i8()?, r.0)?));
+    if set.len() == Keep::MOST {
+        return Err(Malformed("its messages are larger than 256 MiB").into());
     }
+
     // Since magic 1 they count from the first message of the set.
-    let last = inner.last().map_or(0, |(offset, _)| *offset);
+    let (mut r, mut last) = (Reader(&set), 0);
+    while let Some((offset, _)) = next_message(&mut r)? {
+        last = offset;
+    }
     let base = if magic == 0 { 0 } else { offset.saturating_sub(last) };
     let is_appended = i16::from(message.attributes) & LOG_APPEND_TIME != 0;
-    for (offset, one) in &inner {
+    let mut r = Reader(&set);
+    while let Some((offset, one)) = next_message(&mut r)? {
         let timestamp = if is_appended { message.timestamp } else { one.timestamp };
-        each(&one.record(base.saturating_add(*offset), timestamp)).map_err(Failure::Taking)?;
+        each(&one.entry(base.saturating_add(offset), timestamp)).map_err(Failure::Taking)?;
     }
     Ok(())
+}
+
+/// The next message of a set, with its offset.
+fn next_message<'a>(set: &mut Reader<'a>) -> Result<Option<(i64, Message<'a>)>, Malformed> {
+    if set.0.is_empty() {
+        return Ok(None);
+    }
+    let (offset, size) = (set.i64()?, set.i32()?);
+    let size = usize::try_from(size).map_err(|_| Malformed("a message has no length"))?;
+    let mut r = Reader(set.take(size)?);
+    // Skip the checksum: that of the outer message covers it.
+    r.i32()?;
+    Ok(Some((offset, Message::parse(r.i8()?, r.0)?)))
 }

@@ -74,8 +74,8 @@ impl Tally {
         verifier.feed_each(bytes, &mut |batch| {
             if read.is_ok() && self.take(&batch) {
                 let counts = header(&batch).is_none_or(|header| header.attributes & CONTROL == 0);
-                read = records(&batch, &mut |record| {
-                    self.records += u64::from(counts && self.range.contains(&record.offset));
+                read = records(&batch, &mut |entry| {
+                    self.records += u64::from(counts && self.range.contains(&entry.record.offset));
                     Ok(())
                 });
             }

@@ -1,5 +1,7 @@
 //! Records as Kafka's own library has written them, in every codec and format; and the index of an archive.
 
+mod logs;
+
 use std::ops::Range;
 
 use kbo_core::manifest::{ArchiveRecord, Manifest};

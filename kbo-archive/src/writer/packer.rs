@@ -161,6 +161,7 @@ impl<'a, C: EntrySink> Packer<'a, C> {
                 self.sink.begin(&item)?;
                 let name = format!("{}/{}", dir.path, entry.path);
                 self.gatherer.begin(&item.path, size);
+                self.gatherer.modified(item.mtime.as_millisecond());
                 let mut verifier = records.then(|| self.verifier(&name));
                 if let Some(link) = link {
                     self.linked(layout, &link, &name, &mut verifier)?;

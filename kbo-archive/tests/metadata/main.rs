@@ -285,3 +285,18 @@ fn the_last_replica_in_sync_is_known_after_a_stop() {
     assert_eq!((assigned.leader, assigned.epoch), (-1, 7));
     assert_eq!((&assigned.isr[..], &assigned.eligible[..]), (&[][..], &[2][..]));
 }
+
+#[test]
+fn a_record_of_a_later_version_is_refused_unless_its_kind_is_skipped() {
+    let topic = |version: u8| [&[1, 2, version][..], b"\x02tAAAAAAAAAAAAAAAA\x00"].concat();
+    let mut image = Image::default();
+    let error = record(&mut image, &topic(1), 7).unwrap_err();
+    assert!(error.to_string().contains("use a newer kbo") && image.topics.is_empty());
+    for (kind, version) in [(0, 5), (3, 3), (5, 3), (17, 4), (23, 1)] {
+        assert_eq!(record(&mut image, &[1, kind, version], 7), Err(error), "{kind}");
+    }
+    record(&mut image, &topic(0), 7).unwrap();
+    // A NoOpRecord, and a kind that does not exist yet.
+    record(&mut image, &[1, 20, 9], 7).unwrap();
+    record(&mut image, &[1, 99, 9], 7).unwrap();
+}

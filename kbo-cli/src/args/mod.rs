@@ -102,7 +102,7 @@ pub(crate) enum Command {
     Topics(TopicsArgs),
     /// Print the records of a topic from a backup
     Cat(CatArgs),
-    /// Compare two backups, or a backup with the cluster: topics, settings, offsets, groups, ACLs and users
+    /// Compare two backups, or a backup with the cluster: topics, settings, offsets, records, groups, ACLs and users
     Diff(DiffArgs),
     /// Write the records of a topic from a backup into a running cluster; nothing is stopped
     Replay(ReplayArgs),

@@ -56,6 +56,9 @@ pub(crate) struct CatArgs {
     /// How to print the records
     #[arg(long, value_enum, default_value_t, value_name = "FORMAT")]
     pub(crate) format: Format,
+    /// With --format csv: write keys, values and headers unguarded, even those that a spreadsheet would run
+    #[arg(long)]
+    pub(crate) raw_cells: bool,
     /// Stop after N records
     #[arg(long, value_name = "N")]
     pub(crate) max: Option<u64>,
@@ -93,6 +96,9 @@ pub(crate) struct DiffArgs {
     /// Backup to compare it with, or `live` for the cluster as it is now
     #[arg(value_name = "OTHER")]
     pub(crate) second: String,
+    /// Compare the records of all partitions, however long it takes [default: up to 1 GiB of them]
+    #[arg(long)]
+    pub(crate) all_records: bool,
 }
 
 impl DiffArgs {

@@ -1,6 +1,8 @@
 //! `kbo cat`
 
-use std::io;
+mod csv;
+
+use std::io::{self, Write};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -21,6 +23,9 @@ use crate::{output, terminal};
 const MOST: usize = 64 << 20;
 
 pub(super) async fn run(context: &Context, args: &CatArgs) -> Ended {
+    if args.raw_cells && args.format != Format::Csv {
+        return Err(Error::new(Outcome::Usage, "--raw-cells only applies to CSV").hint("add --format csv"));
+    }
     let seen = seen(context, &args.backup).await?;
     let topic = seen.topic(&args.topic)?;
     if let Some(partition) = args
@@ -123,6 +128,7 @@ fn unseen(topic: &Topic, args: &CatArgs) -> Option<String> {
 /// Prints records, or collects them for `--json`.
 struct Printer {
     format: Format,
+    cells: csv::Cells,
     is_collecting: bool,
     out: output::Bulk,
     collected: Vec<Value>,
@@ -138,6 +144,11 @@ impl Printer {
     fn new(is_collecting: bool, args: &CatArgs) -> Self {
         Self {
             format: args.format,
+            cells: if args.raw_cells {
+                csv::Cells::Raw
+            } else {
+                csv::Cells::Guarded
+            },
             is_collecting,
             out: output::Bulk::new(),
             collected: vec![],
@@ -151,26 +162,14 @@ impl Printer {
     /// Takes a record. Returns whether more are wanted.
     fn take(&mut self, partition: i32, record: &Record<'_>) -> Result<bool, ArchiveError> {
         if self.is_collecting {
-            let row = serde_json::to_value(Row::of(partition, record)).map_err(|error| unwritten(error.into()))?;
             self.size += in_memory(record);
-            self.collected.push(row);
             self.is_full = self.size > MOST;
+            if !self.is_full {
+                let row = serde_json::to_value(Row::of(partition, record));
+                self.collected.push(row.map_err(|error| unwritten(error.into()))?);
+            }
         } else {
-            let line = match self.format {
-                Format::Raw => record.value.unwrap_or_default().to_vec(),
-                Format::Json => {
-                    serde_json::to_vec(&Row::of(partition, record)).map_err(|error| unwritten(error.into()))?
-                }
-                Format::Csv => {
-                    if self.count == 0 {
-                        self.out
-                            .line(b"partition,offset,timestamp,key,value,headers")
-                            .map_err(unwritten)?;
-                    }
-                    csv(&Row::of(partition, record)).into_bytes()
-                }
-            };
-            match self.out.line(&line) {
+            match self.print(partition, record) {
                 // The reader has closed the pipe, as `head` does.
                 Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(false),
                 written => written.map_err(unwritten)?,
@@ -179,6 +178,21 @@ impl Printer {
         self.count += 1;
         self.left -= 1;
         Ok(self.left > 0 && !self.is_full)
+    }
+
+    fn print(&mut self, partition: i32, record: &Record<'_>) -> io::Result<()> {
+        match self.format {
+            Format::Raw => self.out.write_all(record.value.unwrap_or_default())?,
+            Format::Json => serde_json::to_writer(&mut self.out, &Row::of(partition, record))?,
+            Format::Csv => {
+                if self.count == 0 {
+                    self.out.write_all(csv::HEAD.as_bytes())?;
+                    self.out.end_line()?;
+                }
+                csv::write(&mut self.out, partition, record, self.cells)?;
+            }
+        }
+        self.out.end_line()
     }
 
     fn finish(&mut self) -> Result<(), ArchiveError> {
@@ -270,32 +284,6 @@ fn text(bytes: Option<&[u8]>) -> (Option<&str>, Option<String>) {
     }
 }
 
-/// A line of CSV (RFC 4180). Base64 is marked within the cell, since CSV has no types.
-fn csv(row: &Row<'_>) -> String {
-    let marked = |text: Option<&str>, base64: &Option<String>| match (text, base64) {
-        (Some(text), _) => text.to_owned(),
-        (None, Some(base64)) => format!("base64:{base64}"),
-        (None, None) => String::new(),
-    };
-    let headers = row
-        .headers
-        .iter()
-        .map(|header| format!("{}={}", header.name, marked(header.value, &header.value_base64)));
-    let cells = [
-        row.partition.to_string(),
-        row.offset.to_string(),
-        row.timestamp.clone().unwrap_or_default(),
-        marked(row.key, &row.key_base64),
-        marked(row.value, &row.value_base64),
-        headers.collect::<Vec<_>>().join(";"),
-    ];
-    let quoted = |cell: &String| match cell.contains([',', '"', '\n', '\r']) {
-        true => format!("\"{}\"", cell.replace('"', "\"\"")),
-        false => cell.clone(),
-    };
-    cells.iter().map(quoted).collect::<Vec<_>>().join(",")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -319,18 +307,5 @@ mod tests {
         );
         assert!(json(Some(b"\xff")).contains(r#""value":null,"value_base64":"/w==""#));
         assert!(json(None).contains(r#""value":null,"headers""#));
-    }
-
-    #[test]
-    fn cells_with_commas_and_quotation_marks_are_quoted() {
-        let line = |value| csv(&Row::of(3, &record(value)));
-        assert_eq!(
-            line(Some(b"say \"x\"")),
-            r#"3,7,2026-12-18T00:29:41.012Z,"a,b","say ""x""",h=1;h="#
-        );
-        assert_eq!(
-            line(Some(b"\xff")),
-            r#"3,7,2026-12-18T00:29:41.012Z,"a,b",base64:/w==,h=1;h="#
-        );
     }
 }

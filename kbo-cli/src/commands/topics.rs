@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use kbo::Wanted;
-use kbo_archive::topics::{Opened, Watch, look, unindexed};
+use kbo_archive::topics::{Opened, Watch, look, recount, unindexed};
 use kbo_core::ids::BackupId;
 use kbo_core::inventory::Dataset;
+use kbo_core::report::chain;
 use kbo_core::text::{human, some_of};
 use kbo_core::topics::{Codec, Committed, Partition, Picture, Topic, is_internal};
 use serde::Serialize;
@@ -16,6 +17,9 @@ use super::{Context, Ended, Error, Outcome, show};
 use crate::answer::Answer;
 use crate::args::TopicsArgs;
 use crate::{output, terminal};
+
+/// Bytes of records that a look into a backup reads without being asked to.
+pub(super) const MOST_READ: u64 = 1 << 30;
 
 /// A backup that was looked into.
 pub(super) struct InspectedBackup {
@@ -121,10 +125,13 @@ pub(super) async fn run(context: &Context, args: &TopicsArgs) -> Ended {
     for name in &args.topics {
         seen.topic(name)?;
     }
-    let is_shown = |name: &str| match args.topics.is_empty() {
-        true => args.internal || !is_internal(name),
-        false => args.topics.iter().any(|wanted| wanted == name),
+    let (named, internal) = (args.topics.clone(), args.internal);
+    let is_shown = move |name: &str| match named.is_empty() {
+        true => internal || !is_internal(name),
+        false => named.iter().any(|wanted| wanted == name),
     };
+    let most_bytes = if args.topics.is_empty() { MOST_READ } else { u64::MAX };
+    let (seen, inexact) = recounted(seen, is_shown.clone(), most_bytes).await?;
     let picture = &seen.picture;
     let topics = picture.topics.iter().filter(|(name, _)| is_shown(name));
     let topics: Vec<Row<'_>> = topics
@@ -138,7 +145,8 @@ pub(super) async fn run(context: &Context, args: &TopicsArgs) -> Ended {
         let shown = committed.filter(|(_, one)| args.topics.is_empty() || is_shown(&one.topic));
         shown.map(|(group, one)| GroupRow::of(group, one, picture)).collect()
     });
-    let warnings = missing(picture, &is_shown);
+    let mut warnings = missing(picture, &is_shown);
+    warnings.extend(inexact);
     warnings
         .iter()
         .for_each(|warning| output::error_line(&format!("warning: {warning}")));
@@ -151,15 +159,44 @@ pub(super) async fn run(context: &Context, args: &TopicsArgs) -> Ended {
         .warnings(warnings))
 }
 
-/// Partitions that the backup has not, or only as they were on a broker that was behind.
+/// Takes deleted records out of the numbers. Returns a warning about those that may still be in them.
+async fn recounted(
+    mut seen: InspectedBackup,
+    is_shown: impl Fn(&str) -> bool + Send + 'static,
+    most_bytes: u64,
+) -> Result<(InspectedBackup, Option<String>), Error> {
+    const INEXACT: &str = "numbers and first times may include deleted records";
+    terminal::blocking(move || {
+        let watch = Watch {
+            progress: &|_, _| {},
+            cancel: &|| false,
+        };
+        let warning = match recount(&*seen.backup, &mut seen.picture, &is_shown, most_bytes, &watch) {
+            Ok(beyond) if beyond.is_empty() => None,
+            Ok(beyond) => {
+                let names: Vec<String> = beyond.iter().map(ToString::to_string).collect();
+                Some(format!("{INEXACT}, unless you name the topics: {}", some_of(&names)))
+            }
+            // The list of a damaged backup is worth having.
+            Err(error) => Some(format!("{INEXACT}: {}", chain(&error))),
+        };
+        (seen, warning)
+    })
+    .await
+}
+
+/// Partitions that the backup has not, or only as they were on a broker that was behind, or perhaps with deleted records.
 pub(super) fn missing(picture: &Picture, is_shown: &dyn Fn(&str) -> bool) -> Vec<String> {
-    let (mut missing, mut behind) = (vec![], vec![]);
+    let (mut missing, mut behind, mut deleted) = (vec![], vec![], vec![]);
     for (name, topic) in picture.topics.iter().filter(|(name, _)| is_shown(name)) {
         for (number, partition) in &topic.partitions {
             match &partition.held {
                 None => missing.push(format!("{name}-{number}")),
                 Some(held) if !held.is_in_sync => behind.push(format!("{name}-{number}")),
-                Some(_) => {}
+                Some(held) => {
+                    let deletion = held.replica.deletion;
+                    deleted.extend(deletion.map(|one| format!("{name}-{number} before offset {}", one.before)));
+                }
             }
         }
     }
@@ -171,6 +208,12 @@ pub(super) fn missing(picture: &Picture, is_shown: &dyn Fn(&str) -> bool) -> Vec
         let names = some_of(&behind);
         warnings.push(format!(
             "no replica in the backup was in sync, so the latest records may be missing: {names}"
+        ));
+    }
+    if !deleted.is_empty() {
+        let names = some_of(&deleted);
+        warnings.push(format!(
+            "these records may have been deleted in the minute before the backup: {names}"
         ));
     }
     warnings

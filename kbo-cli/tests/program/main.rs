@@ -11,6 +11,7 @@ mod embedding;
 mod endings;
 mod hooks;
 mod init;
+mod limits;
 mod menu;
 mod packaging;
 mod progress;

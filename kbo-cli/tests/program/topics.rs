@@ -93,6 +93,11 @@ fn what_differs_between_two_backups_is_named() {
     assert!(differences.contains(&offsets), "{data}");
     let (code, verdict) = scene.verdict(&["diff", NEWEST, NEWEST]);
     assert!(code == 0 && verdict.contains("hold the same"), "{code} {verdict}");
+    let data = done(&scene, &["diff", NEWEST, NEWEST]);
+    assert!(
+        data["equal_records"].as_u64() > Some(1000) && data["not_compared"] == json!([]),
+        "{data}"
+    );
 }
 
 #[test]

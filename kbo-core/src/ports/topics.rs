@@ -174,7 +174,7 @@ pub struct StagedPartition {
     pub folder: String,
     /// The first offset.
     pub start: i64,
-    /// One after the last offset, including a marker for each transaction that was open and is aborted.
+    /// One after the last offset, including a marker for each transaction that was open.
     pub end: i64,
     /// Size of its log in bytes.
     pub bytes: u64,
@@ -182,4 +182,7 @@ pub struct StagedPartition {
     pub resets_epochs: bool,
     /// Whether its broker had stopped cleanly. Otherwise only the segments themselves can be trusted.
     pub is_clean: bool,
+    /// Producers whose open transaction is committed. Those of all others are aborted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub commits: Vec<i64>,
 }

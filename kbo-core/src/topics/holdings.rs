@@ -152,14 +152,75 @@ pub struct Replica {
     /// Offsets that consumer groups have committed, by group. Only partitions of `__consumer_offsets` have some.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub committed: BTreeMap<String, Vec<Committed>>,
+    /// What tells how the open transactions of the cluster end. Indexes of kbo 0.2 lack it.
+    #[serde(default, skip_serializing_if = "Endings::is_empty")]
+    pub endings: Endings,
+    /// The checksum of its last batch, unless compaction has changed that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_batch: Option<u32>,
+    /// A sign that records from `start` on were deleted just before an instant backup. It is not certain, or `start` would have moved.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deletion: Option<Deletion>,
+    /// Number of records in its segments, including those before `start`. `records` leaves out only as many of those as the offsets prove.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub stored_records: u64,
+}
+
+fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 impl Replica {
-    /// The offset at which a consumer with `read_committed` stops: the beginning of the first open transaction, or the end.
+    /// The offset at which a consumer with `read_committed` stops: the beginning of the first open transaction, or the end. Transactions
+    /// in [`Endings::decided`] count as committed.
     pub fn last_stable(&self) -> i64 {
-        let open = self.open.iter().map(|transaction| transaction.first);
+        let open = self.undecided().map(|transaction| transaction.first);
         open.min().map_or(self.end, |first| first.min(self.end))
     }
+
+    /// The open transactions whose commit is not known to have been decided.
+    pub fn undecided(&self) -> impl Iterator<Item = &Transaction> {
+        let open = self.open.iter();
+        open.filter(|transaction| !self.endings.decided.contains(&transaction.producer))
+    }
+}
+
+/// What a replica knows of transactions that are ending. Producers are given by their ids.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Endings {
+    /// The producer epoch of each open transaction.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub epochs: BTreeMap<i64, i16>,
+    /// Producer and epoch of the latest commits whose marker raised the epoch (KIP-890). No other transaction has such a pair.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub commits: Vec<(i64, i16)>,
+    /// Offsets of groups in each open transaction, with the group.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub offsets: BTreeMap<i64, Vec<(String, Committed)>>,
+    /// Producers whose open transaction lacks only its commit marker. No index has them: it takes the whole backup to tell.
+    #[serde(skip)]
+    pub decided: BTreeSet<i64>,
+}
+
+impl Endings {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// What a replica's `leader-epoch-checkpoint` says of its first offset. Kafka rewrites that file as soon as it deletes records, but its
+/// checkpoint of first offsets only once a minute.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Deletion {
+    /// The offset at which the first epoch begins.
+    pub before: i64,
+    /// When the file was written, in milliseconds since 1970.
+    pub time: i64,
+    /// Whether the log has earlier records of that epoch. If not, Kafka may just have lost the file, and begun another.
+    pub is_certain: bool,
 }
 
 /// A segment of a replica.

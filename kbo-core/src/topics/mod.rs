@@ -8,7 +8,10 @@ mod holdings;
 mod picture;
 
 pub use diff::{Difference, Subject, diff};
-pub use holdings::{Acl, Assigned, Codec, Committed, Holdings, Metadata, Replica, Segment, TopicMetadata, Transaction};
+pub use holdings::{
+    Acl, Assigned, Codec, Committed, Deletion, Endings, Holdings, Metadata, Replica, Segment, TopicMetadata,
+    Transaction,
+};
 pub use picture::{Held, Partition, Picture, Topic, is_internal};
 
 /// Kafka's topic of committed offsets.

@@ -1,7 +1,7 @@
 //! A repository in a directory.
 
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Path, PathBuf};
 
@@ -97,17 +97,7 @@ impl Backend for Directory {
     }
 
     fn read(&self, kind: Kind, name: &str) -> io::Result<Vec<u8>> {
-        let mut bytes = vec![];
-        regular::open(&self.path(kind, name))?
-            .take(LONGEST + 1)
-            .read_to_end(&mut bytes)?;
-        match bytes.len() as u64 > LONGEST {
-            true => Err(io::Error::new(
-                io::ErrorKind::InvalidData,
-                "it is longer than any file of a repository",
-            )),
-            false => Ok(bytes),
-        }
+        regular::read(&self.path(kind, name), LONGEST)
     }
 
     fn read_at(&self, kind: Kind, name: &str, at: u64, length: usize) -> io::Result<Vec<u8>> {

@@ -123,10 +123,10 @@ impl Judge {
                 }
             };
             counted.damage.into_iter().for_each(&mut find);
-            if !self.sample && (counted.records, counted.end) != (indexed.records, indexed.end) {
+            if !self.sample && (counted.records, counted.end) != (indexed.stored_records, indexed.end) {
                 find(format!(
                     "its segments have {} records and end at offset {}; the index says {} and {}",
-                    counted.records, counted.end, indexed.records, indexed.end
+                    counted.records, counted.end, indexed.stored_records, indexed.end
                 ));
             }
             let is_exact = !counted.is_swapping;

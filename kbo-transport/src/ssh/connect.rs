@@ -1,7 +1,7 @@
 //! Establishes the connection: TCP or jump hosts, handshake, and verification of the host key. No credentials or data
 //! are sent before the key is accepted.
 
-use std::io::{ErrorKind, Read};
+use std::io::ErrorKind;
 use std::net::{TcpStream, ToSocketAddrs};
 use std::path::Path;
 
@@ -161,12 +161,7 @@ fn dial(settings: &SshSettings) -> Result<TcpStream, NodeError> {
 }
 
 pub(super) fn read_known_hosts(path: &Path) -> Result<KnownHosts, NodeError> {
-    let read = kbo_archive::regular::open(path).and_then(|mut file| {
-        let mut bytes = vec![];
-        file.read_to_end(&mut bytes)?;
-        Ok(bytes)
-    });
-    match read {
+    match kbo_archive::regular::read(path, 64 << 20) {
         Ok(bytes) => Ok(KnownHosts::parse(&String::from_utf8_lossy(&bytes))),
         // A missing file is the same as an empty one: no host is known.
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(KnownHosts::default()),

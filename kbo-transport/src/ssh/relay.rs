@@ -9,7 +9,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
-use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader, copy_bidirectional, join};
+use tokio::io::{
+    AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, copy_bidirectional, join,
+};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::task::{AbortHandle, JoinSet};
 
@@ -82,7 +84,14 @@ async fn connect(carrier: &SshCarrier) -> Result<(impl AsyncRead + AsyncWrite + 
     let (mut reader, mut line) = (BufReader::new(pipe.reader), vec![]);
     while !line.ends_with(BEGINNING.as_bytes()) {
         line.clear();
-        if reader.read_until(b'\n', &mut line).await.unwrap_or(0) == 0 {
+        // A longer line is the output of a login shell, and is skipped in pieces.
+        if (&mut reader)
+            .take(1 << 20)
+            .read_until(b'\n', &mut line)
+            .await
+            .unwrap_or(0)
+            == 0
+        {
             let text = format!("{}: {}", carrier.describe(), (pipe.complaints)());
             let hint = "is an engine running there, and may this user use it ([ssh] become, [engine] socket)?";
             return Err(NodeError::new(NodeErrorKind::Engine, text).hint(hint));

@@ -1,6 +1,7 @@
 //! The offset map of a replay, which is also its journal: lines of JSON, only ever appended.
 //!
-//! It has only what Kafka has confirmed, so it may be behind the topic, but never ahead. [`super::tail`] finds the rest.
+//! It has only what Kafka has confirmed, so it may be behind the topic, and [`super::tail`] finds the rest. It is ahead if
+//! the topic was restored since, which [`super::audit`] notices.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{DirBuilder, File, TryLockError};
@@ -10,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
 use kbo_core::report::Outcome;
+use kbo_transport::kafka::remote::Settings;
 use serde::{Deserialize, Serialize};
 
 use crate::Error;
@@ -22,7 +24,7 @@ const LONGEST_LINE: u64 = 32 << 20;
 #[serde(rename_all = "snake_case")]
 pub(super) enum Line {
     /// What is replayed.
-    Replay(Selection),
+    Replay(Head),
     /// The topic is about to be created. These settings are changed once it has all records.
     Create(FinalSettings),
     /// The topic before the first record.
@@ -61,6 +63,16 @@ impl Times {
 
 /// Settings of a topic; `None` for the cluster's default.
 pub(super) type FinalSettings = BTreeMap<String, Option<String>>;
+
+/// The first line of a map.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Head {
+    #[serde(flatten)]
+    selection: Selection,
+    /// The settings that were asked for. Maps of kbo 0.2 lack them.
+    #[serde(default, skip_serializing_if = "Settings::is_empty")]
+    set: Settings,
+}
 
 /// Everything that decides which records a partition gets, and in which order.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -145,34 +157,40 @@ impl Maps {
         self.path.join(format!("{number}.jsonl"))
     }
 
-    /// The last replay of such records.
-    pub(super) fn last(&self, is_wanted: impl Fn(&Selection) -> bool) -> Result<Option<Map>, Error> {
+    /// The maps of the topic with what each replays, the newest first.
+    pub(super) fn all(&self) -> Result<Vec<(Selection, PathBuf)>, Error> {
+        let mut all = vec![];
         for number in self.numbers()?.into_iter().rev() {
             let path = self.file(number);
-            if matches!(Lines::of(&path)?.read()?, Some(Line::Replay(other)) if is_wanted(&other)) {
-                return Map::open(path).map(Some);
+            if let Some(Line::Replay(head)) = Lines::of(&path)?.read()? {
+                all.push((head.selection, path));
             }
         }
-        Ok(None)
+        Ok(all)
     }
 
-    /// A replay of a backup's `topic` into the topic with this id that is not done, whatever its backup and options.
-    pub(super) fn unfinished(&self, topic: &str, id: &str) -> Result<Option<Map>, Error> {
-        for number in self.numbers()?.into_iter().rev() {
-            let path = self.file(number);
-            if matches!(Lines::of(&path)?.read()?, Some(Line::Replay(other)) if other.topic == topic) {
-                let map = Map::open(path)?;
-                if !map.is_done && map.topic_id.as_deref() == Some(id) {
+    /// A replay of the same topic of a backup into the topic with this id that is not done, and has another backup or other options.
+    pub(super) fn unfinished(&self, own: &Selection, id: &str) -> Result<Option<Map>, Error> {
+        // A replay that was begun again replaces its earlier maps.
+        let mut newer = vec![own.clone()];
+        for (selection, path) in self.all()? {
+            if selection.topic != own.topic || newer.contains(&selection) {
+                continue;
+            }
+            let map = Map::open(path)?;
+            if map.topic_id.as_deref() == Some(id) {
+                if !map.is_done {
                     return Ok(Some(map));
                 }
+                newer.push(selection);
             }
         }
         Ok(None)
     }
 
-    pub(super) fn begin(&self, selection: Selection) -> Result<Map, Error> {
+    pub(super) fn begin(&self, selection: Selection, set: Settings) -> Result<Map, Error> {
         let mut map = Map::open(self.file(self.numbers()?.last().map_or(1, |last| last.saturating_add(1))))?;
-        map.note(Line::Replay(selection))?;
+        map.note(Line::Replay(Head { selection, set }))?;
         // The folders of the topic and of the cluster may be new as well.
         for folder in self.path.ancestors().take(4).filter(|folder| folder.is_dir()) {
             File::open(folder)
@@ -187,6 +205,8 @@ impl Maps {
 pub(super) struct Map {
     pub(super) path: PathBuf,
     pub(super) backup: String,
+    /// The settings that its first run was asked for.
+    pub(super) set: Settings,
     /// Set if this replay creates the topic.
     pub(super) afterwards: Option<FinalSettings>,
     pub(super) topic_id: Option<String>,
@@ -203,7 +223,7 @@ pub(super) struct Map {
 }
 
 impl Map {
-    fn open(path: PathBuf) -> Result<Self, Error> {
+    pub(super) fn open(path: PathBuf) -> Result<Self, Error> {
         let file = File::options()
             .create(true)
             .append(true)
@@ -214,6 +234,7 @@ impl Map {
         let mut map = Self {
             path: path.clone(),
             backup: String::new(),
+            set: Settings::new(),
             afterwards: None,
             topic_id: None,
             partitions: BTreeMap::new(),
@@ -234,7 +255,7 @@ impl Map {
 
     fn apply(&mut self, line: Line) {
         match line {
-            Line::Replay(selection) => self.backup = selection.backup,
+            Line::Replay(head) => (self.backup, self.set) = (head.selection.backup, head.set),
             Line::Create(afterwards) => self.afterwards = Some(afterwards),
             Line::Topic { id, ends } => {
                 let empty = |end| Filled {
@@ -304,6 +325,12 @@ impl Map {
         Ok(())
     }
 
+    /// The error for a map that names other records than the backup has.
+    pub(super) fn mismatch(&self) -> Error {
+        let text = format!("the offset map {} does not match the backup", self.path.display());
+        Error::new(Outcome::Failed, text).hint(super::START_OVER)
+    }
+
     pub(super) fn records(&self) -> u64 {
         self.partitions.values().map(|filled| filled.records).sum()
     }
@@ -339,7 +366,8 @@ impl<'a> Lines<'a> {
             .take(LONGEST_LINE)
             .read_until(b'\n', &mut line)
             .map_err(failed("read", self.path))?;
-        if !line.ends_with(b"\n") {
+        // A line that is too long is damage, and not the torn end of the map.
+        if !line.ends_with(b"\n") && (line.len() as u64) < LONGEST_LINE {
             return Ok(None);
         }
         let parsed = serde_json::from_slice(&line).map_err(|error| {

@@ -1,7 +1,8 @@
 //! Writes the records of a topic from a backup into a running cluster. Nothing is stopped.
 //!
 //! Order, keys, values, headers and timestamps stay as they are, offsets do not. An offset map on this machine tells where each record
-//! went. It translates the offsets of groups, and lets the same replay continue after an interruption.
+//! went. It translates the offsets of groups, and lets the same replay continue after an interruption. It counts only as long as the topic
+//! has the records that it names.
 //!
 //! ```no_run
 //! use kbo::kbo_archive::topics::{Watch, look};
@@ -16,10 +17,12 @@
 //! # Ok(()) }
 //! ```
 
+mod audit;
 mod groups;
 mod map;
 mod run;
 mod sending;
+mod settings;
 mod tail;
 mod target;
 #[cfg(test)]
@@ -31,7 +34,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use kbo_archive::topics::Opened;
+use kbo_archive::topics::{Opened, Watch, find_decided};
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::report::Outcome;
 use kbo_core::topics::{Picture, Topic, is_internal};
@@ -186,13 +189,18 @@ impl Cluster {
     pub async fn replay(
         &self,
         backup: Arc<dyn Opened>,
-        picture: Picture,
+        mut picture: Picture,
         replay: Replay,
         target: Target,
         watch: impl Fn(ReplayEvent<'_>) + Send + Sync + 'static,
     ) -> Result<Replayed, Error> {
         let in_store = self.config().storage.cold.join(".kbo/replays");
         blocking(move || {
+            let reading = Watch {
+                progress: &|_, _| {},
+                cancel: &|| target.cancel.is_asked(),
+            };
+            find_decided(&*backup, &mut picture, std::slice::from_ref(&replay.topic), &reading)?;
             let run = Replayer {
                 replay: &replay,
                 backup: &*backup,
@@ -302,7 +310,9 @@ fn of_kafka(error: NodeError) -> Error {
     Error::new(outcome, error.message).maybe_hint(error.hint)
 }
 
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Error> + Send + 'static) -> Result<T, Error> {
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Error> + Send + 'static,
+) -> Result<T, Error> {
     let ended = tokio::task::spawn_blocking(work).await;
     ended.map_err(|error| Error::new(Outcome::Failed, format!("a thread died: {error}")))?
 }

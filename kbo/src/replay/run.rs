@@ -8,10 +8,12 @@ use kbo_core::report::Outcome;
 use kbo_core::topics::{Codec, Picture, Topic};
 use kbo_transport::kafka::remote::{Producer, Settings};
 
+use super::audit::Audit;
 use super::map::{Line, Map, Maps, Selection, Times};
 use super::sending::{Sending, Shared, partition_of};
+use super::settings::{RETENTION, has_policy, number};
 use super::tail::Tail;
-use super::topic::{Ready, has_policy, number};
+use super::topic::Ready;
 use super::{Existing, Reached, Replay, ReplayEvent, Replayed, Target, groups, of_kafka};
 use crate::Error;
 
@@ -46,10 +48,12 @@ impl Replayer<'_> {
         self.warn_of_gaps();
         // With --append, other producers are expected.
         let may_repeat = is_resumed && !map.is_done && self.replay.existing != Existing::Append;
+        // The map of an earlier run has just been checked.
+        let is_audited = map.is_full;
         // From here on the topic changes, so a failure is part of the report.
         let ended = self
             .fill(&mut map, tails, &settings)
-            .and_then(|()| self.conclude(&mut map, may_repeat));
+            .and_then(|()| self.conclude(&mut map, may_repeat, is_audited));
         let reached = map.partitions.iter().map(|(partition, filled)| Reached {
             partition: *partition,
             records: filled.records,
@@ -98,7 +102,14 @@ impl Replayer<'_> {
 
     /// Reports timestamps that are past the topic's present retention, or were changed.
     fn judge(&mut self, Times { oldest, shifted }: Times, settings: &Settings) {
-        let retention = number(settings, "retention.ms").filter(|time| has_policy(settings, "delete") && *time >= 0);
+        let deletes = has_policy(settings, "delete");
+        if deletes && oldest.is_some() && !settings.contains_key(RETENTION) {
+            self.report.attention.push(format!(
+                "the principal lacks DESCRIBE_CONFIGS, so the {RETENTION} of topic {} is unknown: if the records are older, Kafka deletes them within minutes; check it now, or replay into a new topic with --set {RETENTION}=-1",
+                self.to
+            ));
+        }
+        let retention = number(settings, RETENTION).filter(|time| deletes && *time >= 0);
         let kept_since = retention.map_or(i64::MIN, |time| self.now - time);
         if oldest.is_some_and(|time| time < kept_since) {
             self.report.attention.push(format!(
@@ -158,16 +169,7 @@ impl Replayer<'_> {
             progress: &|_, _| {},
             cancel: &has_ended,
         };
-        let Replay { since, until, .. } = *self.replay;
-        let time = |time: Option<Timestamp>, open| time.map_or(open, Timestamp::as_millisecond);
-        let chosen = Chosen {
-            topic: self.replay.topic.clone(),
-            partition: None,
-            offsets: 0..i64::MAX,
-            times: since.or(until).map(|_| time(since, i64::MIN)..time(until, i64::MAX)),
-            key: None,
-            committed_only: true,
-        };
+        let chosen = self.chosen();
         // Stores differ in the order of partitions, so those that go into one are read one by one.
         let mut passes = share.chunks(self.replay.partitions.map_or(share.len(), |_| 1));
         let read = passes.try_for_each(|some| cat(self.backup, &self.only(some), &chosen, &watch, &mut take));
@@ -175,13 +177,29 @@ impl Replayer<'_> {
         times
     }
 
-    /// The backup as if it had only these partitions of the topic, and their open transactions had been aborted. What others have committed
-    /// behind those is replayed too.
-    fn only(&self, numbers: &[i32]) -> Picture {
+    /// The records of the topic that are replayed.
+    pub(super) fn chosen(&self) -> Chosen {
+        let Replay { since, until, .. } = *self.replay;
+        let time = |time: Option<Timestamp>, open| time.map_or(open, Timestamp::as_millisecond);
+        Chosen {
+            topic: self.replay.topic.clone(),
+            partition: None,
+            offsets: 0..i64::MAX,
+            times: since.or(until).map(|_| time(since, i64::MIN)..time(until, i64::MAX)),
+            key: None,
+            committed_only: true,
+        }
+    }
+
+    /// The backup as if it had only these partitions of the topic, and their open transactions had ended: aborted, unless their commit
+    /// was decided. What others have committed behind those is replayed too.
+    pub(super) fn only(&self, numbers: &[i32]) -> Picture {
         let partition = |number: &i32| {
             let mut partition = self.topic.partitions.get(number)?.clone();
             if let Some(held) = &mut partition.held {
-                held.replica.aborted.append(&mut held.replica.open);
+                let undecided: Vec<_> = held.replica.undecided().copied().collect();
+                held.replica.aborted.extend(undecided);
+                held.replica.open.clear();
             }
             Some((*number, partition))
         };
@@ -205,8 +223,18 @@ impl Replayer<'_> {
     }
 
     /// Checks the topic, gives it its final settings, and sets the groups.
-    fn conclude(&mut self, map: &mut Map, may_repeat: bool) -> Result<(), Error> {
+    fn conclude(&mut self, map: &mut Map, may_repeat: bool, is_audited: bool) -> Result<(), Error> {
         self.verify(map, may_repeat)?;
+        if !is_audited && !groups::committed(self.picture, self.replay).is_empty() {
+            match self.audit(map)? {
+                Audit::All => {}
+                Audit::Some(place) => return Err(self.lost(Outcome::Failed, map, place)),
+                Audit::Gone => {
+                    let text = format!("topic {} has lost the records during the replay", self.to);
+                    return Err(Error::new(Outcome::Failed, text));
+                }
+            }
+        }
         if let Some(afterwards) = map
             .afterwards
             .as_ref()
@@ -303,6 +331,12 @@ impl Replayer<'_> {
             if !held.is_in_sync {
                 self.report.attention.push(format!(
                     "no replica of {name}-{partition} in the backup was in sync, so its latest records may be missing"
+                ));
+            }
+            if let Some(deletion) = held.replica.deletion {
+                self.warn(format!(
+                    "records of {name}-{partition} before offset {} may have been deleted in the minute before the backup: they are not left out",
+                    deletion.before
                 ));
             }
             if stable < held.replica.end {

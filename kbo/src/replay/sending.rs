@@ -159,7 +159,7 @@ impl<'a> Sending<'a> {
             lane.noted -= 1;
             return match lane.noted > 0 || self.map.partitions[&to].last == Some(old) {
                 true => Ok(()),
-                false => Err(self.mismatch()),
+                false => Err(self.map.mismatch()),
             };
         }
         let found = lane.tail.find(old, record, |offset| {
@@ -197,7 +197,7 @@ impl<'a> Sending<'a> {
                 .is_certain()
                 .map_err(|error| error.of(format!("{}-{partition}", self.topic)))?;
             if lane.noted > 0 {
-                return Err(self.mismatch());
+                return Err(self.map.mismatch());
             }
         }
         Ok(())
@@ -260,11 +260,6 @@ impl<'a> Sending<'a> {
         }
         Ok(())
     }
-
-    fn mismatch(&self) -> Error {
-        let text = format!("the offset map {} does not match the backup", self.map.path.display());
-        Error::new(Outcome::Failed, text).hint(super::START_OVER)
-    }
 }
 
 /// The offset of the record with this number, which is the next of its partition.
@@ -290,7 +285,7 @@ fn memory(record: &Record<'_>) -> usize {
     OVERHEAD.0 + length(record.key) + length(record.value) + headers.sum::<usize>()
 }
 
-fn fetch(remote: &Remote, topic: &str, (partition, offset): Place, bytes: i32) -> Result<Fetched, Error> {
+pub(super) fn fetch(remote: &Remote, topic: &str, (partition, offset): Place, bytes: i32) -> Result<Fetched, Error> {
     let (batches, next) = remote.fetch(topic, partition, offset, bytes).map_err(of_kafka)?;
     let mut records = VecDeque::new();
     records_of(&batches, &mut |record| {

@@ -13,7 +13,7 @@ use crate::{Cluster, Error};
 
 /// A running cluster that has let kbo in as a client. This machine has to reach the addresses that its brokers advertise.
 pub struct Target {
-    pub(super) remote: Remote,
+    pub(crate) remote: Remote,
     pub(super) cancel: Cancel,
 }
 

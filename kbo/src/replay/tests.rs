@@ -4,6 +4,7 @@ use std::io::Write;
 use kbo_archive::topics::Record;
 use kbo_core::topics::Committed;
 
+use super::audit::{Sample, sample};
 use super::groups::translated;
 use super::map::{Line, Map, Maps, Place, Selection, Times};
 use super::sending::partition_of;
@@ -74,7 +75,7 @@ fn removed_records_count_only_if_a_later_one_proves_them() {
 }
 
 fn map_of(maps: &Maps, records: &[(Place, Place)]) -> Map {
-    let mut map = maps.begin(Selection::default()).unwrap();
+    let mut map = maps.begin(Selection::default(), BTreeMap::new()).unwrap();
     map.note(Line::Topic {
         id: "1".to_owned(),
         ends: vec![100, 0],
@@ -100,12 +101,48 @@ fn a_map_continues_behind_its_last_whole_line_and_has_one_writer() {
         .unwrap()
         .write_all(b"{\"rec")
         .unwrap();
-    let mut map = maps.last(|_| true).unwrap().unwrap();
+    let mut map = newest(&maps);
     map.add((0, 9), (0, 101)).unwrap();
     map.save().unwrap();
-    let filled = maps.last(|_| true).unwrap().unwrap().partitions[&0];
+    let filled = newest(&maps).partitions[&0];
     assert_eq!((filled.records, filled.next, filled.last), (2, 102, Some((0, 9))));
-    assert!(maps.last(|other| other.partition.is_some()).unwrap().is_none());
+    assert!(maps.all().unwrap().iter().all(|(other, _)| other.partition.is_none()));
+}
+
+fn newest(maps: &Maps) -> Map {
+    Map::open(maps.all().unwrap().remove(0).1).unwrap()
+}
+
+#[test]
+fn maps_open_with_and_without_the_settings_that_were_asked_for() {
+    let folder = tempfile::tempdir().unwrap();
+    let maps = Maps::lock(folder.path(), "c", "t").unwrap();
+    for (golden, set) in [
+        (include_str!("testdata/0.2.jsonl"), None),
+        (include_str!("testdata/0.3.jsonl"), Some("-1")),
+    ] {
+        std::fs::write(folder.path().join("c/t/1.jsonl"), golden).unwrap();
+        let map = newest(&maps);
+        assert_eq!(map.set.get("retention.ms").map(String::as_str), set);
+        assert!(map.is_done && map.groups.contains("readers") && map.records() == 100);
+        assert_eq!(maps.all().unwrap()[0].0.topic, "orders");
+    }
+}
+
+#[test]
+fn a_sample_has_the_first_or_the_last_records_that_each_partition_can_still_have() {
+    let folder = tempfile::tempdir().unwrap();
+    let maps = Maps::lock(folder.path(), "c", "t").unwrap();
+    let mut records = [(0, 100), (1, 101), (2, 102), (7, 103), (8, 104)]
+        .map(|(old, new)| ((0, old), (0, new)))
+        .to_vec();
+    records.insert(2, ((1, 4), (1, 0)));
+    let map = map_of(&maps, &records);
+    let taken = |log, wanted| -> Vec<Place> { sample(&map, &[log, 0..1], wanted).unwrap().into_values().collect() };
+    assert_eq!(taken(0..200, Sample::Last(3)), [(0, 2), (0, 7), (0, 8), (1, 4)]);
+    assert_eq!(taken(0..103, Sample::Last(3)), [(0, 2), (1, 4)]);
+    assert_eq!(taken(101..200, Sample::First(3)), [(0, 1), (0, 2), (0, 7), (1, 4)]);
+    assert_eq!(taken(0..50, Sample::First(3)), [(1, 4)]);
 }
 
 #[test]
@@ -117,12 +154,24 @@ fn an_unfinished_replay_is_found_behind_a_complete_one_with_its_times() {
         shifted: 2,
     };
     map_of(&maps, &[]).note(Line::Times(times)).unwrap();
-    map_of(&maps, &[])
-        .note(Line::Done(jiff::Timestamp::UNIX_EPOCH))
-        .unwrap();
-    assert_eq!(maps.unfinished("", "1").unwrap().unwrap().times, times);
-    assert!(maps.unfinished("", "2").unwrap().is_none());
-    assert!(maps.unfinished("other", "1").unwrap().is_none());
+    let of = |topic: &str, backup: &str| Selection {
+        topic: topic.to_owned(),
+        backup: backup.to_owned(),
+        ..Selection::default()
+    };
+    let complete = |selection| {
+        let mut map = maps.begin(selection, BTreeMap::new()).unwrap();
+        let (id, ends) = ("1".to_owned(), vec![]);
+        map.note(Line::Topic { id, ends }).unwrap();
+        map.note(Line::Done(jiff::Timestamp::UNIX_EPOCH)).unwrap();
+    };
+    complete(of("", "b"));
+    assert_eq!(maps.unfinished(&of("", "c"), "1").unwrap().unwrap().times, times);
+    assert!(maps.unfinished(&of("", "c"), "2").unwrap().is_none());
+    assert!(maps.unfinished(&of("other", "c"), "1").unwrap().is_none());
+    // The same replay was begun again.
+    complete(Selection::default());
+    assert!(maps.unfinished(&of("", "c"), "1").unwrap().is_none());
 }
 
 #[test]

@@ -6,14 +6,14 @@ use std::time::Duration;
 use kbo_core::report::Outcome;
 use kbo_transport::kafka::remote::{Edge, LiveTopic, NewTopic, Settings};
 
-use super::map::{FinalSettings, Line, Map, Maps};
+use super::audit::Audit;
+use super::map::{Line, Map, Maps};
+use super::settings::{admit_timestamps, has_policy, number};
 use super::tail::Tail;
 use super::{Existing, Replayer, groups, of_kafka};
 use crate::Error;
 
-const TIMESTAMP_TYPE: &str = "message.timestamp.type";
 const MIN_IN_SYNC: &str = "min.insync.replicas";
-const UNLIMITED: &str = "9223372036854775807";
 
 /// Time for the brokers to append what a killed replay had already sent.
 const SETTLING: Duration = Duration::from_secs(2);
@@ -33,12 +33,11 @@ impl Replayer<'_> {
             return self.create(maps);
         };
         let settings = self.target.remote.settings(self.to).map_err(of_kafka)?;
-        let earlier = maps.last(|other| *other == self.selection())?;
-        let earlier = earlier.filter(|map| map.topic_id.as_ref().is_none_or(|id| *id == live.id));
-        match earlier {
+        match self.earlier(maps, &live)? {
             // It ended between the creation of the topic and the first record.
             Some(map) if map.topic_id.is_none() && map.afterwards.is_some() => {
                 let ends = self.admit(&live, &settings, None)?;
+                self.has_settings(&settings, Some(&map))?;
                 begin(map, live, ends, settings)
             }
             Some(map) if map.topic_id.is_some() && self.continues(&map) => self.resume(map, settings),
@@ -47,9 +46,42 @@ impl Replayer<'_> {
             earlier => {
                 self.overtakes_none(maps, &live)?;
                 let ends = self.admit(&live, &settings, earlier.as_ref().filter(|map| map.is_done))?;
-                begin(maps.begin(self.selection())?, live, ends, settings)
+                self.has_settings(&settings, None)?;
+                begin(self.new_map(maps)?, live, ends, settings)
             }
         }
+    }
+
+    /// The newest map of the same replay that still counts.
+    fn earlier(&mut self, maps: &Maps, live: &LiveTopic) -> Result<Option<Map>, Error> {
+        let (own, mut void) = (self.selection(), None);
+        let same = maps.all()?.into_iter().filter(|(selection, _)| *selection == own);
+        for (age, (_, path)) in same.enumerate() {
+            let map = Map::open(path)?;
+            match &map.topic_id {
+                None if age == 0 => return Ok(Some(map)),
+                Some(id) if *id == live.id => {}
+                _ => continue,
+            }
+            match self.audit(&map)? {
+                Audit::All => return Ok(Some(map)),
+                Audit::Some(place) => return Err(self.lost(Outcome::Refused, &map, place)),
+                // The map stays: another restore may bring its records back.
+                Audit::Gone => void = void.or(Some(map.path)),
+            }
+        }
+        if let Some(path) = void {
+            self.warn(format!(
+                "topic {} no longer has the records of the earlier replay, as after a restore: {} does not count",
+                self.to,
+                path.display()
+            ));
+        }
+        Ok(None)
+    }
+
+    fn new_map(&self, maps: &Maps) -> Result<Map, Error> {
+        maps.begin(self.selection(), self.replay.settings.clone())
     }
 
     /// Whether an earlier replay has left something to do. Groups can be asked for afterwards.
@@ -60,7 +92,7 @@ impl Replayer<'_> {
 
     /// Refuses to repeat the records of an interrupted replay because an option differs, or `latest` is another backup by now.
     fn overtakes_none(&self, maps: &Maps, live: &LiveTopic) -> Result<(), Error> {
-        match maps.unfinished(&self.replay.topic, &live.id)? {
+        match maps.unfinished(&self.selection(), &live.id)? {
             Some(map) => Err(refused(format!(
                 "a replay of backup {} into topic {} is not complete",
                 map.backup, self.to
@@ -91,12 +123,17 @@ impl Replayer<'_> {
                 false => new.settings.insert(name.clone(), value.clone()),
             };
         }
-        let settings = remote.rehearse(&mut new).map_err(|error| {
+        let mut settings = remote.rehearse(&mut new).map_err(|error| {
             let hint = error.hint.clone();
             of_kafka(error)
                 .hint("--set NAME=VALUE changes a setting, and --set NAME= leaves it out")
                 .maybe_hint(hint)
         })?;
+        let latest = self.topic.replicas().filter_map(|replica| replica.latest).max();
+        let has_future = latest > Some(self.now);
+        if settings.is_empty() {
+            settings = self.without_defaults(&mut new.settings, has_future)?;
+        }
         let replicas = new.replication;
         if replicas < replication {
             let mut text = format!(
@@ -109,9 +146,8 @@ impl Replayer<'_> {
             }
             self.warn(text);
         }
-        let latest = self.topic.replicas().filter_map(|replica| replica.latest).max();
-        let afterwards = admit_timestamps(&mut new.settings, &settings, latest > Some(self.now));
-        let mut map = maps.begin(self.selection())?;
+        let afterwards = admit_timestamps(&mut new.settings, &settings, has_future);
+        let mut map = self.new_map(maps)?;
         map.note(Line::Create(afterwards))?;
         let live = remote.create(&new).map_err(of_kafka)?;
         // This waits until the leaders have their logs.
@@ -140,16 +176,6 @@ impl Replayer<'_> {
                 .hint(format!("--partitions {has} spreads the records over them by key")));
         }
         self.keeps_timestamps(settings)?;
-        if let Some((name, _)) = replay
-            .settings
-            .iter()
-            .find(|(name, value)| !value.is_empty() && settings.get(*name) != Some(value))
-        {
-            return Err(refused(format!(
-                "topic {to} exists with another {name}, and --set only applies to a new topic"
-            ))
-            .hint("change it with kafka-configs.sh, or name a new topic with --to"));
-        }
         if held > 0 {
             self.warn_of_skipping();
         }
@@ -165,20 +191,8 @@ impl Replayer<'_> {
         }
     }
 
-    fn keeps_timestamps(&self, settings: &Settings) -> Result<(), Error> {
-        match settings.get(TIMESTAMP_TYPE).map(String::as_str) {
-            Some("LogAppendTime") => {
-                Err(
-                    refused(format!("topic {} would replace the timestamps of the records", self.to)).hint(format!(
-                        "set its {TIMESTAMP_TYPE} to CreateTime during the replay, or name a new topic with --to"
-                    )),
-                )
-            }
-            _ => Ok(()),
-        }
-    }
-
     fn resume(&mut self, map: Map, settings: Settings) -> Result<Ready, Error> {
+        self.has_settings(&settings, Some(&map))?;
         if map.partitions.values().any(|filled| filled.begin > 0) {
             self.warn_of_skipping();
         }
@@ -193,14 +207,7 @@ impl Replayer<'_> {
         for (partition, filled) in &map.partitions {
             let log = logs.get(*partition as usize).unwrap_or(&(0..0));
             if log.end < filled.next {
-                let text = format!(
-                    "{}-{partition} has lost records: it ends at offset {}, but the replay had reached {}",
-                    self.to, log.end, filled.next
-                );
-                return Err(refused(text).hint(format!(
-                    "to start over, name a new topic with --to, or delete the offset map {}",
-                    map.path.display()
-                )));
+                return Err(self.lost(Outcome::Refused, &map, (*partition, log.end)));
             }
             tails.push(Tail::new(filled.next..log.end, log.start));
         }
@@ -249,10 +256,6 @@ pub(super) fn appendable(to: &str, settings: &Settings, done: Option<&Map>) -> R
     Ok(())
 }
 
-pub(super) fn has_policy(settings: &Settings, policy: &str) -> bool {
-    settings.get("cleanup.policy").is_some_and(|all| all.contains(policy))
-}
-
 fn begin(mut map: Map, live: LiveTopic, ends: Vec<i64>, settings: Settings) -> Result<Ready, Error> {
     let tails = ends.iter().map(|end| Tail::new(*end..*end, *end)).collect();
     map.note(Line::Topic { id: live.id, ends })?;
@@ -264,26 +267,6 @@ fn begin(mut map: Map, live: LiveTopic, ends: Vec<i64>, settings: Settings) -> R
     })
 }
 
-/// Overrides the settings with which Kafka would replace or refuse the timestamps of the backup. Returns how to take that back.
-pub(super) fn admit_timestamps(own: &mut Settings, effective: &Settings, has_future: bool) -> FinalSettings {
-    let needed = [
-        (TIMESTAMP_TYPE, "CreateTime"),
-        ("message.timestamp.difference.max.ms", UNLIMITED),
-        ("message.timestamp.before.max.ms", UNLIMITED),
-    ];
-    let needed = needed
-        .into_iter()
-        .chain(has_future.then_some(("message.timestamp.after.max.ms", UNLIMITED)));
-    needed
-        .filter(|(name, value)| effective.get(*name).is_some_and(|effective| effective != value))
-        .map(|(name, value)| (name.to_owned(), own.insert(name.to_owned(), value.to_owned())))
-        .collect()
-}
-
-pub(super) fn number(settings: &Settings, name: &str) -> Option<i64> {
-    settings.get(name)?.parse().ok()
-}
-
-fn refused(text: String) -> Error {
+pub(super) fn refused(text: String) -> Error {
     Error::new(Outcome::Refused, text)
 }

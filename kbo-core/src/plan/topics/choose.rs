@@ -178,6 +178,7 @@ impl Choice<'_> {
             bytes: replica.bytes,
             resets_epochs: same.is_none_or(|today| today.assigned.epoch < epoch.max(replica.epoch)),
             is_clean: *is_clean,
+            commits: replica.endings.decided.iter().copied().collect(),
             name,
         };
         Ok((node.clone(), staged))
@@ -186,14 +187,7 @@ impl Choice<'_> {
     /// What the operator should know before the topic is restored.
     fn remarks(&self, name: &str, then: &Topic, topic: &PlannedTopic) -> Vec<Finding> {
         let mut findings = Vec::from_iter(self.expiry(name, then));
-        let open = then.replicas().filter(|replica| !replica.open.is_empty());
-        let open: Vec<String> = open
-            .map(|replica| format!("{name}-{} from offset {}", replica.partition, replica.last_stable()))
-            .collect();
-        if !open.is_empty() {
-            let text = "transactions that were open at the time of the backup are aborted, each by a marker at the end, even if their commit had begun";
-            findings.push(Finding::warning(format!("{text}: {}", some_of(&open))));
-        }
+        findings.extend(doubts(name, then));
         let (had, gets) = (then.replication(), topic.shape.replicas.first().map_or(0, Vec::len));
         if gets < had {
             let finding = Finding::warning(format!("{name} had {had} replicas and gets {gets}"));
@@ -246,6 +240,37 @@ impl Choice<'_> {
             Finding::warning(text).hint("`kbo cat` reads them from the backup")
         })
     }
+}
+
+/// What becomes of open transactions, and of records that may have been deleted.
+fn doubts(name: &str, then: &Topic) -> Vec<Finding> {
+    let (mut aborted, mut committed, mut deleted) = (vec![], vec![], vec![]);
+    for replica in then.replicas() {
+        let name = PartitionName::new(name, replica.partition);
+        let first = replica.undecided().map(|transaction| transaction.first).min();
+        aborted.extend(first.map(|first| format!("{name} from offset {first}")));
+        committed.extend((!replica.endings.decided.is_empty()).then(|| name.to_string()));
+        deleted.extend(
+            replica
+                .deletion
+                .map(|one| format!("{name} before offset {}", one.before)),
+        );
+    }
+    let mut findings = vec![];
+    if !aborted.is_empty() {
+        let text = "transactions that were open at the time of the backup are aborted, each by a marker at the end";
+        findings.push(Finding::warning(format!("{text}: {}", some_of(&aborted))));
+    }
+    if !committed.is_empty() {
+        let text = "transactions whose commit was decided at the time of the backup are committed, each by a marker at the end";
+        findings.push(Finding::note(format!("{text}: {}", some_of(&committed))));
+    }
+    if !deleted.is_empty() {
+        let text = "records come back that may have been deleted in the minute before the backup";
+        let finding = Finding::warning(format!("{text}: {}", some_of(&deleted)));
+        findings.push(finding.hint("if they were, delete them again with kafka-delete-records.sh"));
+    }
+    findings
 }
 
 fn is_tiered(topic: &Topic) -> bool {

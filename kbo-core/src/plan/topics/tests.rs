@@ -4,7 +4,7 @@ use super::*;
 use crate::inventory::{Node, Role};
 use crate::journal::Entry;
 use crate::ports::node::ContainerState;
-use crate::topics::{Assigned, Held, Partition, Picture, Replica, Segment, Topic};
+use crate::topics::{Assigned, Deletion, Held, Partition, Picture, Replica, Segment, Topic, Transaction};
 use crate::undo::undo_steps;
 
 /// A picture of the topic `t`, whose partitions have the offsets 0..100 and are in leader epoch 5.
@@ -328,5 +328,29 @@ fn a_topic_is_set_aside_before_it_is_deleted_and_dropped_after_its_replacement_i
         "remove the work folder on n1",
     ] {
         rest = rest.split_once(line).unwrap_or_else(|| panic!("{line}\n{text}")).1;
+    }
+}
+
+#[test]
+fn the_plan_says_which_transactions_it_commits_and_which_deleted_records_may_come_back() {
+    let then = changed(|topic| {
+        let replica = &mut held(topic).replica;
+        let open = |producer, first| Transaction {
+            producer,
+            first,
+            last: 99,
+        };
+        replica.open = vec![open(41, 70), open(42, 80)];
+        replica.endings.decided.insert(41);
+        replica.deletion = Some(Deletion {
+            before: 30,
+            ..Deletion::default()
+        });
+    });
+    let (topics, findings) = chosen(&then, &Picture::default());
+    let (_, staged) = &topics.topics["t"].partitions[0];
+    assert_eq!((staged.end, &staged.commits[..]), (102, &[41][..]));
+    for text in ["t-0 from offset 80", "are committed", "t-0 before offset 30"] {
+        assert!(findings.contains(text), "{text}: {findings}");
     }
 }

@@ -1,10 +1,10 @@
 //! Carries the requests to a bucket: counts them, keeps uploads below a rate, compares what arrives with its checksum, and says why one
 //! came to nothing.
 
+use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
-use std::{fs, io};
 
 use async_trait::async_trait;
 use base64::Engine;
@@ -122,7 +122,8 @@ impl Wire {
             // The signature of a request is for one server.
             .redirect(redirect::Policy::none());
         if let Some(ca) = &settings.ca {
-            let pem = fs::read(ca).map_err(|error| io::Error::other(format!("s3.ca = {}: {error}", ca.display())))?;
+            let pem = kbo_archive::regular::read(ca, 16 << 20)
+                .map_err(|error| io::Error::other(format!("s3.ca = {}: {error}", ca.display())))?;
             let known = Certificate::from_pem_bundle(&pem).map_err(of_key("s3.ca"))?;
             if known.is_empty() {
                 return Err(io::Error::other(format!(

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use kbo_core::ports::node::NodeError;
+use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::ports::topics::PartitionName;
 
-use super::{ClientError, Remote};
+use super::{ClientError, Remote, given_up};
 use crate::kafka::admin::{DEBUGGER, Fetch};
 
 /// One end of a partition, with its number in a ListOffsets request.
@@ -55,24 +55,40 @@ impl Remote {
     /// Fails if Kafka refuses, or has no such batch within two minutes.
     pub fn fetch(&self, topic: &str, partition: i32, offset: i64, bytes: i32) -> Result<(Vec<u8>, i64), NodeError> {
         self.patiently(&format!("read {topic}-{partition} at offset {offset}"), || {
-            let leader = self.known(topic)?.leaders.remove(&partition);
-            self.ask(leader.as_slice(), |broker| {
-                let fetch = Fetch {
-                    offset,
-                    bytes,
-                    read_committed: false,
-                };
-                let mut batches = broker.fetch(&PartitionName::new(topic, partition), fetch)?.batches;
-                let (mut length, mut next) = (0, offset);
-                while let Some((size, end)) = first_batch(&batches[length..]) {
-                    (length, next) = (length + size, end);
-                }
-                batches.truncate(length);
-                match next > offset {
-                    true => Ok((batches, next)),
-                    false => Err(ClientError::NotYet("the records are not replicated".to_owned())),
-                }
+            self.batches_at(topic, partition, offset, bytes)
+        })
+    }
+
+    /// Like [`Self::fetch`], but asks only once.
+    ///
+    /// # Errors
+    /// Fails if Kafka refuses, or does not serve such a batch now.
+    pub fn fetch_now(&self, topic: &str, partition: i32, offset: i64, bytes: i32) -> Result<(Vec<u8>, i64), NodeError> {
+        self.batches_at(topic, partition, offset, bytes)
+            .map_err(|error| match error {
+                ClientError::NotYet(why) => NodeError::new(NodeErrorKind::State, why),
+                error => given_up(error),
             })
+    }
+
+    fn batches_at(&self, topic: &str, partition: i32, offset: i64, bytes: i32) -> Result<(Vec<u8>, i64), ClientError> {
+        let leader = self.known(topic)?.leaders.remove(&partition);
+        self.ask(leader.as_slice(), |broker| {
+            let fetch = Fetch {
+                offset,
+                bytes,
+                read_committed: false,
+            };
+            let mut batches = broker.fetch(&PartitionName::new(topic, partition), fetch)?.batches;
+            let (mut length, mut next) = (0, offset);
+            while let Some((size, end)) = first_batch(&batches[length..]) {
+                (length, next) = (length + size, end);
+            }
+            batches.truncate(length);
+            match next > offset {
+                true => Ok((batches, next)),
+                false => Err(ClientError::NotYet("the records are not replicated".to_owned())),
+            }
         })
     }
 }

@@ -40,7 +40,7 @@ impl NewTopic {
 
 impl Remote {
     /// Asks whether a topic could be created, and lowers its replication factor if the cluster has too few brokers. Returns the settings
-    /// that it would have, including the cluster's defaults.
+    /// that it would have, including the cluster's defaults; none at all if the principal lacks DESCRIBE_CONFIGS (`topicConfigErrorCode`).
     ///
     /// # Errors
     /// Fails with Kafka's reason if it could not.
@@ -79,6 +79,16 @@ impl Remote {
     pub fn settings(&self, topic: &str) -> Result<Settings, NodeError> {
         self.patiently(&format!("read the settings of topic {topic}"), || {
             self.ask(&self.brokers, |broker| broker.config(topic, true))
+        })
+    }
+
+    /// The settings of a topic, without the cluster's defaults.
+    ///
+    /// # Errors
+    /// Fails if Kafka refuses or does not answer.
+    pub fn own_settings(&self, topic: &str) -> Result<Settings, NodeError> {
+        self.patiently(&format!("read the settings of topic {topic}"), || {
+            self.ask(&self.brokers, |broker| broker.config(topic, false))
         })
     }
 

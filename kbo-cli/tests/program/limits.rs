@@ -1,0 +1,40 @@
+//! Files past the limits of docs/limits.md are refused at once, in far less memory than they would take.
+
+use std::fs::File;
+use std::process::Command;
+
+use crate::scene::Scene;
+
+/// Runs kbo with 256 MiB of memory. Returns its exit code and its output.
+fn capped(scene: &Scene, arguments: &[&str]) -> (Option<i32>, String) {
+    let kbo = scene.command(arguments);
+    let output = Command::new("prlimit")
+        .arg(format!("--data={}", 256 << 20))
+        .arg(kbo.get_program())
+        .args(kbo.get_args())
+        .envs(kbo.get_envs().filter_map(|(name, value)| Some((name, value?))))
+        .output()
+        .unwrap();
+    let text = String::from_utf8_lossy(&[output.stderr, output.stdout].concat()).into_owned();
+    (output.status.code(), text)
+}
+
+#[test]
+fn a_file_of_eight_gigabytes_is_refused_by_name() {
+    for (file, arguments) in [
+        ("kbo.toml", &["list"][..]),
+        ("cold/kbo-store.json", &["list"]),
+        ("cold/.kbo/journal/dev/20261124T050000Z.jsonl", &["verify", "--all"]),
+    ] {
+        let scene = Scene::of("v2");
+        let sparse = File::options().write(true).open(scene.temp.path().join(file));
+        sparse.unwrap().set_len(8 << 30).unwrap();
+        let (code, text) = capped(&scene, arguments);
+        let name = file.rsplit('/').next().unwrap();
+        let is_refused = |line: &str| line.contains(name) && line.contains("is longer than");
+        assert!(
+            matches!(code, Some(1..=5)) && text.lines().any(is_refused),
+            "{file}: {code:?} {text}"
+        );
+    }
+}
