@@ -118,6 +118,7 @@
 
 mod backup;
 mod cluster;
+pub mod comparison;
 pub mod config;
 pub mod containers;
 mod copy;

@@ -1,6 +1,6 @@
 //! Plans the restore of single topics.
 
-use kbo_archive::topics::{Opened, Watch, metadata_log};
+use kbo_archive::topics::{Opened, Watch, find_decided, metadata_log};
 use kbo_core::orchestrator::{ServingOptions, TopicRestoreRequest};
 use kbo_core::served::Expectation;
 use kbo_core::text::some_of;
@@ -21,7 +21,9 @@ impl Cluster {
             return Err(Error::usage("a restore of topics needs at least one topic"));
         }
         let manifest = self.0.orchestrator.store.manifest(&backup.id).await?;
-        let (then, mut serving) = self.unless_interrupted(self.read_backup(&backup.id, read)).await??;
+        let names = topics.clone();
+        let reading = self.read_backup(&backup.id, move |opened, watch| read(opened, &names, watch));
+        let (then, mut serving) = self.unless_interrupted(reading).await??;
         serving.lets_expire = restore.lets_expire;
         // Preflight reports the nodes that do not answer.
         let (today, _) = self.unless_interrupted(self.live_picture()).await??;
@@ -46,7 +48,7 @@ impl Cluster {
 }
 
 /// What a backup holds, and how far its cluster had got with producer ids.
-fn read(opened: &dyn Opened, watch: &Watch<'_>) -> Result<(Picture, ServingOptions), kbo_archive::Error> {
+fn read(opened: &dyn Opened, topics: &[String], watch: &Watch<'_>) -> Result<(Picture, ServingOptions), kbo_archive::Error> {
     let (manifest, nodes) = (opened.manifest(), named_holdings(opened, watch)?);
     let mut serving = ServingOptions::default();
     let described = nodes
@@ -57,5 +59,7 @@ fn read(opened: &dyn Opened, watch: &Watch<'_>) -> Result<(Picture, ServingOptio
         serving.next_producer_id = metadata_log(opened, archive, watch)?.map(|image| image.next_producer_id);
     }
     serving.expectation = Some(Expectation::of(manifest, nodes.clone()));
-    Ok((Picture::of(nodes), serving))
+    let mut then = Picture::of(nodes);
+    find_decided(opened, &mut then, topics, watch)?;
+    Ok((then, serving))
 }

@@ -12,6 +12,7 @@ mod endings;
 mod engines;
 mod hooks;
 mod init;
+mod limits;
 mod menu;
 mod mock;
 mod packaging;

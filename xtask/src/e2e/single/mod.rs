@@ -3,6 +3,7 @@
 mod basics;
 mod disasters;
 mod images;
+mod records;
 mod release;
 mod served;
 
@@ -28,6 +29,7 @@ pub(super) type Case = super::Case<Scene>;
 pub(super) fn cases() -> Vec<Case> {
     [
         // One line for each file of cases.
+        records::CASES,
         release::CASES,
         served::CASES,
         disasters::CASES,
