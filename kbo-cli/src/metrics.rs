@@ -6,31 +6,37 @@ use std::path::Path;
 
 use anyhow::Context;
 use jiff::Timestamp;
-use kbo_core::belonging::identity;
+use kbo_core::belonging::{Identity, identity};
+use kbo_core::health;
 use kbo_core::ids::{ClusterId, ClusterName};
 use kbo_core::last_run::{LastRuns, RunKind, RunRecord, from_the_future};
 use kbo_core::manifest::BackupKind;
 use kbo_core::orchestrator::condition;
 use kbo_core::ports::control::Control;
-use kbo_core::ports::store::BackupStore;
+use kbo_core::ports::store::{BackupStore, Listed, StoreError};
 use kbo_core::report::chain;
 use kbo_core::retention::Condition;
 
 use kbo_archive::store::ProcessStore as Store;
-use text::{of_copies, of_drills, textfile};
+use text::{of_copies, of_drills, of_health, textfile};
 
-/// Rewrites the textfile after a run, even if the run could not be recorded in the store. The other kinds of backup
-/// are written as the store knows them.
-pub(crate) async fn write(
-    path: &Path,
-    store: &Store,
-    cluster: &ClusterName,
-    configured: Option<&ClusterId>,
-    run: &RunRecord,
-    has_second: bool,
-) -> anyhow::Result<()> {
+/// Where the metrics of a cluster come from.
+pub(crate) struct Source<'a> {
+    /// Has the records of the runs.
+    pub(crate) store: &'a Store,
+    /// Has the backups, with the records of their health.
+    pub(crate) backups: &'a dyn BackupStore,
+    pub(crate) cluster: &'a ClusterName,
+    pub(crate) configured: Option<&'a ClusterId>,
+    pub(crate) has_second: bool,
+}
+
+/// Rewrites the textfile: after a run, even if that could not be recorded in the store, or after a check of a backup. The rest is
+/// written as the store knows it.
+pub(crate) async fn write(path: &Path, source: &Source<'_>, run: Option<&RunRecord>) -> anyhow::Result<()> {
+    let Source { store, cluster, .. } = *source;
     let now = kbo_core::ports::clock::now();
-    let (mut runs, mut others) = (vec![], String::new());
+    let mut all = vec![];
     for kind in RunKind::ALL {
         let mut known = store.last_runs(cluster, kind).await.unwrap_or_else(|error| {
             tracing::warn!("the results of earlier runs cannot be read: {}", chain(&error));
@@ -39,18 +45,28 @@ pub(crate) async fn write(
         for wrong in known.forget_future(now) {
             tracing::warn!("not in the metrics: {}", from_the_future(&wrong));
         }
-        if run.kind == kind {
+        if let Some(run) = run.filter(|run| run.kind == kind) {
             known.take(run);
         }
+        all.push((kind, known));
+    }
+    let last = all.iter().filter_map(|(_, known)| known.last.as_ref());
+    let uncopied = run.or(last.max_by_key(|run| run.ended)).and_then(|run| run.uncopied);
+    let (mut runs, mut others) = (vec![], String::new());
+    for (kind, known) in all {
         match kind.backup() {
             Some(kind) => runs.push((kind, known)),
             None if kind == RunKind::Drill => others += &of_drills(cluster.as_str(), &known),
-            None if has_second => others += &of_copies(cluster.as_str(), &known, run.uncopied),
+            None if source.has_second => others += &of_copies(cluster.as_str(), &known, uncopied),
             None => {}
         }
     }
-    if runs.iter().any(|(_, runs)| runs.last_success.is_none()) {
-        from_backups(&mut runs, store, (cluster, configured), now).await;
+    match listing(source).await {
+        Ok((listed, identity)) => {
+            follow_backups(&mut runs, &listed, &identity, now);
+            others += &of_health(cluster.as_str(), health::damaged_copies(&listed, &identity).count());
+        }
+        Err(error) => tracing::warn!("the backups cannot be listed: {}", chain(&error)),
     }
     let text = textfile(cluster.as_str(), &runs, now) + &others;
     // This disk may hang too, and the store's process may be gone already, so a new one writes the file.
@@ -62,37 +78,34 @@ pub(crate) async fn write(
         .with_context(|| format!("cannot write metrics.textfile {}", path.display()))
 }
 
-/// Counts backups as successes for which no run is recorded: imported ones, and those made before kbo recorded runs.
-async fn from_backups(
-    runs: &mut [(BackupKind, LastRuns)],
-    store: &Store,
-    (cluster, configured): (&ClusterName, Option<&ClusterId>),
-    now: Timestamp,
-) {
-    let listed = match store.list().await {
-        Ok(listed) => listed,
-        Err(error) => {
-            tracing::warn!("the backups cannot be listed: {}", chain(&error));
-            return;
+async fn listing(source: &Source<'_>) -> Result<(Vec<Listed>, Identity), StoreError> {
+    let listed = source.backups.list().await?;
+    let identity = identity(source.store, source.cluster, source.configured, &listed).await?;
+    Ok((listed, identity))
+}
+
+/// Takes the newest good backup for the last success, if the recorded one is no longer good or none is recorded. Imported backups have no
+/// run, nor those made before kbo recorded runs.
+fn follow_backups(runs: &mut [(BackupKind, LastRuns)], listed: &[Listed], identity: &Identity, now: Timestamp) {
+    let ours = || health::ours(listed, identity);
+    let is_good = |backup: &&Listed| condition(backup) == Condition::Good;
+    for (kind, runs) in runs {
+        let recorded = runs.last_success.as_ref().and_then(|run| run.id.as_ref());
+        if ours().filter(is_good).any(|backup| Some(&backup.id) == recorded) {
+            continue;
         }
-    };
-    let identity = match identity(store, cluster, configured, &listed).await {
-        Ok(identity) => identity,
-        Err(error) => {
-            tracing::warn!("the cluster id that selects the backups is unknown: {}", chain(&error));
-            return;
+        // Without any backup of this kind, the run is all that is known.
+        if !ours().any(|backup| backup.kind == *kind) {
+            continue;
         }
-    };
-    let good = listed
-        .iter()
-        .rev()
-        .filter(|listed| identity.owns(listed) && condition(listed) == Condition::Good);
-    let manifests: Vec<_> = good.filter_map(|listed| listed.manifest.as_ref().ok()).collect();
-    for (kind, runs) in runs.iter_mut().filter(|(_, runs)| runs.last_success.is_none()) {
-        let newest = manifests
-            .iter()
-            // A backup dated in the future comes from a wrong clock and would look recent forever.
-            .find(|manifest| manifest.kind == *kind && manifest.committed <= now);
-        runs.last_success = newest.map(|manifest| RunRecord::of(manifest));
+        let mut good = ours()
+            .filter(is_good)
+            .filter_map(|backup| backup.manifest.as_ref().ok());
+        // A backup dated in the future comes from a wrong clock and would look recent forever.
+        let newest = good.find(|manifest| manifest.kind == *kind && manifest.committed <= now);
+        runs.last_success = newest.map(|manifest| {
+            let recorded = runs.history.iter().find(|run| run.id.as_ref() == Some(&manifest.id));
+            recorded.cloned().unwrap_or_else(|| RunRecord::of(manifest))
+        });
     }
 }

@@ -126,6 +126,8 @@ mod tests {
             pinned: false,
             pin: None,
             missing: None,
+            health: Default::default(),
+            worse_copy: None,
             place: Place::default(),
             manifest: Ok(manifest),
         };

@@ -10,6 +10,7 @@ pub mod config;
 pub mod container;
 pub mod deploy;
 pub mod floor;
+pub mod health;
 pub mod ids;
 pub mod inventory;
 pub mod journal;

@@ -68,9 +68,9 @@ impl Policies {
 /// Condition of a backup, worst first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Condition {
-    /// Archives are missing or have the wrong size.
+    /// Archives are missing, have the wrong size, or were found damaged.
     Incomplete,
-    /// Complete, but the source data were damaged.
+    /// Complete, but the source data were damaged, or it has failed a deep verification or a rehearsal.
     Damaged,
     /// Complete, but nodes were archived without a clean stop.
     Unclean,
@@ -108,6 +108,8 @@ pub struct Candidate {
     pub place: Place,
     /// Whether it is only where kbo may not delete anything.
     pub undeletable: bool,
+    /// Whether it cannot be read at the moment, and may be whole.
+    pub unreadable: bool,
 }
 
 /// Why an expired backup stays in a repository to which kbo only adds.
@@ -319,6 +321,7 @@ fn unconditional(candidate: &Candidate, all: &[Candidate], now: Timestamp) -> Ve
     };
     keep(candidate.pinned, "pinned");
     keep(candidate.in_use, "in use by a run that has not ended");
+    keep(candidate.unreadable, "it cannot be read, and may be whole");
     keep(
         candidate.created.is_none(),
         "its manifest cannot be read, so its age is unknown: examine it and remove it by hand",

@@ -33,6 +33,8 @@ pub struct RotationRequest {
     pub cluster_id: Option<ClusterId>,
     /// The operator has confirmed the rotation, so nothing is withheld.
     pub confirmed: bool,
+    /// Whether a preview reads the backups that the rotation would read.
+    pub(crate) reads: bool,
     /// The backup that the run has just made.
     pub(crate) of_this_run: Option<BackupId>,
     /// Why the run considers this machine's clock doubtful.
@@ -53,6 +55,13 @@ impl RotationRequest {
     #[must_use]
     pub fn confirmed(mut self, is_confirmed: bool) -> Self {
         self.confirmed = is_confirmed;
+        self
+    }
+
+    /// Lets a preview read a backup that would be the only good one to remain, as the rotation does. This takes as long as a verification.
+    #[must_use]
+    pub fn reading(mut self) -> Self {
+        self.reads = true;
         self
     }
 }

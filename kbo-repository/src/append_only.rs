@@ -76,6 +76,10 @@ impl Backend for AppendOnly {
         self.0.vouched(kind, name)
     }
 
+    fn is_archived(&self, pack: &str) -> bool {
+        self.0.is_archived(pack)
+    }
+
     fn requests(&self) -> Option<Requests> {
         self.0.requests()
     }

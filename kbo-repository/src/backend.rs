@@ -143,6 +143,11 @@ pub trait Backend: Send + Sync {
         Ok(None)
     }
 
+    /// Whether a server has said, when it last listed or vouched for a pack, that it is in an archive class and cannot be read.
+    fn is_archived(&self, _pack: &str) -> bool {
+        false
+    }
+
     /// Removes unfinished files of dead writers. No other writer may be active.
     fn tidy(&self) {}
 

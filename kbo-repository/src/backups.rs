@@ -1,17 +1,21 @@
 //! Backups of kbo among a repository's snapshots. Snapshots of restic and other tools are left alone.
 
-use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 
+use jiff::{SignedDuration, Timestamp};
 use kbo_archive::store::{parse_manifest, print_manifest};
 use kbo_core::ids::{BackupId, ClusterName};
 use kbo_core::manifest::{ArchiveRecord, BackupKind, Manifest, Sha256};
 use kbo_core::ports::store::{Pin, Stored};
+use kbo_core::report::chain;
 use serde_json::json;
 
 use crate::backend::Kind;
 use crate::dataset::{Chunks, load_tree, save_tree};
 use crate::error::Error;
 use crate::format::{BlobKind, Snapshot};
+use crate::health::Record;
 use crate::repository::Repository;
 use crate::saver::Saver;
 use crate::stream::Kept;
@@ -27,7 +31,8 @@ const ARCHIVES: &str = "archives";
 /// Tags of kbo's snapshots.
 const TAG: &str = "kbo";
 const PINNED: &str = "pinned";
-const DAMAGED: &str = "damaged";
+/// `restic repair snapshots` tags what it leaves of a snapshot so, if it keeps that one too.
+const REPAIRED: &str = "repaired";
 
 /// Size of the chunks of a manifest, in bytes.
 const PIECE: usize = 1 << 20;
@@ -40,13 +45,41 @@ pub(crate) struct Backup {
     pub(crate) kind: BackupKind,
     pub(crate) cluster: String,
     pub(crate) snapshots: Vec<(Sha256, Snapshot)>,
+    /// What checks have found in it.
+    pub(crate) record: Record,
+}
+
+/// A snapshot that cannot be read. Nobody knows which backup it is, or whose.
+pub(crate) struct Unreadable {
+    /// Stands in for its id: the time of its file, which no backup in it can be newer than.
+    pub(crate) id: BackupId,
+    pub(crate) why: String,
 }
 
 impl Backup {
+    /// The backup that a snapshot is of; `None` if another program has made it.
+    pub(crate) fn of(name: Sha256, snapshot: &Snapshot) -> Option<Self> {
+        let kind = tagged(snapshot, "kind").filter(|_| snapshot.tags.iter().any(|tag| tag == TAG))?;
+        Some(Self {
+            id: tagged(snapshot, "id")?.parse().ok()?,
+            kind: BackupKind::ALL.into_iter().find(|known| known.as_str() == kind)?,
+            cluster: snapshot.hostname.clone(),
+            record: Record::of(snapshot),
+            snapshots: vec![(name, snapshot.clone())],
+        })
+    }
+
     /// The one that counts: of several the one that was pinned last, for a pin is not to be lost.
     pub(crate) fn snapshot(&self) -> &Snapshot {
-        let pinned = |(_, snapshot): &&(Sha256, Snapshot)| pin_of(snapshot).map(|pin| pin.since);
-        let last = self.snapshots.iter().max_by_key(pinned);
+        if let [(_, only)] = &self.snapshots[..] {
+            return only;
+        }
+        let rank = |(_, snapshot): &&(Sha256, Snapshot)| {
+            let is_as_written = snapshot.tags.iter().all(|tag| tag != REPAIRED);
+            let pinned = pin_of(snapshot).map(|pin| pin.since);
+            (pinned, is_as_written, Record::of(snapshot).revision)
+        };
+        let last = self.snapshots.iter().max_by_key(rank);
         &last.unwrap_or(&self.snapshots[0]).1
     }
 
@@ -54,24 +87,25 @@ impl Backup {
         is_pinned(self.snapshot())
     }
 
-    /// Whether the last check has found damage in it. A later backup may have repaired that.
-    pub(crate) fn is_suspect(&self) -> bool {
-        let mut tags = self.snapshots.iter().flat_map(|(_, snapshot)| &snapshot.tags);
-        tags.any(|tag| tag == DAMAGED)
+    /// Whether it was copied from another repository; `None` if that cannot be told, because its snapshot was rewritten since.
+    pub(crate) fn is_copy(&self) -> Option<bool> {
+        if self.snapshots.iter().any(|(_, snapshot)| snapshot.original.is_none()) {
+            return Some(false);
+        }
+        (!self.is_pinned() && self.record.revision == 0 && !self.record.suspect).then_some(true)
     }
 
-    /// Records what a check has found.
-    pub(crate) fn set_suspect(&self, repository: &Repository, is_suspect: bool) -> Result<(), Error> {
-        let mut changed = self.snapshot().clone();
-        changed.tags.retain(|tag| tag != DAMAGED);
-        changed.tags.extend(is_suspect.then(|| DAMAGED.to_owned()));
+    /// Writes the changed snapshot with a record, and then removes the previous ones where that is allowed. The caller holds a lock.
+    pub(crate) fn replace(
+        &self,
+        repository: &Repository,
+        mut changed: Snapshot,
+        mut record: Record,
+    ) -> Result<(), Error> {
+        record.revision = self.record.revision.saturating_add(1);
+        record.write_into(&mut changed);
         changed.original = changed.original.or(Some(self.snapshots[0].0));
-        self.replace(repository, &changed)
-    }
-
-    /// Writes the changed snapshot, and then removes the previous ones where that is allowed. The caller holds a lock.
-    pub(crate) fn replace(&self, repository: &Repository, changed: &Snapshot) -> Result<(), Error> {
-        put(repository, changed)?;
+        put(repository, &changed)?;
         if repository.backend().is_append_only() {
             return Ok(());
         }
@@ -80,10 +114,10 @@ impl Backup {
             .try_for_each(|(name, _)| remove(repository, *name))
     }
 
-    /// Its snapshot for another repository, to which it has added so many bytes. What a check has found here does not hold there.
+    /// Its snapshot for another repository, to which it has added so many bytes. Damage here does not hold there.
     pub(crate) fn copied(&self, added: u64) -> Snapshot {
         let mut copy = self.snapshot().clone();
-        copy.tags.retain(|tag| tag != DAMAGED);
+        self.record.of_content().write_into(&mut copy);
         // By this, `restic copy` knows that it is there.
         copy.original = copy.original.or(Some(self.snapshots[0].0));
         if let Some(summary) = copy
@@ -145,33 +179,58 @@ pub(crate) fn with_pin(name: Option<Sha256>, snapshot: &Snapshot, pin: Option<&P
     changed
 }
 
-/// All backups of all clusters, oldest first.
+/// All backups of all clusters whose snapshots can be read, oldest first.
 pub(crate) fn list(repository: &Repository) -> Result<Vec<Backup>, Error> {
-    let mut backups: BTreeMap<(BackupId, String), Backup> = BTreeMap::new();
-    for (name, snapshot) in repository.snapshots()? {
-        let snapshot = match snapshot {
-            Ok(snapshot) => snapshot,
-            Err(error) => {
-                tracing::warn!("a snapshot of the repository is left out: {error}");
-                continue;
-            }
-        };
-        let kind = |name: &str| BackupKind::ALL.into_iter().find(|kind| kind.as_str() == name);
-        let id = tagged(&snapshot, "id").and_then(|id| id.parse::<BackupId>().ok());
-        let kind = tagged(&snapshot, "kind").and_then(kind);
-        let (true, Some(id), Some(kind)) = (snapshot.tags.iter().any(|tag| tag == TAG), id, kind) else {
-            continue;
-        };
-        let cluster = snapshot.hostname.clone();
-        let backup = backups.entry((id.clone(), cluster.clone())).or_insert_with(|| Backup {
-            id,
-            kind,
-            cluster,
-            snapshots: vec![],
-        });
-        backup.snapshots.push((name, snapshot));
+    let (backups, unreadable) = survey(repository)?;
+    for snapshot in unreadable {
+        tracing::warn!("{}", snapshot.why);
     }
-    Ok(backups.into_values().collect())
+    Ok(backups)
+}
+
+/// The same, and the snapshots that cannot be read.
+pub(crate) fn survey(repository: &Repository) -> Result<(Vec<Backup>, Vec<Unreadable>), Error> {
+    let mut backups: BTreeMap<(BackupId, String), Backup> = BTreeMap::new();
+    let mut failed = vec![];
+    for ((name, snapshot), modified) in repository.dated_snapshots()? {
+        match snapshot.map(|snapshot| Backup::of(name, &snapshot)) {
+            Err(error) => failed.push((modified, name, error)),
+            Ok(None) => {}
+            Ok(Some(backup)) => match backups.entry((backup.id.clone(), backup.cluster.clone())) {
+                Entry::Vacant(first) => drop(first.insert(backup)),
+                Entry::Occupied(mut known) => {
+                    let known = known.get_mut();
+                    known.snapshots.extend(backup.snapshots);
+                    let rank = |record: &Record| (record.revision, record.suspect, record.health.faults().len());
+                    if rank(&backup.record) > rank(&known.record) {
+                        known.record = backup.record;
+                    }
+                }
+            },
+        }
+    }
+    failed.sort_by_key(|(modified, name, _)| (*modified, *name));
+    let mut taken: BTreeSet<BackupId> = backups.keys().map(|(id, _)| id.clone()).collect();
+    let unreadable = failed.into_iter().map(|(modified, _, error)| {
+        let written = Timestamp::try_from(modified)
+            .unwrap_or_default()
+            .max(Timestamp::UNIX_EPOCH);
+        let later = (0..).map_while(|seconds| written.checked_add(SignedDuration::from_secs(seconds)).ok());
+        let id = later.map(BackupId::at).find(|id| taken.insert(id.clone()));
+        let remedy = if error.may_pass() {
+            "make the file readable"
+        } else {
+            "put the file back, or delete it to give that backup up"
+        };
+        Unreadable {
+            id: id.unwrap_or_else(|| BackupId::at(written)),
+            why: format!(
+                "{}; the backup in it is listed by the time of the file: {remedy}",
+                chain(&error)
+            ),
+        }
+    });
+    Ok((backups.into_values().collect(), unreadable.collect()))
 }
 
 /// Reads the manifest of a backup.

@@ -5,46 +5,21 @@ use std::collections::{HashMap, HashSet};
 
 use kbo_core::ids::BackupId;
 use kbo_core::manifest::Sha256;
+use kbo_core::report::chain;
 
 use crate::backend::Kind;
-use crate::backups::Backup;
+use crate::backups::{self, Backup};
 use crate::crypto::hash;
 use crate::error::{Error, may_pass};
 use crate::format::{Blob, BlobKind, IndexFile, Snapshot};
+use crate::losses::{self, Loss, Lost};
 use crate::pack;
 use crate::repository::Repository;
+use crate::totals::Totals;
 use crate::walk::{Visited, walk};
 
 /// Further findings are only counted.
 const MOST_FINDINGS: usize = 100;
-
-/// Packs that are not as the index says.
-pub(crate) type Lost = HashMap<Sha256, Loss>;
-
-/// What is wrong with a pack.
-#[derive(Debug, Clone)]
-pub(crate) struct Loss {
-    why: String,
-    /// The chunks and directories that it hits, where not all of them.
-    only: Option<HashSet<Sha256>>,
-    /// It could not be read, and may be whole.
-    may_pass: bool,
-}
-
-impl Loss {
-    /// Nothing in the pack can be relied on.
-    pub(crate) fn whole(why: impl Into<String>) -> Self {
-        Self {
-            why: why.into(),
-            only: None,
-            may_pass: false,
-        }
-    }
-
-    fn hits(&self, blob: Sha256) -> bool {
-        self.only.as_ref().is_none_or(|only| only.contains(&blob))
-    }
-}
 
 /// One of `of` parts of the packs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,120 +45,87 @@ impl Part {
     }
 }
 
-/// The packs of the index that are missing or have another length, as far as that costs nothing. A bucket is asked by
-/// [`Repository::check`] only: a listing of its packs is a request for each thousand.
-pub(crate) fn lost(repository: &Repository) -> Result<Lost, Error> {
-    match repository.backend().is_near() {
-        true => listed_as_lost(repository),
-        false => Ok(Lost::new()),
-    }
-}
-
-/// The packs of the index that are missing or have another length.
-pub(crate) fn listed_as_lost(repository: &Repository) -> Result<Lost, Error> {
-    let listed = repository.backend().list(Kind::Pack);
-    let listed = listed.map_err(Error::io("list the packs of", repository.backend().root().display()))?;
-    let sizes: HashMap<Sha256, u64> = listed
-        .iter()
-        .filter_map(|entry| Some((entry.name.parse().ok()?, entry.size)))
-        .collect();
-    let why = |pack: &crate::index::Known| match sizes.get(&pack.id) {
-        None => Some(Loss::whole("it is missing")),
-        Some(size) if *size != pack.size => Some(Loss::whole(format!("it has {size} bytes of {}", pack.size))),
-        Some(_) => None,
-    };
+/// Why a blob is not available, and whether that is certain; `None` if it is available.
+fn absent(repository: &Repository, kind: BlobKind, id: Sha256, lost: &Lost) -> Option<(String, bool)> {
     let index = repository.index();
-    Ok(index
-        .packs()
-        .iter()
-        .filter_map(|pack| Some((pack.id, why(pack)?)))
-        .collect())
-}
-
-/// The packs to do without. Once a check has found damage in one of `backups`, that is worth a listing of all packs: the index
-/// of a repository that is append-only still names those that are gone.
-pub(crate) fn known_lost(repository: &Repository, backups: &[Backup]) -> Result<Lost, Error> {
-    match backups.iter().any(Backup::is_suspect) {
-        true => listed_as_lost(repository),
-        false => lost(repository),
-    }
-}
-
-/// Why a blob is not available; `None` if it is.
-fn absent(repository: &Repository, kind: BlobKind, id: Sha256, lost: &Lost) -> Option<String> {
-    let index = repository.index();
-    let mut why = "it is not in the index".to_owned();
+    let (mut why, mut is_certain) = ("it is not in the index".to_owned(), true);
     for (pack, _) in index.find(kind, id) {
-        match lost.get(&pack.id).filter(|loss| loss.hits(id)) {
-            None => return None,
-            Some(loss) => why = format!("pack {}: {}", repository.shown(Kind::Pack, pack.id), loss.why),
-        }
+        let loss = lost.get(&pack.id).filter(|loss| loss.hits(id))?;
+        why = format!("pack {}: {}", repository.shown(Kind::Pack, pack.id), loss.why);
+        is_certain &= !loss.may_pass;
     }
-    Some(why)
+    Some((why, is_certain))
 }
 
-/// Describes what is wrong with a tree or a file, in one line.
-fn hit(repository: &Repository, found: &Visited<'_>, lost: &Lost) -> Option<String> {
-    match found {
-        Visited::Tree(id) => absent(repository, BlobKind::Tree, *id, lost).map(|why| format!("a directory: {why}")),
-        Visited::File(path, content) => {
-            let why = content
-                .iter()
-                .find_map(|id| absent(repository, BlobKind::Data, *id, lost));
-            why.map(|why| format!("{path}: {why}"))
+/// What is wrong below a directory.
+#[derive(Default)]
+pub(crate) struct Damage {
+    /// A line for each file or directory.
+    pub(crate) lines: Vec<String>,
+    /// Whether some of it is lost, and not only out of reach.
+    pub(crate) is_certain: bool,
+}
+
+impl Damage {
+    fn add(&mut self, what: &str, absence: Option<(String, bool)>) {
+        if let Some((why, is_certain)) = absence {
+            self.lines.push(format!("{what}: {why}"));
+            self.is_certain |= is_certain;
         }
+    }
+
+    /// All of it in one line; `None` if nothing is wrong.
+    pub(crate) fn summary(&self) -> Option<String> {
+        let (first, rest) = self.lines.split_first()?;
+        Some(match rest.len() {
+            0 => first.clone(),
+            more => format!("{first}, and {more} more damaged files"),
+        })
     }
 }
 
-/// Describes what is wrong below a directory, one line each. Intact directories are added to `whole`. Those already in it are
-/// skipped, because they are intact in every backup.
-pub(crate) fn damage(repository: &Repository, tree: Sha256, lost: &Lost, whole: &mut HashSet<Sha256>) -> Vec<String> {
-    let (mut findings, mut read) = (vec![], vec![]);
+/// Finds what is wrong below a directory. Intact directories are added to `whole`. Those already in it are skipped, because they are
+/// intact in every backup.
+pub(crate) fn damage(repository: &Repository, tree: Sha256, lost: &Lost, whole: &mut HashSet<Sha256>) -> Damage {
+    let (mut damage, mut read) = (Damage::default(), vec![]);
     let walked = walk(repository, tree, whole, &mut |found| {
-        if let Visited::Tree(id) = &found {
-            read.push(*id);
+        match found {
+            Visited::Tree(id) => {
+                read.push(id);
+                damage.add("a directory", absent(repository, BlobKind::Tree, id, lost));
+            }
+            Visited::File(path, content) => {
+                let mut chunks = content.iter();
+                damage.add(
+                    path,
+                    chunks.find_map(|id| absent(repository, BlobKind::Data, *id, lost)),
+                );
+            }
         }
-        findings.extend(hit(repository, &found, lost));
         Ok(())
     });
-    findings.extend(walked.err().map(|error| error.to_string()));
-    if !findings.is_empty() {
+    if let Err(error) = walked {
+        damage.lines.push(chain(&error));
+        damage.is_certain |= !error.may_pass();
+    }
+    if !damage.lines.is_empty() {
         // Any of them may lead to the damage, which other backups may share.
         for id in &read {
             whole.remove(id);
         }
     }
-    findings
+    damage
 }
 
-/// Describes in one line what is missing from a backup. Backups of one listing share `whole`.
-pub(crate) fn missing(
-    repository: &Repository,
-    tree: Sha256,
-    lost: &Lost,
-    whole: &mut HashSet<Sha256>,
-) -> Option<String> {
-    // What was found or written here is still there, unless somebody has pruned. To read every directory of a bucket again would be a
-    // request for each.
-    if !repository.backend().is_near() && repository.has_only_grown() {
-        return None;
-    }
-    first_damage(repository, tree, lost, whole)
+/// Whether it is worth reading the directories of a backup that was whole. In a bucket that is a request for each, and what was found
+/// or written there is still there, unless packs are lost or somebody has pruned.
+pub(crate) fn may_lack(repository: &Repository, lost: &Lost) -> bool {
+    repository.backend().is_near() || !repository.has_only_grown() || !lost.is_empty()
 }
 
-/// Like [`missing`], but always reads the trees, even from a bucket.
-pub(crate) fn first_damage(
-    repository: &Repository,
-    tree: Sha256,
-    lost: &Lost,
-    whole: &mut HashSet<Sha256>,
-) -> Option<String> {
-    let files = damage(repository, tree, lost, whole);
-    let (first, rest) = files.split_first()?;
-    Some(match rest.len() {
-        0 => first.clone(),
-        more => format!("{first}, and {more} more damaged files"),
-    })
+/// Describes in one line what is missing from a backup that was just written.
+pub(crate) fn missing(repository: &Repository, tree: Sha256, lost: &Lost) -> Option<String> {
+    may_lack(repository, lost).then(|| damage(repository, tree, lost, &mut HashSet::new()).summary())?
 }
 
 /// What a check has found.
@@ -197,6 +139,12 @@ pub struct Checked {
     pub(crate) damaged: Vec<Sha256>,
     /// Whether files of the index are damaged.
     pub(crate) has_damaged_index: bool,
+    /// The packs that were read, and are not whole.
+    pub(crate) read: Lost,
+    /// The packs that were recorded as damaged before. Every check reads them again.
+    pub(crate) reread: HashSet<Sha256>,
+    /// How backups differ from their manifests, by their top directory.
+    pub(crate) altered: HashMap<Sha256, String>,
 }
 
 /// A snapshot, and what is wrong with it.
@@ -278,33 +226,67 @@ impl Repository {
             }
         }
         checked.files.extend(self.small_files()?);
-        let mut lost = listed_as_lost(self)?;
+        let recorded = losses::recorded(self, &backups::survey(self)?.0);
+        checked.reread = recorded.into_keys().collect();
+        let mut lost = losses::listed(self)?;
+        let certain =
+            |lost: &Lost| Vec::from_iter(lost.iter().filter(|(_, loss)| !loss.may_pass).map(|(pack, _)| *pack));
         if !self.backend().is_near() {
-            // A backup does not list a bucket's packs.
-            checked.damaged.extend(lost.keys());
+            // As long as the index of a bucket names a lost pack, each listing reads all directories.
+            checked.damaged.extend(certain(&lost));
         }
-        let damaged = self.read_packs(is_read, &lost, told)?;
-        let certain = damaged.iter().filter(|(_, loss)| !loss.may_pass);
-        checked.damaged.extend(certain.map(|(pack, _)| pack));
-        lost.extend(damaged);
+        checked.read = self.read_packs(&|pack| is_read(pack) || checked.reread.contains(&pack), &lost, told)?;
+        checked.damaged.extend(certain(&checked.read));
+        lost.extend(checked.read.clone());
         let mut packs: Vec<String> = lost
             .iter()
+            .filter(|(id, _)| !checked.reread.contains(*id) || !self.is_replaced(**id, &lost))
             .map(|(id, loss)| format!("{}: {}", self.shown(Kind::Pack, *id), loss.why))
             .collect();
         packs.sort();
         checked.files.extend(packs);
-        let mut whole = HashSet::new();
-        for (name, snapshot) in self.snapshots()? {
-            match snapshot {
-                Ok(snapshot) => {
-                    let findings = damage(self, snapshot.tree, &lost, &mut whole);
-                    let snapshot = CheckedSnapshot::of(name, &snapshot, findings);
-                    checked.snapshots.push(snapshot);
-                }
-                Err(error) => checked.files.push(error.to_string()),
-            }
-        }
+        self.check_snapshots(&lost, &mut checked)?;
         Ok(checked)
+    }
+
+    /// Whether other packs have all that a pack has lost.
+    fn is_replaced(&self, pack: Sha256, lost: &Lost) -> bool {
+        let blobs: Vec<Blob> = Vec::from_iter(
+            self.index()
+                .blobs()
+                .filter(|(of, _)| *of == pack)
+                .map(|(_, blob)| *blob),
+        );
+        blobs
+            .iter()
+            .all(|blob| absent(self, blob.kind, blob.id, lost).is_none())
+    }
+
+    /// Adds what each snapshot lacks, and how backups differ from their manifests.
+    fn check_snapshots(&self, lost: &Lost, checked: &mut Checked) -> Result<(), Error> {
+        let (mut whole, mut totals) = (HashSet::new(), Totals::default());
+        for (name, snapshot) in self.snapshots()? {
+            let snapshot = match snapshot {
+                Ok(snapshot) => snapshot,
+                Err(error) => {
+                    checked.files.push(chain(&error));
+                    continue;
+                }
+            };
+            let mut findings = damage(self, snapshot.tree, lost, &mut whole).lines;
+            if let Some(backup) = Backup::of(name, &snapshot).filter(|_| findings.is_empty()) {
+                match backups::manifest(self, &backup).map(|manifest| totals.difference(self, &backup, &manifest)) {
+                    Ok(None) => {}
+                    Ok(Some(why)) => {
+                        findings.push(why.clone());
+                        checked.altered.insert(snapshot.tree, why);
+                    }
+                    Err(error) => findings.push(chain(&error)),
+                }
+            }
+            checked.snapshots.push(CheckedSnapshot::of(name, &snapshot, findings));
+        }
+        Ok(())
     }
 
     /// What is wrong with the configuration and the keys. Neither has been read since the repository was opened.

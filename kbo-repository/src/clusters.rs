@@ -20,6 +20,8 @@ pub struct KnownCluster {
     pub latest: Timestamp,
     /// The kbo.toml of the newest backup that carries one, without its secrets.
     pub definition: Option<String>,
+    /// Whether its newest backups were copied here from another repository, as those in a second one are.
+    pub is_copied: bool,
 }
 
 impl Repository {
@@ -50,6 +52,7 @@ impl Repository {
                 backups: backups.len(),
                 latest: backups.last().map_or(Timestamp::UNIX_EPOCH, |backup| backup.id.time()),
                 definition,
+                is_copied: backups.iter().rev().find_map(Backup::is_copy).unwrap_or(false),
             })
         };
         by_name.into_iter().map(known).collect()

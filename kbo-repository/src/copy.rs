@@ -17,10 +17,12 @@ use crate::downloads::Reader;
 use crate::error::Error;
 use crate::format::BlobKind;
 use crate::locks::Guard;
+use crate::losses;
 use crate::output::stored;
 use crate::repository::Repository;
 use crate::saver::Saver;
 use crate::store::{Store, find, reading};
+use crate::totals::Totals;
 use crate::walk::{Visited, walk};
 
 /// Gets the bytes copied so far. The copy ends once it says no.
@@ -65,8 +67,8 @@ fn copy(from: &Repository, to: &Arc<Repository>, backup: &Backup, progress: OnPr
         .iter()
         .find(|other| other.id == backup.id && other.cluster == backup.cluster);
     let lost = || match there {
-        Some(_) => check::listed_as_lost(to),
-        None => check::known_lost(to, &all),
+        Some(_) => losses::current(to, &all),
+        None => losses::recent(to, &all),
     };
     // What the source has lost for good is damage of this backup, and does not keep others from being copied.
     let of_source = |error: Error| match error {
@@ -75,6 +77,10 @@ fn copy(from: &Repository, to: &Arc<Repository>, backup: &Backup, progress: OnPr
     };
     let saver = Saver::new(Arc::clone(to), lost()?);
     let (chunks, trees) = lacking(from, &saver, backup.snapshot().tree).map_err(of_source)?;
+    let manifest = backups::manifest(from, backup).map_err(of_source)?;
+    if let Some(why) = Totals::default().difference(from, backup, &manifest) {
+        return Err(Error::damaged(format!("backup {}", backup.id), why));
+    }
     let (mut reader, mut done) = (Reader::new(from), 0);
     for (at, id) in chunks.iter().enumerate() {
         if !progress(done) {
@@ -99,16 +105,25 @@ fn copy(from: &Repository, to: &Arc<Repository>, backup: &Backup, progress: OnPr
     }
     let added = saver.flush()?;
     to.refresh()?;
+    let tree = backup.snapshot().tree;
     let missing = match &there {
-        Some(there) => check::first_damage(to, there.snapshot().tree, &lost()?, &mut HashSet::new()),
-        None => check::missing(to, backup.snapshot().tree, &lost()?, &mut HashSet::new()),
+        Some(_) => check::damage(to, tree, &lost()?, &mut HashSet::new()).summary(),
+        None => check::missing(to, tree, &lost()?),
     };
     if let Some(why) = missing {
         let what = format!("backup {} in {}", backup.id, to.backend().root().display());
         return Err(Error::damaged(what, why));
     }
-    if there.is_none() {
-        backups::put(to, &backup.copied(added))?;
+    match there {
+        None => drop(backups::put(to, &backup.copied(added))?),
+        // The snapshot itself has lost files, or its backup has failed a check that no pack explains.
+        Some(there) if there.snapshot().tree != tree || there.record.health.of_bytes().is_some() => {
+            let pin = backups::pin_of(there.snapshot()).or_else(|| backups::pin_of(backup.snapshot()));
+            let mut record = there.record.of_content();
+            record.packs.clone_from(&there.record.packs);
+            there.replace(to, backups::with_pin(None, &backup.copied(added), pin.as_ref()), record)?;
+        }
+        Some(_) => {}
     }
     Ok(added)
 }

@@ -77,6 +77,11 @@ impl Error {
         matches!(self, Self::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
     }
 
+    /// Whether the cause is an object in an archive class of a bucket.
+    pub(crate) fn is_archived(&self) -> bool {
+        matches!(self, Self::Io { source, .. } if source.kind() == io::ErrorKind::ResourceBusy)
+    }
+
     /// Whether the same may succeed later. Then nothing is lost yet.
     pub(crate) fn may_pass(&self) -> bool {
         matches!(self, Self::Io { source, .. } if may_pass(source))

@@ -13,10 +13,11 @@ use kbo_core::manifest::Sha256;
 
 use crate::append_only::refused;
 use crate::backend::{Entry, Kind};
-use crate::check::{CheckedSnapshot, Lost, listed_as_lost};
+use crate::check::CheckedSnapshot;
 use crate::error::Error;
 use crate::format::{Blob, BlobKind, IndexFile, Pack};
 use crate::locks::Guard;
+use crate::losses::{self, Lost};
 use crate::repair::repair_index;
 use crate::repository::Repository;
 use crate::walk::{Visited, walk};
@@ -48,7 +49,7 @@ pub(crate) fn prune(repository: &Arc<Repository>) -> Result<Pruned, Error> {
 fn pruned(repository: &Repository, lock: &Guard) -> Result<Pruned, Error> {
     repair_index(repository)?;
     repository.refresh()?;
-    let (used, lost) = (used(repository)?, listed_as_lost(repository)?);
+    let (used, lost) = (used(repository)?, losses::listed(repository)?);
     let needed = needed(repository, &used, &lost);
     let lacking = lacking(repository, &used, &lost);
     if !lacking.is_empty() {

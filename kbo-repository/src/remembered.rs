@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
 
 use kbo_core::manifest::{Manifest, Sha256};
 
@@ -12,10 +13,13 @@ use crate::backend::{Entry, Kind};
 use crate::backups::{self, Backup};
 use crate::error::Error;
 use crate::format::Snapshot;
+use crate::losses::Lost;
 use crate::repository::{Named, Repository};
 
 /// Small files that are read from a bucket at the same time.
 const AT_ONCE: usize = 8;
+/// How long a listing of the packs is used.
+const RECENT: Duration = Duration::from_secs(300);
 
 /// What the last listing of a bucket has read.
 #[derive(Default)]
@@ -27,11 +31,23 @@ struct State {
     snapshots: HashMap<Sha256, (Entry, Snapshot)>,
     /// By the name of the backup's first snapshot.
     manifests: HashMap<Sha256, Manifest>,
+    /// The packs that the bucket lacked, and when.
+    lost: Option<(Instant, Lost)>,
 }
 
 impl Remembered {
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn keep_lost(&self, lost: &Lost) {
+        self.state().lost = Some((Instant::now(), lost.clone()));
+    }
+
+    /// The packs that the bucket lacked, if they were listed recently.
+    pub(crate) fn lost(&self) -> Option<Lost> {
+        let (at, lost) = self.state().lost.clone()?;
+        (at.elapsed() < RECENT).then_some(lost)
     }
 
     /// Has everything read again.
@@ -46,7 +62,7 @@ impl Repository {
         if self.backend().is_near() { 1 } else { AT_ONCE }
     }
 
-    /// Reads something for each item, and returns it in their order. What is damaged or gone is part of the result. If a bucket does not
+    /// Reads something for each item, and returns it in their order. What is damaged, archived or gone is part of the result. If a bucket does not
     /// answer, that says nothing about the item, and all fails.
     pub(crate) fn each<T: Sync, R: Send>(
         &self,
@@ -57,7 +73,7 @@ impl Repository {
             return Ok(items.iter().map(read).collect());
         }
         let answered = |item| match read(item) {
-            Err(error) if error.may_pass() => Err(error),
+            Err(error) if error.may_pass() && !error.is_archived() => Err(error),
             found => Ok(found),
         };
         std::thread::scope(|scope| {
@@ -74,6 +90,11 @@ impl Repository {
 
     /// All snapshots with their ids, and for unreadable ones the reason.
     pub(crate) fn snapshots(&self) -> Result<Vec<Named>, Error> {
+        Ok(self.dated_snapshots()?.into_iter().map(|(named, _)| named).collect())
+    }
+
+    /// The same, with the time of each file.
+    pub(crate) fn dated_snapshots(&self) -> Result<Vec<(Named, SystemTime)>, Error> {
         let listed = self.backend().list(Kind::Snapshot);
         let listed = listed.map_err(Error::io("list the files of", self.backend().root().display()))?;
         let named = |entry: Entry| Some((entry.name.parse::<Sha256>().ok()?, entry));
@@ -91,10 +112,11 @@ impl Repository {
                 whole.filter_map(|((id, entry), read)| Some((*id, (entry.clone(), read.as_ref().ok()?.clone()))));
             self.remembered.state().snapshots = whole.collect();
         }
-        let all = listed.into_iter().map(|(id, _)| id).zip(read);
+        let all = listed.into_iter().zip(read);
+        let all = all.map(|((id, entry), read)| ((id, read), entry.modified));
         // One that is missing was removed after it had been listed.
         Ok(all
-            .filter(|(_, read)| !read.as_ref().is_err_and(Error::is_missing))
+            .filter(|((_, read), _)| !read.as_ref().is_err_and(Error::is_missing))
             .collect())
     }
 
@@ -104,7 +126,7 @@ impl Repository {
         let read = self.each(backups, |backup| {
             let known = self.remembered.state().manifests.get(&name(backup)).cloned();
             match known {
-                Some(manifest) if self.has_only_grown() && !backup.is_suspect() => Ok(manifest),
+                Some(manifest) if self.has_only_grown() && !backup.record.suspect => Ok(manifest),
                 _ => backups::manifest(self, backup),
             }
         })?;

@@ -13,10 +13,10 @@ use kbo_core::report::chain;
 use serde::Serialize;
 
 use crate::backend::{Entry, Kind};
-use crate::check::{Loss, listed_as_lost};
 use crate::error::Error;
 use crate::format::{Blob, IndexFile, Pack};
 use crate::locks::Guard;
+use crate::losses::{self, Loss};
 use crate::pack;
 use crate::prune::rewrite_index;
 use crate::repository::Repository;
@@ -64,7 +64,7 @@ fn repaired(repository: &Arc<Repository>, lock: &Guard, damaged: &[Sha256]) -> R
         of_damaged.map(|(pack, blob)| (pack, *blob)).collect()
     };
     // It saves what no other pack has. The index may also name packs that are gone.
-    let mut lost = listed_as_lost(repository)?;
+    let mut lost = losses::listed(repository)?;
     lost.extend(damaged.iter().map(|pack| (*pack, Loss::whole("it is damaged"))));
     let saver = Saver::new(Arc::clone(repository), lost);
     let mut gone = HashSet::new();

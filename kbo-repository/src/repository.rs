@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::io::{ErrorKind, Read};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use kbo_archive::chunk::CutKey;
 use kbo_core::manifest::Sha256;
@@ -48,6 +48,10 @@ pub struct Repository {
     definition: Option<String>,
     pub(crate) downloads: Downloads,
     pub(crate) remembered: Remembered,
+    /// The packs from which this process could not get a blob.
+    failed_packs: Mutex<HashSet<Sha256>>,
+    /// Held while a verdict is recorded.
+    pub(crate) recording: Mutex<()>,
 }
 
 /// Compresses into a single frame, even if that saves nothing, because restic expects every blob compressed.
@@ -160,6 +164,8 @@ impl Repository {
             definition: None,
             downloads: Downloads::default(),
             remembered: Remembered::default(),
+            failed_packs: Mutex::default(),
+            recording: Mutex::default(),
         }
     }
 
@@ -403,13 +409,21 @@ impl Repository {
     pub(crate) fn blob(&self, kind: BlobKind, id: Sha256) -> Result<Vec<u8>, Error> {
         let places: Vec<(Known, Blob)> = self.index().find(kind, id).collect();
         let mut failure = Error::damaged(format!("chunk {id}"), "no pack contains it");
-        for (pack, blob) in places {
-            match self.read_blob(pack.id, &blob) {
+        for (pack, blob) in &places {
+            match self.read_blob(pack.id, blob) {
                 Ok(content) => return Ok(content),
                 Err(error) => failure = error,
             }
         }
+        let mut failed = self.failed_packs.lock().unwrap_or_else(PoisonError::into_inner);
+        failed.extend(places.iter().map(|(pack, _)| pack.id));
         Err(failure)
+    }
+
+    /// The packs from which this process could not get a blob.
+    pub(crate) fn failed_packs(&self) -> Vec<Sha256> {
+        let failed = self.failed_packs.lock().unwrap_or_else(PoisonError::into_inner);
+        failed.iter().copied().collect()
     }
 
     /// Reads a blob from one of its packs.

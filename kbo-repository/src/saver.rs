@@ -8,11 +8,11 @@ use kbo_archive::Error as ArchiveError;
 use kbo_archive::chunked::{Chunk, check, is_common};
 use kbo_core::manifest::Sha256;
 
-use crate::check::Lost;
 use crate::crypto::hash;
 use crate::dataset::passed;
 use crate::error::Error;
 use crate::format::{BlobKind, Pack};
+use crate::losses::Lost;
 use crate::pack::{self, Packing};
 use crate::repository::{Repository, compressed};
 use crate::uploads::Uploads;
@@ -23,7 +23,7 @@ const INDEXED: usize = 64;
 /// Saves the blobs of one backup.
 pub(crate) struct Saver {
     pub(crate) repository: Arc<Repository>,
-    /// Indexed packs that are missing or truncated. Their blobs are saved again.
+    /// Indexed packs that are missing, damaged or out of reach. Their blobs are saved again.
     lost: Lost,
     uploads: Uploads,
     /// The packs that are being filled.

@@ -7,13 +7,16 @@ use std::collections::{BTreeMap, HashSet};
 
 use kbo_core::ids::{BackupId, ClusterName};
 use kbo_core::manifest::Sha256;
+use kbo_core::report::chain;
 
 use crate::backend::Kind;
 use crate::backups::{self, Backup};
-use crate::check::{Loss, Lost, damage};
+use crate::check::damage;
 use crate::error::Error;
 use crate::format::BlobKind;
+use crate::losses::{self, Loss};
 use crate::repository::Repository;
+use crate::totals::Totals;
 use crate::walk::{Visited, walk};
 
 /// Packs that are asked for at the same time.
@@ -46,7 +49,7 @@ enum Answer {
     /// It is as it was written.
     Whole,
     /// It is not, and why.
-    Lost(String),
+    Lost(Loss),
     /// It has the right size, and there is no checksum.
     Unknown,
 }
@@ -71,13 +74,15 @@ impl Repository {
         }
         self.refresh()?;
         let backups = backups::of(self, cluster, ids)?;
+        let (all, unreadable) = backups::survey(self)?;
         let Needed { packs, is_more } = self.packs_of(&backups)?;
         let packs = Vec::from_iter(packs);
         let mut done = ByServer {
             packs: packs.len(),
             ..ByServer::default()
         };
-        let mut lost = Lost::new();
+        // The checksum of an upload does not show what a reader has found since.
+        let mut lost = losses::recorded(self, &all);
         for (number, some) in packs.chunks(AT_ONCE).enumerate() {
             if !told((number * AT_ONCE) as u64, packs.len() as u64) {
                 return Err(Error::Interrupted);
@@ -85,20 +90,27 @@ impl Repository {
             for (pack, answer) in some.iter().zip(self.vouched(some)) {
                 match answer? {
                     Answer::Whole => {}
-                    Answer::Lost(why) => drop(lost.insert(pack.0, Loss::whole(why))),
+                    Answer::Lost(loss) => drop(lost.insert(pack.0, loss)),
                     Answer::Unknown => done.unknown += 1,
                 }
             }
         }
-        let mut whole = HashSet::new();
+        let (mut whole, mut totals) = (HashSet::new(), Totals::default());
         let findings = |backup: Backup| {
-            let found = match lost.is_empty() && !is_more {
+            let mut found = match lost.is_empty() && !is_more {
                 true => vec![],
-                false => damage(self, backup.snapshot().tree, &lost, &mut whole),
+                false => damage(self, backup.snapshot().tree, &lost, &mut whole).lines,
             };
+            if found.is_empty() {
+                let manifest = backups::manifest(self, &backup).map_err(|error| chain(&error));
+                found.extend(manifest.map_or_else(Some, |manifest| totals.difference(self, &backup, &manifest)));
+            }
             (backup.id, found)
         };
         done.backups = backups.into_iter().map(findings).collect();
+        let unreadable = unreadable.into_iter().filter(|_| ids.is_none());
+        done.backups
+            .extend(unreadable.map(|snapshot| (snapshot.id, vec![snapshot.why])));
         done.damaged = lost.into_keys().collect();
         Ok(done)
     }
@@ -154,15 +166,18 @@ impl Repository {
             Ok(Some(found)) => found,
             Ok(None) => return Ok(Answer::Unknown),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                return Ok(Answer::Lost("it is missing".to_owned()));
+                return Ok(Answer::Lost(Loss::whole("it is missing")));
             }
             Err(error) => return Err(Error::io("ask for", self.shown(Kind::Pack, id))(error)),
         };
         Ok(match found.sha256 {
-            _ if found.size != size => Answer::Lost(format!("it has {} bytes of {size}", found.size)),
+            _ if found.size != size => Answer::Lost(Loss::whole(format!("it has {} bytes of {size}", found.size))),
+            _ if self.backend().is_archived(&id.to_string()) => Answer::Lost(Loss::archived()),
             None => Answer::Unknown,
             Some(sha256) if sha256 == id => Answer::Whole,
-            Some(_) => Answer::Lost("the server's checksum does not match the data that were written".to_owned()),
+            Some(_) => Answer::Lost(Loss::whole(
+                "the server's checksum does not match the data that were written",
+            )),
         })
     }
 }

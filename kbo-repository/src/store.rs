@@ -2,7 +2,6 @@
 
 mod opened;
 
-use std::collections::HashSet;
 use std::io::Write;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
@@ -13,9 +12,10 @@ use async_trait::async_trait;
 use kbo_archive::store::{Held, Pruned, Served, ServedWriter, space_at, verify_held};
 use kbo_archive::{file_list, reader};
 use kbo_core::config::repository::{LOCK_WAIT, Password, Repository as Settings};
+use kbo_core::health::Verdict;
 use kbo_core::ids::{BackupId, ClusterName};
 use kbo_core::manifest::{ArchiveRecord, BackupKind, FileRecord, Manifest};
-use kbo_core::ports::store::{BackupStore, BackupWriter, Listed, Pin, Place, Space, StoreError};
+use kbo_core::ports::store::{BackupStore, BackupWriter, Listed, Pin, Space, StoreError};
 use kbo_core::ports::stream::ByteSource;
 use kbo_core::ports::whole::{Depth, VerifyProgress, VerifyReport};
 use kbo_core::report::Requests;
@@ -24,9 +24,9 @@ use kbo_core::secret::Secret;
 use crate::append_only::{AppendOnly, refused};
 use crate::backend::{self, Backend};
 use crate::backups::{self, Backup, StoredAs};
-use crate::check;
 use crate::dataset::{assemble, assemble_in_chunks};
 use crate::error::Error;
+use crate::listing::listing;
 use crate::locks::{self, Guard};
 use crate::password::password;
 use crate::prune::prune;
@@ -215,12 +215,13 @@ impl Drop for Ends {
 
 /// Finds a backup of this cluster.
 pub(crate) fn find(repository: &Repository, cluster: &ClusterName, id: &BackupId) -> Result<Backup, StoreError> {
-    let backups = backups::list(repository)?;
+    let (backups, unreadable) = backups::survey(repository)?;
     let ours = |backup: &Backup| backup.id == *id && backup.cluster == cluster.as_str();
-    backups
-        .into_iter()
-        .find(ours)
-        .ok_or_else(|| StoreError::NoSuchBackup(id.clone()))
+    let absent = || match unreadable.into_iter().find(|snapshot| snapshot.id == *id) {
+        Some(snapshot) => Error::damaged(format!("backup {id}"), snapshot.why).into(),
+        None => StoreError::NoSuchBackup(id.clone()),
+    };
+    backups.into_iter().find(ours).ok_or_else(absent)
 }
 
 /// Waits for others to unlock the repository, and keeps them from pruning what is about to be read. A repository that cannot be written is
@@ -241,7 +242,7 @@ pub(crate) fn reading(repository: &Arc<Repository>, wait: Duration) -> Result<Op
 
 /// Replaces snapshots while no prune can run. A prune could miss the new snapshot in its listing, and find the old one deleted.
 /// It would then delete the data of both.
-fn replacing<T>(
+pub(crate) fn replacing<T>(
     repository: &Arc<Repository>,
     wait: Duration,
     work: impl FnOnce() -> Result<T, StoreError>,
@@ -251,31 +252,6 @@ fn replacing<T>(
     // Release the lock before returning, so that it does not block the next operation.
     lock.release();
     done
-}
-
-/// All backups, each with what is missing from it.
-fn listing(repository: &Repository) -> Result<Vec<Listed>, Error> {
-    let backups = backups::list(repository)?;
-    let lost = check::known_lost(repository, &backups)?;
-    let mut whole = HashSet::new();
-    let manifests = repository.manifests(&backups)?;
-    let listed = |(backup, manifest): (Backup, Result<Manifest, Error>)| {
-        let missing = match &manifest {
-            Ok(_) if backup.is_suspect() => check::first_damage(repository, backup.snapshot().tree, &lost, &mut whole),
-            Ok(_) => check::missing(repository, backup.snapshot().tree, &lost, &mut whole),
-            Err(_) => None,
-        };
-        Listed {
-            pinned: backup.is_pinned(),
-            pin: backups::pin_of(backup.snapshot()),
-            place: Place::Repository { added: backup.added() },
-            missing,
-            manifest: manifest.map_err(|error| kbo_core::report::chain(&error)),
-            id: backup.id,
-            kind: backup.kind,
-        }
-    };
-    Ok(backups.into_iter().zip(manifests).map(listed).collect())
 }
 
 /// Opens an archive.
@@ -444,6 +420,12 @@ impl BackupStore for Store {
         .await
     }
 
+    async fn note(&self, id: &BackupId, verdict: &Verdict) -> Result<(), StoreError> {
+        let (store, id, verdict) = (self.clone(), id.clone(), verdict.clone());
+        self.with(move |repository, _| store.record(repository, &id, verdict))
+            .await
+    }
+
     async fn pin(&self, id: &BackupId, pin: &Pin) -> Result<bool, StoreError> {
         let (id, pin, wait) = (id.clone(), pin.clone(), self.wait);
         self.with(move |repository, cluster| {
@@ -528,7 +510,7 @@ fn record(repository: &Repository, backup: &Backup, archive: &str) -> Result<Arc
 fn retag(repository: &Repository, backup: &Backup, pin: Option<&Pin>) -> Result<(), Error> {
     let (first, _) = &backup.snapshots[0];
     let changed = backups::with_pin(Some(*first), backup.snapshot(), pin);
-    backup.replace(repository, &changed)
+    backup.replace(repository, changed, backup.record.clone())
 }
 
 #[async_trait]

@@ -7,6 +7,8 @@ use kbo_archive::repack::{Item, ItemKind};
 use kbo_core::manifest::Sha256;
 use serde::{Deserialize, Serialize};
 
+use crate::format::or_none;
+
 /// Go's file mode bits for the type, and for setuid, setgid and sticky.
 const DIR: u32 = 1 << 31;
 const SYMLINK: u32 = 1 << 27;
@@ -15,7 +17,8 @@ const SPECIAL: [(u32, u32); 3] = [(0o4000, 1 << 23), (0o2000, 1 << 22), (0o1000,
 /// A directory as restic stores it, in a blob of its own.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tree {
-    /// Its entries, sorted by name.
+    /// Its entries, sorted by name. `restic repair snapshots` writes null for a directory that it has emptied.
+    #[serde(deserialize_with = "or_none")]
     pub nodes: Vec<Node>,
 }
 
@@ -175,6 +178,7 @@ impl Tree {
 #[derive(Debug, Clone, Deserialize)]
 pub struct Followed {
     /// The entries of the directory, with the blobs that they refer to.
+    #[serde(deserialize_with = "or_none")]
     pub nodes: Vec<Link>,
 }
 

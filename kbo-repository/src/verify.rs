@@ -12,6 +12,7 @@ use kbo_core::report::chain;
 use crate::backups;
 use crate::check::{Checked, CheckedSnapshot, Part};
 use crate::error::Error;
+use crate::health::mark;
 use crate::repair::{Repaired, repair};
 use crate::repository::Repository;
 use crate::store::{Store, reading};
@@ -39,8 +40,8 @@ pub enum Reading {
 }
 
 impl Store {
-    /// Checks the whole repository, and reads some of its packs. Damaged packs are then taken out of the index, so that the
-    /// next backup stores their chunks again. `told` gets the bytes read and those to read; once it says no, the check ends.
+    /// Checks the whole repository, and reads some of its packs. Damaged packs are recorded, so that the next backup
+    /// stores their chunks again, and then taken out of the index. `told` gets the bytes read and those to read; once it says no, the check ends.
     ///
     /// # Errors
     /// The repository cannot be opened or listed, others keep it locked, or it was interrupted. Damage is in the result.
@@ -50,7 +51,7 @@ impl Store {
         let repaired = match (found.is_repairable(), repository.backend().is_append_only()) {
             (false, _) => None,
             (true, true) => {
-                let why = "it is append-only: run `kbo repository check --read-data` where it is pruned";
+                let why = "it is append-only: run `kbo repository check` where it is pruned";
                 Some(Err(why.to_owned()))
             }
             (true, false) => Some(repair(&repository, &found.damaged, self.wait()).map_err(|error| chain(&error))),
@@ -64,8 +65,8 @@ impl Store {
         Ok(Inspected { found, repaired })
     }
 
-    /// Checks the repository under a lock, and marks the backups that are damaged.
-    fn marked(
+    /// Checks the repository under a lock, and records what is damaged.
+    pub(crate) fn marked(
         &self,
         repository: &Arc<Repository>,
         read: &Reading,
@@ -75,7 +76,7 @@ impl Store {
         let found = self.checked(repository, read, told);
         if let Some(lock) = lock {
             if let Ok(found) = &found
-                && let Err(error) = mark(repository, found)
+                && let Err(error) = mark(repository, found, matches!(read, Reading::Part(Part::WHOLE)))
             {
                 tracing::warn!("`kbo list` will not show what this check has found: {}", chain(&error));
             }
@@ -132,25 +133,6 @@ impl Store {
     }
 }
 
-/// Marks the damaged backups in a bucket. Listings examine only those, because each directory costs a request there.
-fn mark(repository: &Repository, found: &Checked) -> Result<(), Error> {
-    if repository.backend().is_near() {
-        return Ok(());
-    }
-    for backup in backups::list(repository)? {
-        let name = Some((backup.cluster.clone(), backup.id.clone()));
-        let is_damaged = found
-            .snapshots
-            .iter()
-            .any(|one| one.backup == name && !one.findings.is_empty());
-        let can_change = is_damaged || !repository.backend().is_append_only();
-        if is_damaged != backup.is_suspect() && can_change {
-            backup.set_suspect(repository, is_damaged)?;
-        }
-    }
-    Ok(())
-}
-
 /// Sorts what was found in a backup by its archives.
 fn report(backup: Listed, mut findings: Vec<String>) -> VerifyReport {
     let mut archives = vec![];
@@ -166,11 +148,14 @@ fn report(backup: Listed, mut findings: Vec<String>) -> VerifyReport {
                 });
             }
         }
+        Err(why) if findings.contains(&why) => {}
         Err(why) => findings.push(why),
     }
     VerifyReport {
         id: backup.id,
         findings,
         archives,
+        // The check has recorded them.
+        verdicts: vec![],
     }
 }

@@ -1,6 +1,6 @@
 //! A backup being written into a repository.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -11,10 +11,11 @@ use kbo_core::manifest::{BackupKind, Manifest};
 use kbo_core::ports::store::{ArchiveWriter, BackupWriter, Pin, StoreError, Stored};
 
 use crate::backups::{self, compose};
-use crate::check::{self, Lost};
+use crate::check;
 use crate::format::Snapshot;
 use crate::hints::{Hints, Parent};
 use crate::locks::{self, Claim, Guard};
+use crate::losses::{self, Lost};
 use crate::repository::Repository;
 use crate::saver::Saver;
 use crate::stream::{Incoming, Kept};
@@ -81,7 +82,7 @@ impl Writer {
             {
                 return Err(StoreError::Taken(id.to_string()));
             }
-            Ok(check::known_lost(repository, &there)?)
+            Ok(losses::current(repository, &there)?)
         };
         let lock = Guard::shared(repository, Some(&claim), wait)?;
         let lost = match prepared() {
@@ -195,8 +196,14 @@ impl Shared {
         // A disk fault, or a program that ignores locks, may have removed data that this backup reuses.
         let repository = &self.saver.repository;
         repository.refresh()?;
-        let lost = check::lost(repository)?;
-        if let Some(missing) = check::missing(repository, snapshot.tree, &lost, &mut HashSet::new()) {
+        // The packs of a bucket were listed when the backup began.
+        let is_near = repository.backend().is_near();
+        let lost = if is_near {
+            losses::listed(repository)?
+        } else {
+            Lost::new()
+        };
+        if let Some(missing) = check::missing(repository, snapshot.tree, &lost) {
             return Err(self.refused(format!(
                 "the repository has lost data since the backup began: {missing}; run the backup again"
             )));

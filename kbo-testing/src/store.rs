@@ -281,6 +281,8 @@ impl BackupStore for MemoryStore {
                     pinned: backup.pin.is_some(),
                     pin: backup.pin.clone(),
                     missing: backup.missing(&manifest),
+                    health: Default::default(),
+                    worse_copy: None,
                     place: Place::default(),
                     manifest: Ok(manifest),
                 })

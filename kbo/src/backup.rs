@@ -6,7 +6,7 @@ use kbo_core::ids::BackupId;
 use kbo_core::inventory::Dataset;
 use kbo_core::manifest::{BackupKind, Manifest};
 use kbo_core::plan::Previous;
-use kbo_core::ports::store::Pin;
+use kbo_core::ports::store::{Listed, Pin};
 use kbo_core::report::Outcome;
 use kbo_core::text::ago;
 
@@ -74,15 +74,28 @@ impl Cluster {
             backup,
             manifest,
             passed_over,
-        } = select(&listed, &selector, &identity, wanted).map_err(unfound)?;
+        } = select(&listed, &selector, &identity, wanted).map_err(|error| match (&error, unidentified(&listed)) {
+            (SelectError::Unknown(id), Some(why)) => Error::new(
+                Outcome::Damaged,
+                format!("there is no backup {id} that can be read: {why}"),
+            ),
+            _ => unfound(error),
+        })?;
+        let damage = backup.damage().map(|why| format!(", DAMAGED: {why}"));
         Ok(Backup {
             id: backup.id.clone(),
             kind: backup.kind,
-            about: about(manifest),
+            about: about(manifest) + &damage.unwrap_or_default(),
             stored_bytes: manifest.stored_bytes(),
             passed_over,
         })
     }
+}
+
+/// Why a backup cannot be read of which not even the id is known, if there is one.
+fn unidentified(listed: &[Listed]) -> Option<&String> {
+    let mut unread = listed.iter().filter(|backup| backup.health.is_uncertain());
+    unread.find_map(|backup| backup.manifest.as_ref().err())
 }
 
 /// A pin as of now, by the current user, for [`StoreSession::pin`](crate::StoreSession::pin). An empty reason counts

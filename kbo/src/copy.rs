@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use kbo_archive::store::{ProcessStore, Transfer, recode_into, recode_with_list};
 use kbo_archive::writer::Options;
+use kbo_core::health::{Fault, Verdict};
 use kbo_core::ids::BackupId;
 use kbo_core::manifest::{ArchiveRecord, FORMAT, Manifest};
+use kbo_core::orchestrator::note;
 use kbo_core::ports::store::{BackupStore, BackupWriter, StoreError};
 use kbo_core::ports::stream::StreamError;
 use kbo_core::report::{Outcome, chain};
@@ -60,11 +62,7 @@ impl StoreSession {
         let manifest = source.manifest(id).await?;
         // Other runs should not have to wait for hours.
         self.share().await?;
-        let pin = source
-            .list()
-            .await?
-            .into_iter()
-            .find(|listed| listed.id == *id && listed.pinned);
+        let original = source.list().await?.into_iter().find(|listed| listed.id == *id);
         let writer = target.begin(id, manifest.kind).await?;
         let options = match to {
             Which::Store => self.compression(),
@@ -84,8 +82,12 @@ impl StoreSession {
             });
         }
         drop(writer);
-        if let Some(pin) = pin.and_then(|listed| listed.pin) {
-            target.pin(id, &pin).await?;
+        if let Some(pin) = original.as_ref().and_then(|listed| listed.pin.as_ref()) {
+            target.pin(id, pin).await?;
+        }
+        let faults = original.iter().flat_map(|listed| listed.health.of_content());
+        for verdict in Vec::from_iter(faults.map(Fault::verdict)) {
+            target.note(id, &verdict).await?;
         }
         Ok(true)
     }
@@ -103,16 +105,24 @@ async fn all(
         format: FORMAT,
         ..manifest.clone()
     };
-    for archive in &mut copy.archives {
-        let from = source.open(&manifest.id, &archive.name).await?;
-        let to = writer.create(&archive.name).await?;
-        *archive = match archive.list {
-            Some(_) => recode_into(from, archive, options, transfer, to).await?,
-            None => {
-                let files = source.files(&manifest.id, &archive.name).await?;
-                recode_with_list(from, (archive, &files), options, transfer, to).await?
-            }
-        };
+    let reading = async {
+        for archive in &mut copy.archives {
+            let from = source.open(&manifest.id, &archive.name).await?;
+            let to = writer.create(&archive.name).await?;
+            *archive = match archive.list {
+                Some(_) => recode_into(from, archive, options, transfer, to).await?,
+                None => {
+                    let files = source.files(&manifest.id, &archive.name).await?;
+                    recode_with_list(from, (archive, &files), options, transfer, to).await?
+                }
+            };
+        }
+        Ok(())
+    };
+    let read: Result<(), StoreError> = reading.await;
+    if let Some(verdict) = Verdict::of_reading("copy", read.as_ref().err()) {
+        note(source, &manifest.id, &verdict).await;
     }
+    read?;
     writer.commit(&copy).await
 }

@@ -65,6 +65,21 @@ pub fn with_repository(text: &str, place: &str, endpoint: Option<&str>) -> Resul
 /// The kbo.toml for a machine that has only the second repository left: that takes the place of the first, with its password, its
 /// server and its retention. `None` unless `place` is the second repository. `endpoint` tells it from a first one with the same address.
 pub fn with_second_alone(text: &str, place: &str, endpoint: Option<&str>) -> Option<String> {
+    let document: DocumentMut = text.parse().ok()?;
+    let (storage, second) = (document.get("storage")?, document.get("second")?);
+    let is = |item: Option<&Item>, text: &str| {
+        item.and_then(Item::as_str).map(|given| given.trim_end_matches('/')) == Some(text.trim_end_matches('/'))
+    };
+    let server = second.get("s3").and_then(|s3| s3.get("endpoint"));
+    let is_its_server = endpoint.map_or(server.is_none(), |endpoint| is(server, endpoint));
+    if !is(second.get("repository"), place) || is(storage.get("repository"), place) && !is_its_server {
+        return None;
+    }
+    with_second_as_first(text)
+}
+
+/// The same wherever the second repository is by now. `None` if kbo.toml names none.
+pub fn with_second_as_first(text: &str) -> Option<String> {
     const OF_A_REPOSITORY: [&str; 6] = [
         "repository",
         "password_file",
@@ -75,15 +90,7 @@ pub fn with_second_alone(text: &str, place: &str, endpoint: Option<&str>) -> Opt
     ];
     let mut document: DocumentMut = text.parse().ok()?;
     let mut second = document.remove("second")?.into_table().ok()?;
-    let is = |item: Option<&Item>, text: &str| {
-        item.and_then(Item::as_str).map(|given| given.trim_end_matches('/')) == Some(text.trim_end_matches('/'))
-    };
-    let server = second.get("s3").and_then(|s3| s3.get("endpoint"));
-    let is_its_server = endpoint.map_or(server.is_none(), |endpoint| is(server, endpoint));
     let storage = document.get_mut("storage")?.as_table_like_mut()?;
-    if !is(second.get("repository"), place) || is(storage.get("repository"), place) && !is_its_server {
-        return None;
-    }
     for key in OF_A_REPOSITORY {
         match second.remove(key) {
             Some(value) => storage.insert(key, value),

@@ -18,9 +18,11 @@ use std::time::Instant;
 
 use jiff::Timestamp;
 use kbo_archive::topics::{Opened, Watch, holdings};
+use kbo_core::health::{Check, Verdict};
 use kbo_core::ids::{BackupId, NodeName, RunId};
 use kbo_core::inventory::Dataset;
 use kbo_core::manifest::{ArchiveRecord, Manifest, NodeRecord};
+use kbo_core::orchestrator::note;
 use kbo_core::ports::node::{NodeError, NodeErrorKind, StageRequest};
 use kbo_core::ports::store::{BackupStore, StoreError};
 use kbo_core::rehearsal::Rehearsal;
@@ -42,6 +44,8 @@ const HEAP: [u64; 2] = [192, 4096];
 const BESIDE_HEAP: u64 = 192;
 /// Bytes that a node writes while it runs: its log, and the indexes that it rebuilds.
 const WRITTEN: u64 = 128 << 20;
+/// The command, in the record of a backup's health.
+const BY: &str = "drill";
 
 /// How to rehearse.
 #[derive(Debug, Clone, Default)]
@@ -140,7 +144,8 @@ impl Drilled {
 type Watcher<'a> = &'a (dyn Fn(DrillEvent<'_>) + Sync);
 
 impl Cluster {
-    /// Rehearses a backup with data. No node of the cluster is contacted, no lock is taken, and nothing is recorded.
+    /// Rehearses a backup with data. No node of the cluster is contacted, and no lock is taken. What is found is
+    /// recorded in the health of the backup.
     ///
     /// # Errors
     /// Fails if the backup could not be judged: [`Outcome::Refused`] if the engine lacks memory or disk space, or if topics are in tiered
@@ -173,9 +178,16 @@ impl Cluster {
         };
         let rehearsing = self.rehearse(&mut sandbox, &backup, manifest, drill, &mut drilled, &watch);
         let mut ended = self.unless_interrupted(rehearsing).await.and_then(|ended| ended);
-        if let Some(damage) = ended.as_ref().err().filter(|error| error.outcome == Outcome::Damaged) {
-            drilled.rehearsal.findings = vec![damage.message.clone()];
-            ended = Ok(());
+        drilled.rehearsal.sampled = drill.sample;
+        match &ended {
+            Ok(()) => note(self.stores(), id, &Verdict::of_rehearsal(&drilled.rehearsal)).await,
+            Err(damage) if damage.outcome == Outcome::Damaged => {
+                // Kafka has not seen it. Another copy may be whole.
+                note(self.stores(), id, &Verdict::failed(Check::Bytes, BY, &damage.message)).await;
+                drilled.rehearsal.findings = vec![damage.message.clone()];
+                ended = Ok(());
+            }
+            Err(_) => {}
         }
         if drill.keep && !drilled.brokers.is_empty() && !self.cancel().is_asked() && sandbox.keep().await.is_ok() {
             let name = sandbox.name().to_owned();
@@ -197,7 +209,7 @@ impl Cluster {
         ended?;
         drilled.seconds = begun.elapsed().as_secs_f64();
         let rehearsal = &mut drilled.rehearsal;
-        (rehearsal.on, rehearsal.images, rehearsal.sampled) = (on, images, drill.sample);
+        (rehearsal.on, rehearsal.images) = (on, images);
         rehearsal.kbo_version = env!("CARGO_PKG_VERSION").to_owned();
         Ok(drilled)
     }
@@ -239,6 +251,9 @@ impl Cluster {
             let unpacked = self.unpack(sandbox, &manifest.id, archive, &progress).await;
             unpacked.map_err(|error| error.of(&archive.name))?;
             before += archive.size;
+        }
+        if manifest.archives.len() == backup.manifest().archives.len() {
+            note(self.stores(), &manifest.id, &Verdict::passed(Check::Bytes, BY)).await;
         }
 
         let replicas = holdings.iter().flat_map(|(_, holdings)| &holdings.replicas);
@@ -321,7 +336,17 @@ impl Cluster {
         };
         let (mut source, mut done) = (self.stores().open_for_node(id, &archive.name).await?, 0);
         sandbox.unpack(&archive.node, request).await.map_err(failed)?;
-        while let Some(bytes) = source.next().await.map_err(StoreError::Stream)? {
+        loop {
+            let bytes = match source.next().await.map_err(StoreError::Stream) {
+                Ok(Some(bytes)) => bytes,
+                Ok(None) => break,
+                Err(error) => {
+                    if let Some(verdict) = Verdict::of_reading(BY, Some(&error)) {
+                        note(self.stores(), id, &verdict).await;
+                    }
+                    return Err(error.into());
+                }
+            };
             sandbox.write(&bytes).await.map_err(failed)?;
             done += bytes.len() as u64;
             progress(done);

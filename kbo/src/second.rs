@@ -7,11 +7,12 @@ use kbo_archive::store::Served;
 use kbo_core::belonging::Identity;
 use kbo_core::cancel::Cancel;
 use kbo_core::config::second::Second;
+use kbo_core::health::{Fault, Verdict};
 use kbo_core::ids::BackupId;
-use kbo_core::orchestrator::condition;
+use kbo_core::orchestrator::{condition, note};
 use kbo_core::ports::clock::now;
 use kbo_core::ports::store::{BackupStore, Listed, Pin, StoreError};
-use kbo_core::report::{Outcome, Requests};
+use kbo_core::report::{Outcome, Requests, chain};
 use kbo_core::retention::{Candidate, Condition, decide};
 use kbo_repository::Store;
 use serde::Serialize;
@@ -29,11 +30,16 @@ pub struct Copies {
     pub backups: Vec<BackupId>,
     /// The backups that it lacks, or of which it has lost a part, oldest first.
     pub pending: Vec<BackupId>,
-    /// Those of them that cannot be copied, because they are incomplete in the first repository.
+    /// Those of them that are damaged in the first repository. A copy succeeds only if the second one has what they have lost.
     pub damaged: Vec<BackupId>,
+    /// The copies that are damaged there, each with what is wrong.
+    pub damaged_copies: Vec<(BackupId, String)>,
     /// Backups that are pinned in the first repository only.
     #[serde(skip)]
     pins: Vec<(BackupId, Pin)>,
+    /// Checks of their content that backups have failed after they were copied.
+    #[serde(skip)]
+    verdicts: Vec<(BackupId, Verdict)>,
 }
 
 impl Copies {
@@ -69,7 +75,20 @@ impl Copies {
             .iter()
             .filter(is_ours)
             .filter(|backup| held.get(&backup.id).is_some_and(|copy| !copy.pinned));
+        let verdicts = first.iter().filter(is_ours).flat_map(|backup| {
+            let copy = held.get(&backup.id);
+            let is_new = move |fault: &&Fault| {
+                copy.is_some_and(|copy| copy.health.faults().iter().all(|known| known.check != fault.check))
+            };
+            let faults = backup.health.of_content().filter(is_new);
+            faults.map(move |fault| (id(backup), fault.verdict()))
+        });
+        let damaged_copies = there.iter().filter(is_ours).filter(|copy| !is_complete(copy));
         Self {
+            verdicts: verdicts.collect(),
+            damaged_copies: damaged_copies
+                .filter_map(|copy| Some((id(copy), copy.damage()?)))
+                .collect(),
             repository: second.repository.path.clone(),
             backups: held.keys().copied().cloned().collect(),
             damaged: pending.clone().filter(|backup| !is_complete(backup)).map(id).collect(),
@@ -79,6 +98,20 @@ impl Copies {
                 .collect(),
         }
     }
+}
+
+/// The backups of a repository, without those of other clusters that have lost their manifests. Their snapshots still say whose they are.
+async fn without_foreign(repository: &dyn BackupStore) -> Result<Vec<Listed>, StoreError> {
+    let mut listed = vec![];
+    for backup in repository.list().await? {
+        let is_foreign = backup.manifest.is_err()
+            && matches!(
+                repository.manifest(&backup.id).await,
+                Ok(_) | Err(StoreError::NoSuchBackup(_))
+            );
+        listed.extend((!is_foreign).then_some(backup));
+    }
+    Ok(listed)
 }
 
 fn candidate(backup: &Listed) -> Candidate {
@@ -91,6 +124,7 @@ fn candidate(backup: &Listed) -> Candidate {
         in_use: false,
         place: backup.place,
         undeletable: false,
+        unreadable: backup.health.is_uncertain(),
     }
 }
 
@@ -130,7 +164,7 @@ impl Cluster {
         there: &dyn BackupStore,
         second: &Second,
     ) -> Result<Copies, Error> {
-        let (first, there) = tokio::try_join!(first.list(), there.list())?;
+        let (first, there) = tokio::try_join!(without_foreign(first), without_foreign(there))?;
         Ok(Copies::of(&first, &there, second, &self.identity(&first).await?))
     }
 
@@ -190,28 +224,39 @@ impl Copier {
     /// # Errors
     /// Fails if the backup is damaged, if a repository cannot be used, or if it is interrupted.
     pub async fn copy(&self, id: &BackupId, progress: impl Fn(u64) + Send + 'static) -> Result<Option<u64>, Error> {
-        let (source, target, id) = (self.source.clone(), self.target.clone(), id.clone());
+        let (source, target, copied) = (self.source.clone(), self.target.clone(), id.clone());
         let cancel: Cancel = self.cluster.cancel().clone();
-        blocking(move || {
+        let copying = blocking(move || {
             let mut told = |done| {
                 progress(done);
                 !cancel.is_asked()
             };
-            match target.copy_from(&source, &id, &mut told) {
-                Err(StoreError::NoSuchBackup(_)) => Ok(None),
-                copied => Ok(Some(copied?)),
+            Ok(target.copy_from(&source, &copied, &mut told))
+        });
+        match copying.await? {
+            Ok(added) => Ok(Some(added)),
+            Err(StoreError::NoSuchBackup(_)) => Ok(None),
+            Err(error) => {
+                // Either repository may be at fault. The source finds out whether it is.
+                if Verdict::of_reading("copy", Some(&error)).is_some() {
+                    note(&self.source, id, &Verdict::unread("copy", &chain(&error))).await;
+                }
+                Err(error.into())
             }
-        })
-        .await
+        }
     }
 
-    /// Pins the copies of backups that were pinned after they had been copied. No pin is ever removed this way.
+    /// Pins the copies of backups that were pinned after they had been copied, and records there which have failed a rehearsal or a deep
+    /// verification since. No pin and no fault is ever removed this way.
     ///
     /// # Errors
     /// Fails if the second repository cannot be written.
     pub async fn pin(&self, copies: &Copies) -> Result<(), Error> {
         for (id, pin) in &copies.pins {
             self.target.pin(id, pin).await?;
+        }
+        for (id, verdict) in &copies.verdicts {
+            self.target.note(id, verdict).await?;
         }
         Ok(())
     }

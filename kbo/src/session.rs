@@ -142,7 +142,7 @@ impl Session {
         }
         let cluster = self.cluster.clone();
         self.release().await;
-        cluster.tidy().await;
+        report.warnings.extend(cluster.tidy().await);
         report
     }
 
@@ -287,19 +287,27 @@ impl StoreSession {
     /// Releases the lock. If backups were deleted from a repository, it then frees their space. Others can take the lock
     /// meanwhile.
     pub async fn release(self) {
+        self.finish().await;
+    }
+
+    /// Like [`release`](Self::release). Returns a warning if the space could not be freed.
+    pub async fn finish(self) -> Option<String> {
         release(self.lock).await;
-        self.cluster.tidy().await;
+        self.cluster.tidy().await
     }
 }
 
 impl Cluster {
     /// Frees the space of deleted backups in the repository. This may take long, and an interrupt ends it: the next prune
-    /// does the rest.
-    async fn tidy(&self) {
+    /// does the rest. Returns a warning if it fails.
+    async fn tidy(&self) -> Option<String> {
         let tidied = self.unless_interrupted(self.stores().tidy()).await;
         if tidied.is_err() {
             tracing::info!("interrupted; `kbo repository prune` frees the space of the deleted backups");
         }
+        let warning = tidied.ok()??;
+        tracing::warn!("{warning}");
+        Some(warning)
     }
 
     /// Locks the cluster for one run. Dead runs are undone first.

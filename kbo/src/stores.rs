@@ -1,5 +1,6 @@
 //! Combines the store of archives and the repository into one store of backups.
 
+use std::cmp::Ordering as Order;
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,9 +11,12 @@ use kbo_archive::store::{ProcessStore, Served};
 use kbo_core::cancel::Urgency;
 use kbo_core::config::Storage;
 use kbo_core::config::repository::Repository;
+use kbo_core::health::Verdict;
 use kbo_core::ids::{BackupId, ClusterName};
+use kbo_core::last_run::RunKind;
 use kbo_core::manifest::{BackupKind, FileRecord, Manifest};
 use kbo_core::orchestrator::condition;
+use kbo_core::ports::control::Control;
 use kbo_core::ports::store::{BackupStore, BackupWriter, Listed, Pin, Place, Space, StoreError};
 use kbo_core::ports::stream::{ByteSource, StreamError};
 use kbo_core::report::{Requests, chain};
@@ -135,26 +139,47 @@ impl Stores {
         })
     }
 
-    /// Frees the space of deleted backups in the repository. Problems are only logged. This may take long, so the caller must
-    /// not hold the cluster's lock.
-    pub(crate) async fn tidy(&self) {
-        let Some(repository) = self
-            .repository
-            .as_ref()
-            .filter(|_| self.shared.has_removed.swap(false, Ordering::Relaxed))
-        else {
-            return;
-        };
+    /// Frees the space of deleted backups in the repository. Returns a warning if that fails. This may take long, so the
+    /// caller must not hold the cluster's lock.
+    pub(crate) async fn tidy(&self) -> Option<String> {
+        let repository = self.repository.as_ref();
+        let repository = repository.filter(|_| self.shared.has_removed.swap(false, Ordering::Relaxed))?;
         match repository.prune().await {
             Ok(pruned) => tracing::info!(packs = pruned.files, bytes = pruned.bytes, "pruned the repository"),
             Err(error @ StoreError::RepositoryLocked { .. }) => {
                 tracing::info!("pruning of the repository is postponed: {}", chain(&error));
             }
-            Err(error) => tracing::warn!(
-                "cannot free the space of deleted backups ({}); run `kbo repository prune` later",
-                chain(&error)
-            ),
+            Err(error) => {
+                let why = chain(&error);
+                return Some(format!(
+                    "cannot free the space of deleted backups ({why}); run `kbo repository prune` later"
+                ));
+            }
         }
+        None
+    }
+
+    /// The backups of one store. kbo 0.2 recorded a failed rehearsal only with its run, so that is added to their health.
+    async fn list_of(&self, store: &ProcessStore) -> Result<Vec<Listed>, StoreError> {
+        let mut listed = store.list().await?;
+        // Those who show the rehearsals say if they cannot be read.
+        let runs = self.cold.last_runs(&self.shared.cluster, RunKind::Drill).await;
+        let runs = runs.unwrap_or_default();
+        for backup in &mut listed {
+            let is_ours = backup
+                .manifest
+                .as_ref()
+                .is_ok_and(|its| its.cluster == self.shared.cluster);
+            if let Some((run, rehearsal)) = runs.rehearsal_of(&backup.id).filter(|_| is_ours)
+                && ["0.1.", "0.2."]
+                    .iter()
+                    .any(|old| rehearsal.kbo_version.starts_with(old))
+                && !rehearsal.has_passed()
+            {
+                backup.health.take(&Verdict::of_rehearsal(rehearsal), run.ended);
+            }
+        }
+        Ok(listed)
     }
 
     fn sources(&self) -> MutexGuard<'_, HashMap<BackupId, Which>> {
@@ -250,13 +275,13 @@ impl BackupStore for Stores {
 
     async fn list(&self) -> Result<Vec<Listed>, StoreError> {
         let Some(repository) = &self.repository else {
-            return self.cold.list().await;
+            return self.list_of(&self.cold).await;
         };
         if self.shared.is_on_second {
-            return repository.list().await;
+            return self.list_of(repository).await;
         }
         // If one of them failed silently, `latest` would be an older backup.
-        let (of_store, of_repository) = tokio::join!(self.cold.list(), repository.list());
+        let (of_store, of_repository) = tokio::join!(self.list_of(&self.cold), self.list_of(repository));
         Ok(merged(of_store?, of_repository?))
     }
 
@@ -270,6 +295,29 @@ impl BackupStore for Stores {
 
     async fn open_for_node(&self, id: &BackupId, archive: &str) -> Result<Box<dyn ByteSource>, StoreError> {
         self.holder(id).await?.open_for_node(id, archive).await
+    }
+
+    /// A verdict on the bytes is about the copy that was read, one on the content about all.
+    async fn note(&self, id: &BackupId, verdict: &Verdict) -> Result<(), StoreError> {
+        if !verdict.check.is_of_content() {
+            return self.holder(id).await?.note(id, verdict).await;
+        }
+        let mut noted = Ok(());
+        for (_, store) in self.all() {
+            if self.has(store, id).await {
+                noted = noted.and(store.note(id, verdict).await);
+            }
+        }
+        noted
+    }
+
+    fn part(&self, place: Place) -> Option<&dyn BackupStore> {
+        let which = if place == Place::Store {
+            Which::Store
+        } else {
+            Which::Repository
+        };
+        self.get(which).map(|store| store as &dyn BackupStore)
     }
 
     async fn pin(&self, id: &BackupId, pin: &Pin) -> Result<bool, StoreError> {
@@ -332,7 +380,8 @@ impl BackupStore for Stores {
     }
 }
 
-/// Merges the backups of both stores, oldest first. A backup that is in both is listed once, as the better of its copies.
+/// Merges the backups of both stores, oldest first. A backup that is in both is listed once, as the better of its copies. Only
+/// equal copies count for both stores.
 fn merged(of_store: Vec<Listed>, of_repository: Vec<Listed>) -> Vec<Listed> {
     let cluster = |backup: &Listed| backup.manifest.as_ref().ok().map(|manifest| manifest.cluster.clone());
     let mut listed = of_repository;
@@ -346,18 +395,15 @@ fn merged(of_store: Vec<Listed>, of_repository: Vec<Listed>) -> Vec<Listed> {
         };
         let pin = copy.pin.clone().or(backup.pin.clone());
         let is_pinned = copy.pinned || backup.pinned;
-        for damaged in [&*copy, &backup].into_iter().filter(|backup| backup.missing.is_some()) {
-            let why = damaged.missing.as_deref().unwrap_or_default();
-            tracing::warn!(
-                "the copy of backup {} in the {} is damaged: {why}",
-                damaged.id,
-                damaged.place.as_str()
-            );
-        }
-        match (condition(copy) >= condition(&backup), copy.place) {
-            (true, Place::Repository { added }) => copy.place = Place::Both { added },
-            (true, _) => {}
-            (false, _) => *copy = backup,
+        let worse = |copy: &Listed| Some((copy.place, copy.damage()?));
+        match (condition(copy).cmp(&condition(&backup)), copy.place) {
+            (Order::Equal, Place::Repository { added }) => copy.place = Place::Both { added },
+            (Order::Equal, _) => {}
+            (Order::Greater, _) => copy.worse_copy = worse(&backup),
+            (Order::Less, _) => {
+                let worse_copy = worse(copy);
+                *copy = Listed { worse_copy, ..backup };
+            }
         }
         (copy.pin, copy.pinned) = (pin, is_pinned);
     }
@@ -378,6 +424,8 @@ mod tests {
             pinned: false,
             pin: None,
             missing: None,
+            health: Default::default(),
+            worse_copy: None,
             place,
             manifest: Ok(manifest),
         }

@@ -67,11 +67,23 @@ impl Control for DirStore {
 
     async fn last_runs(&self, cluster: &ClusterName, kind: RunKind) -> Result<LastRuns, StoreError> {
         let (layout, cluster) = (self.layout.clone(), cluster.clone());
-        blocking(move || last::read(&layout, &cluster, kind)).await
+        blocking(move || last::read(&layout, &cluster, kind.as_str())).await
     }
 
     async fn note_run(&self, run: &RunRecord) -> Result<LastRuns, StoreError> {
         let (layout, run) = (self.layout.clone(), run.clone());
-        blocking(move || last::note(&layout, &run)).await
+        blocking(move || last::note(&layout, run.kind.as_str(), &run)).await
+    }
+}
+
+impl DirStore {
+    pub(super) async fn last_restores(&self, cluster: ClusterName) -> Result<LastRuns, StoreError> {
+        let layout = self.layout.clone();
+        blocking(move || last::read(&layout, &cluster, last::RESTORES)).await
+    }
+
+    pub(super) async fn note_restore(&self, run: RunRecord) -> Result<(), StoreError> {
+        let layout = self.layout.clone();
+        blocking(move || last::note(&layout, last::RESTORES, &run).map(drop)).await
     }
 }

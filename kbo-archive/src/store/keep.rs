@@ -20,7 +20,7 @@ use super::sweep::{discard, drop_empty_dates};
 const LONGEST_PIN: u64 = 1 << 16;
 
 /// The folders of a committed backup. There are two if somebody copied it into `pinned/`.
-fn committed(layout: &Layout, id: &BackupId) -> Result<Vec<BackupFolder>, StoreError> {
+pub(super) fn committed(layout: &Layout, id: &BackupId) -> Result<Vec<BackupFolder>, StoreError> {
     let mut found = Vec::new();
     for folder in layout.scan()?.into_iter().filter(|found| &found.id == id) {
         if folder.is_committed()? {

@@ -5,7 +5,7 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use kbo_core::ids::ClusterName;
-use kbo_core::last_run::{LastRuns, RunKind, RunRecord, from_the_future};
+use kbo_core::last_run::{LastRuns, RunRecord, from_the_future};
 use kbo_core::ports::store::StoreError;
 
 use super::DirStore;
@@ -16,6 +16,9 @@ use super::sealed;
 /// Upper limit for the file. Most runs take a few hundred bytes, one with many findings some kilobytes.
 const LONGEST: u64 = 8 << 20;
 
+/// Names the file of the restores, as a kind does that of its runs.
+pub(super) const RESTORES: &str = "restore";
+
 impl DirStore {
     /// Whether the directory contains a store, even one that is unreadable or has another format. An empty folder does
     /// not count: it may be the mount point of a disk.
@@ -25,7 +28,7 @@ impl DirStore {
 }
 
 /// Reads the last runs; empty if none has been recorded.
-pub(super) fn read(layout: &Layout, cluster: &ClusterName, kind: RunKind) -> Result<LastRuns, StoreError> {
+pub(super) fn read(layout: &Layout, cluster: &ClusterName, kind: &str) -> Result<LastRuns, StoreError> {
     let path = layout.last_runs(cluster, kind);
     let file = match crate::regular::open(&path) {
         Ok(file) => file,
@@ -46,11 +49,11 @@ pub(super) fn finding(path: &Path) -> Option<String> {
 }
 
 /// Records a run. Safe while other runs do the same.
-pub(super) fn note(layout: &Layout, run: &RunRecord) -> Result<LastRuns, StoreError> {
+pub(super) fn note(layout: &Layout, kind: &str, run: &RunRecord) -> Result<LastRuns, StoreError> {
     layout.ensure()?;
     let _alone = layout.hold()?;
-    let path = layout.last_runs(&run.cluster, run.kind);
-    let mut runs = read(layout, &run.cluster, run.kind).unwrap_or_else(|error| {
+    let path = layout.last_runs(&run.cluster, kind);
+    let mut runs = read(layout, &run.cluster, kind).unwrap_or_else(|error| {
         tracing::warn!("discarding the results of earlier runs: {error}");
         LastRuns::default()
     });

@@ -7,12 +7,11 @@ use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
 use kbo_core::ids::{BackupId, ClusterName};
-use kbo_core::last_run::RunKind;
 use kbo_core::manifest::BackupKind;
 use kbo_core::ports::store::StoreError;
 use serde::{Deserialize, Serialize};
 
-use super::document::{MANIFEST, archive_name_problem};
+use super::document::{MANIFEST, SUMS, archive_name_problem};
 use super::durable::{ensure_dir, format, io, open_or_create, replace};
 use super::sealed;
 
@@ -72,6 +71,16 @@ impl BackupFolder {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
             Err(error) => Err(io("access", &path)(error)),
         }
+    }
+
+    /// The error for a backup that has lost its manifest, if this is one. The checksums are written just before the manifest. So a folder
+    /// with checksums and without a claim was once a backup, or is being copied in.
+    pub(super) fn lost_manifest(&self) -> Option<StoreError> {
+        let is_unfinished = !self.trash && !self.is_committed().unwrap_or(true);
+        (is_unfinished && !self.claim.exists() && self.dir.join(SUMS).exists()).then(|| {
+            let why = format!("it has {SUMS} but no {MANIFEST}: the backup is unusable without it, unless it is still being copied there");
+            format(&self.dir, why)
+        })
     }
 
     /// Whether the writer has not confirmed the backup: it is about to, was abandoned, or died. The claims of kbo 0.1.0
@@ -147,8 +156,8 @@ impl Layout {
         self.root.join(CONTROL).join(what)
     }
 
-    /// The file with the results of the last runs of a kind.
-    pub(super) fn last_runs(&self, cluster: &ClusterName, kind: RunKind) -> PathBuf {
+    /// The file with the results of the last runs of a kind, or of the last restores.
+    pub(super) fn last_runs(&self, cluster: &ClusterName, kind: &str) -> PathBuf {
         let folder = self.root.join(CONTROL).join("last").join(cluster.as_str());
         folder.join(format!("{kind}.json"))
     }
@@ -315,12 +324,14 @@ impl Layout {
 
     /// Finds a committed backup.
     pub(super) fn find(&self, id: &BackupId) -> Result<BackupFolder, StoreError> {
-        for found in self.scan()? {
-            if &found.id == id && found.is_committed()? {
+        let mut absent = StoreError::NoSuchBackup(id.clone());
+        for found in self.scan()?.into_iter().filter(|found| &found.id == id) {
+            if found.is_committed()? {
                 return Ok(found);
             }
+            absent = found.lost_manifest().unwrap_or(absent);
         }
-        Err(StoreError::NoSuchBackup(id.clone()))
+        Err(absent)
     }
 }
 

@@ -6,19 +6,23 @@ use std::io;
 use kbo_core::manifest::{ArchiveRecord, Manifest};
 use kbo_core::ports::store::{Listed, Pin, Place, StoreError};
 
-use super::document;
-use super::keep;
 use super::layout::{BackupFolder, Layout};
+use super::{document, health, keep};
 
 /// All committed backups, oldest first. A backup with a damaged manifest is listed with the reason.
 pub(super) fn list(layout: &Layout) -> Result<Vec<Listed>, StoreError> {
     let mut listed: Vec<Listed> = Vec::new();
     for found in layout.scan()? {
         let manifest = match found.is_committed() {
-            Ok(false) => continue,
+            Ok(false) => match found.lost_manifest() {
+                Some(error) => Err(error),
+                None => continue,
+            },
             Ok(true) => document::read(&found.dir, &found.id),
             Err(error) => Err(error),
         };
+        let health = health::read(&found.dir);
+        let missing = manifest.as_ref().ok().and_then(|manifest| missing(&found, manifest));
         match listed.last_mut() {
             // Copied into pinned/ rather than moved: still one backup.
             Some(twin) if twin.id == found.id && manifest.is_ok() => {
@@ -28,7 +32,9 @@ pub(super) fn list(layout: &Layout) -> Result<Vec<Listed>, StoreError> {
             _ => listed.push(Listed {
                 pin: pin_of(&found),
                 place: Place::Store,
-                missing: manifest.as_ref().ok().and_then(|manifest| missing(&found, manifest)),
+                missing: missing.or_else(|| health.of_bytes().map(ToString::to_string)),
+                health,
+                worse_copy: None,
                 manifest: manifest.map_err(|error| reason(&error)),
                 id: found.id,
                 kind: found.kind,

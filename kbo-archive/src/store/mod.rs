@@ -4,6 +4,7 @@
 //! STORE/kbo-store.json                                                    format number, the store's id
 //! STORE/{cluster,config,data}/{rotated,pinned}/YYYY/MM/DD/ID/             one backup
 //!     NODE.DATASET.tar.zst ...  SHA256SUMS  manifest.json                 in the order in which they are written
+//!     health.json                                                         what checks have found wrong, if anything
 //! STORE/.kbo/lock-CLUSTER                                                 a kernel lock, with its owner's record
 //! STORE/.kbo/changes-CLUSTER                                              the part of that lock that a run releases once it only archives
 //! STORE/.kbo/journal/CLUSTER/RUN.jsonl                                    unfinished runs; finished ones are in `done/`
@@ -22,6 +23,7 @@ mod archives;
 mod control;
 mod document;
 mod durable;
+mod health;
 mod identity;
 mod journal;
 mod keep;
@@ -47,6 +49,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use kbo_core::health::Verdict;
 use kbo_core::ids::BackupId;
 use kbo_core::manifest::{BackupKind, FileRecord, Manifest};
 use kbo_core::ports::store::{BackupStore, BackupWriter, Listed, Pin, Space, StoreError};
@@ -203,6 +206,11 @@ impl BackupStore for DirStore {
 
     async fn export(&self, id: &BackupId, to: &mut dyn ExportSink) -> Result<Manifest, StoreError> {
         transfer::hand_out(&self.layout, id, to).await
+    }
+
+    async fn note(&self, id: &BackupId, verdict: &Verdict) -> Result<(), StoreError> {
+        let (layout, id, verdict) = (self.layout.clone(), id.clone(), verdict.clone());
+        blocking(move || health::note(&layout, &id, &verdict)).await
     }
 }
 

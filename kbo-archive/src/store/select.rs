@@ -104,7 +104,7 @@ pub struct PassedOver {
 pub enum Why {
     /// It lacks the requested content.
     Lesser,
-    /// Its manifest is unusable or files are missing. It may belong to another cluster.
+    /// Its manifest is unusable, files are missing, or it has failed a check. It may belong to another cluster.
     Damaged(String),
     /// The source data were already damaged when they were archived.
     OfDamagedData,
@@ -340,8 +340,7 @@ fn candidate<'a>(backup: &'a Listed, identity: &Identity, wanted: Wanted<'_>) ->
     Some(match condition(backup) {
         Condition::Good => Ok(manifest),
         Condition::Unclean => Err(Why::Unclean),
-        Condition::Damaged => Err(Why::OfDamagedData),
-        Condition::Incomplete => Err(Why::Damaged(backup.missing.clone().unwrap_or_default())),
+        Condition::Damaged | Condition::Incomplete => Err(backup.damage().map_or(Why::OfDamagedData, Why::Damaged)),
     })
 }
 

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 
+use kbo_core::health::{Check, Verdict};
 use kbo_core::ids::BackupId;
 use kbo_core::inventory::Dataset;
 use kbo_core::manifest::{ArchiveRecord, Manifest, Sha256};
@@ -19,6 +20,7 @@ use super::DirStore;
 use super::archives::Archives;
 use super::document::{self, MANIFEST, PIN, PIN_TEMP, SUMS};
 use super::durable::{blocking, io as failed};
+use super::health::{HEALTH, HEALTH_TEMP};
 use super::layout::BackupFolder;
 use super::{keep, reading};
 use crate::error::Error;
@@ -65,12 +67,9 @@ pub fn verify_held(
     progress: &VerifyProgress,
     cancelled: &AtomicBool,
 ) -> VerifyReport {
-    let (archives, replicas) = verify_archives(held, manifest, depth, progress, cancelled);
-    VerifyReport {
-        id: manifest.id.clone(),
-        findings: bounded(replicas),
-        archives,
-    }
+    let mut report = verify_archives(held, manifest, depth, progress, cancelled);
+    report.findings = bounded(report.findings);
+    report
 }
 
 /// Verifies a backup, several archives at once. Dropping the future cancels it.
@@ -113,6 +112,7 @@ async fn verify(
             id: id.clone(),
             findings: vec![],
             archives: vec![],
+            verdicts: vec![],
         };
         verify_folder(&reading.found, depth, &mut report, &progress, &cancelled)?;
         // Somebody may have copied the backup into pinned/ instead of moving it.
@@ -121,6 +121,8 @@ async fn verify(
                 verify_folder(&twin, depth, &mut report, &progress, &cancelled)?;
             }
         }
+        // A fault of one folder stands, whatever the other one has passed.
+        report.verdicts.sort_by_key(|verdict| verdict.finding.is_some());
         Ok(report)
     })
     .await
@@ -139,10 +141,11 @@ fn verify_folder(
     let mut findings = folder_findings(found, &manifest)?;
     findings.extend(sums_findings(dir, &manifest, sha256));
     let archives = Archives::open(dir, &manifest)?;
-    let (verdicts, replicas) = verify_archives(&archives, &manifest, depth, progress, cancelled);
-    findings.extend(replicas);
+    let read = verify_archives(&archives, &manifest, depth, progress, cancelled);
+    findings.extend(read.findings);
     report.findings.extend(bounded(findings));
-    report.archives.extend(verdicts);
+    report.archives.extend(read.archives);
+    report.verdicts.extend(read.verdicts);
     Ok(())
 }
 
@@ -176,7 +179,7 @@ fn folder_findings(found: &BackupFolder, manifest: &Manifest) -> Result<Vec<Stri
     for entry in fs::read_dir(dir).map_err(failed("read", dir))? {
         let name = entry.map_err(failed("read", dir))?.file_name();
         let name = name.to_string_lossy();
-        let is_stores = [MANIFEST, SUMS, PIN, PIN_TEMP].contains(&name.as_ref());
+        let is_stores = [MANIFEST, SUMS, PIN, PIN_TEMP, HEALTH, HEALTH_TEMP].contains(&name.as_ref());
         if !is_stores && !archives.contains(name.as_ref()) {
             findings.push(format!("`{name}` does not belong to the backup"));
         }
@@ -246,15 +249,15 @@ pub(super) fn compare_sums(text: &str, manifest: &Manifest, sha256: Sha256) -> V
     findings
 }
 
-/// Verifies as many archives at once as there are processors, since the work is all decompressing and hashing. Returns
-/// the result of each archive, and the differences between replicas.
+/// Verifies as many archives at once as there are processors, since the work is all decompressing and hashing. The
+/// report's own findings are the differences between replicas.
 fn verify_archives(
     files: &dyn Held,
     manifest: &Manifest,
     depth: Depth,
     progress: &VerifyProgress,
     cancelled: &AtomicBool,
-) -> (Vec<ArchiveVerdict>, Vec<String>) {
+) -> VerifyReport {
     let archives = &manifest.archives;
     let next = AtomicUsize::new(0);
     let verdicts = Mutex::new(BTreeMap::new());
@@ -266,10 +269,8 @@ fn verify_archives(
             let mut walk = is_deep.then(|| deep::Walk::new(archive, manifest));
             let mut findings = verify_archive(files, archive, walk.as_mut(), progress, cancelled);
             // The files of a damaged archive are not worth checking.
-            let walked = walk
-                .filter(|_| findings.is_empty())
-                .map(deep::Walk::finish)
-                .unwrap_or_default();
+            let is_whole = findings.is_empty();
+            let walked = walk.filter(|_| is_whole).map(deep::Walk::finish).unwrap_or_default();
             findings.extend(bounded(walked.findings));
             let verdict = ArchiveVerdict {
                 name: archive.name.clone(),
@@ -279,7 +280,7 @@ fn verify_archives(
             verdicts
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
-                .insert(index, (verdict, walked.replicas));
+                .insert(index, ((verdict, is_whole), walked.replicas));
         }
     };
     let workers = thread::available_parallelism()
@@ -292,9 +293,30 @@ fn verify_archives(
         work();
     });
     let verdicts = verdicts.into_inner().unwrap_or_else(PoisonError::into_inner);
-    let (verdicts, replicas): (_, Vec<_>) = verdicts.into_values().unzip();
+    let (read, replicas): (Vec<_>, Vec<_>) = verdicts.into_values().unzip();
     let nodes = archives.iter().map(|archive| &archive.node);
-    (verdicts, deep::differing(nodes.zip(replicas)))
+    let differences = deep::differing(nodes.zip(replicas));
+    VerifyReport {
+        id: manifest.id.clone(),
+        verdicts: judged(&read, &differences, depth),
+        findings: differences,
+        archives: read.into_iter().map(|(verdict, _)| verdict).collect(),
+    }
+}
+
+/// The verdicts on a backup, by the result of each archive and whether its bytes are whole.
+fn judged(read: &[(ArchiveVerdict, bool)], differences: &[String], depth: Depth) -> Vec<Verdict> {
+    let findings = |of_whole: bool| {
+        let archives = read.iter().filter(|(_, is_whole)| *is_whole == of_whole);
+        Vec::from_iter(archives.flat_map(|(archive, _)| archive.named_findings()))
+    };
+    let (damage, flaws) = (findings(false), [findings(true), differences.to_vec()].concat());
+    let mut verdicts = vec![Verdict::of(Check::Bytes, "verify", &damage)];
+    // With a damaged archive, only a part of the content was compared.
+    if depth == Depth::Records && damage.is_empty() {
+        verdicts.push(Verdict::of(Check::Records, "verify --deep", &flaws));
+    }
+    verdicts
 }
 
 fn verify_archive(

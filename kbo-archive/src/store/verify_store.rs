@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 
 use kbo_core::ports::store::StoreError;
 
-use super::document::{MANIFEST, SUMS};
 use super::durable::blocking;
 use super::verify::bounded;
 use super::{DirStore, identity, journal, last, lock, sweep};
@@ -22,22 +21,16 @@ pub async fn verify_store(store: &DirStore) -> Result<Vec<String>, StoreError> {
         let mut findings: Vec<String> = layout.record_finding().into_iter().collect();
         let control = layout.notes("");
         for path in files_below(&control) {
-            if let Some(why) = path.strip_prefix(&control).ok().and_then(|name| note_finding(name, &path)) {
+            if let Some(why) = path
+                .strip_prefix(&control)
+                .ok()
+                .and_then(|name| note_finding(name, &path))
+            {
                 findings.push(format!("{}: {why}", path.display()));
             }
         }
-        for found in layout.scan()? {
-            let is_being_written = layout.claim(&found.id).exists();
-            let is_unfinished = !found.trash && !found.is_committed().unwrap_or(true);
-            // The checksums are written just before the manifest. So a folder with checksums was once a backup, or is
-            // being copied in.
-            if is_unfinished && !is_being_written && found.dir.join(SUMS).exists() {
-                findings.push(format!(
-                    "{} has {SUMS} but no {MANIFEST}: the backup is unusable without it, unless it is still being copied there",
-                    found.dir.display()
-                ));
-            }
-        }
+        let folders = layout.scan()?.into_iter();
+        findings.extend(folders.filter_map(|found| Some(found.lost_manifest()?.to_string())));
         Ok(bounded(findings))
     })
     .await

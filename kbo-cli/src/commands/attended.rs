@@ -9,15 +9,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use jiff::Timestamp;
-use kbo::{Backup, Cancel, Report};
+use kbo::{Backup, Cancel, Report, Stores};
 use kbo_core::cancel::Urgency;
-use kbo_core::config::Config;
 use kbo_core::config::hooks::{Hooks, Moment};
+use kbo_core::config::{Config, Storage};
 use kbo_core::ids::{BackupId, ClusterId, ClusterName, ScheduleName};
 use kbo_core::last_run::{RunKind, RunRecord};
 use kbo_core::manifest::BackupKind;
 use kbo_core::plan::Mode;
 use kbo_core::ports::control::Control;
+use kbo_core::ports::store::{BackupStore, StoreError};
 use kbo_core::preflight::Severity;
 use kbo_core::rehearsal::Rehearsal;
 use kbo_core::report::chain;
@@ -63,6 +64,8 @@ pub(super) struct Audience {
     pub(super) metrics: Option<PathBuf>,
     /// Whether there is a second repository.
     pub(super) has_second: bool,
+    /// Where the backups are, if kbo.toml could be read.
+    pub(super) storage: Option<Storage>,
 }
 
 impl From<&Config> for Audience {
@@ -75,6 +78,7 @@ impl From<&Config> for Audience {
             hooks: config.hooks.clone(),
             metrics: config.metrics_textfile.clone(),
             has_second: config.storage.second.is_some(),
+            storage: Some(config.storage.clone()),
         }
     }
 }
@@ -84,6 +88,8 @@ pub(super) struct Attended {
     audience: Audience,
     file: String,
     store: Option<open::Store>,
+    /// The stores that the run itself uses, if it has got so far.
+    stores: Option<Stores>,
     cancel: Cancel,
     global: Global,
     purpose: Purpose,
@@ -106,6 +112,7 @@ impl Attended {
                 .display()
                 .to_string(),
             store: open::store_at(&audience.store, audience.patience, &cancel).ok(),
+            stores: None,
             audience,
             cancel,
             global: global.clone(),
@@ -124,6 +131,7 @@ impl Attended {
         Self {
             // The store connection of the run itself. If it has hung, it is not waited for again.
             store: Some(context.cluster.store().clone()),
+            stores: Some(context.cluster.stores().clone()),
             mode: (kind_of(args.only) != BackupKind::Config).then_some(context.config().settings.mode),
             ..Self::backup(context.config().into(), &context.file, &context.global, cancel, args)
         }
@@ -266,7 +274,7 @@ impl Attended {
     async fn afterwards(&self, conclusion: &Conclusion, report: Option<&Report>) -> (Vec<HookRun>, Vec<String>) {
         let mut record = self.record(conclusion, report);
         let (mut warnings, rehearsed) = match self.purpose {
-            Purpose::Restore(_) => (vec![], None),
+            Purpose::Restore(_) => (self.noted_restore(&record).await, None),
             _ => self.noted(&mut record).await,
         };
         let mut runs = self
@@ -295,6 +303,23 @@ impl Attended {
             output::error_line(&format!("warning: {warning}"));
         }
         (runs, warnings)
+    }
+
+    /// Records a restore for the report. Returns warnings.
+    async fn noted_restore(&self, record: &RunRecord) -> Vec<String> {
+        let Some(store) = &self.store else { return vec![] };
+        let noting = async {
+            if store.is_there().await? {
+                store.note_restore(record).await?;
+            }
+            Ok::<_, StoreError>(())
+        };
+        let why = match tokio::time::timeout(self.audience.patience, noting).await {
+            Ok(Ok(())) => return vec![],
+            Ok(Err(error)) => chain(&error),
+            Err(_) => "the store does not answer".to_owned(),
+        };
+        vec![format!("the result of this run cannot be recorded: {why}")]
     }
 
     /// Records the run and writes the metrics. Returns warnings, and the last rehearsal that the store knows.
@@ -334,14 +359,18 @@ impl Attended {
                 return (warnings, None);
             }
         }
-        let Audience {
-            cluster,
-            cluster_id,
-            has_second,
-            ..
-        } = &self.audience;
-        if let Some(path) = &self.audience.metrics
-            && let Err(error) = metrics::write(path, store, cluster, cluster_id.as_ref(), record, *has_second).await
+        let audience = &self.audience;
+        let open = |storage| Stores::new(store.clone(), storage, &audience.cluster);
+        let stores = self.stores.clone().or_else(|| audience.storage.as_ref().map(open));
+        let source = metrics::Source {
+            store,
+            backups: stores.as_ref().map_or(store as &dyn BackupStore, |stores| stores),
+            cluster: &audience.cluster,
+            configured: audience.cluster_id.as_ref(),
+            has_second: audience.has_second,
+        };
+        if let Some(path) = &audience.metrics
+            && let Err(error) = metrics::write(path, &source, Some(record)).await
         {
             warnings.push(format!("{error:#}"));
         }

@@ -2,6 +2,7 @@
 
 use jiff::Timestamp;
 use kbo_core::belonging::{Belonging, Identity};
+use kbo_core::health::Fault;
 use kbo_core::ids::ClusterId;
 use kbo_core::manifest::BackupKind;
 use kbo_core::orchestrator::condition;
@@ -49,6 +50,12 @@ pub(super) struct Row {
     degraded: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     damage: Option<String>,
+    /// The checks that it has failed, and has not passed since.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    faults: Vec<Fault>,
+    /// Its copy in the other store, if that one is damaged and this one is not.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    damaged_copy: Option<DamagedCopy>,
     /// Damage in the source data.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     source_damage: Vec<String>,
@@ -56,6 +63,12 @@ pub(super) struct Row {
     unclean: bool,
     /// The last rehearsal of this backup; null if none is recorded.
     last_rehearsal: Option<Rehearsed>,
+}
+
+#[derive(Serialize)]
+struct DamagedCopy {
+    store: &'static str,
+    damage: String,
 }
 
 impl Row {
@@ -83,6 +96,11 @@ impl Row {
             caveats: manifest.map(|manifest| manifest.caveats.clone()).unwrap_or_default(),
             degraded: manifest.map(|manifest| manifest.degraded.clone()).unwrap_or_default(),
             damage: listed.manifest.as_ref().err().or(listed.missing.as_ref()).cloned(),
+            faults: listed.health.faults().to_vec(),
+            damaged_copy: listed.worse_copy.clone().map(|(place, damage)| DamagedCopy {
+                store: place.as_str(),
+                damage,
+            }),
             source_damage: manifest
                 .map(|manifest| manifest.source_damage().into_iter().map(str::to_owned).collect())
                 .unwrap_or_default(),
@@ -91,8 +109,22 @@ impl Row {
         }
     }
 
-    pub(super) fn has_failed_rehearsal(&self) -> bool {
-        self.last_rehearsal.as_ref().is_some_and(|last| !last.passed)
+    /// What the record of its health adds to `damage`, and its last rehearsal.
+    fn checks(&self, now: Timestamp) -> Vec<String> {
+        let of_content = self.faults.iter().filter(|fault| fault.check.is_of_content());
+        let failed = of_content.map(|fault| {
+            let what = if fault.check.is_rehearsal() {
+                "REHEARSAL"
+            } else {
+                "DEEP VERIFICATION"
+            };
+            format!("{what} FAILED {}", ago(fault.since, now))
+        });
+        let passed = self.last_rehearsal.iter().filter(|last| last.passed);
+        let passed = passed.map(|last| format!("rehearsed {}", ago(last.ended, now)));
+        let copy = self.damaged_copy.iter();
+        let copy = copy.map(|copy| format!("DAMAGED in the {}: {}", copy.store, clip(&copy.damage, 200)));
+        failed.chain(passed).chain(copy).collect()
     }
 }
 
@@ -147,7 +179,7 @@ fn show(rows: &[Row]) {
         remarks.extend(
             row.damage
                 .iter()
-                .map(|damage| format!("DAMAGED: {}", clip(damage, 200))),
+                .map(|damage| format!("DAMAGED: {}", clip(damage, 400))),
         );
         if let (true, Some(id)) = (row.other_cluster_id, &row.cluster_id) {
             remarks.push(format!("OTHER CLUSTER ID {id}"));
@@ -164,15 +196,10 @@ fn show(rows: &[Row]) {
         if !row.caveats.is_empty() {
             remarks.push(format!("{} caveats", row.caveats.len()));
         }
-        remarks.extend(row.last_rehearsal.as_ref().map(|last| match last.passed {
-            true => format!("rehearsed {}", ago(last.ended, now)),
-            false => format!("REHEARSAL FAILED {}", ago(last.ended, now)),
-        }));
-        // Its files are whole, but nobody should read "good" beside a backup that Kafka could not use.
-        let state = match row.good && row.has_failed_rehearsal() {
-            true => "failed",
-            false => row.state,
-        };
+        remarks.extend(row.checks(now));
+        // Its files are whole, but Kafka could not use them.
+        let has_failed = row.damage.is_none() && row.faults.iter().any(|fault| fault.check.is_rehearsal());
+        let state = if has_failed { "failed" } else { row.state };
         let size = |bytes: Option<u64>| bytes.map_or_else(|| "-".to_owned(), human);
         vec![
             row.id.clone(),

@@ -16,6 +16,7 @@ mod diff;
 mod drill;
 mod format;
 mod generate;
+mod health;
 mod import_config;
 mod init;
 mod list;
@@ -191,11 +192,15 @@ async fn on(cli: &Cli, needs: Needs, work: impl AsyncFnOnce(&Context) -> Ended) 
         Ok(context) => context,
         Err(answer) => return Ok(*answer),
     };
-    match needs {
+    let ended = match needs {
         // There is nothing to undo.
         Needs::Look | Needs::Store => terminal::interruptible(work(&context)).await,
         _ => work(&context).await,
+    };
+    if !ended.as_ref().is_err_and(|error| error.outcome == Outcome::Interrupted) {
+        health::publish(&context, &cli.command).await;
     }
+    ended
 }
 
 /// Opens the cluster. If that fails for a backup, it counts as a failed run: hooks and metrics report it.

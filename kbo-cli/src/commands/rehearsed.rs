@@ -6,7 +6,7 @@ use kbo_core::last_run::{LastRuns, RunKind, RunRecord};
 use kbo_core::ports::control::Control;
 use kbo_core::rehearsal::Rehearsal;
 use kbo_core::report::{Outcome, chain};
-use kbo_core::text::{ago, clip, one_line};
+use kbo_core::text::{ago, one_line};
 use serde::Serialize;
 
 use super::Context;
@@ -63,26 +63,14 @@ impl Rehearsals {
         Rehearsed::of(self.0.rehearsal_of(id)?.0)
     }
 
-    /// Warnings if the last rehearsal has failed, or that of the backup that a restore would take, or if the last one
-    /// could not be carried out.
-    pub(super) fn alarms(&self, newest: Option<&BackupId>, now: Timestamp) -> Vec<String> {
-        let of_newest = newest.and_then(|id| self.of(id));
-        let of_another = self
-            .last()
-            .filter(|last| Some(&last.backup) != newest)
-            .and_then(|last| self.of(&last.backup));
-        let failed = of_newest.into_iter().chain(of_another).filter(|one| !one.passed);
-        let failed = failed.map(|one| {
-            let (id, when) = (&one.backup, ago(one.ended, now));
-            format!("backup {id} FAILED its rehearsal {when}: {}", one.first_finding())
-        });
+    /// A warning if the last one could not be carried out.
+    pub(super) fn alarm(&self, now: Timestamp) -> Option<String> {
         let is_unfinished =
             |run: &&RunRecord| run.rehearsal.is_none() && !run.outcome.is_done() && run.outcome != Outcome::Interrupted;
-        let unfinished = self.0.last.iter().filter(is_unfinished).map(|run| {
+        self.0.last.as_ref().filter(is_unfinished).map(|run| {
             let (when, why) = (ago(run.ended, now), one_line(&run.verdict));
             format!("the last rehearsal ended {when} without a result: {why}")
-        });
-        failed.chain(unfinished).collect()
+        })
     }
 }
 
@@ -126,12 +114,6 @@ impl Rehearsed {
             "{under} on {} was operational after {seconds:.0} s; {} records of {} partitions read{only}, {} groups compared",
             found.on, found.records, found.partitions, found.groups
         )
-    }
-
-    fn first_finding(&self) -> String {
-        let first = self.found.findings.first();
-        let first = first.map_or("the cluster never became operational", String::as_str);
-        one_line(&clip(first, 200)).into_owned()
     }
 
     /// The variables for hooks. They are empty without a rehearsal.

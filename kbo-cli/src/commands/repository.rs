@@ -140,7 +140,7 @@ pub(super) async fn inspect(context: &Context, read: Reading) -> Result<Inspecte
             ));
         }
         Some(Err(why)) => output::error_line(&format!(
-            "the repository was not repaired: {}; {UNREPAIRED}",
+            "the damaged files stay for now: {}; `kbo repository check` tries again",
             one_line(why)
         )),
     }
@@ -149,7 +149,7 @@ pub(super) async fn inspect(context: &Context, read: Reading) -> Result<Inspecte
 
 const UNREPAIRED: &str = "new backups may be damaged too, until `kbo repository check --read-data` has repaired it";
 
-/// After a verification has found damage: takes it out of the index, or else the next backup would build on it.
+/// After a verification has found damage: finds the rest of it in these packs, and takes them out of the index.
 pub(super) async fn keep_damage_from_spreading(context: &Context, read: Reading) {
     let _task = context.progress.task("looking for damaged packs", 0);
     if let Err(error) = inspect(context, read).await {
@@ -175,10 +175,7 @@ async fn check(context: &Context, args: &RepositoryCheckArgs) -> Ended {
     let (outcome, verdict) = match findings.len() {
         0 => (Outcome::Done, format!("no damage found: {read}")),
         more => {
-            let next = match repaired {
-                Some(Err(_)) => UNREPAIRED,
-                _ => "the next backup stores again what the brokers still have",
-            };
+            let next = "the next backup stores again what the brokers still have";
             (
                 Outcome::Damaged,
                 format!("DAMAGED: {more} findings; {next} (docs/repository.md)"),

@@ -23,27 +23,32 @@ pub(super) async fn run(context: &Context, args: &RotateArgs) -> Ended {
         .confirmed(args.yes);
     let cluster = &context.cluster;
     if args.dry_run || args.cluster_id.is_some() {
-        let rotation = cluster.plan_rotation(&request).await?;
+        let preview = if args.dry_run {
+            request.clone().reading()
+        } else {
+            request.clone()
+        };
+        let rotation = cluster.plan_rotation(&preview).await?;
         if let Some(id) = args.cluster_id.as_ref().filter(|_| rotation.decisions.is_empty()) {
             let text = format!("no backup of {} has the cluster id {id}", cluster.name());
             return Err(Error::new(Outcome::Usage, text).hint("`kbo list` shows the other cluster ids"));
         }
         if args.dry_run {
-            return Ok(show(context, &rotation, &[]));
+            return Ok(show(context, &rotation, &[], None));
         }
     }
     let store = cluster.lock_store("rotate").await?;
     let rotated = store.rotate(&request).await;
-    store.release().await;
+    let unpruned = store.finish().await;
     let (rotation, swept) = rotated?;
-    Ok(show(context, &rotation, &swept))
+    Ok(show(context, &rotation, &swept, unpruned))
 }
 
-fn show(context: &Context, rotation: &Rotation, swept: &[BackupId]) -> Answer {
+fn show(context: &Context, rotation: &Rotation, swept: &[BackupId], unpruned: Option<String>) -> Answer {
     let outcome = match (rotation.failed.is_empty(), &rotation.withheld) {
         (false, _) => Outcome::Failed,
         (true, Some(_)) => Outcome::Attention,
-        (true, None) if !rotation.unreliable.is_empty() => Outcome::Attention,
+        (true, None) if !rotation.unreliable.is_empty() || unpruned.is_some() => Outcome::Attention,
         (true, None) => Outcome::Done,
     };
     for text in rotation.alarms() {
@@ -51,9 +56,11 @@ fn show(context: &Context, rotation: &Rotation, swept: &[BackupId]) -> Answer {
     }
     let verdict = match rotation.withheld {
         Some(_) => format!("rotation {}", rotation.summary()),
+        None if unpruned.is_some() => format!("{}; the repository was NOT PRUNED", rotation.summary()),
         None => rotation.summary(),
     };
-    let answer = Answer::new(outcome, &RotateOutput { rotation, swept }).verdict(verdict);
+    let answer = Answer::new(outcome, &RotateOutput { rotation, swept });
+    let answer = answer.warnings(unpruned.into_iter().collect()).verdict(verdict);
     if context.global.json {
         return answer;
     }

@@ -14,7 +14,7 @@ use kbo_core::text::{ago, human};
 use serde::Serialize;
 
 use super::attended::Attended;
-use super::{Context, Ended, Error, Outcome, show};
+use super::{Context, Ended, Error, Outcome, health, show};
 use crate::answer::Answer;
 use crate::args::CopyArgs;
 use crate::paint::Tone;
@@ -92,17 +92,13 @@ async fn work(context: &Context, args: &CopyArgs) -> Result<Copied, Error> {
         }
     }
     // The newest first: it is the one that is missed most.
-    for id in before
-        .pending
-        .iter()
-        .rev()
-        .filter(|id| args.all && !before.damaged.contains(id))
-    {
+    for id in before.pending.iter().rev().filter(|_| args.all) {
         let Err(error) = done.copies(context, &copier, id).await else {
             continue;
         };
         // A damaged backup does not keep the others. Whatever else has failed would fail them, too.
-        let goes_on = error.outcome == Outcome::Damaged;
+        let goes_on =
+            error.outcome == Outcome::Damaged || error.outcome == Outcome::Failed && before.damaged.contains(id);
         output::error_line(&format!("{id}: {error}"));
         done.failed.push(id.clone());
         done.failure.get_or_insert(error);
@@ -139,12 +135,6 @@ impl Copied {
 
     /// Names what a copy of all has left out, and rotates the second repository unless there is a `doubt`.
     async fn looks_back(&mut self, context: &Context, copies: &Copies, doubt: Option<String>) -> Result<(), Error> {
-        for id in &copies.damaged {
-            let text = format!("backup {id} is damaged in the repository, and cannot be copied: see `kbo verify {id}`");
-            self.failure.get_or_insert(Error::new(Outcome::Damaged, &text));
-            self.failed.push(id.clone());
-            output::error_line(&text);
-        }
         if context.global.second {
             return Ok(());
         }
@@ -167,14 +157,20 @@ impl Copied {
         }
         match rotate(context).await {
             Ok(None) => {}
-            Ok(Some(rotation)) => {
+            Ok(Some((rotation, unpruned))) => {
                 let failed = rotation
                     .failed
                     .iter()
                     .map(|(id, why)| format!("cannot remove {id}: {why}"));
                 let withheld = rotation.withheld.iter().map(|why| format!("nothing is removed: {why}"));
-                self.warnings
-                    .extend(rotation.alarms().chain(withheld).chain(failed).map(of_second));
+                self.warnings.extend(
+                    rotation
+                        .alarms()
+                        .chain(withheld)
+                        .chain(failed)
+                        .chain(unpruned)
+                        .map(of_second),
+                );
                 self.removed = rotation.removed;
             }
             Err(error) => self.warnings.push(of_second(format!("it was not rotated: {error}"))),
@@ -225,8 +221,9 @@ async fn doubt(context: &Context) -> Option<String> {
     second.plan_rotation(&RotationRequest::default()).await.ok()?.withheld
 }
 
-/// Rotates the second repository, as `kbo --second rotate` does. The cluster's lock is taken only if something has expired.
-async fn rotate(context: &Context) -> Result<Option<Rotation>, Error> {
+/// Rotates the second repository, as `kbo --second rotate` does. The cluster's lock is taken only if something has expired. The text says
+/// why no space was freed.
+async fn rotate(context: &Context) -> Result<Option<(Rotation, Option<String>)>, Error> {
     let Some(second) = rotatable(context).await? else {
         return Ok(None);
     };
@@ -242,8 +239,8 @@ async fn rotate(context: &Context) -> Result<Option<Rotation>, Error> {
     }
     let store = second.lock_store("rotate the second repository").await?;
     let rotated = store.rotate(&request).await;
-    store.release().await;
-    Ok(Some(rotated?.0))
+    let unpruned = store.finish().await;
+    Ok(Some((rotated?.0, unpruned)))
 }
 
 /// The second repository in `kbo status` and `kbo report`.
@@ -279,6 +276,8 @@ impl SecondStatus {
                 last.verdict
             ));
         }
+        let damaged = copies.iter().flat_map(|copies| &copies.damaged_copies);
+        warnings.extend(health::alarm("the second repository", damaged.cloned().collect()));
         let (backups, pending) = copies.map(|copies| (copies.backups, copies.pending)).unzip();
         Some(Self {
             repository: second.repository.path.clone(),

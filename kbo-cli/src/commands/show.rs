@@ -133,8 +133,8 @@ fn show(
         output::line(&format!("pinned     {}", pinned(listed.pin.as_ref())));
     }
     show_rehearsal(rehearsed);
-    if let Some(missing) = listed.and_then(|listed| listed.missing.as_ref()) {
-        output::line(&format!("DAMAGED    {missing}"));
+    if let Some(damage) = listed.and_then(Listed::damage) {
+        output::line(&format!("DAMAGED    {damage}"));
     }
     for damage in manifest.source_damage() {
         output::line(&format!("damaged    {damage}"));

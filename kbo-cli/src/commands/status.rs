@@ -17,7 +17,7 @@ use super::rehearsed::{Rehearsals, Rehearsed};
 use super::schedule::local;
 use super::schedule::look::{Look, Looks, Next, from_the_future, looks};
 use super::second::SecondStatus;
-use super::{Context, Ended, Outcome};
+use super::{Context, Ended, Outcome, health};
 use crate::answer::Answer;
 use crate::args::ScheduleRoot;
 use crate::output;
@@ -83,8 +83,12 @@ pub(super) async fn run(context: &Context, args: &ScheduleRoot) -> Ended {
     let mut warnings = [unseen, misdated, warnings].concat();
     let rehearsals = Rehearsals::read(cluster.store(), cluster.name(), &mut warnings).await;
     // They come first, because the verdict has room for one warning.
-    warnings.splice(..0, rehearsals.alarms(last.backup.map(|backup| &backup.id), now));
+    warnings.splice(
+        ..0,
+        health::of_content(&listed, &identity, now).chain(rehearsals.alarm(now)),
+    );
     let second = SecondStatus::of(context, now, &mut warnings).await;
+    warnings.extend(health::of_bytes(&listed, &identity));
     let outcome = match needs_recovery || nodes.iter().any(|node| node.error.is_some()) {
         true => Outcome::Failed,
         false => Outcome::Done,
@@ -223,10 +227,8 @@ impl Status {
             _ => Tone::Bad,
         });
         let age = &last.age;
-        let has_failed = self.last_backup.as_ref().is_some_and(Row::has_failed_rehearsal);
         let last = match (last.backup, self.late) {
             (None, _) => (Tone::Bad, "none".to_owned()),
-            (Some(good), _) if has_failed => (Tone::Bad, format!("{}, {age}, REHEARSAL FAILED", good.id)),
             (Some(good), None) => (Tone::Plain, format!("{}, {age}", good.id)),
             (Some(good), Some(false)) => (Tone::Good, format!("{}, {age}, on time", good.id)),
             (Some(good), Some(true)) => (Tone::Bad, format!("{}, {age}, LATE", good.id)),

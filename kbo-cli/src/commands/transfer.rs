@@ -10,9 +10,12 @@ use kbo::{Wanted, Which, new_pin};
 use kbo_archive::store::{Transfer, export, export_to_file};
 use kbo_core::belonging::Belonging;
 use kbo_core::cancel::Urgency;
+use kbo_core::health::Verdict;
 use kbo_core::manifest::{ArchiveRecord, Manifest};
+use kbo_core::orchestrator::note;
 use kbo_core::ports::store::{BackupStore, StoreError};
 use kbo_core::ports::stream::StreamError;
+use kbo_core::ports::whole::MANIFEST;
 use kbo_core::text::human;
 use serde::Serialize;
 
@@ -58,6 +61,12 @@ pub(super) async fn export_backup(context: &Context, args: &ExportArgs) -> Ended
         unless_hurried(context, exporting).await
     };
     drop(task);
+    // Listings read the manifest themselves, and a sound one may be too large for an export.
+    let is_of_manifest =
+        matches!(&manifest, Err(StoreError::Format { path, .. }) if Path::new(path).ends_with(MANIFEST));
+    if let Some(verdict) = Verdict::of_reading("export", manifest.as_ref().err()).filter(|_| !is_of_manifest) {
+        note(&*store, &id, &verdict).await;
+    }
     let manifest = manifest.map_err(|error| match error {
         StoreError::Taken(file) => {
             Error::new(Outcome::Usage, format!("{file} already exists")).hint("--force overwrites it")

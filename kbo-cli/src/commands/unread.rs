@@ -55,6 +55,7 @@ pub(super) async fn report_failure(cli: &Cli, error: Error) -> Answer {
         store,
         patience: Settings::default().store_timeout,
         hooks,
+        storage: None,
         metrics: metrics.or(of_schedule),
         // The fault may be in that section.
         has_second: matches!(cli.command, Command::Copy(_))

@@ -6,6 +6,7 @@ use kbo::kbo_repository::{Part, Reading};
 use kbo::{Wanted, Which};
 use kbo_core::ids::BackupId;
 use kbo_core::manifest::Manifest;
+use kbo_core::orchestrator::note;
 use kbo_core::ports::store::{BackupStore, Listed, StoreError};
 use kbo_core::ports::whole::{ArchiveVerdict, Depth, VerifyProgress, VerifyReport};
 use kbo_core::report::chain;
@@ -16,7 +17,7 @@ use super::{Context, Ended, Error, Outcome, repository, show};
 use crate::answer::Answer;
 use crate::args::VerifyArgs;
 use crate::output;
-use crate::progress::{Progress, Task};
+use crate::progress::Task;
 
 #[derive(Default, Serialize)]
 struct Verified {
@@ -59,7 +60,7 @@ async fn one(context: &Context, args: &VerifyArgs) -> Ended {
             Which::Repository => Arc::new(repository::store(context)?),
         };
         let _task = context.progress.task(format!("verifying {id}"), found.stored_bytes);
-        verify(&context.progress, &*held, id, args.deep).await?
+        verify(context, &*held, id, args.deep).await?
     };
     told(&report);
     if !report.is_ok() && !args.quick && which == Which::Repository {
@@ -124,6 +125,7 @@ fn glance(backup: &Listed) -> VerifyReport {
         id: backup.id.clone(),
         findings,
         archives: archives.iter().map(|archive| there(&archive.name)).collect(),
+        verdicts: vec![],
     }
 }
 
@@ -205,7 +207,7 @@ async fn one_by_one(
     let count = held.len();
     for (number, (held, id)) in held.into_iter().enumerate() {
         task.is_now(format!("verifying {id} ({} of {count})", number + 1));
-        let report = verify(&context.progress, &*held, id, args.deep).await?;
+        let report = verify(context, &*held, id, args.deep).await?;
         if report.findings == [GONE] {
             // A rotation has deleted it since it was listed.
             output::error_line(&format!("{}: {GONE}", report.id));
@@ -311,22 +313,34 @@ fn ended(is_bad: bool, data: &Verified) -> Answer {
 /// The finding for a backup that was deleted in the meantime.
 const GONE: &str = "it no longer exists";
 
-/// Verifies one backup. Errors while reading it count as damage, so that the remaining backups are still verified. A
+/// Verifies one backup, and records the result. Errors while reading it count as damage, so that the remaining backups are still verified. A
 /// repository that stays locked says nothing about its backups.
 async fn verify(
-    progress: &Progress,
+    context: &Context,
     store: &dyn BackupStore,
     id: BackupId,
     deep: bool,
 ) -> Result<VerifyReport, StoreError> {
-    let (progress, of) = (progress.clone(), id.clone());
+    let (progress, of) = (context.progress.clone(), id.clone());
     let moved: VerifyProgress = Arc::new(move |archive, done, _| progress.moved(&format!("{of}/{archive}"), done));
     let depth = match deep {
         true => Depth::Records,
         false => Depth::Bytes,
     };
     let findings = match store.verify(&id, depth, &moved).await {
-        read @ (Ok(_) | Err(StoreError::RepositoryLocked { .. })) => return read,
+        Ok(report) => {
+            for verdict in &report.verdicts {
+                let all_copies: &dyn BackupStore = context.cluster.stores();
+                let copies = if verdict.check.is_of_content() {
+                    all_copies
+                } else {
+                    store
+                };
+                note(copies, &id, verdict).await;
+            }
+            return Ok(report);
+        }
+        Err(error @ StoreError::RepositoryLocked { .. }) => return Err(error),
         Err(StoreError::NoSuchBackup(_)) => vec![GONE.to_owned()],
         Err(error) => vec![clip(&chain(&error), 400).into_owned()],
     };
@@ -334,5 +348,6 @@ async fn verify(
         id,
         findings,
         archives: vec![],
+        verdicts: vec![],
     })
 }

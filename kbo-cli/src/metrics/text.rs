@@ -194,6 +194,13 @@ pub(super) fn of_drills(cluster: &str, runs: &LastRuns) -> String {
     of_cluster("drill", cluster, &metrics)
 }
 
+/// Renders the number of damaged copies of backups.
+pub(super) fn of_health(cluster: &str, damaged: usize) -> String {
+    let help = "Copies of backups in the store and the repository that cannot be read, or have failed a check.";
+    let damaged = u32::try_from(damaged).ok().map(f64::from);
+    of_cluster("backup", cluster, &[("damaged_copies", help, damaged)])
+}
+
 /// Renders metrics whose only label is the cluster: name, help text and value.
 fn of_cluster(prefix: &str, cluster: &str, metrics: &[(&str, &str, Option<f64>)]) -> String {
     let (mut text, cluster) = (String::new(), escaped(cluster));

@@ -9,6 +9,7 @@ mod certs;
 mod damage;
 mod embedding;
 mod endings;
+mod health;
 mod hooks;
 mod init;
 mod menu;

@@ -269,7 +269,7 @@ pub(crate) fn damage(scene: &Scene) -> String {
     flip(&packs_by_size(scene).pop().unwrap())
 }
 
-fn packs_by_size(scene: &Scene) -> Vec<PathBuf> {
+pub(crate) fn packs_by_size(scene: &Scene) -> Vec<PathBuf> {
     let folders = fs::read_dir(repository(scene).join("data")).unwrap();
     let packs = folders.flat_map(|folder| fs::read_dir(folder.unwrap().path()).unwrap());
     let mut packs: Vec<PathBuf> = packs.map(|pack| pack.unwrap().path()).collect();

@@ -59,6 +59,7 @@ pub use dead::LeftOnNode;
 pub use formatting::{Formatting, Quorum};
 pub use gather::Facts;
 pub use kept::KeptData;
+pub use proof::note;
 pub use recover::Recovered;
 pub use refused::RefusedJournal;
 pub use rotation::condition;

@@ -76,6 +76,7 @@ impl Orchestrator {
                 false => Place::Store,
             },
             undeletable: false,
+            unreadable: false,
         });
         Some(self.judged(policies, &candidates, identity, &request).into())
     }

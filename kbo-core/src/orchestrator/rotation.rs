@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use futures_util::future::BoxFuture;
 
 use super::Orchestrator;
+use super::proof::note;
 use crate::belonging::{Belonging, Identity, identity};
 use crate::ids::BackupId;
 use crate::journal::Entry;
@@ -34,7 +35,12 @@ impl Orchestrator {
         policies: &Policies,
         request: &RotationRequest,
     ) -> Result<Rotation, StoreError> {
-        self.look_over(policies, request).await.map(|(rotation, _)| rotation)
+        let (mut rotation, candidates) = self.look_over(policies, request).await?;
+        if request.reads {
+            // A preview records nothing.
+            self.prove_what_stays(&candidates, &mut rotation, None).await;
+        }
+        Ok(rotation)
     }
 
     /// Decides about all backups. Returns the candidate of each decision, too.
@@ -102,8 +108,10 @@ impl Orchestrator {
                     ];
                 }
             }
-            self.prove_what_stays(&candidates, &mut rotation, request.of_this_run.as_ref())
-                .await;
+            let proving = self.prove_what_stays(&candidates, &mut rotation, request.of_this_run.as_ref());
+            for (store, id, verdict) in proving.await {
+                note(store, &id, &verdict).await;
+            }
             let removes_all = planted::is(Planted::RotatedToNothing);
             if planted::is(Planted::KindsMixed) {
                 let older = rotation.decisions.iter_mut().rev().skip(1);
@@ -191,20 +199,22 @@ impl Orchestrator {
                 kind: listed.kind,
                 place: listed.place,
                 undeletable: self.settings.append_only && matches!(listed.place, Place::Repository { .. }),
+                unreadable: listed.health.is_uncertain(),
             })
         };
         listed.iter().filter_map(candidate).collect()
     }
 }
 
-/// Condition of a backup according to its manifest and the presence of its archives.
+/// Condition of a backup according to its manifest, the presence of its archives, and the record of its health.
 pub fn condition(listed: &Listed) -> Condition {
     let Ok(manifest) = &listed.manifest else {
         return Condition::Incomplete;
     };
     match listed.missing {
         Some(_) => Condition::Incomplete,
-        None if !manifest.source_damage().is_empty() => Condition::Damaged,
+        None if listed.health.of_bytes().is_some() => Condition::Incomplete,
+        None if !manifest.source_damage().is_empty() || !listed.health.faults().is_empty() => Condition::Damaged,
         None if manifest.is_unclean() => Condition::Unclean,
         None => Condition::Good,
     }

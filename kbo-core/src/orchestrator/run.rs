@@ -79,6 +79,8 @@ pub(super) struct Results {
     pub(super) accepted: BTreeSet<NodeName>,
     pub(super) snapshots: BTreeMap<NodeName, SnapshotReport>,
     pub(super) archives: Vec<ArchiveRecord>,
+    /// The archives of the restored backup that nodes have found whole, by name.
+    pub(super) staged: BTreeSet<String>,
     /// The brokers that hold the cluster's data, according to the longest metadata log in the archives.
     pub(super) holders: Option<Holders>,
     pub(super) damage: Vec<String>,

@@ -390,15 +390,19 @@ impl Run<'_> {
             partitions,
             changes: changes.cloned().unwrap_or_default(),
         };
-        let file = self.o.store.open_for_node(&manifest.id, &archive.name).await?;
-        let mut source = GatedSource {
-            file,
-            gate: self.gate(),
-            error: None,
+        let staging = async {
+            let file = self.o.store.open_for_node(&manifest.id, &archive.name).await?;
+            let mut source = GatedSource {
+                file,
+                gate: self.gate(),
+                error: None,
+            };
+            let staged = self.o.transport(node)?.stage(&request, &mut source).await;
+            blame(staged, source.error)
         };
-        let staged = self.o.transport(node)?.stage(&request, &mut source).await;
-        blame(staged, source.error)?;
-        Ok(StepOutcome::Done)
+        let staged = staging.await;
+        self.note_staging(manifest, archive, staged.as_ref().err()).await;
+        staged.map(|_| StepOutcome::Done)
     }
 }
 

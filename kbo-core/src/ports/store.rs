@@ -4,6 +4,7 @@ use async_trait::async_trait;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use crate::health::{Health, Verdict};
 use crate::ids::{BackupId, ClusterName};
 use crate::inventory::Dataset;
 use crate::manifest::{BackupKind, Manifest, Sha256};
@@ -84,6 +85,20 @@ pub trait BackupStore: Send + Sync {
     async fn export(&self, id: &BackupId, to: &mut dyn ExportSink) -> Result<Manifest, StoreError> {
         whole::export(self, id, to).await
     }
+
+    /// Records what a check has found in a backup, for all later listings ([`Listed::health`]). This needs no lock of the cluster. By
+    /// default nothing is recorded.
+    ///
+    /// # Errors
+    /// The backup is not there, or its record cannot be written.
+    async fn note(&self, _id: &BackupId, _verdict: &Verdict) -> Result<(), StoreError> {
+        Ok(())
+    }
+
+    /// If this store combines several: the one that has the copies in `place`.
+    fn part(&self, _place: Place) -> Option<&dyn BackupStore> {
+        None
+    }
 }
 
 /// Space of a filesystem, in bytes.
@@ -108,11 +123,17 @@ pub struct Listed {
     pub pin: Option<Pin>,
     /// Its manifest, or the reason why it cannot be read.
     pub manifest: Result<Manifest, String>,
-    /// Missing parts, judging by the names and sizes of the archives. This does not replace a verification.
+    /// Why it cannot be restored: by the names and sizes of the archives, or by its `health`. This does not replace a verification.
     pub missing: Option<String>,
     /// Which store has it, if the central machine has several.
     #[serde(default)]
     pub place: Place,
+    /// What checks have found wrong with this copy.
+    #[serde(default)]
+    pub health: Health,
+    /// If the other store has a worse copy of it: that store, and what is wrong there.
+    #[serde(default)]
+    pub worse_copy: Option<(Place, String)>,
 }
 
 /// Which store of the central machine holds a backup.
@@ -152,6 +173,12 @@ impl Place {
 }
 
 impl Listed {
+    /// What is wrong with the copy; `None` if nothing is known. Flaws of the source data are in the manifest instead.
+    pub fn damage(&self) -> Option<String> {
+        let of_files = self.manifest.as_ref().err().or(self.missing.as_ref()).cloned();
+        of_files.or_else(|| self.health.faults().first().map(ToString::to_string))
+    }
+
     /// Bytes that it takes: those of its archives, or what it has added to a repository.
     pub fn stored_bytes(&self) -> Option<u64> {
         match self.place {

@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use serde::Serialize;
 use sha2::Digest;
 
+use crate::health::{Check, Verdict};
 use crate::ids::BackupId;
 use crate::manifest::{ArchiveRecord, FORMAT, Manifest, Sha256};
 use crate::ports::store::{BackupStore, StoreError};
@@ -39,6 +40,9 @@ pub struct VerifyReport {
     pub findings: Vec<String>,
     /// The result of each archive, in the manifest's order.
     pub archives: Vec<ArchiveVerdict>,
+    /// What this means for the backup's health, for [`BackupStore::note`]. A stray file in its folder is a finding, but no fault.
+    #[serde(skip)]
+    pub verdicts: Vec<Verdict>,
 }
 
 /// The result for one archive.
@@ -50,6 +54,13 @@ pub struct ArchiveVerdict {
     pub ok: bool,
     /// What is wrong with it.
     pub findings: Vec<String>,
+}
+
+impl ArchiveVerdict {
+    /// Its findings, each with the archive's name.
+    pub fn named_findings(&self) -> impl Iterator<Item = String> {
+        self.findings.iter().map(|finding| format!("{}: {finding}", self.name))
+    }
 }
 
 impl VerifyReport {
@@ -109,9 +120,11 @@ pub(super) async fn verify<S: BackupStore + ?Sized>(
             findings,
         });
     }
+    let damage: Vec<String> = archives.iter().flat_map(ArchiveVerdict::named_findings).collect();
     Ok(VerifyReport {
         id: id.clone(),
         findings: vec![],
+        verdicts: vec![Verdict::of(Check::Bytes, "verify", &damage)],
         archives,
     })
 }

@@ -19,6 +19,7 @@ fn aged(hours: i64) -> Candidate {
         in_use: false,
         place: Place::Store,
         undeletable: false,
+        unreadable: false,
     }
 }
 

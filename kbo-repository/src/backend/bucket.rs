@@ -5,6 +5,7 @@
 //! access key.
 
 mod ahead;
+mod classes;
 mod credentials;
 mod problem;
 mod wire;
@@ -29,6 +30,7 @@ use tokio::runtime::{Builder, Runtime};
 use super::{Backend, Entry, Kind, Vouched};
 use crate::crypto::hash;
 use ahead::Ahead;
+use classes::Archived;
 use credentials::Keys;
 use problem::Problem;
 use wire::{Checksum, Counts, Wire};
@@ -51,6 +53,7 @@ pub struct Bucket {
     connected: Mutex<Option<Arc<Connected>>>,
     counts: Arc<Counts>,
     ahead: Ahead,
+    archived: Archived,
     /// Whether the server has answered since it was last given up.
     answers: AtomicBool,
     patience: Duration,
@@ -75,7 +78,7 @@ impl Drop for Connected {
 }
 
 impl Connected {
-    fn new(settings: &Settings, counts: &Arc<Counts>) -> io::Result<Self> {
+    fn new(settings: &Settings, counts: &Arc<Counts>, archived: &Archived) -> io::Result<Self> {
         let mut headers = HeaderMap::new();
         headers.insert("x-amz-checksum-mode", HeaderValue::from_static("ENABLED"));
         let once = RetryConfig {
@@ -85,7 +88,7 @@ impl Connected {
         let mut builder = AmazonS3Builder::from_env()
             .with_bucket_name(&settings.name)
             .with_client_options(ClientOptions::new().with_allow_http(true))
-            .with_http_connector(Wire::new(settings, counts)?)
+            .with_http_connector(archived.watching(Wire::new(settings, counts)?))
             .with_checksum_algorithm(Algorithm::SHA256)
             // Some servers do not have it.
             .with_disable_bulk_delete(true)
@@ -148,6 +151,7 @@ impl Bucket {
             connected: Mutex::default(),
             counts: Arc::default(),
             ahead: Ahead::default(),
+            archived: Archived::default(),
             answers: AtomicBool::new(false),
             patience: OUTAGE,
         }
@@ -167,7 +171,7 @@ impl Bucket {
         if let Some(connected) = &*connected {
             return Ok(Arc::clone(connected));
         }
-        let new = Arc::new(Connected::new(&self.settings, &self.counts)?);
+        let new = Arc::new(Connected::new(&self.settings, &self.counts, &self.archived)?);
         *connected = Some(Arc::clone(&new));
         Ok(new)
     }
@@ -396,6 +400,10 @@ impl Backend for Bucket {
                 }))
             }
         })
+    }
+
+    fn is_archived(&self, pack: &str) -> bool {
+        self.archived.has(pack)
     }
 
     fn requests(&self) -> Option<Requests> {

@@ -2,7 +2,7 @@
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, FileExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 
 use kbo_archive::regular;
@@ -120,11 +120,16 @@ impl Backend for Directory {
         let path = self.path(kind, name);
         let folder = path.parent().unwrap_or(&self.root);
         let temp = folder.join(format!("{UNFINISHED}{}-{name}", std::process::id()));
-        let write = || kbo_archive::atomic::write(&path, &temp, 0o400, |file| file.write_all(bytes));
+        let fill = |file: &mut File| {
+            self.hand_to_owner(file);
+            file.write_all(bytes)
+        };
+        let write = || kbo_archive::atomic::write(&path, &temp, 0o400, fill);
         let file = match write() {
             // Whoever else has made the repository need not have made all folders.
             Err(error) if error.kind() == io::ErrorKind::NotFound && self.root.is_dir() => {
                 DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+                self.hand_to_owner(&File::open(folder)?);
                 write()?
             }
             written => written?,
@@ -158,6 +163,17 @@ impl Backend for Directory {
 }
 
 impl Directory {
+    /// What root writes into another user's repository, as by `sudo kbo pin`, must stay readable for that user. Some filesystems have
+    /// no owners to set.
+    fn hand_to_owner(&self, file: &File) {
+        if rustix::process::geteuid().is_root()
+            && let Ok(owner) = fs::metadata(self.root.join(Kind::Key.folder()))
+            && owner.uid() != 0
+        {
+            let _ = fchown(file, Some(owner.uid()), Some(owner.gid()));
+        }
+    }
+
     fn remove_at(&self, path: &Path) -> io::Result<()> {
         match fs::remove_file(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

@@ -8,8 +8,8 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::backend::Directory;
-use crate::check::Lost;
 use crate::format::{Blob, Pack};
+use crate::losses::Lost;
 
 fn saver() -> (TempDir, Saver) {
     let temp = tempfile::tempdir().unwrap();

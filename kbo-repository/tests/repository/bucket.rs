@@ -163,7 +163,7 @@ async fn a_copy_that_restic_makes_in_another_place_is_a_repository_for_kbo() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_lists_no_packs_and_a_second_one_uploads_next_to_nothing() {
+async fn a_backup_lists_the_packs_once_and_a_second_one_uploads_next_to_nothing() {
     let Some(server) = Server::start() else { return };
     let proxy = Proxy::before(&server, |_, _| Fault::None);
     let (scene, one) = (Scene::new(), dev());
@@ -177,7 +177,7 @@ async fn a_backup_lists_no_packs_and_a_second_one_uploads_next_to_nothing() {
     assert!(second.uploaded - first.uploaded < 300_000, "{first}, then {second}");
     let of_packs = |line: &String| line.contains("list-type") && line.contains("data");
     let listed: Vec<String> = proxy.asked().into_iter().filter(of_packs).collect();
-    assert_eq!(listed, [""; 0]);
+    assert_eq!(listed.len(), 2, "{listed:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -247,7 +247,7 @@ async fn a_backup_that_a_check_has_found_damaged_is_listed_so_until_it_is_whole_
         assert!(listed[1].manifest.is_ok());
         listed[1].missing.is_none()
     };
-    assert!(is_good().await, "only a check looks at the packs");
+    assert!(!is_good().await, "a listing looks at the packs");
     store
         .clone()
         .append_only()

@@ -294,10 +294,10 @@ async fn a_backup_that_is_written_between_a_check_and_its_repair_is_not_called_i
     backup(&scene.store(), &scene, &one, 1).await.unwrap();
     flip(&largest(&scene), 100);
     let ((tell, told), (go_on, goes_on)) = (std::sync::mpsc::channel(), std::sync::mpsc::channel());
-    let (locks, goes_on) = (AtomicUsize::new(0), std::sync::Mutex::new(goes_on));
-    // The check takes the first lock, and the repair the second one.
+    let (records, goes_on) = (AtomicUsize::new(0), std::sync::Mutex::new(goes_on));
+    // The check has read everything, and is about to record the damage.
     let backend = watched(&scene, move |access, kind| {
-        if (access, kind) == (Access::Write, Kind::Lock) && locks.fetch_add(1, Ordering::SeqCst) == 1 {
+        if (access, kind) == (Access::Write, Kind::Snapshot) && records.fetch_add(1, Ordering::SeqCst) == 0 {
             tell.send(()).unwrap();
             goes_on.lock().unwrap().recv().unwrap()
         }

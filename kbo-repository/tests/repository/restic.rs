@@ -11,7 +11,7 @@ use kbo_archive::store::Served;
 use kbo_core::manifest::BackupKind;
 use kbo_core::ports::store::{BackupStore, Pin};
 use kbo_core::secret::Secret;
-use kbo_repository::{Directory, Kind, Repository};
+use kbo_repository::{Directory, Kind, Part, Reading, Repository, Tree};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::{
@@ -303,4 +303,82 @@ async fn restic_mounts_backups() {
     }
     let _ = kill_process(Pid::from_child(&restic), Signal::INT);
     restic.wait().unwrap();
+}
+
+/// What `restic repair snapshots --forget` leaves after a pack was lost. An older restic makes the same by a backup of less.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_from_which_restic_has_cut_what_was_lost_is_damaged_and_blocks_no_prune() {
+    if !has_restic() {
+        return;
+    }
+    for loses_directories in [false, true] {
+        let (scene, one) = (Scene::of(300), dev());
+        let store = scene.store();
+        backup(&store, &scene, &one, 1).await.unwrap();
+        let mut shared = files(&scene, "data");
+        shared.sort_by_key(|pack| fs::metadata(pack).unwrap().len());
+        backup(&store, &scene, &one, 2).await.unwrap();
+        store.remove(&id(1)).await.unwrap();
+        if run(&scene, &["repair", "snapshots", "--help"]).1.contains("--forget") {
+            fs::remove_file(&shared[usize::from(!loses_directories)]).unwrap();
+            restic(&scene, &["repair", "index"]);
+            restic(&scene, &["repair", "snapshots", "--forget"]);
+            assert!(store.list().await.unwrap()[0].missing.is_some());
+        } else {
+            let target = scene.temp.path().join("restored");
+            restic(&scene, &["restore", "latest", "--target", "restored"]);
+            fs::write(target.join("nodes/b1/data/orders-0").join(format!("{:020}.log", 0)), "").unwrap();
+            store.remove(&id(2)).await.unwrap();
+            let tags = format!("kbo,kind:data,id:{}", id(2));
+            let arguments = [
+                "backup",
+                "manifest.json",
+                "lists",
+                "nodes",
+                "--host",
+                "dev",
+                "--tag",
+                &tags,
+            ];
+            assert!(
+                program(&scene, &arguments)
+                    .current_dir(target)
+                    .output()
+                    .unwrap()
+                    .status
+                    .success()
+            );
+        }
+        let found = store
+            .inspect(&Reading::Part(Part::WHOLE), &mut |_, _| true)
+            .unwrap()
+            .found;
+        assert!(found.lines().concat().contains("has rewritten the backup"), "{found:?}");
+        assert!(store.list().await.unwrap()[0].missing.is_some());
+        store.prune().await.unwrap();
+    }
+    assert_eq!(serde_json::from_str::<Tree>(r#"{"nodes":null}"#).unwrap().nodes, []);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_rotation_by_restic_in_the_manual_leaves_other_clusters_alone() {
+    if !has_restic() {
+        return;
+    }
+    let (scene, other) = (Scene::of(3), "other".parse().unwrap());
+    let theirs = scene.store_of("other".parse().unwrap(), Arc::new(Directory::new(scene.path())));
+    for second in [1, 2] {
+        backup(&scene.store(), &scene, &dev(), second).await.unwrap();
+        backup(&theirs, &scene, &other, second + 2).await.unwrap();
+    }
+    let manual = include_str!("../../../docs/repository.md");
+    let line = manual
+        .split("restic forget ")
+        .nth(1)
+        .unwrap()
+        .split(['`', '\n'])
+        .next()
+        .unwrap();
+    restic(&scene, &Vec::from_iter(["forget"].into_iter().chain(line.split(' '))));
+    assert!(ids(&theirs).await.ends_with(&[id(2), id(3), id(4)]));
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use kbo_core::health::Verdict;
 use kbo_core::ids::BackupId;
 use kbo_core::manifest::{BackupKind, Manifest};
 use kbo_core::ports::store::{BackupStore, BackupWriter, Listed, Pin, Space, StoreError};
@@ -41,6 +42,10 @@ impl BackupStore for Borrowing {
 
     async fn open_for_node(&self, id: &BackupId, archive: &str) -> Result<Box<dyn ByteSource>, StoreError> {
         self.holder(id).open_for_node(id, archive).await
+    }
+
+    async fn note(&self, id: &BackupId, verdict: &Verdict) -> Result<(), StoreError> {
+        self.holder(id).note(id, verdict).await
     }
 
     async fn space(&self) -> Result<Option<Space>, StoreError> {

@@ -74,6 +74,7 @@ fn sound_and_forged(world: &mut World) -> Result<()> {
         "{found:?}"
     );
     kbo.expect(0, &["list"])?.says("FAILED")?;
+    kbo.expect(5, &["show", "latest"])?.says("no good backup")?;
     ensure!(
         (nodes::containers(&world.lab)?, on_engine(world)?) == before,
         "the engine's containers or volumes have changed"

@@ -11,6 +11,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use kbo_core::cancel::{Cancel, Urgency};
 use kbo_core::config::repository::Repository;
+use kbo_core::health::Verdict;
 use kbo_core::ids::{BackupId, ClusterName};
 use kbo_core::manifest::{BackupKind, FileRecord, Manifest};
 use kbo_core::ports::store::{BackupStore, BackupWriter, Listed, Pin, Space, StoreError};
@@ -228,6 +229,11 @@ impl BackupStore for ProcessStore {
 
     async fn sweep(&self) -> Result<Vec<BackupId>, StoreError> {
         self.call(Call::Sweep).await
+    }
+
+    async fn note(&self, id: &BackupId, verdict: &Verdict) -> Result<(), StoreError> {
+        let (id, verdict) = (id.clone(), verdict.clone());
+        self.call(Call::Note { id, verdict }).await
     }
 }
 

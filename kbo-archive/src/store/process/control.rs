@@ -13,6 +13,24 @@ use super::serve::{Opened, Taken};
 use super::wire::Call;
 
 impl ProcessStore {
+    /// The results of the last restores. The kind of each is that of what it restored.
+    ///
+    /// # Errors
+    /// Fails if they cannot be read.
+    pub async fn last_restores(&self, cluster: &ClusterName) -> Result<LastRuns, StoreError> {
+        let cluster = cluster.clone();
+        self.call(Call::LastRestores { cluster }).await
+    }
+
+    /// Records the result of a restore, apart from those of the backups of its kind.
+    ///
+    /// # Errors
+    /// Fails if it cannot be written.
+    pub async fn note_restore(&self, run: &RunRecord) -> Result<(), StoreError> {
+        let run = Box::new(run.clone());
+        self.call(Call::NoteRestore { run }).await
+    }
+
     async fn take_lock(
         &self,
         cluster: &ClusterName,

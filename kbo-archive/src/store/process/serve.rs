@@ -272,6 +272,7 @@ impl PendingCall {
             Call::Pin { id, pin } => self.answer(&store.pin(&id, &pin).await),
             Call::Unpin { id } => self.answer(&store.unpin(&id).await),
             Call::Remove { id } => self.answer(&store.remove(&id).await),
+            Call::Note { id, verdict } => self.answer(&store.note(&id, &verdict).await),
             Call::Sweep => self.answer(&store.sweep().await),
             Call::Prune => self.answer(&store.prune().await),
             Call::Requests => self.answer(&Ok(store.requests())),
@@ -322,6 +323,8 @@ impl PendingCall {
             Call::Holder { cluster } => self.answer(&control.holder(&cluster).await),
             Call::NoteRun { run } => self.answer(&control.note_run(&run).await),
             Call::LastRuns { cluster, kind } => self.answer(&control.last_runs(&cluster, kind).await),
+            Call::NoteRestore { run } => self.answer(&control.note_restore(*run).await),
+            Call::LastRestores { cluster } => self.answer(&control.last_restores(cluster).await),
             // Answered before, all of them.
             _ => self.answer::<()>(&Err(unknown())),
         }

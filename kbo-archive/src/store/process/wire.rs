@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kbo_core::config::repository::Repository;
+use kbo_core::health::Verdict;
 use kbo_core::ids::{BackupId, ClusterId, ClusterName, RunId};
 use kbo_core::journal::Entry;
 use kbo_core::last_run::{RunKind, RunRecord};
@@ -225,6 +226,10 @@ pub(super) enum Call {
     Remove {
         id: BackupId,
     },
+    Note {
+        id: BackupId,
+        verdict: Verdict,
+    },
     Sweep,
     Prune,
     /// The requests that a bucket has got from the process.
@@ -278,6 +283,12 @@ pub(super) enum Call {
         cluster: ClusterName,
         kind: RunKind,
     },
+    NoteRestore {
+        run: Box<RunRecord>,
+    },
+    LastRestores {
+        cluster: ClusterName,
+    },
     Replace {
         path: PathBuf,
         text: String,
@@ -312,6 +323,7 @@ impl Call {
             Call::Pin { .. } => "pin a backup",
             Call::Unpin { .. } => "unpin a backup",
             Call::Remove { .. } => "remove a backup",
+            Call::Note { .. } => "record a backup's health",
             Call::Sweep => "remove unfinished backups",
             Call::Prune => "remove what no backup needs",
             Call::Requests => "count the requests",
@@ -327,8 +339,8 @@ impl Call {
             Call::Folder { .. } => "find a backup's folder",
             Call::Files { .. } => "read an archive's file list",
             Call::Holder { .. } => "read the lock's owner",
-            Call::NoteRun { .. } => "record the result of the run",
-            Call::LastRuns { .. } => "read the results of the last runs",
+            Call::NoteRun { .. } | Call::NoteRestore { .. } => "record the result of the run",
+            Call::LastRuns { .. } | Call::LastRestores { .. } => "read the results of the last runs",
             Call::Replace { .. } => "write a file",
             Call::Drop { .. } => "close a file",
         }
@@ -347,7 +359,7 @@ impl Call {
     pub(super) fn locks_a_repository(&self) -> bool {
         matches!(
             self,
-            Call::Begin { .. } | Call::Open { .. } | Call::Pin { .. } | Call::Unpin { .. }
+            Call::Begin { .. } | Call::Open { .. } | Call::Pin { .. } | Call::Unpin { .. } | Call::Note { .. }
         )
     }
 
@@ -373,6 +385,8 @@ impl Call {
             | Call::Sweep
             | Call::Prune
             | Call::Adopt { .. }
+            | Call::Note { .. }
+            | Call::NoteRestore { .. }
             | Call::NoteRun { .. } => true,
             Call::Store { .. }
             | Call::Repository { .. }
@@ -395,6 +409,7 @@ impl Call {
             | Call::IsOpenToOthers
             | Call::Holder { .. }
             | Call::LastRuns { .. }
+            | Call::LastRestores { .. }
             | Call::Replace { .. }
             | Call::Drop { .. } => false,
         }

@@ -14,6 +14,8 @@ fn backup(id: &str, kind: BackupKind, cluster: &str) -> Listed {
         pinned: false,
         pin: None,
         missing: None,
+        health: Default::default(),
+        worse_copy: None,
         place: Place::default(),
         manifest: Ok(manifest),
     }

@@ -169,6 +169,8 @@ struct Reading {
     piece: Bytes,
     hasher: sha2::Sha256,
     done: u64,
+    /// Whether the source has failed. Any other error of a read is the decoder's, and means damage.
+    has_failed: bool,
     archive: ArchiveRecord,
     /// The same record, under the name that progress reports use.
     told: ArchiveRecord,
@@ -183,6 +185,7 @@ impl Reading {
             piece: Bytes::new(),
             hasher: sha2::Sha256::new(),
             done: 0,
+            has_failed: false,
             archive: archive.clone(),
             told: ArchiveRecord {
                 name: told,
@@ -195,7 +198,12 @@ impl Reading {
     /// Rewrites the whole archive. Returns the list of the new one.
     fn recode(mut self, options: Options, to: &mut dyn Write) -> Result<Option<FileList>, StoreError> {
         let archive = self.archive.clone();
-        let recoded = recode(&archive, &mut self, options, to).map_err(|error| failed(&archive, error));
+        let recoded = recode(&archive, &mut self, options, to).map_err(|error| match error {
+            Error::Stream { doing: "read", source } if !self.has_failed => {
+                format(Path::new(&archive.name), format!("the archive is damaged: {source}"))
+            }
+            error => failed(&archive, error),
+        });
         // The error of an interrupted stream is only a consequence.
         self.transfer.unless_interrupted()?;
         let list = recoded?;
@@ -220,7 +228,10 @@ impl Read for Reading {
             match self.runtime.block_on(self.source.next()) {
                 Ok(Some(piece)) => self.piece = piece,
                 Ok(None) => return Ok(0),
-                Err(error) => return Err(of_stream(error)),
+                Err(error) => {
+                    self.has_failed = true;
+                    return Err(of_stream(error));
+                }
             }
             self.hasher.update(&self.piece);
             self.done += self.piece.len() as u64;

@@ -47,6 +47,8 @@ pub(super) async fn run(place: &str, args: &InitArgs, global: &Global) -> Ended 
         );
     };
     let alone = definition::with_second_alone(text, place, endpoint.as_deref());
+    // At another address only its backups tell. With the retention of the first, the next backup would delete the older ones.
+    let alone = alone.or_else(|| definition::with_second_as_first(text).filter(|_| known.is_copied));
     if alone.is_some() {
         print_unless_quiet(
             global,

@@ -30,6 +30,9 @@ pub(super) struct Backup {
     /// Partitions that were degraded when it was made.
     pub(super) degraded: usize,
     pub(super) last_rehearsal: Option<Rehearsed>,
+    /// Whether the record of its health has a failed rehearsal.
+    #[serde(skip)]
+    pub(super) has_failed_rehearsal: bool,
 }
 
 impl Backup {
@@ -58,6 +61,7 @@ pub(super) fn of(listed: &[Listed], identity: &Identity, rehearsals: &Rehearsals
             stored_bytes: listed.stored_bytes(),
             degraded: manifest.map_or(0, |manifest| manifest.degraded.len()),
             last_rehearsal: rehearsals.of(&listed.id),
+            has_failed_rehearsal: listed.health.faults().iter().any(|fault| fault.check.is_rehearsal()),
         }
     };
     ours.map(backup).collect()

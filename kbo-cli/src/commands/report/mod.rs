@@ -16,7 +16,7 @@ use serde::Serialize;
 use super::rehearsed::{Rehearsals, Rehearsed};
 use super::schedule::look::looks;
 use super::second::SecondStatus;
-use super::{Context, Ended, Error, Outcome};
+use super::{Context, Ended, Error, Outcome, health};
 use crate::answer::Answer;
 use crate::args::ReportArgs;
 use crate::{output, written};
@@ -78,7 +78,9 @@ async fn gather(context: &Context, schedules: Option<&Path>) -> Result<Report, E
 
     // The runs, including those that left no backup.
     let runs = runs::read(context, now, &mut concerns).await;
-    concerns.extend(rehearsals.alarms(newest.map(|manifest| &manifest.id), now));
+    concerns.extend(health::of_content(&listed, &identity, now).chain(rehearsals.alarm(now)));
+    concerns.extend(health::of_bytes(&listed, &identity));
+    let restores = runs::restores(context, now, &mut concerns).await;
     concerns.extend(runs::alarms(&runs, now));
 
     // What should have happened by now.
@@ -106,7 +108,7 @@ async fn gather(context: &Context, schedules: Option<&Path>) -> Result<Report, E
         pauses: Pauses::of(&backups, &runs),
         backups,
         rehearsals: rehearsals.all().collect(),
-        failures: runs::failures(&runs),
+        failures: runs::with_restores(runs::failures(&runs), &restores),
         second,
     })
 }

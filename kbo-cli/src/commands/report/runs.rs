@@ -1,7 +1,7 @@
 //! What the records of runs add to the backups: pauses of backups that have expired, and runs that did not succeed.
 
 use jiff::Timestamp;
-use kbo_core::last_run::{RunKind, RunRecord};
+use kbo_core::last_run::{LastRuns, RunKind, RunRecord};
 use kbo_core::ports::control::Control;
 use kbo_core::report::{Outcome, chain};
 use kbo_core::text::ago;
@@ -39,6 +39,17 @@ pub(super) async fn read(context: &Context, now: Timestamp, concerns: &mut Vec<S
     all
 }
 
+/// The recorded restores, newest first.
+pub(super) async fn restores(context: &Context, now: Timestamp, concerns: &mut Vec<String>) -> Vec<RunRecord> {
+    let read = context.cluster.store().last_restores(context.cluster.name()).await;
+    let mut restores = read.unwrap_or_else(|error| {
+        concerns.push(format!("the results of restores cannot be read: {}", chain(&error)));
+        LastRuns::default()
+    });
+    restores.forget_future(now);
+    restores.history.into_iter().rev().collect()
+}
+
 /// A concern for each kind of backup whose last run did not succeed, unless a backup of everything has since.
 pub(super) fn alarms(runs: &[RunRecord], now: Timestamp) -> Vec<String> {
     let since_success = runs
@@ -62,6 +73,9 @@ pub(super) fn alarms(runs: &[RunRecord], now: Timestamp) -> Vec<String> {
 #[derive(Debug, PartialEq, Serialize)]
 pub(super) struct Failure {
     pub(super) kind: RunKind,
+    /// Whether they were restores of this kind, and not backups.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) restore: bool,
     pub(super) outcome: Outcome,
     pub(super) times: usize,
     pub(super) first: Timestamp,
@@ -72,7 +86,8 @@ pub(super) struct Failure {
 impl Failure {
     /// `backup of the data was refused`
     pub(super) fn title(&self) -> String {
-        format!("{} {}", subject(self.kind), predicate(self.outcome))
+        let subject = if self.restore { "restore" } else { subject(self.kind) };
+        format!("{subject} {}", predicate(self.outcome))
     }
 }
 
@@ -93,6 +108,7 @@ pub(super) fn failures(runs: &[RunRecord]) -> Vec<Failure> {
             Some(known) => (known.times, known.first) = (known.times + 1, run.ended),
             None => failures.push(Failure {
                 kind: run.kind,
+                restore: false,
                 outcome: run.outcome,
                 times: 1,
                 first: run.ended,
@@ -102,6 +118,17 @@ pub(super) fn failures(runs: &[RunRecord]) -> Vec<Failure> {
         }
     }
     failures
+}
+
+/// Adds the restores that did not succeed, each at its time.
+pub(super) fn with_restores(mut all: Vec<Failure>, restores: &[RunRecord]) -> Vec<Failure> {
+    let of_restore = |failure| Failure {
+        restore: true,
+        ..failure
+    };
+    all.extend(failures(restores).into_iter().map(of_restore));
+    all.sort_by_key(|failure| std::cmp::Reverse(failure.last));
+    all
 }
 
 fn subject(kind: RunKind) -> &'static str {

@@ -2,6 +2,7 @@
 
 use jiff::{SignedDuration, Timestamp};
 use kbo_core::ids::ClusterName;
+use kbo_core::manifest::BackupKind;
 use kbo_core::text::{ago, some_of};
 use serde::Serialize;
 
@@ -29,7 +30,7 @@ pub(super) enum Level {
     Protected,
     /// There is a backup to restore, and there are concerns.
     Attention,
-    /// There is no good backup of data, or the newest one has failed its rehearsal.
+    /// There is no good backup of data, or the newest backup of data has failed its rehearsal.
     AtRisk,
 }
 
@@ -54,12 +55,13 @@ impl Verdict {
         now: Timestamp,
     ) -> Self {
         concerns.splice(..0, of_backups(newest, backups, now));
+        let of_data = backups.iter().find(|backup| backup.kind != BackupKind::Config);
         let (level, sentence) = match newest {
             None => (
                 Level::AtRisk,
                 format!("{cluster} is NOT protected: there is no good backup of its data"),
             ),
-            Some(newest) if newest.last_rehearsal.as_ref().is_some_and(|last| !last.passed) => (
+            Some(_) if of_data.is_some_and(|newest| newest.has_failed_rehearsal) => (
                 Level::AtRisk,
                 format!("{cluster} is at risk: its newest backup FAILED its rehearsal"),
             ),
@@ -122,7 +124,6 @@ fn of_backups(newest: Option<&Backup>, backups: &[Backup], now: Timestamp) -> Ve
 #[cfg(test)]
 mod tests {
     use kbo_core::ids::BackupId;
-    use kbo_core::manifest::BackupKind;
     use kbo_core::rehearsal::Rehearsal;
 
     use super::*;
@@ -144,6 +145,7 @@ mod tests {
             raw_bytes: None,
             stored_bytes: None,
             degraded: 0,
+            has_failed_rehearsal: passed == Some(false),
             last_rehearsal: passed.map(|passed| Rehearsed {
                 backup: BackupId::at(created),
                 ended: now() - SignedDuration::from_hours(1),
@@ -189,7 +191,7 @@ mod tests {
         for backups in [
             vec![],
             vec![backup(1, "damaged", None)],
-            vec![backup(3, "good", Some(false))],
+            vec![backup(3, "damaged", Some(false)), backup(9, "good", None)],
         ] {
             assert_eq!(judged(&backups).0, Level::AtRisk, "{backups:?}");
         }

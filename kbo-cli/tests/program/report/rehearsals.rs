@@ -25,6 +25,7 @@ fn a_backup_that_has_failed_its_rehearsal_is_marked_everywhere_until_it_passes()
         row(NEWEST).contains("REHEARSAL FAILED 3 h ago") && !row(NEWEST).contains("good"),
         "{list}"
     );
+    assert_eq!(done(&scene, &["show", "latest"])["id"], OLDER);
     assert!(row(OLDER).contains("rehearsed 2 h ago"), "{list}");
     let show = printed(&scene, &["show", NEWEST]);
     assert!(show.contains("rehearsed  FAILED") && show.contains(FINDING), "{show}");

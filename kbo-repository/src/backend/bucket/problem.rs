@@ -106,6 +106,7 @@ impl Problem {
     fn kind(&self) -> io::ErrorKind {
         match self {
             Self::Refused { code, .. } if code == "NoSuchBucket" => io::ErrorKind::Other,
+            Self::Refused { code, .. } if code == "InvalidObjectState" => io::ErrorKind::ResourceBusy,
             Self::Refused { status: 404, .. } => io::ErrorKind::NotFound,
             Self::Refused { status: 401 | 403, .. } => io::ErrorKind::PermissionDenied,
             Self::Refused { status: 412, .. } => io::ErrorKind::AlreadyExists,
@@ -122,6 +123,7 @@ impl Problem {
 fn meaning(status: u16, code: &str) -> &'static str {
     match (status, code) {
         (_, "NoSuchBucket") => "the bucket does not exist: create it, or correct storage.repository",
+        (_, "InvalidObjectState") => crate::losses::ARCHIVED,
         (_, "InvalidAccessKeyId") => "the server does not know the access key",
         (_, "SignatureDoesNotMatch") => "the secret of the access key is wrong",
         (_, "ExpiredToken") => "the access key has expired",

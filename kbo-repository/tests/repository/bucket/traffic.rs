@@ -93,7 +93,9 @@ async fn a_second_listing_reads_only_what_has_changed() {
     let snapshots = backend.list(Kind::Snapshot).unwrap();
     backend.remove(Kind::Snapshot, &snapshots[0].name).unwrap();
     backend.write(Kind::Snapshot, &snapshots[1].name, b"pay").unwrap();
-    assert_eq!(ids(&store).await.len(), 1);
+    let listed = store.list().await.unwrap();
+    let readable: Vec<bool> = listed.iter().map(|backup| backup.manifest.is_ok()).collect();
+    assert_eq!(readable, [true, false]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

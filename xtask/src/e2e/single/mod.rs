@@ -1,6 +1,7 @@
 //! End-to-end tests on one combined node. Each case has a node of its own, and several run at once, because they mostly wait for Kafka.
 
 mod basics;
+mod health;
 mod release;
 
 use std::fs;
@@ -27,6 +28,7 @@ pub(super) fn cases() -> Vec<Case> {
         // One line for each file of cases.
         release::CASES,
         basics::CASES,
+        health::CASES,
     ]
     .concat()
 }
