@@ -48,7 +48,11 @@ impl Cluster {
 }
 
 /// What a backup holds, and how far its cluster had got with producer ids.
-fn read(opened: &dyn Opened, topics: &[String], watch: &Watch<'_>) -> Result<(Picture, ServingOptions), kbo_archive::Error> {
+fn read(
+    opened: &dyn Opened,
+    topics: &[String],
+    watch: &Watch<'_>,
+) -> Result<(Picture, ServingOptions), kbo_archive::Error> {
     let (manifest, nodes) = (opened.manifest(), named_holdings(opened, watch)?);
     let mut serving = ServingOptions::default();
     let described = nodes

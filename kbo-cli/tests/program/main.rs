@@ -10,6 +10,7 @@ mod damage;
 mod embedding;
 mod endings;
 mod engines;
+mod health;
 mod hooks;
 mod init;
 mod limits;

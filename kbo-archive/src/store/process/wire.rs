@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kbo_core::config::repository::Repository;
+use kbo_core::health::Verdict;
 use kbo_core::hold::Restores;
 use kbo_core::ids::{BackupId, ClusterId, ClusterName, RunId};
 use kbo_core::journal::Entry;
@@ -226,6 +227,10 @@ pub(super) enum Call {
     Remove {
         id: BackupId,
     },
+    Note {
+        id: BackupId,
+        verdict: Verdict,
+    },
     Sweep,
     Prune,
     /// The requests that a bucket has got from the process.
@@ -286,6 +291,12 @@ pub(super) enum Call {
         cluster: ClusterName,
         kind: RunKind,
     },
+    NoteRestore {
+        run: Box<RunRecord>,
+    },
+    LastRestores {
+        cluster: ClusterName,
+    },
     Replace {
         path: PathBuf,
         text: String,
@@ -320,6 +331,7 @@ impl Call {
             Call::Pin { .. } => "pin a backup",
             Call::Unpin { .. } => "unpin a backup",
             Call::Remove { .. } => "remove a backup",
+            Call::Note { .. } => "record a backup's health",
             Call::Sweep => "remove unfinished backups",
             Call::Prune => "remove what no backup needs",
             Call::Requests => "count the requests",
@@ -337,8 +349,8 @@ impl Call {
             Call::Folder { .. } => "find a backup's folder",
             Call::Files { .. } => "read an archive's file list",
             Call::Holder { .. } => "read the lock's owner",
-            Call::NoteRun { .. } => "record the result of the run",
-            Call::LastRuns { .. } => "read the results of the last runs",
+            Call::NoteRun { .. } | Call::NoteRestore { .. } => "record the result of the run",
+            Call::LastRuns { .. } | Call::LastRestores { .. } => "read the results of the last runs",
             Call::Replace { .. } => "write a file",
             Call::Drop { .. } => "close a file",
         }
@@ -357,7 +369,7 @@ impl Call {
     pub(super) fn locks_a_repository(&self) -> bool {
         matches!(
             self,
-            Call::Begin { .. } | Call::Open { .. } | Call::Pin { .. } | Call::Unpin { .. }
+            Call::Begin { .. } | Call::Open { .. } | Call::Pin { .. } | Call::Unpin { .. } | Call::Note { .. }
         )
     }
 
@@ -383,6 +395,8 @@ impl Call {
             | Call::Sweep
             | Call::Prune
             | Call::Adopt { .. }
+            | Call::Note { .. }
+            | Call::NoteRestore { .. }
             | Call::NoteRun { .. } => true,
             Call::Store { .. }
             | Call::Repository { .. }
@@ -407,6 +421,7 @@ impl Call {
             | Call::IsOpenToOthers
             | Call::Holder { .. }
             | Call::LastRuns { .. }
+            | Call::LastRestores { .. }
             | Call::Replace { .. }
             | Call::Drop { .. } => false,
         }

@@ -2,6 +2,7 @@
 
 mod basics;
 mod disasters;
+mod health;
 mod images;
 mod records;
 mod release;
@@ -35,6 +36,7 @@ pub(super) fn cases() -> Vec<Case> {
         disasters::CASES,
         images::CASES,
         basics::CASES,
+        health::CASES,
     ]
     .concat()
 }
