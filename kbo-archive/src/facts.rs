@@ -6,7 +6,11 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use kbo_core::inventory::Dataset;
-use kbo_core::ports::node::{DirFacts, DirSpace, FileId, LinkProbe, MetaProperties, NodeError, Presence};
+use kbo_core::manifest::Sha256;
+use kbo_core::ports::node::{
+    DirFacts, DirSpace, FileId, LinkProbe, LogDirFacts, LogDirLock, MetaProperties, NodeError, Presence,
+};
+use sha2::Digest;
 
 use crate::checkpoint::Offsets;
 use crate::error::Error;
@@ -46,12 +50,38 @@ pub fn dir_facts(spec: &DirSpec) -> DirFacts {
         clean_marker: false,
         has_metadata_log: false,
         has_partitions: false,
+        has_records: false,
         locked: false,
     };
     if let Err(error) = Place::of(spec).and_then(|place| look(spec, &place, &mut facts)) {
         let NodeError { message, hint, .. } = NodeError::from(error);
         facts.error = Some(hint.map_or_else(|| message.clone(), |hint| format!("{message} ({hint})")));
     }
+    facts
+}
+
+/// The identity of a log dir and the state of its lock. It reads one small file, and changes nothing.
+pub fn log_dir_facts(spec: &DirSpec) -> LogDirFacts {
+    let path = spec.path.join("meta.properties");
+    let mut facts = identified(&spec.label, read_small(&path).as_deref());
+    facts.formatted = fs::metadata(&path).ok().map(|meta| tree::mtime(&meta));
+    facts.file = fs::metadata(&spec.path).ok().map(|meta| FileId {
+        device: meta.dev(),
+        inode: meta.ino(),
+    });
+    facts.lock = match lock::is_held(&spec.path) {
+        Ok(true) => LogDirLock::Held,
+        Ok(false) => LogDirLock::Free,
+        Err(_) => LogDirLock::Unknown,
+    };
+    facts
+}
+
+/// What the text of its `meta.properties` tells about the log dir that kbo.toml names by `path`.
+pub fn identified(path: &str, meta_properties: Option<&str>) -> LogDirFacts {
+    let mut facts = LogDirFacts::new(path);
+    facts.meta = meta_properties.map(metaprops::parse);
+    facts.meta_sha256 = meta_properties.map(|text| Sha256(sha2::Sha256::digest(text).into()));
     facts
 }
 
@@ -124,7 +154,7 @@ fn look(spec: &DirSpec, place: &Place, facts: &mut DirFacts) -> Result<(), Error
         };
         facts.has_metadata_log = classes().any(|class| class == DirClass::Metadata);
         facts.has_partitions = classes().any(|class| matches!(class, DirClass::Partition { .. }));
-        facts.locked = lock::is_locked(&place.live);
+        facts.locked = lock::is_held(&place.live).unwrap_or(false);
         facts.meta = read_small(&place.live.join("meta.properties")).map(|text| metaprops::parse(&text));
     }
     Ok(())
@@ -182,6 +212,10 @@ impl Look<'_> {
     fn partition(&mut self, path: &Path, class: &DirClass, high_watermark: Option<i64>) -> io::Result<()> {
         let inside = self.list(path)?;
         let files: Vec<&DirEntry> = inside.iter().filter(|found| found.meta.is_file()).collect();
+        if matches!(class, DirClass::Partition { topic, .. } if !rules::is_internal(topic)) {
+            let is_segment = |found: &DirEntry| found.text().is_some_and(|name| name.ends_with(".log"));
+            self.facts.has_records |= files.iter().any(|found| is_segment(found) && found.meta.len() > 0);
+        }
         let names: Vec<&str> = files.iter().map(|found| found.text().unwrap_or("")).collect();
         for (found, rule) in files.iter().zip(rules::partition_rules(&names, class, high_watermark)) {
             match found.text() {

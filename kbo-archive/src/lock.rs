@@ -103,45 +103,29 @@ impl Drop for DirLock {
     }
 }
 
-/// Whether a process holds the lock. It is queried without taking it, since a starting Kafka would fail on a taken lock.
-/// If the query fails, the lock counts as free.
-pub(crate) fn is_locked(log_dir: &Path) -> bool {
-    queried(log_dir).is_some()
+/// Whether a process holds the lock. An unlocked file does not count: before 3.8, a clean stop leaves one.
+pub(crate) fn is_held(log_dir: &Path) -> Result<bool, Error> {
+    let holder = query(log_dir).at("query the lock", log_dir.join(NAME))?;
+    Ok(holder.is_some())
 }
 
 /// The process that holds Kafka's lock on a log dir; `None` if it is free, or its holder is in a PID namespace that this process cannot see.
 pub fn holder(log_dir: &Path) -> Option<u32> {
-    u32::try_from(queried(log_dir)?.pid?.as_raw_nonzero().get()).ok()
+    u32::try_from(query(log_dir).ok()??.pid?.as_raw_nonzero().get()).ok()
 }
 
-fn queried(log_dir: &Path) -> Option<Flock> {
+/// Asks for the lock without taking it, since a starting Kafka would fail on a taken lock. The kernel reports the lock of a process in
+/// another PID namespace too, only without its pid.
+fn query(log_dir: &Path) -> io::Result<Option<Flock>> {
     // Do not block on a pipe of that name.
     let flags = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed();
-    let file = OpenOptions::new()
+    let opened = OpenOptions::new()
         .read(true)
         .custom_flags(flags)
         .open(log_dir.join(NAME));
-    let asked = |file: File| fcntl_getlk(&file, &Flock::from(FlockType::WriteLock)).ok().flatten();
-    file.ok().and_then(asked)
-}
-
-/// Whether a process holds the lock. An unlocked file does not count: before 3.8, a clean stop leaves one.
-pub(crate) fn is_held(log_dir: &Path) -> Result<bool, Error> {
-    let path = log_dir.join(NAME);
-    let flags = OFlags::NOFOLLOW.bits().cast_signed();
-    let file = match OpenOptions::new()
-        .read(true)
-        .write(true)
-        .custom_flags(flags)
-        .open(&path)
-    {
-        Ok(file) => file,
-        Err(error) if crate::work::is_gone(&error) => return Ok(false),
-        Err(error) => return Err(error).at("open", &path),
-    };
-    match fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive) {
-        Ok(()) => Ok(false),
-        Err(Errno::ACCESS | Errno::AGAIN) => Ok(true),
-        Err(error) => Err(error).at("lock", &path),
+    match opened {
+        Ok(file) => Ok(fcntl_getlk(&file, &Flock::from(FlockType::WriteLock))?),
+        Err(error) if crate::work::is_gone(&error) => Ok(None),
+        Err(error) => Err(error),
     }
 }

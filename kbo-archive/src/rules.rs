@@ -81,6 +81,11 @@ pub fn dir_class(name: &str) -> DirClass {
     }
 }
 
+/// Whether brokers create and fill the topic themselves: Apache's, and those of Confluent's server.
+pub(crate) fn is_internal(topic: &str) -> bool {
+    topic.starts_with("__") || topic.starts_with("_confluent")
+}
+
 /// The rule for a regular file directly in a log dir.
 pub fn top_level(name: &str) -> Rule {
     match name {

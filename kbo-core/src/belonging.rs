@@ -89,6 +89,7 @@ mod tests {
             kind: BackupKind::Cluster,
             cluster: cluster.parse().unwrap(),
             cluster_id: id.map(|id| id.parse().unwrap()),
+            lineage: None,
             kbo_version: "0.1.0".to_owned(),
             created,
             committed: created,

@@ -15,6 +15,7 @@ pub mod inventory;
 pub mod journal;
 pub mod kept;
 pub mod last_run;
+pub mod lineage;
 pub mod machine;
 pub mod manifest;
 pub mod orchestrator;

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{BackupId, ClusterId, ClusterName, NodeName};
 use crate::inventory::{Dataset, Role};
+use crate::lineage::Lineage;
 
 mod archive;
 mod dirs;
@@ -71,6 +72,9 @@ pub struct Manifest {
     pub cluster: ClusterName,
     /// Kafka's cluster id; `None` if no `meta.properties` was part of the backup or could be read.
     pub cluster_id: Option<ClusterId>,
+    /// Which history of that id the data belong to; `None` without data, and in backups of kbo 0.1 and 0.2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lineage: Option<Lineage>,
     /// Version of kbo that made the backup.
     pub kbo_version: String,
     /// Start of the run.

@@ -39,6 +39,8 @@ pub struct RotationRequest {
     pub(crate) doubt: Option<String>,
     /// Only these backups are deleted: the ones that the run's plan names.
     pub(crate) at_most: Option<BTreeSet<BackupId>>,
+    /// The last good backups before reformats that nobody has adopted.
+    pub(crate) spared: BTreeSet<BackupId>,
 }
 
 impl RotationRequest {
@@ -54,6 +56,19 @@ impl RotationRequest {
     pub fn confirmed(mut self, is_confirmed: bool) -> Self {
         self.confirmed = is_confirmed;
         self
+    }
+
+    /// Keeps the backups from before a reformat, whatever the policy has decided.
+    pub(crate) fn spare(&self, mut decisions: Vec<Decision>) -> Vec<Decision> {
+        for decision in decisions.iter_mut().filter(|one| self.spared.contains(&one.id)) {
+            if !decision.keep {
+                decision.reasons.clear();
+            }
+            decision.keep = true;
+            let why = "the last good backup before the cluster was reformatted, until `kbo adopt`";
+            decision.reasons.push(why.to_owned());
+        }
+        decisions
     }
 }
 

@@ -367,6 +367,8 @@ fn running(node: &Node, id: i32, shape: Shape) -> NodeState {
         strange_disk: None,
         unclean_elections: false,
         topics: vec![],
+        topic_ids: vec![],
+        elsewhere_from_start: None,
         frozen_by: None,
         rack: (shape.racks > 0).then(|| format!("rack{}", usize::try_from(id).unwrap_or(0) % shape.racks)),
         cluster_id: CLUSTER_ID.parse().expect("a cluster id"),

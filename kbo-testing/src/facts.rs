@@ -3,12 +3,12 @@
 use jiff::Timestamp;
 
 use super::packing::size_of;
-use super::state::NodeState;
+use super::state::{Image, NodeState};
 use kbo_core::ids::NodeName;
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{
-    ContainerFacts, ContainerState, DirFacts, EngineFacts, FactsRequest, KafkaDir, KafkaSetup, LeaseFacts,
-    MetaProperties, Mount, NodeError, NodeErrorKind, NodeFacts, Presence, TopicSettings,
+    ContainerFacts, ContainerState, DirFacts, EngineFacts, FactsRequest, KafkaDir, KafkaSetup, LeaseFacts, LogDirFacts,
+    LogDirLock, MetaProperties, Mount, NodeError, NodeErrorKind, NodeFacts, Presence, TopicSettings,
 };
 
 /// Collects the requested facts about `node`.
@@ -44,6 +44,7 @@ pub(super) fn of(
             .map(|(index, path)| dir_facts(node, *dataset, index, path))
             .collect::<Vec<_>>()
     });
+    let log_dirs = node.paths.get(&Dataset::Data).into_iter().flatten().enumerate();
     NodeFacts {
         clock: now.saturating_add(node.skew).unwrap_or(now),
         cpus: 4,
@@ -73,9 +74,27 @@ pub(super) fn of(
             Ok(TopicSettings {
                 end: 1000,
                 topics: node.topics.clone(),
+                topic_ids: node.topic_ids.clone(),
             })
         }),
+        log_dirs: log_dirs.map(|(index, path)| log_dir_facts(node, index, path)).collect(),
+        exit_cause: node.fell.then(|| "java.lang.RuntimeException: injected".to_owned()),
     }
+}
+
+fn log_dir_facts(node: &NodeState, index: usize, path: &str) -> LogDirFacts {
+    let dir = dir_facts(node, Dataset::Data, index, path);
+    let mut facts = LogDirFacts::new(path);
+    facts.lock = if dir.locked { LogDirLock::Held } else { LogDirLock::Free };
+    facts.meta = dir.meta;
+    facts
+}
+
+/// Only directories that a test has given an id have one.
+fn directory_id(image: &Image) -> Option<String> {
+    let text = std::str::from_utf8(image.files.get("meta.properties")?).ok()?;
+    text.lines()
+        .find_map(|line| Some(line.strip_prefix("directory.id=")?.to_owned()))
 }
 
 fn dir_facts(node: &NodeState, dataset: Dataset, index: usize, path: &str) -> DirFacts {
@@ -107,7 +126,7 @@ fn dir_facts(node: &NodeState, dataset: Dataset, index: usize, path: &str) -> Di
         meta: has_meta.then(|| MetaProperties {
             cluster_id: Some(node.cluster_id.clone()),
             node_id: Some(node.strange_disk.unwrap_or(node.node_id)),
-            directory_id: None,
+            directory_id: image.and_then(directory_id),
         }),
         unknown_dirs: only_data(&node.unknown_dirs),
         unsupported: only_data(&node.unsupported),
@@ -120,7 +139,8 @@ fn dir_facts(node: &NodeState, dataset: Dataset, index: usize, path: &str) -> Di
         clean_marker: is_data && image.is_some_and(|image| image.clean),
         has_metadata_log: is_data && index == 0,
         has_partitions: is_data && node.role.is_broker(),
-        locked: is_data && node.container.is_up(),
+        has_records: is_data && image.is_some_and(|image| image.files.keys().any(|name| name.ends_with(".log"))),
+        locked: is_data && node.container.is_up() && !node.writes_elsewhere(),
     }
 }
 
@@ -132,10 +152,16 @@ fn setup(node: &NodeState) -> KafkaSetup {
         configured_as: Some(path.clone()),
         file: None,
     };
+    let is_elsewhere = node.writes_elsewhere();
     KafkaSetup {
         source: "server.properties".to_owned(),
         node_id: Some(node.node_id),
-        log_dirs: paths.chain(&node.forgotten_dirs).map(dir).collect(),
+        log_dirs: paths
+            .chain(&node.forgotten_dirs)
+            .filter(|_| !is_elsewhere)
+            .map(dir)
+            .collect(),
+        default_log_dir: is_elsewhere.then(|| dir(&"/tmp/kafka-logs".to_owned())),
         metadata_log_dir: None,
         rack: node.rack.clone(),
         unclean_elections: node.unclean_elections,

@@ -188,8 +188,8 @@ impl FakeHost {
             .as_ref()
             .is_some_and(|(of, last)| of == run && now.saturating_sub(*last) < REST);
         let settings = TopicSettings {
-            end: 0,
             topics: node.topics.clone(),
+            ..TopicSettings::default()
         };
         let taken = SnapshotReport {
             replication: (!node.metadata_unreadable).then_some(Replication { settings, short }),

@@ -43,6 +43,7 @@ pub fn manifest(id: &BackupId, kind: BackupKind, cluster: &str) -> Manifest {
         kind,
         cluster: cluster.parse().expect("a name"),
         cluster_id: None,
+        lineage: None,
         kbo_version: "0.1.0".to_owned(),
         created: id.time(),
         committed: id.time(),

@@ -88,6 +88,10 @@ pub struct NodeState {
     pub unclean_elections: bool,
     /// Topic settings in its metadata log.
     pub topics: Vec<(String, TopicSetup)>,
+    /// Topic ids in its metadata log.
+    pub topic_ids: Vec<String>,
+    /// From this start of its container on, counted from 1, Kafka writes to its default directory instead of those in kbo.toml.
+    pub elsewhere_from_start: Option<u32>,
     /// The run that has left the container frozen, because its agent and its switch were both killed.
     pub frozen_by: Option<RunId>,
     /// `cluster.id` in its `meta.properties`.
@@ -215,6 +219,10 @@ impl NodeState {
         for image in self.live.get_mut(&Dataset::Data).into_iter().flatten().flatten() {
             image.clean = true;
         }
+    }
+
+    pub(super) fn writes_elsewhere(&self) -> bool {
+        self.elsewhere_from_start.is_some_and(|start| self.starts >= start)
     }
 
     /// Identifies this run of the container.

@@ -54,6 +54,7 @@ struct Content {
     journals: BTreeMap<RunId, JournalState>,
     locks: BTreeMap<String, Locks>,
     adopted: BTreeMap<ClusterName, ClusterId>,
+    accepted: BTreeMap<ClusterName, kbo_core::lineage::Acceptance>,
     last: BTreeMap<(ClusterName, RunKind), LastRuns>,
     written: u64,
     room: Option<u64>,

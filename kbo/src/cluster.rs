@@ -10,6 +10,7 @@ use kbo_core::cancel::{Cancel, Urgency};
 use kbo_core::config::Config;
 use kbo_core::ids::{ClusterName, NodeName, RunId};
 use kbo_core::inventory::Dataset;
+use kbo_core::lineage::History;
 use kbo_core::manifest::BackupKind;
 use kbo_core::orchestrator::{
     BackupRequest, CreateRequest, Formatting, KeptData, Orchestrator, Prepared, RestoreRequest, Rotation,
@@ -131,6 +132,19 @@ impl Cluster {
     /// Fails if the store's note of the cluster id cannot be read.
     pub async fn identity(&self, listed: &[Listed]) -> Result<Identity, Error> {
         Ok(self.0.orchestrator.identity(listed).await?)
+    }
+
+    /// The reformats between the cluster's backups, and the backups that are kept because of them.
+    ///
+    /// ```no_run
+    /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
+    /// let listed = cluster.backups().await?;
+    /// let history = cluster.history(&listed, &cluster.identity(&listed).await?).await;
+    /// println!("{} backups are kept until `kbo adopt`", history.spared().len());
+    /// # Ok(()) }
+    /// ```
+    pub async fn history<'a>(&self, listed: &'a [Listed], identity: &Identity) -> History<'a> {
+        self.0.orchestrator.history(listed, identity).await
     }
 
     /// The state of every container, and the nodes that could not be queried.

@@ -268,7 +268,7 @@ impl StoreSession {
         Ok(self.lock.share().await?)
     }
 
-    /// Makes the store use another cluster id from now on. Backups with other ids stay as they are.
+    /// Makes the store use this cluster id from now on, and accepts the reformats so far. Backups with other ids stay as they are.
     ///
     /// ```no_run
     /// # async fn example(cluster: kbo::Cluster, new_id: kbo::kbo_core::ids::ClusterId) -> Result<(), kbo::Error> {
@@ -281,7 +281,7 @@ impl StoreSession {
     /// # Errors
     /// Fails if the store cannot be written.
     pub async fn adopt(&self, id: &ClusterId) -> Result<(), Error> {
-        Ok(self.0.orchestrator.control.adopt(self.name(), id).await?)
+        Ok(self.0.orchestrator.adopt(id).await?)
     }
 
     /// Releases the lock. If backups were deleted from a repository, it then frees their space. Others can take the lock

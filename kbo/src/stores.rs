@@ -268,6 +268,10 @@ impl BackupStore for Stores {
         self.holder(id).await?.open(id, archive).await
     }
 
+    async fn archive_files(&self, id: &BackupId, archive: &str) -> Result<Option<Vec<FileRecord>>, StoreError> {
+        self.files(id, archive).await.map(Some)
+    }
+
     async fn open_for_node(&self, id: &BackupId, archive: &str) -> Result<Box<dyn ByteSource>, StoreError> {
         self.holder(id).await?.open_for_node(id, archive).await
     }

@@ -59,9 +59,12 @@ impl Cluster {
     /// ```
     ///
     /// # Errors
-    /// Fails if the cluster was opened for its store alone, or no broker answers.
+    /// Fails if the cluster was opened for its store alone, if no broker answers, or if a Kafka does not use the directories in kbo.toml.
     pub async fn live_picture(&self) -> Result<(Picture, Vec<(NodeName, String)>), Error> {
         self.reaches_nodes()?;
+        if let Some(unused) = self.0.orchestrator.unused_log_dirs().await.first() {
+            return Err(Error::new(Outcome::Refused, unused.to_string()));
+        }
         let brokers = self.config().cluster.start_order();
         let brokers = brokers.iter().filter(|node| node.role.is_broker());
         let asked = brokers.filter_map(|node| Some((&node.name, self.nodes().get(&node.name)?)));

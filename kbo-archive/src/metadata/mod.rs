@@ -96,7 +96,19 @@ impl Image {
         TopicSettings {
             end: self.end,
             topics: topics.filter(|(_, setup)| *setup != TopicSetup::default()).collect(),
+            topic_ids: self.some_topic_ids(),
         }
+    }
+
+    /// Ids are random, so the lowest ones are mostly the same from one backup to the next.
+    fn some_topic_ids(&self) -> Vec<String> {
+        const EACH: usize = 16;
+        let ids = |internal: bool| {
+            let topics = self.topics.iter();
+            let topics = topics.filter(move |(_, topic)| crate::rules::is_internal(&topic.name) == internal);
+            topics.take(EACH).map(|(id, _)| URL_SAFE_NO_PAD.encode(id))
+        };
+        ids(true).chain(ids(false)).collect()
     }
 
     /// The settings of one topic that matter to a backup.

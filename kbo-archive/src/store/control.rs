@@ -3,6 +3,7 @@
 use async_trait::async_trait;
 use kbo_core::ids::{ClusterId, ClusterName, RunId};
 use kbo_core::last_run::{LastRuns, RunKind, RunRecord};
+use kbo_core::lineage::Acceptance;
 use kbo_core::ports::control::{Control, LockOwner, StoreLock};
 use kbo_core::ports::journal::Journal;
 use kbo_core::ports::store::StoreError;
@@ -45,7 +46,17 @@ impl Control for DirStore {
 
     async fn adopt(&self, cluster: &ClusterName, id: &ClusterId) -> Result<(), StoreError> {
         let (layout, cluster, id) = (self.layout.clone(), cluster.clone(), id.clone());
-        blocking(move || identity::write(&layout, &cluster, &id)).await
+        blocking(move || identity::write(&layout, &cluster, &id, None)).await
+    }
+
+    async fn acceptance(&self, cluster: &ClusterName) -> Result<Acceptance, StoreError> {
+        let (layout, cluster) = (self.layout.clone(), cluster.clone());
+        blocking(move || identity::acceptance(&layout, &cluster)).await
+    }
+
+    async fn accept(&self, cluster: &ClusterName, id: &ClusterId, acceptance: Acceptance) -> Result<(), StoreError> {
+        let (layout, cluster, id) = (self.layout.clone(), cluster.clone(), id.clone());
+        blocking(move || identity::write(&layout, &cluster, &id, Some(acceptance))).await
     }
 
     async fn open_journals(&self, cluster: &ClusterName) -> Result<Vec<Box<dyn Journal>>, StoreError> {

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use jiff::Timestamp;
 use kbo_core::ids::{ClusterId, ClusterName};
+use kbo_core::lineage::Acceptance;
 use kbo_core::ports::store::StoreError;
 use serde::{Deserialize, Serialize};
 
@@ -20,11 +21,19 @@ const LONGEST: u64 = 1 << 16;
 pub(super) struct Note {
     cluster_id: ClusterId,
     since: Timestamp,
+    #[serde(default)]
+    reformats: Acceptance,
 }
 
 /// Reads the recorded cluster id; `None` if there is none.
 pub(super) fn read(layout: &Layout, cluster: &ClusterName) -> Result<Option<ClusterId>, StoreError> {
     read_note(&layout.identity(cluster)).map(|note| note.map(|note| note.cluster_id))
+}
+
+/// Reads which reformats are accepted.
+pub(super) fn acceptance(layout: &Layout, cluster: &ClusterName) -> Result<Acceptance, StoreError> {
+    let note = read_note(&layout.identity(cluster))?;
+    Ok(note.map(|note| note.reformats).unwrap_or_default())
 }
 
 pub(super) fn read_note(path: &Path) -> Result<Option<Note>, StoreError> {
@@ -45,7 +54,13 @@ pub(super) fn read_note(path: &Path) -> Result<Option<Note>, StoreError> {
     })
 }
 
-pub(super) fn write(layout: &Layout, cluster: &ClusterName, id: &ClusterId) -> Result<(), StoreError> {
+/// Without `reformats`, those that were accepted stay so, unless the note is damaged.
+pub(super) fn write(
+    layout: &Layout,
+    cluster: &ClusterName,
+    id: &ClusterId,
+    reformats: Option<Acceptance>,
+) -> Result<(), StoreError> {
     layout.ensure()?;
     let _alone = layout.hold()?;
     let path = layout.identity(cluster);
@@ -53,7 +68,20 @@ pub(super) fn write(layout: &Layout, cluster: &ClusterName, id: &ClusterId) -> R
     let note = Note {
         cluster_id: id.clone(),
         since: kbo_core::ports::clock::now(),
+        reformats: reformats.unwrap_or_else(|| acceptance(layout, cluster).unwrap_or_default()),
     };
     let text = sealed::seal(&note).map_err(|why| format(&path, why))?;
     replace(&path, &path.with_extension("json.tmp"), text.as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_note_of_kbo_0_3_tells_when_reformats_were_adopted() {
+        let note: Note = sealed::unseal(include_bytes!("../../tests/golden-0.3/identity.json")).unwrap();
+        let adopted = "2026-12-26T22:54:46.149274052Z".parse().ok();
+        assert_eq!((note.reformats.adopted, note.reformats.restored), (adopted, None));
+    }
 }

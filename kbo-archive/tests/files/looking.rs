@@ -213,8 +213,12 @@ fn a_lock_that_another_process_holds_is_seen_and_refuses_the_snapshot() {
     let mut holder = hold_lock_in_another_process(&lock);
     let proof = clean::prove(&machine.dirs, Role::Controller).unwrap();
     let refused = snapshot::take(&run(), &machine.dirs);
+    let state = || kbo_archive::facts::log_dir_facts(&machine.dirs[0]).lock;
+    let held = state();
     drop(holder.stdin.take());
     holder.wait().unwrap();
+    use kbo_core::ports::node::LogDirLock::{Free, Held};
+    assert_eq!((held, state()), (Held, Free));
     assert!(proof.dirs[0].locked && !proof.clean);
     assert!(matches!(refused, Err(Error::State { .. })), "{refused:?}");
     assert!(clean::prove(&machine.dirs, Role::Controller).unwrap().clean);

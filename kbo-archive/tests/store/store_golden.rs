@@ -122,6 +122,7 @@ fn full() -> Manifest {
         kind: BackupKind::Data,
         cluster: dev(),
         cluster_id: Some("AkU3OEVBNTcwNTJENDM2Qg".parse().unwrap()),
+        lineage: None,
         kbo_version: "0.1.0".to_owned(),
         created: at("2026-11-22T03:00:00.5Z"),
         committed: at("2026-11-22T03:04:05Z"),

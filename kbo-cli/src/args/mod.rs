@@ -112,7 +112,7 @@ pub(crate) enum Command {
     Drill(DrillArgs),
     /// Delete expired backups and explain why the rest are kept
     Rotate(RotateArgs),
-    /// Accept the new cluster id of a reformatted cluster; backups of the old id are kept
+    /// Accept that the cluster was reformatted, with a new cluster id or with its old one
     Adopt(AdoptArgs),
     /// Pin a backup so that it never expires
     Pin(PinArgs),

@@ -55,9 +55,9 @@ pub(crate) struct RotateArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct AdoptArgs {
-    /// The cluster id that `kbo check` reports
+    /// The cluster id that `kbo check` reports [default: the id that the store uses]
     #[arg(value_name = "CLUSTER_ID", allow_hyphen_values = true)]
-    pub(crate) cluster_id: String,
+    pub(crate) cluster_id: Option<String>,
 }
 
 #[derive(Debug, Args)]

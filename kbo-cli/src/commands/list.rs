@@ -10,6 +10,7 @@ use kbo_core::retention::Condition;
 use kbo_core::text::{ago, clip, human};
 use serde::Serialize;
 
+use super::reformats::Reformat;
 use super::rehearsed::{Rehearsals, Rehearsed};
 use super::{Context, Ended, Outcome};
 use crate::answer::Answer;
@@ -26,6 +27,8 @@ pub(super) struct Row {
     pinned: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pin_reason: Option<String>,
+    #[serde(flatten)]
+    reformat: Reformat,
     cluster: Option<String>,
     cluster_id: Option<ClusterId>,
     /// Whether the backup has another cluster id than the cluster with its name has now. Such a backup is never
@@ -67,6 +70,7 @@ impl Row {
             store: listed.place.as_str(),
             pinned: listed.pinned,
             pin_reason: listed.pin.as_ref().and_then(|pin| pin.reason.clone()),
+            reformat: Reformat::default(),
             cluster: manifest.map(|manifest| manifest.cluster.to_string()),
             cluster_id: manifest.and_then(|manifest| manifest.cluster_id.clone()),
             other_cluster_id: manifest.is_some_and(|manifest| matches!(identity.of(manifest), Belonging::OtherId(_))),
@@ -115,10 +119,14 @@ pub(super) async fn run(context: &Context) -> Ended {
     if let Some(error) = &unknown {
         output::error_line(&format!("DAMAGED: {error}"));
     }
-    let rows: Vec<Row> = listed
+    let mut rows: Vec<Row> = listed
         .iter()
         .map(|backup| Row::of(backup, &identity, &rehearsals))
         .collect();
+    let reformats = Reformat::of_all(context, &listed, &identity).await;
+    for row in &mut rows {
+        row.reformat = reformats.get(&row.id).copied().unwrap_or_default();
+    }
     let damaged = rows.iter().any(|row| row.damage.is_some());
     if !context.global.json {
         show(&rows);
@@ -141,7 +149,7 @@ fn show(rows: &[Row]) {
         .to_vec();
     let now = Timestamp::now();
     let body = rows.iter().map(|row| {
-        let mut remarks = vec![];
+        let mut remarks: Vec<String> = row.reformat.remarks().collect();
         remarks.extend((row.store != Place::Store.as_str()).then(|| format!("in {}", row.store)));
         remarks.extend(row.pin_reason.iter().map(|reason| format!("pinned: {reason}")));
         remarks.extend(

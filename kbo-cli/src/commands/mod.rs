@@ -24,6 +24,7 @@ mod pin;
 mod power;
 mod previous;
 mod recover;
+mod reformats;
 mod rehearsed;
 mod replay;
 mod report;
@@ -126,7 +127,7 @@ async fn dispatch(cli: &Cli) -> Ended {
         Command::Replay(args) => on(cli, Needs::StoreLong, async |c| replay::run(c, args).await).await,
         Command::Drill(args) => on(cli, Needs::StoreLong, async |c| drill::run(c, args).await).await,
         Command::Rotate(args) => on(cli, Needs::Store, async |c| rotate::run(c, args).await).await,
-        Command::Adopt(args) => on(cli, Needs::Store, async |c| adopt::run(c, &args.cluster_id).await).await,
+        Command::Adopt(args) => on(cli, Needs::Store, async |c| adopt::run(c, args).await).await,
         Command::Pin(args) => on(cli, Needs::Store, async |c| pin::pin(c, args).await).await,
         Command::Unpin(args) => on(cli, Needs::Store, async |c| pin::unpin(c, &args.backup).await).await,
         Command::Schedule(args) => on(cli, Needs::Store, async |c| schedule::run(c, args).await).await,

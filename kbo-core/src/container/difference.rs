@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::volumes::{is_anonymous, is_anonymous_mount};
 use super::{Body, is_suspect};
 use crate::secret::REDACTED;
 
@@ -78,7 +79,8 @@ pub fn differences(wanted: &Body, actual: &Value, image: &Value) -> Vec<Differen
             text(&config["StopTimeout"]),
         );
     }
-    found.maps("mount", &wanted_mounts(wanted_host), &actual_mounts(&actual["Mounts"]));
+    let mounts = wanted_mounts(wanted_host);
+    found.maps("mount", &mounts, &actual_mounts(&actual["Mounts"], &mounts));
     found.maps(
         "port",
         &ports(&wanted_host["PortBindings"]),
@@ -112,6 +114,16 @@ pub fn differences(wanted: &Body, actual: &Value, image: &Value) -> Vec<Differen
     found.0
 }
 
+/// The defined value of a variable that is among the differences; empty if it has none.
+pub(super) fn wanted_variable<'a>(differences: &'a [Difference], name: &str) -> Option<&'a str> {
+    let what = format!("environment {name}");
+    let wanted = differences.iter().find(|one| one.what == what)?.wanted.as_str();
+    Some(if wanted == EMPTY { "" } else { wanted })
+}
+
+/// How a value is shown that is set and empty.
+const EMPTY: &str = "\"\"";
+
 #[derive(Default)]
 struct Differences(Vec<Difference>);
 
@@ -136,7 +148,7 @@ impl Differences {
             let shown = |value: Option<&String>| match value {
                 None => String::new(),
                 Some(_) if is_suspect(name) => REDACTED.to_owned(),
-                Some(value) if value.is_empty() => "\"\"".to_owned(),
+                Some(value) if value.is_empty() => EMPTY.to_owned(),
                 Some(value) => value.clone(),
             };
             let (wanted, actual) = (shown(wanted), shown(actual));
@@ -157,7 +169,7 @@ fn text(value: &Value) -> String {
     }
 }
 
-fn words(value: &Value) -> String {
+pub(super) fn words(value: &Value) -> String {
     match value {
         Value::Array(words) => words.iter().map(text).collect::<Vec<_>>().join(" "),
         other => text(other),
@@ -179,7 +191,7 @@ fn sorted(value: &Value) -> String {
     list.join(" ")
 }
 
-fn pairs(list: &Value) -> BTreeMap<String, String> {
+pub(super) fn pairs(list: &Value) -> BTreeMap<String, String> {
     let entries = list.as_array().into_iter().flatten().filter_map(Value::as_str);
     entries
         .map(|entry| entry.split_once('=').unwrap_or((entry, "")))
@@ -211,7 +223,8 @@ fn wanted_mounts(host: &Value) -> BTreeMap<String, String> {
                 .is_some_and(|modes| modes.split(',').any(|mode| mode == "ro"));
             Some((target.to_owned(), format!("{source}{}", mode(read_only))))
         });
-    let mounts = host["Mounts"].as_array().into_iter().flatten().map(|mount| {
+    let mounts = host["Mounts"].as_array().into_iter().flatten();
+    let mounts = mounts.filter(|mount| !is_anonymous_mount(mount)).map(|mount| {
         let read_only = mount["ReadOnly"].as_bool().unwrap_or(false);
         (
             text(&mount["Target"]),
@@ -221,16 +234,17 @@ fn wanted_mounts(host: &Value) -> BTreeMap<String, String> {
     binds.chain(mounts).collect()
 }
 
-/// Anonymous volumes that the image declares are not part of the definition.
-fn actual_mounts(mounts: &Value) -> BTreeMap<String, String> {
-    let is_anonymous = |name: &str| name.len() == 64 && name.bytes().all(|c| c.is_ascii_hexdigit());
+/// Anonymous volumes are not part of the definition, unless it mounts something in their place.
+fn actual_mounts(mounts: &Value, wanted: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let mounts = mounts.as_array().into_iter().flatten().filter_map(|mount| {
         let source = match mount["Type"].as_str() {
             Some("volume") => text(&mount["Name"]),
             _ => text(&mount["Source"]),
         };
         let read_only = !mount["RW"].as_bool().unwrap_or(true);
-        (!is_anonymous(&source)).then(|| (text(&mount["Destination"]), format!("{source}{}", mode(read_only))))
+        let target = text(&mount["Destination"]);
+        (!is_anonymous(&source) || wanted.contains_key(&target))
+            .then(|| (target, format!("{source}{}", mode(read_only))))
     });
     mounts.collect()
 }
@@ -306,6 +320,14 @@ mod tests {
     #[test]
     fn a_container_made_as_defined_does_not_differ() {
         let (body, actual, image) = made();
+        assert_eq!(differences(&body, &actual, &image), []);
+    }
+
+    #[test]
+    fn an_anonymous_volume_that_was_passed_on_is_no_difference() {
+        let (mut body, actual, image) = made();
+        let passed_on = json!({ "Type": "volume", "Source": "1".repeat(64), "Target": "/etc/kafka/secrets" });
+        body.0["HostConfig"]["Mounts"] = json!([passed_on]);
         assert_eq!(differences(&body, &actual, &image), []);
     }
 

@@ -4,6 +4,8 @@ mod body;
 mod captured;
 mod difference;
 mod redact;
+mod script;
+mod volumes;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,6 +17,8 @@ use serde_json::Value;
 pub use captured::{Captured, captured};
 pub use difference::{Difference, differences};
 pub use redact::redact;
+pub(crate) use script::ScriptIds;
+pub use volumes::anonymous_volume;
 
 /// A container as defined in kbo.toml, with all defaults applied.
 #[derive(Debug, Clone, PartialEq)]

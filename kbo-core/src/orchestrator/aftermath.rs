@@ -61,6 +61,7 @@ impl Run<'_> {
     /// Records the cluster id after the first backup, and the one configured in kbo.toml, so that a later change is
     /// noticed. If this fails, nothing else is affected.
     pub(super) async fn note_cluster_id(&self) {
+        Box::pin(self.note_restored_data()).await;
         let Some(id) = self.seen_cluster_id().filter(|_| self.results().committed) else {
             return;
         };

@@ -13,7 +13,7 @@ use crate::plan::{Creation, Plan, Step};
 use crate::planted::{self, Planted};
 use crate::ports::monitor::MonitorEvent;
 use crate::ports::node::{ContainerReport, ContainerRequest, NodeError};
-use crate::preflight::{Finding, Purpose, Severity};
+use crate::preflight::{Finding, Purpose, Severity, in_anonymous_volumes, replacement_cannot_start};
 use crate::text::some_of;
 
 /// A request to create containers, as `kbo run` does.
@@ -180,11 +180,25 @@ impl Orchestrator {
             let findings = self.unsafe_power(Operation::Start, &request.chosen, &look.facts);
             look.accepts(findings, request.force);
         }
+        look.findings.extend(self.unstartable(&replaced, &plan, &look.facts));
         let created = request.bodies.iter().filter(|(name, _)| creations.contains_key(*name));
         plan.containers = created
             .map(|(name, body)| (name.clone(), body.clone().into()))
             .collect();
         self.prepared(plan, look)
+    }
+
+    /// Findings about replacements that certainly do not start on their node's data.
+    fn unstartable(&self, replaced: &[NodeName], plan: &Plan, facts: &Facts) -> Vec<Finding> {
+        let finding = |name: &NodeName| {
+            let ContainerReport::Differs(changes) = facts.comparisons.get(name)? else {
+                return None;
+            };
+            let start = Step::Start { node: name.clone() };
+            let (node, found) = (self.cluster.node(name)?, facts.nodes.get(name)?.as_ref().ok()?);
+            replacement_cannot_start(node, found, changes, plan.steps().any(|step| *step == start))
+        };
+        replaced.iter().filter_map(finding).collect()
     }
 
     /// Nodes of the request that have neither a container nor a definition of one.
@@ -225,6 +239,13 @@ impl Orchestrator {
         look.findings.extend(self.unknown(chosen));
         look.accepts(self.unsafe_power(Operation::Stop, chosen, &look.facts), force);
         look.findings.extend(self.gone_with_their_stop(chosen, &look.facts));
+        for node in self.cluster.start_order() {
+            if let Some(Ok(facts)) = look.facts.nodes.get(&node.name)
+                && (chosen.is_empty() || chosen.contains(&node.name))
+            {
+                look.findings.extend(in_anonymous_volumes(node, facts));
+            }
+        }
         self.prepared(plan, look)
     }
 

@@ -16,6 +16,7 @@ use super::rotation::backups_of;
 use crate::belonging::Identity;
 use crate::ids::{BackupId, ClusterId, NodeName, RunId};
 use crate::inventory::{Dataset, Node, Role};
+use crate::lineage::Lineage;
 use crate::manifest::Manifest;
 use crate::plan::{Mode, Prior};
 use crate::ports::changes::Changes;
@@ -50,6 +51,13 @@ pub struct Facts {
     pub source: Option<Manifest>,
     /// How the restored files differ from that backup, if they are for a copy of its cluster.
     pub changes: BTreeMap<(NodeName, Dataset), Changes>,
+    /// Whether the run starts nodes on data that an earlier run has just restored. It then fails like a restore if Kafka does
+    /// not use them.
+    pub starts_restored: bool,
+    /// For a backup of data: the history that they belong to.
+    pub(super) lineage: Option<Lineage>,
+    /// For a backup: the backups that its rotation keeps because of a reformat.
+    pub(super) spared: BTreeSet<BackupId>,
 }
 
 impl Facts {
@@ -65,6 +73,9 @@ impl Facts {
             comparisons: BTreeMap::new(),
             source: None,
             changes: BTreeMap::new(),
+            starts_restored: false,
+            lineage: None,
+            spared: BTreeSet::new(),
         }
     }
 
@@ -161,18 +172,22 @@ impl Orchestrator {
             };
             let (mut findings, degraded) = (judge(&input), broken_partitions(&input));
             findings.extend(past.speaks_against(purpose, now));
+            findings.extend(self.unused_for(purpose, &nodes).await);
+            let mut facts = Facts {
+                nodes,
+                quorum: kafka.quorum,
+                partitions: kafka.partitions,
+                degraded,
+                ..Facts::of_dead_run(prior, now)
+            };
+            if let Some((listed, identity)) = &past.backups {
+                facts.spared = self.history(listed, identity).await.spared();
+                if matches!(purpose, Purpose::Backup { mode: Some(_), .. }) {
+                    findings.extend(self.trace_lineage(&mut facts, listed, identity).await);
+                }
+            }
             Look {
-                facts: Facts {
-                    nodes,
-                    looked_at: now,
-                    prior,
-                    quorum: kafka.quorum,
-                    partitions: kafka.partitions,
-                    degraded,
-                    comparisons: BTreeMap::new(),
-                    source: None,
-                    changes: BTreeMap::new(),
-                },
+                facts,
                 findings,
                 journals,
                 backups: past.backups,

@@ -40,7 +40,7 @@ impl Orchestrator {
         plan.leftovers = leftovers(&plan, &facts, &journals);
         plan.discards = self.discarded_by(&plan, &facts);
         if plan.operation.makes_backup() && self.settings.retention.is_some() {
-            plan.rotation = self.rotation_after(&plan, backups.as_ref(), &journals);
+            plan.rotation = self.rotation_after(&plan, &facts, backups.as_ref(), &journals);
             if plan.rotation.is_none() {
                 let text = "no backup is deleted after this one: the store could not tell which have expired";
                 plan.notes.push(text.to_owned());
@@ -53,6 +53,7 @@ impl Orchestrator {
     fn rotation_after(
         &self,
         plan: &Plan,
+        facts: &Facts,
         backups: Option<&(Vec<Listed>, Identity)>,
         journals: &Journals,
     ) -> Option<PlannedRotation> {
@@ -61,6 +62,7 @@ impl Orchestrator {
         let ((listed, identity), used) = (backups?, journals.backups.as_ref()?);
         let request = RotationRequest {
             of_this_run: Some(id.clone()),
+            spared: facts.spared.clone(),
             ..RotationRequest::default()
         };
         let mut candidates = self.candidates(listed, identity.clone(), used, &request);
@@ -166,6 +168,10 @@ impl Orchestrator {
         };
         let mut look = self.look(&purpose, &[Dataset::Config, Dataset::Data]).await;
         look.findings.splice(0..0, self.fit(&manifest, &datasets));
+        if datasets.contains(&Dataset::Data) {
+            look.findings
+                .extend(self.reformats_around(&manifest, &look.facts).await);
+        }
         let run = RunId::at(self.clock.now());
         let mut plan = Plan::restore(run, &manifest, &datasets, previous, &self.cluster, &look.facts.prior);
         plan.notes

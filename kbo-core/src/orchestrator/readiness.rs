@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::Orchestrator;
+use super::exits::{ExitWatch, MOMENT};
 use super::run::StepError;
 use crate::cancel::Urgency;
 use crate::ids::NodeName;
@@ -20,9 +21,6 @@ const NEAR: i64 = 500;
 
 /// Interval between messages about what is being waited for.
 const SAY_EVERY: Duration = Duration::from_secs(10);
-
-/// A container that is still down this long after its start will not come up by itself.
-const DOWN_FOR_GOOD: Duration = Duration::from_secs(15);
 
 /// Deadline for one controller when the quorum is checked.
 const LOOK: Duration = Duration::from_secs(30);
@@ -48,7 +46,13 @@ impl Orchestrator {
         let mut lost = None;
         let mut followed: BTreeMap<i32, usize> = BTreeMap::new();
         let mut is_led = false;
+        let mut silent = BTreeSet::new();
         for (name, answer) in join_all(asked).await {
+            match &answer {
+                Ok(KafkaAnswer::NotYet(_)) => drop(silent.insert(name.clone())),
+                Err(error) if !is_for_now(error.kind) => drop(silent.insert(name.clone())),
+                _ => {}
+            }
             match answer {
                 Ok(KafkaAnswer::Quorum(quorum)) => match shortfall(&quorum, wanted) {
                     None => return Ok(()),
@@ -82,6 +86,7 @@ impl Orchestrator {
         Err(Unready {
             why: reasons.join("; "),
             lost,
+            silent,
             // The leader that the followers name is itself a member of the majority.
             follows: !is_led && followed.into_values().any(|followers| followers + 1 >= majority),
         })
@@ -118,14 +123,40 @@ impl Orchestrator {
         let wanted = controllers.len();
         let mut wait = Wait::new(self, |why| Waiting::Quorum { why });
         wait.may_hurry = !undoing;
+        let mut watches: BTreeMap<&NodeName, ExitWatch> = BTreeMap::new();
         loop {
-            match self.quorum_now(&controllers, wanted).await {
+            let unready = match self.quorum_now(&controllers, wanted).await {
                 Ok(()) => return Ok(()),
                 // If the run has lost its lease on the node, waiting is pointless.
                 Err(Unready { lost: Some(lost), .. }) => return Err(lost.into()),
                 Err(unready) if undoing && unready.follows && wait.lasted() > FOLLOWED_FOR_GOOD => return Ok(()),
-                Err(unready) => wait.pause(&unready.why).await?,
+                Err(unready) => unready,
+            };
+            let mut exits = vec![];
+            // No Kafka answers at once, so the engines are left alone for a moment.
+            let is_late = |node: &&&Node| wait.lasted() > MOMENT && unready.silent.contains(&node.name);
+            for node in controllers.iter().filter(is_late).collect::<Vec<_>>() {
+                let exit = watches.entry(&node.name).or_default().exit(self, node, undoing).await;
+                exits.extend(exit.map(|exit| (&node.name, exit)));
             }
+            if let Some((name, exit)) = exits.first() {
+                // An undo starts the brokers if the other controllers form a majority, so it gives them the time for that.
+                let voters = self
+                    .cluster
+                    .start_order()
+                    .iter()
+                    .filter(|node| node.role.is_controller());
+                let may_form = (wanted - exits.len()) * 2 > voters.count();
+                if !undoing || !may_form || self.majority_now(&controllers).await {
+                    let message = format!("{name}: {exit}");
+                    return Err(NodeError {
+                        message,
+                        ..exit.clone()
+                    }
+                    .into());
+                }
+            }
+            wait.pause(&unready.why).await?;
         }
     }
 
@@ -145,13 +176,13 @@ impl Orchestrator {
     }
 
     /// Waits until a broker serves requests.
-    pub(super) async fn await_broker(&self, name: &NodeName) -> Result<(), StepError> {
+    pub(super) async fn await_broker(&self, name: &NodeName, undoing: bool) -> Result<(), StepError> {
         let transport = self.transport(name)?;
         let mut wait = Wait::new(self, |why| Waiting::Broker {
             node: name.clone(),
             why,
         });
-        let (mut down_since, mut most) = (None, 0);
+        let (mut watch, mut most) = (ExitWatch::default(), 0);
         loop {
             let why = match transport.kafka(KafkaQuestion::Alive).await {
                 Ok(KafkaAnswer::Alive) => return Ok(()),
@@ -167,18 +198,18 @@ impl Orchestrator {
                 Ok(other) => format!("unexpected answer {other:?}"),
                 Err(error) if is_for_now(error.kind) => error.to_string(),
                 // If the question cannot be asked, for example because the listener requires a login, waiting does not
-                // help.
-                Err(error) => return Err(error.into()),
+                // help. But a container that is down has no address either, and its end is the better explanation.
+                Err(error) => match transport.state().await {
+                    Ok(ContainerState::Stopped | ContainerState::Restarting) if error.kind == NodeErrorKind::State => {
+                        error.to_string()
+                    }
+                    _ => return Err(error.into()),
+                },
             };
-            if let Ok(ContainerState::Stopped | ContainerState::Restarting) = transport.state().await {
-                let since = *down_since.get_or_insert_with(|| self.clock.monotonic());
-                if self.clock.monotonic().saturating_sub(since) > DOWN_FOR_GOOD {
-                    return Err(StepError::Other(
-                        "its container has exited; see: docker logs".to_owned(),
-                    ));
-                }
-            } else {
-                down_since = None;
+            if let Some(node) = self.cluster.node(name)
+                && let Some(exit) = watch.exit(self, node, undoing).await
+            {
+                return Err(exit.into());
             }
             wait.pause(&why).await?;
         }
@@ -228,6 +259,8 @@ pub(super) struct Unready {
     pub(super) why: String,
     /// Error of a controller on which this run has lost its lease.
     lost: Option<NodeError>,
+    /// Controllers whose node answers, but not their Kafka.
+    silent: BTreeSet<NodeName>,
     /// Whether a majority follows a leader that did not answer itself.
     follows: bool,
 }
@@ -279,7 +312,7 @@ pub(super) fn is_near(quorum: &QuorumState, end: i64) -> bool {
 }
 
 /// Whether the broker may answer later, as after a reboot or a restart of the engine. A rejected login will not change.
-fn is_for_now(kind: NodeErrorKind) -> bool {
+pub(super) fn is_for_now(kind: NodeErrorKind) -> bool {
     kind.may_pass() && kind != NodeErrorKind::Refused
 }
 

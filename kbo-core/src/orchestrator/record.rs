@@ -79,6 +79,7 @@ impl Run<'_> {
             kind,
             cluster: self.o.name.clone(),
             cluster_id: self.seen_cluster_id(),
+            lineage: self.prepared.facts.lineage.clone(),
             kbo_version: self.o.kbo_version.clone(),
             created: self.prepared.plan.run.time(),
             committed: self.o.clock.now(),

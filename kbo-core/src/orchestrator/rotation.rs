@@ -46,6 +46,7 @@ impl Orchestrator {
         let used = backups_of(&self.control.open_journals(&self.name).await?).await?;
         let listed = self.store.list().await?;
         let identity = self.identity(&listed).await?;
+        let request = &self.sparing(request, &listed, &identity).await;
         let candidates = self.candidates(&listed, identity.clone(), &used, request);
         Ok((self.judged(policies, &candidates, &identity, request), candidates))
     }
@@ -59,7 +60,7 @@ impl Orchestrator {
         request: &RotationRequest,
     ) -> Rotation {
         let now = self.clock.now();
-        let decisions = decide(now, policies, candidates);
+        let decisions = request.spare(decide(now, policies, candidates));
         let goes = decisions.iter().any(|decision| !decision.keep);
         let doubt = || match is_own(identity, request) {
             true => doubt(now, policies, candidates, &decisions, request.of_this_run.as_ref()),

@@ -84,7 +84,8 @@ impl Run<'_> {
         }
         let away = self.away().clone();
         let up = self.up_with_away();
-        self.o.await_quorum(&up, &away, self.is_undoing()).await
+        self.o.await_quorum(&up, &away, self.is_undoing()).await?;
+        Box::pin(self.prove_controllers_dirs()).await
     }
 
     async fn await_broker(&self, node: &NodeName) -> Result<(), StepError> {
@@ -92,7 +93,8 @@ impl Run<'_> {
             tracing::warn!("not waiting for {node}: it was not part of the cluster before either");
             return Ok(());
         }
-        self.o.await_broker(node).await
+        self.o.await_broker(node, self.is_undoing()).await?;
+        Box::pin(self.prove_dirs(node)).await
     }
 
     async fn snapshot(&self, node: &NodeName, datasets: &[Dataset]) -> Result<(), StepError> {

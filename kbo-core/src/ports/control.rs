@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{ClusterId, ClusterName, RunId};
 use crate::last_run::{LastRuns, RunKind, RunRecord};
+use crate::lineage::Acceptance;
 use crate::ports::journal::Journal;
 use crate::ports::store::StoreError;
 
@@ -60,6 +61,19 @@ pub trait Control: Send + Sync {
 
     /// Notes the cluster id that belongs to a name from now on. Backups with other ids are left unchanged.
     async fn adopt(&self, cluster: &ClusterName, id: &ClusterId) -> Result<(), StoreError>;
+
+    /// The reformats that the operator has accepted. The default knows of none.
+    ///
+    /// # Errors
+    /// Fails if the note exists but cannot be read.
+    async fn acceptance(&self, _cluster: &ClusterName) -> Result<Acceptance, StoreError> {
+        Ok(Acceptance::default())
+    }
+
+    /// Like [`Control::adopt`], and notes which reformats are accepted. `adopt` leaves that unchanged.
+    async fn accept(&self, cluster: &ClusterName, id: &ClusterId, _acceptance: Acceptance) -> Result<(), StoreError> {
+        self.adopt(cluster, id).await
+    }
 
     /// Results of the last runs of this kind.
     async fn last_runs(&self, cluster: &ClusterName, kind: RunKind) -> Result<LastRuns, StoreError>;

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{ClusterId, RunId};
 use crate::inventory::Dataset;
+use crate::manifest::Sha256;
 use crate::ports::node::NodeError;
 use crate::ports::owner::LeaseFacts;
 
@@ -51,6 +52,12 @@ pub struct NodeFacts {
     /// Dynamic topic settings; `None` if no data were requested or no log dir holds the metadata log.
     #[serde(default)]
     pub topics: Option<Result<TopicSettings, NodeError>>,
+    /// Identity and lock of each log dir, whatever datasets were requested.
+    #[serde(default)]
+    pub log_dirs: Vec<LogDirFacts>,
+    /// Why the container has ended, from its engine and its log, without secrets; `None` if it has not, or that is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exit_cause: Option<String>,
 }
 
 impl NodeFacts {
@@ -61,6 +68,56 @@ impl NodeFacts {
     }
 }
 
+/// Which directory a log dir is, and whether Kafka works on it. Finding that out takes a few system calls.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LogDirFacts {
+    /// The path as configured.
+    pub path: String,
+    /// Identity of the directory, after resolving links.
+    pub file: Option<FileId>,
+    /// State of Kafka's lock on it.
+    pub lock: LogDirLock,
+    /// Contents of its `meta.properties`.
+    pub meta: Option<MetaProperties>,
+    /// Checksum of that file. It has the time of the format in a comment, so it tells directories apart that have no id.
+    pub meta_sha256: Option<Sha256>,
+    /// When that file was written, by the node's clock.
+    pub formatted: Option<Timestamp>,
+}
+
+impl LogDirFacts {
+    /// A log dir of which nothing is known yet.
+    pub fn new(path: impl Into<String>) -> Self {
+        Self {
+            path: path.into(),
+            ..Self::default()
+        }
+    }
+
+    /// `directory.id`, which Kafka writes since 3.7.
+    pub(crate) fn directory_id(&self) -> Option<&str> {
+        self.meta.as_ref()?.directory_id.as_deref()
+    }
+}
+
+/// State of the lock that a running Kafka holds on the file `.lock` of a log dir.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum LogDirLock {
+    /// A process holds it.
+    Held,
+    /// No process holds it.
+    Free,
+    /// The container was replaced after the agent had started, and has another directory at this path, with a `.lock`. The
+    /// agent cannot reach that one. Its `meta.properties` came through the engine.
+    Remounted,
+    /// The lock cannot be queried.
+    #[default]
+    Unknown,
+}
+
 /// Topic settings that were changed while Kafka ran and are in no configuration file. They come from the node's copy of
 /// the metadata log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,6 +126,9 @@ pub struct TopicSettings {
     pub end: i64,
     /// Settings by topic, sorted. The empty name stands for the defaults of all topics.
     pub topics: Vec<(String, TopicSetup)>,
+    /// Ids of some topics: Kafka's own, which stay for good, and the lowest of the others.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub topic_ids: Vec<String>,
 }
 
 /// The settings of a topic that matter for an instant backup; `None` where the topic uses the default.
@@ -117,6 +177,9 @@ pub struct KafkaSetup {
     pub log_dirs: Vec<KafkaDir>,
     /// `metadata.log.dir`, if set. Otherwise the metadata log is in the first of `log_dirs`.
     pub metadata_log_dir: Option<KafkaDir>,
+    /// Kafka's default, if the configuration has neither `log.dirs` nor `log.dir`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub default_log_dir: Option<KafkaDir>,
     /// `broker.rack`, if set.
     #[serde(default)]
     pub rack: Option<String>,
@@ -134,6 +197,14 @@ pub struct KafkaSetup {
     pub remote_storage: bool,
 }
 
+impl KafkaSetup {
+    /// All directories to which Kafka writes by this configuration.
+    pub(crate) fn dirs(&self) -> impl Iterator<Item = &KafkaDir> {
+        let log_dirs = self.log_dirs.iter().chain(&self.default_log_dir);
+        log_dirs.chain(&self.metadata_log_dir)
+    }
+}
+
 /// A directory from Kafka's configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KafkaDir {
@@ -143,6 +214,14 @@ pub struct KafkaDir {
     pub configured_as: Option<String>,
     /// Identity of the directory, if it could be reached.
     pub file: Option<FileId>,
+}
+
+impl KafkaDir {
+    /// Whether it is the directory that kbo.toml names by `path`, and that was found to be `file`.
+    pub(crate) fn is(&self, path: &str, file: Option<FileId>) -> bool {
+        let configured = self.configured_as.as_deref().map(|path| path.trim_end_matches('/'));
+        configured == Some(path.trim_end_matches('/')) || (self.file.is_some() && self.file == file)
+    }
 }
 
 /// Identifies a directory regardless of the path that led to it.
@@ -363,6 +442,9 @@ pub struct DirFacts {
     /// Whether it contains partition replicas. Data only.
     #[serde(default)]
     pub has_partitions: bool,
+    /// Whether a replica has records, other than those that Kafka writes for itself. Data only.
+    #[serde(default)]
+    pub has_records: bool,
     /// Whether a process holds Kafka's lock on it. Data only.
     #[serde(default)]
     pub locked: bool,

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{BackupId, ClusterName};
 use crate::inventory::Dataset;
-use crate::manifest::{BackupKind, Manifest, Sha256};
+use crate::manifest::{BackupKind, FileRecord, Manifest, Sha256};
 #[cfg(doc)]
 use crate::ports::control::Control;
 pub use crate::ports::control::{LockOwner, StoreLock};
@@ -50,6 +50,11 @@ pub trait BackupStore: Send + Sync {
     /// which is less than the archive, and the node puts them together.
     async fn open_for_node(&self, id: &BackupId, archive: &str) -> Result<Box<dyn ByteSource>, StoreError> {
         self.open(id, archive).await
+    }
+
+    /// The entries of an archive, without reading it; `None` if the store cannot tell them.
+    async fn archive_files(&self, _id: &BackupId, _archive: &str) -> Result<Option<Vec<FileRecord>>, StoreError> {
+        Ok(None)
     }
 
     /// Pins a backup, or updates the reason of an existing pin. Returns whether it was not pinned before.

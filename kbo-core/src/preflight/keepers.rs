@@ -2,7 +2,9 @@
 
 use serde_json::Value;
 
+use super::log_dirs::anonymous_log_dirs;
 use super::{Finding, Judge, Purpose, Severity};
+use crate::container::anonymous_volume;
 use crate::inventory::Node;
 use crate::machine::Mode;
 use crate::ports::node::{ContainerFacts, NodeFacts, UnitFacts};
@@ -113,13 +115,12 @@ pub(crate) fn removed_when_stopped(node: &Node, facts: &NodeFacts) -> Option<Fin
         return None;
     };
     let (message, _) = auto_remove(node, container)?;
-    let goes_too = |dir: &&String| {
-        container
-            .mounts
-            .iter()
-            .any(|mount| is_nameless(&mount.source) && dir.starts_with(&mount.source))
-    };
-    let lost = node.data.iter().find(goes_too);
+    let on_node = node.data.iter().map(String::as_str);
+    let in_container = anonymous_log_dirs(facts).into_iter().map(|(dir, _)| dir);
+    let lost = on_node
+        .filter(|dir| anonymous_volume(dir).is_some())
+        .chain(in_container)
+        .next();
     Some(Finding {
         severity: if lost.is_some() {
             Severity::Refusal
@@ -135,13 +136,6 @@ pub(crate) fn removed_when_stopped(node: &Node, facts: &NodeFacts) -> Option<Fin
             format!("copy {dir} to a directory or a named volume first; `docker volume ls` shows the volumes")
         }),
     })
-}
-
-/// Whether the source of a mount is an anonymous volume: its name is 64 hexadecimal digits.
-fn is_nameless(source: &str) -> bool {
-    source
-        .split('/')
-        .any(|part| part.len() == 64 && part.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
 fn unit(node: &Node, container: &ContainerFacts, found: Option<&UnitFacts>) -> Option<(String, String)> {

@@ -2,10 +2,12 @@
 //! start on them again.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
-use super::Judge;
+use super::{Finding, Judge};
+use crate::container::anonymous_volume;
 use crate::inventory::{Dataset, Node};
-use crate::ports::node::{ContainerState, DirFacts, KafkaDir, KafkaSetup, NodeFacts, Presence};
+use crate::ports::node::{ContainerState, DirFacts, KafkaDir, KafkaSetup, Mount, NodeFacts, Presence};
 use crate::text::{human, some_of};
 
 /// With less free space than this, Kafka cannot even write its checkpoints on start.
@@ -17,6 +19,7 @@ impl Judge<'_> {
         if !self.backs_up_data() {
             return;
         }
+        self.findings.extend(in_anonymous_volumes(node, facts));
         let unknown = match &facts.kafka {
             // The missing container is refused elsewhere.
             None => return,
@@ -204,7 +207,34 @@ pub(super) fn is_down(facts: &NodeFacts) -> bool {
 
 /// Whether a directory in Kafka's configuration is the same as one in kbo.toml.
 pub(super) fn is_same(kafka: &KafkaDir, dir: &DirFacts) -> bool {
-    let plain = |path: &str| path.trim_end_matches('/').to_owned();
-    let by_path = kafka.configured_as.as_deref().map(plain) == Some(plain(&dir.path));
-    by_path || (kafka.file.is_some() && kafka.file == dir.file)
+    kafka.is(&dir.path, dir.file)
+}
+
+/// Warnings about log dirs that a new container would not get.
+pub(crate) fn in_anonymous_volumes(node: &Node, facts: &NodeFacts) -> Vec<Finding> {
+    let warning = |(dir, mount): (&str, &Mount)| {
+        let (volume, place) = (anonymous_volume(&mount.source).unwrap_or_default(), &mount.destination);
+        let text = format!(
+            "the log dir {dir} is in an anonymous volume: once the container is removed, as by `docker compose down`, the next one starts empty"
+        );
+        let hint = format!(
+            "mount a named volume at {place} itself, not above it, and copy the data into it from the volume {volume}"
+        );
+        Finding::warning(text).on(&node.name).hint(hint)
+    };
+    anonymous_log_dirs(facts).into_iter().map(warning).collect()
+}
+
+/// Kafka's directories that are in an anonymous volume, as paths in the container, each with its mount.
+pub(super) fn anonymous_log_dirs(facts: &NodeFacts) -> Vec<(&str, &Mount)> {
+    let (Ok(Some(container)), Some(Ok(setup))) = (&facts.container, &facts.kafka) else {
+        return vec![];
+    };
+    let anonymous = setup.dirs().filter_map(|dir| {
+        let mounts = container.mounts.iter();
+        let around = mounts.filter(|mount| Path::new(&dir.path).starts_with(&mount.destination));
+        let mount = around.max_by_key(|mount| mount.destination.len())?;
+        anonymous_volume(&mount.source).map(|_| (dir.path.as_str(), mount))
+    });
+    anonymous.collect()
 }

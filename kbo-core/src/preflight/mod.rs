@@ -6,18 +6,23 @@ mod instant;
 mod kafka;
 mod keepers;
 mod kept;
+mod locks;
 mod log_dirs;
 mod members;
 mod nodes;
 mod owners;
 mod space;
+mod start_ids;
 mod topics;
 
 pub use degraded::Degraded;
 pub(crate) use degraded::{broken_partitions, is_leaderless};
 pub(crate) use keepers::{kept_by_another, removed_when_stopped};
+pub(crate) use locks::{Unlocked, other_directory};
+pub(crate) use log_dirs::in_anonymous_volumes;
 pub(crate) use members::retired_partitions;
 pub(crate) use nodes::{CLOCK_SKEW, COPY_RATE};
+pub(crate) use start_ids::replacement_cannot_start;
 pub(crate) use topics::Topics;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -38,6 +38,7 @@ impl Judge<'_> {
         self.keepers(node, facts);
         self.log_dirs(node, facts);
         self.kafka_version(node, facts);
+        self.starts_on_the_backup(node, facts);
         let skew = facts.clock.duration_since(self.input.now).abs();
         if skew > CLOCK_SKEW {
             let message = format!("its clock differs from this machine's by {} s", skew.as_secs());

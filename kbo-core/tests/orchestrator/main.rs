@@ -18,6 +18,7 @@ mod interruptions;
 mod judging;
 mod kept;
 mod leases;
+mod log_dirs;
 mod mocked;
 mod oddities;
 #[cfg(feature = "thorough")]
@@ -26,6 +27,7 @@ mod planned;
 mod power;
 #[cfg(feature = "thorough")]
 mod random;
+mod reformats;
 mod refusals;
 mod refused;
 mod rotating;

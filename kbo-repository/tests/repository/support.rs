@@ -408,6 +408,7 @@ async fn write(
         archives.push(send(writer, run, name, (dataset, &dirs), bytes).await?);
     }
     let manifest = Manifest {
+        lineage: None,
         kbo_version: "0.0.0-test".to_owned(),
         archives,
         ..kbo_testing::manifest(&id, kind, cluster.as_str())

@@ -151,6 +151,16 @@ async fn a_cluster_id_is_noted_by_name(here: &dyn Control, there: &dyn Control) 
         assert_eq!(there.adopted_id(&dev).await.expect("the note"), Some(id));
     }
     assert_eq!(there.adopted_id(&other).await.expect("no id"), None);
+
+    let mut acceptance = here.acceptance(&dev).await.expect("nothing accepted");
+    assert_eq!((acceptance.adopted, acceptance.restored), (None, None));
+    acceptance.adopted = Some(jiff::Timestamp::UNIX_EPOCH);
+    let id = "third".parse().expect("a cluster id");
+    here.accept(&dev, &id, acceptance).await.expect("a note");
+    assert_eq!(there.adopted_id(&dev).await.expect("the note"), Some(id));
+    let id = "fourth".parse().expect("a cluster id");
+    here.adopt(&dev, &id).await.expect("a note");
+    assert_eq!(there.acceptance(&dev).await.expect("the note"), acceptance);
 }
 
 async fn the_last_runs_are_known_by_kind(here: &dyn Control, there: &dyn Control) {

@@ -6,6 +6,7 @@ use async_trait::async_trait;
 use kbo_core::ids::{ClusterId, ClusterName, RunId};
 use kbo_core::journal::Entry;
 use kbo_core::last_run::{LastRuns, RunKind, RunRecord};
+use kbo_core::lineage::Acceptance;
 use kbo_core::ports::control::{Control, LockOwner, StoreLock};
 use kbo_core::ports::journal::Journal;
 use kbo_core::ports::store::StoreError;
@@ -59,6 +60,21 @@ impl Control for MemoryStore {
     async fn adopt(&self, cluster: &ClusterName, id: &ClusterId) -> Result<(), StoreError> {
         self.around("adopt", |content| {
             content.adopted.insert(cluster.clone(), id.clone());
+        })
+        .await
+    }
+
+    async fn acceptance(&self, cluster: &ClusterName) -> Result<Acceptance, StoreError> {
+        self.around("acceptance", |content| {
+            content.accepted.get(cluster).copied().unwrap_or_default()
+        })
+        .await
+    }
+
+    async fn accept(&self, cluster: &ClusterName, id: &ClusterId, acceptance: Acceptance) -> Result<(), StoreError> {
+        self.around("adopt", |content| {
+            content.adopted.insert(cluster.clone(), id.clone());
+            content.accepted.insert(cluster.clone(), acceptance);
         })
         .await
     }

@@ -88,7 +88,8 @@ impl Container<'_> {
                 state => return Err(self.is_up(self.name, state)),
             }
         }
-        self.create(body).await
+        let replaced = self.engine.raw(&aside).await?.unwrap_or_default();
+        self.create(&body.with_volumes_of(&replaced)).await
     }
 
     async fn take_back(&self, run: &RunId) -> Result<bool, NodeError> {

@@ -30,13 +30,14 @@ impl NodeData for LocalNode {
         );
         let dirs_of_all = self.spec.dirs.clone();
         let kept = blocking(move || kept::list(&dirs_of_all)).await;
-        let (mut kafka, mut unit, mut freezer) = (None, None, None);
+        let (mut kafka, mut unit, mut freezer, mut exit_cause) = (None, None, None, None);
         if let Ok(Some(found)) = &mut container {
             if found.facts.state == ContainerState::Running {
                 freezer = Some(self.freezer(&found.facts.id).await);
             }
             found.facts.state = self.under_its_unit(found.facts.state).await;
             let (config, _) = self.kafka_config(found).await;
+            exit_cause = self.exit_cause(found, config.as_ref().ok()).await;
             kafka = Some(config.map(|config| setup::setup(&self.spec, &found.facts.mounts, &config)));
             unit = self.systemctl.unit_of(&self.spec.container, &found.facts).await;
         }
@@ -48,6 +49,7 @@ impl NodeData for LocalNode {
                 ..UnitFacts::default()
             });
         }
+        let log_dirs = self.log_dirs(container.iter().flatten().next()).await?;
         Ok(NodeFacts {
             clock: Timestamp::now(),
             cpus: std::thread::available_parallelism().map_or(1, |n| u32::try_from(n.get()).unwrap_or(u32::MAX)),
@@ -62,6 +64,8 @@ impl NodeData for LocalNode {
             freezer,
             frozen_by: self.frozen_by().await,
             topics,
+            log_dirs,
+            exit_cause,
         })
     }
 

@@ -36,6 +36,12 @@ pub trait Engine: Send + Sync {
         Ok(String::new())
     }
 
+    /// The last lines that the container printed before its latest end, even if it has been started again; `None` where the engine
+    /// cannot tell. They may contain secrets.
+    async fn said_before_exit(&self, _container: &str) -> Option<String> {
+        None
+    }
+
     /// Asks the container's process to end, kills it after `timeout`, and returns once the engine reports that it has
     /// ended.
     async fn stop(&self, container: &str, timeout: Duration) -> Result<(), NodeError>;

@@ -211,6 +211,19 @@ impl Engine for EngineSocket {
         self.last_lines(container, SAID, since.unwrap_or(0)).await
     }
 
+    async fn said_before_exit(&self, container: &str) -> Option<String> {
+        /// In seconds. The start of a process that has been replaced is not known any more, and Kafka tells its cause last.
+        const LAST_WORDS: i64 = 10;
+        let facts = self.inspect(container).await.ok()??.facts;
+        let times = facts.incarnation?;
+        let second = |time: &str| Some(time.parse::<Timestamp>().ok()?.as_second());
+        let since = match facts.state {
+            ContainerState::Running => second(&times.finished)? - LAST_WORDS,
+            _ => second(&times.started)?,
+        };
+        self.last_lines(container, SAID, i32::try_from(since).ok()?).await.ok()
+    }
+
     async fn start(&self, container: &str) -> Result<StartOutcome, NodeError> {
         let container = checked(container)?;
         // The client library hides status 304 ("already started"), so ask for the state first.

@@ -5,6 +5,7 @@ mod container;
 mod data;
 mod engine;
 mod engine_socket;
+mod exit;
 #[cfg(test)]
 pub(crate) mod fake;
 mod fence;
@@ -12,6 +13,7 @@ mod format;
 mod freezer;
 mod host;
 mod kafka;
+mod log_dirs;
 pub mod paths;
 mod setup;
 mod spec;

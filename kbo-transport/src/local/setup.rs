@@ -11,6 +11,9 @@ use super::paths::on_node;
 use super::{LocalNode, NodeSpec, blocking};
 use crate::kafka::NodeKafkaConfig;
 
+/// Kafka's own default for `log.dir`. Images with another one write it into the properties.
+const DEFAULT_LOG_DIR: &str = "/tmp/kafka-logs";
+
 /// The log dirs in `config`, with the paths that kbo.toml has to use.
 pub(super) fn setup(spec: &NodeSpec, mounts: &[Mount], config: &NodeKafkaConfig) -> KafkaSetup {
     let dir = |path: &str| {
@@ -44,6 +47,7 @@ pub(super) fn setup(spec: &NodeSpec, mounts: &[Mount], config: &NodeKafkaConfig)
         node_id: config.node_id,
         log_dirs,
         metadata_log_dir: own("metadata.log.dir").map(dir),
+        default_log_dir: config.log_dirs.is_empty().then(|| dir(DEFAULT_LOG_DIR)),
         rack: own("broker.rack").map(str::to_owned),
         unclean_elections: is_on("unclean.leader.election.enable"),
         min_isr: own("min.insync.replicas").and_then(|value| value.parse().ok()),

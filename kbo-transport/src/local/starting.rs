@@ -13,7 +13,7 @@ use kbo_core::ports::node::{KafkaAnswer, NodeContainer as _, NodeError};
 use super::{LocalNode, blocking};
 
 /// How long an engine has to hand the log over: whoever waits for Kafka waits for this, too.
-const BRIEFLY: Duration = Duration::from_secs(2);
+pub(super) const BRIEFLY: Duration = Duration::from_secs(2);
 
 /// Errors that Kafka logs while a cluster starts after a crash, and that pass by themselves.
 const PASSING: [&str; 2] = ["CONTROLLER_REGISTRATION", "Could not find offset index file"];

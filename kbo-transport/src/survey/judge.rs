@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use kbo_core::container::anonymous_volume;
 use kbo_core::inventory::Role;
 use kbo_core::ports::node::MetaProperties;
 
@@ -174,12 +175,7 @@ pub(super) fn node(seen: &InspectedContainer, lent: &EngineFiles) -> Result<Surv
         (_, None) => None,
     };
     let data = data(seen, &told, &launch);
-    for place in data.iter().filter(|place| place.on_node.is_none()) {
-        warnings.push(format!(
-            "{} is not in any mount: it is lost with the container",
-            place.in_container
-        ));
-    }
+    warnings.extend(data.iter().filter_map(lost_with_the_container));
     if !seen.is_running {
         warnings.push("the container is not running".to_owned());
     }
@@ -217,6 +213,16 @@ pub(super) fn node(seen: &InspectedContainer, lent: &EngineFiles) -> Result<Surv
         },
         warnings,
     })
+}
+
+/// The warning for a log dir that a new container would not have.
+fn lost_with_the_container(place: &Place) -> Option<String> {
+    let dir = &place.in_container;
+    match &place.on_node {
+        None => Some(format!("{dir} is not in any mount: it is lost with the container")),
+        Some(path) => anonymous_volume(path)
+            .map(|_| format!("{dir} is in an anonymous volume: a new container starts with an empty one")),
+    }
 }
 
 /// The log dirs, and the directory of the metadata log if it is a different one.

@@ -200,7 +200,7 @@ impl Restored {
     async fn run(&mut self, plan: impl AsyncFnOnce(&Cluster) -> Result<Plan, Error>) -> Result<(), Error> {
         let how = Locking::new(&self.purpose).accepts(Accepts::NodesDown);
         let session = self.copy.lock_as(how).await?;
-        let plan = match plan(&self.copy).await {
+        let mut plan = match plan(&self.copy).await {
             Ok(plan) => plan,
             Err(error) => {
                 session.release().await;
@@ -217,6 +217,7 @@ impl Restored {
                 attention: false,
             }));
         }
+        plan.prepared.facts.starts_restored = true;
         let report = session.run(plan).await;
         if !report.outcome.is_done() {
             return Err(self.failure(&report));

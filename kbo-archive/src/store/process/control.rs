@@ -3,6 +3,7 @@
 use async_trait::async_trait;
 use kbo_core::ids::{ClusterId, ClusterName, RunId};
 use kbo_core::last_run::{LastRuns, RunKind, RunRecord};
+use kbo_core::lineage::Acceptance;
 use kbo_core::ports::control::{Control, LockOwner, StoreLock};
 use kbo_core::ports::journal::Journal;
 use kbo_core::ports::store::StoreError;
@@ -57,6 +58,21 @@ impl Control for ProcessStore {
     async fn adopt(&self, cluster: &ClusterName, id: &ClusterId) -> Result<(), StoreError> {
         let (cluster, id) = (cluster.clone(), id.clone());
         self.call(Call::Adopt { cluster, id }).await
+    }
+
+    async fn acceptance(&self, cluster: &ClusterName) -> Result<Acceptance, StoreError> {
+        let cluster = cluster.clone();
+        self.call(Call::Acceptance { cluster }).await
+    }
+
+    async fn accept(&self, cluster: &ClusterName, id: &ClusterId, acceptance: Acceptance) -> Result<(), StoreError> {
+        let (cluster, id) = (cluster.clone(), id.clone());
+        self.call(Call::Accept {
+            cluster,
+            id,
+            acceptance,
+        })
+        .await
     }
 
     async fn open_journals(&self, cluster: &ClusterName) -> Result<Vec<Box<dyn Journal>>, StoreError> {

@@ -301,6 +301,12 @@ impl PendingCall {
             Call::Id => self.answer(&control.id().await),
             Call::AdoptedId { cluster } => self.answer(&control.adopted_id(&cluster).await),
             Call::Adopt { cluster, id } => self.answer(&control.adopt(&cluster, &id).await),
+            Call::Acceptance { cluster } => self.answer(&control.acceptance(&cluster).await),
+            Call::Accept {
+                cluster,
+                id,
+                acceptance,
+            } => self.answer(&control.accept(&cluster, &id, acceptance).await),
             Call::OpenJournals { cluster } => {
                 let open = control.open_journals(&cluster).await;
                 self.answer(&open.map(|open| open.into_iter().map(|journal| self.opened(journal)).collect::<Vec<_>>()));

@@ -13,6 +13,7 @@ use kbo_core::config::repository::Repository;
 use kbo_core::ids::{BackupId, ClusterId, ClusterName, RunId};
 use kbo_core::journal::Entry;
 use kbo_core::last_run::{RunKind, RunRecord};
+use kbo_core::lineage::Acceptance;
 use kbo_core::manifest::{BackupKind, Manifest};
 use kbo_core::ports::store::Pin;
 use kbo_core::ports::stream::Query;
@@ -236,6 +237,14 @@ pub(super) enum Call {
         cluster: ClusterName,
         id: ClusterId,
     },
+    Acceptance {
+        cluster: ClusterName,
+    },
+    Accept {
+        cluster: ClusterName,
+        id: ClusterId,
+        acceptance: Acceptance,
+    },
     OpenJournals {
         cluster: ClusterName,
     },
@@ -315,8 +324,8 @@ impl Call {
             Call::Sweep => "remove unfinished backups",
             Call::Prune => "remove what no backup needs",
             Call::Requests => "count the requests",
-            Call::AdoptedId { .. } => "read the adopted cluster id",
-            Call::Adopt { .. } => "adopt a cluster id",
+            Call::AdoptedId { .. } | Call::Acceptance { .. } => "read the adopted cluster id",
+            Call::Adopt { .. } | Call::Accept { .. } => "adopt a cluster id",
             Call::OpenJournals { .. } | Call::Entries { .. } | Call::ReadableEntries { .. } => "read the journals",
             Call::BeginJournal { .. } => "begin the journal",
             Call::Append { .. } => "write the journal",
@@ -373,6 +382,7 @@ impl Call {
             | Call::Sweep
             | Call::Prune
             | Call::Adopt { .. }
+            | Call::Accept { .. }
             | Call::NoteRun { .. } => true,
             Call::Store { .. }
             | Call::Repository { .. }
@@ -383,6 +393,7 @@ impl Call {
             | Call::Space
             | Call::Requests
             | Call::AdoptedId { .. }
+            | Call::Acceptance { .. }
             | Call::Create { .. }
             | Call::OpenJournals { .. }
             | Call::BeginJournal { .. }

@@ -54,6 +54,8 @@ impl Orchestrator {
             starts: true,
         };
         let mut look = self.look(&purpose, &[Dataset::Config, Dataset::Data]).await;
+        look.findings
+            .extend(self.reformats_around(&manifest, &look.facts).await);
         let choice = Choice {
             then: &request.then,
             today: &request.today,

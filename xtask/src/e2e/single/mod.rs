@@ -1,6 +1,7 @@
 //! End-to-end tests on one combined node. Each case has a node of its own, and several run at once, because they mostly wait for Kafka.
 
 mod basics;
+mod history;
 mod release;
 
 use std::fs;
@@ -25,6 +26,7 @@ pub(super) type Case = super::Case<Scene>;
 pub(super) fn cases() -> Vec<Case> {
     [
         // One line for each file of cases.
+        history::CASES,
         release::CASES,
         basics::CASES,
     ]

@@ -1,0 +1,42 @@
+//! The identity of the node's log dirs, and whether Kafka has locked them.
+
+use kbo_archive::{DirSpec, facts};
+use kbo_core::inventory::Dataset;
+use kbo_core::ports::node::{ContainerState, LogDirFacts, LogDirLock, NodeError};
+
+use super::{Inspected, LocalNode, blocking};
+
+impl LocalNode {
+    pub(super) async fn log_dirs(&self, container: Option<&Inspected>) -> Result<Vec<LogDirFacts>, NodeError> {
+        let dirs = self.spec.dirs_of(&[Dataset::Data]);
+        let looked_at = dirs.clone();
+        let look = move || Ok::<_, NodeError>(looked_at.iter().map(facts::log_dir_facts).collect());
+        let mut found: Vec<LogDirFacts> = blocking(look).await?;
+        let running = container.filter(|container| container.facts.state == ContainerState::Running);
+        for (dir, facts) in dirs.iter().zip(&mut found) {
+            if facts.lock == LogDirLock::Free && running.is_some_and(|container| self.is_remounted(container, dir)) {
+                *facts = self.through_the_engine(dir).await;
+            }
+        }
+        Ok(found)
+    }
+
+    /// A helper container has the mounts that the node's container had when the helper was made, and kbo.toml names paths in the
+    /// node's container. A replacement may have something else there.
+    fn is_remounted(&self, container: &Inspected, dir: &DirSpec) -> bool {
+        let is_helper = !self.spec.engine_paths.is_empty();
+        is_helper && self.spec.in_container(&container.facts.mounts, &dir.label).as_ref() != Some(&dir.path)
+    }
+
+    async fn through_the_engine(&self, dir: &DirSpec) -> LogDirFacts {
+        let path = |name: &str| format!("{}/{name}", dir.label.trim_end_matches('/'));
+        let meta = self.engine.file(&self.spec.container, &path("meta.properties")).await;
+        let meta = meta.and_then(|bytes| String::from_utf8(bytes).ok());
+        let mut facts = facts::identified(&dir.label, meta.as_deref());
+        facts.lock = match self.engine.file(&self.spec.container, &path(".lock")).await {
+            Some(_) => LogDirLock::Remounted,
+            None => LogDirLock::Free,
+        };
+        facts
+    }
+}
