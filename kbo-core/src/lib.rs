@@ -17,6 +17,7 @@ pub mod inventory;
 pub mod journal;
 pub mod kept;
 pub mod last_run;
+pub mod lineage;
 pub mod machine;
 pub mod manifest;
 pub mod orchestrator;

@@ -55,6 +55,7 @@ struct Content {
     locks: BTreeMap<String, Locks>,
     adopted: BTreeMap<ClusterName, ClusterId>,
     restores: BTreeMap<ClusterName, kbo_core::hold::Restores>,
+    accepted: BTreeMap<ClusterName, kbo_core::lineage::Acceptance>,
     last: BTreeMap<(ClusterName, RunKind), LastRuns>,
     written: u64,
     room: Option<u64>,

@@ -5,6 +5,8 @@ mod captured;
 mod difference;
 mod existing;
 mod redact;
+mod script;
+mod volumes;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,6 +20,8 @@ pub use difference::{Difference, differences};
 pub use existing::copied_once;
 pub(crate) use existing::{command_names, mounted_at, variable};
 pub use redact::redact;
+pub(crate) use script::ScriptIds;
+pub use volumes::anonymous_volume;
 
 /// A container as defined in kbo.toml, with all defaults applied.
 #[derive(Debug, Clone, PartialEq)]

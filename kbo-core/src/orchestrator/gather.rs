@@ -17,6 +17,7 @@ use super::serving::ServingFacts;
 use crate::belonging::Identity;
 use crate::ids::{BackupId, ClusterId, NodeName, RunId};
 use crate::inventory::{Dataset, Node, Role};
+use crate::lineage::Lineage;
 use crate::manifest::Manifest;
 use crate::plan::{Mode, Prior};
 use crate::ports::changes::Changes;
@@ -52,6 +53,13 @@ pub struct Facts {
     /// How the restored files differ from that backup, if they are for a copy of its cluster.
     pub changes: BTreeMap<(NodeName, Dataset), Changes>,
     pub(crate) serving: ServingFacts,
+    /// Whether the run starts nodes on data that an earlier run has just restored. It then fails like a restore if Kafka does
+    /// not use them.
+    pub starts_restored: bool,
+    /// For a backup of data: the history that they belong to.
+    pub(super) lineage: Option<Lineage>,
+    /// For a backup: the backups that its rotation keeps because of a reformat.
+    pub(super) spared: BTreeSet<BackupId>,
 }
 
 impl Facts {
@@ -68,6 +76,9 @@ impl Facts {
             source: None,
             changes: BTreeMap::new(),
             serving: ServingFacts::default(),
+            starts_restored: false,
+            lineage: None,
+            spared: BTreeSet::new(),
         }
     }
 
@@ -164,19 +175,22 @@ impl Orchestrator {
             };
             let (mut findings, degraded) = (judge(&input), broken_partitions(&input));
             findings.extend(past.speaks_against(purpose, now));
+            findings.extend(self.unused_for(purpose, &nodes).await);
+            let mut facts = Facts {
+                nodes,
+                quorum: kafka.quorum,
+                partitions: kafka.partitions,
+                degraded,
+                ..Facts::of_dead_run(prior, now)
+            };
+            if let Some((listed, identity)) = &past.backups {
+                facts.spared = self.history(listed, identity).await.spared();
+                if matches!(purpose, Purpose::Backup { mode: Some(_), .. }) {
+                    findings.extend(self.trace_lineage(&mut facts, listed, identity).await);
+                }
+            }
             Look {
-                facts: Facts {
-                    nodes,
-                    looked_at: now,
-                    prior,
-                    quorum: kafka.quorum,
-                    partitions: kafka.partitions,
-                    degraded,
-                    comparisons: BTreeMap::new(),
-                    source: None,
-                    changes: BTreeMap::new(),
-                    serving: ServingFacts::default(),
-                },
+                facts,
                 findings,
                 journals,
                 backups: past.backups,

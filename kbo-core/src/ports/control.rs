@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::hold::Restores;
 use crate::ids::{ClusterId, ClusterName, RunId};
 use crate::last_run::{LastRuns, RunKind, RunRecord};
+use crate::lineage::Acceptance;
 use crate::ports::journal::Journal;
 use crate::ports::store::StoreError;
 
@@ -74,6 +75,19 @@ pub trait Control: Send + Sync {
             path: cluster.to_string(),
             source: std::io::ErrorKind::Unsupported.into(),
         })
+    }
+
+    /// The reformats that the operator has accepted. The default knows of none.
+    ///
+    /// # Errors
+    /// Fails if the note exists but cannot be read.
+    async fn acceptance(&self, _cluster: &ClusterName) -> Result<Acceptance, StoreError> {
+        Ok(Acceptance::default())
+    }
+
+    /// Like [`Control::adopt`], and notes which reformats are accepted. `adopt` leaves that unchanged.
+    async fn accept(&self, cluster: &ClusterName, id: &ClusterId, _acceptance: Acceptance) -> Result<(), StoreError> {
+        self.adopt(cluster, id).await
     }
 
     /// Results of the last runs of this kind.

@@ -7,6 +7,7 @@ use kbo_core::hold::Restores;
 use kbo_core::ids::{ClusterId, ClusterName, RunId};
 use kbo_core::journal::Entry;
 use kbo_core::last_run::{LastRuns, RunKind, RunRecord};
+use kbo_core::lineage::Acceptance;
 use kbo_core::ports::control::{Control, LockOwner, StoreLock};
 use kbo_core::ports::journal::Journal;
 use kbo_core::ports::store::StoreError;
@@ -71,9 +72,24 @@ impl Control for MemoryStore {
         .await
     }
 
+    async fn acceptance(&self, cluster: &ClusterName) -> Result<Acceptance, StoreError> {
+        self.around("acceptance", |content| {
+            content.accepted.get(cluster).copied().unwrap_or_default()
+        })
+        .await
+    }
+
     async fn note_restores(&self, cluster: &ClusterName, restores: &Restores) -> Result<(), StoreError> {
         self.around("note_restores", |content| {
             content.restores.insert(cluster.clone(), restores.clone());
+        })
+        .await
+    }
+
+    async fn accept(&self, cluster: &ClusterName, id: &ClusterId, acceptance: Acceptance) -> Result<(), StoreError> {
+        self.around("adopt", |content| {
+            content.adopted.insert(cluster.clone(), id.clone());
+            content.accepted.insert(cluster.clone(), acceptance);
         })
         .await
     }

@@ -15,6 +15,7 @@ use kbo_core::hold::Restores;
 use kbo_core::ids::{BackupId, ClusterId, ClusterName, RunId};
 use kbo_core::journal::Entry;
 use kbo_core::last_run::{RunKind, RunRecord};
+use kbo_core::lineage::Acceptance;
 use kbo_core::manifest::{BackupKind, Manifest};
 use kbo_core::ports::store::Pin;
 use kbo_core::ports::stream::Query;
@@ -249,6 +250,14 @@ pub(super) enum Call {
         cluster: ClusterName,
         restores: Box<Restores>,
     },
+    Acceptance {
+        cluster: ClusterName,
+    },
+    Accept {
+        cluster: ClusterName,
+        id: ClusterId,
+        acceptance: Acceptance,
+    },
     OpenJournals {
         cluster: ClusterName,
     },
@@ -335,10 +344,10 @@ impl Call {
             Call::Sweep => "remove unfinished backups",
             Call::Prune => "remove what no backup needs",
             Call::Requests => "count the requests",
-            Call::AdoptedId { .. } => "read the adopted cluster id",
+            Call::AdoptedId { .. } | Call::Acceptance { .. } => "read the adopted cluster id",
+            Call::Adopt { .. } | Call::Accept { .. } => "adopt a cluster id",
             Call::Restores { .. } => "read the holds of restores",
             Call::NoteRestores { .. } => "record the holds of restores",
-            Call::Adopt { .. } => "adopt a cluster id",
             Call::OpenJournals { .. } | Call::Entries { .. } | Call::ReadableEntries { .. } => "read the journals",
             Call::BeginJournal { .. } => "begin the journal",
             Call::Append { .. } => "write the journal",
@@ -397,6 +406,7 @@ impl Call {
             | Call::Adopt { .. }
             | Call::Note { .. }
             | Call::NoteRestore { .. }
+            | Call::Accept { .. }
             | Call::NoteRun { .. } => true,
             Call::Store { .. }
             | Call::Repository { .. }
@@ -407,6 +417,7 @@ impl Call {
             | Call::Space
             | Call::Requests
             | Call::AdoptedId { .. }
+            | Call::Acceptance { .. }
             | Call::Create { .. }
             | Call::Restores { .. }
             | Call::NoteRestores { .. }

@@ -3,6 +3,7 @@
 mod basics;
 mod disasters;
 mod health;
+mod history;
 mod images;
 mod records;
 mod release;
@@ -31,6 +32,7 @@ pub(super) fn cases() -> Vec<Case> {
     [
         // One line for each file of cases.
         records::CASES,
+        history::CASES,
         release::CASES,
         served::CASES,
         disasters::CASES,
