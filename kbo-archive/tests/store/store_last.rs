@@ -67,3 +67,19 @@ async fn runs_noted_at_once_all_count_and_the_store_is_as_before_to_everybody_el
     assert!(store.list().await.unwrap().is_empty() && store.sweep().await.unwrap().is_empty());
     assert!(store.open_journals(&"dev".parse().unwrap()).await.unwrap().is_empty());
 }
+
+#[tokio::test]
+async fn the_golden_holds_and_unproven_restore_are_read_and_written_unchanged() {
+    use kbo_core::ports::control::Control;
+
+    let golden = std::fs::read(crate::golden::testdata("restores.json")).unwrap();
+    let (_temp, store) = crate::golden::copy("v2");
+    let (dev, path) = ("dev".parse().unwrap(), store.root().join(".kbo/restores/dev.json"));
+    std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+    std::fs::write(&path, &golden).unwrap();
+    let restores = store.restores(&dev).await.unwrap();
+    assert_eq!(restores.holds[0].topic, "orders");
+    assert!(restores.unproven.is_some());
+    store.note_restores(&dev, &restores).await.unwrap();
+    assert_eq!(std::fs::read(&path).unwrap(), golden);
+}

@@ -14,7 +14,7 @@ use crate::scene::{Alone, Job, SHAPES, Scene, restoring};
 async fn restore(scene: &Scene, lets_expire: bool) -> Prepared {
     let (orchestrator, manifest) = (
         scene.orchestrator(None),
-        scene.store.manifest_of(&scene.visible[0]).unwrap(),
+        scene.store.manifest_of(&scene.visible[0]).expect("a manifest"),
     );
     let mut options = scene.cluster.serving_options(&manifest);
     options.lets_expire = lets_expire;

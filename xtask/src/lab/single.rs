@@ -131,11 +131,6 @@ impl Single {
         format!("kbo-lab/kafka-by-variables:{}", version())
     }
 
-    /// Where clients on this machine connect.
-    pub(crate) fn bootstrap(&self) -> String {
-        format!("localhost:{}", self.port)
-    }
-
     /// A folder for the files of this node's case.
     pub(crate) fn dir(&self) -> Result<PathBuf> {
         Ok(paths::workspace()?.join("target/lab/single").join(&self.name))
