@@ -70,8 +70,6 @@ async fn runs_noted_at_once_all_count_and_the_store_is_as_before_to_everybody_el
 
 #[tokio::test]
 async fn the_golden_holds_and_unproven_restore_are_read_and_written_unchanged() {
-    use kbo_core::ports::control::Control;
-
     let golden = std::fs::read(crate::golden::testdata("restores.json")).unwrap();
     let (_temp, store) = crate::golden::copy("v2");
     let (dev, path) = ("dev".parse().unwrap(), store.root().join(".kbo/restores/dev.json"));
