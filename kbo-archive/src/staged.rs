@@ -42,6 +42,11 @@ impl Staged {
         place.folder(run).join("stage.json")
     }
 
+    /// An empty file that exists until the staged directory is first made live. Removing a file works on a full disk too.
+    pub(crate) fn unused(place: &Place, run: &RunId) -> PathBuf {
+        place.folder(run).join("stage.unused")
+    }
+
     /// Reads the marker; `None` if staging was not completed.
     pub(crate) fn read(place: &Place, run: &RunId) -> Result<Option<Self>, Error> {
         let path = Self::marker(place, run);
@@ -72,6 +77,8 @@ impl Staged {
             ino: fs::symlink_metadata(&dir).at("access", &dir)?.ino(),
             kept_as: kept.and_then(|kept| kept.file_name()?.to_str()).map(str::to_owned),
         };
+        let unused = Self::unused(place, run);
+        File::create(&unused).at("create", &unused)?;
         let path = Self::marker(place, run);
         let write = |file: &mut File| Ok(serde_json::to_writer(file, &staged)?);
         atomic::write(&path, &path.with_extension("tmp"), 0o666, write).at("write", &path)?;

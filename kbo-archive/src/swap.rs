@@ -94,6 +94,10 @@ impl Side {
 
     /// Makes `set` the live one.
     fn bring(&self, set: Set) -> Result<(), Error> {
+        let unused = Staged::unused(&self.place, &self.staged.run);
+        if look(&unused)?.is_some() {
+            fs::remove_file(&unused).at("remove", &unused)?;
+        }
         match self.place.is_mount_point {
             true => contents(&self.place, &self.staged)?.bring(set).map(drop),
             false => self.exchange(),
@@ -278,11 +282,12 @@ pub(crate) fn replaced(run: &RunId, place: &Place) -> Result<Option<PathBuf>, Er
     Ok((is_swapped && look(&stage)?.is_some()).then_some(stage))
 }
 
-/// The path of the directory that the run has staged in its work folder, if that is not live.
+/// The path of the directory that the run has staged in its work folder, if that has been live and is no longer.
 pub(crate) fn undone(run: &RunId, place: &Place) -> Result<Option<PathBuf>, Error> {
     let stage = Staged::dir(place, run);
     let is_staged = Staged::read(place, run)?.is_some() && look(&stage)?.is_some();
-    Ok((is_staged && live_set(run, place)? == Some(Set::Former)).then_some(stage))
+    let was_live = is_staged && look(&Staged::unused(place, run))?.is_none();
+    Ok((was_live && live_set(run, place)? == Some(Set::Former)).then_some(stage))
 }
 
 /// Whether the data that the run staged are live.

@@ -120,6 +120,17 @@ fn keeping_what_was_never_replaced_keeps_nothing() {
 }
 
 #[test]
+fn restored_data_that_have_been_live_are_kept_after_the_swap_back() {
+    let (to, _, _) = staged_over_live();
+    swap::swap(&other_run(), &to.dirs).unwrap();
+    fs::write(to.dirs[0].path.join("written-meanwhile"), "x").unwrap();
+    swap::swap_back(&other_run(), &to.dirs).unwrap();
+    let report = clean::remove(&to.dirs, &CleanRequest::RunKeepingPrevious(other_run())).unwrap();
+    assert!(!is_restored(&to));
+    assert_eq!(fs::read(format!("{}/written-meanwhile", report.kept[0])).unwrap(), b"x");
+}
+
+#[test]
 fn an_incomplete_stage_is_not_swapped_and_no_directory_is_when_one_cannot() {
     let (to, _, _) = staged_over_live();
     fs::remove_file(staged(&to.dirs[0]).with_extension("json")).unwrap();

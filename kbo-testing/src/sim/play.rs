@@ -300,6 +300,8 @@ async fn finish(stage: &Arc<Stage>, expected: &mut Expected, acts: &[Act]) -> Re
     let (started, _) = commanded(stage, 101, &Act::quiet(start, 0)).await?;
     match started.map(|ended| ended.outcome) {
         Some(Outcome::Done) => {}
+        // The start proves a restore onto stopped nodes, and must say so if records are missing.
+        Some(Outcome::Attention) if stage.cluster.serving(|kafka| kafka.lacks > 0) => {}
         other => return Err(format!("without any faults, {start:?} ends with {other:?}")),
     }
     expected.started();
