@@ -163,7 +163,8 @@ async fn drive(stage: &Arc<Stage>, acts: &[Act]) -> Result<(), String> {
         }
         let has_failed = ended.is_some_and(|ended| ended.report.is_some() && ended.outcome == Outcome::Failed);
         let is_calm = acts[..number].iter().all(Act::leaves_nodes_alone);
-        if is_calm && act.must_succeed() && !before.is_dirty && has_failed {
+        let is_disproven = matches!(act.job, Job::Restore { .. }) && stage.cluster.serving(|kafka| kafka.lacks > 0);
+        if is_calm && act.must_succeed() && !before.is_dirty && has_failed && !is_disproven {
             return Err(format!(
                 "{:?} failed because of a connection that broke between two requests",
                 act.job
