@@ -77,9 +77,9 @@ impl Decorator for FaultyNode {
         let what = word(asked);
         let ticket = self.begin(&what).await?;
         self.strike(&ticket, Moment::During, &what).await?;
-        let answer = ask().await?;
+        let answer = ask().await;
         self.strike(&ticket, Moment::After, &what).await?;
-        Ok(answer)
+        answer
     }
 
     async fn pass_archive(

@@ -19,7 +19,7 @@ async fn restore(scene: &Scene, lets_expire: bool) -> Prepared {
     let mut options = scene.cluster.serving_options(&manifest);
     options.lets_expire = lets_expire;
     let mut prepared = orchestrator
-        .prepare_restore(restoring(manifest, vec![Dataset::Data]))
+        .prepare_restore(restoring(manifest, vec![Dataset::Config, Dataset::Data]))
         .await;
     orchestrator.plan_serving(&mut prepared, options).await;
     prepared
