@@ -48,6 +48,13 @@ impl Aim {
                 RESTORE,
                 [(At::Start, 0..1, Interrupt), (At::Look, 0..100, CentreFrozen(LONG))],
             )],
+            // The run is back just after the grace period, while the agents undo it.
+            Planted::FiredLeaseGoesOn => {
+                let away = Duration::from_millis(self.0.u64(119_000..150_000));
+                let at = [At::Stop, At::Swap, At::Start][self.0.usize(..3)];
+                let first = [FaultKind::Cut, FaultKind::Away(away)][self.0.usize(..2)];
+                vec![self.act(RESTORE, &[(at, first), (at, CentreFrozen(away))])]
+            }
             Planted::RunsByName => vec![Act {
                 beside: Some(Beside { after: 0, job: BACKUP }),
                 ..self.act(BACKUP, &[])
