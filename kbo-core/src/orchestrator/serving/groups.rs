@@ -54,7 +54,7 @@ impl Run<'_> {
             // A coordinator that hangs serves older offsets.
             Box::pin(self.wake_coordinators()).await;
         }
-        (served.unproven).extend((!reasons.is_empty()).then(|| format!("the groups {}", some_of(&reasons))));
+        (served.unproven).extend((!reasons.is_empty()).then(|| format!("of the groups, {}", some_of(&reasons))));
     }
 
     pub(super) async fn renew_groups(&self) {

@@ -293,14 +293,15 @@ impl Run<'_> {
             });
         }
         let is_proven = serving.served.as_ref().is_some_and(|served| served.unproven.is_empty());
-        let is_prepared = has_asked && are_all_up && serving.renewing.is_empty();
-        if serving.renewing.is_empty() && (is_proven || serving.is_final) {
+        // Once all brokers serve clients, a later comparison would blame the restore for what those have changed.
+        let is_in_service = has_asked && are_all_up;
+        if serving.renewing.is_empty() && (is_proven || serving.is_final || is_in_service) {
             return None;
         }
         Some(Unproven {
             run: self.id().clone(),
             expectation: serving.expectation.clone()?,
-            lets_expire: planned.lets_expire || is_prepared,
+            lets_expire: planned.lets_expire,
             producer_floor,
         })
     }

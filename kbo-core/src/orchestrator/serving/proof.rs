@@ -32,7 +32,9 @@ impl Run<'_> {
                 let hint = "look for these names in the brokers' logs; to keep such a restore, run `kbo stop`, the restore, and `kbo start`";
                 return Err(NodeError::new(NodeErrorKind::State, text).hint(hint).into());
             }
-            self.attend(text);
+            self.attend(format!(
+                "{text}; if brokers have run since the restore, their clients may have changed that"
+            ));
             served.unproven = vec!["Kafka does not serve all of it".to_owned()];
         }
         let aging = expectation.aging(self.o.clock.now(), self.serving().settings.defaults);
