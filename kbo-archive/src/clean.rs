@@ -155,6 +155,7 @@ fn remove_one(spec: &DirSpec, request: &CleanRequest, report: &mut CleanReport) 
         }
     };
     for run in runs {
+        crate::partitions::keep_written(&place, &run)?;
         if place.remove(&run)? {
             report.removed.push(run);
         }

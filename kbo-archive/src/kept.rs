@@ -65,12 +65,12 @@ pub fn list(dirs: &[DirSpec]) -> Result<Vec<KeptDir>, Error> {
 }
 
 /// The path as the operator knows it. A helper container has the node's files mounted elsewhere.
-fn label(spec: &DirSpec, place: &Place, path: &Path) -> String {
+pub(crate) fn label(spec: &DirSpec, place: &Place, path: &Path) -> String {
     if let Ok(within) = path.strip_prefix(&place.live) {
         return Path::new(&spec.label).join(within).display().to_string();
     }
     let is_elsewhere = spec.path.as_path() != Path::new(&spec.label);
-    match path.file_name().filter(|_| is_elsewhere) {
+    match path.strip_prefix(&place.beside).ok().filter(|_| is_elsewhere) {
         Some(name) => Path::new(&spec.label).with_file_name(name).display().to_string(),
         None => path.display().to_string(),
     }

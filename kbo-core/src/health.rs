@@ -29,6 +29,8 @@ pub enum Check {
     Bytes,
     /// Kafka's files were compared with each other: `kbo verify --deep`.
     Records,
+    /// It was restored, and Kafka was asked for its topics and offsets. A rehearsal includes this.
+    Served,
     /// Kafka was started on it, and the ends of each partition were read.
     Sample,
     /// Kafka was started on it, and every record was read. This includes a sample.
@@ -41,13 +43,15 @@ impl Check {
         self != Self::Bytes
     }
 
-    /// Whether Kafka was started for it.
+    /// Whether `kbo drill` makes it.
     pub fn is_rehearsal(self) -> bool {
         matches!(self, Self::Sample | Self::Rehearsal)
     }
 
     fn includes(self, other: Self) -> bool {
-        self == other || (self, other) == (Self::Rehearsal, Self::Sample)
+        self == other
+            || (self, other) == (Self::Rehearsal, Self::Sample)
+            || self.is_rehearsal() && other == Self::Served
     }
 }
 
@@ -242,7 +246,13 @@ pub fn damaged_copies<'a>(
 mod tests {
     use super::*;
 
-    const CHECKS: [Check; 4] = [Check::Bytes, Check::Records, Check::Sample, Check::Rehearsal];
+    const CHECKS: [Check; 5] = [
+        Check::Bytes,
+        Check::Records,
+        Check::Served,
+        Check::Sample,
+        Check::Rehearsal,
+    ];
     const NOW: Timestamp = Timestamp::UNIX_EPOCH;
 
     #[test]
@@ -250,7 +260,11 @@ mod tests {
         for (failed, passed) in CHECKS.into_iter().flat_map(|one| CHECKS.map(|other| (one, other))) {
             let mut health = Health::default();
             assert!(health.take(&Verdict::failed(failed, "verify", "cut"), NOW));
-            let clears = failed == passed || (failed, passed) == (Check::Sample, Check::Rehearsal);
+            let clears = failed == passed
+                || matches!(
+                    (failed, passed),
+                    (Check::Served, Check::Sample) | (Check::Served | Check::Sample, Check::Rehearsal)
+                );
             assert_eq!(health.take(&Verdict::passed(passed, "verify"), NOW), clears);
             assert_eq!(health.faults().is_empty(), clears, "{passed:?} after {failed:?}");
         }

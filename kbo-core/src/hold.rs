@@ -7,7 +7,7 @@ use std::fmt;
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use crate::ids::RunId;
+use crate::ids::{BackupId, RunId};
 use crate::served::{Expectation, ExpectedTopic};
 use crate::text::{human, some_of};
 use crate::topics::Committed;
@@ -102,6 +102,12 @@ pub struct Unproven {
     pub(crate) lets_expire: bool,
     /// No producer id below this may be issued.
     pub(crate) producer_floor: i64,
+    /// Whether all brokers have served clients since, so that a difference is no fault of the restore.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_in_service: bool,
+    /// The backup, whose record a proof clears.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) backup: Option<BackupId>,
 }
 
 impl Restores {

@@ -110,19 +110,28 @@ impl Kept {
         self.dirs.iter().map(line).collect()
     }
 
+    /// Whether a node keeps single partitions.
+    pub(crate) fn has_partitions(&self) -> bool {
+        self.dirs.iter().any(|kept| kept.dir.starts_with(PARTITIONS_OF))
+    }
+
     /// Commands that restore the data, where possible, and remove them.
     pub fn commands(&self) -> String {
         let run = &self.run;
         match self.complete {
             true => format!("`kbo previous restore {run}` brings it back, `kbo previous discard {run}` removes it"),
-            false if self.dirs.iter().any(|kept| kept.dir.starts_with(PARTITIONS_OF)) => format!(
-                "these are single partitions, which kbo does not bring back; `kbo previous discard {run}` removes them"
-            ),
+            false if self.has_partitions() => commands_for_partitions(run),
             false => format!(
                 "kbo cannot bring it back because some nodes no longer keep their part; copy it by hand, or remove it with `kbo previous discard {run}`"
             ),
         }
     }
+}
+
+pub(crate) fn commands_for_partitions(run: &RunId) -> String {
+    format!(
+        "`kbo previous restore {run}` puts the records that the topics lack into new topics, `kbo previous discard {run}` removes the files"
+    )
 }
 
 /// Directories of the node that are not kept, among the datasets that are kept on any node.

@@ -88,7 +88,7 @@ impl PunctualNode {
             Asked::QuorumSetup => (patience, "read its properties file"),
             Asked::Listeners => (patience, "list its listeners"),
             Asked::Topics(TopicsRequest::Admin(_)) => (patience, "ask its Kafka"),
-            Asked::Topics(TopicsRequest::CheckUndone(_)) => (patience, "look for partitions that the undo has kept"),
+            Asked::Topics(TopicsRequest::CheckUndone(_)) => (FACTS, "read the partitions that it keeps"),
             Asked::Topics(TopicsRequest::SetAside { .. }) => (snapshot, "set partitions aside"),
             Asked::Topics(TopicsRequest::StageAside { .. }) => (COPY, "stage the partitions that were set aside"),
             Asked::Files(_) => (patience, "read or write files"),

@@ -10,7 +10,7 @@ use crate::hold::{Aging, Defaults, Hold, in_force};
 use crate::manifest::Manifest;
 use crate::ports::serving::LiveTopic;
 use crate::text::some_of;
-use crate::topics::{Committed, Holdings, Picture, Topic, is_internal};
+use crate::topics::{COMMITS, Committed, Holdings, Picture, Topic, is_internal};
 
 /// What Kafka has to serve once a backup is restored. Its own topics are left out: they show in the groups.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,6 +19,9 @@ pub struct Expectation {
     pub(crate) taken: Timestamp,
     pub(crate) topics: BTreeMap<String, ExpectedTopic>,
     pub(crate) groups: BTreeMap<String, Vec<Committed>>,
+    /// For groups whose last commits had not reached every replica: the offsets that all of them had.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    replicated: BTreeMap<String, Vec<Committed>>,
     /// The holds that were in force at that time.
     pub(crate) holds: Vec<Hold>,
     /// Whether it is from a backup's index, and not from the restored files, whose records nobody has counted.
@@ -100,10 +103,13 @@ impl Expectation {
     }
 
     fn read(taken: Timestamp, nodes: Vec<(String, Holdings)>, is_degraded: impl Fn(&String) -> bool) -> Self {
-        let mut ends = BTreeMap::new();
+        let (mut ends, mut commits) = (BTreeMap::new(), BTreeMap::new());
         for (_, holdings) in &nodes {
             for replica in &holdings.replicas {
                 ends.insert((replica.topic.clone(), replica.partition, holdings.node), replica.end);
+                if replica.topic == COMMITS {
+                    commits.insert((replica.partition, holdings.node), replica.committed.clone());
+                }
             }
         }
         let has_metadata = nodes.iter().any(|(_, holdings)| holdings.metadata.is_some());
@@ -136,10 +142,19 @@ impl Expectation {
         Self {
             taken,
             topics,
+            replicated: replicated(&picture, &groups, &commits),
             groups,
             doubt: (!has_metadata).then(|| "the metadata log of the restored data cannot be read".to_owned()),
             ..Self::default()
         }
+    }
+
+    /// The offsets that a group has whichever replica its coordinator reads.
+    pub(crate) fn least_offsets(&self, group: &str) -> &[Committed] {
+        self.replicated
+            .get(group)
+            .or(self.groups.get(group))
+            .map_or(&[], Vec::as_slice)
     }
 
     /// Adds those of these holds that were in force at the time of the backup.
@@ -179,6 +194,36 @@ impl Expectation {
         let partitions = self.topics.values().flat_map(|topic| topic.partitions.values());
         self.is_counted.then(|| partitions.map(|one| one.records).sum())
     }
+}
+
+type Groups = BTreeMap<String, Vec<Committed>>;
+
+/// The lowest offsets that a replica in sync has for each of the groups, where they differ. `commits` are by partition and node.
+fn replicated(picture: &Picture, groups: &Groups, commits: &BTreeMap<(i32, Option<i32>), Groups>) -> Groups {
+    let mut lowest = Groups::new();
+    for (number, partition) in picture.topics.get(COMMITS).iter().flat_map(|topic| &topic.partitions) {
+        let names = partition.held.iter().flat_map(|held| held.replica.committed.keys());
+        for (name, offsets) in names.filter_map(|name| groups.get_key_value(name)) {
+            let least = |one: &Committed| {
+                let mut replicas = partition
+                    .assigned
+                    .isr
+                    .iter()
+                    .filter_map(|id| commits.get(&(*number, Some(*id))));
+                let offset = replicas.try_fold(one.offset, |least, groups| {
+                    let (others, place) = (groups.get(name)?, (&one.topic, one.partition));
+                    let at = others
+                        .binary_search_by_key(&place, |other| (&other.topic, other.partition))
+                        .ok()?;
+                    Some(least.min(others[at].offset))
+                })?;
+                Some(Committed { offset, ..one.clone() })
+            };
+            let least: Vec<Committed> = offsets.iter().filter_map(least).collect();
+            lowest.extend((least != *offsets).then(|| (name.clone(), least)));
+        }
+    }
+    lowest
 }
 
 /// What Kafka was seen to serve after a restore.
@@ -282,6 +327,11 @@ impl<'a> Comparison<'a> {
     pub(crate) fn open(&self) -> Vec<String> {
         let open = self.open.keys().filter(|_| self.short.is_empty());
         open.map(|name| (*name).clone()).collect()
+    }
+
+    /// Whether brokers have answered for every partition.
+    pub(crate) fn has_asked_all(&self) -> bool {
+        self.open.is_empty() && self.denied.is_empty()
     }
 
     /// How much is left to show.

@@ -1,6 +1,6 @@
 //! Plays seeds of the simulation. `cargo xtask sim` runs this program.
 //!
-//! - `simulate seeds FIRST COUNT` plays a range.
+//! - `simulate seeds FIRST COUNT [KIND]...` plays a range, as scenarios of all kinds or of these: plain, proven, topic.
 //! - `simulate faults COUNT [NAME]...` prints a table of the planted faults and the seeds that find them.
 //! - `simulate nodes COUNT` measures runs on a large cluster.
 //! - `simulate digest COUNT` prints a hash of all that happens in the first plays. It shows whether a faster simulation
@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use kbo_core::manifest::BackupKind;
 use kbo_core::plan::Mode;
-use kbo_core::planted::Planted;
+use kbo_core::planted::Mistake;
 use kbo_testing::sim::{Act, Job, Scenario, breaks, play, recorded_seed, search};
 use kbo_testing::{Shape, sha256};
 
@@ -24,8 +24,8 @@ fn main() -> ExitCode {
     let words: Vec<&str> = args.iter().map(String::as_str).collect();
     let number = |text: &str| text.parse::<u64>().ok();
     match words.as_slice() {
-        ["seeds", first, count] => match (number(first), number(count)) {
-            (Some(first), Some(count)) => seeds(first, count),
+        ["seeds", first, count, kinds @ ..] => match (number(first), number(count)) {
+            (Some(first), Some(count)) => seeds(first, count, kinds),
             _ => usage(),
         },
         ["digest", count] => match number(count) {
@@ -46,27 +46,27 @@ fn main() -> ExitCode {
 
 fn usage() -> ExitCode {
     println!(
-        "simulate seeds FIRST COUNT | simulate faults COUNT [NAME]... | simulate nodes COUNT | simulate digest COUNT"
+        "simulate seeds FIRST COUNT [KIND]... | simulate faults COUNT [NAME]... | simulate nodes COUNT | simulate digest COUNT"
     );
     ExitCode::from(2)
 }
 
-fn seeds(first: u64, count: u64) -> ExitCode {
+fn seeds(first: u64, count: u64, kinds: &[&str]) -> ExitCode {
     let begun = Instant::now();
-    let found = search(first..first + count, None, ENOUGH, |found| {
-        eprintln!("seed {}: {}", found.seed, found.broken);
-    });
-    let seconds = begun.elapsed().as_secs_f64();
-    match found.first() {
-        Some(found) => {
-            println!("{}", found.explained(&Scenario::played(found.seed)));
-            ExitCode::FAILURE
-        }
-        None => {
-            println!("{count} seeds from {first} on in {seconds:.0} s: no invariant was violated");
-            ExitCode::SUCCESS
+    let scenarios = [Scenario::played, Scenario::proven, Scenario::of_a_topic];
+    let all = ["plain", "proven", "topic"].into_iter().zip(scenarios);
+    for (kind, scenario) in all.filter(|(kind, _)| kinds.is_empty() || kinds.contains(kind)) {
+        let found = search(first..first + count, scenario, None, ENOUGH, |found| {
+            eprintln!("{kind} seed {}: {}", found.seed, found.broken);
+        });
+        if let Some(found) = found.first() {
+            println!("{}", found.explained(&scenario(found.seed)));
+            return ExitCode::FAILURE;
         }
     }
+    let seconds = begun.elapsed().as_secs_f64();
+    println!("{count} seeds from {first} on in {seconds:.0} s: no invariant was violated");
+    ExitCode::SUCCESS
 }
 
 fn digest(count: u64) -> ExitCode {
@@ -91,6 +91,7 @@ fn nodes(count: usize) -> ExitCode {
     };
     let scenario = Scenario {
         lacks: None,
+        topic: None,
         shape: Shape::new(3, 0, count.saturating_sub(3).max(1)),
         policy: "no",
         boots_in: Duration::from_secs(2),
@@ -117,18 +118,18 @@ fn nodes(count: usize) -> ExitCode {
 fn faults(count: u64, names: &[&str]) -> ExitCode {
     let mut all = true;
     println!("| Planted fault | Found by seed | As |\n|---|---|---|");
-    let is_wanted = |fault: &&Planted| names.is_empty() || names.contains(&format!("{fault:?}").as_str());
-    for fault in Planted::ALL.iter().filter(is_wanted) {
+    let is_wanted = |fault: &Mistake| names.is_empty() || names.iter().any(|name| format!("{fault:?}").contains(name));
+    for fault in Mistake::all().filter(is_wanted) {
         eprintln!("{fault:?}");
-        let first = |seeds| search(seeds, Some(*fault), 1, |_| ()).pop();
+        let first = |seeds| search(seeds, |seed| Scenario::seeking(fault, seed), Some(fault), 1, |_| ()).pop();
         // A search may take thousands of seeds, so the one that is known is tried first.
-        let again = recorded_seed(*fault).and_then(|seed| first(seed..seed + 1));
+        let again = recorded_seed(fault).and_then(|seed| first(seed..seed + 1));
         match again.or_else(|| first(0..count)) {
-            Some(found) if breaks(&Scenario::seeking(*fault, found.seed)).is_some() => {
+            Some(found) if breaks(&Scenario::seeking(fault, found.seed)).is_some() => {
                 all = false;
                 println!(
                     "without {fault:?}, too: {}",
-                    found.explained(&Scenario::seeking(*fault, found.seed))
+                    found.explained(&Scenario::seeking(fault, found.seed))
                 );
             }
             Some(found) => println!("| {} | {} | {} |", fault.what(), found.seed, found.broken),

@@ -37,6 +37,8 @@ pub(super) struct World {
     pub(super) strangers: Vec<BrokerState>,
     pub(super) strange_voters: Vec<(i32, i64)>,
     pub(super) serving: super::Serving,
+    /// `None` unless single topics are restored.
+    pub(super) topics: Option<super::topics::Topics>,
     pub(super) violations: Vec<String>,
     /// Actions on the nodes, with their times.
     pub(super) deeds: Vec<(Duration, String)>,
@@ -89,6 +91,7 @@ impl FakeCluster {
             strangers: vec![],
             strange_voters: vec![],
             serving: super::Serving::default(),
+            topics: None,
             violations: vec![],
             deeds: vec![],
             settles_at: Duration::MAX,
@@ -114,6 +117,7 @@ impl FakeCluster {
             let next = world.nodes.values().filter_map(|node| Some(node.stopping?.until)).min();
             world.settles_at = next.unwrap_or(Duration::MAX);
         }
+        world.replicate(now);
         world
     }
 

@@ -2,6 +2,7 @@
 
 mod container;
 mod swap;
+mod topics;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, MutexGuard};
@@ -29,7 +30,6 @@ use kbo_core::ports::listener::ListenerFacts;
 use kbo_core::ports::node::*;
 use kbo_core::ports::serving::{ServingAnswer, ServingRequest};
 use kbo_core::ports::stream::{ByteSink, ByteSource, StreamError};
-use kbo_core::ports::topics::Admin;
 
 /// Time that a node takes to exchange the contents of its mount points.
 const ENTRY_BY_ENTRY: Duration = Duration::from_secs(1);
@@ -126,7 +126,11 @@ impl NodeData for FakeHost {
         self.disk().await;
         let mut world = self.world();
         let now = self.cluster.clock().now();
-        Ok(facts::of(self.node(&mut world), &self.name, request, now, vec![]))
+        let mut facts = facts::of(self.node(&mut world), &self.name, request, now, vec![]);
+        if let Ok(kept) = &mut facts.kept {
+            kept.extend(self.kept_partitions(&mut world));
+        }
+        Ok(facts)
     }
 
     async fn space(&self, datasets: &[Dataset]) -> Result<Vec<DirSpace>, NodeError> {
@@ -255,6 +259,12 @@ impl NodeData for FakeHost {
             );
             return Err(NodeError::new(NodeErrorKind::Damaged, message));
         }
+        if !request.partitions.is_empty() {
+            self.stage_partitions(&request.run, |topics, id| {
+                topics.stage((id, &request.run), None, &request.partitions)
+            })?;
+            return Ok(StageReport { files: 0, bytes: 0 });
+        }
         let images = unpack(&bytes, &request.dirs)?;
         let mut world = self.world();
         let node = self.node(&mut world);
@@ -298,6 +308,7 @@ impl NodeData for FakeHost {
         // Whatever ended it on the restored data, a node whose data are reverted is started again.
         node.fell |= node.ran_on_restored;
         if swap_back(node, &request.run, &request.datasets) || is_between {
+            self.on_topics(&mut world, |topics, id| topics.swap_back((id, &request.run)));
             self.did(&mut world, "is swapped back");
             Ok(SwapOutcome::Swapped)
         } else {
@@ -317,6 +328,7 @@ impl NodeData for FakeHost {
             | CleanRequest::RunKeepingPrevious(run)
             | CleanRequest::RunKeepingUntilReady(run) => vec![run.clone()],
             CleanRequest::Kept(run) => {
+                self.on_topics(&mut world, |topics, id| topics.discard((id, run)));
                 let removed = self.node(&mut world).previous.remove(run).map(|_| run.clone());
                 return Ok(CleanReport {
                     removed: removed.into_iter().collect(),
@@ -368,17 +380,11 @@ impl NodeKafka for FakeHost {
     }
 
     async fn topics(&self, request: &TopicsRequest) -> Result<TopicsAnswer, NodeError> {
-        if *request == TopicsRequest::Admin(Admin::WakeCoordinators) {
-            return Ok(TopicsAnswer::Done);
-        }
-        Err(NodeError::new(
-            NodeErrorKind::State,
-            "the fake cluster has no single topics",
-        ))
+        self.answer_topics(request).await
     }
 
     async fn serving(&self, request: &ServingRequest) -> Result<ServingAnswer, NodeError> {
-        self.world().serve(&self.name, request, self.cluster.clock().elapsed())
+        self.answer_serving(request).await
     }
 
     async fn listeners(&self, handshake: bool) -> Result<Vec<ListenerFacts>, NodeError> {

@@ -21,7 +21,7 @@ impl World {
         listening * 2 > self.controllers().count()
     }
 
-    fn serves(&self, node: &NodeState, now: Duration) -> bool {
+    pub(super) fn serves(&self, node: &NodeState, now: Duration) -> bool {
         node.role.is_broker() && node.listens(now) && self.is_operational(now)
     }
 

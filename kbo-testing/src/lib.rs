@@ -27,6 +27,7 @@ pub mod sim;
 mod state;
 mod store;
 mod stream;
+mod topics;
 mod violations;
 
 pub use clock::{FakeClock, breathe};

@@ -28,6 +28,10 @@ impl World {
         let mut work = node.work.remove(run)?;
         // An interrupted swap must be undone before the folder is removed.
         node.between.take_if(|between| between == run);
+        if let Some(topics) = &mut self.topics {
+            topics.clean((node.node_id, run), keep != Keep::Nothing);
+            return Some(vec![]);
+        }
         match &work.previous_of {
             Some(of) if !work.replaced.is_empty() => drop(node.previous.remove(of)),
             // After a swap back, the restored data are kept on request.

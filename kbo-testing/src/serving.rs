@@ -31,6 +31,8 @@ pub struct Serving {
     pub lacks: i64,
     /// Whether kbo may not change anything.
     pub denies: bool,
+    /// Whether kbo may not ask for topics.
+    pub hides: bool,
     /// Whether a retention was set while a separate broker ran, which might have deleted records before.
     pub was_late: bool,
     /// The groups that were renewed.
@@ -140,6 +142,10 @@ impl World {
                 let first = self.serving.next_producer_id;
                 self.serving.next_producer_id = first.max(*floor);
                 ServingAnswer::Skipped(first)
+            }
+            ServingRequest::Topics(names) if self.serving.hides => {
+                let denied = |name: &String| (name.clone(), LiveTopic::Denied("not authorised".to_owned()));
+                ServingAnswer::Topics(names.iter().map(denied).collect())
             }
             ServingRequest::Topics(names) => ServingAnswer::Topics(self.led(name, names, now)),
             ServingRequest::Renew { groups, .. } => {

@@ -28,6 +28,11 @@ fn nor_is_it_found_where_restores_are_held_and_proven() {
     play_all(Scenario::proven);
 }
 
+#[test]
+fn nor_does_the_restore_of_a_topic_lose_an_acknowledged_record() {
+    play_all(Scenario::of_a_topic);
+}
+
 fn play_all(scenario_of: fn(u64) -> Scenario) {
     for seed in seeds() {
         let scenario = scenario_of(seed);
@@ -130,6 +135,7 @@ fn restored(shape: Shape, restore: Act) -> Scenario {
         shape,
         policy: "no",
         lacks: None,
+        topic: None,
         boots_in: Duration::from_secs(2),
         on_mounts: false,
         expires: false,

@@ -1,29 +1,38 @@
-//! Partitions that outlive a run, in `<log dir>.partitions-<run>`: `deleted/` has the segments of topics that the run
-//! deletes, `replaced/` the partitions that it has replaced. Neither a sweep nor a node's own undo removes them.
+//! Partitions that outlive a run, in `<log dir>.partitions-<run>`. Neither a sweep nor a node's own undo removes them.
+//!
+//! | Folder | Contains |
+//! |---|---|
+//! | `deleted/PARTITION` | the segments of topics that the run deletes |
+//! | `replaced/PARTITION` | the partitions that it has replaced |
+//! | `undone/TAG/PARTITION` | what its undo has taken away, and copies of what that has brought back; `undone/PARTITION.TAG` in kbo 0.2 |
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use kbo_core::ids::RunId;
+use kbo_core::inventory::Dataset;
+use kbo_core::ports::node::NodeErrorKind;
 use kbo_core::ports::topics::PartitionName;
+use kbo_core::topics::is_internal;
 
 use super::fit::Fitting;
-use super::{LogDir, REPLACED, Ready, TOPIC_ID, WORK, class_of, open, read_text};
+use super::{LogDir, REPLACED, Ready, TOPIC_ID, WORK, class_of, is_written_since, open, read_text, segments};
 use crate::error::{At, Error};
 use crate::folder::Folder;
 use crate::kept_name::{self, Why};
+use crate::staged::Staged;
+use crate::swap;
 use crate::work::{self, DirSpec, Place};
 
-const DELETED: &str = "deleted";
-/// Restored partitions that clients had written to when they were swapped back.
-const UNDONE: &str = "undone";
+pub(super) const DELETED: &str = "deleted";
+pub(super) const UNDONE: &str = "undone";
 /// Attempts to link a partition while Kafka rolls, deletes or compacts its segments.
 const TRIES: usize = 20;
 
 /// The folder of a run's kept partitions, which need not exist. Only this user may write to it.
-fn kept_folder(place: &Place, run: &RunId) -> Result<PathBuf, Error> {
+pub(super) fn kept_folder(place: &Place, run: &RunId) -> Result<PathBuf, Error> {
     let path = kept_name::path(place, run, Why::Partitions);
     work::check_folder(&path).map(|()| path)
 }
@@ -34,6 +43,25 @@ fn kept_folder(place: &Place, run: &RunId) -> Result<PathBuf, Error> {
 /// # Errors
 /// Fails if a segment cannot be linked.
 pub fn set_aside(run: &RunId, topics: &BTreeMap<String, String>, dirs: &[DirSpec]) -> Result<(), Error> {
+    link_topics(run, topics, dirs, |name, _| format!("{DELETED}/{name}"))
+}
+
+/// The same for topics that the undo of the run deletes or replaces. They may have the names of those that were set aside.
+///
+/// # Errors
+/// Fails if a segment cannot be linked.
+pub fn keep_topics(run: &RunId, topics: &BTreeMap<String, String>, dirs: &[DirSpec]) -> Result<(), Error> {
+    link_topics(run, topics, dirs, |name, id| {
+        format!("{UNDONE}/{:08x}/{name}", crc32c::crc32c(id.as_bytes()))
+    })
+}
+
+fn link_topics(
+    run: &RunId,
+    topics: &BTreeMap<String, String>,
+    dirs: &[DirSpec],
+    target: fn(&str, &str) -> String,
+) -> Result<(), Error> {
     for spec in dirs {
         let place = Place::of(spec)?;
         let live = open(&place.live)?;
@@ -47,7 +75,7 @@ pub fn set_aside(run: &RunId, topics: &BTreeMap<String, String>, dirs: &[DirSpec
                 continue;
             };
             let Some(from) = live.folder(&folder)? else { continue };
-            let path = kept_folder(&place, run)?.join(DELETED).join(name);
+            let path = kept_folder(&place, run)?.join(target(name, id));
             // A replica that was moved to another broker or log dir is marked for deletion too.
             if !read_text(&from, TOPIC_ID)?.contains(id) || deleted.is_some() && !path.exists() {
                 continue;
@@ -55,7 +83,7 @@ pub fn set_aside(run: &RunId, topics: &BTreeMap<String, String>, dirs: &[DirSpec
             work::create_all(&path)?;
             kept_folder(&place, run)?;
             link_segments(&from, &open(&path)?)?;
-            path.ancestors().take(3).try_for_each(work::sync_dir)?;
+            path.ancestors().take(4).try_for_each(work::sync_dir)?;
         }
         place.sync_beside()?;
     }
@@ -102,31 +130,9 @@ pub fn stage_aside(run: &RunId, partitions: &[(PartitionName, i64)], dirs: &[Dir
             let Some(from) = Folder::open(&path, &path)? else {
                 continue;
             };
-            let to = dir.begin(&name)?;
-            for segment in from.names()? {
-                let Some((mut file, _)) = from.read(&segment)? else {
-                    continue;
-                };
-                let copied = File::create_new(to.join(&segment)).and_then(|mut copy| {
-                    io::copy(&mut file, &mut copy)?;
-                    copy.set_modified(file.metadata()?.modified()?)
-                });
-                copied.at("copy", from.path(&segment))?;
-            }
-            // Each node has its own replica, and markers at their different ends would make them diverge.
-            let offsets = Fitting {
-                start,
-                resets_epochs: true,
-                is_clean: false,
-                commits: None,
-            }
-            .apply(&to)?;
             left.remove(&name);
-            ready.push(Ready {
-                name,
-                start: offsets.start,
-                end: offsets.end,
-            });
+            // Each node has its own replica, and markers at their different ends would make them diverge.
+            ready.push(dir.stage_copy(&from, name, start, None)?);
         }
         dir.finish(ready)?;
     }
@@ -136,39 +142,96 @@ pub fn stage_aside(run: &RunId, partitions: &[(PartitionName, i64)], dirs: &[Dir
     }
 }
 
-/// Moves a live partition to where it outlives the run.
-pub(super) fn keep_undone(dir: &LogDir, run: &RunId, name: &str) -> Result<(), Error> {
-    let path = kept_folder(&dir.place, run)?.join(UNDONE);
-    work::create_all(&path)?;
-    kept_folder(&dir.place, run)?;
-    let to = open(&path)?;
+impl LogDir {
+    /// Stages a copy of the segments in `from` for a topic that has just been created.
+    pub(super) fn stage_copy(
+        &self,
+        from: &Folder,
+        name: PartitionName,
+        start: i64,
+        commits: Option<&[i64]>,
+    ) -> Result<Ready, Error> {
+        let to = self.begin(&name)?;
+        for segment in segments(from)? {
+            copy_segment(from, &segment, &to)?;
+        }
+        let fitting = Fitting {
+            start,
+            resets_epochs: true,
+            is_clean: false,
+            commits,
+        };
+        let offsets = fitting.apply(&to)?;
+        Ok(Ready {
+            name,
+            start: offsets.start,
+            end: offsets.end,
+            is_sole: false,
+        })
+    }
+}
+
+fn copy_segment(from: &Folder, segment: &str, to: &Path) -> Result<(), Error> {
+    let Some((mut file, _)) = from.read(segment)? else {
+        return Ok(());
+    };
+    let copied = File::create_new(to.join(segment)).and_then(|mut copy| {
+        io::copy(&mut file, &mut copy)?;
+        copy.set_modified(file.metadata()?.modified()?)?;
+        copy.sync_all()
+    });
+    copied.at("copy", from.path(segment))
+}
+
+/// Moves a partition from `parent` to where it outlives the run.
+pub(super) fn keep_undone(place: &Place, run: &RunId, parent: &Folder, name: &str) -> Result<(), Error> {
     // One run may swap a partition back more than once.
-    dir.live.move_to(name, &to, &format!("{name}.{}", to.names()?.len()))?;
-    path.ancestors().take(2).try_for_each(work::sync_dir)?;
-    dir.place.sync_beside()?;
+    let undone = kept_folder(place, run)?.join(UNDONE);
+    let mut tags = (0..u32::MAX).map(|tag| undone.join(tag.to_string()));
+    let path = tags.find(|path| !path.join(name).exists()).unwrap_or_default();
+    work::create_all(&path)?;
+    kept_folder(place, run)?;
+    parent.move_to(name, &open(&path)?, name)?;
+    path.ancestors().take(3).try_for_each(work::sync_dir)?;
+    place.sync_beside()
+}
+
+/// Keeps a copy of a partition that the run has replaced. Kafka cuts a segment in place, so a link would not do.
+pub(super) fn keep_copy(dir: &LogDir, run: &RunId, name: &str) -> Result<(), Error> {
+    // This frees the room of the restored partition.
+    dir.work.remove(name)?;
+    let (from, to) = (open(&dir.work.path(REPLACED).join(name))?, dir.work.make_folder(name)?);
+    for segment in segments(&from)?.iter().rev() {
+        match copy_segment(&from, segment, to.label()) {
+            // There was room during staging. The broker must not stay down for want of it.
+            Err(error) if error.kind() == NodeErrorKind::NoSpace => {
+                to.remove(segment)?;
+                from.link(segment, &to, segment)?;
+            }
+            copied => copied?,
+        }
+    }
+    to.sync()?;
+    keep_undone(&dir.place, run, &dir.work, name)
+}
+
+/// Before a whole log dir that was swapped back is removed: keeps its partitions that were written to.
+pub(crate) fn keep_written(place: &Place, run: &RunId) -> Result<(), Error> {
+    let Some(undone) = swap::undone(run, place)?.filter(|_| place.dataset == Dataset::Data) else {
+        return Ok(());
+    };
+    let (undone, marker) = (open(&undone)?, Staged::marker(place, run));
+    for name in undone.names()? {
+        if of_clients(&name).is_some() && is_written_since(&undone, &name, &marker)? {
+            keep_undone(place, run, &undone, &name)?;
+        }
+    }
     Ok(())
 }
 
-/// Checks that no swap back of the run has displaced records of clients.
-///
-/// # Errors
-/// Fails with the folders that keep them.
-pub fn check_undone(run: &RunId, dirs: &[DirSpec]) -> Result<(), Error> {
-    let mut found = vec![];
-    for spec in dirs {
-        let path = kept_folder(&Place::of(spec)?, run)?.join(UNDONE);
-        if path.is_dir() {
-            found.push(path.display().to_string());
-        }
-    }
-    if found.is_empty() {
-        return Ok(());
-    }
-    Err(Error::state(format!(
-        "what clients wrote before the undo is no longer in the topics; it is kept in {}, at the end of each partition's last .log file; \
-         `kafka-dump-log.sh --print-data-log --files FILE` prints the records for a producer to send again",
-        found.join(", ")
-    )))
+/// The partition that a directory of this name serves, unless it is one of Kafka's own.
+pub(super) fn of_clients(folder: &str) -> Option<PartitionName> {
+    class_of(folder).filter(|name| name.to_string() == folder && !is_internal(&name.topic))
 }
 
 /// Moves the partitions that the run has replaced out of its work folder. Returns where they are kept, if there are any.

@@ -12,12 +12,14 @@ use kbo_core::ports::node::SwapOutcome;
 use kbo_core::ports::topics::PartitionName;
 use serde::{Deserialize, Serialize};
 
-use super::aside::keep_undone;
+use super::aside::{keep_copy, keep_undone};
 use super::producers::is_open_in;
-use super::{BEFORE, LogDir, RECOVERY_POINTS, REPLACED, STAGED, SWAPPED, TOPIC_ID, open, read_text, refuse_moving};
+use super::{
+    BEFORE, LogDir, RECOVERY_POINTS, REPLACED, STAGED, SWAPPED, TOPIC_ID, is_written_since, log_size, open, read_text,
+    refuse_moving,
+};
 use crate::checkpoint::Offsets;
 use crate::error::Error;
-use crate::folder::Folder;
 use crate::lock::DirLock;
 use crate::rules::CLEAN_SHUTDOWN;
 use crate::work::{DirSpec, Place};
@@ -41,7 +43,7 @@ struct Before {
     was_clean: bool,
     /// The [`log_size`] of each partition as it was staged.
     #[serde(default)]
-    sizes: BTreeMap<String, i64>,
+    sizes: BTreeMap<String, u64>,
 }
 
 /// The log dirs of a node on which a run has staged partitions.
@@ -152,6 +154,9 @@ impl Exchange {
     }
 
     /// Reverts a swap, however far it got. What was live in between is kept if clients have written to it.
+    ///
+    /// The ISRs know nothing of the logs that come back, so a broker may cut its own to that of a leader with fewer records. A copy
+    /// of it is kept until the undo has seen that this did not happen.
     pub(crate) fn swap_back(&self) -> Result<SwapOutcome, Error> {
         let mut begun = vec![];
         for dir in &self.0 {
@@ -161,6 +166,15 @@ impl Exchange {
             return Ok(SwapOutcome::AlreadySwapped);
         }
         let _locks = self.lock()?;
+        let mut sole = BTreeSet::new();
+        for dir in &self.0 {
+            sole.extend(
+                dir.ready()?
+                    .iter()
+                    .filter(|one| one.is_sole)
+                    .map(|one| one.name.to_string()),
+            );
+        }
         for (dir, before) in &begun {
             dir.work.remove(SWAPPED)?;
             dir.drop_lines(&before.lines)?;
@@ -174,12 +188,16 @@ impl Exchange {
             for name in replaced.names()? {
                 for holder in &self.0 {
                     let size = log_size(&holder.live, &name)?;
-                    if size > 0 && before.sizes.get(&name) != Some(&size) {
-                        keep_undone(holder, &self.1, &name)?;
+                    let has_other_size = size > 0 && before.sizes.get(&name) != Some(&size);
+                    if has_other_size || is_written_since(&holder.live, &name, &dir.work.path(BEFORE))? {
+                        keep_undone(&holder.place, &self.1, &holder.live, &name)?;
                     } else if holder.live.look(&name)?.is_some() {
                         holder.work.remove(&name)?;
                         holder.live.move_to(&name, &holder.work, &name)?;
                     }
+                }
+                if !sole.contains(&name) && log_size(&replaced, &name)? > 0 {
+                    keep_copy(dir, &self.1, &name)?;
                 }
                 replaced.move_to(&name, &dir.live, &name)?;
             }
@@ -192,18 +210,6 @@ impl Exchange {
         }
         Ok(SwapOutcome::Swapped)
     }
-}
-
-/// Bytes in the segments of a partition; 0 if it is not there.
-fn log_size(parent: &Folder, name: &str) -> Result<i64, Error> {
-    let Some(folder) = parent.folder(name)? else {
-        return Ok(0);
-    };
-    let mut size = 0;
-    for file in folder.names()?.iter().filter(|file| file.ends_with(".log")) {
-        size += folder.look(file)?.map_or(0, |stat| stat.st_size);
-    }
-    Ok(size)
 }
 
 impl LogDir {
@@ -235,7 +241,7 @@ impl LogDir {
         }
     }
 
-    fn before(&self, names: &BTreeSet<PartitionName>, sizes: BTreeMap<String, i64>) -> Result<Before, Error> {
+    fn before(&self, names: &BTreeSet<PartitionName>, sizes: BTreeMap<String, u64>) -> Result<Before, Error> {
         let mut lines: Vec<Lines> = names.iter().map(|name| (name.clone(), [None; 4])).collect();
         for (at, file) in CHECKPOINTS.into_iter().enumerate() {
             let checkpoint = self.checkpoint(file)?;

@@ -16,7 +16,7 @@ use crate::segment::{CONTROL, HEADER, Header, array};
 /// Bytes of log between two entries of an index: Kafka's default of `index.interval.bytes`.
 const INTERVAL: u64 = 4096;
 /// The shortest message of any format, in bytes.
-const SHORTEST: u64 = 26;
+pub(super) const SHORTEST: u64 = 26;
 /// Bytes of a control batch's record that tell how a transaction ended.
 const MARKER: u64 = 32;
 /// Bytes of a snapshot of producers: enough for five million of them.

@@ -11,6 +11,7 @@
 //! | `swapped` | nothing; it exists while the swap is complete |
 
 mod aside;
+mod displaced;
 mod exchange;
 mod fit;
 mod producers;
@@ -33,8 +34,9 @@ use crate::metaprops;
 use crate::rules::{DirClass, dir_class};
 use crate::work::{self, DirSpec, Place};
 
-pub(crate) use aside::keep;
-pub use aside::{check_undone, set_aside, stage_aside};
+pub(crate) use aside::{keep, keep_written};
+pub use aside::{keep_topics, set_aside, stage_aside};
+pub use displaced::{check_undone, displaced, stage_displaced};
 pub(crate) use exchange::Exchange;
 pub(crate) use unpack::unpack;
 
@@ -72,6 +74,8 @@ struct Ready {
     name: PartitionName,
     start: i64,
     end: i64,
+    #[serde(default)]
+    is_sole: bool,
 }
 
 /// A log dir that takes partitions, with a run's folder for them.
@@ -226,4 +230,36 @@ fn open(path: &Path) -> Result<Folder, Error> {
 /// A small text file; empty if there is none.
 fn read_text(folder: &Folder, name: &str) -> Result<String, Error> {
     Ok(String::from_utf8_lossy(&folder.read_small(name, LONGEST)?.unwrap_or_default()).into_owned())
+}
+
+/// The names of a partition's segments, oldest first.
+fn segments(partition: &Folder) -> Result<Vec<String>, Error> {
+    let mut names = partition.names()?;
+    names.retain(|name| name.ends_with(".log"));
+    Ok(names)
+}
+
+/// Bytes in the segments of a partition; 0 if it is not there.
+fn log_size(parent: &Folder, name: &str) -> Result<u64, Error> {
+    let Some(folder) = parent.folder(name)? else {
+        return Ok(0);
+    };
+    let size = |file: &String| Ok(folder.look(file)?.map_or(0, |stat| stat.st_size.cast_unsigned()));
+    segments(&folder)?.iter().map(size).sum()
+}
+
+/// Whether Kafka has written to a partition since `marker` was written. Staged segments have the times of the backup.
+fn is_written_since(parent: &Folder, name: &str, marker: &Path) -> Result<bool, Error> {
+    let modified = |path: &Path| {
+        fs::symlink_metadata(path)
+            .and_then(|meta| Ok((meta.modified()?, meta.len())))
+            .at("access", path)
+    };
+    let (Some(folder), (since, _)) = (parent.folder(name)?, modified(marker)?) else {
+        return Ok(false);
+    };
+    segments(&folder)?.iter().try_fold(false, |any, file| {
+        let (time, length) = modified(&folder.path(file))?;
+        Ok(any || length > 0 && time > since)
+    })
 }

@@ -76,6 +76,10 @@ fn log_dir(root: &Path, id: &str, start: i64) -> DirSpec {
 
 /// Today's log dir, with `t-0` staged from the archive of another.
 fn staged(root: &Path) -> [DirSpec; 1] {
+    staged_as(root, false)
+}
+
+fn staged_as(root: &Path, is_whole: bool) -> [DirSpec; 1] {
     let (then, today) = ([log_dir(root, "then", 0)], [log_dir(root, "today", 9000)]);
     snapshot::take(&run(), &then).unwrap();
     let (mut archive, options) = (vec![], writer::Options { level: 1, threads: 1 });
@@ -89,6 +93,7 @@ fn staged(root: &Path) -> [DirSpec; 1] {
         resets_epochs: false,
         is_clean: true,
         commits: vec![],
+        is_sole: false,
     };
     let request = StageRequest {
         run: run(),
@@ -97,7 +102,7 @@ fn staged(root: &Path) -> [DirSpec; 1] {
         hashed: report.hashed,
         dirs: report.dirs,
         raw_size: report.raw_size,
-        partitions: vec![partition],
+        partitions: if is_whole { vec![] } else { vec![partition] },
         changes: Default::default(),
     };
     stage::unpack(&request, &today, &mut &archive[..], &|_| {}, &|| false).unwrap();
@@ -177,19 +182,87 @@ fn a_swap_refuses_an_open_transaction() {
     assert!(error.to_string().contains("a transaction is open"), "{error}");
 }
 
+/// The first and the end offset of what each displaced replica has, and the live partition lacks.
+fn lacking(dirs: &[DirSpec]) -> Vec<(i64, i64)> {
+    let all = displaced(&run(), true, dirs).unwrap().into_iter();
+    all.filter_map(|one| one.lacking)
+        .map(|range| (range.start, range.end))
+        .collect()
+}
+
 #[test]
 fn a_swap_back_keeps_only_partitions_that_clients_wrote_to() {
-    for has_grown in [false, true] {
+    for (has_grown, is_whole) in [(false, false), (true, false), (false, true), (true, true)] {
         let root = tempfile::tempdir().unwrap();
-        let dirs = staged(root.path());
+        let dirs = staged_as(root.path(), is_whole);
         swap::swap(&run(), &dirs).unwrap();
         if has_grown {
-            write(dirs[0].path.join("t-0/00000000000000000010.log"), b"late");
+            let late = dirs[0].path.join("t-0/00000000000000000010.log");
+            write(late.clone(), batch(10, 5, 7, b"late"));
+            let after_the_start = std::time::SystemTime::now() + std::time::Duration::from_secs(1);
+            fs::File::open(late).unwrap().set_modified(after_the_start).unwrap();
         }
         swap::swap_back(&run(), &dirs).unwrap();
         clean::remove(&dirs, &CleanRequest::Run(run())).unwrap();
-        assert_eq!(check_undone(&run(), &dirs).is_err(), has_grown);
+        assert_eq!(check_undone(&run(), &dirs).is_err(), has_grown, "whole: {is_whole}");
+        assert_eq!(lacking(&dirs), Vec::from_iter(has_grown.then_some((0, 15))));
     }
+}
+
+#[test]
+fn a_log_that_kafka_cuts_after_a_swap_back_is_kept_and_comes_back_under_another_name() {
+    const TODAY: &str = "00000000000000009000.log";
+    let root = tempfile::tempdir().unwrap();
+    let dirs = staged(root.path());
+    let log = |epoch, last: &[u8]| [batch(9000, 10, epoch, b"today"), batch(9010, 5, epoch, last)].concat();
+    write(dirs[0].path.join("t-0").join(TODAY), log(7, b"acknowledged"));
+    swap::swap(&run(), &dirs).unwrap();
+    assert_eq!(displaced(&run(), false, &dirs).unwrap()[0].end, 9015);
+    swap::swap_back(&run(), &dirs).unwrap();
+    clean::remove(&dirs, &CleanRequest::Run(run())).unwrap();
+    assert_eq!(lacking(&dirs), []);
+    // In place, and with the same offsets and size.
+    write(dirs[0].path.join("t-0").join(TODAY), log(8, b"the leader's"));
+    assert_eq!(lacking(&dirs), [(9010, 9015)]);
+
+    let partition = StagedPartition {
+        name: PartitionName::new("u", 0),
+        folder: displaced(&run(), true, &dirs).unwrap().remove(0).folder,
+        start: 9010,
+        end: 9015,
+        bytes: 0,
+        resets_epochs: true,
+        is_clean: false,
+        commits: vec![],
+        is_sole: true,
+    };
+    let later = "20261122T040000Z".parse().unwrap();
+    stage_displaced(&later, &run(), &[partition], &dirs).unwrap();
+    swap::swap(&later, &dirs).unwrap();
+    let back = files(&dirs[0].path);
+    assert_eq!(back[&format!("u-0/{TODAY}")], log(0, b"acknowledged"));
+    assert_eq!(back[STARTS], b"0\n2\nt 0 9000\nu 0 9010\n");
+}
+
+#[test]
+fn topics_of_one_name_are_kept_side_by_side_and_beside_what_kbo_0_2_has_kept() {
+    let root = tempfile::tempdir().unwrap();
+    let dirs = [log_dir(root.path(), "today", 0)];
+    let (live, topic) = (dirs[0].path.join("t-0"), |id: &str| {
+        [("t".to_owned(), id.to_owned())].into()
+    });
+    set_aside(&run(), &topic("today"), &dirs).unwrap();
+    fs::remove_dir_all(&live).unwrap();
+    write(live.join(TOPIC_ID), "created");
+    write(live.join(LOG), b"");
+    keep_topics(&run(), &topic("created"), &dirs).unwrap();
+    write(live.join(LOG), batch(0, 2, 0, b"just before the deletion"));
+    fs::remove_dir_all(&live).unwrap();
+    let released = root
+        .path()
+        .join(format!("today.partitions-{}/undone/t-0.0/{LOG}", run()));
+    write(released, batch(0, 3, 0, b"of 0.2"));
+    assert_eq!(lacking(&dirs), [(0, 3), (0, 2), (0, 10)]);
 }
 
 #[test]

@@ -11,7 +11,7 @@ use kbo_core::ports::topics::StagedPartition;
 use kbo_core::text::human;
 
 use super::fit::Fitting;
-use super::{LogDir, Ready, refuse_moving};
+use super::{LogDir, Ready, log_size, refuse_moving};
 use crate::error::{At, Error};
 use crate::reader::{self, Handler};
 use crate::records;
@@ -67,6 +67,7 @@ pub(crate) fn unpack(
             name,
             start: found.start,
             end: found.end,
+            is_sole: partition.is_sole,
         });
     }
     for (dir, ready) in dirs.iter().zip(ready) {
@@ -84,6 +85,21 @@ fn place(partitions: &[StagedPartition], dirs: &[LogDir]) -> Result<Vec<usize>, 
         let space = rustix::fs::statvfs(path).at("access", path)?;
         free.insert(device, space.f_bavail.saturating_mul(space.f_frsize));
         devices.push(device);
+    }
+    // An undo copies the replicas that it brings back.
+    for StagedPartition { name, .. } in partitions.iter().filter(|partition| !partition.is_sole) {
+        for (dir, device) in dirs.iter().zip(&devices) {
+            let bytes = log_size(&dir.live, &name.to_string())?;
+            let left = free[device].checked_sub(bytes).ok_or_else(|| Error::State {
+                what: format!(
+                    "{} has no room for the copy of {name} that an undo needs ({})",
+                    dir.live.label().display(),
+                    human(bytes)
+                ),
+                hint: Some("make room there"),
+            })?;
+            free.insert(*device, left);
+        }
     }
     let mut chosen = vec![];
     for StagedPartition { name, bytes, .. } in partitions {

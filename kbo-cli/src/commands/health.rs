@@ -21,6 +21,8 @@ pub(super) fn of_content<'a>(
         backup.health.of_content().map(move |fault| {
             let what = if fault.check.is_rehearsal() {
                 "its rehearsal"
+            } else if fault.check == kbo_core::health::Check::Served {
+                "the proof of its restore"
             } else {
                 "`kbo verify --deep`"
             };

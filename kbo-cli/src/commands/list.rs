@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 use kbo_core::belonging::{Belonging, Identity};
-use kbo_core::health::Fault;
+use kbo_core::health::{Check, Fault};
 use kbo_core::ids::ClusterId;
 use kbo_core::manifest::BackupKind;
 use kbo_core::orchestrator::condition;
@@ -119,6 +119,8 @@ impl Row {
         let failed = of_content.map(|fault| {
             let what = if fault.check.is_rehearsal() {
                 "REHEARSAL"
+            } else if fault.check == Check::Served {
+                "RESTORE"
             } else {
                 "DEEP VERIFICATION"
             };
@@ -206,7 +208,11 @@ fn show(rows: &[Row]) {
         }
         remarks.extend(row.checks(now));
         // Its files are whole, but Kafka could not use them.
-        let has_failed = row.damage.is_none() && row.faults.iter().any(|fault| fault.check.is_rehearsal());
+        let has_failed = row.damage.is_none()
+            && row
+                .faults
+                .iter()
+                .any(|fault| fault.check.is_rehearsal() || fault.check == Check::Served);
         let state = if has_failed { "failed" } else { row.state };
         let size = |bytes: Option<u64>| bytes.map_or_else(|| "-".to_owned(), human);
         vec![

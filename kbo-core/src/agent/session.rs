@@ -155,7 +155,11 @@ impl<H: Host> Agent<H> {
     /// # Errors
     /// Fails if the lease is lost or the node reports an error.
     pub async fn serving(&mut self, request: &ServingRequest) -> Result<ServingAnswer, NodeError> {
-        self.still_holds()?;
+        match request {
+            ServingRequest::Keep { run, .. } => self.own(Some(run)).await?,
+            ServingRequest::StageDisplaced { run, .. } => self.begin(run).await?,
+            _ => self.still_holds()?,
+        }
         self.node.serving(request).await
     }
 

@@ -20,8 +20,7 @@ use crate::whose::disturbance;
 pub struct UndoLimits {
     /// How long a broker waits for its controllers before it starts without them.
     pub controllers: Duration,
-    /// How long a broker that has swapped back waits before it looks for its controllers, so that they can swap back
-    /// too.
+    /// How long a broker that has swapped back waits before it starts, so that the other nodes can swap back too.
     pub settle: Duration,
     /// How long a failing step is retried.
     pub retry: Duration,
@@ -182,8 +181,8 @@ pub(super) async fn carry_out(
         if !leases.yield_back(run) {
             return DutyOutcome::BySomebodyElse;
         }
-        if duty.start && !duty.wait_for.is_empty() {
-            // Controllers that answer now may be about to swap back as well.
+        if duty.start && node.role().is_broker() {
+            // Controllers and leaders that answer now may be about to swap back as well.
             clock.sleep(limits.settle).await;
         }
     }

@@ -399,6 +399,7 @@ impl Run<'_> {
             self.close_journal(phase).await;
         }
         self.note_cluster_id().await;
+        self.note_proof().await;
         let rotation = self.rotate(phase).await;
         self.warn_of_space_in_the_store().await;
         if phase == Phase::RolledBack {

@@ -246,7 +246,8 @@ impl Run<'_> {
     /// take them for what the operator wanted. If this fails, that backup says what to do.
     pub(super) async fn note_restored_data(&self) {
         let plan = &self.prepared.plan;
-        if !self.is_kept() || (plan.topics.is_none() && plan.previous_of().is_none()) {
+        let restores_topics = plan.topics.as_ref().is_some_and(|topics| topics.displaced_by.is_none());
+        if !self.is_kept() || (!restores_topics && plan.previous_of().is_none()) {
             return;
         }
         let request = &FactsRequest { datasets: vec![] };

@@ -84,6 +84,10 @@ impl Orchestrator {
                 return self.prepared(none, look);
             }
         };
+        if let Some(partitions) = kept.iter().find(|kept| kept.run == *chosen && kept.has_partitions()) {
+            let plan = Box::pin(self.plan_salvage(partitions, &look.facts, &mut look.findings)).await;
+            return self.prepared(plan, look);
+        }
         let of_it = || {
             kept.iter()
                 .filter(|kept| kept.run == *chosen)
@@ -240,10 +244,20 @@ impl Run<'_> {
             }
         }
         let has_served = has_served(&self.results().entries);
-        if self.is_restore() && (phase == Phase::Done || self.is_kept() || has_served) {
+        let displaces = |step: &Step| matches!(step, Step::Swap { .. } | Step::SetAside { .. });
+        let is_undone = phase == Phase::RolledBack && self.has_begun(displaces);
+        if self.is_restore() && (phase == Phase::Done || self.is_kept() || has_served || is_undone) {
             let (now, unknown) = self.o.kept().await;
             for (name, error) in unknown {
                 tracing::warn!("{name}: cannot tell whether it keeps replaced data: {error}");
+            }
+            let written = now.iter().find(|kept| kept.run == *self.id() && kept.has_partitions());
+            if let Some(kept) = written.filter(|_| self.prepared.plan.topics.is_none()) {
+                self.attend(format!(
+                    "restored partitions were written to before the undo, and are kept: {}; {}",
+                    some_of(&kept.lines()),
+                    kept.commands()
+                ));
             }
             staying = now;
         }

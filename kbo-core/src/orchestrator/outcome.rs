@@ -124,6 +124,15 @@ const KEPT: &str = "the new data are in place and stay, but the run did not fini
 /// restore.
 fn kept_data_note(report: &Report) -> String {
     let is_own = |kept: &&Kept| kept.run == report.run && kept.until_ready;
+    if let Some(kept) = (report.kept.iter()).find(|kept| kept.run == report.run && kept.has_partitions()) {
+        let commands = kept.commands();
+        let is_told = report.verdict.contains(&commands);
+        return if is_told {
+            String::new()
+        } else {
+            format!("; {kept} are kept: {commands}")
+        };
+    }
     if report.operation == Operation::Restore && !report.outcome.is_done() {
         let undone = report
             .kept
@@ -174,8 +183,9 @@ fn verdict(
         Operation::ColdBackup | Operation::HotBackup | Operation::InstantBackup => format!("backup {id}"),
         Operation::Restore => match plan.previous_of() {
             Some(run) => format!("return to the data replaced by run {run}"),
-            None if id.is_empty() => "return to replaced data".to_owned(),
             None => match &plan.topics {
+                Some(topics) if id.is_empty() => format!("restore of kept records into {}", some_of(&topics.names())),
+                None if id.is_empty() => "return to replaced data".to_owned(),
                 Some(topics) => format!("restore of {} from {id}", some_of(&topics.names())),
                 None => format!("restore of {id}"),
             },

@@ -179,6 +179,7 @@ impl fmt::Display for Step {
             Step::DropReplaced { node } => write!(f, "remove the old container of {node}"),
             Step::Remove { node } => write!(f, "remove the container of {node}"),
             Step::Format { node } => write!(f, "format the log dirs of {node}"),
+            Step::StagePartitions { node, from } if node == from => write!(f, "stage partitions on {node}"),
             Step::StagePartitions { node, from } => write!(f, "stage partitions on {node} from the archive of {from}"),
             Step::SetAside { node } => write!(f, "set aside the topics to delete on {node}"),
             Step::Topics { task } => task.fmt(f),

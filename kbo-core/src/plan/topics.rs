@@ -32,6 +32,9 @@ pub struct PlannedTopics {
     pub brokers: BTreeMap<NodeName, i32>,
     /// The offsets to commit, by group.
     pub groups: BTreeMap<String, Vec<Committed>>,
+    /// If the partitions come from the nodes, and not from a backup: the run that has displaced them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub displaced_by: Option<RunId>,
 }
 
 /// A topic that is restored.
@@ -108,15 +111,18 @@ impl Shape {
     /// The same without retention and compaction. Today's settings must not delete restored records, nor the backup's
     /// settings the records that an undo brings back.
     pub(crate) fn suspended(&self) -> Self {
-        let never = [
+        self.with(&[
             ("cleanup.policy", "delete"),
             ("retention.ms", "-1"),
             ("retention.bytes", "-1"),
-        ];
+        ])
+    }
+
+    /// The same with these settings.
+    pub(crate) fn with(&self, settings: &[(&str, &str)]) -> Self {
         let mut shape = self.clone();
-        shape
-            .config
-            .extend(never.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        let owned = settings.iter().map(|&(key, value)| (key.to_owned(), value.to_owned()));
+        shape.config.extend(owned);
         shape
     }
 }
@@ -159,6 +165,12 @@ impl PlannedTopics {
         deleted
             .flat_map(|(name, former)| self.spread(name, &former.shape.replicas).into_keys())
             .collect()
+    }
+
+    /// The nodes that hold a replica, before the run or after it.
+    pub(crate) fn holders(&self) -> BTreeSet<NodeName> {
+        let staging = self.brokers.keys().filter(|node| !self.staged_on(node).is_empty());
+        staging.cloned().chain(self.setting_aside()).collect()
     }
 
     /// The names of the topics.

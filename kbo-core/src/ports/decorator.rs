@@ -160,7 +160,21 @@ impl<D: Decorator> NodeKafka for D {
     }
 
     async fn serving(&self, request: &ServingRequest) -> Result<ServingAnswer, NodeError> {
-        self.pass(Asked::Kafka, &|| self.inner().serving(request)).await
+        // Requests about files count as the one about topics that does the same work, and takes as long.
+        let alike = match request {
+            ServingRequest::Keep { run, topics } => Some(TopicsRequest::SetAside {
+                run: run.clone(),
+                topics: topics.clone(),
+            }),
+            ServingRequest::Displaced { run, .. } => Some(TopicsRequest::CheckUndone(run.clone())),
+            ServingRequest::StageDisplaced { run, .. } => Some(TopicsRequest::StageAside {
+                run: run.clone(),
+                partitions: vec![],
+            }),
+            _ => None,
+        };
+        let asked = alike.as_ref().map_or(Asked::Kafka, Asked::Topics);
+        self.pass(asked, &|| self.inner().serving(request)).await
     }
 
     async fn listeners(&self, handshake: bool) -> Result<Vec<ListenerFacts>, NodeError> {

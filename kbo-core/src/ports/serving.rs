@@ -1,9 +1,12 @@
-//! What a run asks of a node to prove that Kafka serves a restore, and to keep Kafka from deleting it.
+//! What a run asks of a node to prove that Kafka serves a restore, and to keep records from being deleted.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
+use super::topics::{PartitionName, StagedPartition};
+use crate::ids::RunId;
 use crate::topics::Committed;
 
 /// A request about what Kafka serves. Each can be repeated.
@@ -40,6 +43,29 @@ pub enum ServingRequest {
         /// The period, in milliseconds.
         period_ms: i64,
     },
+    /// Links the segments of topics that an undo is about to delete or replace, beside those that the run has set aside.
+    Keep {
+        /// The run that is undone.
+        run: RunId,
+        /// Ids of the topics, by name.
+        topics: BTreeMap<String, String>,
+    },
+    /// Lists the replicas with records that a run or its undo has taken out of the node's log dirs.
+    Displaced {
+        /// That run.
+        run: RunId,
+        /// Whether to look for each of their batches in the live partitions. Otherwise only their ends are read.
+        compares: bool,
+    },
+    /// Stages copies of displaced replicas, ready for a swap.
+    StageDisplaced {
+        /// The run that stages them.
+        run: RunId,
+        /// The run that has displaced them.
+        of: RunId,
+        /// Their new names and first offsets, each with its [`DisplacedReplica::folder`].
+        partitions: Vec<StagedPartition>,
+    },
 }
 
 /// The part of a node's Kafka that gets a request.
@@ -70,6 +96,45 @@ pub enum ServingAnswer {
     Topics(BTreeMap<String, LiveTopic>),
     /// The groups by name. Those that the broker does not coordinate, or not yet, are left out.
     Groups(BTreeMap<String, GroupState>),
+    /// The replicas that a run has displaced.
+    Displaced(Vec<DisplacedReplica>),
+    /// The files are kept, or staged.
+    Done,
+}
+
+/// A replica that a run has taken out of a log dir, and that the node still has.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DisplacedReplica {
+    /// The partition that it was a replica of.
+    pub name: PartitionName,
+    /// Its directory, as the operator knows the node's paths.
+    pub folder: String,
+    /// Whether it is of a topic that the run has found and deleted.
+    pub is_deleted: bool,
+    /// One after its last offset.
+    pub end: i64,
+    /// Size of its log in bytes.
+    pub bytes: u64,
+    /// From the first to the last of its batches that the live partition lacks.
+    pub lacking: Option<Range<i64>>,
+    /// A checksum of those batches, which is the same on replicas that have the same.
+    pub checksum: u32,
+}
+
+impl DisplacedReplica {
+    /// One without records.
+    pub fn new(name: PartitionName, folder: String) -> Self {
+        Self {
+            name,
+            folder,
+            is_deleted: false,
+            end: 0,
+            bytes: 0,
+            lacking: None,
+            checksum: 0,
+        }
+    }
 }
 
 /// What decides when Kafka deletes records and offsets, and which producer ids it issues.

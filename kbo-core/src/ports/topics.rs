@@ -27,7 +27,7 @@ pub enum TopicsRequest {
         /// The partitions, each with its first offset.
         partitions: Vec<(PartitionName, i64)>,
     },
-    /// Fails if the node keeps records that clients wrote to partitions which this run has swapped back.
+    /// Fails if the node keeps records of this run that its live partitions lack.
     CheckUndone(RunId),
 }
 
@@ -185,4 +185,7 @@ pub struct StagedPartition {
     /// Producers whose open transaction is committed. Those of all others are aborted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub commits: Vec<i64>,
+    /// Whether no other broker has a replica, so that no leader can make this one cut its log after a swap back.
+    #[serde(default)]
+    pub is_sole: bool,
 }

@@ -130,3 +130,54 @@ fn counts_have_separators() {
         "0 records; 999 records; 1,000 records; 669,262 records; 1,234,567 records"
     );
 }
+
+#[test]
+fn a_commit_that_had_not_reached_every_replica_in_sync_is_not_demanded() {
+    let assigned = Assigned {
+        replicas: vec![1, 2, 3],
+        isr: vec![1, 2],
+        leader: 1,
+        ..Assigned::default()
+    };
+    let topic = TopicMetadata {
+        partitions: [(0, assigned)].into(),
+        ..TopicMetadata::default()
+    };
+    let node = |(id, offset): (i32, i64)| {
+        let [data, mut commits] = ["t", COMMITS].map(|name| Replica {
+            topic: name.to_owned(),
+            ..Replica::default()
+        });
+        let committed = Committed {
+            topic: "t".to_owned(),
+            partition: 0,
+            offset,
+            epoch: -1,
+            metadata: String::new(),
+            time: 0,
+        };
+        commits.committed.insert("g".to_owned(), vec![committed]);
+        let topics = ["t", COMMITS].map(|name| (name.to_owned(), topic.clone())).into();
+        let metadata = Some(Metadata {
+            topics,
+            ..Metadata::default()
+        });
+        (
+            id.to_string(),
+            Holdings {
+                node: Some(id),
+                metadata,
+                replicas: vec![data, commits],
+            },
+        )
+    };
+    let backup = Expectation::read(
+        Timestamp::UNIX_EPOCH,
+        [(1, 50), (2, 40), (3, 7)].map(node).into(),
+        |_| false,
+    );
+    assert_eq!(
+        (backup.groups["g"][0].offset, backup.least_offsets("g")[0].offset),
+        (50, 40)
+    );
+}

@@ -169,3 +169,44 @@ async fn a_backup_records_the_holds_and_warns_after_their_end_until_they_are_rel
     assert!(scene.cluster.serving(|kafka| kafka.retentions.is_empty()));
     assert_eq!(back_up().await, (false, vec![]));
 }
+
+#[tokio::test]
+async fn the_next_start_asks_what_was_denied_and_does_not_blame_the_restore_for_what_clients_did_since() {
+    for lacks in [0, 1] {
+        let scene = Scene::new(Shape::SINGLE, Job::ProvenRestore).await;
+        scene.cluster.serving(|kafka| kafka.hides = true);
+        let report = run(&scene, restore(&scene, false).await).await;
+        assert!(
+            report.verdict.contains("unproven: kbo may not ask"),
+            "{}",
+            report.verdict
+        );
+        scene
+            .cluster
+            .serving(|kafka| (kafka.hides, kafka.lacks) = (false, lacks));
+        let started = power(&scene, Operation::Start).await;
+        assert_eq!(
+            (started.outcome, &started.holds),
+            (Outcome::Done, &vec![]),
+            "{started:#?}"
+        );
+        let told = if lacks == 0 {
+            "restored and served"
+        } else {
+            "has been in use since"
+        };
+        assert!(started.verdict.contains(told), "{}", started.verdict);
+        assert_eq!(power(&scene, Operation::Start).await.served, None);
+    }
+}
+
+#[tokio::test]
+async fn a_failed_proof_is_in_the_record_of_the_backup_until_one_passes() {
+    let scene = Scene::new(Shape::SINGLE, Job::ProvenRestore).await;
+    for (lacks, faults) in [(1, 1), (0, 0)] {
+        scene.cluster.serving(|kafka| kafka.lacks = lacks);
+        run(&scene, restore(&scene, false).await).await;
+        let listed = scene.orchestrator(None).store.list().await.unwrap();
+        assert_eq!(listed[0].health.faults().len(), faults);
+    }
+}

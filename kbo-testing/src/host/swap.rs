@@ -67,6 +67,7 @@ impl FakeHost {
                 work(node, &request.run).replaced.insert(*dataset, replaced);
             }
         }
+        self.on_topics(&mut world, |topics, id| topics.swap((id, &request.run)));
         self.did(&mut world, "is swapped");
     }
 }

@@ -5,8 +5,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use kbo_core::agent::Operation as At;
+use kbo_core::machine::Operation;
 use kbo_core::manifest::BackupKind;
-use kbo_core::planted::Planted;
+use kbo_core::planted::{Mistake, Planted};
 
 use super::scenario::{Act, Beside, Fault, FaultKind, Job, Scenario, StoreFault, When, Who};
 
@@ -16,8 +17,25 @@ const LONG: Duration = Duration::from_secs(400);
 
 impl Scenario {
     /// The scenario in which a planted fault is sought.
-    pub fn seeking(fault: Planted, seed: u64) -> Self {
+    pub fn seeking(fault: impl Into<Mistake>, seed: u64) -> Self {
         use Planted::{BarrierByClocks, SwitchNeverFires, ThawedEarly, VoidFenceKept};
+        let fault = match fault.into() {
+            Mistake::Planted(fault) => fault,
+            Mistake::ProofIgnored | Mistake::HeldTooLate | Mistake::ProducerIdsStay => return Self::proven(seed),
+            Mistake::UnprovenForgotten => {
+                let jobs = [
+                    BACKUP,
+                    Job::Power(Operation::Stop),
+                    RESTORE,
+                    Job::Power(Operation::Start),
+                ];
+                return Self {
+                    acts: jobs.map(|job| Act::quiet(job, 60)).into(),
+                    ..Self::proven(seed)
+                };
+            }
+            _ => return Self::of_a_topic(seed),
+        };
         let scenario = Self::of(seed);
         if matches!(fault, BarrierByClocks | SwitchNeverFires | ThawedEarly | VoidFenceKept) {
             return scenario.instantly();

@@ -186,6 +186,15 @@ async fn ordered(orchestrator: &Orchestrator, job: Job, lock: Under<'_>) -> Ende
             let Some(manifest) = latest(orchestrator).await else {
                 return Ended::with(Outcome::Failed);
             };
+            if let Some(request) = lock.1.and_then(|cluster| super::topic::request(cluster, &manifest)) {
+                return run(
+                    orchestrator,
+                    orchestrator.prepare_topic_restore(request),
+                    lock,
+                    Some(manifest),
+                )
+                .await;
+            }
             let request = RestoreRequest {
                 manifest: manifest.clone(),
                 datasets: vec![Dataset::Config, Dataset::Data],

@@ -21,8 +21,10 @@ mod play;
 mod scenario;
 #[cfg(feature = "planted")]
 mod search;
+mod served;
 mod shelf;
 mod stage;
+mod topic;
 mod window;
 
 pub use play::{Played, breaks, play, shrink};
@@ -30,3 +32,4 @@ pub use scenario::{Act, Beside, Fault, FaultKind, Job, Scenario, StoreFault, Whe
 #[cfg(feature = "planted")]
 pub use search::{FailingSeed, recorded_seed, search};
 pub(crate) use shelf::Seat;
+pub use topic::{Mishap, SingleTopic};

@@ -9,7 +9,9 @@ use super::centre::{self, Ended};
 use super::executor::{Executor, Tasks};
 use super::invariants::Expected;
 use super::scenario::{Act, Job, Scenario};
+use super::served::Proofs;
 use super::stage::{CENTRES, Centre, Side, Stage};
+use super::topic::Ledger;
 use super::window::Running;
 use crate::{FakeCluster, MemoryStore};
 use kbo_core::cancel::Cancel;
@@ -67,6 +69,10 @@ fn played(scenario: &Scenario, is_told: bool) -> Played {
     });
     let tasks = Tasks::default();
     cluster.serving(|kafka| (kafka.is_proven, kafka.lacks) = (scenario.lacks.is_some(), scenario.lacks.unwrap_or(0)));
+    cluster.serving(|kafka| kafka.next_producer_id = 1000);
+    if let Some(topic) = scenario.topic {
+        topic.befall(&cluster, scenario.order);
+    }
     let stage = Stage::new(cluster, retention(scenario), tasks.clone(), is_told);
     let mut executor = Executor::new(tasks.clone(), stage.clock(), scenario.order);
     let ended: Arc<Mutex<Option<Result<(), String>>>> = Arc::default();
@@ -136,7 +142,7 @@ fn smaller(scenario: &Scenario) -> Vec<Scenario> {
 }
 
 async fn drive(stage: &Arc<Stage>, acts: &[Act]) -> Result<(), String> {
-    let mut expected = Expected::of(stage);
+    let (mut expected, mut proofs, mut ledger) = (Expected::of(stage), Proofs::new(stage), Ledger::of(stage));
     for (number, act) in acts.iter().enumerate() {
         stage.clock().sleep(Duration::from_secs(act.after)).await;
         stage.say(format_args!("== {:?}", act.job));
@@ -153,6 +159,15 @@ async fn drive(stage: &Arc<Stage>, acts: &[Act]) -> Result<(), String> {
         let (ended, beside) = commanded(stage, number, act).await?;
         expected.beside(stage, act, &before, beside.as_ref())?;
         expected.after(stage, act.job, &before, ended.as_ref())?;
+        proofs.after(
+            stage,
+            act,
+            ended.as_ref().and_then(|ended| ended.report.as_ref()),
+            running.is_some(),
+        )?;
+        if let Some(ledger) = &mut ledger {
+            ledger.note(stage, act.job, ended.as_ref());
+        }
         running.map_or(Ok(()), |running| running.were_back_in_time(stage))?;
         // A second centre may have stopped nodes since.
         if let (Some(ended), None) = (&ended, act.beside) {
@@ -172,7 +187,7 @@ async fn drive(stage: &Arc<Stage>, acts: &[Act]) -> Result<(), String> {
         }
         stage.timers().await;
     }
-    finish(stage, &mut expected, acts).await
+    finish(stage, &mut expected, ledger, acts).await
 }
 
 /// Runs the commands of the act and of the second centre to their ends. The results are `None` if the centre died.
@@ -260,7 +275,12 @@ async fn awaited(stage: &Arc<Stage>, job: Job, ended: oneshot::Receiver<Ended>) 
 }
 
 /// All faults end. kbo recovers, an operator starts nodes that are down, and the next backup must succeed.
-async fn finish(stage: &Arc<Stage>, expected: &mut Expected, acts: &[Act]) -> Result<(), String> {
+async fn finish(
+    stage: &Arc<Stage>,
+    expected: &mut Expected,
+    mut ledger: Option<Ledger>,
+    acts: &[Act],
+) -> Result<(), String> {
     stage.cluster.is_making(None);
     stage.mend();
     stage.clock().sleep(CALM).await;
@@ -278,7 +298,21 @@ async fn finish(stage: &Arc<Stage>, expected: &mut Expected, acts: &[Act]) -> Re
         // The runs that follow would clean up, too.
         expected.swept(stage)?;
     }
+    if let Some(ledger) = &mut ledger {
+        ledger.note(stage, Job::Recover, recovered.as_ref());
+    }
+    let has_clients = (stage.cluster.world().topics.as_ref()).is_some_and(|topics| !topics.acknowledged.is_empty());
     let told = match recovered {
+        // A person has to choose between the records of a deleted topic and those that clients have written since.
+        Some(ended)
+            if has_clients
+                && ended
+                    .attention
+                    .iter()
+                    .any(|text| text.contains("has records of clients now")) =>
+        {
+            ended.attention
+        }
         Some(ended) if ended.outcome.is_done() => ended.attention,
         // Others may have stopped controllers, and brokers need them. `kbo start` resolves this.
         Some(ended) if ended.outcome == Outcome::NeedsPerson && stage.was_ever_meddled() => ended.attention,
@@ -307,6 +341,17 @@ async fn finish(stage: &Arc<Stage>, expected: &mut Expected, acts: &[Act]) -> Re
     }
     expected.started();
     stage.clock().sleep(CALM).await;
+    if let Some(ledger) = ledger {
+        ledger.judge(stage)?;
+        if ledger.missing(stage).is_some() {
+            // As kbo's hint says.
+            commanded(stage, 103, &Act::quiet(Job::GoBack, 0)).await?;
+            stage.clock().sleep(CALM).await;
+        }
+        if let Some(record) = ledger.missing(stage) {
+            return Err(format!("the acknowledged record {record} is lost"));
+        }
+    }
     let backup = Act::quiet(Job::Backup(BackupKind::Cluster), 0);
     let before = expected.before(stage);
     let running = Running::now(stage);

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::topic::{Mishap, SingleTopic};
 use crate::Shape;
 use kbo_core::agent::Operation as Asked;
 use kbo_core::machine::Operation;
@@ -25,6 +26,8 @@ pub struct Scenario {
     pub mode: Mode,
     /// If set, restores are held and proven, and the brokers lack so many records of each partition.
     pub lacks: Option<i64>,
+    /// If set, the restore is that of one topic.
+    pub topic: Option<SingleTopic>,
     /// The commands for kbo, in order.
     pub acts: Vec<Act>,
     /// Determines the order of tasks that are ready at the same time.
@@ -256,6 +259,7 @@ impl Scenario {
         Self {
             shape: shape(&mut dice),
             lacks: None,
+            topic: None,
             policy: ["no", "no", "unless-stopped", "always"][dice.usize(..4)],
             boots_in: Duration::from_secs([2, 2, 2, 150][dice.usize(..4)]),
             on_mounts: false,
@@ -278,7 +282,7 @@ impl Scenario {
 }
 
 impl Scenario {
-    /// The scenario that `cargo xtask sim` plays for a seed.
+    /// The scenario of a seed, with all kinds of faults and commands.
     pub fn played(seed: u64) -> Self {
         Self::basic(seed).widened(seed).expiring(seed)
     }
@@ -291,7 +295,49 @@ impl Scenario {
         }
     }
 
-    /// The same with faults only at operations, and without `kbo start`, mount points and expiry. One in four has instant backups.
+    /// The restore of one topic. Most are interrupted or die, so that further faults strike their undo and their recovery.
+    pub fn of_a_topic(seed: u64) -> Self {
+        let mut dice = fastrand::Rng::with_seed(seed.rotate_left(48) ^ 0x70b1);
+        let [mut restore, recover] = [Job::Restore { keep: false }, Job::Recover].map(|job| {
+            let mut act = Act {
+                job,
+                beside: None,
+                ..act(&mut dice)
+            };
+            let mut troubles = act.troubles.iter_mut();
+            if let Some((when, _)) = troubles.next().filter(|_| dice.bool()) {
+                *when = When::Nth(Asked::Topics, dice.u64(..90));
+            }
+            act
+        });
+        let at = When::Nth(
+            [Asked::Stop, Asked::Swap, Asked::Start, Asked::Start][dice.usize(..4)],
+            dice.u64(..3),
+        );
+        let ends = [FaultKind::Interrupt, FaultKind::Interrupt, FaultKind::CentreDies];
+        let end = ends.get(dice.usize(..4)).map(|&what| {
+            (
+                at,
+                Fault {
+                    who: Who::OfTheOperation,
+                    what,
+                },
+            )
+        });
+        restore.troubles.extend(end);
+        let mishap = [Mishap::Polluted, Mishap::Deleted, Mishap::Recreated][dice.usize(..3)];
+        Self {
+            lacks: Some(0),
+            topic: Some(SingleTopic {
+                mishap,
+                rate: [0, 2, 10, 50][dice.usize(..4)],
+            }),
+            acts: vec![Act::quiet(Job::Backup(BackupKind::Cluster), 60), restore, recover],
+            ..Self::of(seed).in_groups(seed)
+        }
+    }
+
+    /// [`Scenario::played`] with faults only at operations, and without `kbo start`, mount points and expiry. One in four has instant backups.
     pub fn basic(seed: u64) -> Self {
         let scenario = Self::of(seed).in_groups(seed);
         match seed % 4 {

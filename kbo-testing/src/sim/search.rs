@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 
 use super::play::{breaks, play, shrink};
 use super::scenario::Scenario;
-use kbo_core::planted::{self, Planted};
+use kbo_core::planted::{self, Mistake};
 
 /// A seed that violates an invariant.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,7 +34,7 @@ impl FailingSeed {
 }
 
 /// The seed that finds a planted fault, according to the table in docs/reliability.md.
-pub fn recorded_seed(fault: Planted) -> Option<u64> {
+pub fn recorded_seed(fault: Mistake) -> Option<u64> {
     let document = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reliability.md")).ok()?;
     let (_, row) = document.split_once(&format!("\n| {} | ", fault.what()))?;
     row.split_once(' ')?.0.parse().ok()
@@ -44,7 +44,8 @@ pub fn recorded_seed(fault: Planted) -> Option<u64> {
 /// failing seeds, in order. `told` hears of each as soon as it is found.
 pub fn search(
     seeds: Range<u64>,
-    fault: Option<Planted>,
+    scenario: impl Fn(u64) -> Scenario + Sync,
+    fault: Option<Mistake>,
     enough: usize,
     told: impl Fn(&FailingSeed) + Sync,
 ) -> Vec<FailingSeed> {
@@ -52,24 +53,20 @@ pub fn search(
     let all = Mutex::new(BTreeSet::new());
     let found = || all.lock().unwrap_or_else(PoisonError::into_inner);
     let work = || {
-        planted::plant(fault);
+        planted::plant_mistake(fault);
         // A seed that has been taken is played to its end, so none below a failing one is left out.
         while found().len() < enough {
             let seed = next.fetch_add(1, Ordering::Relaxed);
             if seed >= seeds.end {
                 break;
             }
-            let scenario = match fault {
-                None => Scenario::played(seed),
-                Some(fault) => Scenario::seeking(fault, seed),
-            };
-            if let Some(broken) = breaks(&scenario) {
+            if let Some(broken) = breaks(&scenario(seed)) {
                 let one = FailingSeed { seed, broken };
                 told(&one);
                 found().insert(one);
             }
         }
-        planted::plant(None);
+        planted::plant_mistake(None);
     };
     let threads = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work))));

@@ -14,7 +14,20 @@ use crate::kafka::topic_defaults;
 impl LocalNode {
     pub(super) async fn serve(&self, request: &ServingRequest) -> Result<ServingAnswer, NodeError> {
         let mut registered = None;
-        match *request {
+        let dirs = self.spec.dirs_of(&[Dataset::Data]);
+        match request.clone() {
+            ServingRequest::Keep { run, topics } => {
+                return blocking(move || partitions::keep_topics(&run, &topics, &dirs).map(|()| ServingAnswer::Done))
+                    .await;
+            }
+            ServingRequest::Displaced { run, compares } => {
+                return blocking(move || partitions::displaced(&run, compares, &dirs).map(ServingAnswer::Displaced))
+                    .await;
+            }
+            ServingRequest::StageDisplaced { run, of, partitions } => {
+                blocking(move || partitions::stage_displaced(&run, &of, &partitions, &dirs)).await?;
+                return Ok(ServingAnswer::Done);
+            }
             ServingRequest::Settings => return self.settings().await.map(ServingAnswer::Settings),
             ServingRequest::SkipProducerIds {
                 at: Recipient::Controller,
@@ -30,7 +43,6 @@ impl LocalNode {
             }
             _ => {}
         }
-        let dirs = self.spec.dirs_of(&[Dataset::Data]);
         let cluster = blocking(move || partitions::cluster_id(&dirs)).await?;
         self.prober().await?.serve(cluster, request.clone(), registered).await
     }

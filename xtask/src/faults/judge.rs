@@ -152,9 +152,9 @@ fn records(stage: &mut Stage, of: Of, seen: &Seen) -> Result<()> {
     let was = std::mem::replace(&mut stage.now, found);
     let (is_old, is_restored) = (stage.now == was, stage.now == stage.backed_up);
     let holds = match (of, seen.ran.code()) {
-        (Of::Restore, Some(0 | 7)) => is_restored,
+        (Of::Restore | Of::Topics, Some(0 | 7)) => is_restored,
         // Before `kbo recover`, either state is possible.
-        (Of::Restore, None | Some(4)) => is_old || is_restored,
+        (Of::Restore | Of::Topics, None | Some(4)) => is_old || is_restored,
         _ => is_old,
     };
     if !holds {

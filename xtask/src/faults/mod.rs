@@ -92,6 +92,11 @@ const USUAL: &[(&str, &str)] = &[
     ),
     ("restarting", "agent-killed"),
     ("rejoining", "first-broker-killed"),
+    ("holding", "centre-killed"),
+    ("proving", "interrupted"),
+    ("topics-deleted", "centre-killed"),
+    ("topics-on-trial", "centre-killed agent-killed"),
+    ("topics-put-back", "centre-killed"),
     ("settling", "broker-killed"),
     ("cleaning", "centre-killed"),
     (
@@ -283,8 +288,10 @@ fn play(stage: &mut Stage, cell: &Cell) -> Result<(Row, Duration)> {
 
 /// Brings a run to the phase, injects the fault, and waits for the run to end.
 fn befall(stage: &mut Stage, cell: &Cell) -> Result<(Before, Seen)> {
-    if cell.phase.of == Of::Restore {
-        stage.write_since()?;
+    match cell.phase.of {
+        Of::Restore => stage.write_since()?,
+        Of::Topics | Of::TopicsUndo => stage.change_topics()?,
+        _ => {}
     }
     let aged = match cell.phase.of {
         Of::Rotation => Some(stage.age()?),

@@ -3,7 +3,7 @@
 use anyhow::{Result, bail};
 
 use super::frozen::{self, Cgroup, Frozen};
-use super::stage::Stage;
+use super::stage::{Stage, TOPICS};
 use crate::e2e::kbo::{Kbo, Running};
 
 /// A phase of a run.
@@ -28,6 +28,10 @@ pub(super) enum Of {
     Rotation,
     /// A restore of a backup that differs from the cluster's current data.
     Restore,
+    /// A restore of two topics: one has further records, and the other is deleted for it.
+    Topics,
+    /// The same, interrupted during its window.
+    TopicsUndo,
     /// A backup that was interrupted during its window.
     Undo,
     /// `kbo recover` after a backup was killed during its window.
@@ -55,9 +59,19 @@ pub(super) const PHASES: &[Phase] = &[
     phase("staging", Of::Restore, "phase phase=staging"),
     phase("swapping", Of::Restore, "phase phase=swapping"),
     phase("restarting", Of::Restore, " step=start kafka-controller-1 seconds="),
+    phase("holding", Of::Restore, " step=prepare the topics"),
     phase("rejoining", Of::Restore, " step=start kafka-broker-1 seconds="),
+    phase("proving", Of::Restore, " step=verify ids and offsets"),
     phase("settling", Of::Restore, "phase phase=settling"),
     phase("cleaning", Of::Restore, "phase phase=cleaning"),
+    phase("topics-deleted", Of::Topics, " and the producer ids seconds="),
+    phase("topics-on-trial", Of::Topics, " step=start kafka-broker-2 seconds="),
+    // Only the undo's own window swaps by then.
+    phase(
+        "topics-put-back",
+        Of::TopicsUndo,
+        " step=swap data of kafka-broker-1 seconds=",
+    ),
     phase("undo", Of::Undo, "phase phase=undoing"),
     phase("recover", Of::Recover, "phase phase=undoing"),
 ];
@@ -108,6 +122,19 @@ impl Phase {
             }
             Of::Rotation => kbo.with("KBO_RETENTION_DAYS", "30").spawn(&["--json", "backup"])?,
             Of::Restore => kbo.spawn(&["--json", "restore", &stage.backup, "--yes"])?,
+            Of::Topics | Of::TopicsUndo => {
+                let mut run = kbo.spawn(
+                    &[
+                        &["--json", "restore", &stage.backup, "--yes", "--groups", "--topic"],
+                        &TOPICS[..],
+                    ]
+                    .concat(),
+                )?;
+                if self.of == Of::TopicsUndo && run.says(" step=stop kafka-broker-3 seconds=")? {
+                    run.interrupt()?;
+                }
+                run
+            }
             Of::Undo => {
                 let run = stopped(kbo)?;
                 run.interrupt()?;

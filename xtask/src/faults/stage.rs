@@ -18,6 +18,9 @@ use crate::lab::{Kind, Lab, Served};
 /// Topic that exists only while the cluster's data differs from the backup.
 const SINCE: &str = "written-since";
 
+/// The topics that are restored singly.
+pub(super) const TOPICS: [&str; 2] = ["plain", "transactional"];
+
 /// The state that cells share.
 pub(super) struct Stage {
     /// The cluster and its kbo.
@@ -120,6 +123,21 @@ impl Stage {
             self.client(&["produce", "--topic", SINCE, "--size", "2000", "--bytes", "400000"])?;
             self.now = self.digest()?;
         }
+        Ok(())
+    }
+
+    /// Makes [`TOPICS`] differ from the backup, and nothing else.
+    pub(super) fn change_topics(&mut self) -> Result<()> {
+        if self.now["topics"].get(SINCE).is_some() {
+            self.client(&["delete", "--topic", SINCE])?;
+        }
+        self.client(&["delete", "--topic", TOPICS[1]])?;
+        self.client(&["create", "--topic", TOPICS[1], "--partitions", "7"])?;
+        for topic in TOPICS {
+            self.client(&["produce", "--topic", topic, "--records", "100", "--seed", "2"])?;
+            self.client(&["commit-group", "--group", "halfway", "--topic", topic])?;
+        }
+        self.now = self.digest()?;
         Ok(())
     }
 

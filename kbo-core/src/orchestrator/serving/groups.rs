@@ -33,8 +33,9 @@ impl Run<'_> {
                 .await;
             reasons.clear();
             names.retain(|name| {
-                let offsets = expectation.groups.get(name).map_or(&[][..], Vec::as_slice);
-                let reason = match states.remove(name) {
+                let (offsets, state) = (expectation.least_offsets(name), states.remove(name));
+                self.serving().is_unasked |= is_last && !matches!(state, Some(GroupState::Offsets(_)));
+                let reason = match state {
                     Some(GroupState::Offsets(now)) => lacking(offsets, &now).map(|one| {
                         format!(
                             "{name} is not at offset {} of {}-{}",

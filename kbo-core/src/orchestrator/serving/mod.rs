@@ -16,11 +16,13 @@ use futures_util::future::join_all;
 use super::Orchestrator;
 use super::run::{Run, StepError};
 use crate::cancel::Urgency;
+use crate::health::Verdict;
 use crate::hold::{Defaults, Hold, Restores, Unproven};
-use crate::ids::NodeName;
+use crate::ids::{BackupId, NodeName};
 use crate::inventory::Node;
 use crate::machine::{Operation, Phase};
 use crate::plan::{PlannedServing, TopicTask};
+use crate::planted::{self, Mistake};
 use crate::ports::node::{KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind};
 use crate::ports::serving::{Recipient, ServingAnswer, ServingRequest};
 use crate::report::chain;
@@ -46,6 +48,10 @@ pub(crate) struct ServingFacts {
     pub(super) is_same_history: bool,
     /// Whether the store has an unproven restore.
     has_unproven: bool,
+    /// Whether all brokers have served clients on it, which may have changed anything.
+    was_in_service: bool,
+    /// The backup that is proven.
+    backup: Option<BackupId>,
 }
 
 /// What a run has learnt and done.
@@ -64,6 +70,10 @@ pub(super) struct Serving {
     renewing: Vec<String>,
     /// Whether another look would find out no more.
     is_final: bool,
+    /// Whether a topic or a group could not be asked for.
+    is_unasked: bool,
+    /// What the proof says of the backup.
+    verdict: Option<Verdict>,
 }
 
 /// The settings of all nodes that have answered.
@@ -185,8 +195,12 @@ impl Run<'_> {
     pub(super) async fn serving_task(&self, task: TopicTask) -> Result<(), StepError> {
         match task {
             TopicTask::Prepare => {
-                self.hold(Recipient::Controller).await;
-                self.skip_producer_ids().await;
+                if !planted::is(Mistake::HeldTooLate) {
+                    self.hold(Recipient::Controller).await;
+                }
+                if !planted::is(Mistake::ProducerIdsStay) {
+                    self.skip_producer_ids().await;
+                }
             }
             TopicTask::Verify => {
                 // The brokers serve, so clients do not wait for this. If they have to stop once more, the undo ends the window.
@@ -293,15 +307,18 @@ impl Run<'_> {
             });
         }
         let is_proven = serving.served.as_ref().is_some_and(|served| served.unproven.is_empty());
-        // Once all brokers serve clients, a later comparison would blame the restore for what those have changed.
-        let is_in_service = has_asked && are_all_up;
-        if serving.renewing.is_empty() && (is_proven || serving.is_final || is_in_service) {
+        let is_in_service = has_asked && are_all_up || self.prepared.facts.serving.was_in_service;
+        let is_judged = is_proven || serving.is_final || has_asked && are_all_up && !serving.is_unasked;
+        if serving.renewing.is_empty() && is_judged || planted::is(Mistake::UnprovenForgotten) {
             return None;
         }
         Some(Unproven {
             run: self.id().clone(),
             expectation: serving.expectation.clone()?,
-            lets_expire: planned.lets_expire,
+            // The time in which Kafka serves the records counts against them.
+            lets_expire: planned.lets_expire || is_in_service && serving.renewing.is_empty(),
+            is_in_service,
+            backup: self.prepared.facts.serving.backup.clone(),
             producer_floor,
         })
     }

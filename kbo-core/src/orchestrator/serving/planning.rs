@@ -73,6 +73,7 @@ impl Orchestrator {
 
     async fn plan_restored(&self, prepared: &mut Prepared, mut options: ServingOptions, restores: &Restores) {
         let source = prepared.facts.source.as_ref();
+        prepared.facts.serving.backup = source.map(|manifest| manifest.id.clone());
         let taken = source.map(|manifest| manifest.created);
         let Some(taken) = taken.or_else(|| Some(prepared.plan.previous_of()?.time())) else {
             return;
@@ -116,6 +117,8 @@ impl Orchestrator {
             producer_floor: Some(unproven.producer_floor),
             ..PlannedServing::default()
         };
+        prepared.facts.serving.was_in_service = unproven.is_in_service;
+        prepared.facts.serving.backup = unproven.backup;
         prepared.facts.serving.options.expectation = Some(unproven.expectation);
         prepared.facts.serving.settings = self.cluster_settings().await;
         let note = format!(

@@ -5,10 +5,13 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::having;
+use crate::health::{Check, Verdict};
+use crate::orchestrator::proof::note;
 use crate::orchestrator::run::{Run, StepError};
+use crate::planted::{self, Mistake};
 use crate::ports::node::{NodeError, NodeErrorKind};
 use crate::ports::serving::{Recipient, ServingAnswer, ServingRequest};
-use crate::served::{Comparison, Served};
+use crate::served::{Comparison, Expectation, Served};
 use crate::text::some_of;
 
 /// How long the proof waits without progress. A broker answers before it knows its topics, and leads them later still.
@@ -26,10 +29,23 @@ impl Run<'_> {
         let silence = self.compare(&mut comparison).await;
         let faults = comparison.faults();
         let mut served = comparison.served(silence.as_deref());
-        if !faults.is_empty() {
+        let was_in_service = self.prepared.facts.serving.was_in_service;
+        self.serving().is_unasked = !comparison.has_asked_all();
+        // Only a restore knows that nothing but the backup has been in the log dirs.
+        let is_verdict = if faults.is_empty() {
+            served.unproven.is_empty()
+        } else {
+            self.is_restore()
+        };
+        if is_verdict {
+            self.serving().verdict = Some(Verdict::of(Check::Served, "restore", &faults));
+        }
+        if was_in_service && !faults.is_empty() {
+            served.unproven = vec![format!("the cluster has been in use since, and {}", some_of(&faults))];
+        } else if !faults.is_empty() && !planted::is(Mistake::ProofIgnored) {
             let text = format!("Kafka does not serve the restored data: {}", some_of(&faults));
             if self.is_restore() {
-                let hint = "look for these names in the brokers' logs; to keep such a restore, run `kbo stop`, the restore, and `kbo start`";
+                let hint = "look for these names in the brokers' logs; to keep such a restore, run `kbo stop`, the restore with the backup's id, and `kbo start`";
                 return Err(NodeError::new(NodeErrorKind::State, text).hint(hint).into());
             }
             self.attend(format!(
@@ -51,7 +67,7 @@ impl Run<'_> {
                 "Kafka was faster than the hold, and has deleted restored records: {partitions}; `kbo cat` reads them from the backup"
             ));
         }
-        if let Some(partitions) = listed(due) {
+        if let Some(partitions) = listed(due).filter(|_| !was_in_service) {
             self.warn(format!("Kafka has deleted restored records already: {partitions}"));
         }
         if self.is_restore() && !holds {
@@ -65,6 +81,14 @@ impl Run<'_> {
         serving.is_final = !faults.is_empty() || expectation.doubt.is_some() && comparison.open().is_empty();
         (serving.served, serving.renewing) = (Some(served), renewing);
         Ok(())
+    }
+
+    /// Adds the proof to the record of the backup's health. The store may take long for that, so the run has ended by now.
+    pub(in crate::orchestrator) async fn note_proof(&self) {
+        let verdict = self.serving().verdict.take();
+        if let Some((verdict, backup)) = verdict.zip(self.prepared.facts.serving.backup.as_ref()) {
+            note(&*self.o.store, backup, &verdict).await;
+        }
     }
 
     pub(super) fn patience(&self) -> Duration {
@@ -99,11 +123,11 @@ impl Run<'_> {
     }
 
     /// Notes that every replica of the plan's single topics is as in the backup.
-    pub(in crate::orchestrator) fn note_topics_served(&self) {
+    pub(in crate::orchestrator) fn note_topics_served(&self, topics: usize) {
         let mut serving = self.serving();
-        serving.served = serving.expectation.as_ref().map(|expectation| Served {
-            topics: expectation.topics.len(),
-            records: expectation.records(),
+        serving.served = Some(Served {
+            topics,
+            records: serving.expectation.as_ref().and_then(Expectation::records),
             ..Served::default()
         });
     }

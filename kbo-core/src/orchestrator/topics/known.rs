@@ -6,7 +6,10 @@ use super::brokers::Brokers;
 use crate::journal::Entry;
 use crate::orchestrator::run::{Run, StepError};
 use crate::plan::{PlannedTopic, Step};
-use crate::ports::topics::Admin;
+use crate::ports::topics::{Admin, Shape};
+
+/// The setting by which a run knows a topic that it has created. It has no effect while compaction is suspended.
+const SIGNATURE: &str = "delete.retention.ms";
 
 /// How far an undo has got with filling a topic that it has created again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,6 +75,11 @@ impl Run<'_> {
         Filled::by(&self.results().entries, topic_id)
     }
 
+    /// The shape with the time of the run in a setting, in case the run dies before it has noted the topic's id.
+    pub(super) fn signed(&self, shape: &Shape) -> Shape {
+        shape.with(&[(SIGNATURE, &self.id().time().as_millisecond().to_string())])
+    }
+
     /// Whether the run has requested a topic of this name, and has not learnt its id.
     fn is_awaited(&self, topic: &str) -> bool {
         let last = self.results().entries.iter().rev().find_map(|entry| match entry {
@@ -93,10 +101,19 @@ impl Run<'_> {
             return Ok(true);
         }
         if self.is_awaited(name) {
-            // kbo creates a topic with suspended retention.
             let config = brokers.config(Admin::Config(name.to_owned())).await?;
-            let is_suspended = |key: &str| config.get(key).is_some_and(|value| value == "-1");
-            if is_suspended("retention.ms") && is_suspended("retention.bytes") {
+            let mut requested = Shape::default().suspended();
+            // The plan of kbo 0.2 has no such part, and its topics have no signature.
+            if self.prepared.plan.serving.is_some() {
+                requested = self.signed(&requested);
+            }
+            if requested
+                .config
+                .iter()
+                .all(|(key, value)| config.get(key) == Some(value))
+            {
+                // The undo changes its settings, and may die too.
+                self.note_topic(name, Some(&id.to_owned()), vec![]).await?;
                 return Ok(true);
             }
         }

@@ -2,13 +2,16 @@
 
 mod brokers;
 mod checks;
+mod displaced;
 mod known;
 mod revert;
+mod salvage;
 mod steps;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::run::StepError;
 use super::{Facts, Orchestrator, Prepared};
 use crate::ids::{NodeName, RunId};
 use crate::inventory::{Dataset, Node};
@@ -70,23 +73,7 @@ impl Orchestrator {
         let caveats = manifest.caveats.iter();
         look.findings
             .extend(caveats.map(|caveat| Finding::warning(format!("caveat of this backup: {caveat}"))));
-        if !refuses(&look.findings) {
-            let brokers = Brokers {
-                o: self,
-                plan: &topics,
-                patience: PREFLIGHT,
-            };
-            match brokers.preflight().await {
-                Ok((findings, checked)) => {
-                    look.findings.extend(findings);
-                    topics = checked;
-                }
-                Err(error) => look.findings.push(Finding {
-                    hint: error.hint(),
-                    ..Finding::refusal(chain(&error))
-                }),
-            }
-        }
+        self.check_with_brokers(&mut topics, &mut look.findings).await;
         let mut plan = Plan::restore_topics(RunId::at(self.clock.now()), topics, &self.cluster, &look.facts.prior);
         plan.backup = Some((manifest.id.clone(), manifest.kind));
         look.facts.source = Some(manifest);
@@ -97,6 +84,24 @@ impl Orchestrator {
         self.prepared(plan, look)
     }
 
+    async fn check_with_brokers(&self, topics: &mut PlannedTopics, findings: &mut Vec<Finding>) {
+        if refuses(findings) {
+            return;
+        }
+        let brokers = Brokers {
+            o: self,
+            plan: topics,
+            patience: PREFLIGHT,
+        };
+        match brokers.preflight().await {
+            Ok((more, checked)) => {
+                findings.extend(more);
+                *topics = checked;
+            }
+            Err(error) => findings.push(refusal(&error)),
+        }
+    }
+
     fn ids_of_running_brokers(&self, facts: &Facts) -> BTreeMap<NodeName, i32> {
         let running = |node: &Node| {
             let dirs = &facts.nodes.get(&node.name)?.as_ref().ok()?.dirs;
@@ -104,6 +109,13 @@ impl Orchestrator {
             (node.role.is_broker() && facts.prior.get(&node.name)?.is_up()).then(|| (node.name.clone(), id))
         };
         self.cluster.start_order().iter().filter_map(running).collect()
+    }
+}
+
+fn refusal(error: &StepError) -> Finding {
+    Finding {
+        hint: error.hint(),
+        ..Finding::refusal(chain(error))
     }
 }
 
@@ -127,6 +139,10 @@ fn unfit(manifest: &Manifest, facts: &Facts) -> Option<Finding> {
         let text = format!("the backup is of the cluster {backup}: its producer ids would collide with those of {id}");
         return Some(Finding::refusal(text).hint("read the records with `kbo cat`, or restore the whole cluster"));
     }
+    not_serving(facts)
+}
+
+fn not_serving(facts: &Facts) -> Option<Finding> {
     let serves = facts.partitions.is_some() && facts.quorum == Some(Ok(()));
     (!serves).then(|| {
         Finding::refusal("topics are restored into a running cluster, but its brokers or controllers do not answer")

@@ -10,13 +10,20 @@ use super::brokers::{Brokers, ends, wrong};
 use super::known::Filled;
 use crate::ids::NodeName;
 use crate::journal::Entry;
+use crate::kept::commands_for_partitions;
 use crate::machine::{Event, Phase};
 use crate::orchestrator::run::{Run, StepError};
 use crate::plan::{FormerTopic, Overlap, Plan, Step, TopicTask};
+use crate::planted::{self, Mistake};
 use crate::ports::node::NodeErrorKind;
 use crate::ports::topics::{Admin, Described, PartitionName, Shape, TopicsRequest};
 use crate::report::chain;
 use crate::text::some_of;
+
+/// Whether a later recovery would fail in the same way.
+fn is_final(error: &StepError) -> bool {
+    matches!(error, StepError::Node(error) if matches!(error.kind, NodeErrorKind::State | NodeErrorKind::Refused))
+}
 
 impl Run<'_> {
     /// Completes an undo that has brought the nodes back.
@@ -38,7 +45,8 @@ impl Run<'_> {
         };
         let was_done = self.has_done(task);
         let is_due = self.has_begun(|step| *step == TopicTask::Prepare.into()) && !was_done;
-        if is_due && self.step(&task.into()).await.is_err() {
+        let has_failed = is_due && self.step(&task.into()).await.is_err();
+        if has_failed {
             // The brokers may have been stopped to put partitions back.
             let are_back = is_kept || self.undo_nodes().await == Event::UndoDone;
             // An open journal would keep `kbo start` from starting what others have stopped.
@@ -50,16 +58,20 @@ impl Run<'_> {
             let text = format!("{} may be empty or without retention", some_of(&plan.names()));
             self.leave_to_a_person(&wrong(text, "run `kbo start`, then the restore again"));
         }
-        // What an earlier undo has left to a person is unknown here.
-        let is_back = !is_kept && !was_done && !self.results().beyond_recovery;
-        if is_back && self.has_begun(|step| matches!(step, Step::SetAside { .. })) {
+        if let Some(brokers) = self.brokers().ok().filter(|_| !is_kept && (was_done || has_failed)) {
+            // What an earlier undo has found is unknown here.
+            self.look_for_lacking_records(&brokers).await;
+        }
+        let is_back = !is_kept && !self.results().beyond_recovery;
+        if is_back && self.has_begun(|step| matches!(step, Step::SetAside { .. }) || *step == TopicTask::Prepare.into())
+        {
             // What stays is reported.
             let _ = self.step(&TopicTask::DropAside.into()).await;
         }
         Event::UndoDone
     }
 
-    fn has_begun(&self, is_it: impl Fn(&Step) -> bool) -> bool {
+    pub(in crate::orchestrator) fn has_begun(&self, is_it: impl Fn(&Step) -> bool) -> bool {
         let is_intent = |entry: &Entry| matches!(entry, Entry::Intent { step, .. } if is_it(step));
         self.results().entries.iter().any(is_intent)
     }
@@ -81,24 +93,17 @@ impl Run<'_> {
             // It may be too late for this, which is reported below.
             let _ = self.set_aside_again(brokers).await;
         }
-        if self.has_begun(|step| matches!(step, Step::Swap { .. })) {
-            let request = TopicsRequest::CheckUndone(self.id().clone());
-            for node in brokers.plan.brokers.keys() {
-                if let Err(error) = self.o.transport(node)?.topics(&request).await {
-                    self.attend(format!("{node}: {error}"));
-                }
-            }
-            self.warn(
-                "if clients wrote to the topics while the brokers stopped, the undo may have lost those records"
-                    .to_owned(),
-            );
-        }
         let described = brokers.described(None).await?;
-        let (mut emptied, mut filled) = (vec![], vec![]);
+        let (mut emptied, mut filled, mut in_place) = (vec![], vec![], vec![]);
         for (name, topic) in &brokers.plan.topics {
             let now = described.get(name);
+            if let Some((former, now)) = topic.former.as_ref().zip(now)
+                && now.id == former.id
+            {
+                in_place.push((name, former));
+                continue;
+            }
             if let Some((former, now)) = topic.deleted().zip(now)
-                && now.id != former.id
                 && self.filled(&now.id) == Filled::Wholly
             {
                 // An earlier undo was killed after that, and clients may have used the topic since.
@@ -107,25 +112,27 @@ impl Run<'_> {
             }
             match self.revert_topic(brokers, name, now).await {
                 Ok(former) => emptied.extend(former.map(|former| (name, former))),
-                Err(StepError::Node(error)) if matches!(error.kind, NodeErrorKind::State | NodeErrorKind::Refused) => {
-                    self.leave_to_a_person(&error.into());
-                }
+                Err(error) if is_final(&error) => self.leave_to_a_person(&error),
                 Err(error) => return Err(error),
             }
         }
         if !emptied.is_empty() {
             self.put_back(brokers, &emptied).await?;
         }
+        // Before retention and compaction go on, which remove records for good reasons.
+        self.look_for_lacking_records(brokers).await;
+        for (name, former) in in_place
+            .into_iter()
+            .filter(|_| !planted::is(Mistake::RetentionStaysOff))
+        {
+            match brokers.configure(name, &former.shape).await {
+                Err(error) if is_final(&error) => self.leave_to_a_person(&error),
+                configured => configured?,
+            }
+        }
         for &(name, former) in emptied.iter().chain(&filled) {
             // What a consumer has committed while the topic was empty does not fit its records.
             let overwrites = filled.iter().all(|(other, _)| *other != name);
-            let now = ends(brokers.extents(name, &former.shape.replicas).await?);
-            let then = self.ends_of(&former.id).unwrap_or_default();
-            if let Some((number, (now, then))) = now.iter().zip(&then).enumerate().find(|(_, (now, then))| now < then) {
-                self.attend(format!(
-                    "{name}-{number} ends at offset {now} instead of {then}; `kbo status` shows what was set aside"
-                ));
-            }
             brokers.configure(name, &former.shape).await?;
             for (group, offsets) in &former.groups {
                 if let Err(error) = brokers.commit(group, offsets, overwrites).await {
@@ -166,7 +173,6 @@ impl Run<'_> {
             )
         };
         match (&topic.former, now) {
-            (Some(former), Some(now)) if former.id == now.id => brokers.configure(name, &former.shape).await?,
             (Some(former), Some(now)) if topic.is_created && !may_go(now).await? => {
                 brokers.configure(name, &former.shape).await?;
                 let text = format!(
@@ -174,13 +180,18 @@ impl Run<'_> {
                 );
                 return Err(wrong(
                     text,
-                    "they are kept beside the log dirs, see `kbo status`; stop the topic's clients before another restore",
+                    &format!(
+                        "{}; stop the topic's clients before another restore",
+                        commands_for_partitions(self.id())
+                    ),
                 ));
             }
             (Some(former), _) if topic.is_created => {
                 let replacing = now.map(|now| &now.id);
                 self.note_topic(name, None, vec![]).await?;
-                brokers.create(name, &former.shape, replacing).await?;
+                let signed = self.signed(&former.shape);
+                self.deleting(brokers, name, now, brokers.create(name, &signed, replacing))
+                    .await?;
                 let id = brokers.created(name, &former.shape, replacing).await?;
                 self.note_topic(name, Some(&id), self.ends_of(&former.id).unwrap_or_default())
                     .await?;
@@ -190,7 +201,8 @@ impl Run<'_> {
                 true => {
                     // The next topic of this name must not inherit the suspended retention, see `Brokers::configure`.
                     brokers.alter(name, &Shape::default()).await?;
-                    brokers.change(Admin::Delete(now.id.clone())).await?;
+                    self.deleting(brokers, name, Some(now), brokers.change(Admin::Delete(now.id.clone())))
+                        .await?;
                 }
                 false => {
                     brokers.configure(name, &topic.shape).await?;
@@ -203,6 +215,20 @@ impl Run<'_> {
             _ => {}
         }
         Ok(None)
+    }
+
+    /// Sends a request that deletes the topic, if there is one. A client may write to it at the last moment.
+    async fn deleting(
+        &self,
+        brokers: &Brokers<'_>,
+        name: &str,
+        topic: Option<&Described>,
+        request: impl Future<Output = Result<(), StepError>>,
+    ) -> Result<(), StepError> {
+        let Some(topic) = topic else { return request.await };
+        self.keep_topic(brokers, name, topic).await?;
+        let requested = request.await;
+        self.keep_topic(brokers, name, topic).await.and(requested)
     }
 
     /// Swaps what was set aside into the topics that were created again, in a window of its own. Its steps are in the
@@ -234,7 +260,13 @@ impl Run<'_> {
         }
         // The brokers have just been started. Other topics need their replicas in sync before they stop again.
         Box::pin(self.perform(&Step::AwaitIsr)).await?;
+        let mut created = brokers.described(None).await?;
+        created.retain(|name, _| topics.iter().any(|(emptied, _)| *emptied == name));
         for planned in &plan.phases {
+            // Clients may have written to the empty topics until their brokers stopped.
+            for (name, topic) in created.iter().filter(|_| planned.phase == Phase::Swapping) {
+                self.keep_topic(brokers, name, topic).await?;
+            }
             for part in plan.parts(&planned.steps).collect::<Vec<_>>() {
                 let failed = |_| {
                     StepError::Other(

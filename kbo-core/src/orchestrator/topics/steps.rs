@@ -6,9 +6,14 @@ use crate::inventory::Dataset;
 use crate::journal::StepOutcome;
 use crate::orchestrator::run::{Run, StepError};
 use crate::plan::{PlannedTopic, TopicTask};
+use crate::planted::{self, Mistake};
 use crate::ports::node::CleanRequest;
+use crate::ports::serving::ServingRequest;
 use crate::ports::topics::{Admin, TopicsRequest};
 use crate::report::chain;
+
+/// With these settings Kafka appends to the segments that are linked already, and begins no others.
+const ONE_SEGMENT: [(&str, &str); 2] = [("segment.bytes", "2147483647"), ("segment.ms", "9223372036854775807")];
 
 impl Run<'_> {
     pub(super) fn brokers(&self) -> Result<Brokers<'_>, StepError> {
@@ -42,7 +47,7 @@ impl Run<'_> {
                 self.verify_topics(&brokers)
                     .await
                     .inspect_err(|_| self.results().window = None)?;
-                self.note_topics_served();
+                self.note_topics_served(brokers.plan.topics.len());
             }
             TopicTask::Configure => {
                 self.learn_defaults().await;
@@ -54,6 +59,7 @@ impl Run<'_> {
                         self.configure_restored(&brokers, name, topic).await?;
                     }
                 }
+                self.look_for_late_records(&brokers).await;
             }
             TopicTask::Commit => {
                 for (group, offsets) in &brokers.plan.groups {
@@ -125,15 +131,28 @@ impl Run<'_> {
         node: &NodeName,
         from: &NodeName,
     ) -> Result<StepOutcome, StepError> {
-        let staged = self.brokers()?.plan.staged_on(node).into_iter();
+        let plan = self.brokers()?.plan;
+        let staged = plan.staged_on(node).into_iter();
         let partitions = staged
             .filter(|(source, _)| source == from)
-            .map(|(_, partition)| partition.clone());
-        self.stage(node, from, Dataset::Data, partitions.collect()).await
+            .map(|(_, partition)| partition.clone())
+            .collect();
+        let Some(of) = plan.displaced_by.clone() else {
+            return self.stage(node, from, Dataset::Data, partitions).await;
+        };
+        let run = self.id().clone();
+        self.o
+            .transport(node)?
+            .serving(&ServingRequest::StageDisplaced { run, of, partitions })
+            .await?;
+        Ok(StepOutcome::Done)
     }
 
     /// Links a node's replicas of the topics to delete beside its log dirs.
     pub(in crate::orchestrator) async fn set_aside(&self, node: &NodeName) -> Result<(), StepError> {
+        if planted::is(Mistake::NothingSetAside) {
+            return Ok(());
+        }
         let topics = self.brokers()?.plan.topics.iter();
         let topics = topics.filter_map(|(name, topic)| Some((name.clone(), topic.deleted()?.id.clone())));
         let request = TopicsRequest::SetAside {
@@ -146,7 +165,7 @@ impl Run<'_> {
 
     async fn drop_aside(&self, brokers: &Brokers<'_>) -> Result<(), StepError> {
         let run = self.id();
-        for node in brokers.plan.setting_aside() {
+        for node in brokers.plan.holders() {
             if let Err(error) = self.o.transport(&node)?.clean(&CleanRequest::Kept(run.clone())).await {
                 self.warn(format!(
                     "{node} keeps partitions until `kbo previous discard {run}`: {error}"
@@ -159,9 +178,14 @@ impl Run<'_> {
     async fn prepare_topics(&self, brokers: &Brokers<'_>) -> Result<(), StepError> {
         for (name, topic) in &brokers.plan.topics {
             let former = topic.former.as_ref().map(|former| &former.id);
+            if let Some(deleted) = topic.deleted() {
+                // kbo may die right after the deletion. If a policy refuses this, the undo says what may be missing.
+                let _ = brokers.alter(name, &deleted.shape.with(&ONE_SEGMENT)).await;
+                self.set_aside_again(brokers).await?;
+            }
             if topic.is_created {
                 self.note_topic(name, None, vec![]).await?;
-                let requested = brokers.create(name, &topic.shape, former).await;
+                let requested = brokers.create(name, &self.signed(&topic.shape), former).await;
                 if former.is_some() {
                     // The wait may outlast the files. Errors count the second time, when the brokers have closed them.
                     let _ = self.set_aside_again(brokers).await;
@@ -189,7 +213,7 @@ impl Run<'_> {
                     "stop whatever manages the topic, and run the command again",
                 ));
             }
-            if brokers.verify(name, topic).await? {
+            if brokers.verify(name, topic).await? && brokers.plan.displaced_by.is_none() {
                 self.warn(format!(
                     "clients are writing to {name} already, behind the restored records"
                 ));

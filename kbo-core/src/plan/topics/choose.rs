@@ -43,6 +43,7 @@ impl Choice<'_> {
                 topics,
                 brokers,
                 groups,
+                displaced_by: None,
             },
             findings,
         )
@@ -165,7 +166,9 @@ impl Choice<'_> {
         let same = kept
             .filter(|today| today.id == then.id)
             .and_then(|today| today.partitions.get(&name.number));
+        let replicas = kept.unwrap_or(then).partitions.get(&name.number);
         let staged = StagedPartition {
+            is_sole: replicas.is_some_and(|partition| partition.assigned.replicas.len() == 1),
             folder: replica.folder.clone(),
             start: replica.start,
             end: replica.end.saturating_add_unsigned(replica.open.len() as u64),

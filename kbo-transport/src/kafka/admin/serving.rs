@@ -162,11 +162,14 @@ impl Broker {
         Ok(GroupState::Offsets(offsets))
     }
 
-    /// Commits those of the offsets again that the group still has, or has lost.
+    /// Commits the offsets again that the group has lost, or has not passed. The last commits of an instant backup may be cut off.
     fn renew(&mut self, group: &str, offsets: &[Committed], period_ms: i64) -> Result<GroupState, ClientError> {
-        let now = self.committed(group, None)?;
+        let mut now = self.committed(group, None)?;
         let mut positions: BTreeMap<_, _> = offsets.iter().map(Position::of).collect();
-        positions.retain(|name, then| now.get(name).is_none_or(|now| now.offset < 0 || now == then));
+        positions.retain(|name, then| match now.remove(name).filter(|now| now.offset >= 0) {
+            Some(now) => now.offset <= std::mem::replace(then, now).offset,
+            None => true,
+        });
         // A classic group gets a new period when its last member leaves.
         if !positions.is_empty()
             && !self.commit_for(group, &positions, Some(period_ms))?

@@ -2,6 +2,7 @@
 
 mod basics;
 mod disasters;
+mod displaced;
 mod health;
 mod history;
 mod images;
@@ -35,6 +36,7 @@ pub(super) fn cases() -> Vec<Case> {
         history::CASES,
         release::CASES,
         served::CASES,
+        displaced::CASES,
         disasters::CASES,
         images::CASES,
         basics::CASES,

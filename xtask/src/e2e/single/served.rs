@@ -18,6 +18,7 @@ pub(super) const CASES: &[Case] = &[
         "a_restore_that_kafka_does_not_serve_is_undone_or_called_unproven",
         disproven,
     ),
+    Case::new("a_restore_that_acls_hide_is_proven_by_the_next_start", denied),
 ];
 
 /// Long enough for several of Kafka's checks, as [`old`] sets them.
@@ -154,6 +155,34 @@ fn data_dir(scene: &Scene) -> Result<std::path::PathBuf> {
     Ok(Path::new(scene.node.docker(&volume)?.trim()).to_owned())
 }
 
+fn denied(scene: &mut Scene) -> Result<()> {
+    scene.node.set(
+        "KAFKA_AUTHORIZER_CLASS_NAME",
+        "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    );
+    scene.node.set("KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND", "true");
+    scene.start()?;
+    scene.create_topic("secret", &[])?;
+    scene.produce("secret", 100)?;
+    // With one ACL on the topic, all other operations are denied.
+    scene
+        .node
+        .client(&["allow", "--prefix", "secret", "--operations", "create"])?;
+    let backup = scene.back_up()?;
+    scene
+        .kbo
+        .expect(0, &["restore", &backup, "--yes"])?
+        .says("unproven: kbo may not ask for secret")?;
+    scene
+        .node
+        .client(&["allow", "--prefix", "secret", "--operations", "all"])?;
+    scene
+        .kbo
+        .expect(0, &["start"])?
+        .says("restored and served: 1 topic, 100 records")?;
+    scene.has_records("secret", 100)
+}
+
 fn disproven(scene: &mut Scene) -> Result<()> {
     scene.start()?;
     scene.create_topic("orders", &[])?;
@@ -168,6 +197,7 @@ fn disproven(scene: &mut Scene) -> Result<()> {
     let undone = run.end()?.expect(1)?.says("orders-0 ends at offset 0 instead of 100")?;
     undone.says("what clients wrote meanwhile is kept")?;
     scene.has_records("orders", 120)?;
+    scene.kbo.run(&["list"])?.says("RESTORE FAILED")?;
 
     let back = scene.kbo.expect(0, &["previous", "restore", "--yes"])?;
     back.says("restored and served: 1 topic, 0 groups")?;

@@ -1,0 +1,235 @@
+//! Restores of a single topic: what they find, and what must hold after them.
+
+use std::collections::BTreeSet;
+
+use kbo_core::inventory::Dataset;
+use kbo_core::manifest::Manifest;
+use kbo_core::orchestrator::TopicRestoreRequest;
+use kbo_core::ports::topics::Shape;
+use kbo_core::report::Outcome;
+use kbo_core::topics::{Assigned, Committed, Held, Partition, Picture, Replica};
+
+use super::centre::Ended;
+use super::scenario::Job;
+use super::stage::Stage;
+use crate::FakeCluster;
+use crate::topics::{Log, TOPIC, Topic, Topics, backed_up};
+
+const ID: &str = "orders-id";
+const GROUP: &str = "billing";
+const RETENTION: &str = "retention.ms";
+
+/// Makes the restore of a scenario that of one topic, with its groups.
+#[derive(Debug, Clone, Copy)]
+pub struct SingleTopic {
+    /// Why it is restored.
+    pub mishap: Mishap,
+    /// How eager its producer is during the restore, in percent.
+    pub rate: u8,
+}
+
+/// What has happened to the topic since the backup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Mishap {
+    /// It has further records.
+    Polluted,
+    /// It is gone.
+    Deleted,
+    /// It was created again with more partitions, so the restore deletes it.
+    Recreated,
+}
+
+/// Two replicas of each partition, so that some brokers of larger clusters have none.
+fn shape(cluster: &FakeCluster, partitions: usize, retention: &str) -> Shape {
+    let brokers = cluster.world().partitions[0].2.clone();
+    let replicas = |number| {
+        brokers
+            .iter()
+            .copied()
+            .cycle()
+            .skip(number)
+            .take(brokers.len().min(2))
+            .collect()
+    };
+    Shape {
+        replicas: (0..partitions).map(replicas).collect(),
+        config: [(RETENTION.to_owned(), retention.to_owned())].into(),
+    }
+}
+
+/// Its retention needs no hold, wherever the clock has jumped.
+fn shape_in_backup(cluster: &FakeCluster) -> Shape {
+    shape(cluster, 2, "1000000000000")
+}
+
+fn at(offset: i64) -> Vec<Committed> {
+    vec![Committed {
+        topic: TOPIC.to_owned(),
+        partition: 0,
+        offset,
+        epoch: -1,
+        metadata: String::new(),
+        time: 0,
+    }]
+}
+
+fn picture(id: &str, shape: &Shape, source: &str, offset: i64) -> Picture {
+    let partition = |(partition, brokers): (i32, &Vec<i32>)| {
+        let assigned = Assigned {
+            replicas: brokers.clone(),
+            ..Assigned::default()
+        };
+        let replica = Replica {
+            partition,
+            end: 3,
+            ..Replica::default()
+        };
+        let held = Some(Held {
+            source: source.to_owned(),
+            is_in_sync: true,
+            replica,
+        });
+        (partition, Partition { assigned, held })
+    };
+    let topic = kbo_core::topics::Topic {
+        id: Some(id.to_owned()),
+        config: shape.config.clone(),
+        partitions: (0..).zip(&shape.replicas).map(partition).collect(),
+    };
+    Picture {
+        topics: [(TOPIC.to_owned(), topic)].into(),
+        groups: [(GROUP.to_owned(), at(offset))].into(),
+        ..Picture::default()
+    }
+}
+
+impl SingleTopic {
+    pub(super) fn befall(self, cluster: &FakeCluster, seed: u64) {
+        let mut topics = Topics::new(self.rate, seed);
+        let newer = |number| -> Log { backed_up(number).iter().map(|record| record + 50).collect() };
+        let today = match self.mishap {
+            Mishap::Polluted => Some(topics.fill(ID, &shape(cluster, 2, "5000"), |number| {
+                [backed_up(number), newer(number)].concat()
+            })),
+            Mishap::Recreated => Some(topics.fill("another-id", &shape(cluster, 3, "5000"), newer)),
+            Mishap::Deleted => None,
+        };
+        if let Some(today) = today {
+            today.groups.insert(GROUP.to_owned(), at(2));
+        }
+        cluster.world().topics = Some(topics);
+    }
+}
+
+/// `None` if the whole cluster is restored.
+pub(super) fn request(cluster: &FakeCluster, manifest: &Manifest) -> Option<TopicRestoreRequest> {
+    let today = cluster.world().topics.as_ref()?.topics.get(TOPIC).cloned();
+    let archive = manifest
+        .archives
+        .iter()
+        .find(|archive| archive.dataset == Dataset::Data)?;
+    Some(TopicRestoreRequest {
+        manifest: manifest.clone(),
+        then: picture(ID, &shape_in_backup(cluster), &archive.name, 1),
+        today: today
+            .map(|today| picture(&today.id, &today.shape, "", 2))
+            .unwrap_or_default(),
+        topics: vec![TOPIC.to_owned()],
+        groups: true,
+    })
+}
+
+/// The topic as it was found, and what kbo has said since.
+pub(super) struct Ledger {
+    found: Option<Topic>,
+    records: Vec<Log>,
+    /// Whether the restore says that it is done; `None` if it has not ended by itself.
+    is_restored: Option<bool>,
+    told: Vec<String>,
+}
+
+impl Ledger {
+    /// `None` if the whole cluster is restored.
+    pub(super) fn of(stage: &Stage) -> Option<Self> {
+        let world = stage.cluster.world();
+        let topics = world.topics.as_ref()?;
+        Some(Self {
+            found: topics.topics.get(TOPIC).cloned(),
+            records: topics.read(TOPIC),
+            is_restored: Some(false),
+            told: vec![],
+        })
+    }
+
+    pub(super) fn note(&mut self, stage: &Stage, job: Job, ended: Option<&Ended>) {
+        self.told.extend(stage.screen.lines());
+        self.told.extend(ended.iter().flat_map(|ended| ended.attention.clone()));
+        if matches!(job, Job::Restore { .. }) {
+            let outcome = ended
+                .map(|ended| ended.outcome)
+                .filter(|outcome| *outcome != Outcome::NeedsPerson);
+            self.is_restored = outcome.map(Outcome::is_done);
+        }
+    }
+
+    fn has_told(&self, text: &str) -> bool {
+        self.told.iter().any(|line| line.contains(text))
+    }
+
+    /// Whether the topic has the backup's records in place of those that were found.
+    fn is_replaced(&self, topics: &Topics) -> bool {
+        let read = topics.read(TOPIC);
+        let has_backup = read.len() == 2
+            && (0..)
+                .zip(&read)
+                .all(|(number, log)| log.starts_with(&backed_up(number)));
+        has_backup && self.records.first().is_none_or(|found| !read[0].starts_with(found))
+    }
+
+    /// An acknowledged record that no topic has. A restore replaces only those that it has found.
+    pub(super) fn missing(&self, stage: &Stage) -> Option<u32> {
+        let world = stage.cluster.world();
+        let topics = world.topics.as_ref()?;
+        let served: BTreeSet<u32> = topics
+            .topics
+            .keys()
+            .flat_map(|name| topics.read(name))
+            .flatten()
+            .collect();
+        let is_replaced = self.is_restored.unwrap_or_else(|| self.is_replaced(topics));
+        let found = self.records.iter().flatten().filter(|_| !is_replaced);
+        found
+            .chain(&topics.acknowledged)
+            .copied()
+            .find(|record| !served.contains(record))
+    }
+
+    /// Once all nodes are back: the topic is that of the backup or the one that was found, unless kbo has said otherwise.
+    pub(super) fn judge(&self, stage: &Stage) -> Result<(), String> {
+        if let Some(record) = self.missing(stage).filter(|_| !self.has_told("`kbo previous restore")) {
+            return Err(format!(
+                "the topic lacks the acknowledged record {record}, and kbo has not said where it is"
+            ));
+        }
+        let backup = shape_in_backup(&stage.cluster);
+        let world = stage.cluster.world();
+        let Some(topics) = &world.topics else { return Ok(()) };
+        let is_replaced = self.is_replaced(topics);
+        if self.is_restored == Some(true) && !is_replaced {
+            return Err("the restore is done, and the topic lacks the backup's records".to_owned());
+        }
+        let now = topics
+            .topics
+            .get(TOPIC)
+            .map(|now| (&now.shape, now.groups.get(GROUP).cloned()));
+        let wanted = if self.is_restored.unwrap_or(is_replaced) {
+            Some((&backup, Some(at(1))))
+        } else {
+            self.found.as_ref().map(|found| (&found.shape, Some(at(2))))
+        };
+        if now != wanted && !self.has_told(TOPIC) && !self.has_told(GROUP) {
+            return Err("the topic has other settings or offsets than it should, and kbo has not said so".to_owned());
+        }
+        Ok(())
+    }
+}
