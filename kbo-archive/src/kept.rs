@@ -100,7 +100,7 @@ pub(crate) fn keep(place: &Place, run: &RunId, why: Why) -> Result<Option<PathBu
     }
     let to = path(place, run, why);
     let undone = if why == Why::Asked {
-        swap::undone(run, place)?
+        swap::undone(run, place)?.filter(|path| *path == Staged::dir(place, run))
     } else {
         None
     };

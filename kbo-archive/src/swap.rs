@@ -282,11 +282,12 @@ pub(crate) fn replaced(run: &RunId, place: &Place) -> Result<Option<PathBuf>, Er
     Ok((is_swapped && look(&stage)?.is_some()).then_some(stage))
 }
 
-/// The path of the directory that the run has staged in its work folder, if that has been live and is no longer.
+/// The path of the directory that the run has staged, if that has been live and is no longer.
 pub(crate) fn undone(run: &RunId, place: &Place) -> Result<Option<PathBuf>, Error> {
-    let stage = Staged::dir(place, run);
-    let is_staged = Staged::read(place, run)?.is_some() && look(&stage)?.is_some();
-    let was_live = is_staged && look(&Staged::unused(place, run))?.is_none();
+    let Some(stage) = Staged::read(place, run)?.map(|staged| staged.stands(place)) else {
+        return Ok(None);
+    };
+    let was_live = look(&stage)?.is_some() && look(&Staged::unused(place, run))?.is_none();
     Ok((was_live && live_set(run, place)? == Some(Set::Former)).then_some(stage))
 }
 

@@ -18,7 +18,7 @@ use kbo_core::ports::topics::PartitionName;
 use kbo_core::topics::is_internal;
 
 use super::fit::Fitting;
-use super::{LogDir, REPLACED, Ready, TOPIC_ID, WORK, class_of, is_written_since, open, read_text, segments};
+use super::{LogDir, REPLACED, Ready, TOPIC_ID, WORK, class_of, is_written_since, open, read_text, segments_from};
 use crate::error::{At, Error};
 use crate::folder::Folder;
 use crate::kept_name::{self, Why};
@@ -152,7 +152,7 @@ impl LogDir {
         commits: Option<&[i64]>,
     ) -> Result<Ready, Error> {
         let to = self.begin(&name)?;
-        for segment in segments(from)? {
+        for segment in segments_from(from, start)? {
             copy_segment(from, &segment, &to)?;
         }
         let fitting = Fitting {
@@ -197,25 +197,30 @@ pub(super) fn keep_undone(place: &Place, run: &RunId, parent: &Folder, name: &st
 }
 
 /// Keeps a copy of a partition that the run has replaced. Kafka cuts a segment in place, so a link would not do.
-pub(super) fn keep_copy(dir: &LogDir, run: &RunId, name: &str) -> Result<(), Error> {
+pub(super) fn keep_copy(dir: &LogDir, run: &RunId, name: &str, start: i64) -> Result<(), Error> {
     // This frees the room of the restored partition.
     dir.work.remove(name)?;
     let (from, to) = (open(&dir.work.path(REPLACED).join(name))?, dir.work.make_folder(name)?);
-    for segment in segments(&from)?.iter().rev() {
-        match copy_segment(&from, segment, to.label()) {
-            // There was room during staging. The broker must not stay down for want of it.
-            Err(error) if error.kind() == NodeErrorKind::NoSpace => {
+    let segments = segments_from(&from, start)?;
+    match segments
+        .iter()
+        .try_for_each(|segment| copy_segment(&from, segment, to.label()))
+    {
+        // There was room during staging. The broker must not stay down for want of it, and the undo still notices a shorter log.
+        Err(error) if error.kind() == NodeErrorKind::NoSpace => {
+            for segment in &segments {
                 to.remove(segment)?;
                 from.link(segment, &to, segment)?;
             }
-            copied => copied?,
         }
+        copied => copied?,
     }
     to.sync()?;
     keep_undone(&dir.place, run, &dir.work, name)
 }
 
-/// Before a whole log dir that was swapped back is removed: keeps its partitions that were written to.
+/// Keeps the partitions that were written to in a whole log dir that was swapped back. They are linked, because the log dir may be one that
+/// an earlier run keeps for a while.
 pub(crate) fn keep_written(place: &Place, run: &RunId) -> Result<(), Error> {
     let Some(undone) = swap::undone(run, place)?.filter(|_| place.dataset == Dataset::Data) else {
         return Ok(());
@@ -223,7 +228,14 @@ pub(crate) fn keep_written(place: &Place, run: &RunId) -> Result<(), Error> {
     let (undone, marker) = (open(&undone)?, Staged::marker(place, run));
     for name in undone.names()? {
         if of_clients(&name).is_some() && is_written_since(&undone, &name, &marker)? {
-            keep_undone(place, run, &undone, &name)?;
+            let work = open(&place.folder(run))?;
+            work.remove(&name)?;
+            let (from, to) = (open(&undone.path(&name))?, work.make_folder(&name)?);
+            segments_from(&from, 0)?
+                .iter()
+                .try_for_each(|segment| from.link(segment, &to, segment))?;
+            to.sync()?;
+            keep_undone(place, run, &work, &name)?;
         }
     }
     Ok(())

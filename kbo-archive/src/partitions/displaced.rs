@@ -1,5 +1,6 @@
 //! Finds the replicas that a run has taken out of the log dirs, compares them with the live ones, and stages them again.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufReader, Read};
 use std::ops::Range;
@@ -7,16 +8,16 @@ use std::path::PathBuf;
 
 use kbo_core::ids::RunId;
 use kbo_core::ports::serving::DisplacedReplica;
-use kbo_core::ports::topics::StagedPartition;
+use kbo_core::ports::topics::{PartitionName, StagedPartition};
 
 use super::aside::{DELETED, UNDONE, kept_folder, of_clients};
 use super::fit::SHORTEST;
-use super::{LogDir, REPLACED, WORK, log_size, open, segments};
+use super::{LogDir, REPLACED, WORK, log_size, open, segments, size_from};
 use crate::error::{At, Error};
 use crate::folder::Folder;
 use crate::kept;
 use crate::kept_name::{self, Why};
-use crate::segment::{HEADER, Header};
+use crate::segment::{CONTROL, HEADER, Header};
 use crate::work::{DirSpec, Place};
 
 /// The replicas with records that a run has displaced. If it `compares`, each says what the live partition lacks of it.
@@ -61,7 +62,8 @@ pub fn check_undone(run: &RunId, dirs: &[DirSpec]) -> Result<(), Error> {
     )))
 }
 
-/// Stages copies of replicas that the run `of` has displaced. Their open transactions are aborted.
+/// Stages copies of replicas that the run `of` has displaced. Their open transactions are aborted, unless the live partition has
+/// their commit.
 ///
 /// # Errors
 /// Fails if one of them is not there, or cannot be copied.
@@ -72,7 +74,9 @@ pub fn stage_displaced(run: &RunId, of: &RunId, partitions: &[StagedPartition], 
             let mut ready = vec![];
             for (replica, path) in find(of, spec)? {
                 for wanted in left.extract_if(.., |wanted| wanted.folder == replica.folder) {
-                    ready.push(dir.stage_copy(&open(&path)?, wanted.name.clone(), wanted.start, Some(&[]))?);
+                    let kept = open(&path)?;
+                    let commits = committed_since(&kept, &replica.name, dirs)?;
+                    ready.push(dir.stage_copy(&kept, wanted.name.clone(), wanted.start, Some(&commits))?);
                 }
             }
             dir.finish(ready)?;
@@ -122,11 +126,7 @@ fn find(run: &RunId, spec: &DirSpec) -> Result<Vec<(DisplacedReplica, PathBuf)>,
 
 /// Looks for every batch in the live partition. Equal ends prove nothing: Kafka gives the offsets of lost records to new ones.
 fn compare(replica: &mut DisplacedReplica, kept: &mut Batches, dirs: &[DirSpec]) -> Result<(), Error> {
-    let mut live = None;
-    for spec in dirs {
-        live = live.or(open(&Place::of(spec)?.live)?.folder(&replica.name.to_string())?);
-    }
-    let mut live = live.map(Batches::of).transpose()?;
+    let mut live = live(&replica.name, dirs)?;
     let mut next_live = || live.as_mut().map_or(Ok(None), Batches::next);
     let mut other = next_live()?;
     while let Some(batch) = kept.next()? {
@@ -137,19 +137,53 @@ fn compare(replica: &mut DisplacedReplica, kept: &mut Batches, dirs: &[DirSpec])
             other = next_live()?;
         }
         replica.end = batch.offsets.end;
-        if other.as_ref() != Some(&batch) {
+        if other
+            .as_ref()
+            .is_none_or(|other| other.offsets != batch.offsets || other.header != batch.header)
+        {
             replica.lacking.get_or_insert(batch.offsets).end = replica.end;
             replica.checksum = crc32c::crc32c_append(replica.checksum, &batch.header);
         }
     }
+    replica.bytes = size_from(
+        &kept.folder,
+        replica.lacking.as_ref().map_or(0, |lacking| lacking.start),
+    )?;
     Ok(())
 }
 
-#[derive(PartialEq, Eq)]
+fn live(name: &PartitionName, dirs: &[DirSpec]) -> Result<Option<Batches>, Error> {
+    for spec in dirs {
+        if let Some(folder) = open(&Place::of(spec)?.live)?.folder(&name.to_string())? {
+            return Batches::of(folder).map(Some);
+        }
+    }
+    Ok(None)
+}
+
+/// The producers whose first transaction to end after the last write to `kept` was committed. Its marker went to the log that had taken
+/// this one's place. Markers and files both have the time of a broker's clock.
+fn committed_since(kept: &Folder, name: &PartitionName, dirs: &[DirSpec]) -> Result<Vec<i64>, Error> {
+    let (Some(mut live), Some(newest)) = (live(name, dirs)?, segments(kept)?.pop()) else {
+        return Ok(vec![]);
+    };
+    let written = kept.look(&newest)?.map_or(0, |stat| stat.st_mtime);
+    let mut endings = BTreeMap::new();
+    while let Some(batch) = live.next()? {
+        if let Some((header, commits)) = batch.marker.filter(|(header, _)| header.max_timestamp / 1000 > written) {
+            endings.entry(header.producer).or_insert(commits);
+        }
+    }
+    endings.retain(|_, commits| *commits);
+    Ok(endings.into_keys().collect())
+}
+
 struct Batch {
     offsets: Range<i64>,
     /// With the checksum of its records, and without its leader epoch, which an undo may reset.
     header: Vec<u8>,
+    /// If it ends a transaction: its header, and whether it commits.
+    marker: Option<(Header, bool)>,
 }
 
 /// Reads the headers of a partition's batches, while Kafka may append to it.
@@ -196,7 +230,11 @@ impl Batches {
         if !(SHORTEST..=left).contains(&header.total) {
             return Ok(None);
         }
-        reader.seek_relative(header.total.cast_signed() - (within(left) as u64).cast_signed())?;
+        // A marker has one record, whose ninth byte is the end of its key: 1 for a commit.
+        let is_marker = header.magic == 2 && header.attributes & CONTROL != 0 && header.total >= HEADER as u64 + 9;
+        let record = &mut [0; 9][..if is_marker { 9 } else { 0 }];
+        reader.read_exact(record)?;
+        reader.seek_relative(header.total.cast_signed() - ((within(left) + record.len()) as u64).cast_signed())?;
         self.current = Some((reader, left - header.total));
         let (last, from) = if header.magic < 2 {
             (header.base_offset, 12)
@@ -206,6 +244,7 @@ impl Batches {
         Ok(Some(Batch {
             offsets: header.base_offset..last.saturating_add(1),
             header: bytes[from..within(header.total)].to_vec(),
+            marker: record.last().map(|kind| (header, *kind == 1)),
         }))
     }
 }

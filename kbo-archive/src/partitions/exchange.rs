@@ -197,7 +197,13 @@ impl Exchange {
                     }
                 }
                 if !sole.contains(&name) && log_size(&replaced, &name)? > 0 {
-                    keep_copy(dir, &self.1, &name)?;
+                    let line = before.lines.iter().find(|(partition, _)| partition.to_string() == name);
+                    keep_copy(
+                        dir,
+                        &self.1,
+                        &name,
+                        line.and_then(|(_, [start, ..])| *start).unwrap_or(0),
+                    )?;
                 }
                 replaced.move_to(&name, &dir.live, &name)?;
             }

@@ -31,7 +31,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::{At, Error};
 use crate::folder::Folder;
 use crate::metaprops;
-use crate::rules::{DirClass, dir_class};
+use crate::rules::{DirClass, dir_class, segment_file};
 use crate::work::{self, DirSpec, Place};
 
 pub(crate) use aside::{keep, keep_written};
@@ -239,13 +239,23 @@ fn segments(partition: &Folder) -> Result<Vec<String>, Error> {
     Ok(names)
 }
 
+/// The same without those that end before `start`.
+fn segments_from(partition: &Folder, start: i64) -> Result<Vec<String>, Error> {
+    let mut names = segments(partition)?;
+    let first = names
+        .iter()
+        .rposition(|name| segment_file(name).is_some_and(|(base, _)| base <= start));
+    Ok(names.split_off(first.unwrap_or(0)))
+}
+
 /// Bytes in the segments of a partition; 0 if it is not there.
 fn log_size(parent: &Folder, name: &str) -> Result<u64, Error> {
-    let Some(folder) = parent.folder(name)? else {
-        return Ok(0);
-    };
+    parent.folder(name)?.map_or(Ok(0), |folder| size_from(&folder, 0))
+}
+
+fn size_from(folder: &Folder, start: i64) -> Result<u64, Error> {
     let size = |file: &String| Ok(folder.look(file)?.map_or(0, |stat| stat.st_size.cast_unsigned()));
-    segments(&folder)?.iter().map(size).sum()
+    segments_from(folder, start)?.iter().map(size).sum()
 }
 
 /// Whether Kafka has written to a partition since `marker` was written. Staged segments have the times of the backup.

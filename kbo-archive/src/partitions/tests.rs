@@ -190,6 +190,34 @@ fn lacking(dirs: &[DirSpec]) -> Vec<(i64, i64)> {
         .collect()
 }
 
+/// A client writes to `t-0`, once the broker has started.
+fn write_late(dir: &DirSpec) {
+    let late = dir.path.join("t-0/00000000000000000010.log");
+    write(late.clone(), batch(10, 5, 7, b"late"));
+    let later = std::time::SystemTime::now() + std::time::Duration::from_secs(1);
+    fs::File::open(late).unwrap().set_modified(later).unwrap();
+}
+
+/// The log dir after a displaced replica has come back as `u-0`.
+fn salvaged(dirs: &[DirSpec]) -> Files {
+    let replica = displaced(&run(), true, dirs).unwrap().remove(0);
+    let partition = StagedPartition {
+        name: PartitionName::new("u", 0),
+        folder: replica.folder,
+        start: replica.lacking.unwrap().start,
+        end: replica.end,
+        bytes: replica.bytes,
+        resets_epochs: true,
+        is_clean: false,
+        commits: vec![],
+        is_sole: true,
+    };
+    let later = "20261122T040000Z".parse().unwrap();
+    stage_displaced(&later, &run(), &[partition], dirs).unwrap();
+    swap::swap(&later, dirs).unwrap();
+    files(&dirs[0].path)
+}
+
 #[test]
 fn a_swap_back_keeps_only_partitions_that_clients_wrote_to() {
     for (has_grown, is_whole) in [(false, false), (true, false), (false, true), (true, true)] {
@@ -197,10 +225,7 @@ fn a_swap_back_keeps_only_partitions_that_clients_wrote_to() {
         let dirs = staged_as(root.path(), is_whole);
         swap::swap(&run(), &dirs).unwrap();
         if has_grown {
-            let late = dirs[0].path.join("t-0/00000000000000000010.log");
-            write(late.clone(), batch(10, 5, 7, b"late"));
-            let after_the_start = std::time::SystemTime::now() + std::time::Duration::from_secs(1);
-            fs::File::open(late).unwrap().set_modified(after_the_start).unwrap();
+            write_late(&dirs[0]);
         }
         swap::swap_back(&run(), &dirs).unwrap();
         clean::remove(&dirs, &CleanRequest::Run(run())).unwrap();
@@ -225,23 +250,53 @@ fn a_log_that_kafka_cuts_after_a_swap_back_is_kept_and_comes_back_under_another_
     write(dirs[0].path.join("t-0").join(TODAY), log(8, b"the leader's"));
     assert_eq!(lacking(&dirs), [(9010, 9015)]);
 
-    let partition = StagedPartition {
-        name: PartitionName::new("u", 0),
-        folder: displaced(&run(), true, &dirs).unwrap().remove(0).folder,
-        start: 9010,
-        end: 9015,
-        bytes: 0,
-        resets_epochs: true,
-        is_clean: false,
-        commits: vec![],
-        is_sole: true,
-    };
-    let later = "20261122T040000Z".parse().unwrap();
-    stage_displaced(&later, &run(), &[partition], &dirs).unwrap();
-    swap::swap(&later, &dirs).unwrap();
-    let back = files(&dirs[0].path);
+    let back = salvaged(&dirs);
     assert_eq!(back[&format!("u-0/{TODAY}")], log(0, b"acknowledged"));
     assert_eq!(back[STARTS], b"0\n2\nt 0 9000\nu 0 9010\n");
+}
+
+#[test]
+fn a_displaced_transaction_ends_as_it_has_ended_in_the_live_partition() {
+    let root = tempfile::tempdir().unwrap();
+    let dirs = [log_dir(root.path(), "today", 0)];
+    let log = [transactional(0, 41), transactional(10, 42)].concat();
+    let kept = root
+        .path()
+        .join(format!("today.partitions-{}/undone/0/t-0/{LOG}", run()));
+    write(kept.clone(), &log);
+    fs::File::open(kept)
+        .unwrap()
+        .set_modified(std::time::UNIX_EPOCH)
+        .unwrap();
+    let (_, ended) = fitted(
+        &Fitting {
+            is_clean: false,
+            commits: Some(&[41]),
+            ..AS_IT_IS
+        },
+        &log,
+    )
+    .unwrap();
+    write(dirs[0].path.join("t-0").join(LOG), &ended[LOG][log.len()..]);
+    assert_eq!(
+        salvaged(&dirs)["u-0/00000000000000000000.txnindex"],
+        ended["00000000000000000000.txnindex"]
+    );
+}
+
+#[test]
+fn an_undone_return_to_replaced_data_keeps_what_clients_wrote_to_them() {
+    let root = tempfile::tempdir().unwrap();
+    let dirs = [log_dir(root.path(), "today", 9000)];
+    let earlier = "20261122T020000Z".parse().unwrap();
+    log_dir(root.path(), &format!("today.until-ready-{earlier}"), 0);
+    kept::stage(&run(), &earlier, &dirs).unwrap();
+    swap::swap(&run(), &dirs).unwrap();
+    write_late(&dirs[0]);
+    swap::swap_back(&run(), &dirs).unwrap();
+    clean::remove(&dirs, &CleanRequest::RunKeepingPrevious(run())).unwrap();
+    clean::remove(&dirs, &CleanRequest::Kept(earlier)).unwrap();
+    assert_eq!(lacking(&dirs), [(0, 15)]);
 }
 
 #[test]

@@ -247,17 +247,18 @@ impl Run<'_> {
         let displaces = |step: &Step| matches!(step, Step::Swap { .. } | Step::SetAside { .. });
         let is_undone = phase == Phase::RolledBack && self.has_begun(displaces);
         if self.is_restore() && (phase == Phase::Done || self.is_kept() || has_served || is_undone) {
-            let (now, unknown) = self.o.kept().await;
+            let (mut now, unknown) = self.o.kept().await;
             for (name, error) in unknown {
                 tracing::warn!("{name}: cannot tell whether it keeps replaced data: {error}");
             }
-            let written = now.iter().find(|kept| kept.run == *self.id() && kept.has_partitions());
-            if let Some(kept) = written.filter(|_| self.prepared.plan.topics.is_none()) {
-                self.attend(format!(
-                    "restored partitions were written to before the undo, and are kept: {}; {}",
-                    some_of(&kept.lines()),
-                    kept.commands()
-                ));
+            let is_own = |kept: &Kept| kept.run == *self.id() && kept.has_partitions();
+            if let Some(at) = now
+                .iter()
+                .position(is_own)
+                .filter(|_| self.prepared.plan.topics.is_none())
+                && !Box::pin(self.keeps_written(&now[at])).await
+            {
+                now.remove(at);
             }
             staying = now;
         }

@@ -130,7 +130,7 @@ pub(super) struct Run<'a> {
     pub(super) failed: Arc<AtomicBool>,
     pub(super) undoing: AtomicBool,
     /// Whether the journal has failed during the undo and this has been reported.
-    unwritten: AtomicBool,
+    pub(super) unwritten: AtomicBool,
     /// The claim that the run makes to its nodes.
     pub(super) claimed: OnceLock<Claim>,
     /// The backup that is being written.

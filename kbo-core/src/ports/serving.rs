@@ -114,7 +114,7 @@ pub struct DisplacedReplica {
     pub is_deleted: bool,
     /// One after its last offset.
     pub end: i64,
-    /// Size of its log in bytes.
+    /// Size of its log in bytes, without the segments before what is lacking.
     pub bytes: u64,
     /// From the first to the last of its batches that the live partition lacks.
     pub lacking: Option<Range<i64>>,

@@ -194,7 +194,11 @@ async fn drive(stage: &Arc<Stage>, acts: &[Act]) -> Result<(), String> {
 async fn commanded(stage: &Arc<Stage>, number: usize, act: &Act) -> Result<(Option<Ended>, Option<Ended>), String> {
     let centre = centre_of(number, Side::First);
     stage.begins(centre.clone(), &act.troubles);
-    stage.cluster.is_piecemeal(act.job == Job::Rolling);
+    // The restore of a topic stops only the nodes that hold it, if a quorum remains.
+    let has_topics = stage.cluster.world().topics.is_some();
+    stage
+        .cluster
+        .is_piecemeal(act.job == Job::Rolling || has_topics && act.job.makes_backup().is_none());
     stage.cluster.is_to_start(act.job.starts_what_is_down());
     let ended = sent(stage, &centre, centre::store(stage, &act.store_fails), 0, act.job);
     let beside = act.beside.map(|beside| {

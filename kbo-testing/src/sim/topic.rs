@@ -227,6 +227,9 @@ impl Ledger {
         } else {
             self.found.as_ref().map(|found| (&found.shape, Some(at(2))))
         };
+        // A topic that is created gets the brokers that run.
+        let [now, wanted] =
+            [now, wanted].map(|topic| topic.map(|(shape, offsets)| (shape.replicas.len(), &shape.config, offsets)));
         if now != wanted && !self.has_told(TOPIC) && !self.has_told(GROUP) {
             return Err("the topic has other settings or offsets than it should, and kbo has not said so".to_owned());
         }

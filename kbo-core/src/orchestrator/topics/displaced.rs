@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use super::brokers::{Brokers, ends};
 use crate::ids::{NodeName, RunId};
-use crate::kept::commands_for_partitions;
+use crate::kept::{Kept, commands_for_partitions};
 use crate::orchestrator::Orchestrator;
 use crate::orchestrator::run::{Run, StepError};
 use crate::plan::Step;
@@ -140,6 +140,22 @@ impl Run<'_> {
             }
         }
         Ok(lacking)
+    }
+
+    /// After the undo of a whole restore: asks for attention if the partitions that were written to have records that the topics lack.
+    /// Otherwise a follower has only caught up, and they are removed. Returns whether they stay.
+    pub(in crate::orchestrator) async fn keeps_written(&self, kept: &Kept) -> bool {
+        for node in kept.nodes() {
+            let replicas = self.o.displaced_on(node, &kept.run, true).await;
+            if !replicas.is_ok_and(|all| all.iter().all(|replica| replica.lacking.is_none())) {
+                let (places, commands) = (some_of(&kept.lines()), kept.commands());
+                self.attend(format!(
+                    "restored partitions were written to before the undo, and are kept: {places}; {commands}"
+                ));
+                return true;
+            }
+        }
+        !self.o.discard(kept).await.is_empty()
     }
 
     fn tell_displaced(&self, what: &str, found: Result<BTreeSet<String>, StepError>) {

@@ -11,48 +11,34 @@ use crate::ports::topics::{Admin, Shape};
 /// The setting by which a run knows a topic that it has created. It has no effect while compaction is suspended.
 const SIGNATURE: &str = "delete.retention.ms";
 
-/// How far an undo has got with filling a topic that it has created again.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Filled {
-    /// No node has kept the records that were set aside.
-    No,
-    /// Some nodes may have, and others have swapped back.
-    Partly,
-    /// All nodes have. This is the undo's point of no return.
-    Wholly,
+/// Whether all nodes have kept what an undo has swapped into a topic that it has created again. This is the undo's point of no return. A
+/// node keeps what it has swapped by cleaning up.
+fn is_filled(entries: &[Entry], topic_id: &str) -> bool {
+    let is_creation =
+        |entry: &Entry| matches!(entry, Entry::Topic { id: Some(id), ends, .. } if id == topic_id && !ends.is_empty());
+    let since = entries.iter().skip_while(|entry| !is_creation(entry));
+    let mut swapped = BTreeSet::new();
+    for entry in since.take_while(|entry| !matches!(entry, Entry::UndoStarted { .. } | Entry::TakenOver { .. })) {
+        match entry {
+            Entry::Intent {
+                step: Step::Swap { node, .. },
+                ..
+            } => _ = swapped.insert(node),
+            Entry::Done {
+                step: Step::Clean { node, .. },
+                ..
+            } if swapped.remove(node) && swapped.is_empty() => return true,
+            _ => {}
+        }
+    }
+    false
 }
 
-impl Filled {
-    /// By the entries from the topic's creation to the next undo. A node keeps what it has swapped by cleaning up.
-    fn by(entries: &[Entry], topic_id: &str) -> Self {
-        let is_creation = |entry: &Entry| matches!(entry, Entry::Topic { id: Some(id), ends, .. } if id == topic_id && !ends.is_empty());
-        let since = entries.iter().skip_while(|entry| !is_creation(entry));
-        let (mut swapped, mut filled) = (BTreeSet::new(), Self::No);
-        for entry in since.take_while(|entry| !matches!(entry, Entry::UndoStarted { .. } | Entry::TakenOver { .. })) {
-            match entry {
-                Entry::Intent {
-                    step: Step::Swap { node, .. },
-                    ..
-                } => _ = swapped.insert(node),
-                Entry::Intent {
-                    step: Step::Clean { .. },
-                    ..
-                } if !swapped.is_empty() => filled = Self::Partly,
-                Entry::Done {
-                    step: Step::Clean { node, .. },
-                    ..
-                } if swapped.remove(node) && swapped.is_empty() => return Self::Wholly,
-                _ => {}
-            }
-        }
-        filled
-    }
-
-    /// Whether a topic with these end offsets has no record of a client.
-    pub(super) fn is_untouched(self, ends: &[i64], set_aside: &[i64]) -> bool {
-        let mut ends = ends.iter().enumerate();
-        ends.all(|(number, end)| *end == 0 || self == Self::Partly && set_aside.get(number) == Some(end))
-    }
+/// Whether a topic with these end offsets has nothing but what an undo may have filled it with, perhaps without a journal. If clients have
+/// written exactly as much, their records are displaced and kept.
+pub(super) fn is_untouched(ends: &[i64], set_aside: &[i64]) -> bool {
+    let mut ends = ends.iter().enumerate();
+    ends.all(|(number, end)| *end == 0 || set_aside.get(number) == Some(end))
 }
 
 impl Run<'_> {
@@ -70,9 +56,9 @@ impl Run<'_> {
         })
     }
 
-    /// How far the topic with this id was filled.
-    pub(super) fn filled(&self, topic_id: &str) -> Filled {
-        Filled::by(&self.results().entries, topic_id)
+    /// Whether an undo has filled the topic with this id for good.
+    pub(super) fn has_filled(&self, topic_id: &str) -> bool {
+        is_filled(&self.results().entries, topic_id)
     }
 
     /// The shape with the time of the run in a setting, in case the run dies before it has noted the topic's id.
@@ -104,7 +90,7 @@ impl Run<'_> {
             let config = brokers.config(Admin::Config(name.to_owned())).await?;
             let mut requested = Shape::default().suspended();
             // The plan of kbo 0.2 has no such part, and its topics have no signature.
-            if self.prepared.plan.serving.is_some() {
+            if self.prepared.plan.serving.is_some() || brokers.plan.displaced_by.is_some() {
                 requested = self.signed(&requested);
             }
             if requested
@@ -171,30 +157,24 @@ mod tests {
             done(clean("b1")),
             done(clean("b2")),
         ];
-        for (written, wanted) in [
-            (1, Filled::No),
-            (3, Filled::No),
-            (4, Filled::Partly),
-            (5, Filled::Partly),
-            (6, Filled::Wholly),
-        ] {
+        for (written, wanted) in [(1, false), (3, false), (4, false), (5, false), (6, true)] {
             // A recovery cleans up too, after it has swapped back.
             let recovery = [Entry::UndoStarted { at }, done(clean("b1")), done(clean("b2"))];
             assert_eq!(
-                Filled::by(&[&all[..written], &recovery].concat(), "new"),
+                is_filled(&[&all[..written], &recovery].concat(), "new"),
                 wanted,
                 "after {written} entries"
             );
         }
-        assert_eq!(Filled::by(&all, "another"), Filled::No);
+        assert!(!is_filled(&all, "another"));
     }
 
     #[test]
     fn records_are_kbos_own_only_where_it_may_have_left_exactly_so_many() {
-        assert!(Filled::No.is_untouched(&[0, 0], &[7, 8]));
-        assert!(!Filled::No.is_untouched(&[7, 0], &[7, 8]));
-        assert!(Filled::Partly.is_untouched(&[7, 0], &[7, 8]));
-        assert!(!Filled::Partly.is_untouched(&[7, 3], &[7, 8]));
-        assert!(!Filled::Partly.is_untouched(&[7, 9], &[7, 8]));
+        assert!(is_untouched(&[0, 0], &[7, 8]));
+        assert!(!is_untouched(&[7, 0], &[]));
+        assert!(is_untouched(&[7, 0], &[7, 8]));
+        assert!(!is_untouched(&[7, 3], &[7, 8]));
+        assert!(!is_untouched(&[7, 9], &[7, 8]));
     }
 }

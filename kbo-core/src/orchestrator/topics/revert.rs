@@ -5,9 +5,10 @@
 //! clients: they may have written for hours before a dead run is recovered.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
 use super::brokers::{Brokers, ends, wrong};
-use super::known::Filled;
+use super::known::is_untouched;
 use crate::ids::NodeName;
 use crate::journal::Entry;
 use crate::kept::commands_for_partitions;
@@ -62,7 +63,8 @@ impl Run<'_> {
             // What an earlier undo has found is unknown here.
             self.look_for_lacking_records(&brokers).await;
         }
-        let is_back = !is_kept && !self.results().beyond_recovery;
+        // If the journal lacks this undo, the next one does it again and needs what was set aside.
+        let is_back = !is_kept && !self.results().beyond_recovery && !self.unwritten.load(Ordering::Relaxed);
         if is_back && self.has_begun(|step| matches!(step, Step::SetAside { .. }) || *step == TopicTask::Prepare.into())
         {
             // What stays is reported.
@@ -104,7 +106,7 @@ impl Run<'_> {
                 continue;
             }
             if let Some((former, now)) = topic.deleted().zip(now)
-                && self.filled(&now.id) == Filled::Wholly
+                && self.has_filled(&now.id)
             {
                 // An earlier undo was killed after that, and clients may have used the topic since.
                 filled.push((name, former));
@@ -121,6 +123,9 @@ impl Run<'_> {
         }
         // Before retention and compaction go on, which remove records for good reasons.
         self.look_for_lacking_records(brokers).await;
+        for &(name, former) in in_place.iter().chain(&emptied).chain(&filled) {
+            self.compare_ends(brokers, name, former).await;
+        }
         for (name, former) in in_place
             .into_iter()
             .filter(|_| !planted::is(Mistake::RetentionStaysOff))
@@ -150,6 +155,25 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// A node has no copy of a log that was cut if its disk was full, or if kbo 0.2 has swapped it back.
+    async fn compare_ends(&self, brokers: &Brokers<'_>, name: &str, former: &FormerTopic) {
+        let brokers = Brokers {
+            patience: super::PREFLIGHT,
+            ..*brokers
+        };
+        let now = brokers
+            .extents(name, &former.shape.replicas)
+            .await
+            .map(ends)
+            .unwrap_or_default();
+        let then = self.ends_of(&former.id).unwrap_or_default();
+        if let Some((number, (now, then))) = now.iter().zip(&then).enumerate().find(|(_, (now, then))| now < then) {
+            self.attend(format!(
+                "{name}-{number} ends at offset {now} instead of {then}; `kbo status` shows what is kept"
+            ));
+        }
+    }
+
     /// Reverts one topic. If the run had deleted it, it is created again and returned, to get its records back.
     async fn revert_topic<'p>(
         &self,
@@ -167,10 +191,7 @@ impl Run<'_> {
         }
         let may_go = async |now: &Described| {
             let found = ends(brokers.extents(name, &now.replicas).await?);
-            Ok::<_, StepError>(
-                self.filled(&now.id)
-                    .is_untouched(&found, &self.ends_of(&now.id).unwrap_or_default()),
-            )
+            Ok::<_, StepError>(is_untouched(&found, &self.ends_of(&now.id).unwrap_or_default()))
         };
         match (&topic.former, now) {
             (Some(former), Some(now)) if topic.is_created && !may_go(now).await? => {

@@ -50,6 +50,7 @@ impl Run<'_> {
                 self.note_topics_served(brokers.plan.topics.len());
             }
             TopicTask::Configure => {
+                self.look_for_late_records(&brokers).await;
                 self.learn_defaults().await;
                 // Before a recovery gets here, a topic may have been deleted.
                 for (name, now) in &brokers.described(None).await? {
@@ -59,7 +60,6 @@ impl Run<'_> {
                         self.configure_restored(&brokers, name, topic).await?;
                     }
                 }
-                self.look_for_late_records(&brokers).await;
             }
             TopicTask::Commit => {
                 for (group, offsets) in &brokers.plan.groups {
@@ -180,7 +180,7 @@ impl Run<'_> {
             let former = topic.former.as_ref().map(|former| &former.id);
             if let Some(deleted) = topic.deleted() {
                 // kbo may die right after the deletion. If a policy refuses this, the undo says what may be missing.
-                let _ = brokers.alter(name, &deleted.shape.with(&ONE_SEGMENT)).await;
+                let _ = brokers.alter(name, &deleted.shape.suspended().with(&ONE_SEGMENT)).await;
                 self.set_aside_again(brokers).await?;
             }
             if topic.is_created {
