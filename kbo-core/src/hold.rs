@@ -87,6 +87,15 @@ impl fmt::Display for Hold {
 pub struct Restores {
     /// The holds that were made, oldest first. The cluster's settings tell which are in force.
     pub holds: Vec<Hold>,
+    /// The last hold of each topic that was released. It can come back with replaced data.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) released: Vec<Hold>,
+    /// Where restores have moved the producer ids. A cluster that is wiped forgets that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) next_producer_id: Option<i64>,
+    /// The last restore whose proof has failed in a start. The data that it has replaced are not removed unasked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) disproven: Option<RunId>,
     /// The last restore, if Kafka has not been seen to serve it.
     pub unproven: Option<Unproven>,
 }
@@ -170,6 +179,27 @@ impl Defaults {
         };
         brokers.into_iter().map(of_one).reduce(first).unwrap_or_default()
     }
+}
+
+/// A broker's retention under the names that topics use. The finest unit that is set counts (`KafkaConfig.logRetentionTimeMillis`).
+pub fn topic_defaults(broker: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let in_ms = |(unit, ms): (&str, i64)| {
+        let count: i64 = broker.get(&format!("log.retention.{unit}"))?.trim().parse().ok()?;
+        Some(count.saturating_mul(ms).max(-1).to_string())
+    };
+    let units = [("ms", 1), ("minutes", 60_000), ("hours", 3_600_000)];
+    let settings = [
+        ("retention.ms", units.into_iter().find_map(in_ms)),
+        ("cleanup.policy", broker.get("log.cleanup.policy").cloned()),
+        (
+            "offsets.retention.minutes",
+            broker.get("offsets.retention.minutes").cloned(),
+        ),
+    ];
+    let known = settings.into_iter();
+    known
+        .filter_map(|(key, value)| Some((key.to_owned(), value?)))
+        .collect()
 }
 
 fn deletes(policy: &str) -> bool {
@@ -340,6 +370,20 @@ mod tests {
         };
         assert_eq!(again(TAKEN - 1), Some((None, WEEK, WEEK + 500 * HOUR)));
         assert_eq!(again(TAKEN + 1), Some((None, WEEK, WEEK + 600 * HOUR)));
+    }
+
+    #[test]
+    fn the_finest_unit_of_a_brokers_retention_counts() {
+        let retention = |ms: &str, minutes: &str, hours: &str| {
+            let set = [("ms", ms), ("minutes", minutes), ("hours", hours)];
+            let broker = set.map(|(unit, value)| (format!("log.retention.{unit}"), value.to_owned()));
+            topic_defaults(&broker.into()).remove("retention.ms")
+        };
+        assert_eq!(retention("", "", "168").unwrap(), "604800000");
+        assert_eq!(retention("", "2", "168").unwrap(), "120000");
+        assert_eq!(retention("5", "2", "168").unwrap(), "5");
+        assert_eq!(retention("", "", "-1").unwrap(), "-1");
+        assert_eq!(retention("", "", ""), None);
     }
 
     #[test]

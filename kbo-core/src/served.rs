@@ -6,7 +6,7 @@ use std::fmt;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::hold::{Aging, Defaults, Hold, in_force};
+use crate::hold::{Aging, Defaults, Hold, in_force, topic_defaults};
 use crate::manifest::Manifest;
 use crate::ports::serving::LiveTopic;
 use crate::text::some_of;
@@ -97,9 +97,9 @@ impl Expectation {
         expectation
     }
 
-    /// By the files of nodes that are about to start on data of this time. Their checkpoints may be ahead of their logs after a crash.
-    pub(crate) fn of_files(taken: Timestamp, nodes: Vec<(String, Holdings)>) -> Self {
-        Self::read(taken, nodes, |_| true)
+    /// By the files of nodes that are about to start on data of this time. Those of a backup without an index may be degraded.
+    pub(crate) fn of_files(taken: Timestamp, nodes: Vec<(String, Holdings)>, is_backup: bool) -> Self {
+        Self::read(taken, nodes, |_| is_backup)
     }
 
     fn read(taken: Timestamp, nodes: Vec<(String, Holdings)>, is_degraded: impl Fn(&String) -> bool) -> Self {
@@ -178,9 +178,18 @@ impl Expectation {
         topics.filter_map(|(name, topic)| aging.hold(name, topic)).collect()
     }
 
-    /// The holds that its topics need at `now`, on brokers with Kafka's default retention.
-    pub fn holds_at(&self, now: Timestamp) -> Vec<Hold> {
-        self.needed(&self.aging(now, Defaults::default()))
+    /// The holds that its topics need at `now` on brokers with these properties, each with what is lost without it.
+    pub fn holds_at<'a>(
+        &self,
+        now: Timestamp,
+        brokers: impl IntoIterator<Item = &'a BTreeMap<String, String>>,
+    ) -> Vec<(Hold, String)> {
+        let defaults: Vec<_> = brokers.into_iter().map(topic_defaults).collect();
+        let aging = self.aging(now, Defaults::of(&defaults));
+        let topics = self.topics.iter();
+        topics
+            .filter_map(|(name, topic)| Some((aging.hold(name, topic)?, aging.loss(name, topic))))
+            .collect()
     }
 
     /// The groups that would lose offsets.

@@ -81,6 +81,17 @@ impl Gatherer {
         }
     }
 
+    /// Notes the last batch of the oldest segment, which is not read. Retention counts from its time, or from a later one.
+    pub(super) fn oldest(&mut self, header: &Header) {
+        if let Some(segment) = self
+            .replica
+            .as_mut()
+            .and_then(|replica| replica.found.segments.first_mut())
+        {
+            segment.latest = segment.latest.or(Some(header.max_timestamp).filter(|time| *time >= 0));
+        }
+    }
+
     /// What a verifier has to keep of the file's batches.
     pub(crate) fn keep(&self) -> Keep {
         match &self.replica {

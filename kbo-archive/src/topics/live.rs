@@ -17,7 +17,7 @@ use crate::work::DirSpec;
 use crate::{metadata, records, regular};
 
 /// Gathers what a node's log dirs hold: topics, ACLs, users, committed offsets, and the first and last offset of each replica. Returns an
-/// index in Base64. Replicas are not read, so it has neither numbers nor times of records.
+/// index in Base64. Replicas are not read, so it has no numbers of records, and only the time of each oldest segment.
 ///
 /// # Errors
 /// Fails if a log dir cannot be read.
@@ -40,8 +40,11 @@ pub fn gather(log_dirs: &[DirSpec]) -> Result<String, Error> {
             for file in &files {
                 note(&mut gatherer, &format!("{place}/{file}"), &path.join(file))?;
             }
-            if let Some(header) = last_batch(&path, &files) {
+            if let Some(header) = last_batch(&path, files.iter().rev()) {
                 gatherer.tail(&header);
+            }
+            if let Some(header) = last_batch(&path, files.iter()) {
+                gatherer.oldest(&header);
             }
         }
     }
@@ -66,9 +69,9 @@ pub fn parse(gathered: &str) -> Result<Holdings, Error> {
     Ok(holdings)
 }
 
-/// The header of the last batch in a partition's last segment. The checkpoints are some seconds behind.
-fn last_batch(dir: &Path, files: &[String]) -> Option<Header> {
-    let (base, file) = files.iter().rev().find_map(|file| match segment_file(file)? {
+/// The header of the last batch in the first of these files that is a segment. The checkpoints are some seconds behind.
+fn last_batch<'a>(dir: &Path, mut files: impl Iterator<Item = &'a String>) -> Option<Header> {
+    let (base, file) = files.find_map(|file| match segment_file(file)? {
         (base, "log") => Some((base, dir.join(file))),
         _ => None,
     })?;

@@ -123,7 +123,8 @@ async fn the_next_start_proves_and_holds_what_was_restored_onto_stopped_nodes_an
         assert_eq!((started.holds.len(), scene.cluster.content()), (1, restored));
         // The replaced data stay as long as the restore is in doubt.
         assert_eq!(started.discarded.is_empty(), lacks > 0);
-        assert_eq!(power(&scene, Operation::Start).await.served, None);
+        let again = power(&scene, Operation::Restart).await;
+        assert_eq!((again.served, again.discarded), (None, vec![]));
     }
 }
 
@@ -209,4 +210,35 @@ async fn a_failed_proof_is_in_the_record_of_the_backup_until_one_passes() {
         let listed = scene.orchestrator(None).store.list().await.unwrap();
         assert_eq!(listed[0].health.faults().len(), faults);
     }
+}
+
+#[tokio::test]
+async fn producer_ids_move_past_those_of_an_earlier_restore_or_the_run_says_that_they_have_not() {
+    let scene = Scene::new(Shape::SINGLE, Job::ProvenRestore).await;
+    for (denies, least) in [(true, 1000), (false, 51_000), (false, 101_000)] {
+        // As after a wipe: only the backup knows of any.
+        scene
+            .cluster
+            .serving(|kafka| (kafka.next_producer_id, kafka.denies) = (1000, denies));
+        let report = run(&scene, restore(&scene, true).await).await;
+        assert_eq!(
+            report.warnings.concat().contains("restart the producers"),
+            denies,
+            "{report:#?}"
+        );
+        assert_eq!(scene.cluster.serving(|kafka| kafka.next_producer_id), least);
+    }
+}
+
+#[tokio::test]
+async fn a_cluster_that_others_have_started_and_used_gets_no_groups_back_and_no_blame() {
+    let scene = Scene::new(Shape::SINGLE, Job::ProvenRestore).await;
+    power(&scene, Operation::Stop).await;
+    run(&scene, restore(&scene, false).await).await;
+    scene.cluster.operator_starts("x1");
+    scene.cluster.clock().advance(Duration::from_secs(86_400));
+    scene.cluster.serving(|kafka| kafka.lacks = 1);
+    let report = power(&scene, Operation::Restart).await;
+    assert_eq!((report.outcome, &report.holds), (Outcome::Done, &vec![]), "{report:#?}");
+    assert!(scene.cluster.serving(|kafka| kafka.renewed.is_empty()));
 }

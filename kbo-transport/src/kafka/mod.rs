@@ -51,7 +51,6 @@ pub(crate) use launch::{Image, Launch, Starts};
 pub(crate) use sources::EffectiveConfig;
 
 // What it does with restored data.
-pub(crate) use admin::topic_defaults;
 
 // Whether it is ready.
 pub use credentials::Credentials;

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use kbo_archive::metadata::{self, Image};
 use kbo_archive::{Error, partitions};
+use kbo_core::hold::topic_defaults;
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::NodeError;
 use kbo_core::ports::serving::{NodeSettings, Recipient, ServingAnswer, ServingRequest};
 
 use super::{LocalNode, blocking};
-use crate::kafka::topic_defaults;
 
 impl LocalNode {
     pub(super) async fn serve(&self, request: &ServingRequest) -> Result<ServingAnswer, NodeError> {

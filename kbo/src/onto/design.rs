@@ -37,6 +37,8 @@ pub(super) struct Design {
     pub(super) pinned: BTreeMap<String, String>,
     /// Whether brokers of the original still lead partitions in the backup.
     pub(super) has_leaders: bool,
+    /// [`Listening::retention`] of each broker.
+    pub(super) retentions: Vec<BTreeMap<String, String>>,
     pub(super) findings: Vec<Finding>,
 }
 
@@ -94,6 +96,7 @@ impl Design {
             .collect();
         let nodes = made.iter().enumerate().map(|(at, made)| made.shown(at, &addresses));
         let body = |made: &Made<'_>| (made.pair.node.name.clone(), Body(made.body.clone()));
+        let brokers = made.iter().filter(|made| made.pair.node.role.is_broker());
         Ok(Self {
             manifest: renamed(backup, &pairs, new_id),
             original_id: backup.cluster_id.clone(),
@@ -102,6 +105,7 @@ impl Design {
             changes,
             pinned: pinned(&pins, &pairs),
             has_leaders: !contents.log.leaders.is_empty(),
+            retentions: brokers.map(|made| made.listening.retention.clone()).collect(),
             findings,
         })
     }

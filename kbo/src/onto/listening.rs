@@ -28,6 +28,8 @@ pub(super) struct Listening {
     pub(super) among_brokers: Vec<String>,
     pub(super) has_keystore: bool,
     pub(super) has_remote_storage: bool,
+    /// `log.retention.*` and `log.cleanup.policy`
+    pub(super) retention: BTreeMap<String, String>,
 }
 
 impl Listening {
@@ -73,6 +75,9 @@ impl Listening {
                 self.among_brokers.push(value.trim().to_ascii_uppercase());
             }
             "remote.log.storage.system.enable" => self.has_remote_storage |= value.trim().eq_ignore_ascii_case("true"),
+            "log.retention.ms" | "log.retention.minutes" | "log.retention.hours" | "log.cleanup.policy" => {
+                self.retention.insert(key.to_owned(), value.to_owned());
+            }
             _ => self.has_keystore |= key.contains("ssl.keystore."),
         }
     }

@@ -94,9 +94,18 @@ impl Cluster {
         let mut design = design.map_err(|error| Error::new(Outcome::Failed, format!("a thread died: {error}")))??;
         let mut serving = self.expectation(&backup.id).await?;
         serving.starts_later = true;
-        let holds = serving.expectation.iter().filter(|_| !onto.lets_expire);
-        let holds = holds.flat_map(|expectation| expectation.holds_at(kbo_core::ports::clock::now()));
-        (design.findings).extend(holds.map(|hold| Finding::note(format!("retention is held for {hold}"))));
+        let now = kbo_core::ports::clock::now();
+        for (hold, loss) in serving
+            .expectation
+            .iter()
+            .flat_map(|known| known.holds_at(now, &design.retentions))
+        {
+            design.findings.push(if onto.lets_expire {
+                Finding::warning(format!("retention is not held: {loss}"))
+            } else {
+                Finding::note(format!("retention is held for {hold}"))
+            });
+        }
         let mut plan = OntoPlan {
             original: self.clone(),
             backup,

@@ -344,6 +344,6 @@ fn the_end_of_a_live_partition_is_that_of_its_log_and_not_of_the_checkpoint() {
     };
     let now = live::parse(&live::gather(&[spec]).unwrap()).unwrap().replicas.remove(0);
     let then = LogDir::new().segment("t-0", 0, &log).picture();
-    assert!(now.last_batch.is_some());
+    assert!(now.last_batch.is_some() && now.segments[0].latest.is_some());
     assert_eq!((now.end, now.last_batch), (6, replica(&then).last_batch));
 }

@@ -56,6 +56,8 @@ impl Orchestrator {
         }
         let noted = self.note_restores(|restores| {
             (restores.holds).retain(|hold| !holds.contains(hold) || failed.contains_key(&hold.topic));
+            (restores.released).retain(|earlier| holds.iter().all(|hold| hold.topic != earlier.topic));
+            restores.released.extend_from_slice(holds);
             // The next start must not hold them again.
             if let Some(unproven) = &mut restores.unproven {
                 let topics = unproven.expectation.topics.iter_mut();
@@ -117,7 +119,8 @@ impl Run<'_> {
     /// know their defaults for certain.
     pub(super) async fn hold(&self, at: Recipient) {
         if self.planned_serving().is_none_or(|planned| planned.lets_expire) {
-            return;
+            // The restored settings may have holds of their own.
+            return self.remember(&self.expectation().holds).await;
         }
         if at == Recipient::Broker {
             self.learn_defaults().await;

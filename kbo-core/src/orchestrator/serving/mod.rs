@@ -72,6 +72,8 @@ pub(super) struct Serving {
     is_final: bool,
     /// Whether a topic or a group could not be asked for.
     is_unasked: bool,
+    /// Whether a start has found that Kafka does not serve the restore.
+    is_disproven: bool,
     /// What the proof says of the backup.
     verdict: Option<Verdict>,
 }
@@ -257,7 +259,7 @@ impl Run<'_> {
             }
         });
         let nodes = join_all(read).await.into_iter().flatten().collect();
-        let mut expectation = Expectation::of_files(planned.taken, nodes);
+        let mut expectation = Expectation::of_files(planned.taken, nodes, options.unindexed.is_some());
         expectation.recall(&planned.earlier);
         if let Some(why) = &options.unindexed {
             expectation.doubt = Some(why.clone());
@@ -275,13 +277,19 @@ impl Run<'_> {
             None if is_due && operation == Operation::Format && self.prepared.facts.serving.has_unproven => None,
             _ => return,
         };
+        let moved_to = self.producer_ids_moved_to();
+        let is_disproven = self.serving().is_disproven;
         let noted = self.o.note_restores(|restores| {
+            restores.next_producer_id = restores.next_producer_id.max(moved_to);
             // A start keeps the run that has restored.
             let run = restores
                 .unproven
                 .take()
                 .filter(|_| !self.is_restore())
                 .map(|known| known.run);
+            if is_disproven {
+                restores.disproven.clone_from(&run);
+            }
             restores.unproven = unproven.map(|unproven| Unproven {
                 run: run.unwrap_or(unproven.run),
                 ..unproven

@@ -1,12 +1,13 @@
 //! Completes a plan with what a restore needs to be served, and tells beforehand what cannot be done.
 
 use futures_util::future::{BoxFuture, join_all};
+use jiff::SignedDuration;
 
 use super::{IndexReader, having};
 use crate::hold::{Hold, Restores, in_force};
 use crate::inventory::{Dataset, Node};
 use crate::machine::Operation;
-use crate::orchestrator::{Orchestrator, Prepared};
+use crate::orchestrator::{Facts, Orchestrator, Prepared};
 use crate::plan::{PlannedServing, Step};
 use crate::ports::serving::{Recipient, ServingRequest};
 use crate::ports::topics::{Admin, TopicsAnswer, TopicsRequest};
@@ -14,6 +15,11 @@ use crate::preflight::{Finding, refuses};
 use crate::report::chain;
 use crate::served::Expectation;
 use crate::text::some_of;
+
+const START: &str = "start the nodes with `kbo start`, which holds retention before Kafka can delete anything";
+
+/// Brokers that somebody else has started this long ago have made their checks of retention, and have had clients.
+const IN_USE: SignedDuration = SignedDuration::from_mins(15);
 
 /// What [`Orchestrator::plan_serving`] needs to know of a restore. Other runs need none of it.
 #[derive(Debug, Clone, Default)]
@@ -48,6 +54,10 @@ impl Orchestrator {
                 Restores::default()
             });
             prepared.facts.serving.has_unproven = restores.unproven.is_some();
+            for kept in (prepared.plan.discards).extract_if(.., |kept| Some(&kept.run) == restores.disproven.as_ref()) {
+                let text = format!("{kept} stay, because Kafka did not serve all that the run had restored");
+                prepared.findings.push(Finding::warning(text).hint(kept.commands()));
+            }
             let swaps_data =
                 |step: &Step| matches!(step, Step::Swap { datasets, .. } if datasets.contains(&Dataset::Data));
             match operation {
@@ -78,7 +88,7 @@ impl Orchestrator {
         let Some(taken) = taken.or_else(|| Some(prepared.plan.previous_of()?.time())) else {
             return;
         };
-        let mut earlier = restores.holds.clone();
+        let mut earlier = [&restores.released[..], &restores.holds].concat();
         earlier.extend(source.iter().flat_map(|manifest| manifest.holds.clone()));
         if let Some(expectation) = &mut options.expectation {
             if let Some(planned) = &prepared.plan.topics {
@@ -99,7 +109,7 @@ impl Orchestrator {
             ..PlannedServing::default()
         };
         if prepared.plan.topics.is_none() {
-            planned.producer_floor = Some(settings.next_producer_id);
+            planned.producer_floor = Some(settings.next_producer_id).max(restores.next_producer_id);
         }
         (prepared.facts.serving.options, prepared.facts.serving.settings) = (options, settings);
         if prepared.plan.topics.is_some() {
@@ -111,13 +121,14 @@ impl Orchestrator {
 
     async fn plan_unproven(&self, prepared: &mut Prepared, restores: Restores) {
         let Some(unproven) = restores.unproven else { return };
+        let is_in_use = self.have_brokers_run_for(IN_USE, &prepared.facts);
         let planned = PlannedServing {
             taken: unproven.expectation.taken,
-            lets_expire: unproven.lets_expire,
+            lets_expire: unproven.lets_expire || is_in_use,
             producer_floor: Some(unproven.producer_floor),
             ..PlannedServing::default()
         };
-        prepared.facts.serving.was_in_service = unproven.is_in_service;
+        prepared.facts.serving.was_in_service = unproven.is_in_service || is_in_use;
         prepared.facts.serving.backup = unproven.backup;
         prepared.facts.serving.options.expectation = Some(unproven.expectation);
         prepared.facts.serving.settings = self.cluster_settings().await;
@@ -127,6 +138,25 @@ impl Orchestrator {
         );
         prepared.plan.notes.push(note);
         self.plan_holds(prepared, planned).await;
+    }
+
+    fn have_brokers_run_for(&self, time: SignedDuration, facts: &Facts) -> bool {
+        let uptime = |node: &Node| {
+            let facts = facts.nodes.get(&node.name)?.as_ref().ok()?;
+            let container = facts
+                .container
+                .as_ref()
+                .ok()?
+                .as_ref()
+                .filter(|container| container.state.is_up())?;
+            Some(
+                facts
+                    .clock
+                    .duration_since(container.incarnation.as_ref()?.started.parse().ok()?),
+            )
+        };
+        let mut brokers = self.cluster.start_order().iter().filter(|node| node.role.is_broker());
+        brokers.all(|node| uptime(node) > Some(time))
     }
 
     /// Adds the holds and the steps, or a warning for whatever will be lost.
@@ -169,8 +199,10 @@ impl Orchestrator {
                     "leave out --let-expire to keep them",
                 ))
             } else if !has_quorum {
-                let hint = "start the nodes with `kbo start`, which holds retention before Kafka can delete anything";
-                Some(("this run starts no cluster, and cannot hold retention".to_owned(), hint))
+                Some((
+                    "this run starts no cluster, and cannot hold retention".to_owned(),
+                    START,
+                ))
             } else {
                 let denial = self.denial(&up, &holds).await;
                 let hint = "give kbo's principal ALTER_CONFIGS on the topics, or read the records with `kbo cat`";
@@ -193,6 +225,9 @@ impl Orchestrator {
             if !planned.lets_expire {
                 (planned.holds, planned.renewed) = (holds, groups);
             }
+        } else if !has_quorum && !facts.options.starts_later {
+            let text = "this run starts no cluster, and cannot hold retention: records that have expired are lost within a minute of the start";
+            prepared.findings.push(Finding::warning(text).hint(START));
         }
         if prepared.plan.topics.is_none() {
             (prepared.plan).prove(has_quorum, has_brokers, has_groups && !planned.lets_expire);

@@ -76,6 +76,11 @@ impl Run<'_> {
         planned.max(serving.replaced_producer_id).max(restored)
     }
 
+    pub(super) fn producer_ids_moved_to(&self) -> Option<i64> {
+        let has_moved = self.serving().skipped == Some(Ok(()));
+        has_moved.then(|| self.producer_floor().saturating_add(MARGIN))
+    }
+
     /// Moves the cluster's counter at the active controller.
     pub(in crate::orchestrator) async fn skip_producer_ids(&self) {
         let floor = self.producer_floor();
@@ -96,7 +101,7 @@ impl Run<'_> {
             (serving.skipped.clone(), serving.settings.next_producer_id)
         };
         // Brokers that have just started get their ids from the counter, so there are no others to fear.
-        let Some(skipped) = skipped.filter(|_| !is_whole || next < floor) else {
+        let Some(skipped) = skipped.filter(|skipped| !is_whole || next < floor || skipped.is_err()) else {
             return Ok(());
         };
         let at = Recipient::Broker;
@@ -112,6 +117,9 @@ impl Run<'_> {
                 return Err(NodeError::new(NodeErrorKind::State, text).hint(REPLAY).into());
             }
             (Some(error), Err(_)) if is_whole => format!("kbo cannot move them on ({error})"),
+            (None, Err(error)) if is_whole => {
+                format!("kbo cannot move them well past those that it knows of ({error})")
+            }
             (Some(error), Ok(())) if !is_whole && collides && !restarts_all(&self.prepared.plan, &brokers) => {
                 format!("a broker keeps issuing them until it is restarted ({error})")
             }

@@ -51,6 +51,7 @@ impl Run<'_> {
             self.attend(format!(
                 "{text}; if brokers have run since the restore, their clients may have changed that"
             ));
+            self.serving().is_disproven = true;
             served.unproven = vec!["Kafka does not serve all of it".to_owned()];
         }
         let aging = expectation.aging(self.o.clock.now(), self.serving().settings.defaults);
@@ -70,7 +71,7 @@ impl Run<'_> {
         if let Some(partitions) = listed(due).filter(|_| !was_in_service) {
             self.warn(format!("Kafka has deleted restored records already: {partitions}"));
         }
-        if self.is_restore() && !holds {
+        if !holds && !was_in_service {
             served.expiring = at_risk;
         }
         let renewing = if holds { expectation.expiring(&aging) } else { vec![] };

@@ -140,14 +140,15 @@ impl Brokers<'_> {
         Ok(findings)
     }
 
-    /// Compares every replica of a restored topic with the backup. Returns whether clients have appended to it already.
-    pub(super) async fn verify(&self, name: &str, topic: &PlannedTopic) -> Result<bool, StepError> {
-        let mut has_grown = false;
+    /// Compares every replica of a restored topic with the backup. Returns whether clients have appended to it already, and
+    /// a partition whose first records they have deleted.
+    pub(super) async fn verify(&self, name: &str, topic: &PlannedTopic) -> Result<(bool, Option<String>), StepError> {
+        let (mut has_grown, mut trimmed) = (false, None);
         let extents = self.extents(name, &topic.shape.replicas).await?;
         for (_, wanted) in &topic.partitions {
             for (node, found) in extents.iter().filter(|(_, found)| found.name == wanted.name) {
                 let (partition, hint) = (&wanted.name, "look for the partition in that broker's log: docker logs");
-                if found.start != wanted.start || found.end < wanted.end {
+                if !(wanted.start..=wanted.end).contains(&found.start) || found.end < wanted.end {
                     let (found, wanted) = (found.start..found.end, wanted.start..wanted.end);
                     return Err(wrong(
                         format!("{node} has the offsets {found:?} of {partition} instead of {wanted:?}"),
@@ -160,9 +161,15 @@ impl Brokers<'_> {
                         hint,
                     ));
                 }
+                if found.start > wanted.start {
+                    trimmed = Some(format!(
+                        "{partition} begins at offset {} instead of {}",
+                        found.start, wanted.start
+                    ));
+                }
                 has_grown |= found.end > wanted.end;
             }
         }
-        Ok(has_grown)
+        Ok((has_grown, trimmed))
     }
 }

@@ -102,9 +102,15 @@ impl Run<'_> {
         let mut shape = topic.shape.clone();
         shape.config.insert("retention.ms".to_owned(), hold.held_ms.to_string());
         brokers.configure(name, &shape).await?;
-        self.attend(format!(
-            "{name} has records that would expire early, so its retention is held"
-        ));
+        let age = self
+            .o
+            .clock
+            .now()
+            .as_millisecond()
+            .saturating_sub(topic.oldest.unwrap_or(i64::MAX));
+        if age > hold.normal_ms {
+            self.attend(format!("{name} has expired records, so its retention is held"));
+        }
         self.serving().held.push(hold);
         Ok(())
     }
@@ -213,7 +219,11 @@ impl Run<'_> {
                     "stop whatever manages the topic, and run the command again",
                 ));
             }
-            if brokers.verify(name, topic).await? && brokers.plan.displaced_by.is_none() {
+            let (has_grown, trimmed) = brokers.verify(name, topic).await?;
+            if let Some(trimmed) = trimmed {
+                self.attend(format!("restored records were deleted already: {trimmed}"));
+            }
+            if has_grown && brokers.plan.displaced_by.is_none() {
                 self.warn(format!(
                     "clients are writing to {name} already, behind the restored records"
                 ));

@@ -31,7 +31,6 @@ pub(crate) use fetch::{Fetch, Fetched};
 pub use groups::Position;
 pub(crate) use producers::Registration;
 pub(super) use serving::{recipient, serve};
-pub(crate) use topics::topic_defaults;
 pub(super) use topics::{DEBUGGER, TOPIC};
 
 const RESTORE_ACLS: &str =

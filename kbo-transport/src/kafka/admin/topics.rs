@@ -17,6 +17,7 @@ use kafka_protocol::messages::{
     AlterConfigsRequest, BrokerId, CreateTopicsRequest, DeleteTopicsRequest, DescribeConfigsRequest,
     ListOffsetsRequest, MetadataRequest,
 };
+use kbo_core::hold::topic_defaults;
 use kbo_core::ids::ClusterId;
 use kbo_core::ports::node::PartitionState;
 use kbo_core::ports::topics::{Described, Extent, PartitionName, Shape};
@@ -300,45 +301,5 @@ impl Broker {
             single(r, |r| Ok((r.i16()?, owned(r)?, r.array::<1>()?, owned(r)?)))
         })?;
         self.check(&format!("AlterConfigs of {name}"), code, &message)
-    }
-}
-
-/// A broker's retention under the names that topics use. The finest unit that is set counts (`KafkaConfig.logRetentionTimeMillis`).
-pub(crate) fn topic_defaults(broker: &BTreeMap<String, String>) -> BTreeMap<String, String> {
-    let in_ms = |(unit, ms): (&str, i64)| {
-        let count: i64 = broker.get(&format!("log.retention.{unit}"))?.trim().parse().ok()?;
-        Some(count.saturating_mul(ms).max(-1).to_string())
-    };
-    let units = [("ms", 1), ("minutes", 60_000), ("hours", 3_600_000)];
-    let settings = [
-        ("retention.ms", units.into_iter().find_map(in_ms)),
-        ("cleanup.policy", broker.get("log.cleanup.policy").cloned()),
-        (
-            "offsets.retention.minutes",
-            broker.get("offsets.retention.minutes").cloned(),
-        ),
-    ];
-    let known = settings.into_iter();
-    known
-        .filter_map(|(key, value)| Some((key.to_owned(), value?)))
-        .collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::topic_defaults;
-
-    #[test]
-    fn the_finest_unit_of_a_brokers_retention_counts() {
-        let retention = |ms: &str, minutes: &str, hours: &str| {
-            let set = [("ms", ms), ("minutes", minutes), ("hours", hours)];
-            let broker = set.map(|(unit, value)| (format!("log.retention.{unit}"), value.to_owned()));
-            topic_defaults(&broker.into()).remove("retention.ms")
-        };
-        assert_eq!(retention("", "", "168").unwrap(), "604800000");
-        assert_eq!(retention("", "2", "168").unwrap(), "120000");
-        assert_eq!(retention("5", "2", "168").unwrap(), "5");
-        assert_eq!(retention("", "", "-1").unwrap(), "-1");
-        assert_eq!(retention("", "", ""), None);
     }
 }

@@ -119,6 +119,9 @@ fn old(scene: &mut Scene) -> Result<()> {
         !scene.kbo.expect(0, &["status"])?.tells("hold"),
         "status still shows holds"
     );
+    // The backup's settings bring its holds back, even if the restore makes none.
+    scene.kbo.expect(0, &["restore", &held, "--yes", "--let-expire"])?;
+    scene.kbo.expect(0, &["status"])?.says("own: retention.ms")?;
     Ok(())
 }
 
