@@ -277,6 +277,51 @@ pub fn doubt(
     })
 }
 
+/// Keeps the backups that have expired only because of one unusual pause.
+///
+/// A clock that has jumped forward looks just like such a pause, and the nodes may share that clock. So the longest pause in the life of a
+/// backup counts only as long as the second longest. This needs no record, and holds in the later runs too.
+pub(crate) fn discount_pause(now: Timestamp, policies: &Policies, decisions: &mut [Decision]) {
+    for kind in BackupKind::ALL {
+        let days = policies.of(kind).days;
+        let of_kind = decisions.iter().filter(|one| one.kind == kind);
+        let mut times: Vec<Timestamp> = of_kind.filter_map(|one| one.created.filter(|at| *at <= now)).collect();
+        // Without a pause to compare with, none is unusual.
+        if times.len() < 3 {
+            continue;
+        }
+        times.push(now);
+        times.sort_unstable();
+        for decision in decisions.iter_mut().filter(|one| one.kind == kind && !one.keep) {
+            let Some(created) = decision.created else { continue };
+            let first = times.partition_point(|at| *at < created);
+            let (mut longest, mut second) = (SignedDuration::ZERO, SignedDuration::ZERO);
+            for pause in times[first..].windows(2).map(|pair| pair[1].duration_since(pair[0])) {
+                (longest, second) = (longest.max(pause), second.max(longest.min(pause)));
+            }
+            // The last backup but one has lived through a single pause. The one before it tells whether that is usual.
+            if first > 0 && times.len() - first <= 3 {
+                second = second.max(created.duration_since(times[first - 1]));
+            }
+            let unusual = (longest - second).min(LONG_PAUSE);
+            let age = now.duration_since(created) - unusual;
+            if unusual > RUNS_MAY_BE_LATE && age.as_hours() < i64::from(days) * 24 {
+                decision.keep = true;
+                decision.reasons = vec![format!(
+                    "older than {days} days only by a pause of {}, which may be a jump of the clock; `kbo rotate --yes` deletes it",
+                    lasting(longest)
+                )];
+            }
+        }
+    }
+}
+
+/// A scheduled run waits this long for another one.
+const RUNS_MAY_BE_LATE: SignedDuration = SignedDuration::from_hours(1);
+
+/// Up to this length an unusual pause does not count. A longer one is a reason for [`doubt`].
+const LONG_PAUSE: SignedDuration = SignedDuration::from_hours(8 * 24);
+
 /// Normal clock skew between two machines.
 const CLOCKS_MAY_DIFFER: SignedDuration = SignedDuration::from_secs(60);
 
@@ -288,7 +333,7 @@ fn usual_gap(candidates: &[Candidate]) -> SignedDuration {
     let mut gaps: Vec<SignedDuration> = times.windows(2).map(|pair| pair[1].duration_since(pair[0])).collect();
     gaps.sort_unstable();
     let median = gaps.get(gaps.len() / 2).copied().unwrap_or_default();
-    median.saturating_mul(3).max(SignedDuration::from_hours(8 * 24))
+    median.saturating_mul(3).max(LONG_PAUSE)
 }
 
 /// A duration in its most suitable unit.

@@ -518,3 +518,25 @@ fn a_note_of_the_cluster_id_that_is_damaged_hides_no_backup() {
     );
     assert!(listed.contains(ID) && told.contains("dev.json"), "{listed}\n{told}");
 }
+
+#[test]
+fn a_manual_rotation_does_not_trust_a_pause_that_may_be_a_jump_of_the_clock() {
+    let scene = Scene::new();
+    for days in [8, 7, 6, 5] {
+        older(&scene, &days_ago(days));
+    }
+    fs::remove_dir_all(scene.backup()).unwrap();
+    scene.configure("[retention]\ndays = 4\n");
+    assert_eq!(scene.verdict(&["rotate"]), (0, "1 backup removed, 3 stay".to_owned()));
+    assert_eq!(scene.verdict(&["rotate", "--yes"]).1, "2 backups removed, 1 stays");
+}
+
+#[test]
+fn a_backup_stays_pinned_without_the_file_of_its_pin() {
+    let (scene, old) = (Scene::new(), "20200101T030000Z");
+    older(&scene, old);
+    assert_eq!(scene.json(&["pin", old, "--reason", "audit"]).0, 0);
+    fs::remove_file(scene.store().join(format!("cluster/pinned/2020/01/01/{old}/pin.json"))).unwrap();
+    assert_eq!(scene.json(&["rotate", "--yes"]).0, 0);
+    assert_eq!(ids(&scene), [old, ID]);
+}

@@ -13,7 +13,7 @@ use crate::planted::{self, Planted};
 use crate::ports::journal::Journal;
 use crate::ports::store::{Listed, Place, StoreError};
 use crate::report::chain;
-use crate::retention::{Candidate, Condition, Policies, decide, doubt};
+use crate::retention::{Candidate, Condition, Policies, decide, discount_pause, doubt};
 use crate::rotation::{Rotation, RotationRequest};
 
 impl Orchestrator {
@@ -66,7 +66,10 @@ impl Orchestrator {
         request: &RotationRequest,
     ) -> Rotation {
         let now = self.clock.now();
-        let decisions = request.spare(decide(now, policies, candidates));
+        let mut decisions = request.spare(decide(now, policies, candidates));
+        if !request.confirmed && is_own(identity, request) {
+            discount_pause(now, policies, &mut decisions);
+        }
         let goes = decisions.iter().any(|decision| !decision.keep);
         let doubt = || match is_own(identity, request) {
             true => doubt(now, policies, candidates, &decisions, request.of_this_run.as_ref()),

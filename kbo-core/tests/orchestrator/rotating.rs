@@ -131,6 +131,20 @@ async fn a_clock_in_doubt_withholds_the_rotation_and_is_something_to_look_at() {
     }
 }
 
+/// The nodes share the clock, as those of one engine do, so they reveal nothing.
+#[tokio::test]
+async fn after_a_jump_of_some_days_backups_expire_when_they_would_have_without_it() {
+    let (scene, ids) = with_backups(2).await;
+    scene.cluster.clock().set_on(SignedDuration::from_hours(5 * 24));
+    let mut orchestrator = scene.orchestrator(None);
+    orchestrator.settings.retention = two_days();
+    for id in ids {
+        let report = backup(&orchestrator, BackupKind::Cluster).await;
+        assert_eq!(report.rotation.unwrap().removed, [id]);
+        scene.cluster.clock().advance(DAY);
+    }
+}
+
 #[tokio::test]
 async fn a_clock_that_was_set_back_withholds_the_rotation() {
     let (scene, ids) = with_backups(8).await;
