@@ -15,6 +15,8 @@ use crate::error::{At, Error};
 
 /// How long to wait for another process that has locked the directory.
 const PATIENCE: Duration = Duration::from_secs(20);
+/// The entry that stands in for the lock of a directory that cannot be locked.
+pub(crate) const LOCK: &str = ".kbo-lock";
 /// Maximum nesting of kbo's own folders, with some margin.
 const MAX_DEPTH: usize = 8;
 const READ: OFlags = OFlags::RDONLY
@@ -96,23 +98,47 @@ impl Folder {
 
     /// Locks the directory against other kbo processes.
     pub(crate) fn lock(&self) -> Result<Locked<'_>, Error> {
+        self.lock_within(PATIENCE)
+    }
+
+    fn flock(&self) -> Result<(), Errno> {
+        #[cfg(test)]
+        if strike::NO_LOCKS.get() {
+            return Err(Errno::NOLCK);
+        }
+        fs::flock(&self.fd, FlockOperation::NonBlockingLockExclusive)
+    }
+
+    pub(crate) fn lock_within(&self, patience: Duration) -> Result<Locked<'_>, Error> {
         let begin = Instant::now();
         loop {
-            match fs::flock(&self.fd, FlockOperation::NonBlockingLockExclusive) {
-                Ok(()) => return Ok(Locked(self)),
-                Err(Errno::WOULDBLOCK | Errno::INTR) if begin.elapsed() < PATIENCE => {
-                    std::thread::sleep(Duration::from_millis(20));
+            let taken = match self.flock() {
+                // Some network filesystems cannot lock directories. All let only one process create an entry.
+                Err(Errno::BADF | Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL | Errno::NOLCK) => {
+                    fs::mkdirat(&self.fd, LOCK, Mode::RWXU).map(|()| true)
                 }
-                Err(Errno::WOULDBLOCK) => {
-                    return Err(Error::State {
-                        what: format!("another kbo process is working in {}", self.label.display()),
-                        hint: Some("wait until it has finished, then try again"),
+                taken => taken.map(|()| false),
+            };
+            match taken {
+                Ok(is_by_entry) => {
+                    return Ok(Locked {
+                        folder: self,
+                        is_by_entry,
                     });
                 }
-                // Some network filesystems cannot lock directories.
-                Err(error @ (Errno::BADF | Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL | Errno::NOLCK)) => {
-                    tracing::warn!(dir = %self.label.display(), %error, "cannot lock the directory: make sure that no other kbo process uses it");
-                    return Ok(Locked(self));
+                Err(Errno::WOULDBLOCK | Errno::INTR | Errno::EXIST) if begin.elapsed() < patience => {
+                    std::thread::sleep(Duration::from_millis(20));
+                }
+                Err(error @ (Errno::WOULDBLOCK | Errno::EXIST)) => {
+                    return Err(Error::State {
+                        what: format!("another kbo process is working in {}", self.label.display()),
+                        hint: Some(match error {
+                            Errno::EXIST => {
+                                "wait until it has finished; if it was killed, remove the folder .kbo-lock there"
+                            }
+                            _ => "wait until it has finished, then try again",
+                        }),
+                    });
                 }
                 Err(error) => return Err(error).at("lock", &self.label),
             }
@@ -378,12 +404,19 @@ impl Folder {
 }
 
 /// A locked directory. Dropping it releases the lock.
-pub(crate) struct Locked<'a>(&'a Folder);
+pub(crate) struct Locked<'a> {
+    folder: &'a Folder,
+    is_by_entry: bool,
+}
 
 impl Drop for Locked<'_> {
     fn drop(&mut self) {
         // Unlock explicitly: the lock belongs to the open directory, which may outlive this value.
-        let _ = fs::flock(&self.0.fd, FlockOperation::Unlock);
+        let _ = if self.is_by_entry {
+            fs::unlinkat(&self.folder.fd, LOCK, AtFlags::REMOVEDIR)
+        } else {
+            fs::flock(&self.folder.fd, FlockOperation::Unlock)
+        };
     }
 }
 
@@ -412,6 +445,7 @@ pub(crate) mod strike {
         static LEFT: Cell<Option<usize>> = const { Cell::new(None) };
         static IS_DEAD: Cell<bool> = const { Cell::new(false) };
         static DIES: Cell<bool> = const { Cell::new(false) };
+        pub(crate) static NO_LOCKS: Cell<bool> = const { Cell::new(false) };
         static NO_EXCHANGE: Cell<bool> = const { Cell::new(false) };
     }
 

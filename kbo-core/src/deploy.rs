@@ -158,12 +158,11 @@ impl Deployment {
         }
     }
 
-    /// Exchanges the files on every node with those from before the last deployment.
+    /// Checks a rollback, and changes nothing. Returns the files of every node.
     ///
     /// # Errors
-    /// Fails with the errors and the state that they left. If one node has no previous files, nothing is changed on
-    /// any.
-    pub async fn roll_back(&self) -> Result<(), Undone> {
+    /// Fails with the reasons for which [`Self::roll_back`] would be refused.
+    pub async fn check_rollback(&self) -> Result<Vec<FilesReport>, Undone> {
         let before = self.look_everything().await?;
         let none = before
             .iter()
@@ -188,6 +187,16 @@ impl Deployment {
         if outcome != Outcome::Done {
             return Err(Undone::new(outcome, failures));
         }
+        Ok(before)
+    }
+
+    /// Exchanges the files on every node with those from before the last deployment.
+    ///
+    /// # Errors
+    /// Fails with the errors and the state that they left. If one node has no previous files, nothing is changed on
+    /// any.
+    pub async fn roll_back(&self) -> Result<(), Undone> {
+        let before = self.check_rollback().await?;
         let rolled = self.ask(|_| FilesRequest::Rollback { dir: self.dir.clone() }).await;
         let mut failures = self::failures("roll back the files of", &self.dir, &self.targets, &rolled);
         if failures.is_empty() {
@@ -226,7 +235,9 @@ impl Deployment {
         };
         let all: Vec<String> = deployments.iter().map(told).collect();
         let last: Vec<String> = deployments
-            .last_key_value()
+            .iter()
+            // On nodes that are rolled back already, another rollback would install the deployment again.
+            .max_by_key(|((run, rolled_back), _)| (!rolled_back, run))
             .map(|(_, nodes)| nodes.iter().map(ToString::to_string).collect())
             .unwrap_or_default();
         Some(Failure {

@@ -255,6 +255,20 @@ async fn a_rollback_is_refused_where_nodes_keep_files_of_different_deployments()
 }
 
 #[tokio::test]
+async fn a_rollback_of_all_nodes_does_not_reverse_one_of_some_and_its_hint_completes_that() {
+    let mut scene = Scene::new();
+    scene.deployment.run().await.unwrap();
+    let others = scene.deployment.targets.split_off(1);
+    scene.deployment.roll_back().await.unwrap();
+    scene.deployment.targets.extend(others);
+    let foretold = scene.deployment.check_rollback().await.unwrap_err();
+    assert_eq!(scene.deployment.roll_back().await.unwrap_err(), foretold);
+    assert_eq!(scene.is_new(), [false, true, true]);
+    let rest = format!("--rollback {} {}`", scene.dirs[1].name, scene.dirs[2].name);
+    assert!(foretold.failures[0].to_string().contains(&rest), "{foretold:?}");
+}
+
+#[tokio::test]
 async fn a_rollback_is_refused_where_a_node_keeps_no_earlier_files() {
     let scene = Scene::new();
     scene.deployment.run().await.unwrap();

@@ -22,7 +22,7 @@ use rustix::fs::Stat;
 use sha2::Digest;
 
 use crate::error::{At, Error};
-use crate::folder::{Folder, is_dir, is_regular};
+use crate::folder::{Folder, LOCK, is_dir, is_regular};
 use exchange::{finish_undo, forward, mend, restore_earlier, take_back};
 use record::{ChangeKind, New, Record};
 
@@ -64,6 +64,13 @@ pub fn carry_out(dir: &Path, request: &FilesRequest, owner: Option<(u32, u32)>) 
     };
     let _lock = folder.lock()?;
     mend(&folder)?;
+    // These begin something new. Until then, the run that has repaired may still repeat or undo its commit.
+    if matches!(
+        request,
+        FilesRequest::Look { .. } | FilesRequest::Stage { .. } | FilesRequest::Rollback { .. }
+    ) {
+        forget_repair(&folder)?;
+    }
     match request {
         FilesRequest::Look { names, .. } => report(&folder, names.iter().map(String::as_str)),
         FilesRequest::Stage { run, files, .. } => stage(&folder, run, files, owner),
@@ -101,7 +108,7 @@ fn stage(dir: &Folder, run: &RunId, files: &[NewFile], kafka: Option<(u32, u32)>
         dir.remove(left)?;
     }
     // An engine creates the missing source of a mount for root, whoever runs Kafka.
-    let is_unused = dir.stat()?.st_uid == 0 && dir.names()?.is_empty();
+    let is_unused = dir.stat()?.st_uid == 0 && dir.names()?.iter().all(|name| name == LOCK);
     let folder = dir.make_folder(&name)?;
     let placed = write_all(dir, &folder, run, files, kafka.filter(|_| is_unused)).inspect_err(|_| {
         if let Err(error) = dir.remove(&name) {
@@ -146,6 +153,7 @@ fn write_all(
             name: file.name.clone(),
             ino: stat.st_ino,
             sha256: found.sha256,
+            access: Some((found.mode, found.uid, found.gid)),
         });
         placed.push(found);
     }
@@ -283,6 +291,58 @@ fn roll_back(dir: &Folder) -> Result<FilesReport, Error> {
         Ok(()) => report(dir, record.names()),
         Err(error) => Err(taken_back(dir, &folder, record, error)),
     }
+}
+
+/// If the last deployment only repaired the one before it, the files that that one replaced become the previous ones again. Nobody wants
+/// to go back to a wrong mode, and the other nodes would go back further.
+fn forget_repair(dir: &Folder) -> Result<(), Error> {
+    let Ok(Some((folder, mut record))) = kept(dir) else {
+        return Ok(());
+    };
+    if !is_repair(&folder, &record).unwrap_or(false) {
+        return Ok(());
+    }
+    // The undo of a deployment that was rolled back leaves the files in place as they are.
+    record.rolled_back = true;
+    let staged = staged_name(&record.run);
+    dir.remove(&staged)?;
+    record.begin(ChangeKind::Undo, dir, &folder)?;
+    finish_undo(dir, &folder, record)?;
+    dir.remove(&staged)
+}
+
+/// Whether a deployment has repeated the one before it, because files were missing or had another mode or owner. Other content is no
+/// such damage: it may be a key that somebody has put there by hand.
+fn is_repair(folder: &Folder, record: &Record) -> Result<bool, Error> {
+    let earlier = folder.folder(EARLIER)?.map(|earlier| Record::read_or_none(&earlier));
+    let Some(earlier) = earlier.transpose()?.flatten() else {
+        return Ok(false);
+    };
+    let deployed = |file: &New| (file.name.clone(), file.sha256, file.access);
+    let is_repeated = record.files.iter().map(deployed).eq(earlier.files.iter().map(deployed));
+    if record.rolled_back
+        || earlier.rolled_back
+        || !is_repeated
+        || record.files.iter().any(|file| file.access.is_none())
+    {
+        return Ok(false);
+    }
+    let mut was_damaged = false;
+    for file in &record.files {
+        if folder.look(&file.name)?.is_none() {
+            was_damaged = true;
+            continue;
+        }
+        let Some((handle, stat)) = folder.read(&file.name)? else {
+            return Ok(false);
+        };
+        let replaced = placed_file(folder, &file.name, handle, &stat)?;
+        if replaced.sha256 != file.sha256 {
+            return Ok(false);
+        }
+        was_damaged |= file.access != Some((replaced.mode, replaced.uid, replaced.gid));
+    }
+    Ok(was_damaged)
 }
 
 fn drop_staged(dir: &Folder) -> Result<FilesReport, Error> {

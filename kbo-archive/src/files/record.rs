@@ -37,6 +37,9 @@ pub(super) struct New {
     pub(super) name: String,
     pub(super) ino: u64,
     pub(super) sha256: Sha256,
+    /// Its mode, user and group as deployed. kbo 0.2 did not record them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) access: Option<(u32, u32, u32)>,
 }
 
 /// A change under way.
@@ -129,5 +132,17 @@ impl Record {
     pub(super) fn end(&mut self, folder: &Folder) -> Result<(), Error> {
         self.doing = None;
         self.write(folder)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_with_and_without_their_access_are_read_and_written_unchanged() {
+        let golden = include_str!("../../testdata/certs-record.json").trim_end();
+        let record: Record = serde_json::from_str(golden).unwrap();
+        assert_eq!(serde_json::to_string(&record).unwrap(), golden);
     }
 }

@@ -293,14 +293,13 @@ impl Work<'_> {
                 document.changed = self.args.rollback || document.nodes.iter().any(|node| !node.is_same());
                 document.outcome = Some(Outcome::Done);
                 document.verdict = "dry run; nothing was touched".to_owned();
-                let kept_by_none = document.nodes.iter().filter(|node| node.previous.is_empty());
-                let missing: Vec<&str> = kept_by_none.map(|node| node.node.as_str()).collect();
-                if self.args.rollback && !missing.is_empty() {
-                    document.outcome = Some(Outcome::Refused);
-                    document.verdict = format!(
-                        "a rollback would be refused: no previous files on {}",
-                        missing.join(", ")
-                    );
+                if self.args.rollback
+                    && let Err(undone) = self.deployment.check_rollback().await
+                {
+                    self.undone(document, undone);
+                    if let Some(first) = document.failures.first() {
+                        document.verdict = format!("a rollback would be refused: {}", first.message);
+                    }
                 }
             }
             Err(undone) => self.undone(document, undone),

@@ -144,3 +144,11 @@ fn a_container_that_copies_its_stores_once_is_not_said_to_read_them_at_its_next_
         assert_eq!((code, is_warned, is_promised), (0, is_copied, !is_copied), "{document}");
     }
 }
+
+#[test]
+fn a_dry_run_of_a_rollback_has_the_refusals_of_the_rollback() {
+    let scene = deployable();
+    let [(code, dry), (_, real)] =
+        [&["--dry-run"][..], &[]].map(|more| scene.json(&[&["certs", "deploy", "--rollback"], more].concat()));
+    assert_eq!((code, &dry["data"]["failures"]), (3, &real["data"]["failures"]));
+}
