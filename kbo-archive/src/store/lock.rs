@@ -110,18 +110,25 @@ fn dead_owner(path: &Path) -> Result<Option<LockOwner>, StoreError> {
 
 /// Attempts to take a lock that has no owner's record, ten milliseconds apart. The new owner may not have written its
 /// record yet. Or the previous one has released the lock while a program that it was starting still had the file open.
+const UNRECORDED: u32 = 400;
+/// Looks at a record that is being written, ten milliseconds apart.
 const CHANGES_HANDS: u32 = 20;
 
 fn try_lock(file: &File, path: &Path, cluster: &ClusterName) -> Result<(), StoreError> {
-    for _ in 0..CHANGES_HANDS {
+    let mut owner = None;
+    for _ in 0..UNRECORDED {
         match file.try_lock() {
             Ok(()) => return Ok(()),
-            Err(TryLockError::WouldBlock) if owner_of(path).pid == 0 => thread::sleep(Duration::from_millis(10)),
-            Err(TryLockError::WouldBlock) => break,
+            // The record is read only once: a moment later its owner may have released the lock.
+            Err(TryLockError::WouldBlock) => owner = read_record(path).ok().flatten(),
             Err(TryLockError::Error(error)) => return Err(io("lock", path)(error)),
         }
+        if owner.is_some() {
+            break;
+        }
+        thread::sleep(Duration::from_millis(10));
     }
-    let (cluster, owner) = (cluster.clone(), Box::new(owner_of(path)));
+    let (cluster, owner) = (cluster.clone(), Box::new(owner.unwrap_or_else(unknown_owner)));
     Err(match left_of(&owner) {
         Some(pid) => StoreError::Waits { cluster, owner, pid },
         None => StoreError::Locked { cluster, owner },
@@ -249,14 +256,8 @@ fn left_of(owner: &LockOwner) -> Option<u32> {
         .filter(|holder| is_of_here && !is_there(owner.pid) && is_there(*holder))
 }
 
-/// The record of the live owner. It is written just after the lock is taken, so an empty or partial one is read again.
-fn owner_of(path: &Path) -> LockOwner {
-    for _ in 0..20 {
-        if let Ok(Some(owner)) = read_record(path) {
-            return owner;
-        }
-        thread::sleep(Duration::from_millis(10));
-    }
+/// Stands in for an owner that has written no record.
+fn unknown_owner() -> LockOwner {
     let unknown = || "unknown".to_owned();
     LockOwner {
         host: unknown(),

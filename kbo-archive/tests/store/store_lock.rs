@@ -159,3 +159,14 @@ async fn hold_until_killed(root: &Path) {
     fs::write(root.with_file_name("ready"), "").unwrap();
     std::thread::sleep(Duration::from_secs(60));
 }
+
+#[tokio::test]
+async fn an_owner_that_has_left_no_record_is_not_given_a_pid_and_a_date() {
+    let (_temp, store) = new_store();
+    let _lock = store.lock(&dev(), "backup").await.unwrap();
+    // A real lock without a record is waited for, for seconds.
+    let mut owner = Box::new(store.holder(&dev()).await.unwrap().unwrap());
+    owner.pid = 0;
+    let refusal = StoreError::Locked { cluster: dev(), owner }.to_string();
+    assert!(!refusal.contains("pid 0") && refusal.contains("try again"), "{refusal}");
+}

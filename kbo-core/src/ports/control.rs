@@ -132,8 +132,23 @@ pub struct LockOwner {
 }
 
 impl LockOwner {
+    /// For the run that it locks out. The pid 0 stands for an owner without a record.
+    pub(super) fn described(&self) -> String {
+        let Self {
+            purpose,
+            pid,
+            host,
+            since,
+            ..
+        } = self;
+        match pid {
+            0 => "it has not recorded who it is yet; try again".to_owned(),
+            _ => format!("{purpose} of pid {pid} on {host} since {since}{}", self.note()),
+        }
+    }
+
     /// Suffix for error messages that tells what may run at the same time.
-    pub(super) fn note(&self) -> &'static str {
+    fn note(&self) -> &'static str {
         match self.archiving {
             true => {
                 "; it is archiving and the cluster is up; until it ends, only `kbo backup --only config` and read-only commands can run"

@@ -253,7 +253,7 @@ pub struct Stored {
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// Another live process holds the lock.
-    #[error("another run holds the lock of cluster {cluster}: {} of pid {} on {} since {}{}", owner.purpose, owner.pid, owner.host, owner.since, owner.note())]
+    #[error("another run holds the lock of cluster {cluster}: {}", owner.described())]
     Locked {
         /// Cluster that is locked.
         cluster: ClusterName,
