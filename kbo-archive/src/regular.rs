@@ -107,6 +107,7 @@ pub fn read_given(path: &Path, longest: u64) -> io::Result<String> {
 }
 
 fn text_of(file: File, longest: u64) -> io::Result<String> {
+    check_length(file.metadata()?.len(), longest)?;
     let mut text = String::new();
     file.take(longest.saturating_add(1)).read_to_string(&mut text)?;
     check_length(text.len() as u64, longest).map(|()| text)
