@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use kbo_archive::topics::{Tally, tally};
 use kbo_core::inventory::Dataset;
-use kbo_core::ports::node::NodeError;
+use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::rehearsal::Rehearsal;
 use kbo_core::report::chain;
 use kbo_core::text::some_of;
@@ -167,16 +167,28 @@ impl Judge {
     /// Waits for the cluster and reads it.
     ///
     /// # Errors
-    /// Fails if a node ends for a reason that is not in the backup.
+    /// Fails if a node ends for a reason that is not in the backup, or if nothing is wrong but what retention has deleted.
     pub(super) fn judge(mut self, progress: Progress<'_>) -> Result<Rehearsal, NodeError> {
         let (begun, mut rehearsal) = (Instant::now(), Rehearsal::default());
         let brokers = self.members.iter().filter(|member| member.is_broker());
         let mut brokers: BTreeMap<i32, Plain> = brokers.map(|member| (member.id, Plain::at(member.address))).collect();
         let failures = self.operational(&brokers, progress)?;
+        let mut unjudged = vec![];
         if failures.is_empty() {
             rehearsal.operational_seconds = Some(begun.elapsed().as_secs_f64());
             let found = self.read_partitions(&mut brokers, &mut rehearsal, progress)?;
-            self.findings.extend(found);
+            let expired: BTreeSet<String> = self
+                .members
+                .iter()
+                .flat_map(|member| logs::expired(&member.name))
+                .collect();
+            for (partition, finding) in found {
+                if expired.contains(&partition) {
+                    unjudged.push(partition);
+                } else {
+                    self.findings.push(finding);
+                }
+            }
             let found = self.read_groups(&mut brokers, &mut rehearsal, progress)?;
             self.findings.extend(found);
         }
@@ -184,6 +196,14 @@ impl Judge {
         let mut findings = [ended, self.findings].concat();
         if !findings.is_empty() {
             logs::check_disk()?;
+        } else if !unjudged.is_empty() {
+            unjudged.dedup();
+            let text = format!(
+                "the backup cannot be judged: Kafka has deleted expired records of {} before they were read",
+                some_of(&unjudged)
+            );
+            let hint = "before 3.8 its retention cannot be turned off; rehearse with a later one, as by --image apache/kafka:3.9.1";
+            return Err(NodeError::new(NodeErrorKind::State, text).hint(hint));
         }
         if findings.len() > FINDINGS {
             let more = findings.split_off(FINDINGS).len();

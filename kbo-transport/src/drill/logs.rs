@@ -59,6 +59,21 @@ pub(super) fn loaded(node: &NodeName) -> usize {
         .count()
 }
 
+/// The partitions from which a node's retention has deleted records. Before 3.8, Kafka runs it once whatever it is told.
+pub(super) fn expired(node: &NodeName) -> Vec<String> {
+    File::open(home(node).join("kafka.log")).map_or_else(|_| vec![], |log| expired_in(BufReader::new(log)))
+}
+
+fn expired_in(log: impl BufRead) -> Vec<String> {
+    let partition = |line: Vec<u8>| {
+        let line = String::from_utf8_lossy(&line);
+        let (name, rest) = line.split_once("Log partition=")?.1.split_once(',')?;
+        (rest.contains("Incremented log start offset") && rest.contains("due to segment deletion"))
+            .then(|| name.to_owned())
+    };
+    log.split(b'\n').map_while(Result::ok).filter_map(partition).collect()
+}
+
 /// The last errors in a node's log, in one line.
 pub(super) fn errors(node: &NodeName) -> Option<String> {
     last_errors(BufReader::new(File::open(home(node).join("kafka.log")).ok()?))
@@ -93,6 +108,17 @@ fn last_errors(log: impl BufRead) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_what_retention_has_deleted_counts_as_expired() {
+        let line = |name: &str, why: &str| {
+            format!(
+                "[2026-01-01 10:00:30,000] INFO [UnifiedLog partition={name}, dir=/data] Incremented log start offset to 9 due to {why}\n"
+            )
+        };
+        let log = line("orders-0", "segment deletion") + &line("orders-1", "leader offset increment");
+        assert_eq!(expired_in(log.as_bytes()), ["orders-0"]);
+    }
 
     #[test]
     fn the_errors_of_a_log_are_told_with_their_causes_and_without_their_stacks() {

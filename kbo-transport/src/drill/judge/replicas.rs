@@ -33,12 +33,13 @@ struct Reading<'a> {
 }
 
 impl Judge {
+    /// Returns the findings, each with its partition.
     pub(super) fn read_partitions(
         &self,
         brokers: &mut BTreeMap<i32, Plain>,
         rehearsal: &mut Rehearsal,
         progress: Progress<'_>,
-    ) -> Result<Vec<String>, NodeError> {
+    ) -> Result<Vec<(String, String)>, NodeError> {
         let (mut findings, mut patience) = (vec![], self.patience);
         for (number, log) in self.expected.partitions.iter().enumerate() {
             let mut most = 0;
@@ -56,7 +57,9 @@ impl Judge {
                     Ok(records) => most = most.max(records),
                     Err(Stop::Failed(error)) => return Err(error),
                     Err(Stop::Finding(_)) if has_moved(log, id, broker) => continue,
-                    Err(Stop::Finding(why)) => findings.push(format!("{}: {}: {why}", self.name(id), log.name)),
+                    Err(Stop::Finding(why)) => {
+                        findings.push((log.name.to_string(), format!("{}: {}: {why}", self.name(id), log.name)))
+                    }
                 }
                 rehearsal.replicas += 1;
             }
