@@ -89,6 +89,9 @@ pub struct Restores {
     pub holds: Vec<Hold>,
     /// The last restore, if Kafka has not been seen to serve it.
     pub unproven: Option<Unproven>,
+    /// The backup of which the cluster is a copy that must not start yet: it may lack its certificates, or follow the original's brokers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unfinished_copy: Option<crate::ids::BackupId>,
 }
 
 /// A restore that the next start proves.

@@ -411,7 +411,9 @@ impl Cluster {
         let mut prepared = self.unless_interrupted(preparing).await?;
         self.unless_interrupted(self.0.orchestrator.plan_serving(&mut prepared, serving))
             .await?;
-        Ok(Plan::new(self, prepared))
+        let mut plan = Plan::new(self, prepared);
+        self.unless_interrupted(self.guard_unfinished_copy(&mut plan)).await?;
+        Ok(plan)
     }
 
     /// Fails if only the store was opened.

@@ -35,6 +35,8 @@ pub struct Plan {
     pub(crate) adopts: Option<ClusterId>,
     /// What replaces live data, for the confirmation prompt.
     pub(crate) replaces_by: Option<String>,
+    /// Whether the cluster is an unfinished copy before the run, and none after it.
+    pub(crate) finishes_copy: bool,
 }
 
 impl Plan {
@@ -48,6 +50,7 @@ impl Plan {
             of: std::sync::Arc::downgrade(&cluster.0),
             adopts: None,
             replaces_by: None,
+            finishes_copy: false,
         }
     }
 

@@ -63,7 +63,7 @@ impl Power {
         self
     }
 
-    /// Whether brokers may be left without a quorum.
+    /// Whether brokers may be left without a quorum, and a copy may start that is not finished.
     #[must_use]
     pub fn force(mut self, is_accepted: bool) -> Self {
         self.force = is_accepted;
@@ -85,9 +85,13 @@ impl Cluster {
     pub async fn plan_power(&self, power: Power) -> Result<Plan, Error> {
         let orchestrator = &self.0.orchestrator;
         let (nodes, force) = (&power.nodes, power.force);
-        match power.operation {
+        let mut plan = match power.operation {
             Operation::RollingRestart => self.planned(orchestrator.prepare_rolling(nodes, force)).await,
             operation => self.planned(orchestrator.prepare_power(operation, nodes, force)).await,
+        }?;
+        if force {
+            plan.force_unfinished_copy();
         }
+        Ok(plan)
     }
 }

@@ -129,7 +129,12 @@ impl Session {
         if self.beside_archives && plan.steps().operation != Operation::HotBackup {
             plan.refuse("only configuration backups are allowed while another run is archiving");
         }
-        let Plan { prepared, adopts, .. } = plan;
+        let Plan {
+            prepared,
+            adopts,
+            finishes_copy,
+            ..
+        } = plan;
         let mut report = self.0.orchestrator.execute(prepared, &*self.lock).await;
         if let Some(id) = report.id.as_ref().filter(|_| report.operation.makes_backup())
             && let Some(added) = self.stores().added(id).await
@@ -139,6 +144,14 @@ impl Session {
         report.requests = self.stores().requests().await;
         if let Some(id) = adopts.filter(|_| report.outcome.is_done()) {
             self.go_by(&id).await;
+        }
+        if finishes_copy
+            && report.outcome.is_done()
+            && let Err(error) = self.note_unfinished_copy(None).await
+        {
+            report
+                .warnings
+                .push(format!("the store still calls this copy unfinished: {error}"));
         }
         let cluster = self.cluster.clone();
         self.release().await;

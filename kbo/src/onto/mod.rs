@@ -36,6 +36,7 @@ mod source;
 #[cfg(test)]
 mod tests;
 mod text;
+mod unfinished;
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -125,6 +125,10 @@ impl OntoPlan {
         findings.retain(|finding| finding.severity == Severity::Refusal || !is_expected(finding));
         findings.splice(0..0, found);
         plan.prepared.facts.changes.clone_from(&self.design.changes);
+        // Before the data are there: kbo may be killed at any moment after that.
+        if !plan.is_refused() && (self.fences_first() || self.onto.config.certs.dir.is_some()) {
+            copy.note_unfinished_copy(Some(self.backup.id.clone())).await?;
+        }
         Ok(plan)
     }
 }
@@ -154,9 +158,14 @@ impl Restored {
                         error.outcome,
                         "interrupted; the copy's controllers run, and its brokers are down",
                     )
+                    .hint("repeat the restore")
                 })??;
         }
-        self.run(async |copy| copy.plan_power(Power::start()).await).await?;
+        self.run(async |copy| {
+            copy.note_unfinished_copy(None).await?;
+            copy.plan_power(Power::start()).await
+        })
+        .await?;
         Ok(self.reports)
     }
 
@@ -208,6 +217,7 @@ impl Restored {
                 return Err(error);
             }
         };
+        plan.continue_copy();
         for finding in plan
             .findings()
             .iter()

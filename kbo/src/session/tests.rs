@@ -259,3 +259,26 @@ async fn changes_of_backups_ask_no_node_anything() {
     assert_eq!((rotation.removed, swept), (vec![], vec![]));
     session.release().await;
 }
+
+#[tokio::test]
+async fn a_copy_whose_restore_was_not_finished_is_only_started_by_force() {
+    use kbo_core::ports::control::Control;
+
+    use crate::Power;
+
+    let (fake, store) = (FakeCluster::new(Shape::new(1, 0, 2)), MemoryStore::default());
+    let (copy, _) = opened(&fake, &store);
+    let run = async |power| {
+        let plan = copy.plan_power(power).await.unwrap();
+        copy.lock("power").await.unwrap().run(plan).await.outcome
+    };
+    let golden = include_str!("../../../kbo-archive/testdata/unfinished-copy.json");
+    store
+        .note_restores(copy.name(), &serde_json::from_str(golden).unwrap())
+        .await
+        .unwrap();
+    assert_eq!(run(Power::stop()).await, Outcome::Done);
+    assert_eq!(run(Power::start()).await, Outcome::Refused);
+    assert_eq!(run(Power::start().force(true)).await, Outcome::Done);
+    assert_eq!(run(Power::restart()).await, Outcome::Done);
+}
