@@ -28,6 +28,9 @@ use crate::verify::Reading;
 const FIELD: &str = "kbo_health";
 /// Tells users of restic that something is wrong. kbo 0.2 wrote only this.
 const DAMAGED: &str = "damaged";
+/// Begins the tags that repeat the record without its texts, because restic keeps tags: `health:check:rehearsal`, `health:pack:NAME` and
+/// `health:revision:2`.
+const TAG: &str = "health:";
 
 /// What checks have found in one backup.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -48,10 +51,53 @@ impl Record {
             .others
             .get(FIELD)
             .and_then(|field| Self::deserialize(field).ok());
-        record.unwrap_or_else(|| Self {
+        record.unwrap_or_else(|| Self::of_tags(snapshot))
+    }
+
+    /// What is left after restic has rewritten the snapshot. How far the damage goes is unknown then, so no rotation deletes for it.
+    fn of_tags(snapshot: &Snapshot) -> Self {
+        const WHY: &str = "it has failed a check, whose details and time restic has dropped: repeat the check";
+        let mut record = Self {
             suspect: snapshot.tags.iter().any(|tag| tag == DAMAGED),
             ..Self::default()
-        })
+        };
+        for (key, value) in snapshot
+            .tags
+            .iter()
+            .filter_map(|tag| tag.strip_prefix(TAG)?.split_once(':'))
+        {
+            match key {
+                "revision" => record.revision = value.parse().unwrap_or_default(),
+                "pack" => {
+                    let loss = Loss {
+                        may_pass: true,
+                        ..Loss::whole(WHY)
+                    };
+                    record.packs.extend(value.parse().ok().map(|pack| (pack, loss)));
+                }
+                "check" => {
+                    let verdict = match serde_json::from_value::<Check>(value.into()) {
+                        Ok(check) if check.is_rehearsal() => Verdict::failed(check, "drill", WHY),
+                        Ok(Check::Records) => Verdict::failed(Check::Records, "verify --deep", WHY),
+                        _ => Verdict::unread("verify", WHY),
+                    };
+                    record.health.take(&verdict, snapshot.time);
+                }
+                _ => {}
+            }
+        }
+        record
+    }
+
+    fn tags(&self) -> Vec<String> {
+        let checks = self.health.faults().iter().map(|fault| serde_json::json!(fault.check));
+        let checks = checks.filter_map(|check| Some(format!("{TAG}check:{}", check.as_str()?)));
+        let packs = self.packs.iter().map(|(pack, _)| format!("{TAG}pack:{pack}"));
+        let mut tags: Vec<String> = checks.chain(packs).collect();
+        if !tags.is_empty() {
+            tags.push(format!("{TAG}revision:{}", self.revision));
+        }
+        tags
     }
 
     /// What holds for a copy in another repository, too.
@@ -68,9 +114,10 @@ impl Record {
 
     /// Puts it into a snapshot. A snapshot that kbo has never changed has none.
     pub(crate) fn write_into(&self, snapshot: &mut Snapshot) {
-        snapshot.tags.retain(|tag| tag != DAMAGED);
+        snapshot.tags.retain(|tag| tag != DAMAGED && !tag.starts_with(TAG));
         let is_damaged = self.suspect || !self.health.faults().is_empty();
         snapshot.tags.extend(is_damaged.then(|| DAMAGED.to_owned()));
+        snapshot.tags.extend(self.tags());
         snapshot.others.remove(FIELD);
         if *self != Self::default() {
             let field = serde_json::to_value(self).ok();
@@ -176,5 +223,18 @@ impl Store {
             self.marked(repository, &Reading::Nothing, &mut |_, _| true)?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_tags_of_kbo_0_3_are_read_and_written_unchanged() {
+        let golden: Snapshot = serde_json::from_str(include_str!("../testdata/health-tags.json")).unwrap();
+        let mut written = golden.clone();
+        Record::of(&golden).write_into(&mut written);
+        assert_eq!(written.tags, golden.tags);
     }
 }

@@ -105,6 +105,7 @@ impl Repository {
                 let manifest = backups::manifest(self, &backup).map_err(|error| chain(&error));
                 found.extend(manifest.map_or_else(Some, |manifest| totals.difference(self, &backup, &manifest)));
             }
+            found.extend(backup.record.health.of_bytes().map(ToString::to_string));
             (backup.id, found)
         };
         done.backups = backups.into_iter().map(findings).collect();

@@ -1,5 +1,7 @@
 //! Looks into backups: the topics and groups that they hold, and their records.
 
+mod recording;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -7,6 +9,7 @@ use futures_util::future::join_all;
 use kbo_archive::topics::{Opened, live};
 use kbo_core::ids::{BackupId, NodeName};
 use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion, NodeTransport};
+use kbo_core::ports::store::{BackupStore, StoreError};
 use kbo_core::ports::topics::{Admin, PartitionName, TopicsAnswer, TopicsRequest};
 use kbo_core::report::{Outcome, chain};
 use kbo_core::topics::{Holdings, Picture, is_internal};
@@ -35,19 +38,42 @@ impl Cluster {
     /// # Errors
     /// Fails if there is no such backup, or its manifest cannot be read.
     pub async fn look_into(&self, id: &BackupId) -> Result<Arc<dyn Opened>, Error> {
+        Ok(self.open_backup(id).await?.0.into())
+    }
+
+    /// Like [`Self::look_into`], and damage that is met in its files is recorded in the backup's health, as found by the command `by`.
+    ///
+    /// ```no_run
+    /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
+    /// let backup = cluster.examine(&cluster.find("latest", kbo::Wanted::Whole).await?.id, "cat").await?;
+    /// # drop(backup); Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// As for [`Self::look_into`].
+    pub async fn examine(&self, id: &BackupId, by: &str) -> Result<Arc<dyn Opened>, Error> {
+        let ((opened, store), by) = (self.open_backup(id).await?, by.to_owned());
+        Ok(Arc::new(recording::Recording { opened, store, by }))
+    }
+
+    /// Opens a backup, and returns it with the store through which it is read.
+    async fn open_backup(&self, id: &BackupId) -> Result<(Box<dyn Opened>, Box<dyn BackupStore>), Error> {
         let (which, id) = (self.stores().which(id).await?, id.clone());
         let store = self.local_store().0;
         let config = self.config();
         let repository = config.storage.repository.clone();
         let name = config.cluster_name.clone();
         let opening = tokio::task::spawn_blocking(move || match (which, repository) {
-            (Which::Repository, Some(settings)) => kbo_repository::Store::new(&settings, name).look_into(&id),
-            _ => store.look_into(&id),
+            (Which::Repository, Some(settings)) => {
+                let store = kbo_repository::Store::new(&settings, name);
+                Ok::<_, StoreError>((store.look_into(&id)?, Box::new(store) as Box<dyn BackupStore>))
+            }
+            _ => Ok((store.look_into(&id)?, Box::new(store) as Box<dyn BackupStore>)),
         });
         let opened = opening
             .await
             .map_err(|error| Error::new(Outcome::Failed, format!("a thread died: {error}")))?;
-        Ok(opened?.into())
+        Ok(opened?)
     }
 
     /// What the cluster holds now, by the files of its brokers, and the brokers that did not answer, with the reason. The replicas have no

@@ -62,7 +62,9 @@ fn verdict(found: &ByServer, damaged: &[String]) -> String {
         ),
     };
     match (damaged.len(), found.unknown) {
-        (0, 0) => format!("{backups} backups are intact according to the server: {packs} packs compared"),
+        (0, 0) => format!(
+            "{backups} backups were intact when the server received them, and it has their {packs} packs; without --server, kbo verify reads them"
+        ),
         (0, _) => format!("no damage found in {backups} backups, but {unknown}"),
         (several, 0) => format!("DAMAGED: {several} of {backups} backups: {}", some_of(damaged)),
         (several, _) => format!(
@@ -83,7 +85,7 @@ mod tests {
             unknown,
             ..ByServer::default()
         };
-        assert!(verdict(&found(0), &[]).contains("intact"));
+        assert!(verdict(&found(0), &[]).contains("intact when the server received them"));
         let told = verdict(&found(1), &[]);
         assert!(!told.contains("intact") && told.contains("1 of 2 packs"), "{told}");
     }

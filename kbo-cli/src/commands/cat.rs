@@ -26,7 +26,7 @@ pub(super) async fn run(context: &Context, args: &CatArgs) -> Ended {
     if args.raw_cells && args.format != Format::Csv {
         return Err(Error::new(Outcome::Usage, "--raw-cells only applies to CSV").hint("add --format csv"));
     }
-    let seen = seen(context, &args.backup).await?;
+    let seen = seen(context, &args.backup, "cat").await?;
     let topic = seen.topic(&args.topic)?;
     if let Some(partition) = args
         .partition

@@ -31,7 +31,7 @@ struct Row<'a> {
 }
 
 pub(super) async fn run(context: &Context, args: &DiffArgs) -> Ended {
-    let first = seen(context, &args.first).await?;
+    let first = seen(context, &args.first, "diff").await?;
     let mut warnings = vec![];
     let (backup, second, name) = if args.is_live() {
         let (picture, silent) = context.cluster.live_picture().await?;
@@ -42,7 +42,7 @@ pub(super) async fn run(context: &Context, args: &DiffArgs) -> Ended {
         );
         (None, picture, "the cluster".to_owned())
     } else {
-        let second = seen(context, &args.second).await?;
+        let second = seen(context, &args.second, "diff").await?;
         (Some(second.backup), second.picture, second.id.to_string())
     };
     let differences = diff(&first.picture, &second);

@@ -12,7 +12,7 @@ pub(super) async fn run(context: &Context, args: &ReplayArgs) -> Ended {
     interrupt::note_no_undo();
     let seen = context
         .cluster
-        .unless_interrupted(seen(context, &args.backup))
+        .unless_interrupted(seen(context, &args.backup, "replay"))
         .await??;
     seen.topic(&args.topic)?;
     let replay = request(args);

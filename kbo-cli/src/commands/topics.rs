@@ -6,8 +6,10 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use kbo::Wanted;
 use kbo_archive::topics::{Opened, Watch, look, recount, unindexed};
+use kbo_core::health::{Check, Verdict};
 use kbo_core::ids::BackupId;
 use kbo_core::inventory::Dataset;
+use kbo_core::orchestrator::note;
 use kbo_core::report::chain;
 use kbo_core::text::{human, some_of};
 use kbo_core::topics::{Codec, Committed, Partition, Picture, Topic, is_internal};
@@ -28,10 +30,11 @@ pub(super) struct InspectedBackup {
     pub(super) picture: Picture,
 }
 
-/// Looks into the backup that `text` names. One of an earlier version has to be read as a whole, which shows progress.
-pub(super) async fn seen(context: &Context, text: &str) -> Result<InspectedBackup, Error> {
+/// Looks into the backup that `text` names. One of an earlier version has to be read as a whole, which shows progress. Damage is
+/// recorded as found by the command `by`.
+pub(super) async fn seen(context: &Context, text: &str, by: &str) -> Result<InspectedBackup, Error> {
     let id = show::found(context, text, Wanted::Datasets(&[Dataset::Data])).await?.id;
-    let backup = context.cluster.look_into(&id).await?;
+    let backup = context.cluster.examine(&id, by).await?;
     let (progress, opened) = (context.progress.clone(), Arc::clone(&backup));
     let title = format!("reading {id}, which has no index of its topics");
     let looking = terminal::blocking(move || {
@@ -43,7 +46,12 @@ pub(super) async fn seen(context: &Context, text: &str) -> Result<InspectedBacku
         };
         look(&*opened, &watch)
     });
-    let picture = looking.await??;
+    let picture = looking.await?;
+    // Damage in an index shows only when it is parsed, after it has been read.
+    if let Err(kbo_archive::Error::Damaged(why)) = &picture {
+        note(context.cluster.stores(), &id, &Verdict::failed(Check::Bytes, by, why)).await;
+    }
+    let picture = picture?;
     Ok(InspectedBackup { id, backup, picture })
 }
 
@@ -121,7 +129,7 @@ struct TopicsOutput<'a> {
 }
 
 pub(super) async fn run(context: &Context, args: &TopicsArgs) -> Ended {
-    let seen = seen(context, &args.backup).await?;
+    let seen = seen(context, &args.backup, "topics").await?;
     for name in &args.topics {
         seen.topic(name)?;
     }

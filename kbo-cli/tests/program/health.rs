@@ -234,3 +234,36 @@ fn the_report_names_a_restore_that_did_not_succeed() {
     );
     assert!(!report["concerns"].to_string().contains("the last backup"), "{report}");
 }
+
+#[test]
+fn a_look_into_a_backup_records_the_damage_that_it_meets() {
+    const INDEXED: &str = "20261226T211955Z";
+    let cat = ["cat", INDEXED, "orders"];
+    let replay = ["replay", INDEXED, "--bootstrap", "127.0.0.1:1", "--topic", "orders"];
+    // Positions in the golden archive. A changed record fails its own checksum before that of its file is compared.
+    let (in_record, in_frame, in_index) = (2500, 3000, 8000);
+    for (command, at, is_in_repository) in [
+        (&["topics", INDEXED][..], in_index, false),
+        (&replay, in_index, false),
+        (&["diff", INDEXED, INDEXED], in_record, false),
+        (&cat, in_frame, false),
+        (&cat, 7000, true),
+    ] {
+        let scene = Scene::of("0.2");
+        let folder = scene.store().join("cluster/pinned/2026/12/26").join(INDEXED);
+        let mut file = folder.join("kafka.data.tar.zst");
+        if is_in_repository {
+            let place = crate::repository::repository(&scene);
+            let storage = format!("[storage]\nrepository = {place:?}\nencryption = \"none\"\n");
+            change(&scene, |text| text.replace("[storage]\n", &storage));
+            done(&scene, &["repository", "init"]);
+            done(&scene, &["copy", INDEXED, "--to", "repository"]);
+            fs::remove_dir_all(folder).unwrap();
+            file = crate::repository::packs_by_size(&scene).pop().unwrap();
+        }
+        flip(&file, at);
+        assert_eq!(states(&scene)[0], "good");
+        assert_eq!(scene.json(command).0, 5, "{command:?}");
+        assert_eq!(states(&scene)[0], "damaged", "{command:?}");
+    }
+}

@@ -80,7 +80,7 @@ impl Cluster {
     /// Fails if the backup cannot be read, or if the copy's kbo.toml does not have the nodes that it needs. Other
     /// reasons against the copy are findings of the plan.
     pub async fn plan_onto(&self, backup: Backup, onto: &Onto, kbo: Kbo) -> Result<OntoPlan, Error> {
-        let opened = self.look_into(&backup.id).await?;
+        let opened = self.examine(&backup.id, "restore").await?;
         let (original, wanted) = (self.clone(), onto.clone());
         let designing = tokio::task::spawn_blocking(move || {
             let watch = Watch {

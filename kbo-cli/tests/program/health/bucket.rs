@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::{fs, thread};
 
+use kbo_core::health::{Check, Verdict};
+use kbo_core::ports::store::BackupStore;
 use serde_json::json;
 
 use super::repository::moved;
@@ -144,4 +146,15 @@ fn a_pack_in_glacier_is_named_and_neither_built_on_nor_given_up() {
     done(&scene, &["copy", ID, "--to", "repository"]);
     fs::remove_dir_all(scene.backup()).unwrap();
     done(&scene, &["verify", ID]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_word_of_the_server_neither_hides_nor_clears_what_a_reader_has_found() {
+    let (scene, ..) = bucket();
+    let (config, _) = kbo::config::load(Some(&scene.temp.path().join("kbo.toml"))).unwrap();
+    let store = kbo::kbo_repository::Store::new(&config.storage.repository.unwrap(), config.cluster_name);
+    let verdict = Verdict::failed(Check::Bytes, "restore", "a file is cut");
+    store.note(&OLD.parse().unwrap(), &verdict).await.unwrap();
+    assert_eq!(scene.json(&["verify", OLD, "--server"]).0, 5);
+    assert_eq!(states(&scene), ["good", "damaged", "good"]);
 }

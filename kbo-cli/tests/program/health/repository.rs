@@ -3,7 +3,9 @@
 use std::fs;
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
+use kbo_core::health::{Check, Verdict};
 use serde_json::json;
 
 use super::{OLD, OLDER, change, flip, latest, redated, rows, states};
@@ -174,4 +176,36 @@ async fn a_second_repository_at_another_path_keeps_its_retention_and_a_first_one
     assert!(!init("elsewhere", "second.password").contains("[second]"));
     assert_eq!(done(&scene, &["rotate", "--yes"])["data"]["removed"], json!([]));
     assert_eq!(states(&scene), ["good", "good"]);
+}
+
+#[test]
+fn the_record_outlasts_a_rewrite_by_restic() {
+    let scene = with_repository();
+    done(&scene, &["repository", "init"]);
+    moved(&scene, &[OLD]);
+    let pack = packs_by_size(&scene).remove(0);
+    super::note(&scene, &Verdict::failed(Check::Rehearsal, "drill", "orders-1 is cut"));
+    done(&scene, &["copy", ID, "--to", "repository"]);
+    fs::remove_dir_all(scene.backup()).unwrap();
+    flip(&pack, 20);
+    assert!(!scene.kbo(&["export", OLD, "-"]).status.success());
+
+    let mut restic = Command::new("restic");
+    restic.args([
+        "--no-cache",
+        "-p",
+        "password",
+        "-r",
+        "repository",
+        "tag",
+        "--add",
+        "mine",
+    ]);
+    let tagged = restic.current_dir(scene.temp.path()).output().unwrap();
+    assert!(tagged.status.success(), "{tagged:?}");
+    assert_eq!(states(&scene), ["damaged", "damaged"]);
+    flip(&pack, 20);
+    done(&scene, &["verify", OLD]);
+    assert_eq!(states(&scene), ["good", "damaged"]);
+    assert_eq!(rows(&scene)[1]["faults"][0]["check"], "rehearsal");
 }
