@@ -70,6 +70,9 @@ pub(crate) struct Global {
     /// Pipe with passphrases that were already typed (the menu passes it by itself)
     #[arg(long, global = true, hide = true, value_name = "PIPE")]
     pub(crate) passphrases: Option<PathBuf>,
+    /// Do not run; report a failed run if this systemd service lacks a disk (schedules pass it by themselves)
+    #[arg(long, hide = true, value_name = "SERVICE")]
+    pub(crate) after_failure_of: Option<String>,
 }
 
 /// The commands.

@@ -63,14 +63,15 @@ pub(super) fn alarm(place: &str, damaged: Vec<(BackupId, String)>) -> Option<Str
 
 /// Rewrites the metrics after a command that may have changed the record of a backup. Backups, rehearsals and copies of all backups
 /// write them with their run.
-pub(super) async fn publish(context: &Context, command: &Command) {
+pub(super) async fn publish(context: &Context, command: &Command, is_damaged: bool) {
     let (cluster, config) = (&context.cluster, context.config());
     let Some(path) = &config.metrics_textfile else { return };
     let is_due = match command {
-        Command::Verify(_) | Command::Export(_) => true,
+        Command::Verify(_) | Command::Export(_) | Command::Replay(_) => true,
         Command::Repository(args) => matches!(args.action, RepositoryAction::Check(_) | RepositoryAction::Copy(_)),
         Command::Copy(args) => !args.is_recorded(),
         Command::Restore(args) => !args.dry_run,
+        Command::Topics(_) | Command::Cat(_) | Command::Diff(_) => is_damaged,
         Command::Rotate(args) => !args.dry_run,
         _ => false,
     };

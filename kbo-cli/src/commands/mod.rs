@@ -201,20 +201,27 @@ async fn on(cli: &Cli, needs: Needs, work: impl AsyncFnOnce(&Context) -> Ended) 
         Needs::Look | Needs::Store => terminal::interruptible(work(&context)).await,
         _ => work(&context).await,
     };
-    if !ended.as_ref().is_err_and(|error| error.outcome == Outcome::Interrupted) {
-        health::publish(&context, &cli.command).await;
+    let failure = ended.as_ref().err().map(|error| error.outcome);
+    if failure != Some(Outcome::Interrupted) {
+        health::publish(&context, &cli.command, failure == Some(Outcome::Damaged)).await;
     }
     ended
 }
 
 /// Opens the cluster. If that fails for a backup, it counts as a failed run: hooks and metrics report it.
 async fn begin(cli: &Cli, needs: Needs) -> Result<Context, Box<Answer>> {
+    let failed = cli.global.after_failure_of.as_deref();
+    let unmounted = failed.map(schedule::obstacles::unmounted).transpose()?;
     let (config, file) = match config::load(cli.global.config.as_deref()) {
         Ok(loaded) => loaded,
         Err(error) => return Err(Box::new(unread::report_failure(cli, error).await)),
     };
     let cancel = Cancel::default();
-    let error = match prepare(cli, needs, config.clone(), file.clone(), cancel.clone()).await {
+    let prepared = match unmounted {
+        Some(error) => Err(error),
+        None => prepare(cli, needs, config.clone(), file.clone(), cancel.clone()).await,
+    };
+    let error = match prepared {
         Ok(context) => return Ok(context),
         Err(error) => error,
     };

@@ -129,6 +129,7 @@ mod tests {
             quiet,
             progress: ProgressMode::Auto,
             passphrases: None,
+            after_failure_of: None,
         };
         let plain = Global {
             progress: ProgressMode::Plain,

@@ -86,8 +86,8 @@ impl Job {
         Ok(arguments.into_iter().map(str::to_owned).collect())
     }
 
-    fn unit_command(&self) -> Result<String, Unrenderable> {
-        let arguments = self.arguments(&[])?;
+    fn unit_command(&self, options: &[&str]) -> Result<String, Unrenderable> {
+        let arguments = self.arguments(options)?;
         let program = utf8(&self.program)?;
         // systemd accepts these characters in quoted arguments, but not in the path of the program. It does not expand
         // variables there, either.
@@ -134,9 +134,28 @@ impl Job {
     /// # Errors
     /// Fails if a path cannot be expressed in a unit file.
     pub(crate) fn service(&self) -> Result<String, Unrenderable> {
+        let (mounts, stem) = (paths(&self.all_paths(), "")?, self.schedule.stem());
+        let needs = format!("RequiresMountsFor={mounts}\nOnFailure={stem}.failed.service\n");
+        self.unit(&self.title(), &needs, &[])
+    }
+
+    /// The service that tells hooks and metrics if a disk cannot be mounted. The first one must not start then: it would fill the empty
+    /// mount point.
+    ///
+    /// # Errors
+    /// As for [`Self::service`].
+    pub(crate) fn reporter(&self) -> Result<String, Unrenderable> {
+        let service = format!("{}.service", self.schedule.stem());
+        self.unit(
+            &format!("Report of a disk that {service} lacks"),
+            "",
+            &["--after-failure-of", &service],
+        )
+    }
+
+    fn unit(&self, title: &str, needs: &str, options: &[&str]) -> Result<String, Unrenderable> {
         // Without the dash, a missing folder would keep the service from starting, and no hook would tell of the failed backup.
         let mut writable = paths(&self.writable, "-")?;
-        let mounts = paths(&self.all_paths(), "")?;
         let private_tmp = match self.all_paths().iter().any(|path| is_temporary(path)) {
             true => "no",
             false => "yes",
@@ -157,7 +176,7 @@ impl Job {
              Description={title}\n\
              Wants=network-online.target\n\
              After=network-online.target\n\
-             RequiresMountsFor={mounts}\n\
+             {needs}\
              \n\
              [Service]\n\
              Type=oneshot\n\
@@ -178,10 +197,9 @@ impl Job {
              PrivateTmp={private_tmp}\n\
              {HARDENING}{more}",
             mark = self.schedule.mark()?,
-            title = self.title(),
             user = self.schedule.user,
             credentials = self.credentials()?,
-            command = self.unit_command()?,
+            command = self.unit_command(options)?,
         ))
     }
 

@@ -265,7 +265,8 @@ fn systemd_is_given_no_program_that_it_would_not_run() {
     assert!(job.crontab().is_ok());
 }
 
-/// The packaged examples are identical to the rendered units, except for the line by which kbo recognises its own.
+/// The packaged examples are identical to the rendered units, except for the line by which kbo recognises its own, and the
+/// service that reports a missing disk.
 #[test]
 fn the_packaged_units_are_those_that_are_rendered() {
     let mut nightly = job(at("03:00"));
@@ -273,9 +274,11 @@ fn the_packaged_units_are_those_that_are_rendered() {
     // Otherwise an agent on this machine would end together with the service that started it.
     assert!(nightly.service().unwrap().contains("\nKillMode=process\n"));
     let plain = |text: &str| -> Vec<String> {
-        let lines = text
-            .lines()
-            .filter(|line| !line.starts_with('#') && !line.starts_with("Description="));
+        let lines = text.lines().filter(|line| {
+            !["#", "Description=", "OnFailure="]
+                .iter()
+                .any(|start| line.starts_with(start))
+        });
         lines.map(str::to_owned).collect()
     };
     for (rendered, packaged) in [

@@ -63,7 +63,7 @@ pub(crate) struct Place {
 pub(crate) struct Installed {
     pub(crate) schedule: Schedule,
     pub(crate) scheduler: Scheduler,
-    /// Its files, starting with the timer or crontab.
+    /// The files that make its runs: the timer and its service, or the crontab.
     pub(crate) files: Vec<PathBuf>,
 }
 
@@ -126,6 +126,7 @@ impl Place {
             Scheduler::Systemd => vec![
                 folder.join(format!("{stem}.timer")),
                 folder.join(format!("{stem}.service")),
+                folder.join(format!("{stem}.failed.service")),
             ],
             Scheduler::Cron => vec![folder.join(stem)],
         }
@@ -134,7 +135,7 @@ impl Place {
     /// A schedule's files with their contents, in the order of [`Place::paths`].
     pub(crate) fn files(&self, scheduler: Scheduler, job: &Job) -> Result<Vec<(PathBuf, String)>, Unrenderable> {
         let texts = match scheduler {
-            Scheduler::Systemd => vec![job.timer()?, job.service()?],
+            Scheduler::Systemd => vec![job.timer()?, job.service()?, job.reporter()?],
             Scheduler::Cron => vec![job.crontab()?],
         };
         Ok(self
@@ -163,7 +164,8 @@ impl Place {
             for path in self.candidates(scheduler, &mut warnings) {
                 match read(&path) {
                     Ok(Held::Ours(schedule)) if schedule.cluster == *cluster => {
-                        let files = self.paths(scheduler, &schedule.stem());
+                        let mut files = self.paths(scheduler, &schedule.stem());
+                        files.truncate(2);
                         found.push(Installed {
                             schedule: *schedule,
                             scheduler,

@@ -67,6 +67,18 @@ impl Systemctl {
         }
     }
 
+    /// The mount points that a service requires, and that are not mounted.
+    pub(crate) fn unmounted(&self, service: &str) -> anyhow::Result<Vec<String>> {
+        let arguments = ["show", "--all", "--property=Where,ActiveState,RequiredBy", "*.mount"];
+        let shown = run(&self.program.display().to_string(), &arguments)?;
+        let lacking = |unit: &str| {
+            let value = |key: &str| unit.lines().find_map(|line| line.strip_prefix(key));
+            let is_required = value("RequiredBy=")?.split(' ').any(|name| name == service);
+            (is_required && value("ActiveState=")? != "active").then_some(value("Where=")?.to_owned())
+        };
+        Ok(shown.split("\n\n").filter_map(lacking).collect())
+    }
+
     /// Removes the file that records when a timer last fired.
     fn forget(&self, timer: &str) -> anyhow::Result<()> {
         remove(&self.stamps.join(format!("stamp-{timer}"))).map(drop)

@@ -8,8 +8,9 @@ use kbo_core::ids::ScheduleName;
 use kbo_core::plan::Mode;
 use kbo_core::text::quoted;
 
-use super::super::Context;
+use super::super::{Context, Error, Outcome};
 use super::needs;
+use crate::answer::Answer;
 use crate::output;
 use crate::schedule::{Schedule, When, writable_in};
 use crate::scheduler::systemd::{self, Systemctl};
@@ -30,6 +31,20 @@ pub(in crate::commands) fn warn(context: &Context, name: Option<&ScheduleName>) 
     let own = installed.iter().filter(|found| found.schedule.name == *name);
     for obstacle in own.flat_map(|found| of_service(&place, found, context.config())) {
         output::error_line(&format!("warning: {obstacle}"));
+    }
+}
+
+/// Why systemd has not started a service. If no disk is to blame, the service has run and has reported its own failure: then this is the
+/// answer with which the command ends.
+pub(in crate::commands) fn unmounted(service: &str) -> Result<Error, Box<Answer>> {
+    match Systemctl::default().unmounted(service) {
+        Ok(points) if points.is_empty() => Err(Box::new(Answer::silent(Outcome::Done))),
+        Ok(points) => {
+            let text = format!("systemd cannot mount {}, so {service} has not run", points.join(", "));
+            Ok(Error::new(Outcome::Failed, text)
+                .hint(format!("bring the disk back, then run `systemctl start {service}`")))
+        }
+        Err(error) => Err(Box::new(Error::new(Outcome::Failed, format!("{error:#}")).into())),
     }
 }
 

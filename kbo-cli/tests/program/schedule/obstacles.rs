@@ -116,3 +116,46 @@ fn settings_of_a_bucket_that_only_the_shell_has_are_named() {
         assert_eq!((code, named), (0, [false, is_warned, is_warned]), "{said}");
     }
 }
+
+#[test]
+fn a_disk_that_systemd_cannot_mount_is_told_to_the_hooks_and_no_other_failure_is_told_twice() {
+    let installing = Installing::new();
+    let at = |name: &str| installing.scene.temp.path().join(name);
+    let hook = format!("echo $KBO_RUN_VERDICT >> {}", at("told").display());
+    installing
+        .scene
+        .configure(&format!("[hooks]\non_failure = [{hook:?}]\n"));
+    let service = files(&installing.install(&INSTALL)).remove(1);
+    let value = |unit: &Path, key: &str| {
+        let text = fs::read_to_string(unit).unwrap();
+        text.lines().find_map(|line| Some(line.strip_prefix(key)?.to_owned()))
+    };
+    let reporter = service.with_file_name(value(&service, "OnFailure=").unwrap());
+    assert_eq!(value(&reporter, "RequiresMountsFor="), None);
+    fs::remove_dir_all(installing.scene.store()).unwrap();
+
+    // The shell writes the stand-in: a file that this process has open for writing may not be runnable.
+    let script = format!(
+        "printf '#!/bin/sh\\necho \"$SHOWN\"' > systemctl; chmod +x systemctl; PATH=$PWD:$PATH; {}",
+        value(&reporter, "ExecStart=").unwrap()
+    );
+    for (state, code) in [("active", 0), ("inactive", 1)] {
+        let shown = format!(
+            "Where=/other\nRequiredBy=other.service\nActiveState=failed\n\n\
+             Where=/backup\nRequiredBy=local-fs.target kbo-dev-cluster.service\nActiveState={state}"
+        );
+        let mut shell = Command::new("sh");
+        shell
+            .args(["-c", &script])
+            .current_dir(at(""))
+            .env("HOME", at(""))
+            .env("SHOWN", shown);
+        assert_eq!(shell.output().unwrap().status.code(), Some(code));
+    }
+    let told = fs::read_to_string(at("told")).unwrap();
+    assert!(
+        told.lines().count() == 1 && told.contains("cannot mount /backup,"),
+        "{told}"
+    );
+    assert!(!installing.scene.store().exists());
+}
