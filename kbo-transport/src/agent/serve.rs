@@ -135,7 +135,7 @@ impl Session {
             node = node.with_engine(engine.clone());
         }
         let clock = Arc::new(SystemClock::default());
-        let shelf = DiskShelf::new(node.spec().node.clone(), node.work_root());
+        let shelf = DiskShelf::new(node.spec().node.clone(), node.work_root()).recognising(node.spec());
         let leases = Leases::new(Box::new(shelf), new_holder(), clock.clone());
         let mut agent = Agent::new(node, leases, standing, limits.times, clock);
         let begun = agent.come_again().await;

@@ -2,18 +2,32 @@
 //!
 //! A lease is the file `<parent>/.kbo/lease-<run>-<node>.<holder>.json` beside the node's first data directory. Each
 //! line contains the complete duty and is synced. The holder keeps the file open and locked.
+//!
+//! Another kbo.toml may call the node differently, or list another log dir first. So a line before the duties names the
+//! container and the directory, and agents look for such leases beside all log dirs. Older agents skip that line.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use kbo_archive::work;
+use kbo_archive::work::{self, Place};
 use kbo_core::agent::{Duty, LeaseName, Shelf, State};
 use kbo_core::ids::{NodeName, RunId};
+use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
+
+use crate::local::NodeSpec;
+
+/// Identifies a lease through the renames of its holder. One that is being taken over is not the new holder's own yet.
+type Key = (RunId, String, bool);
+
+fn key(slip: &LeaseName) -> Key {
+    (slip.run.clone(), slip.holder.clone(), slip.state == State::Claimed)
+}
 
 /// The leases of one node, in its work root.
 pub struct DiskShelf {
@@ -22,6 +36,10 @@ pub struct DiskShelf {
     node: NodeName,
     /// The leases that this agent has created. The open files hold the locks.
     open: BTreeMap<RunId, File>,
+    /// The work root of each log dir, with the first line of this node's leases there.
+    marks: Vec<(PathBuf, String)>,
+    /// Folder and node name of the leases that were found by their first line.
+    aliases: Mutex<BTreeMap<Key, (PathBuf, String)>>,
 }
 
 /// Creates a name for this agent that is unique on the node. In helper containers all agents have the same pid, so the
@@ -40,36 +58,84 @@ impl DiskShelf {
             folder,
             node,
             open: BTreeMap::new(),
+            marks: Vec::new(),
+            aliases: Mutex::default(),
         }
     }
 
+    /// Also finds the leases that other configurations have on this node.
+    pub(super) fn recognising(mut self, spec: &NodeSpec) -> Self {
+        let log_dirs = spec.dirs.iter().filter(|dir| dir.dataset == Dataset::Data);
+        // Nodes may share a work root, and on a network share also the name of their container.
+        let mark = |place: Place| {
+            (
+                place.root(),
+                format!("{}\n", serde_json::json!([spec.container, place.slug])),
+            )
+        };
+        self.marks = log_dirs.flat_map(Place::of).map(mark).collect();
+        self
+    }
+
+    fn marks_in(&self, folder: &Path) -> impl Iterator<Item = &str> {
+        let here = self.marks.iter().filter(move |(root, _)| root == folder);
+        here.map(|(_, mark)| mark.as_str())
+    }
+
+    /// The work roots in which only other configurations put leases.
+    fn other_folders(&self) -> BTreeSet<&PathBuf> {
+        let roots = self.marks.iter().map(|(root, _)| root);
+        roots.filter(|root| self.folder.as_ref() != Some(root)).collect()
+    }
+
+    fn aliases(&self) -> MutexGuard<'_, BTreeMap<Key, (PathBuf, String)>> {
+        self.aliases.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn path(&self, slip: &LeaseName, state: &str) -> PathBuf {
-        let name = format!("lease-{}-{}.{}.{state}", slip.run, self.node, slip.holder);
-        self.folder.clone().unwrap_or_default().join(name)
+        let own = || (self.folder.clone().unwrap_or_default(), self.node.to_string());
+        let (folder, node) = self.aliases().get(&key(slip)).cloned().unwrap_or_else(own);
+        folder.join(format!("lease-{}-{node}.{}.{state}", slip.run, slip.holder))
     }
 
     fn place(&self, slip: &LeaseName) -> PathBuf {
         self.path(slip, word(slip.state))
     }
 
-    /// Parses the name of a file; `None` if it is not a lease of this node.
-    fn parse(&self, name: &str) -> Option<LeaseName> {
-        let rest = name.strip_prefix("lease-")?;
-        let run: RunId = rest.get(..16)?.parse().ok()?;
-        let (holder, state) = rest[16..]
-            .strip_prefix('-')?
-            .strip_prefix(self.node.as_str())?
-            .strip_prefix('.')?
-            .split_once('.')?;
-        let state = [State::Held, State::Undoing, State::Claimed, State::Undone]
-            .into_iter()
-            .find(|known| word(*known) == state)?;
-        Some(LeaseName {
-            run,
-            holder: holder.to_owned(),
-            state,
-        })
+    fn list_in(&self, folder: &Path) -> Result<Vec<LeaseName>, NodeError> {
+        let entries = match fs::read_dir(folder) {
+            Ok(entries) => entries,
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
+            Err(error) => return Err(failed("read", folder, &error)),
+        };
+        let mut found = Vec::new();
+        for entry in entries {
+            let entry = entry.map_err(|error| failed("read", folder, &error))?;
+            let Some((slip, node)) = entry.file_name().to_str().and_then(parse) else {
+                continue;
+            };
+            if node == self.node.as_str() && self.folder.as_deref() == Some(folder) {
+                found.push(slip);
+            } else if text(&entry.path()).is_ok_and(|text| self.marks_in(folder).any(|mark| text.starts_with(mark))) {
+                self.aliases().insert(key(&slip), (folder.to_owned(), node));
+                found.push(slip);
+            }
+        }
+        Ok(found)
     }
+}
+
+/// Parses the name of a file into a lease and the name of its node.
+fn parse(name: &str) -> Option<(LeaseName, String)> {
+    let rest = name.strip_prefix("lease-")?;
+    let run: RunId = rest.get(..16)?.parse().ok()?;
+    let (rest, state) = rest[16..].strip_prefix('-')?.rsplit_once('.')?;
+    let (node, holder) = rest.rsplit_once('.')?;
+    let state = [State::Held, State::Undoing, State::Claimed, State::Undone]
+        .into_iter()
+        .find(|known| word(*known) == state)?;
+    let holder = holder.to_owned();
+    Some((LeaseName { run, holder, state }, node.to_owned()))
 }
 
 fn word(state: State) -> &'static str {
@@ -86,15 +152,10 @@ impl Shelf for DiskShelf {
         let Some(folder) = &self.folder else {
             return Ok(Vec::new());
         };
-        let entries = match fs::read_dir(folder) {
-            Ok(entries) => entries,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
-            Err(error) => return Err(failed("read", folder, &error)),
-        };
-        let mut found = Vec::new();
-        for entry in entries {
-            let entry = entry.map_err(|error| failed("read", folder, &error))?;
-            found.extend(entry.file_name().to_str().and_then(|name| self.parse(name)));
+        let mut found = self.list_in(folder)?;
+        for other in self.other_folders() {
+            // A broken second disk must not keep the node from being started or restored.
+            found.extend(self.list_in(other).unwrap_or_default());
         }
         Ok(found)
     }
@@ -126,7 +187,10 @@ impl Shelf for DiskShelf {
                 Err(error) => return Err(failed("create", &temporary, &error)),
             }
         };
-        let written = append(&mut file, duty)
+        let mark = self.marks_in(folder).next().unwrap_or_default();
+        let written = file
+            .write_all(mark.as_bytes())
+            .and_then(|()| append(&mut file, duty))
             .and_then(|()| file.try_lock().map_err(std::io::Error::from))
             .and_then(|()| fs::rename(&temporary, &path))
             .and_then(|()| File::open(folder)?.sync_all());
@@ -153,6 +217,12 @@ impl Shelf for DiskShelf {
 
     fn rename(&mut self, from: &LeaseName, to: &LeaseName) -> Result<bool, NodeError> {
         let path = self.place(from);
+        // A lease stays in its folder: another one may be on another filesystem.
+        let alias = self.aliases().get(&key(from)).cloned();
+        match alias {
+            Some(alias) => self.aliases().insert(key(to), alias),
+            None => self.aliases().remove(&key(to)),
+        };
         match fs::rename(&path, self.place(to)) {
             Ok(()) => Ok(true),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(false),
@@ -186,7 +256,8 @@ impl Shelf for DiskShelf {
     }
 
     fn tidy(&mut self) {
-        if let Some(folder) = &self.folder {
+        let aliases = self.aliases();
+        for folder in self.folder.iter().chain(aliases.values().map(|(folder, _)| folder)) {
             // The directory stays if it still contains work of another run or directory.
             work::tidy(folder);
         }
@@ -201,12 +272,13 @@ fn append(file: &mut File, duty: &Duty) -> std::io::Result<()> {
     file.sync_data()
 }
 
+fn text(path: &Path) -> std::io::Result<String> {
+    std::io::read_to_string(kbo_archive::regular::open(path)?.take(1 << 20))
+}
+
 /// Reads the last complete line.
 pub(super) fn last_line(path: &Path) -> std::io::Result<Option<Duty>> {
-    let mut text = String::new();
-    kbo_archive::regular::open(path)?
-        .take(1 << 20)
-        .read_to_string(&mut text)?;
+    let text = text(path)?;
     let whole = text.rfind('\n').map_or("", |end| &text[..end]);
     Ok(whole.lines().rev().find_map(|line| serde_json::from_str(line).ok()))
 }
