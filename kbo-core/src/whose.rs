@@ -291,10 +291,13 @@ impl Trail {
 }
 
 fn started_by_another(now: &Incarnation) -> Whose {
+    Whose::Theirs(unrecorded_start(now))
+}
+
+/// Blames nobody: it may have been a restart policy, an undo without a journal, or an agent that died before it could record it.
+fn unrecorded_start(now: &Incarnation) -> String {
     let Incarnation { started, finished, .. } = now;
-    Whose::Theirs(format!(
-        "was started by somebody else at {started} and stopped at {finished}"
-    ))
+    format!("was started at {started} (kbo has no record of by whom) and ended at {finished}")
 }
 
 /// Whether the step waits until the node is ready.
@@ -363,11 +366,7 @@ pub fn disturbance(before: &ContainerNow, now: &ContainerNow) -> Option<String> 
         (Some(before), Some(after)) if before.container != after.container => {
             Some("was recreated by something other than kbo".to_owned())
         }
-        (Some(before), Some(after)) if !after.is_unstarted_since(before) => Some(format!(
-            "was started by something other than kbo{} and ended at {}",
-            at(&now.incarnation),
-            after.finished
-        )),
+        (Some(before), Some(after)) if !after.is_unstarted_since(before) => Some(unrecorded_start(after)),
         (Some(_), None) if now.state == ContainerState::Missing => {
             Some("was removed by something other than kbo".to_owned())
         }

@@ -351,6 +351,13 @@ impl Leases {
         }
     }
 
+    /// Whether another agent has seized the lease of a run, and is still at work under it.
+    pub(super) fn is_seized_by_another(&self, run: &RunId) -> bool {
+        let is_it =
+            |found: &LeaseName| found.run == *run && found.state == State::Undoing && self.shelf.is_locked(found);
+        self.others().is_ok_and(|others| others.iter().any(is_it))
+    }
+
     /// Whether the lease is on disk, where the next agent finds it.
     pub fn is_lasting(&self, run: &RunId) -> bool {
         self.held.get(run).is_some_and(|held| held.slip.is_some())

@@ -214,12 +214,23 @@ impl<H: Host> Agent<H> {
         !self.leases.is_ours(run) || has_fired
     }
 
+    /// An agent also seizes its lease for a swap, so a seized lease need not have expired.
+    fn lost(&self, run: &RunId) -> NodeError {
+        let node = self.node.name();
+        if !self.leases.is_seized_by_another(run) {
+            return NodeError::lease_lost(node, run);
+        }
+        let text = format!(
+            "{node} is no longer held for run {run}: its connection broke, and its previous agent is still in a swap or an undo"
+        );
+        NodeError::new(NodeErrorKind::LeaseLost, text)
+            .hint("check the network to the node and its disks, then run the command again")
+    }
+
     /// Fails if this session no longer holds the run's lease.
     fn still_holds(&self) -> Result<(), NodeError> {
         match &self.standing.bound {
-            Some(run) if self.is_lost(run) && !planted::is(Planted::LostLeaseUnnoticed) => {
-                Err(NodeError::lease_lost(self.node.name(), run))
-            }
+            Some(run) if self.is_lost(run) && !planted::is(Planted::LostLeaseUnnoticed) => Err(self.lost(run)),
             _ => Ok(()),
         }
     }

@@ -193,7 +193,8 @@ impl Orchestrator {
                         most = loaded;
                         wait.begin_again();
                     }
-                    format!("it has loaded {loaded} of {of} partitions ({why})")
+                    // Its files do not show every partition that it has loaded.
+                    format!("it has loaded at least {loaded} of {of} partitions ({why})")
                 }
                 Ok(other) => format!("unexpected answer {other:?}"),
                 Err(error) if is_for_now(error.kind) => error.to_string(),

@@ -312,7 +312,10 @@ impl Run<'_> {
                 return Ok(StepOutcome::Done);
             }
             if !self.o.settings.allow_unclean {
-                let hint = "raise the stop timeout and try again, or accept it with --allow-unclean";
+                let container = self.o.cluster.node(name).map_or(name.as_str(), |node| &node.container);
+                let hint = format!(
+                    "`docker logs {container}` shows why: after an error of a disk, make room or repair it; if the shutdown was cut short, raise engine.stop_timeout_seconds; or accept it with --allow-unclean"
+                );
                 return Err(NodeError::new(NodeErrorKind::State, message).hint(hint).into());
             }
             self.warn(message.clone());

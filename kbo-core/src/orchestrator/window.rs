@@ -254,10 +254,14 @@ impl Run<'_> {
         if tries > STOPS {
             return false;
         }
-        self.warn(format!(
-            "{} was started by something other than kbo in the window and is stopped again {when}",
-            called(name)
-        ));
+        let container = called(name);
+        self.warn(match self.is_undoing() {
+            // The start may have been kbo's own, by an agent or an undo that could not record it.
+            true => format!("{container} is running and is stopped again {when}"),
+            false => {
+                format!("{container} was started by something other than kbo in the window and is stopped again {when}")
+            }
+        });
         let stop = Step::Stop { node: name.clone() };
         if Box::pin(self.step(&stop)).await.is_err() {
             if let Some(failure) = self.withdrawn(&stop) {

@@ -309,7 +309,7 @@ fn what_others_did_to_a_new_container_is_told_when_the_old_one_is_started() {
         whose(&entries, &node(Role::Broker), &down(1))
     };
     assert_eq!(recovered(new(0)), Whose::Ours);
-    assert!(matches!(recovered(new(1)), Whose::OursPerhaps(what) if what.contains("started by somebody else")));
+    assert!(matches!(recovered(new(1)), Whose::OursPerhaps(what) if what.contains("no record of by whom")));
 }
 
 #[test]

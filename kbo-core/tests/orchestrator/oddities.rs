@@ -23,7 +23,7 @@ async fn an_unclean_broker_fails_the_backup_and_the_cluster_comes_up() {
             report.failures[0]
                 .hint
                 .as_deref()
-                .is_some_and(|hint| hint.contains("--allow-unclean"))
+                .is_some_and(|hint| hint.starts_with("`docker logs ") && hint.contains("--allow-unclean"))
         );
         scene.check(&report, "unclean");
         scene.check_undo_again(&report, "unclean").await;

@@ -53,10 +53,7 @@ async fn what_a_dead_run_left_is_not_started_where_somebody_has_stopped_it_since
     let report = lab.node().claim(&claim).await.unwrap();
     assert_eq!(lab.engine.state(), ContainerState::Stopped, "{report:?}");
     let told: Vec<String> = report.undone.iter().map(ToString::to_string).collect();
-    assert!(
-        told.concat().contains("was started by something other than kbo"),
-        "{told:?}"
-    );
+    assert!(told.concat().contains("no record of by whom"), "{told:?}");
     lab.agents_ended().await;
 }
 
