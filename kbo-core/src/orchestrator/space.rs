@@ -16,10 +16,17 @@ use crate::ports::node::{DirSpace, NodeError, NodeErrorKind};
 use crate::report::chain;
 use crate::text::human;
 
-/// Interval between checks of a node's disks.
-const BETWEEN_LOOKS: Duration = Duration::from_secs(10);
+/// Longest interval between checks of a node's disks, in seconds.
+const BETWEEN_LOOKS: u64 = 10;
+/// Bytes per second at which a disk is assumed to fill at worst.
+const FILLS_AT: u64 = 500_000_000;
 /// Time for streams in progress to end when the run is ending.
 const ENDING: Duration = Duration::from_secs(10);
+
+/// The time until the next check: the fullest disk must not fill up in it.
+fn pause(free: impl Iterator<Item = u64>) -> Duration {
+    Duration::from_secs((free.min().unwrap_or(u64::MAX) / FILLS_AT).clamp(1, BETWEEN_LOOKS))
+}
 
 impl Run<'_> {
     /// Makes the archives, unless a node's disk becomes too full to keep its snapshot. In that case all snapshots are
@@ -89,8 +96,21 @@ impl Run<'_> {
     /// it still works will show when it is archived.
     async fn watch_node(&self, node: &NodeName) -> (NodeName, NodeError) {
         let mut is_told = false;
+        let known = self
+            .prepared
+            .facts
+            .nodes
+            .get(node)
+            .and_then(|facts| facts.as_ref().ok());
+        let known = known.map_or(&[][..], |facts| &facts.dirs);
+        let mut next = pause(
+            known
+                .iter()
+                .filter(|dir| dir.dataset == Dataset::Data)
+                .map(|dir| dir.free),
+        );
         loop {
-            self.o.clock.expire(BETWEEN_LOOKS).await;
+            self.o.clock.expire(next).await;
             if self.unpinned().contains(node) {
                 return pending().await;
             }
@@ -101,6 +121,7 @@ impl Run<'_> {
             match looked {
                 Ok(dirs) => {
                     is_told = false;
+                    next = pause(dirs.iter().map(|dir| dir.free));
                     if let Some(error) = self.breach(node, &dirs) {
                         return (node.clone(), error);
                     }

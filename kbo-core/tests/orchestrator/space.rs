@@ -232,3 +232,30 @@ async fn a_snapshot_that_cannot_be_removed_at_once_is_removed_at_the_end_and_fai
         }
     }
 }
+
+#[tokio::test]
+async fn a_disk_with_little_room_is_looked_at_before_it_can_be_full() {
+    let scene = Scene::with(Shape::SINGLE, BACKUP, |cluster| {
+        cluster.with_all(|node| node.free = 2 << 30)
+    })
+    .await;
+    let operations = Scene::operations(Shape::SINGLE, BACKUP).await;
+    let archive = operations
+        .iter()
+        .position(|what| what.ends_with(": archive"))
+        .expect("an archive");
+    let clock = scene.cluster.clock();
+    let faults = Faults::none(clock).and(archive, Moment::Before, Effect::Hang);
+    let orchestrator = scene.orchestrator(Some(&faults));
+    let space = operations[archive].replace("archive", "space");
+    let look = async |number: usize| {
+        while faults.operations().iter().filter(|what| **what == space).count() < number {
+            tokio::task::yield_now().await;
+        }
+        clock.monotonic()
+    };
+    tokio::select! {
+        report = scene.run(&orchestrator) => panic!("{report:#?}"),
+        (one, next) = async { (look(1).await, look(2).await) } => assert_eq!((next - one).as_secs(), 4),
+    }
+}
