@@ -41,6 +41,7 @@ pub fn dir_facts(spec: &DirSpec) -> DirFacts {
         meta: None,
         unknown_dirs: Vec::new(),
         unsupported: Vec::new(),
+        with_attributes: Vec::new(),
         orphans: Vec::new(),
         error: None,
         file: None,
@@ -139,6 +140,7 @@ fn look(spec: &DirSpec, place: &Place, facts: &mut DirFacts) -> Result<(), Error
         facts,
         sample: None,
     };
+    look.attributes(Path::new("."));
     look.top_level(&found).at("read", &place.live)?;
     let sample = look.sample.take();
     facts.link = probe_link(place, sample.as_ref().map(|(path, _)| path.as_path()));
@@ -210,6 +212,7 @@ impl Look<'_> {
     }
 
     fn partition(&mut self, path: &Path, class: &DirClass, high_watermark: Option<i64>) -> io::Result<()> {
+        self.attributes(path);
         let inside = self.list(path)?;
         let files: Vec<&DirEntry> = inside.iter().filter(|found| found.meta.is_file()).collect();
         if matches!(class, DirClass::Partition { topic, .. } if !rules::is_internal(topic)) {
@@ -248,6 +251,7 @@ impl Look<'_> {
         } else if kind.is_file() {
             self.file(path, &found.meta, Rule::Copy);
         } else if kind.is_dir() && found.name != FOLDER {
+            self.attributes(path);
             for found in self.list(path)? {
                 self.any(&path.join(&found.name), &found)?;
             }
@@ -259,6 +263,7 @@ impl Look<'_> {
         if rule == Rule::Skip {
             return;
         }
+        self.attributes(path);
         // A running Kafka preallocates 10 MiB for each index and releases the rest when it stops.
         let is_index = path
             .extension()
@@ -275,6 +280,19 @@ impl Look<'_> {
         }
         if self.sample.as_ref().is_none_or(|(_, best)| meta.len() > *best) {
             self.sample = Some((self.live.join(path), meta.len()));
+        }
+    }
+
+    /// Only what somebody has set counts. Under SELinux every file has a label, which new files get by the policy.
+    fn attributes(&mut self, path: &Path) {
+        let mut names = [0u8; 1024];
+        let is_set = |name: &[u8]| name.starts_with(b"user.") || name.starts_with(b"system.posix_acl_");
+        let has_some = match rustix::fs::llistxattr(self.live.join(path), &mut names[..]) {
+            Ok(length) => names[..length].split(|byte| *byte == 0).any(is_set),
+            Err(error) => error == rustix::io::Errno::RANGE,
+        };
+        if has_some {
+            add(&mut self.facts.with_attributes, path.to_string_lossy().into_owned());
         }
     }
 

@@ -75,6 +75,7 @@ pub(super) fn of(
                 end: 1000,
                 topics: node.topics.clone(),
                 topic_ids: node.topic_ids.clone(),
+                ..TopicSettings::default()
             })
         }),
         log_dirs: log_dirs.map(|(index, path)| log_dir_facts(node, index, path)).collect(),
@@ -130,6 +131,7 @@ fn dir_facts(node: &NodeState, dataset: Dataset, index: usize, path: &str) -> Di
         }),
         unknown_dirs: only_data(&node.unknown_dirs),
         unsupported: only_data(&node.unsupported),
+        with_attributes: vec![],
         orphans: node.work.keys().cloned().collect(),
         error: None,
         file: None,
@@ -154,6 +156,7 @@ fn setup(node: &NodeState) -> KafkaSetup {
     };
     let is_elsewhere = node.writes_elsewhere();
     KafkaSetup {
+        in_container: paths.clone().filter(|_| node.unmounted).cloned().collect(),
         source: "server.properties".to_owned(),
         node_id: Some(node.node_id),
         log_dirs: paths
@@ -168,5 +171,6 @@ fn setup(node: &NodeState) -> KafkaSetup {
         min_isr: None,
         preallocates: false,
         remote_storage: false,
+        voters: vec![],
     }
 }

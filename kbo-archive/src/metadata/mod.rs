@@ -95,10 +95,13 @@ impl Image {
     /// The topic settings that matter to a backup, according to this image. Topics without one are left out.
     pub fn topic_settings(&self) -> TopicSettings {
         let topics = self.configs.keys().map(|name| (name.clone(), self.setup(name)));
+        let holders = self.holders().brokers;
         TopicSettings {
             end: self.end,
             topics: topics.filter(|(_, setup)| *setup != TopicSetup::default()).collect(),
             topic_ids: self.some_topic_ids(),
+            brokers: self.brokers.keys().map(|id| (*id, holders.contains(id))).collect(),
+            voters: self.voters.keys().copied().collect(),
         }
     }
 

@@ -258,3 +258,16 @@ fn hold_lock(path: &Path) {
     fs::write(path.with_extension("held"), "").unwrap();
     std::io::copy(&mut std::io::stdin(), &mut std::io::sink()).unwrap();
 }
+
+#[test]
+fn entries_with_extended_attributes_are_listed() {
+    let machine = Machine::broker();
+    let names = [".", "meta.properties"];
+    for name in names {
+        let flags = rustix::fs::XattrFlags::empty();
+        if let Err(error) = rustix::fs::setxattr(machine.data().join(name), "user.team", b"data", flags) {
+            return eprintln!("skipped: this filesystem has no extended attributes: {error}");
+        }
+    }
+    assert_eq!(facts::dir_facts(&machine.dirs[0]).with_attributes, names);
+}

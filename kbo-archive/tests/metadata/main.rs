@@ -70,6 +70,7 @@ fn held() -> Vec<Held> {
 #[test]
 fn a_broker_has_the_addresses_that_it_registered_and_a_static_quorum_has_no_voters() {
     let image = image(&[LOG]).unwrap();
+    assert!(matches!(image.topic_settings().brokers[..], [(_, true)]));
     let endpoints: Vec<_> = image.brokers.values().flat_map(|broker| &broker.endpoints).collect();
     assert!(
         matches!(endpoints[..], [one] if one.listener == "PLAINTEXT" && one.port > 0),

@@ -152,7 +152,8 @@ mod tests {
                 "Hostname": "broker-1", "Image": "apache/kafka:4.1.1", "User": "1000:1000",
                 "Env": ["A=1", "TRUSTSTORE_PASSWORD=[redacted]"],
                 "Cmd": ["/opt/kafka/bin/kafka-server-start.sh", "/etc/kafka/server.properties"],
-                "Labels": { "team": "data", "token": "[redacted]" }, "StopTimeout": null
+                "Labels": { "team": "data", "token": "[redacted]" }, "StopTimeout": null,
+                "Volumes": { "/etc/kafka/secrets": {} }
             },
             "HostConfig": { "Binds": ["/data:/var/lib/kafka/data"], "NetworkMode": "kafka", "Memory": 0, "LogConfig": { "Type": "json-file" }, "Runtime": "runc" },
             "NetworkSettings": { "Networks": { "kafka": { "IPAMConfig": { "IPv4Address": "10.0.0.5" }, "IPAddress": "10.0.0.5", "Aliases": null, "Gateway": "10.0.0.1" } } }
@@ -171,6 +172,7 @@ mod tests {
             body.0["NetworkingConfig"],
             json!({ "EndpointsConfig": { "kafka": { "IPAMConfig": { "IPv4Address": "10.0.0.5" } } } })
         );
+        assert_eq!(body.0["Volumes"], json!({ "/etc/kafka/secrets": {} }));
         assert_eq!(body.0["Labels"], json!({ "team": "data" }));
     }
 

@@ -114,6 +114,57 @@ pub fn differences(wanted: &Body, actual: &Value, image: &Value) -> Vec<Differen
     found.0
 }
 
+/// Fields of `HostConfig` that [`differences`] compares, or that the engine derives from others.
+const ACCOUNTED_FOR: &str = "Binds Mounts PortBindings NetworkMode RestartPolicy Memory MemorySwap NanoCpus Ulimits ExtraHosts \
+    MaskedPaths ReadonlyPaths CgroupnsMode ConsoleSize";
+
+/// What Docker reports for settings that nobody has chosen.
+const UNCHOSEN: [&str; 9] = ["", "0", "-1", "false", "/", "private", "runc", "json-file", "67108864"];
+
+impl Body {
+    /// Names of the settings that a container (the engine's inspect) has and this lacks. They are not [`differences`], because
+    /// kbo.toml has no keys for them.
+    pub(crate) fn drops(&self, old: &Value) -> Vec<String> {
+        let host = old["HostConfig"].as_object().into_iter().flatten();
+        let host = host.filter(|(name, _)| !ACCOUNTED_FOR.split(' ').any(|known| known == *name));
+        let host = host.map(|(name, value)| (name.as_str(), value, &self.0["HostConfig"][name]));
+        let config = ["Domainname", "Healthcheck", "StopSignal", "WorkingDir"]
+            .map(|name| (name, &old["Config"][name], &self.0[name]));
+        let dropped = host
+            .chain(config)
+            .filter(|(_, old, new)| is_chosen(old) && !is_chosen(new));
+        let mut dropped: Vec<String> = dropped.map(|(name, ..)| name.to_owned()).collect();
+        for (name, endpoint) in old["NetworkSettings"]["Networks"].as_object().into_iter().flatten() {
+            let new = &self.0["NetworkingConfig"]["EndpointsConfig"][name];
+            if new.is_null() && *name != network(&self.0["HostConfig"]) {
+                dropped.push(format!("network {name}"));
+            }
+            if new.is_null() && is_chosen(&endpoint["IPAMConfig"]) {
+                dropped.push(format!("address in {name}"));
+            }
+            // Engines add the container's short id and its host name.
+            let is_given = |alias: &String| {
+                let is_id = alias.len() == 12 && alias.bytes().all(|c| c.is_ascii_hexdigit());
+                !is_id && self.0["Hostname"] != *alias && new["Aliases"].is_null()
+            };
+            let aliases = endpoint["Aliases"].as_array().into_iter().flatten().map(text);
+            dropped.extend(aliases.filter(is_given).map(|alias| format!("alias {alias}")));
+        }
+        dropped
+    }
+}
+
+fn is_chosen(value: &Value) -> bool {
+    match value {
+        Value::Array(list) => !list.is_empty(),
+        // The engine's own fields begin with a capital. Other keys, such as the path of a tmpfs, are somebody's choice.
+        Value::Object(map) => map
+            .iter()
+            .any(|(key, value)| !key.starts_with(char::is_uppercase) || is_chosen(value)),
+        value => !UNCHOSEN.contains(&text(value).as_str()),
+    }
+}
+
 /// The defined value of a variable that is among the differences; empty if it has none.
 pub(super) fn wanted_variable<'a>(differences: &'a [Difference], name: &str) -> Option<&'a str> {
     let what = format!("environment {name}");

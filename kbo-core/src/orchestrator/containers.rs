@@ -180,6 +180,11 @@ impl Orchestrator {
             let findings = self.unsafe_power(Operation::Start, &request.chosen, &look.facts);
             look.accepts(findings, request.force);
         }
+        look.accepts(self.waits_in_vain(&plan, &look.facts), request.force);
+        for name in &replaced {
+            look.findings
+                .extend(lost_by_replacing(name, request, &plan, &look.facts));
+        }
         look.findings.extend(self.unstartable(&replaced, &plan, &look.facts));
         let created = request.bodies.iter().filter(|(name, _)| creations.contains_key(*name));
         plan.containers = created
@@ -249,13 +254,13 @@ impl Orchestrator {
         self.prepared(plan, look)
     }
 
-    /// Findings about containers that the engine removes as soon as they stop, together with their anonymous volumes.
+    /// Findings about log dirs that go with their container, or with its stop.
     fn gone_with_their_stop(&self, chosen: &[NodeName], facts: &Facts) -> Vec<Finding> {
         let chosen = |node: &&Node| chosen.is_empty() || chosen.contains(&node.name);
         let nodes = self.cluster.start_order().iter().filter(chosen);
         let known = nodes.filter_map(|node| Some((node, facts.nodes.get(&node.name)?.as_ref().ok()?)));
         known
-            .filter_map(|(node, facts)| crate::preflight::removed_when_stopped(node, facts))
+            .filter_map(|(node, facts)| crate::preflight::lost_with_container(node, facts))
             .collect()
     }
 
@@ -266,6 +271,40 @@ impl Orchestrator {
             .map(|name| Finding::refusal(format!("{name} is not a node of this cluster")).hint("kbo status lists them"))
             .collect()
     }
+}
+
+/// Warnings about what goes with the old container, besides its differences from the definition.
+fn lost_by_replacing(name: &NodeName, request: &CreateRequest, plan: &Plan, facts: &Facts) -> Vec<Finding> {
+    let old = facts
+        .nodes
+        .get(name)
+        .and_then(|facts| facts.as_ref().ok()?.container.as_ref().ok()?.as_ref());
+    let both = request.bodies.get(name).zip(old);
+    let dropped = both.map(|(body, old)| body.drops(&old.definition)).unwrap_or_default();
+    let mut findings = vec![];
+    if !dropped.is_empty() {
+        let text = format!(
+            "its new container gets the defaults of engine and image for: {}",
+            dropped.join(", ")
+        );
+        findings.push(
+            Finding::warning(text)
+                .on(name)
+                .hint("if it needs them, recreate it with the tool that made it"),
+        );
+    }
+    // The old one cannot wait beside it: an engine that restarts would start both, by their restart policy.
+    if !plan
+        .steps()
+        .any(|step| matches!(step, Step::Start { node } if node == name))
+    {
+        let text = "its old container is removed, although the new one is not started and may not work";
+        let hint = format!(
+            "its volumes stay, and `kbo run {name} --recreate --from BACKUP` makes the container of a backup again"
+        );
+        findings.push(Finding::warning(text).on(name).hint(hint));
+    }
+    findings
 }
 
 /// Whether the container is missing, or differs from its definition.
@@ -304,8 +343,9 @@ fn compared_with(
             let texts: Vec<String> = differences.iter().map(ToString::to_string).collect();
             let texts = texts.join("; ");
             if request.recreate {
-                let note = Finding::note(format!("its container is replaced: {texts}"));
-                return (Some(Creation::Replacement), Some(note.on(name)));
+                // Only a dry run shows notes, and this may be the last record of the old settings.
+                let warning = Finding::warning(format!("its container is replaced: {texts}"));
+                return (Some(Creation::Replacement), Some(warning.on(name)));
             }
             let text = format!("its container differs from kbo.toml; left unchanged: {texts}");
             let warning = Finding::warning(text).on(name);
@@ -317,7 +357,7 @@ fn compared_with(
 
 impl Look {
     /// Adds what speaks against a run; with `force` as warnings.
-    pub(super) fn accepts(&mut self, findings: Vec<Finding>, force: bool) {
+    pub(super) fn accepts(&mut self, findings: impl IntoIterator<Item = Finding>, force: bool) {
         self.findings
             .extend(findings.into_iter().map(|finding| accept(finding, force)));
     }

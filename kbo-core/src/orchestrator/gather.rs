@@ -129,7 +129,14 @@ impl Orchestrator {
     /// Collects the facts that `purpose` needs, and runs preflight on them.
     pub(super) fn look<'a>(&'a self, purpose: &'a Purpose, datasets: &'a [Dataset]) -> BoxFuture<'a, Look> {
         Box::pin(async move {
-            let (nodes, now) = self.nodes_now(datasets).await;
+            // Brokers that start at once are a risk for some topics, whose settings only come with a look at the data.
+            let for_topics = self.settings.overlap.nodes > 1 && matches!(purpose, Purpose::Power | Purpose::Containers);
+            let (mut nodes, now) = self
+                .nodes_now(if for_topics { &[Dataset::Data] } else { datasets })
+                .await;
+            if for_topics {
+                nodes.values_mut().flatten().for_each(|facts| facts.dirs.clear());
+            }
             let known: BTreeMap<NodeName, NodeFacts> = nodes
                 .iter()
                 .filter_map(|(name, facts)| Some((name.clone(), facts.as_ref().ok()?.clone())))

@@ -14,7 +14,7 @@ use crate::plan::{Leftovers, Mode, Overlap, Plan, Step};
 use crate::ports::monitor::MonitorEvent;
 use crate::ports::node::{DirFacts, LinkProbe};
 use crate::ports::store::{Listed, Place};
-use crate::preflight::{COPY_RATE, Finding, Purpose, kept_by_another, refuses};
+use crate::preflight::{COPY_RATE, Finding, Purpose, Topics, kept_by_another, refuses};
 use crate::retention::{Candidate, Condition};
 use crate::rotation::{PlannedRotation, RotationRequest};
 use crate::text::some_of;
@@ -198,7 +198,37 @@ impl Orchestrator {
             look.findings.extend(self.kept_by_others(chosen, &look.facts));
         }
         look.accepts(self.unsafe_power(operation, chosen, &look.facts), force);
+        look.accepts(self.waits_in_vain(&plan, &look.facts), force);
         self.prepared(plan, look)
+    }
+
+    /// The refusal of a plan that waits for a quorum and leaves too many controllers down for one.
+    pub(super) fn waits_in_vain(&self, plan: &Plan, facts: &Facts) -> Option<Finding> {
+        let has = |wanted: Step| plan.steps().any(|step| *step == wanted);
+        let controllers = || {
+            self.cluster
+                .start_order()
+                .iter()
+                .filter(|node| node.role.is_controller())
+        };
+        let stays_down = |name: &&NodeName| {
+            facts.prior.get(*name).is_some_and(|state| !state.is_up()) && !has(Step::Start { node: (*name).clone() })
+        };
+        let down = controllers().map(|node| &node.name).filter(stays_down);
+        let down: Vec<String> = down.map(ToString::to_string).collect();
+        // A dynamic quorum may have fewer voters than kbo.toml has controllers. Trying that out costs nothing unless nodes stop for it.
+        let is_static = facts
+            .reached()
+            .any(|(_, facts)| facts.kafka.iter().flatten().any(|setup| !setup.voters.is_empty()));
+        let stops = plan.steps().any(|step| matches!(step, Step::Stop { .. }));
+        let may_form = down.len() * 2 < controllers().count() || facts.quorum == Some(Ok(())) || !(is_static || stops);
+        (has(Step::AwaitQuorum) && !may_form).then(|| {
+            Finding::refusal(format!(
+                "no quorum can form without {}, which would stay down",
+                some_of(&down)
+            ))
+            .hint("`kbo start` starts the whole cluster; --force overrides this")
+        })
     }
 
     /// Findings if the backup lacks something that the cluster needs, or contains nodes that are not in kbo.toml.
@@ -291,13 +321,16 @@ fn unclean_elections(facts: &Facts) -> Option<Finding> {
         setup.unclean_elections.then(|| name.to_string())
     });
     let nodes: Vec<String> = setups.collect();
-    (!nodes.is_empty()).then(|| {
-        let text = format!(
-            "unclean.leader.election.enable is on at {}: if brokers start at once, one that lacks the last records may become leader",
-            some_of(&nodes)
-        );
-        Finding::warning(text).hint("--parallel 1 starts them in the order that keeps those records")
-    })
+    let topics = Topics::of(&facts.nodes).with(|setup| setup.unclean_elections);
+    let place = match (nodes.is_empty(), topics.is_empty()) {
+        (false, _) => format!("at {}", some_of(&nodes)),
+        (true, false) => format!("for {}", some_of(&topics)),
+        (true, true) => return None,
+    };
+    let text = format!(
+        "unclean.leader.election.enable is on {place}: if brokers start at once, one that lacks the last records may become leader"
+    );
+    Some(Finding::warning(text).hint("--parallel 1 starts them in the order that keeps those records"))
 }
 
 impl Orchestrator {

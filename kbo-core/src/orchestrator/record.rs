@@ -23,8 +23,8 @@ impl Run<'_> {
         Ok(StepOutcome::Done)
     }
 
-    /// Checks that the backup includes every broker with data. Preflight asks the running brokers. If the cluster is
-    /// down, only the metadata logs in the archives tell.
+    /// Checks that the backup includes every broker with data. Preflight has looked earlier, and may not have been able to read
+    /// the metadata log.
     fn holds_every_broker(&self) -> Result<(), StepError> {
         let Some(holders) = self.results().holders.clone() else {
             return Ok(());

@@ -129,6 +129,12 @@ pub struct TopicSettings {
     /// Ids of some topics: Kafka's own, which stay for good, and the lowest of the others.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub topic_ids: Vec<String>,
+    /// The registered brokers as (`node.id`, whether it holds replicas).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub brokers: Vec<(i32, bool)>,
+    /// `node.id` of the voters of a dynamic quorum.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub voters: Vec<i32>,
 }
 
 /// The settings of a topic that matter for an instant backup; `None` where the topic uses the default.
@@ -195,6 +201,12 @@ pub struct KafkaSetup {
     /// `remote.log.storage.system.enable`. If set, closed segments may be in remote storage.
     #[serde(default)]
     pub remote_storage: bool,
+    /// Those of its directories that are formatted, and exist in the container alone.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub in_container: Vec<String>,
+    /// The ids in `controller.quorum.voters`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub voters: Vec<i32>,
 }
 
 impl KafkaSetup {
@@ -250,6 +262,9 @@ pub struct UnitFacts {
     pub on_stop: Vec<String>,
     /// `TimeoutStopUSec=` in seconds; `None` for no limit.
     pub stop_timeout_seconds: Option<u64>,
+    /// Whether it runs `compose up` in the foreground, which ends with the last container of its project.
+    #[serde(default)]
+    pub runs_compose: bool,
 }
 
 /// The container engine of a node.
@@ -417,6 +432,9 @@ pub struct DirFacts {
     pub unknown_dirs: Vec<String>,
     /// Entries that an archive cannot hold: sockets, devices, links that lead outside, names that are not UTF-8.
     pub unsupported: Vec<String>,
+    /// Entries with ACLs or extended attributes, which an archive does not hold. `.` is the directory itself.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub with_attributes: Vec<String>,
     /// Work folders that earlier runs left beside the directory.
     pub orphans: Vec<RunId>,
     /// Error that ended the examination early.

@@ -65,6 +65,9 @@ pub(crate) fn kept_by_another(node: &Node, facts: &NodeFacts) -> Option<Finding>
     if !container.state.is_up() {
         return None;
     }
+    if facts.unit.as_ref().is_some_and(|unit| unit.runs_compose) {
+        return under_compose(node, facts);
+    }
     let (message, hint) = swarm(node, container)
         .or_else(|| auto_remove(node, container))
         .or_else(|| unit(node, container, facts.unit.as_ref()))?;
@@ -108,9 +111,55 @@ fn auto_remove(node: &Node, container: &ContainerFacts) -> Option<(String, Strin
     ))
 }
 
+/// The finding about what is lost if the node's container is removed or replaced.
+pub(crate) fn lost_with_container(node: &Node, facts: &NodeFacts) -> Option<Finding> {
+    let Some(dir) = facts
+        .kafka
+        .iter()
+        .flatten()
+        .find_map(|setup| setup.in_container.first())
+    else {
+        return under_compose(node, facts).or_else(|| removed_when_stopped(node, facts));
+    };
+    let container = &node.container;
+    let text = format!("the log dir {dir} is in no mount: its records would be removed with the container {container}");
+    let hint = format!(
+        "stop it, save them with `docker cp -a {container}:{dir} DIR`, and remove it with `docker rm {container}`"
+    );
+    Some(Finding::refusal(text).on(&node.name).hint(hint))
+}
+
+/// The finding about a unit that runs `compose up` in the foreground. It reacts only once all containers of its project are down,
+/// and a run notices what it does then. So it is refused only if that would lose data.
+fn under_compose(node: &Node, facts: &NodeFacts) -> Option<Finding> {
+    let unit = facts.unit.as_ref().filter(|unit| unit.runs_compose && unit.active)?;
+    let has = |wanted: &[&str]| {
+        let mut words = unit.on_stop.iter().flat_map(|command| command.split([' ', ';']));
+        words.any(|word| wanted.contains(&word))
+    };
+    let loses = has(&["down", "rm"])
+        && (has(&["-v", "-fv", "-vf", "-fsv", "-sfv", "--volumes"]) || !anonymous_log_dirs(facts).is_empty());
+    let Ok(Some(container)) = &facts.container else {
+        return None;
+    };
+    // Directories of the node outlive `down -v`.
+    let has_volumes = container.mounts.iter().any(|mount| mount.source.ends_with("/_data"));
+    let text = format!(
+        "the systemd unit {} ends with the last container of its Compose project, and",
+        unit.name
+    );
+    let finding = match loses && has_volumes {
+        true => Finding::refusal(format!("{text} would then discard the volumes of {}", node.container)),
+        false if node.unit.is_some() => return None,
+        false => Finding::warning(format!("{text} {}", meddling(unit)?)),
+    };
+    let hint = "give it Type=oneshot, RemainAfterExit=yes, `up -d` in ExecStart=, `stop` in ExecStop= and no Restart=; run `systemctl daemon-reload`, and only then restart it";
+    Some(finding.on(&node.name).hint(hint))
+}
+
 /// A loss that cannot be undone when the container is removed or replaced. With `--rm` the engine removes it on stop,
 /// together with its anonymous volumes, and a log dir in one of those would be lost.
-pub(crate) fn removed_when_stopped(node: &Node, facts: &NodeFacts) -> Option<Finding> {
+fn removed_when_stopped(node: &Node, facts: &NodeFacts) -> Option<Finding> {
     let Ok(Some(container)) = &facts.container else {
         return None;
     };
@@ -205,7 +254,7 @@ mod tests {
             restart: restart.to_owned(),
             success: success.iter().map(|status| (*status).to_owned()).collect(),
             on_stop: on_stop.iter().map(|command| (*command).to_owned()).collect(),
-            stop_timeout_seconds: None,
+            ..UnitFacts::default()
         };
         for (unit, meddles) in [
             (unit("simple", "always", &[], &[]), true),

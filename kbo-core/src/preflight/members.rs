@@ -17,6 +17,52 @@ impl Judge<'_> {
         let Some(known) = known(self.input) else { return };
         self.brokers(&known);
         self.voters(&known);
+        self.members_by_files(&known);
+    }
+
+    /// What no running Kafka has told is in the newest copy of the metadata log, or for a static quorum in the configuration.
+    fn members_by_files(&mut self, known: &BTreeMap<i32, &Node>) {
+        let input = self.input;
+        let nodes = || input.facts.values().flatten();
+        let log = nodes()
+            .flat_map(|facts| facts.topics.iter().flatten())
+            .max_by_key(|log| log.end);
+        let mut voters: BTreeSet<&i32> = log.iter().flat_map(|log| &log.voters).collect();
+        if voters.is_empty() {
+            voters.extend(
+                nodes()
+                    .flat_map(|facts| facts.kafka.iter().flatten())
+                    .flat_map(|setup| &setup.voters),
+            );
+        }
+        let mut check = |id: i32, severity: Severity, text: String| {
+            if !known.contains_key(&id) && !input.retired.contains(&id) {
+                let hint = format!(
+                    "add a [[node]] with node_id = {id} to kbo.toml; if it is gone for good, set retired = [{id}] under [cluster]"
+                );
+                self.find(severity, None, text, Some(hint));
+            }
+        };
+        for &id in voters.into_iter().filter(|_| input.voters.is_none()) {
+            check(
+                id,
+                Severity::Refusal,
+                format!("the voter {id} of the quorum is not in kbo.toml"),
+            );
+        }
+        let is_untold = input.brokers.is_none() && input.partitions.is_none();
+        for &(id, holds) in log.iter().flat_map(|log| &log.brokers).filter(|_| is_untold) {
+            let (severity, held) = if holds {
+                (Severity::Refusal, "replicas")
+            } else {
+                (Severity::Warning, "no replica")
+            };
+            check(
+                id,
+                severity,
+                format!("the broker {id} is registered, holds {held} and is not in kbo.toml"),
+            );
+        }
     }
 
     fn brokers(&mut self, known: &BTreeMap<i32, &Node>) {

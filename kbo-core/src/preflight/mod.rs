@@ -17,7 +17,7 @@ mod topics;
 
 pub use degraded::Degraded;
 pub(crate) use degraded::{broken_partitions, is_leaderless};
-pub(crate) use keepers::{kept_by_another, removed_when_stopped};
+pub(crate) use keepers::{kept_by_another, lost_with_container};
 pub(crate) use locks::{Unlocked, other_directory};
 pub(crate) use log_dirs::in_anonymous_volumes;
 pub(crate) use members::retired_partitions;

@@ -9,7 +9,7 @@ use crate::ids::RunId;
 use crate::inventory::{Dataset, Node};
 use crate::machine::Mode;
 use crate::ports::node::{ContainerFacts, ContainerState, DirFacts, EngineMount, LinkProbe, NodeFacts, Presence};
-use crate::text::human;
+use crate::text::{human, some_of};
 
 /// Maximum clock skew without a warning. Record timestamps and Kafka's retention depend on the nodes' clocks.
 pub(crate) const CLOCK_SKEW: SignedDuration = SignedDuration::from_secs(30);
@@ -161,6 +161,13 @@ impl Judge<'_> {
         let is_replaced = matches!(self.input.purpose, Purpose::Restore { .. } | Purpose::Format);
         self.presence(node, dir, is_replaced);
         self.links(node, dir, is_replaced);
+        if !dir.with_attributes.is_empty() && (is_replaced || matches!(self.input.purpose, Purpose::Backup { .. })) {
+            self.warn(
+                Some(node),
+                format!("{} has ACLs or extended attributes, which kbo neither backs up nor restores: on {}", dir.path, some_of(&dir.with_attributes)),
+                Some("give Kafka access by owner and mode; `getfattr -R -d -m -` saves them, and `setfattr --restore` sets them again".to_owned()),
+            );
+        }
         if !is_replaced {
             for unknown in &dir.unknown_dirs {
                 self.unknown_dir(node, dir, unknown, facts);

@@ -65,7 +65,7 @@ impl<'a> Topics<'a> {
     }
 
     /// Names of the topics for which a setting is enabled, dynamic defaults included.
-    pub(super) fn with(&self, setting: impl Fn(&TopicSetup) -> Option<bool>) -> Vec<String> {
+    pub(crate) fn with(&self, setting: impl Fn(&TopicSetup) -> Option<bool>) -> Vec<String> {
         let is_on = |setup: &TopicSetup| setting(setup) == Some(true);
         let own = self.own.iter().filter(|(_, setup)| is_on(setup));
         let own = own.map(|(name, _)| (*name).to_owned());

@@ -479,3 +479,55 @@ async fn a_container_that_its_engine_removes_is_not_rolled_and_its_loss_is_told(
         assert!(said(&prepared).contains(severity), "{job:?}: {:#?}", prepared.findings);
     }
 }
+
+/// The findings of `kbo run --recreate --no-start`, each with its severity.
+async fn recreating(cluster: &FakeCluster) -> String {
+    let request = CreateRequest::new(bodies(cluster, "new")).recreate(true).start(false);
+    let orchestrator = cluster.orchestrator(&MemoryStore::default(), None);
+    let findings = orchestrator.prepare_create(&request).await.findings;
+    findings.iter().map(|finding| finding.weighed() + "\n").collect()
+}
+
+#[tokio::test]
+async fn a_replacement_is_refused_if_its_quorum_cannot_form() {
+    let cluster = found(Shape::new(1, 0, 1), Job::Recreate);
+    cluster.operator_stops("c1");
+    let said = recreating(&cluster).await;
+    assert!(said.contains("refused: no quorum can form without c1"), "{said}");
+}
+
+#[tokio::test]
+async fn a_replacement_warns_of_all_that_the_new_container_lacks() {
+    let cluster = found(Shape::new(1, 0, 1), Job::Recreate);
+    let old = json!({
+        "HostConfig": { "CapAdd": ["NET_ADMIN"], "Dns": [], "ShmSize": 67_108_864, "ConsoleSize": [0, 0], "NetworkMode": "bridge",
+            "LogConfig": { "Type": "json-file", "Config": {} } },
+        "NetworkSettings": { "Networks": { "bridge": { "Aliases": ["0123456789ab"] }, "clients": { "Aliases": ["kafka"] } } },
+    });
+    cluster.with("b1", |node| node.defined = Some(old));
+    cluster.operator_stops("b1");
+    let said = recreating(&cluster).await;
+    for part in [
+        "warning: b1: its container is replaced: ",
+        "warning: b1: its new container gets the defaults of engine and image for: CapAdd, network clients, alias kafka (",
+        "warning: b1: its old container is removed, although",
+    ] {
+        assert!(said.contains(part), "{part}: {said}");
+    }
+    assert!(!said.contains("refused") && !said.contains("c1: its old"), "{said}");
+}
+
+#[tokio::test]
+async fn a_container_that_holds_a_log_dir_itself_is_neither_replaced_nor_removed() {
+    let cluster = found(Shape::new(1, 0, 1), Job::Recreate);
+    cluster.with("b1", |node| node.unmounted = true);
+    cluster.operator_stops("b1");
+    let said = recreating(&cluster).await;
+    assert!(
+        said.contains("refused: b1: the log dir /srv/kafka/data0 is in no mount"),
+        "{said}"
+    );
+    let orchestrator = cluster.orchestrator(&MemoryStore::default(), None);
+    let findings = orchestrator.prepare_remove(&[], true).await.findings;
+    assert!(kbo_core::preflight::refuses(&findings), "{findings:?}");
+}

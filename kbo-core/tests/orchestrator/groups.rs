@@ -208,3 +208,24 @@ async fn three_at_once_keep_a_cluster_of_twelve_brokers_down_for_less_than_half_
     let (one, three) = (window(1).await, window(3).await);
     assert!(three < one / 2.0, "{three} s of {one} s");
 }
+
+#[tokio::test]
+async fn brokers_that_start_at_once_are_warned_of_where_a_topic_allows_unclean_elections() {
+    let setup = kbo_core::ports::node::TopicSetup {
+        unclean_elections: Some(true),
+        ..Default::default()
+    };
+    for parallel in [1, 2] {
+        let cluster = FakeCluster::new(Shape::new(1, 0, 2).overlapping(parallel));
+        cluster.with_all(|node| node.topics = vec![("orders".to_owned(), setup)]);
+        let orchestrator = cluster.orchestrator(&MemoryStore::default(), None);
+        let kind = BackupKind::Cluster;
+        for prepared in [
+            orchestrator.prepare_backup(BackupRequest { kind }).await,
+            orchestrator.prepare_power(Operation::Restart, &[], false).await,
+        ] {
+            let said = format!("{:?}", prepared.findings);
+            assert_eq!(said.contains("is on for orders"), parallel > 1, "{said}");
+        }
+    }
+}

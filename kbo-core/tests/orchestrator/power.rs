@@ -89,6 +89,7 @@ async fn what_would_leave_brokers_without_a_quorum_is_refused() {
         (Operation::Stop, vec!["c1", "c2", "c3"], vec![]),
         (Operation::Restart, vec!["c1", "c2"], vec![]),
         (Operation::Restart, vec!["b1"], vec!["c1", "c2"]),
+        (Operation::Restart, vec!["c1"], vec!["c2", "c3", "b1", "b2", "b3"]),
         (Operation::Start, vec!["b1"], vec!["c1", "c2", "c3", "b1"]),
         (Operation::Start, vec!["b1", "c1"], vec!["c1", "c2", "c3", "b1"]),
         (Operation::Stop, vec!["b9"], vec![]),

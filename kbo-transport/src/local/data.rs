@@ -9,8 +9,8 @@ use kbo_archive::{clean, facts, kept, snapshot, stage, swap};
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{
     ArchiveReport, ArchiveRequest, CleanReport, CleanRequest, CleanStopProof, ContainerState, DirSpace, FactsRequest,
-    FormatReport, FormatRequest, NodeData, NodeError, NodeErrorKind, NodeFacts, SnapshotReport, SnapshotRequest,
-    StageReport, StageRequest, SwapOutcome, SwapRequest, UnitFacts,
+    FormatReport, FormatRequest, NodeContainer, NodeData, NodeError, NodeErrorKind, NodeFacts, SnapshotReport,
+    SnapshotRequest, StageReport, StageRequest, SwapOutcome, SwapRequest, UnitFacts,
 };
 use kbo_core::ports::stream::{ByteSink, ByteSource};
 
@@ -50,6 +50,9 @@ impl NodeData for LocalNode {
             });
         }
         let log_dirs = self.log_dirs(container.iter().flatten().next()).await?;
+        if let Some(Ok(setup)) = &mut kafka {
+            setup.in_container = self.in_container(setup, &log_dirs).await;
+        }
         Ok(NodeFacts {
             clock: Timestamp::now(),
             cpus: std::thread::available_parallelism().map_or(1, |n| u32::try_from(n.get()).unwrap_or(u32::MAX)),
@@ -165,13 +168,13 @@ impl NodeData for LocalNode {
         self.at_rest("a swap").await?;
         let (run, dirs) = (request.run.clone(), self.spec.dirs_of(&request.datasets));
         let of = request.previous_of.clone();
-        blocking(move || {
+        let swapped = blocking(move || {
             if let Some(of) = of {
                 kept::stage(&run, &of, &dirs)?;
             }
             swap::swap(&run, &dirs)
-        })
-        .await
+        });
+        self.unless_started(request, swapped.await?).await
     }
 
     async fn swap_back(&self, request: &SwapRequest) -> Result<SwapOutcome, NodeError> {
@@ -181,12 +184,28 @@ impl NodeData for LocalNode {
             return Ok(SwapOutcome::AlreadySwapped);
         }
         self.at_rest("swapping back").await?;
-        blocking(move || swap::swap_back(&run, &dirs)).await
+        let swapped = blocking(move || swap::swap_back(&run, &dirs)).await?;
+        self.unless_started(request, swapped).await
     }
 
     async fn clean(&self, request: &CleanRequest) -> Result<CleanReport, NodeError> {
         self.thaw_for(request).await;
         let (request, dirs) = (request.clone(), self.spec.dirs.clone());
         blocking(move || clean::remove(&dirs, &request)).await
+    }
+}
+
+impl LocalNode {
+    /// No lock keeps Kafka away from its configuration, so a container that has started during the swap may have read old files, or
+    /// some of each. On this error a run stops the container and repeats the request, as if it had been up before.
+    async fn unless_started(&self, request: &SwapRequest, outcome: SwapOutcome) -> Result<SwapOutcome, NodeError> {
+        if request.datasets.contains(&Dataset::Config) && self.state().await.is_ok_and(ContainerState::is_up) {
+            let text = format!(
+                "the container {} was started while its configuration was replaced",
+                self.spec.container
+            );
+            return Err(NodeError::new(NodeErrorKind::State, text).hint("stop it, and run the command again"));
+        }
+        Ok(outcome)
     }
 }

@@ -22,6 +22,7 @@ pub(crate) struct FakeEngine {
 struct Inner {
     state: ContainerState,
     starts: u32,
+    starts_after_a_look: bool,
     calls: Vec<String>,
     stop_takes: Duration,
     failing_starts: u32,
@@ -36,6 +37,7 @@ impl FakeEngine {
         let inner = Inner {
             state,
             starts: 1,
+            starts_after_a_look: false,
             calls: Vec::new(),
             stop_takes: Duration::ZERO,
             failing_starts: 0,
@@ -85,6 +87,11 @@ impl FakeEngine {
         inner.state = state;
     }
 
+    /// Somebody starts the container just after kbo has seen it stopped.
+    pub(crate) fn start_after_the_next_look(&self) {
+        self.inner.lock().unwrap().starts_after_a_look = true;
+    }
+
     pub(crate) fn fail_starts(&self, times: u32) {
         self.inner.lock().unwrap().failing_starts = times;
     }
@@ -110,6 +117,9 @@ impl Engine for FakeEngine {
         } else {
             self.state()
         };
+        if std::mem::take(&mut self.inner.lock().unwrap().starts_after_a_look) {
+            self.meddle(ContainerState::Running);
+        }
         if state == ContainerState::Missing {
             return Ok(None);
         }

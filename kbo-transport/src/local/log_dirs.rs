@@ -2,7 +2,7 @@
 
 use kbo_archive::{DirSpec, facts};
 use kbo_core::inventory::Dataset;
-use kbo_core::ports::node::{ContainerState, LogDirFacts, LogDirLock, NodeError};
+use kbo_core::ports::node::{ContainerState, KafkaSetup, LogDirFacts, LogDirLock, NodeError};
 
 use super::{Inspected, LocalNode, blocking};
 
@@ -15,10 +15,29 @@ impl LocalNode {
         let running = container.filter(|container| container.facts.state == ContainerState::Running);
         for (dir, facts) in dirs.iter().zip(&mut found) {
             if facts.lock == LogDirLock::Free && running.is_some_and(|container| self.is_remounted(container, dir)) {
-                *facts = self.through_the_engine(dir).await;
+                *facts = self.through_the_engine(&dir.label).await;
             }
         }
         Ok(found)
+    }
+
+    /// Kafka's directories that are in no mount, and formatted. A link in the image may still lead to one of `known`.
+    pub(super) async fn in_container(&self, setup: &KafkaSetup, known: &[LogDirFacts]) -> Vec<String> {
+        let dirs = setup
+            .log_dirs
+            .iter()
+            .chain(&setup.default_log_dir)
+            .chain(&setup.metadata_log_dir);
+        let mut found = vec![];
+        for dir in dirs {
+            if dir.configured_as.is_none()
+                && let Some(sum) = self.through_the_engine(&dir.path).await.meta_sha256
+                && known.iter().all(|known| known.meta_sha256 != Some(sum))
+            {
+                found.push(dir.path.clone());
+            }
+        }
+        found
     }
 
     /// A helper container has the mounts that the node's container had when the helper was made, and kbo.toml names paths in the
@@ -28,11 +47,11 @@ impl LocalNode {
         is_helper && self.spec.in_container(&container.facts.mounts, &dir.label).as_ref() != Some(&dir.path)
     }
 
-    async fn through_the_engine(&self, dir: &DirSpec) -> LogDirFacts {
-        let path = |name: &str| format!("{}/{name}", dir.label.trim_end_matches('/'));
+    async fn through_the_engine(&self, dir: &str) -> LogDirFacts {
+        let path = |name: &str| format!("{}/{name}", dir.trim_end_matches('/'));
         let meta = self.engine.file(&self.spec.container, &path("meta.properties")).await;
         let meta = meta.and_then(|bytes| String::from_utf8(bytes).ok());
-        let mut facts = facts::identified(&dir.label, meta.as_deref());
+        let mut facts = facts::identified(dir, meta.as_deref());
         facts.lock = match self.engine.file(&self.spec.container, &path(".lock")).await {
             Some(_) => LogDirLock::Remounted,
             None => LogDirLock::Free,

@@ -53,6 +53,8 @@ pub(super) fn setup(spec: &NodeSpec, mounts: &[Mount], config: &NodeKafkaConfig)
         min_isr: own("min.insync.replicas").and_then(|value| value.parse().ok()),
         preallocates: is_on("log.preallocate"),
         remote_storage: is_on("remote.log.storage.system.enable"),
+        in_container: vec![],
+        voters: config.voters.iter().map(|(id, ..)| *id).collect(),
     }
 }
 
@@ -143,6 +145,7 @@ mod tests {
         let told = |line: &str| setup(&spec, &[], &config(&format!("process.roles=broker\n{line}\n")));
         let rack = |line: &str| told(line).rack;
         assert!(told("unclean.leader.election.enable=true").unclean_elections && !told("").unclean_elections);
+        assert_eq!(told("controller.quorum.voters=1@a:9093,2@b:9093").voters, [1, 2]);
         assert_eq!(rack("broker.rack=eu-west-1a ").as_deref(), Some("eu-west-1a"));
         for unknown in ["", "broker.rack=", "broker.rack=${env:RACK}"] {
             assert_eq!(rack(unknown), None, "{unknown}");

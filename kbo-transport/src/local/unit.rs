@@ -1,17 +1,18 @@
 //! Finds the systemd unit that runs a node's container, and stops and starts the container through it.
 
+use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use kbo_core::ports::node::{ContainerFacts, NodeError, NodeErrorKind, UnitFacts};
+use serde_json::Value;
 use tokio::process::Command;
 
 /// Time limit for a query to systemd.
 const QUESTION: Duration = Duration::from_secs(10);
 
 /// The properties to query for all services.
-const PROPERTIES: &str =
-    "--property=Id,ActiveState,Type,Restart,SuccessExitStatus,TimeoutStopUSec,ExecStart,ExecStop,ExecStopPost";
+const PROPERTIES: &str = "--property=Id,ActiveState,Type,Restart,SuccessExitStatus,TimeoutStopUSec,ExecStart,ExecStop,ExecStopPost,WorkingDirectory";
 
 /// Maximum size of an answer in bytes. A machine has several hundred services.
 const MOST: usize = 8 << 20;
@@ -33,8 +34,7 @@ impl Systemctl {
         let output = output
             .inspect_err(|error| tracing::debug!(%error, "cannot query systemd"))
             .ok()?;
-        let labelled = container.definition.pointer("/Config/Labels/PODMAN_SYSTEMD_UNIT");
-        find(&output, name, labelled.and_then(|unit| unit.as_str()))
+        find(&output, name, &container.definition["Config"]["Labels"])
     }
 
     /// Whether systemd is starting the unit, or will do so after a pause (`RestartSec=`).
@@ -87,8 +87,9 @@ impl Systemctl {
 
 /// Finds the unit in the output of `systemctl show`, which has one block per unit: by its name if known, otherwise by a
 /// command that starts the container.
-fn find(shown: &str, container: &str, labelled: Option<&str>) -> Option<UnitFacts> {
-    let units = || shown.split("\n\n").filter_map(|block| read(block, container));
+fn find(shown: &str, container: &str, labels: &Value) -> Option<UnitFacts> {
+    let labelled = labels["PODMAN_SYSTEMD_UNIT"].as_str();
+    let units = || shown.split("\n\n").filter_map(|block| read(block, container, labels));
     let by_name = labelled.and_then(|name| units().find(|(unit, _)| unit.name == name));
     let mut by_command: Vec<UnitFacts> = units().filter(|(_, runs)| *runs).map(|(unit, _)| unit).collect();
     by_command.sort_by_key(|unit| !unit.active);
@@ -96,9 +97,9 @@ fn find(shown: &str, container: &str, labelled: Option<&str>) -> Option<UnitFact
 }
 
 /// Parses a block. Returns the unit, and whether its command starts the container.
-fn read(block: &str, container: &str) -> Option<(UnitFacts, bool)> {
+fn read(block: &str, container: &str, labels: &Value) -> Option<(UnitFacts, bool)> {
     let mut unit = UnitFacts::default();
-    let mut runs = false;
+    let (mut on_start, mut dir) = (Vec::<String>::new(), "");
     for line in block.lines() {
         let Some((key, value)) = line.split_once('=') else {
             continue;
@@ -110,11 +111,14 @@ fn read(block: &str, container: &str) -> Option<(UnitFacts, bool)> {
             "Restart" => value.clone_into(&mut unit.restart),
             "SuccessExitStatus" => unit.success = value.split_whitespace().map(str::to_owned).collect(),
             "TimeoutStopUSec" => unit.stop_timeout_seconds = seconds(value),
-            "ExecStart" => runs |= commands(value).iter().any(|command| starts(command, container)),
+            "ExecStart" => on_start.extend(commands(value)),
+            "WorkingDirectory" => dir = value.trim_start_matches(['-', '!']),
             "ExecStop" | "ExecStopPost" => unit.on_stop.extend(commands(value)),
             _ => {}
         }
     }
+    unit.runs_compose = on_start.iter().any(|command| composes(command, dir, labels));
+    let runs = unit.runs_compose || on_start.iter().any(|command| starts(command, container));
     (!unit.name.is_empty()).then_some((unit, runs))
 }
 
@@ -144,6 +148,27 @@ fn starts(command: &str, container: &str) -> bool {
     }
 }
 
+/// Whether a command in `dir` is `compose up` in the foreground, for the project that a container's labels name.
+fn composes(command: &str, dir: &str, labels: &Value) -> bool {
+    let words: Vec<&str> = command.split([' ', '"', '\'', ';', '&', '=']).collect();
+    let is_up = words.iter().any(|word| word.ends_with("compose")) && words.contains(&"up");
+    if !is_up || words.iter().any(|word| matches!(*word, "-d" | "--detach" | "--wait")) {
+        return false;
+    }
+    let label = |name: &str| labels[format!("com.docker.compose.project{name}")].as_str();
+    if let Some(pair) = words.windows(2).find(|pair| matches!(pair[0], "-p" | "--project-name")) {
+        return label("") == Some(pair[1]);
+    }
+    let files = label(".config_files").into_iter().flat_map(|files| files.split(','));
+    let is_named = |path: &str| {
+        words
+            .iter()
+            .chain(&["."])
+            .any(|word| Path::new(dir).join(word) == Path::new(path))
+    };
+    files.chain(label(".working_dir")).any(is_named)
+}
+
 /// Parses a time span in systemd's format, such as `1min 30s`. Returns `None` for `infinity`.
 fn seconds(value: &str) -> Option<u64> {
     let mut sum = 0;
@@ -169,6 +194,7 @@ mod tests {
     use std::sync::Arc;
 
     use kbo_core::ports::node::{ContainerState, NodeContainer, StartOutcome, StopOutcome, StopRequest};
+    use serde_json::json;
 
     use super::*;
     use crate::local::fake::FakeEngine;
@@ -179,7 +205,7 @@ mod tests {
 
     #[test]
     fn the_unit_whose_command_starts_the_container_is_found() {
-        let unit = find(SHOWN, "kafka1", None).unwrap();
+        let unit = find(SHOWN, "kafka1", &Value::Null).unwrap();
         assert_eq!(unit.name, "kafka.service");
         assert_eq!(
             (unit.active, unit.kind.as_str(), unit.restart.as_str()),
@@ -188,10 +214,16 @@ mod tests {
         assert_eq!(unit.stop_timeout_seconds, Some(360));
         assert_eq!(unit.success, ["143", "SIGKILL"]);
         assert_eq!(unit.on_stop, ["/usr/bin/docker stop -t 360 kafka1"]);
-        assert_eq!(find(SHOWN, "kafka2", None).unwrap().name, "kafka2.service");
-        assert_eq!(find(SHOWN, "kafka", None), None, "a part of the name must not match");
+        assert_eq!(find(SHOWN, "kafka2", &Value::Null).unwrap().name, "kafka2.service");
         assert_eq!(
-            find(SHOWN, "kafka", Some("kafka.service")).unwrap().name,
+            find(SHOWN, "kafka", &Value::Null),
+            None,
+            "a part of the name must not match"
+        );
+        assert_eq!(
+            find(SHOWN, "kafka", &json!({ "PODMAN_SYSTEMD_UNIT": "kafka.service" }))
+                .unwrap()
+                .name,
             "kafka.service"
         );
         assert_eq!(seconds("infinity"), None);
@@ -258,6 +290,31 @@ mod tests {
             })
             .await;
             assert_eq!((told.as_str(), calls), ("stop -- kafka.service\n", vec![]));
+        }
+    }
+
+    #[test]
+    fn a_unit_that_runs_the_containers_compose_project_in_the_foreground_is_found() {
+        let labels = json!({
+            "com.docker.compose.project": "kafka",
+            "com.docker.compose.project.working_dir": "/srv/kafka",
+            "com.docker.compose.project.config_files": "/srv/kafka/a.yml,/srv/kafka/b.yml",
+        });
+        for (dir, command, is_found) in [
+            ("/srv/kafka/", "/usr/bin/docker compose up", true),
+            ("", "/usr/bin/docker-compose -f /srv/kafka/b.yml up", true),
+            ("/srv", "/usr/bin/docker compose --file=./kafka/a.yml up", true),
+            ("", "/bin/sh -c cd /srv/kafka && docker compose up", true),
+            ("/opt/link", "/usr/bin/docker compose -p kafka up", true),
+            ("/srv/kafka", "/usr/bin/docker compose up -d", false),
+            ("/srv/kafka", "/usr/bin/docker compose logs -f", false),
+            ("/srv/kafka", "/usr/bin/docker compose -p shop up", false),
+            ("/srv/shop", "/usr/bin/docker compose up", false),
+        ] {
+            let shown =
+                format!("ExecStart={{ argv[]={command} ; ignore_errors=no }}\nWorkingDirectory={dir}\nId=k.service\n");
+            let found = find(&shown, "kafka-1", &labels).map(|unit| unit.runs_compose);
+            assert_eq!(found, is_found.then_some(true), "{command} in {dir}");
         }
     }
 }

@@ -363,3 +363,95 @@ async fn healthy_clusters_of_everyday_life_are_backed_up() {
         assert!(!refused, "{name}: {findings:#?}");
     }
 }
+
+fn metadata_log(bench: &mut Bench) -> &mut kbo_core::ports::node::TopicSettings {
+    let log = bench.broker().topics.iter_mut().flatten().next().expect("a log");
+    log.end += 1;
+    log
+}
+
+#[tokio::test]
+async fn the_files_name_forgotten_members_if_no_kafka_does() {
+    assert_findings(vec![
+        (
+            "a static voter",
+            |bench| bench.setup().voters = vec![9],
+            Severity::Refusal,
+            &["the voter 9", "retired = [9]"],
+        ),
+        (
+            "a dynamic voter",
+            |bench| metadata_log(bench).voters = vec![9],
+            Severity::Refusal,
+            &["the voter 9"],
+        ),
+        (
+            "an idle broker",
+            |bench| metadata_log(bench).brokers = vec![(9, false)],
+            Severity::Warning,
+            &["the broker 9"],
+        ),
+        (
+            "a broker with replicas",
+            |bench| metadata_log(bench).brokers = vec![(9, true)],
+            Severity::Refusal,
+            &["the broker 9", "retired = [9]"],
+        ),
+    ])
+    .await;
+    let mut bench = Bench::new().await;
+    bench.setup().voters = vec![9];
+    metadata_log(&mut bench).brokers = vec![(9, true)];
+    bench.retired.insert(9);
+    assert!(bench.judge(&cold()).iter().all(|one| one.severity == Severity::Note));
+}
+
+#[tokio::test]
+async fn a_unit_that_runs_compose_is_refused_if_its_end_deletes_volumes() {
+    fn composed(bench: &mut Bench, on_stop: &str) {
+        let container = bench
+            .broker()
+            .container
+            .iter_mut()
+            .flatten()
+            .next()
+            .expect("a container");
+        container.mounts.push(kbo_core::ports::node::Mount {
+            source: "/var/lib/docker/volumes/kafka/_data".to_owned(),
+            ..container.mounts[0].clone()
+        });
+        bench.broker().unit = Some(UnitFacts {
+            name: "kafka.service".to_owned(),
+            active: true,
+            on_stop: vec![on_stop.to_owned()],
+            runs_compose: true,
+            ..UnitFacts::default()
+        });
+    }
+    assert_findings(vec![
+        (
+            "down -v",
+            |bench| composed(bench, "/usr/bin/docker compose down -v"),
+            Severity::Refusal,
+            &["volumes", "Type=oneshot"],
+        ),
+        (
+            "down",
+            |bench| composed(bench, "/usr/bin/docker compose down"),
+            Severity::Warning,
+            &["Type=oneshot"],
+        ),
+    ])
+    .await;
+}
+
+#[tokio::test]
+async fn backups_and_restores_warn_of_attributes_that_they_drop() {
+    let mut bench = Bench::new().await;
+    bench.data().with_attributes = vec!["orders-0".to_owned()];
+    for (purpose, warns) in [(cold(), true), (restore(&BOTH), true), (hot(), false)] {
+        let findings = bench.judge(&purpose);
+        let is_it = |one: &Finding| one.severity == Severity::Warning && one.message.contains("orders-0");
+        assert_eq!(findings.iter().any(is_it), warns, "{purpose:?}: {findings:?}");
+    }
+}

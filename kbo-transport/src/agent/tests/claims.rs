@@ -414,3 +414,80 @@ async fn a_node_that_was_claimed_alone_is_given_back_over_a_new_connection_too()
     node.release().await.unwrap();
     lab.node().claim(&another("there")).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_node_is_known_by_its_container_and_log_dir_whatever_kbo_toml_calls_it() {
+    let lab = Lab::new();
+    let called = |name: &str, dirs: &[&str]| {
+        let mut spec = lab.spec();
+        let data = spec.dirs.pop().unwrap();
+        for dir in dirs {
+            let path = lab.dir.path().join(dir);
+            std::fs::create_dir_all(&path).unwrap();
+            let label = path.display().to_string();
+            spec.dirs.push(DirSpec {
+                label,
+                path,
+                ..data.clone()
+            });
+        }
+        spec.node = name.parse().unwrap();
+        RemoteNode::new(spec, lab.carrier())
+    };
+    let node = called("b1", &["node/data", "disk/data"]);
+    node.claim(&claim("here", false)).await.unwrap();
+    node.stop(&lab.stop(60_000)).await.unwrap();
+    let reordered = ["disk/data", "node/data"];
+    for same in [called("kafka", &["node/data"]), called("b1", &reordered)] {
+        assert_kind(same.claim(&another("there")).await, NodeErrorKind::Taken);
+    }
+    let neighbour = called("b2", &["node/other"]);
+    neighbour.claim(&another("there")).await.unwrap();
+    neighbour.release().await.unwrap();
+
+    lab.kill_agents().await;
+    let heir = called("kafka", &reordered);
+    assert_eq!(heir.claim(&another("there")).await.unwrap().undone.len(), 1);
+    heir.release().await.unwrap();
+    lab.end_with(&["stop 360", "start"]).await;
+}
+
+#[tokio::test]
+async fn a_connection_that_breaks_in_a_swap_is_not_blamed_on_the_grace_period() {
+    let lab = Lab::new();
+    let node = lab.node();
+    on_trial(&lab, &node, 60_000).await;
+    // An agent's lease has this name while it swaps. The test holds the lock in its place.
+    let files = std::fs::read_dir(lab.work()).unwrap();
+    let lease = files
+        .map(|entry| entry.unwrap().path())
+        .find(|path| path.is_file())
+        .unwrap();
+    let seized = lease.with_extension("undoing");
+    std::fs::copy(&lease, &seized).unwrap();
+    std::fs::remove_file(&lease).unwrap();
+    let holder = std::fs::File::open(&seized).unwrap();
+    holder.lock().unwrap();
+    cut_off(&node).await;
+    let error = assert_kind(node.state().await, NodeErrorKind::LeaseLost);
+    assert!(error.message.contains("its connection broke"), "{error}");
+}
+
+#[tokio::test]
+async fn a_container_that_starts_while_its_configuration_is_swapped_has_to_stop_again() {
+    let lab = Lab::with_state(ContainerState::Stopped);
+    let node = lab.node();
+    stage_config(&lab, &node, "live").await;
+    for is_back in [false, true] {
+        let swapped = async || match is_back {
+            false => node.swap(&swap()).await,
+            true => node.swap_back(&swap()).await,
+        };
+        lab.engine.start_after_the_next_look();
+        assert_kind(swapped().await, NodeErrorKind::State);
+        assert_eq!(live_config(&lab) == "live", is_back);
+        lab.engine.meddle(ContainerState::Stopped);
+        swapped().await.unwrap();
+        assert_eq!(live_config(&lab) == "live", is_back);
+    }
+}
