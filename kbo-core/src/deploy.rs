@@ -237,7 +237,8 @@ impl Deployment {
         let last: Vec<String> = deployments
             .iter()
             // On nodes that are rolled back already, another rollback would install the deployment again.
-            .max_by_key(|((run, rolled_back), _)| (!rolled_back, run))
+            .max_by_key(|((run, rolled_back), _)| (run, !rolled_back))
+            .filter(|((_, rolled_back), _)| !rolled_back)
             .map(|(_, nodes)| nodes.iter().map(ToString::to_string).collect())
             .unwrap_or_default();
         Some(Failure {
@@ -247,10 +248,15 @@ impl Deployment {
                 "the nodes' previous files are from different deployments: {}",
                 all.join("; ")
             ),
-            hint: Some(format!(
-                "name the nodes of one deployment; `kbo certs deploy --rollback {}` reverts the last one",
-                last.join(" ")
-            )),
+            hint: Some(if last.is_empty() {
+                "the last deployment is rolled back already; to go back further, name the nodes of one deployment"
+                    .to_owned()
+            } else {
+                format!(
+                    "name the nodes of one deployment; `kbo certs deploy --rollback {}` reverts the last one",
+                    last.join(" ")
+                )
+            }),
         })
     }
 

@@ -243,7 +243,8 @@ pub fn doubt(
     let usual = usual_gap(&earlier);
     let is_usual = since <= usual;
     // The time since the last run explains what expires now but would still have been kept at that run.
-    let stayed = decide(last, policies, &earlier);
+    let mut stayed = decide(last, policies, &earlier);
+    discount_pause(last, policies, &mut stayed);
     let is_explained = |decision: &Decision| {
         is_usual
             && stayed

@@ -318,7 +318,8 @@ fn is_repair(folder: &Folder, record: &Record) -> Result<bool, Error> {
     let Some(earlier) = earlier.transpose()?.flatten() else {
         return Ok(false);
     };
-    let deployed = |file: &New| (file.name.clone(), file.sha256, file.access);
+    let has_access = earlier.files.iter().all(|file| file.access.is_some());
+    let deployed = |file: &New| (file.name.clone(), file.sha256, file.access.filter(|_| has_access));
     let is_repeated = record.files.iter().map(deployed).eq(earlier.files.iter().map(deployed));
     if record.rolled_back
         || earlier.rolled_back

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::redact::{redact_assignment, redact_command};
 use super::volumes::{is_anonymous, is_anonymous_mount};
 use super::{Body, is_suspect};
 use crate::secret::REDACTED;
@@ -61,7 +62,14 @@ pub fn differences(wanted: &Body, actual: &Value, image: &Value) -> Vec<Differen
         } else {
             or_image(name)
         };
-        found.plain(what, words(expected), words(&config[name]));
+        if words(expected) != words(&config[name]) {
+            let (wanted, actual) = (without_secrets(expected), without_secrets(&config[name]));
+            found.0.push(Difference {
+                what: what.to_owned(),
+                wanted,
+                actual,
+            });
+        }
     }
     let mut variables = pairs(&image["Env"]);
     variables.extend(pairs(&wanted["Env"]));
@@ -200,7 +208,12 @@ impl Differences {
                 None => String::new(),
                 Some(_) if is_suspect(name) => REDACTED.to_owned(),
                 Some(value) if value.is_empty() => EMPTY.to_owned(),
-                Some(value) => value.clone(),
+                Some(value) => {
+                    let mut entry = Value::from(format!("={value}"));
+                    redact_assignment(&mut entry);
+                    let shown = text(&entry);
+                    shown.strip_prefix('=').unwrap_or(&shown).to_owned()
+                }
             };
             let (wanted, actual) = (shown(wanted), shown(actual));
             self.0.push(Difference {
@@ -210,6 +223,15 @@ impl Differences {
             });
         }
     }
+}
+
+/// A command line as it may be shown.
+fn without_secrets(command: &Value) -> String {
+    let mut command = command.clone();
+    if let Value::Array(list) = &mut command {
+        redact_command(list);
+    }
+    words(&command)
 }
 
 fn text(value: &Value) -> String {
@@ -413,5 +435,17 @@ mod tests {
                 "{found:?}"
             );
         }
+    }
+
+    #[test]
+    fn a_password_within_a_variable_or_a_command_is_not_shown() {
+        let (mut body, actual, image) = made();
+        body.0["Env"] = json!(["A=-Djavax.net.ssl.keyStorePassword=hunter2", "PASSWORD=x"]);
+        body.0["Cmd"] = json!(["--override", "ssl.key.password=hunter2"]);
+        let found = differences(&body, &actual, &image);
+        assert!(
+            found.len() == 2 && !format!("{found:?}").contains("hunter2"),
+            "{found:?}"
+        );
     }
 }

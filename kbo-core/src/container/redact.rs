@@ -44,7 +44,7 @@ fn redact_within(name: &str, value: &mut Value) {
 }
 
 /// Also redacts the word after an option whose name suggests a secret.
-fn redact_command(words: &mut [Value]) {
+pub(super) fn redact_command(words: &mut [Value]) {
     let mut is_secret = false;
     for word in words {
         let opens = word
@@ -78,7 +78,7 @@ fn without_logins(text: &str) -> String {
 
 /// Redacts the value in `NAME=value` if the name is suspicious. Text that may contain a secret anywhere, such as JAAS
 /// in a shell line, is redacted as a whole.
-fn redact_assignment(entry: &mut Value) {
+pub(super) fn redact_assignment(entry: &mut Value) {
     let Value::String(text) = entry else { return };
     *text = without_logins(text);
     match text.split_once('=') {

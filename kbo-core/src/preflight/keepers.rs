@@ -143,7 +143,13 @@ fn under_compose(node: &Node, facts: &NodeFacts) -> Option<Finding> {
         return None;
     };
     // Directories of the node outlive `down -v`.
-    let has_volumes = container.mounts.iter().any(|mount| mount.source.ends_with("/_data"));
+    let mut volumes = container.mounts.iter().filter(|mount| mount.source.ends_with("/_data"));
+    let has_volumes = volumes.any(|volume| match &facts.kafka {
+        Some(Ok(setup)) => setup
+            .dirs()
+            .any(|dir| std::path::Path::new(&dir.path).starts_with(&volume.destination)),
+        _ => true,
+    });
     let text = format!(
         "the systemd unit {} ends with the last container of its Compose project, and",
         unit.name

@@ -35,7 +35,14 @@ impl Cluster {
         let Some(id) = restores.unwrap_or_default().unfinished_copy else {
             return;
         };
-        plan.finishes_copy = true;
+        let is_covered = |name| {
+            plan.steps()
+                .steps()
+                .any(|step| matches!(step, Step::Start { node } | Step::Format { node } if node == name))
+        };
+        let is_up = |name| plan.prepared.facts.prior.get(name).is_some_and(|state| state.is_up());
+        let mut nodes = self.0.orchestrator.cluster.start_order().iter();
+        plan.finishes_copy = nodes.all(|node| is_covered(&node.name) || is_up(&node.name));
         if !formats {
             let hint = format!(
                 "repeat `kbo restore {id} --onto ...` with the original's kbo.toml; `kbo start --force` starts the copy as it is"

@@ -87,7 +87,7 @@ impl Contents {
 
 /// The topics of a backup; `None` without indexes, because a report must not take the hours of reading it all.
 async fn indexed(context: &Context, id: &BackupId) -> Result<Option<Picture>, Error> {
-    let backup = context.cluster.look_into(id).await?;
+    let backup = context.cluster.examine(id, "report").await?;
     let looking = terminal::blocking(move || {
         let watch = Watch {
             progress: &|_, _| {},

@@ -418,6 +418,7 @@ async fn a_unit_that_runs_compose_is_refused_if_its_end_deletes_volumes() {
             .expect("a container");
         container.mounts.push(kbo_core::ports::node::Mount {
             source: "/var/lib/docker/volumes/kafka/_data".to_owned(),
+            destination: "/srv/kafka".to_owned(),
             ..container.mounts[0].clone()
         });
         bench.broker().unit = Some(UnitFacts {
