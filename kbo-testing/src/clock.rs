@@ -15,7 +15,7 @@ use kbo_core::ports::clock::Clock;
 const START: i64 = 1_795_316_400;
 
 /// Number of turns after which work that races against a time limit counts as late.
-const PATIENCE: u32 = 2000;
+const PATIENCE: u32 = 200;
 
 /// A fake clock. Normally, a sleep moves it forward immediately. A driven clock only moves when its driver calls
 /// [`FakeClock::next_moment`], and then to the next time that somebody waits for. Clones share the clock.

@@ -87,6 +87,8 @@ impl Cases {
         let folder = self.1.as_ref().unwrap().path();
         let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/library/Handshake.java");
         let output = Command::new("java")
+            // It ends before the optimising compiler pays off.
+            .args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"])
             .arg(program)
             .args(self.0.iter().map(|(name, _)| folder.join(name)))
             .output();

@@ -3,6 +3,7 @@
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::OnceLock;
 
 /// Runs a program, which must succeed, and returns its output.
 pub(crate) fn run<S: AsRef<OsStr>>(program: impl AsRef<OsStr>, args: &[S], dir: &Path) -> Vec<u8> {
@@ -29,12 +30,19 @@ pub(crate) fn keytool(args: &[&str], dir: &Path) -> Vec<u8> {
         .iter()
         .copied()
         .chain(["-J-Dfile.encoding=UTF-8", "-J-Xshare:auto"])
+        // It ends before the optimising compiler pays off.
+        .chain(["-J-XX:TieredStopAtLevel=1", "-J-XX:+UseSerialGC"])
         .collect();
     run("keytool", &args, dir)
 }
 
 /// The path of a Python with pyjks, in a virtual environment under target/.
-pub(crate) fn python() -> PathBuf {
+pub(crate) fn python() -> &'static Path {
+    static PYTHON: OnceLock<PathBuf> = OnceLock::new();
+    PYTHON.get_or_init(install_pyjks)
+}
+
+fn install_pyjks() -> PathBuf {
     let target = Path::new(env!("CARGO_TARGET_TMPDIR"));
     let python = target.join("pyjks/bin/python");
     if Command::new(&python)

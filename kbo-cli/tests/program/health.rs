@@ -110,7 +110,7 @@ fn an_export_a_copy_and_a_rotation_record_what_they_find() {
     ] {
         let scene = with_repository();
         change(&scene, |text| text + "[retention]\ndays = 1\n");
-        done(&scene, &["repository", "init"]);
+        scene.quick_repository();
         redated(&scene, OLD);
         flip(&scene.backup().join(ARCHIVE), 100);
         assert!(!scene.kbo(command).status.success(), "{command:?}");
@@ -156,7 +156,7 @@ fn each_store_keeps_a_good_backup_if_only_its_copy_of_the_newest_is_damaged() {
     for is_verified in [true, false] {
         let scene = with_repository();
         change(&scene, |text| text + "[retention]\ndays = 1\n");
-        done(&scene, &["repository", "init"]);
+        scene.quick_repository();
         done(&scene, &["copy", ID, "--to", "repository"]);
         redated(&scene, OLD);
         flip(&scene.backup().join(ARCHIVE), 100);

@@ -70,6 +70,22 @@ fn stores(scene: &Scene) -> Vec<Value> {
     rows.map(|row| row["store"].clone()).collect()
 }
 
+impl Scene {
+    /// In place of `kbo repository init`, for tests that are not about passwords.
+    pub(crate) fn quick_repository(&self) {
+        self.quick("quick-key", "repository", "password", "of the tests");
+    }
+
+    /// Copies an empty repository whose key file has `N` = 16. With a real key, scrypt takes most of each command's time.
+    pub(crate) fn quick(&self, sample: &str, folder: &str, password_file: &str, password: &str) {
+        let sample = format!("{}/../kbo-repository/testdata/{sample}", env!("CARGO_MANIFEST_DIR"));
+        let script = "umask 077; cp -rT \"$0\" $1; echo $3 >$2; cd $1; mkdir -p index locks snapshots $(printf 'data/%02x ' $(seq 0 255))";
+        let mut shell = std::process::Command::new("sh");
+        shell.args(["-ec", script, &sample, folder, password_file, password]);
+        assert!(shell.current_dir(&self.temp).status().unwrap().success());
+    }
+}
+
 #[test]
 fn a_repository_is_made_once_with_a_password_that_only_its_owner_reads() {
     let scene = with_repository();
@@ -126,7 +142,7 @@ fn kbo_toml_comes_back_with_the_whole_path_and_a_wrong_password_is_told() {
 #[test]
 fn a_backup_is_copied_there_and_back_and_is_the_same() {
     let scene = with_repository();
-    done(&scene, &["repository", "init"]);
+    scene.quick_repository();
     let files = |scene: &Scene| done(scene, &["show", ID, "--files"])["data"]["archives"].clone();
     let of_store = files(&scene);
     let copied = done(&scene, &["copy", "--all", "--to", "repository"]);
@@ -164,7 +180,7 @@ fn a_backup_is_copied_there_and_back_and_is_the_same() {
 #[test]
 fn a_damaged_copy_does_not_count_as_copied() {
     let scene = with_repository();
-    done(&scene, &["repository", "init"]);
+    scene.quick_repository();
     done(&scene, &["copy", ID, "--to", "repository"]);
     let files = fs::read_dir(scene.backup()).unwrap().map(|entry| entry.unwrap().path());
     for archive in files.filter(|path| path.extension().is_some_and(|extension| extension == "zst")) {
@@ -181,7 +197,7 @@ fn a_damaged_copy_does_not_count_as_copied() {
 #[test]
 fn every_depth_of_verify_finds_a_snapshot_that_cannot_be_read() {
     let scene = with_repository();
-    done(&scene, &["repository", "init"]);
+    scene.quick_repository();
     done(&scene, &["copy", ID, "--to", "repository"]);
     let mut snapshots = fs::read_dir(repository(&scene).join("snapshots")).unwrap();
     let snapshot = snapshots.next().unwrap().unwrap().path();
@@ -199,7 +215,7 @@ fn every_depth_of_verify_finds_a_snapshot_that_cannot_be_read() {
 #[test]
 fn a_backup_is_exported_from_a_repository_and_imported_into_another() {
     let scene = with_repository();
-    done(&scene, &["repository", "init"]);
+    scene.quick_repository();
     done(&scene, &["copy", ID, "--to", "repository"]);
     fs::remove_dir_all(scene.backup()).unwrap();
     let files = |scene: &Scene| done(scene, &["show", ID, "--files"])["data"]["archives"].clone();
@@ -256,7 +272,7 @@ fn a_backup_of_kbo_0_1_0_is_imported_into_the_store_only() {
     done(&old, &["export", ID, exported]);
     let scene = with_repository();
     fs::remove_dir_all(scene.backup()).unwrap();
-    done(&scene, &["repository", "init"]);
+    scene.quick_repository();
     let (code, verdict) = scene.verdict(&["import", exported]);
     assert!(code == 2 && verdict.contains("--to store"), "{code} {verdict}");
     assert!(stores(&scene).is_empty());
@@ -289,7 +305,7 @@ fn flip(pack: &Path) -> String {
 #[test]
 fn a_verification_of_all_reads_the_repository_and_names_what_damage_hits() {
     let scene = with_repository();
-    done(&scene, &["repository", "init"]);
+    scene.quick_repository();
     done(&scene, &["copy", ID, "--to", "repository"]);
     done(&scene, &["verify", "--all"]);
     let pack = damage(&scene);
@@ -306,7 +322,7 @@ fn a_verification_of_all_reads_the_repository_and_names_what_damage_hits() {
 fn whatever_verification_finds_a_damaged_pack_takes_it_out_of_the_index() {
     for command in [&["verify", ID][..], &["verify", "--all", "--deep"]] {
         let scene = with_repository();
-        done(&scene, &["repository", "init"]);
+        scene.quick_repository();
         done(&scene, &["copy", ID, "--to", "repository"]);
         fs::remove_dir_all(scene.backup()).unwrap();
         // The files of this backup take less room than its directories.
@@ -339,7 +355,7 @@ async fn expired_backups_stay_in_an_append_only_repository_and_the_rotation_says
 #[test]
 fn of_two_copies_the_whole_one_is_read() {
     let scene = with_repository();
-    done(&scene, &["repository", "init"]);
+    scene.quick_repository();
     done(&scene, &["copy", ID, "--to", "repository"]);
     for folder in fs::read_dir(repository(&scene).join("data")).unwrap() {
         for pack in fs::read_dir(folder.unwrap().path()).unwrap() {
@@ -418,7 +434,7 @@ fn a_backup_of_kbo_0_1_0_is_copied_and_gets_the_lists_of_its_files() {
 #[test]
 fn pins_and_rotations_reach_both_stores() {
     let scene = with_repository();
-    done(&scene, &["repository", "init"]);
+    scene.quick_repository();
     done(&scene, &["pin", ID, "--reason", "before the upgrade"]);
     done(&scene, &["copy", ID, "--to", "repository"]);
     let pinned = scene.backup().display().to_string().replace("rotated", "pinned");
@@ -475,7 +491,7 @@ fn passwords_are_added_listed_and_removed_and_the_published_one_is_said_to_be() 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repository_does_the_same_through_a_process_of_its_own() {
     let scene = with_repository();
-    done(&scene, &["repository", "init"]);
+    scene.quick_repository();
     let store = served(&scene);
     conformance::store(&store).await;
     store.prune().await.unwrap();
@@ -541,7 +557,7 @@ async fn backed_up(node: &LocalNode, store: &ProcessStore, id: &str) -> (Archive
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_backup_sends_next_to_nothing_and_a_node_gets_back_what_it_had() {
     let scene = with_repository();
-    done(&scene, &["repository", "init"]);
+    scene.quick_repository();
     let store = served(&scene);
     let config = scene.temp.path().join("node/config");
     fs::create_dir_all(&config).unwrap();

@@ -30,8 +30,8 @@ pub(crate) fn with_second(more: &str) -> Scene {
         at(&scene, "second.password")
     );
     change(&scene, |text| text + &sections);
-    done(&scene, &["repository", "init"]);
-    done(&scene, &["--second", "repository", "init"]);
+    scene.quick_repository();
+    scene.quick("quick-key-second", "elsewhere", "second.password", "of the second");
     done(&scene, &["copy", ID, "--to", "repository"]);
     scene
 }

@@ -13,7 +13,7 @@ use crate::work::{Work, is_sound};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_that_fails_at_any_write_is_not_there_and_harms_nothing() {
-    let (scene, one) = (Scene::new(), dev());
+    let (scene, one) = (Scene::new().with_quick_key(), dev());
     let store = scene.store();
     backup(&store, &scene, &one, 1).await.unwrap();
     for writes in 0.. {

@@ -27,7 +27,7 @@ fn findings(store: &Store, reads: bool) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flipped_bit_a_truncated_pack_and_a_missing_one_are_found_and_named() {
-    let (scene, one) = (Scene::new(), dev());
+    let (scene, one) = (Scene::new().with_quick_key(), dev());
     backup(&scene.store(), &scene, &one, 1).await.unwrap();
     assert_eq!(findings(&scene.store(), true), [""; 0]);
     let packs = files(&scene, "data");
@@ -65,7 +65,7 @@ async fn a_flipped_bit_a_truncated_pack_and_a_missing_one_are_found_and_named() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_bit_of_the_small_files_counts() {
-    let (scene, one) = (Scene::new(), dev());
+    let (scene, one) = (Scene::new().with_quick_key(), dev());
     backup(&scene.store(), &scene, &one, 1).await.unwrap();
     for folder in ["index", "snapshots", "config"] {
         for path in files(&scene, folder) {

@@ -76,6 +76,13 @@ impl Scene {
         scene
     }
 
+    /// For tests that open the repository hundreds of times. Replaces it by an empty one whose key file has `N` = 16, so that scrypt
+    /// takes no time.
+    pub(crate) fn with_quick_key(self) -> Self {
+        self.takes(&Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/quick-key"));
+        self
+    }
+
     /// The scene of another process.
     pub(crate) fn at(path: impl Into<PathBuf>) -> Self {
         let (path, _temp) = (path.into(), None);

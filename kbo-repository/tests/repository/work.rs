@@ -33,7 +33,7 @@ impl Work {
 
     /// A repository on which each has something to do. There are the backups 2, which is pinned, and 3.
     pub(crate) async fn prepared() -> Scene {
-        let (scene, one) = (Scene::of(60), dev());
+        let (scene, one) = (Scene::of(60).with_quick_key(), dev());
         let store = scene.store();
         for (second, name) in [(1, "one"), (2, "two"), (3, "three")] {
             scene.grow(name);

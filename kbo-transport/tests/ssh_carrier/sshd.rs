@@ -81,9 +81,10 @@ impl Sshd {
         let here = dir.path().display();
         let options = options.replace("{here}", &here.to_string());
         // For each option the first value counts, so those of the test come before the defaults.
+        // With SHLVL, bash does not run the user's .bashrc, which can take longer than the command.
         let config = format!(
             "{options}\nPort {port}\nListenAddress 127.0.0.1\nHostKey {here}/host_ed25519\nHostKey {here}/host_ecdsa\n\
-             AuthorizedKeysFile {here}/authorized_keys\nStrictModes no\nUsePAM no\nPidFile none\n\
+             AuthorizedKeysFile {here}/authorized_keys\nStrictModes no\nUsePAM no\nPidFile none\nSetEnv SHLVL=1\n\
              PermitRootLogin yes\nPasswordAuthentication no\nKbdInteractiveAuthentication no\nMaxStartups 100\nLogLevel ERROR\n"
         );
         fs::write(dir.path().join("sshd_config"), config).map_err(|error| error.to_string())?;

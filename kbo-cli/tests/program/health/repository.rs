@@ -62,7 +62,7 @@ fn no_backup_builds_on_a_pack_that_an_export_a_copy_or_a_check_has_found_damaged
 #[test]
 fn a_pack_that_is_put_back_clears_the_record() {
     let scene = with_repository();
-    done(&scene, &["repository", "init"]);
+    scene.quick_repository();
     moved(&scene, &[OLD]);
     let pack = packs_by_size(&scene).remove(0);
     flip(&pack, 20);
