@@ -202,7 +202,7 @@ public final class LabClient {
             configs.put(pair.substring(0, equals), pair.substring(equals + 1));
         }
         int partitions = (int) number("partitions", 3);
-        short replication = (short) number("replication", 3);
+        short replication = (short) number("replication", defaultReplicas());
         try (Admin admin = admin()) {
             admin.createTopics(List.of(new NewTopic(text("topic"), partitions, replication).configs(configs))).all().get();
             waitForTopic(admin, text("topic"), partitions);
@@ -886,7 +886,7 @@ public final class LabClient {
     // ---- state of the cluster
 
     private void ready() throws Exception {
-        int brokers = (int) number("brokers", 3);
+        int brokers = (int) number("brokers", defaultReplicas());
         long started = System.nanoTime();
         long deadline = started + TimeUnit.SECONDS.toNanos(number("timeout", 180));
         String last = "no broker answered";
@@ -938,7 +938,7 @@ public final class LabClient {
     /** Writes a record to a temporary topic. */
     private void writeOnce(Admin admin) throws Exception {
         String topic = "lab-ready-" + System.nanoTime();
-        admin.createTopics(List.of(new NewTopic(topic, 1, (short) number("brokers", 3))
+        admin.createTopics(List.of(new NewTopic(topic, 1, (short) number("brokers", defaultReplicas()))
                 .configs(Map.of("file.delete.delay.ms", "1000")))).all().get();
         waitForTopic(admin, topic, 1);
         try (KafkaProducer<byte[], byte[]> producer = new KafkaProducer<>(probeConfig())) {
@@ -1511,6 +1511,10 @@ public final class LabClient {
         print(Map.of("loaded", true));
     }
 
+    private long defaultReplicas() {
+        return number("default-replicas", 3);
+    }
+
     private Admin admin() throws IOException {
         Properties config = clientConfig();
         config.put("request.timeout.ms", "10000");
@@ -1552,6 +1556,8 @@ public final class LabClient {
         config.put("enable.auto.commit", "false");
         config.put("auto.offset.reset", "earliest");
         config.put("max.poll.records", "5000");
+        // A consumer that closes waits for its last fetch, which finds nothing.
+        config.put("fetch.max.wait.ms", "100");
         config.put("fetch.max.bytes", "33554432");
         config.put("max.partition.fetch.bytes", "4194304");
         config.put("key.deserializer", ByteArrayDeserializer.class.getName());

@@ -1,7 +1,7 @@
 #!/bin/sh
 # The first process of a lab VM. It starts in new mount, pid, uts and network namespaces, and makes them look like a machine:
 # with its own /etc, /data, /run, /root, /home, /tmp and /var/lib/docker, its own users and hosts, an sshd and a container engine.
-#   vm-init.sh kbo-lab-vm NAME DIRECTORY
+#   vm-init.sh kbo-lab-vm NAME DIRECTORY memory|disk
 set -eu
 name=$2
 dir=$3
@@ -14,7 +14,11 @@ mount --bind "$dir" /run/vm
 # Mount all of /etc instead of single files: such a mount disappears when the machine replaces the file.
 mount --bind /run/vm/etc /etc
 mount --bind /run/vm/data /data
-mount --bind /run/vm/docker /var/lib/docker
+# Writing the files of the image to a disk and deleting them again takes longer than most cases.
+case $4 in
+    memory) mount -t tmpfs -o mode=711 tmpfs /var/lib/docker ;;
+    *) mount --bind /run/vm/docker /var/lib/docker ;;
+esac
 mount --bind /run/vm/root /root
 mount --bind /run/vm/home /home
 mount --bind /run/vm/vartmp /var/tmp

@@ -97,7 +97,13 @@ pub(crate) fn built(server: Server) -> Result<PathBuf> {
     }
     say(&format!("building {}, which takes minutes", server.package()));
     let built = Command::new("go")
-        .args(["install", server.package()])
+        // Inlining and debug information take longer to compile than the tests run.
+        .args([
+            "install",
+            "-gcflags=all=-l -dwarf=false",
+            "-ldflags=-s -w",
+            server.package(),
+        ])
         .env("GOBIN", &folder)
         .output()
         .context("cannot run go")?;

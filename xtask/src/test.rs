@@ -38,7 +38,18 @@ const CLIPPY: [&str; 7] = [
 ];
 const DOC: [&str; 4] = ["doc", "--workspace", "--no-deps", "--all-features"];
 
-/// A test suite. They run in this order.
+/// The suites before the unit tests.
+const FIRST: &[Suite] = &[Suite::Fmt, Suite::Core, Suite::Tidy, Suite::Reference];
+/// Two rows of suites that run side by side after the unit tests, because each waits for half of its time. Those on the machine's
+/// engine share a row: some cases look at all its containers and volumes.
+const LANES: [&[Suite]; 2] = [
+    &[Suite::Single, Suite::Docker],
+    &[Suite::Ssh, Suite::Clippy, Suite::Doc, Suite::S3],
+];
+/// The suites after these.
+const LAST: &[Suite] = &[Suite::Dist, Suite::Restic];
+
+/// A test suite.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Suite {
     /// Formatting.
@@ -53,9 +64,9 @@ pub enum Suite {
     Unit,
     /// kbo on one combined node, several cases at once (needs root).
     Single,
-    /// kbo on six containers on one engine (needs root).
+    /// kbo on clusters of containers on one engine (needs root).
     Docker,
-    /// kbo on six VMs, over SSH (needs root).
+    /// kbo on clusters of VMs, over SSH (needs root).
     Ssh,
     /// Lints.
     Clippy,
@@ -105,7 +116,7 @@ pub struct Args {
     /// Skip the end-to-end suites and the packages
     #[arg(long)]
     fast: bool,
-    /// Include long end-to-end cases, kbo-core alone and a newer restic: takes another hour
+    /// Include long end-to-end cases, kbo-core alone and a newer restic, and use six nodes instead of two: takes hours
     #[arg(long, conflicts_with = "fast")]
     all: bool,
     /// Only what your change touches: its crates, the unit tests of those built on them, and the cases that show it best
@@ -191,30 +202,45 @@ pub fn run(args: &Args) -> Result<ExitCode> {
         all: args.all,
         again: ci,
     };
-    let mut summary = Summary::default();
-    // Each is begun as early as it disturbs nothing, and ended before the first suite that needs it.
-    let mut lab = is_whole.then(Ahead::lab);
-    let mut compilers: Vec<Ahead> = is_whole.then(Ahead::tools).into_iter().collect();
-    for suite in Suite::value_variants().iter().copied().filter(wanted) {
-        if suite == Suite::Single && is_whole {
-            compilers.push(Ahead::lints());
+    let play = |suites: &[Suite]| {
+        let mut summary = Summary::default();
+        for suite in suites.iter().copied().filter(wanted) {
+            summary.stage(suite, |tally| match suite {
+                Suite::Single | Suite::Ssh | Suite::Docker | Suite::Dist | Suite::S3 if args.fast => {
+                    Ended::NotRun("skipped by --fast".to_owned())
+                }
+                Suite::Single | Suite::Ssh | Suite::Docker => end_to_end(suite, &choice, tally),
+                Suite::Dist => packages(),
+                _ => outcome(plain(suite, ci)),
+            });
         }
-        let due: Vec<Ahead> = match suite {
-            Suite::Unit => lab.take().into_iter().collect(),
-            Suite::Clippy => std::mem::take(&mut compilers),
-            _ => vec![],
-        };
-        summary.stage(suite, |tally| match suite {
-            Suite::Single | Suite::Ssh | Suite::Docker | Suite::Dist | Suite::S3 if args.fast => {
-                Ended::NotRun("skipped by --fast".to_owned())
+        summary
+    };
+    // Each is begun as early as it disturbs nothing, and ended before the first suite that needs it.
+    let (lab, tools) = (is_whole.then(Ahead::lab), is_whole.then(Ahead::tools));
+    let mut summary = play(FIRST);
+    lab.into_iter().for_each(Ahead::end);
+    let rest = || {
+        summary.add(play(&[Suite::Unit]));
+        let lints = is_whole.then(Ahead::lints);
+        // Long cases, which a name selects too, measure times and restart the engine. In a partial run, a suite may build kbo again.
+        if !is_whole || args.all || !args.case.is_empty() {
+            summary.add(play(&LANES.concat()));
+        } else {
+            let ended =
+                std::thread::scope(|scope| LANES.map(|lane| scope.spawn(|| play(lane))).map(|lane| lane.join()));
+            for lane in ended {
+                summary.add(lane.ok().context("a suite has panicked")?);
             }
-            Suite::Single | Suite::Ssh | Suite::Docker => end_to_end(suite, &choice, tally),
-            Suite::Dist => packages(),
-            _ => {
-                due.into_iter().for_each(Ahead::end);
-                outcome(plain(suite, ci))
-            }
-        });
+        }
+        tools.into_iter().chain(lints).for_each(Ahead::end);
+        summary.add(play(LAST));
+        Ok(())
+    };
+    // With one engine for all suites, the image is loaded once.
+    match is_whole && lab::possible().is_ok() {
+        true => lab::with_engine(rest)?,
+        false => rest()?,
     }
     Ok(summary.conclude(ci))
 }
@@ -307,15 +333,12 @@ fn end_to_end(suite: Suite, choice: &Choice, tally: &mut Tally) -> Ended {
     }
     let played = match suite {
         Suite::Ssh => e2e::suite(Kind::Ssh, choice),
-        Suite::Docker => e2e::suite(Kind::Docker, choice),
+        Suite::Docker => lab::with_engine(|| e2e::suite(Kind::Docker, choice)),
         _ => e2e::single::suite(choice),
     };
     match played {
         Ok(suite) => {
-            tally.passed += suite.passed;
-            tally.failed += suite.failed;
-            tally.flaky += suite.flaky;
-            tally.left += suite.left;
+            tally.add(suite);
             match suite.failed {
                 0 => Ended::Ok,
                 failed => Ended::Failed(format!("{failed} of {} cases", suite.passed + failed)),
@@ -329,6 +352,11 @@ fn end_to_end(suite: Suite, choice: &Choice, tally: &mut Tally) -> Ended {
 }
 
 impl Summary {
+    fn add(&mut self, other: Self) {
+        self.stages.extend(other.stages);
+        self.tally.add(other.tally);
+    }
+
     fn stage(&mut self, suite: Suite, work: impl FnOnce(&mut Tally) -> Ended) {
         say(&format!("== {}", suite.title()));
         let begun = Instant::now();
@@ -389,6 +417,15 @@ impl Summary {
 pub(crate) fn cargo_command() -> Result<Command> {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.current_dir(lab::workspace()?);
+    // `cargo run` has set these for xtask. The build script of ring watches them, so all that depends on it would be compiled again.
+    for (name, _) in std::env::vars_os() {
+        if name
+            .to_str()
+            .is_some_and(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_"))
+        {
+            command.env_remove(name);
+        }
+    }
     Ok(command)
 }
 
@@ -513,10 +550,17 @@ mod tests {
     }
 
     #[test]
+    fn every_suite_has_one_turn() {
+        let mut turns = [FIRST, &[Suite::Unit], &LANES.concat(), LAST].concat();
+        turns.sort_by_key(|suite| *suite as u8);
+        assert_eq!(turns, Suite::value_variants());
+    }
+
+    #[test]
     fn the_tests_that_ci_runs_are_all_there_are() {
         let ci = std::fs::read_to_string(lab::workspace().unwrap().join(".ci/run")).unwrap();
         assert!(
-            ci.contains("export CI=true") && ci.trim_end().ends_with("exec cargo xtask test"),
+            ci.contains("export CI=true") && ci.trim_end().ends_with("--bin xtask -- test"),
             "{ci}"
         );
         // With them each test program is built, and no test is ignored.

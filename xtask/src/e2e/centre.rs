@@ -11,10 +11,8 @@ use super::{Case, World, data, nodes};
 use crate::lab;
 use crate::s3::{BUCKET, Running};
 
-pub(super) const CASES: &[Case] = &[Case::new(
-    "a_cluster_and_its_central_machine_come_back_from_a_bucket_alone",
-    lost,
-)];
+pub(super) const CASES: &[Case] =
+    &[Case::new("a_cluster_and_its_central_machine_come_back_from_a_bucket_alone", lost).small()];
 
 /// Commands of the runbook that need a person, or change this machine.
 const NOT_HERE: [&str; 2] = ["kbo ssh-setup", "kbo schedule"];

@@ -12,15 +12,18 @@ pub(super) const CASES: &[Case] = &[
     Case::new(
         "a_backup_killed_in_the_window_is_undone_by_the_nodes_themselves",
         abandoned_backup,
-    ),
+    )
+    .small(),
     Case::new(
         "a_restore_killed_in_the_window_is_recovered_to_the_old_data",
         killed_restore,
-    ),
+    )
+    .small(),
     Case::new(
         "a_second_run_is_locked_out_and_ctrl_c_brings_the_cluster_back",
         interrupted,
-    ),
+    )
+    .small(),
 ];
 
 /// Time limit from the start of a run to its window, and from there to its end.

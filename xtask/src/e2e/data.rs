@@ -46,13 +46,25 @@ pub(super) fn fill(topic: &str, share: u64, mut client: impl FnMut(&[&str]) -> R
         _ => &[],
     };
     client(&[&["create", "--topic", topic], compaction].concat())?;
+    // Every fourth transaction is aborted, so their number has to stay.
+    let per_transaction = (500 / share).to_string();
     let (bytes, how): (u64, &[&str]) = match topic {
         "plain" => (20_000_000, &["--size", "2000", "--headers"]),
         "compacted" => (8_000_000, &["--keys", "500"]),
-        "transactional" => (5_000_000, &["--transactional", "--headers"]),
+        "transactional" => (
+            5_000_000,
+            &[
+                "--transactional",
+                "--headers",
+                "--transaction-records",
+                &per_transaction,
+            ],
+        ),
         LOADED => return Ok(()),
         codec => (5_000_000, &["--headers", "--keys", "100", "--compression", codec]),
     };
+    // Kafka compacts only full segments.
+    let share = if topic == "compacted" { share.min(2) } else { share };
     let bytes = (bytes / share).to_string();
     client(&[&["produce", "--topic", topic, "--bytes", &bytes], how].concat())?;
     let (group, percent) = match topic {

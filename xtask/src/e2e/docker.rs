@@ -7,11 +7,12 @@ use super::world::text;
 use super::{Case, World, data, nodes};
 
 pub(super) const CASES: &[Case] = &[
-    Case::new("check_and_status_touch_nothing", looking),
+    Case::new("check_and_status_touch_nothing", looking).small(),
     Case::new(
         "a_backup_through_the_engine_survives_a_deleted_topic_and_a_wiped_volume",
         disaster,
-    ),
+    )
+    .small(),
     Case::new(
         "a_stopped_node_stays_stopped_and_ctrl_c_brings_the_cluster_back",
         stopped_and_interrupted,

@@ -10,7 +10,8 @@ use crate::faults::frozen::{Cgroup, LIMIT_MS};
 pub(super) const SSH_CASES: &[Case] = &[Case::new(
     "an_instant_backup_restarts_no_node_and_holds_what_was_acknowledged",
     under_load,
-)];
+)
+.small()];
 
 pub(super) const DOCKER_CASES: &[Case] = &[
     Case::new(

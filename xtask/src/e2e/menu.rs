@@ -13,7 +13,8 @@ pub(super) const CASES: &[Case] = &[
     Case::new(
         "the_menu_shows_the_cluster_backs_up_and_a_no_touches_nothing",
         backup_and_no,
-    ),
+    )
+    .small(),
     Case::new(
         "a_terminal_shows_how_long_the_cluster_is_down_and_how_far_the_archives_are",
         bars,

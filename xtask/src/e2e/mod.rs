@@ -46,7 +46,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 
-use crate::lab::{Kind, Lab};
+use crate::lab::{Kind, Lab, Shape};
 pub(crate) use store::{left_in_store, system};
 pub(crate) use world::{World, find, text};
 
@@ -58,6 +58,8 @@ pub(crate) struct Case<W = World> {
     pub(crate) prove: fn(&mut W) -> Result<()>,
     /// Whether the case only runs with `--all` or if selected by name.
     is_long: bool,
+    /// Whether it runs on a small cluster, except with `--all`.
+    is_small: bool,
 }
 
 // Derived ones would ask the same of `W`.
@@ -74,12 +76,18 @@ impl<W> Case<W> {
             name,
             prove,
             is_long: false,
+            is_small: false,
         }
     }
 
     /// Marks a case that takes minutes, and for which a similar, shorter one exists.
     const fn long(self) -> Self {
         Self { is_long: true, ..self }
+    }
+
+    /// Marks a case that needs neither replicas nor a quorum, so that one controller and one broker are enough.
+    const fn small(self) -> Self {
+        Self { is_small: true, ..self }
     }
 }
 
@@ -113,7 +121,7 @@ fn cases(kind: Kind) -> Vec<Case> {
             leases::CASES,
             engines::CASES,
             hangs::CASES,
-            &[Case::new("cells_of_the_fault_matrix_hold", |_| crate::faults::sample())],
+            &[Case::new("cells_of_the_fault_matrix_hold", |_| crate::faults::sample()).small()],
             power::CASES,
             menu::CASES,
             containers::SSH_CASES,
@@ -170,12 +178,21 @@ pub(crate) struct Tally {
     pub(crate) left: usize,
 }
 
+impl Tally {
+    pub(crate) fn add(&mut self, other: Self) {
+        self.passed += other.passed;
+        self.failed += other.failed;
+        self.flaky += other.flaky;
+        self.left += other.left;
+    }
+}
+
 /// Selection of cases.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Choice {
     /// Selects the cases whose names contain one of these. If empty, selects all cases that are not long.
     pub(crate) names: Vec<String>,
-    /// Include the long cases.
+    /// Include the long cases, and play all on six nodes.
     pub(crate) all: bool,
     /// Whether to repeat a failed case once. If it then passes, it is reported as flaky.
     pub(crate) again: bool,
@@ -200,7 +217,7 @@ impl Choice {
     }
 }
 
-/// Runs the selected cases on a cluster. If the cluster was down before, it is taken down again.
+/// Runs the selected cases. If a cluster is up, all run on that one. Clusters that are started for them are taken down again.
 pub(crate) fn suite(kind: Kind, choice: &Choice) -> Result<Tally> {
     let (chosen, others): (Vec<Case>, Vec<Case>) = cases(kind).into_iter().partition(|case| choice.has(case));
     if chosen.is_empty() {
@@ -211,15 +228,40 @@ pub(crate) fn suite(kind: Kind, choice: &Choice) -> Result<Tally> {
         ));
         return Ok(Tally::default());
     }
-    let program = crate::test::kbo_program()?;
-    let was_up = Lab::open(kind).is_ok();
-    let lab = Lab::up(kind).context("the cluster did not start")?;
-    let mut world = World::new(lab, program)?;
     let mut tally = Tally {
         left: if choice.names.is_empty() { others.len() } else { 0 },
         ..Tally::default()
     };
-    let outcome = chosen.iter().try_for_each(|case| {
+    // Only an interrupted run leaves a small cluster.
+    if Lab::open(kind).is_ok_and(|lab| *lab.shape() == Shape::small()) {
+        Lab::down(kind)?;
+    }
+    let may_shrink = !choice.all && Lab::open(kind).is_err();
+    let (small, usual): (Vec<Case>, Vec<Case>) = chosen.iter().partition(|case| may_shrink && case.is_small);
+    let mut clusters = [(Shape::default(), usual), (Shape::small(), small)];
+    // Both suites run at once, and should not have their six nodes at the same time.
+    if kind == Kind::Docker {
+        clusters.reverse();
+    }
+    for (shape, cases) in clusters.iter().filter(|(_, cases)| !cases.is_empty()) {
+        play(kind, shape, cases, choice, &mut tally)?;
+    }
+    Ok(tally)
+}
+
+/// The topics get one in this many of their records, except for the long cases: some of these need archives that take a while.
+const SHARE: u64 = 5;
+
+/// Runs cases one after the other on the same cluster.
+fn play(kind: Kind, shape: &Shape, cases: &[Case], choice: &Choice, tally: &mut Tally) -> Result<()> {
+    let program = crate::test::kbo_program()?;
+    let was_up = Lab::open(kind).is_ok();
+    let lab = Lab::up_in(kind, shape).context("the cluster did not start")?;
+    let mut world = World::new(lab, program)?;
+    if !(was_up || choice.all || cases.iter().any(|case| case.is_long)) {
+        world.share = SHARE;
+    }
+    let outcome = cases.iter().try_for_each(|case| {
         let mut holds = attempt(&mut world, case)?;
         if !holds && choice.again {
             holds = attempt(&mut world, case)?;
@@ -233,7 +275,7 @@ pub(crate) fn suite(kind: Kind, choice: &Choice) -> Result<Tally> {
         drop(world);
         Lab::down(kind)?;
     }
-    outcome.map(|()| tally)
+    outcome
 }
 
 /// Runs a case and returns whether it passed. If not, prints the output of kbo and repairs the cluster.

@@ -143,15 +143,17 @@ pub(crate) fn leftovers(lab: &Lab) -> Result<Vec<String>> {
         }
     }
     if lab.kind() == Kind::Docker {
-        let helpers = docker(
-            lab,
-            "",
-            &["ps", "--all", "--filter", "name=kbo-helper-", "--format", "{{.Names}}"],
-        )?;
-        found.extend(helpers.lines().map(|name| format!("container {name}")));
+        found.extend(helpers(lab)?.iter().map(|name| format!("container {name}")));
     }
     found.dedup();
     Ok(found)
+}
+
+/// Returns the names of the helper containers of the cluster, and of those that cases start beside it. The engine may have others.
+fn helpers(lab: &Lab) -> Result<Vec<String>> {
+    let names = docker(lab, "", &["ps", "--all", "--format", "{{.Names}}"])?;
+    let is_ours = |name: &&str| name.starts_with("kbo-helper-kbo-") && !name.starts_with("kbo-helper-kbo-single-");
+    Ok(names.lines().filter(is_ours).map(str::to_owned).collect())
 }
 
 /// Sends a signal to every agent in a VM.
@@ -200,11 +202,11 @@ pub(crate) fn clear_away(lab: &Lab) -> Result<()> {
     if lab.kind() == Kind::Docker {
         // The engine removes a helper once its agent has ended. `docker rm` fails while it does.
         wait_until("all helpers are gone", Duration::from_secs(30), || {
-            let helpers = docker(lab, "", &["ps", "--all", "--quiet", "--filter", "name=kbo-helper-"])?;
-            for helper in helpers.split_whitespace() {
+            let helpers = helpers(lab)?;
+            for helper in &helpers {
                 let _ = docker(lab, "", &["rm", "--force", helper]);
             }
-            Ok(helpers.trim().is_empty())
+            Ok(helpers.is_empty())
         })?;
     }
     for node in lab.nodes() {

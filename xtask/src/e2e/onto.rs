@@ -14,7 +14,8 @@ pub(super) const CASES: &[Case] = &[
     Case::new(
         "a_copy_serves_clients_beside_its_original_and_never_talks_to_it",
         beside,
-    ),
+    )
+    .small(),
     Case::new(
         "a_copy_of_an_instant_backup_gets_a_new_id_and_is_replaced_by_one_on_mapped_ports",
         instant,

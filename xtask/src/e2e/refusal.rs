@@ -9,20 +9,21 @@ use super::world::{find, text};
 use super::{Case, World, nodes};
 
 pub(super) const CASES: &[Case] = &[
-    Case::new("an_unknown_host_key_is_refused_with_its_fingerprint", unknown_host_key),
-    Case::new("a_wrong_cluster_id_is_refused", wrong_cluster_id),
-    Case::new("a_user_without_rights_is_refused_and_one_with_sudo_is_not", plain_user),
+    Case::new("an_unknown_host_key_is_refused_with_its_fingerprint", unknown_host_key).small(),
+    Case::new("a_wrong_cluster_id_is_refused", wrong_cluster_id).small(),
+    Case::new("a_user_without_rights_is_refused_and_one_with_sudo_is_not", plain_user).small(),
     Case::new(
         "configuration_is_backed_up_without_a_stop_and_restored_alone",
         config_only,
     )
     .long(),
-    Case::new("a_backup_of_another_cluster_is_refused", other_cluster),
+    Case::new("a_backup_of_another_cluster_is_refused", other_cluster).small(),
     Case::new("a_backup_of_less_than_the_cluster_is_refused", less_than_the_cluster).long(),
     Case::new(
         "a_container_that_its_engine_removes_is_refused_by_name",
         removed_by_engine,
-    ),
+    )
+    .small(),
     Case::new("a_killed_broker_is_refused_or_backed_up_as_degraded", killed_broker).long(),
 ];
 

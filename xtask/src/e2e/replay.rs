@@ -12,7 +12,8 @@ use crate::lab::Served;
 pub(super) const CASES: &[Case] = &[Case::new(
     "replayed_topics_have_the_records_of_the_backup_once_even_after_a_kill",
     replayed,
-)];
+)
+.small()];
 
 /// What the names of all replayed topics begin with.
 const PREFIX: &str = "replayed-";

@@ -15,7 +15,8 @@ use super::{Case, World, nodes};
 pub(super) const CASES: &[Case] = &[Case::new(
     "old_backups_go_after_a_good_one_and_never_the_pinned_or_the_last",
     rotated,
-)];
+)
+.small()];
 
 fn rotated(world: &mut World) -> Result<()> {
     let store = world.kbo.scratch().join("rotated-store");

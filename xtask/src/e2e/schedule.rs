@@ -14,7 +14,8 @@ use super::{Case, World, nodes};
 pub(super) const CASES: &[Case] = &[Case::new(
     "cron_takes_a_backup_of_the_configuration_and_its_outcome_is_shown",
     by_cron,
-)];
+)
+.small()];
 
 /// cron starts jobs at the beginning of a minute. The rest is for the backup.
 const LIMIT: Duration = Duration::from_secs(130);

@@ -8,14 +8,15 @@ use anyhow::{Context, Result, bail};
 use super::{Case, World, nodes};
 
 pub(super) const SSH_CASES: &[Case] = &[
-    Case::new("init_over_ssh_writes_what_the_lab_has_and_its_check_passes", over_ssh),
-    Case::new("ssh_setup_finds_working_logins_and_changes_nothing", logins),
+    Case::new("init_over_ssh_writes_what_the_lab_has_and_its_check_passes", over_ssh).small(),
+    Case::new("ssh_setup_finds_working_logins_and_changes_nothing", logins).small(),
 ];
 
 pub(super) const DOCKER_CASES: &[Case] = &[Case::new(
     "init_through_the_engine_writes_what_the_lab_has_and_its_check_passes",
     through_the_engine,
-)];
+)
+.small()];
 
 fn over_ssh(world: &mut World) -> Result<()> {
     let known = sections(&fs::read_to_string(world.lab.config_path())?);

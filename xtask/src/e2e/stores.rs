@@ -14,7 +14,8 @@ use crate::lab::{Authority, DOMAIN, Key, Lab, Usage, Validity, write_secret};
 pub(super) const CASES: &[Case] = &[Case::new(
     "every_node_of_an_engine_gets_stores_of_its_own_also_one_that_is_stopped_and_all_go_back",
     each_its_own,
-)];
+)
+.small()];
 
 /// Path in the containers, below a mount that is read-only there.
 const DIR: &str = "/etc/kafka/stores";

@@ -11,8 +11,9 @@ pub(super) const CASES: &[Case] = &[
     Case::new(
         "a_backup_shows_the_records_and_groups_that_a_client_reads",
         same_as_a_client,
-    ),
-    Case::new("a_backup_is_compared_with_the_running_cluster", compared),
+    )
+    .small(),
+    Case::new("a_backup_is_compared_with_the_running_cluster", compared).small(),
 ];
 
 fn same_as_a_client(world: &mut World) -> Result<()> {

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::data;
 use super::kbo::Kbo;
-use crate::lab::{Lab, Role};
+use crate::lab::{Lab, Role, Shape};
 
 /// State that is passed from case to case.
 pub(crate) struct World {
@@ -17,6 +17,8 @@ pub(crate) struct World {
     pub(crate) kbo: Kbo,
     /// Measurements to print with the result of the case.
     pub(crate) notes: Vec<String>,
+    /// The topics get one in this many of their records.
+    pub(super) share: u64,
     full: Option<Backup>,
 }
 
@@ -30,7 +32,8 @@ pub(crate) struct Backup {
 
 impl World {
     pub(crate) fn new(lab: Lab, program: PathBuf) -> Result<Self> {
-        let transcripts = lab.dir().with_file_name(format!("{}-runs", lab.kind().name()));
+        let size = if *lab.shape() == Shape::small() { "-small" } else { "" };
+        let transcripts = lab.dir().with_file_name(format!("{}{size}-runs", lab.kind().name()));
         let kbo = Kbo::new(program, lab.config_path(), transcripts)?;
         Ok(Self::with(lab, kbo))
     }
@@ -41,13 +44,14 @@ impl World {
             lab,
             kbo,
             notes: vec![],
+            share: 1,
             full: None,
         }
     }
 
     /// Fills the topics and returns their digest.
     pub(crate) fn seeded(&self) -> Result<Value> {
-        data::seed(&self.lab)?;
+        data::seed_less(&self.lab, self.share)?;
         data::digest(&self.lab)
     }
 
@@ -100,19 +104,23 @@ impl World {
         Ok(entries)
     }
 
-    /// Returns the name of a broker, counting from 1.
+    /// Returns the name of a broker, counting from 1. A small cluster has one, which stands for all.
     pub(crate) fn broker(&self, number: usize) -> String {
         self.nth(Role::is_broker, number)
     }
 
-    /// Returns the name of a controller, counting from 1.
+    /// Returns the name of a controller, counting from 1. A small cluster has one, which stands for all.
     pub(crate) fn controller(&self, number: usize) -> String {
         self.nth(Role::is_controller, number)
     }
 
     fn nth(&self, has_role: fn(Role) -> bool, number: usize) -> String {
-        let mut nodes = self.lab.nodes().iter().filter(|node| has_role(node.role));
-        nodes.nth(number - 1).map(|node| node.name.clone()).unwrap_or_default()
+        let nodes = self.lab.nodes().iter().filter(|node| has_role(node.role));
+        nodes
+            .take(number)
+            .last()
+            .map(|node| node.name.clone())
+            .unwrap_or_default()
     }
 
     /// Adds a measurement to the result of the case.

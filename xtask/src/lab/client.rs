@@ -18,6 +18,8 @@ pub(super) struct Client {
     classpath: String,
     classes: PathBuf,
     bootstrap: String,
+    /// Replicas of a new topic, and brokers to wait for, unless a subcommand says otherwise.
+    replicas: u32,
     secure: Option<Secure>,
 }
 
@@ -39,12 +41,19 @@ pub(super) struct Secure {
 }
 
 impl Client {
-    pub(super) fn new(jars: PathBuf, version: &str, bootstrap: String, secure: Option<Secure>) -> Result<Self> {
+    pub(super) fn new(
+        jars: PathBuf,
+        version: &str,
+        bootstrap: String,
+        replicas: u32,
+        secure: Option<Secure>,
+    ) -> Result<Self> {
         let classes = compile(&jars, version)?;
         Ok(Self {
             classpath: classpath(&classes, &jars),
             classes,
             bootstrap,
+            replicas,
             secure,
         })
     }
@@ -95,7 +104,12 @@ impl Client {
             .arg(&self.classpath)
             .arg("LabClient")
             .arg(subcommand)
-            .args(["--bootstrap", &self.bootstrap]);
+            .args([
+                "--bootstrap",
+                &self.bootstrap,
+                "--default-replicas",
+                &self.replicas.to_string(),
+            ]);
         if let Some(secure) = &self.secure {
             client = client.arg("--properties").arg(&secure.properties);
         }

@@ -1,6 +1,6 @@
 //! The machine's container engine. If none is running, the lab starts one and stops it later.
 
-use std::fs;
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -13,6 +13,8 @@ use super::{packages, paths};
 pub(super) const SOCKET: &str = "unix:///var/run/docker.sock";
 /// Record of the engine that the lab started. It is next to the socket because all clones share the engine.
 const RECORD: &str = "/run/kbo-lab-engine.json";
+/// Every [`Engine`] has a shared lock on this file, so that a cluster that goes down does not take the engine from other tests.
+const USERS: &str = "/run/kbo-lab-engine.lock";
 
 /// The cgroup of [`weigh_like_a_service`], beside those of the containers.
 const GROUP: &str = "/sys/fs/cgroup/cpu/docker/kbo-lab-engine";
@@ -23,9 +25,13 @@ const IP_FORWARD: &str = "/proc/sys/net/ipv4/ip_forward";
 /// Time limit for dockerd to end. It waits for its containers, including Kafka.
 const STOP_LIMIT: Duration = Duration::from_secs(60);
 
+/// Name of the data root of [`Engine::for_tests`].
+const IN_MEMORY: &str = "engine-in-memory";
+
 /// A running engine.
 pub(super) struct Engine {
     started: bool,
+    in_use: File,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -50,10 +56,35 @@ pub(super) fn answers() -> bool {
 impl Engine {
     /// Uses the running engine, or starts one.
     pub(super) fn ensure() -> Result<Self> {
-        if answers() {
-            return Ok(Self { started: false });
+        Self::ensure_in(|| Ok(paths::cache_dir()?.join("engine")))
+    }
+
+    /// The same for tests. A new engine keeps images and containers in memory if there is enough: every helper container gets a copy
+    /// of kbo, and its end makes the kernel flush the whole filesystem. Volumes stay on the disk.
+    pub(super) fn for_tests() -> Result<Self> {
+        const MOUNT: &str = r#"
+            mkdir -p "$0" "$1"
+            mountpoint -q "$0" || mount -t tmpfs -o mode=710 tmpfs "$0"
+            mkdir -p "$0/volumes"
+            mountpoint -q "$0/volumes" || mount --bind "$1" "$0/volumes""#;
+        if !has_memory_to_spare() {
+            return Self::ensure();
         }
-        let data_root = paths::cache_dir()?.join("engine");
+        Self::ensure_in(|| {
+            let cache = paths::cache_dir()?;
+            let (root, volumes) = (cache.join(IN_MEMORY), cache.join("engine-volumes"));
+            Cmd::new("sh").args(["-ec", MOUNT]).args([&root, &volumes]).run()?;
+            Ok(root)
+        })
+    }
+
+    fn ensure_in(data_root: fn() -> Result<PathBuf>) -> Result<Self> {
+        let in_use = users()?;
+        in_use.lock_shared().with_context(|| format!("cannot lock {USERS}"))?;
+        if answers() {
+            return Ok(Self { started: false, in_use });
+        }
+        let data_root = data_root()?;
         crate::say("lab: starting dockerd, because no engine is running");
         let firewall = Cmd::new("iptables-save").output().ok();
         let ip_forward = fs::read_to_string(IP_FORWARD).ok();
@@ -65,13 +96,24 @@ impl Engine {
             ip_forward,
             firewall,
         })?;
-        Ok(Self { started: true })
+        Ok(Self { started: true, in_use })
     }
 
     /// Stops the engine if [`Engine::ensure`] started it.
     pub(super) fn release(self) -> Result<()> {
+        self.in_use.unlock().with_context(|| format!("cannot unlock {USERS}"))?;
         if self.started { stop_ours() } else { Ok(()) }
     }
+}
+
+/// Whether the images of seven engines, 4 GB, fit into memory beside the clusters and a compiler.
+pub(super) fn has_memory_to_spare() -> bool {
+    let machine = rustix::system::sysinfo();
+    u128::from(machine.totalram) * u128::from(machine.mem_unit) >= 15 << 30
+}
+
+fn users() -> Result<File> {
+    File::create(USERS).with_context(|| format!("cannot create {USERS}"))
 }
 
 /// Starts dockerd with the data root from the record, saves its pid, and waits until it answers.
@@ -156,8 +198,12 @@ fn stop(record: &Record) -> Result<()> {
     Ok(())
 }
 
-/// Stops the engine if a lab of any clone started it. Also restores the machine's network settings.
+/// Stops the engine if a lab of any clone started it, unless a test uses it. Also restores the machine's network settings.
 pub(super) fn stop_ours() -> Result<()> {
+    let alone = users()?;
+    if alone.try_lock().is_err() {
+        return Ok(());
+    }
     if let Some(record) = ours()? {
         stop(&record)?;
         // Only a benchmark creates it.
@@ -168,6 +214,10 @@ pub(super) fn stop_ours() -> Result<()> {
         restore_firewall(&record)?;
         if let Some(value) = &record.ip_forward {
             fs::write(IP_FORWARD, value).with_context(|| format!("cannot write {IP_FORWARD}"))?;
+        }
+        if record.data_root.ends_with(IN_MEMORY) {
+            // Lazily, which takes the mounts below it along.
+            Cmd::new("umount").arg("--lazy").arg(&record.data_root).run()?;
         }
     }
     match fs::remove_file(RECORD) {

@@ -71,6 +71,9 @@ pub(super) fn wanted_version() -> Option<String> {
         .filter(|version| !version.is_empty())
 }
 
+/// Default number of controllers.
+pub(super) const CONTROLLERS: u32 = 3;
+
 /// Default number of brokers.
 pub(super) const BROKERS: u32 = 3;
 
@@ -96,8 +99,8 @@ pub(super) fn nodes_of(kind: Kind, shape: &Shape) -> Vec<Node> {
             .map(|i| node(Role::Combined, i, i, 30 + i))
             .collect();
     }
-    let controllers = (1..=3).map(|i| node(Role::Controller, i, i, 20 + i));
-    let brokers = (1..=shape.brokers).map(|i| node(Role::Broker, i, 3 + i, 30 + i));
+    let controllers = (1..=shape.controllers).map(|i| node(Role::Controller, i, i, 20 + i));
+    let brokers = (1..=shape.brokers).map(|i| node(Role::Broker, i, shape.controllers + i, 30 + i));
     controllers.chain(brokers).collect()
 }
 
@@ -178,6 +181,7 @@ fn server_properties(node: &Node, nodes: &[Node], shape: &Shape, log_dir: &str) 
         }
     };
     let log_dirs = shape.dirs(log_dir).join(",");
+    let (replicas, in_sync) = (shape.replicas(), shape.replicas().min(2));
     let Node { id, ip, role, .. } = node;
     let listeners = match role {
         Role::Controller => format!("listeners=CONTROLLER://{ip}:9093\n"),
@@ -199,14 +203,14 @@ fn server_properties(node: &Node, nodes: &[Node], shape: &Shape, log_dir: &str) 
          log.dirs={log_dirs}\n\
          log.segment.bytes=67108864\n\
          num.partitions=3\n\
-         default.replication.factor=3\n\
-         min.insync.replicas=2\n\
+         default.replication.factor={replicas}\n\
+         min.insync.replicas={in_sync}\n\
          auto.create.topics.enable=false\n\
-         offsets.topic.replication.factor=3\n\
+         offsets.topic.replication.factor={replicas}\n\
          offsets.topic.num.partitions=10\n\
-         transaction.state.log.replication.factor=3\n\
+         transaction.state.log.replication.factor={replicas}\n\
          transaction.state.log.num.partitions=10\n\
-         transaction.state.log.min.isr=2\n\
+         transaction.state.log.min.isr={in_sync}\n\
          group.initial.rebalance.delay.ms=0\n\
          num.recovery.threads.per.data.dir=2\n\
          log.cleaner.dedupe.buffer.size={CLEANER_BUFFER}\n\
@@ -228,13 +232,13 @@ pub(super) fn container_script(kind: Kind, shape: &Shape, log_dir: &str) -> Stri
          libs=$(echo /opt/kafka/libs/*.jar | tr ' ' :)\n\
          if [ ! -e {log_dir}/meta.properties ]; then\n\
          {before}\
-         java -Xmx128m -XX:TieredStopAtLevel=1 -cp \"$libs\" \
+         java -XX:SharedArchiveFile={archive} -Xmx128m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -cp \"$libs\" \
          kafka.tools.StorageTool format -g -t {} -c /etc/kafka/server.properties{options}\n\
          fi\n\
-         exec java -XX:SharedArchiveFile={} {} -cp \"$libs\" kafka.Kafka /etc/kafka/server.properties\n",
+         exec java -XX:SharedArchiveFile={archive} {} -cp \"$libs\" kafka.Kafka /etc/kafka/server.properties\n",
         cluster_id(kind),
-        classes::KAFKA,
-        java()
+        java(),
+        archive = classes::KAFKA,
     )
 }
 

@@ -19,7 +19,12 @@ impl Lab {
     /// Fails if the machine lacks something, if a lab of another clone is running, or if Kafka does not start. What
     /// exists by then is kept for analysis; the next `up` or `down` removes it.
     pub fn up(kind: Kind) -> Result<Self> {
-        Self::up_with(kind, kafka::wanted_version(), &Shape::default())
+        Self::up_in(kind, &Shape::default())
+    }
+
+    /// The same in this shape. A cluster that is up keeps the shape that it has.
+    pub(crate) fn up_in(kind: Kind, shape: &Shape) -> Result<Self> {
+        Self::up_with(kind, kafka::wanted_version(), shape)
     }
 
     /// Starts the cluster of containers in this shape, with this version of Kafka or the default. One that is up and
@@ -95,7 +100,7 @@ impl Lab {
         };
         crate::say("lab: waiting for Kafka");
         let brokers = lab.brokers().count().to_string();
-        lab.client()?.run(["ready", "--write", "--brokers", &brokers])?;
+        lab.client_run(["ready", "--write", "--brokers", &brokers])?;
         let mut state = lab.state.clone();
         state.complete = true;
         state.save(kind)?;

@@ -306,7 +306,7 @@ fn require_root() -> Result<()> {
 ///
 /// Fails if no engine can be started, or if `work` fails.
 pub(crate) fn with_engine<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
-    let engine = engine::Engine::ensure()?;
+    let engine = engine::Engine::for_tests()?;
     let result = work();
     engine.release()?;
     result

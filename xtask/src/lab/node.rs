@@ -13,7 +13,7 @@ use super::client::{Client, Pool, Probe, Secure, Served};
 use super::kafka::{self, Node};
 use super::shell::{Cmd, Output};
 use super::state::State;
-use super::{Kind, docker_cluster, engine, image, librdkafka, paths, secured, ssh_cluster, vm};
+use super::{Kind, Shape, docker_cluster, engine, image, librdkafka, paths, secured, ssh_cluster, vm};
 
 /// Seconds that a container may take to stop.
 const STOP_SECONDS: &str = "120";
@@ -38,6 +38,11 @@ impl Lab {
     #[must_use]
     pub fn kafka_version(&self) -> &str {
         &self.state.kafka_version
+    }
+
+    /// Returns how it differs from the usual cluster.
+    pub(crate) fn shape(&self) -> &Shape {
+        &self.state.shape
     }
 
     /// Returns all nodes, controllers first.
@@ -425,7 +430,13 @@ impl Lab {
             properties: self.client_properties(),
             hosts: self.dir().join("hosts"),
         });
-        Client::new(image::jars(version)?, version, bootstrap, secure)
+        Client::new(
+            image::jars(version)?,
+            version,
+            bootstrap,
+            self.shape().replicas(),
+            secure,
+        )
     }
 
     fn node(&self, name: &str) -> Result<&Node> {

@@ -4,12 +4,15 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::kafka::BROKERS;
+use super::kafka::{BROKERS, CONTROLLERS};
 
-/// What a cluster of containers is like. By default it is the usual one, as the cluster of VMs always is.
+/// What a cluster is like. By default it is the usual one. A cluster of VMs can differ only in its numbers of nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, clap::Args)]
 #[serde(default)]
 pub struct Shape {
+    /// Number of controllers, unless the nodes are combined.
+    #[arg(skip = CONTROLLERS)]
+    pub controllers: u32,
     /// Number of brokers.
     #[arg(skip = BROKERS)]
     pub brokers: u32,
@@ -30,6 +33,7 @@ pub struct Shape {
 impl Default for Shape {
     fn default() -> Self {
         Self {
+            controllers: CONTROLLERS,
             brokers: BROKERS,
             combined: false,
             dynamic_quorum: false,
@@ -40,6 +44,20 @@ impl Default for Shape {
 }
 
 impl Shape {
+    /// One controller and one broker: the fewest nodes that kbo has to keep in order.
+    pub(crate) fn small() -> Self {
+        Self {
+            controllers: 1,
+            brokers: 1,
+            ..Self::default()
+        }
+    }
+
+    /// Returns the number of replicas that a topic has by default.
+    pub(super) fn replicas(&self) -> u32 {
+        self.brokers.min(BROKERS)
+    }
+
     /// Returns the log dirs of a node. `first` is the usual one.
     pub(super) fn dirs(&self, first: &str) -> Vec<String> {
         let others = (2..=self.log_dirs).map(|number| format!("{first}-{number}"));
@@ -50,6 +68,9 @@ impl Shape {
 /// Everything that is not as usual, each with a comma before it.
 impl fmt::Display for Shape {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.controllers != CONTROLLERS {
+            write!(f, ", {} controllers", self.controllers)?;
+        }
         if self.brokers != BROKERS {
             write!(f, ", {} brokers", self.brokers)?;
         }

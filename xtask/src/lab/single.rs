@@ -219,7 +219,7 @@ fn version() -> String {
 
 fn client(port: u16) -> Result<Client> {
     let version = version();
-    Client::new(image::jars(&version)?, &version, format!("localhost:{port}"), None)
+    Client::new(image::jars(&version)?, &version, format!("localhost:{port}"), 1, None)
 }
 
 /// Returns a port below those that the kernel gives to connections, which could take it while the container is down.

@@ -1,4 +1,4 @@
-//! The cluster of six VMs. Each runs Kafka in a container and can only be reached by SSH.
+//! The cluster of VMs. Each runs Kafka in a container and can only be reached by SSH.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -32,18 +32,18 @@ pub(super) fn up(state: &mut State) -> Result<()> {
     packages::ensure(packages::COMMON)?;
     packages::ensure(packages::SSH)?;
     let archive = image::archive(&state.kafka_version)?;
-    let nodes = kafka::nodes(Kind::Ssh);
+    let nodes = kafka::nodes_of(Kind::Ssh, &state.shape);
     let dir = paths::lab_dir(Kind::Ssh)?;
     state.mount_points = vm::missing_mount_points();
     state.save(Kind::Ssh)?;
     for point in &state.mount_points {
         fs::create_dir_all(point).with_context(|| format!("cannot create {}", point.display()))?;
     }
-    crate::say("lab: starting six VMs");
+    crate::say(&format!("lab: starting {} VMs", nodes.len()));
     client_key(&dir)?;
     let mut known_hosts = String::new();
     for node in &nodes {
-        known_hosts.push_str(&furnish(node, &dir, &nodes)?);
+        known_hosts.push_str(&furnish(node, &dir, &nodes, &state.shape)?);
     }
     fs::write(dir.join("known_hosts"), known_hosts)?;
     fs::write(dir.join("hosts"), hosts(&nodes))?;
@@ -56,7 +56,7 @@ pub(super) fn up(state: &mut State) -> Result<()> {
         });
         state.save(Kind::Ssh)?;
     }
-    crate::say("lab: loading the image into six engines");
+    crate::say("lab: loading the image into their engines");
     run_containers(&nodes, state, &archive)?;
     write_config(&dir, &nodes, &state.kafka_version)
 }
@@ -129,7 +129,7 @@ fn keygen(file: &Path, comment: &str) -> Result<()> {
 }
 
 /// Creates the files of a VM. Returns its line for known_hosts.
-fn furnish(node: &Node, lab: &Path, nodes: &[Node]) -> Result<String> {
+fn furnish(node: &Node, lab: &Path, nodes: &[Node], shape: &Shape) -> Result<String> {
     let dir = vm_dir(&node.name)?;
     vm::make_dirs(&dir)?;
     let etc = own_etc(&dir)?;
@@ -151,7 +151,7 @@ fn furnish(node: &Node, lab: &Path, nodes: &[Node]) -> Result<String> {
     // already exist.
     fs::create_dir_all(config.join("secrets"))?;
     fs::create_dir_all(&data)?;
-    for (name, text) in kafka::config_files(node, nodes, &Shape::default(), DATA) {
+    for (name, text) in kafka::config_files(node, nodes, shape, DATA) {
         fs::write(config.join(name), text)?;
     }
     std::os::unix::fs::chown(&data, Some(1000), Some(1000))?;

@@ -121,6 +121,11 @@ pub(super) fn start(node: &Node, dir: &Path) -> Result<u32> {
         .arg(paths::source("vm-init.sh")?)
         .args([MARK, &node.name])
         .arg(dir)
+        .arg(if super::engine::has_memory_to_spare() {
+            "memory"
+        } else {
+            "disk"
+        })
         .spawn_logged(&dir.join("vm.log"))?;
     let begun = Instant::now();
     let children = format!("/proc/{0}/task/{0}/children", child.id());

@@ -73,10 +73,7 @@ fn embedded(scene: &mut Scene) -> Result<()> {
 fn seeded(scene: &mut Scene, share: u64) -> Result<Value> {
     scene.start()?;
     for topic in data::TOPICS {
-        // Only `create` reads the option.
-        data::fill(topic, share, |args| {
-            scene.node.client(&[args, &["--replication", "1"]].concat())
-        })?;
+        data::fill(topic, share, |args| scene.node.client(args))?;
     }
     data::digest_by(|args| scene.node.client(args))
 }
