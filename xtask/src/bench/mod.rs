@@ -11,6 +11,7 @@ mod instant;
 mod kbo;
 mod load;
 mod memory;
+mod proof;
 mod records;
 mod repository;
 mod ssh;
@@ -59,6 +60,9 @@ pub struct Args {
     /// Only measure `kbo cat`, `kbo replay`, `kbo drill` and `kbo restore --topic`, in Docker, with the last size of --gb
     #[arg(long, conflicts_with_all = ["local", "brokers", "instant"])]
     records: bool,
+    /// Only measure the proof of a restore, in Docker, with 4,000 partitions
+    #[arg(long, conflicts_with_all = ["local", "brokers", "instant", "records", "copy"])]
+    proof: bool,
     /// Only run the benchmarks that need no cluster: archive, verify and unpack on this machine
     #[arg(long)]
     local: bool,
@@ -96,6 +100,11 @@ pub fn run(args: &Args) -> Result<ExitCode> {
     }
     if !args.brokers.is_empty() {
         windows::by_size(&mut table, &args.brokers, args.pairs)?;
+        crate::print(&table.to_string());
+        return Ok(ExitCode::SUCCESS);
+    }
+    if args.proof {
+        proof::measure(&mut table, args.pairs)?;
         crate::print(&table.to_string());
         return Ok(ExitCode::SUCCESS);
     }
