@@ -21,6 +21,7 @@ mod passwords;
 mod progress;
 mod prompts;
 mod providers;
+mod quick_keys;
 mod report;
 mod repository;
 mod retention;

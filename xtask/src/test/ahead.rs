@@ -38,8 +38,10 @@ impl Ahead {
     /// Runs lints and rustdoc. They lock cargo's target directory, so all tests have to be built by now.
     pub(super) fn lints() -> Self {
         Self::when_idle("lints and documentation", || {
+            // A low priority does not count against containers, which have control groups of their own. So leave them half of the processors.
+            let jobs = std::thread::available_parallelism().map_or(1, |all| all.get().div_ceil(2));
             for args in [&CLIPPY[..], &DOC] {
-                let _ = cargo_with(args).map(|mut cargo| cargo.output());
+                let _ = cargo_with(args).map(|mut cargo| cargo.env("CARGO_BUILD_JOBS", jobs.to_string()).output());
             }
         })
     }
