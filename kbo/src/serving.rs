@@ -57,7 +57,7 @@ impl Cluster {
         id: &BackupId,
         read: impl FnOnce(&dyn Opened, &Watch<'_>) -> Result<T, kbo_archive::Error> + Send + 'static,
     ) -> Result<T, Error> {
-        let (opened, cancel) = (self.look_into(id).await?, self.cancel().clone());
+        let (opened, cancel) = (self.examine(id, "restore").await?, self.cancel().clone());
         let reading = tokio::task::spawn_blocking(move || {
             let watch = Watch {
                 progress: &|_, _| {},
