@@ -478,7 +478,7 @@ impl Run<'_> {
             step: format!("start {}", some_of(&stranded)),
             node: None,
             message: format!(
-                "too few controllers are running because somebody else has stopped {}",
+                "too few controllers are running, and kbo has no record of stopping {}",
                 some_of(&controllers)
             ),
             hint: Some("`kbo start` starts the controllers and then the brokers".to_owned()),

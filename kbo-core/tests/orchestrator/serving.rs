@@ -202,17 +202,6 @@ async fn the_next_start_asks_what_was_denied_and_does_not_blame_the_restore_for_
 }
 
 #[tokio::test]
-async fn a_failed_proof_is_in_the_record_of_the_backup_until_one_passes() {
-    let scene = Scene::new(Shape::SINGLE, Job::ProvenRestore).await;
-    for (lacks, faults) in [(1, 1), (0, 0)] {
-        scene.cluster.serving(|kafka| kafka.lacks = lacks);
-        run(&scene, restore(&scene, false).await).await;
-        let listed = scene.orchestrator(None).store.list().await.unwrap();
-        assert_eq!(listed[0].health.faults().len(), faults);
-    }
-}
-
-#[tokio::test]
 async fn producer_ids_move_past_those_of_an_earlier_restore_or_the_run_says_that_they_have_not() {
     let scene = Scene::new(Shape::SINGLE, Job::ProvenRestore).await;
     for (denies, least) in [(true, 1000), (false, 51_000), (false, 101_000)] {

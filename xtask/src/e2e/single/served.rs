@@ -213,5 +213,9 @@ fn disproven(scene: &mut Scene) -> Result<()> {
         .kbo
         .expect(0, &["start"])?
         .says("restored and served: 1 topic, 100 records, 0 groups")?;
+    ensure!(
+        !scene.kbo.expect(0, &["list"])?.tells("FAILED"),
+        "the proof has not cleared the backup's record"
+    );
     scene.has_records("orders", 100)
 }
