@@ -28,8 +28,8 @@ impl NodeData for LocalNode {
             looking,
             self.topic_settings(&request.datasets)
         );
-        let dirs_of_all = self.spec.dirs.clone();
-        let kept = blocking(move || kept::list(&dirs_of_all)).await;
+        let spec = self.spec.clone();
+        let kept = blocking(move || spec.kept()).await;
         let (mut kafka, mut unit, mut freezer, mut exit_cause) = (None, None, None, None);
         if let Ok(Some(found)) = &mut container {
             if found.facts.state == ContainerState::Running {

@@ -2,7 +2,8 @@
 
 use std::path::{Component, Path, PathBuf};
 
-use kbo_core::ports::node::{Mount, NodeError, NodeErrorKind};
+use kbo_archive::DirSpec;
+use kbo_core::ports::node::{KeptDir, Mount, NodeError, NodeErrorKind};
 
 use super::NodeSpec;
 
@@ -41,6 +42,28 @@ impl NodeSpec {
             Some((Path::new(there).components().count(), Path::new(seen).join(rest)))
         });
         found.max_by_key(|(depth, _)| *depth).map(|(_, path)| path)
+    }
+
+    /// The directory with its path on the engine's machine as its label. What is kept beside a volume has no path in the container.
+    pub(super) fn on_the_host(&self, dir: &DirSpec) -> DirSpec {
+        let mut paths = self.engine_paths.iter();
+        let there = paths.find_map(|(seen, there)| Some(Path::new(there).join(dir.path.strip_prefix(seen).ok()?)));
+        let label = there.map_or_else(|| dir.label.clone(), |path| path.display().to_string());
+        DirSpec { label, ..dir.clone() }
+    }
+
+    /// The data that runs have kept, with their paths on the engine's machine.
+    pub(super) fn kept(&self) -> Result<Vec<KeptDir>, kbo_archive::Error> {
+        let mut all = vec![];
+        for dir in &self.dirs {
+            let hosted = [self.on_the_host(dir)];
+            for mut kept in kbo_archive::kept::list(&hosted)? {
+                kept.dir = kept.dir.replace(&hosted[0].label, &dir.label);
+                all.push(kept);
+            }
+        }
+        all.sort_by(|one, other| (&one.run, &one.dir).cmp(&(&other.run, &other.dir)));
+        Ok(all)
     }
 
     /// Translates a directory from kbo.toml to a local path.

@@ -15,6 +15,7 @@ impl LocalNode {
     pub(super) async fn serve(&self, request: &ServingRequest) -> Result<ServingAnswer, NodeError> {
         let mut registered = None;
         let dirs = self.spec.dirs_of(&[Dataset::Data]);
+        let dirs: Vec<_> = dirs.iter().map(|dir| self.spec.on_the_host(dir)).collect();
         match request.clone() {
             ServingRequest::Keep { run, topics } => {
                 return blocking(move || partitions::keep_topics(&run, &topics, &dirs).map(|()| ServingAnswer::Done))

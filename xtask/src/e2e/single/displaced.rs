@@ -28,6 +28,11 @@ impl Scene {
         let run = hint
             .and_then(|hint| hint.rsplit(' ').next())
             .context("kbo does not say how to get the records back")?;
+        let place = output.split([' ', ')']).find(|word| word.contains(".partitions-"));
+        ensure!(
+            place.is_none_or(|place| std::path::Path::new(place).is_dir()),
+            "{place:?} does not exist"
+        );
         let (restore, topic) = (["previous", "restore", run, "--yes"], format!("orders-kept-{run}"));
         self.kbo.expect(0, &restore)?.says(&topic)?;
         self.kbo.expect(3, &restore)?.says("exists already")?;
