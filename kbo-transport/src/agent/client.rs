@@ -42,7 +42,7 @@ pub struct RemoteNode<C> {
     tender: OnceLock<Tender>,
     /// A second connection, for requests that cannot wait while the first one transfers an archive. It belongs to no
     /// run and holds no lease.
-    beside: Mutex<Option<Connection>>,
+    beside: Arc<Mutex<Option<Connection>>>,
 }
 
 /// Time limit for the goodbye on the second connection, on which nothing depends.
@@ -73,7 +73,7 @@ impl<C: Carrier + 'static> RemoteNode<C> {
             systemd: None,
             slot: Arc::default(),
             tender: OnceLock::new(),
-            beside: Mutex::default(),
+            beside: Arc::default(),
         }
     }
 
@@ -158,11 +158,21 @@ impl<C: Carrier + 'static> RemoteNode<C> {
 
     /// Performs a call over the second connection, and reconnects if necessary.
     async fn call_beside(&self, request: Request) -> Result<Reply, NodeError> {
-        let mut beside = self.beside.lock().await;
-        let mut at_hand = beside.take();
-        let mut connection = match at_hand.take_if(|connection| connection.is_good()) {
-            Some(connection) => connection,
-            None => Connection::open(&self.carrier, &self.spec, &self.limits, Standing::default()).await?,
+        let mut beside = Arc::clone(&self.beside).lock_owned().await;
+        let (mut beside, mut connection) = match beside.take().take_if(|connection| connection.is_good()) {
+            Some(connection) => (beside, connection),
+            None => {
+                // The caller gives up as soon as its archives are done. A helper container that is left half made would stay, so a task
+                // completes it, and holds the lock for which the release waits.
+                let (carrier, spec, limits) = (Arc::clone(&self.carrier), self.spec.clone(), self.limits.clone());
+                let opening = tokio::spawn(async move {
+                    let opened = Connection::open(&carrier, &spec, &limits, Standing::default()).await;
+                    opened.map(|connection| (beside, connection))
+                });
+                opening
+                    .await
+                    .map_err(|error| NodeError::new(NodeErrorKind::Agent, error.to_string()))??
+            }
         };
         let outcome = self.exchange(&mut connection, &request).await;
         match outcome {

@@ -299,3 +299,28 @@ proptest! {
         });
     }
 }
+
+/// Takes a moment to fail, and counts the attempts that have ended.
+struct Slow(Arc<std::sync::atomic::AtomicUsize>);
+
+#[async_trait]
+impl Carrier for Slow {
+    async fn open(&self) -> Result<AgentPipe, NodeError> {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        self.0.fetch_add(1, Ordering::SeqCst);
+        Err(NodeError::new(NodeErrorKind::Engine, "busy"))
+    }
+
+    fn describe(&self) -> String {
+        "a busy engine".to_owned()
+    }
+}
+
+#[tokio::test]
+async fn a_look_at_the_disk_that_is_given_up_leaves_no_connection_half_made() {
+    let ended = Arc::default();
+    let node = RemoteNode::new(Lab::new().spec(), Slow(Arc::clone(&ended)));
+    assert!(futures_util::FutureExt::now_or_never(node.space(&[])).is_none());
+    node.release().await.unwrap();
+    assert_eq!(ended.load(Ordering::SeqCst), 1);
+}
