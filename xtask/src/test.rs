@@ -560,7 +560,7 @@ mod tests {
     fn the_tests_that_ci_runs_are_all_there_are() {
         let ci = std::fs::read_to_string(lab::workspace().unwrap().join(".ci/run")).unwrap();
         assert!(
-            ci.contains("export CI=true") && ci.trim_end().ends_with("--bin xtask -- test"),
+            ci.contains("export CI=true") && ci.trim_end().ends_with("exec cargo xtask test"),
             "{ci}"
         );
         // With them each test program is built, and no test is ignored.
