@@ -160,7 +160,7 @@ async fn what_an_agent_has_started_and_seen_ready_and_an_operator_stops_is_left_
 /// Brokers are down because their controllers are, and the operator has to act.
 async fn check_stranded(scene: &Scene, report: &Report) {
     assert_eq!(report.outcome, Outcome::NeedsPerson, "{report:#?}");
-    for part in ["b1, b2, b3", "stopped c1, c2", "`kbo start`"] {
+    for part in ["b1, b2, b3", "no record of stopping c1, c2", "`kbo start`"] {
         assert!(report.verdict.contains(part), "{part}: {}", report.verdict);
     }
     assert_eq!(down(scene).len(), 5, "c3 alone is started: {report:#?}");

@@ -73,6 +73,7 @@ async fn agent(dir: Option<&Path>) -> Result<(), NodeError> {
     let undo = UndoLimits {
         poll: Duration::from_millis(50),
         ready: Duration::from_millis(100),
+        settle: Duration::from_millis(100),
         ..UndoLimits::default()
     };
     let engine = dir.map(|dir| -> Arc<dyn Engine> {
