@@ -159,6 +159,7 @@ public final class LabClient {
             case "digest" -> digest();
             case "digest-lines" -> digestLines();
             case "ready" -> ready();
+            case "ends" -> ends();
             case "probe" -> probe();
             case "log-acks" -> logAcks();
             case "log-records" -> logRecords();
@@ -626,6 +627,17 @@ public final class LabClient {
                 new AccessControlEntry("User:ANONYMOUS", "*", AclOperation.fromString(name), AclPermissionType.ALLOW))).toList()).all().get();
         }
         print(Map.of("allowed", text("prefix")));
+    }
+
+    /** Waits until the brokers tell the end of every partition of a topic. */
+    private void ends() throws Exception {
+        Map<TopicPartition, OffsetSpec> latest = new HashMap<>();
+        for (int partition = 0; partition < number("partitions", 1); partition++) {
+            latest.put(new TopicPartition(text("topic"), partition), OffsetSpec.latest());
+        }
+        try (Admin admin = admin()) {
+            print(Map.of("partitions", admin.listOffsets(latest).all().get().size()));
+        }
     }
 
     /** Is a member of a group until release. */

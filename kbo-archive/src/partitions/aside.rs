@@ -13,7 +13,6 @@ use std::path::{Path, PathBuf};
 
 use kbo_core::ids::RunId;
 use kbo_core::inventory::Dataset;
-use kbo_core::ports::node::NodeErrorKind;
 use kbo_core::ports::topics::PartitionName;
 use kbo_core::topics::is_internal;
 
@@ -201,19 +200,9 @@ pub(super) fn keep_copy(dir: &LogDir, run: &RunId, name: &str, start: i64) -> Re
     // This frees the room of the restored partition.
     dir.work.remove(name)?;
     let (from, to) = (open(&dir.work.path(REPLACED).join(name))?, dir.work.make_folder(name)?);
-    let segments = segments_from(&from, start)?;
-    match segments
-        .iter()
-        .try_for_each(|segment| copy_segment(&from, segment, to.label()))
-    {
-        // There was room during staging. The broker must not stay down for want of it, and the undo still notices a shorter log.
-        Err(error) if error.kind() == NodeErrorKind::NoSpace => {
-            for segment in &segments {
-                to.remove(segment)?;
-                from.link(segment, &to, segment)?;
-            }
-        }
-        copied => copied?,
+    for segment in segments_from(&from, start)? {
+        // On a full disk, the lease needs the room of a partial copy.
+        copy_segment(&from, &segment, to.label()).inspect_err(|_| drop(dir.work.remove(name)))?;
     }
     to.sync()?;
     keep_undone(&dir.place, run, &dir.work, name)

@@ -256,6 +256,39 @@ fn a_log_that_kafka_cuts_after_a_swap_back_is_kept_and_comes_back_under_another_
 }
 
 #[test]
+#[cfg_attr(not(feature = "thorough"), ignore = "mounts a tmpfs")]
+fn a_swap_back_without_room_for_its_copy_fails_and_is_completed_later() {
+    let root = tempfile::tempdir().unwrap();
+    let run_on_root = |program: &str, args: &[&str]| {
+        std::process::Command::new(program)
+            .args(args)
+            .arg(root.path())
+            .status()
+            .unwrap()
+            .success()
+    };
+    if !run_on_root("mount", &["-t", "tmpfs", "-o", "size=2m", "tmpfs"]) {
+        return assert!(std::env::var_os("CI").is_none(), "cannot mount a tmpfs");
+    }
+    let dirs = staged(root.path());
+    let (segment, filler) = (
+        dirs[0].path.join("t-0/00000000000000009000.log"),
+        root.path().join("filler"),
+    );
+    write(segment.clone(), batch(9000, 10, 7, &vec![1; 600 << 10]));
+    swap::swap(&run(), &dirs).unwrap();
+    write(filler.clone(), vec![1; 1 << 20]);
+    let on_full_disk = swap::swap_back(&run(), &dirs).map_err(|error| error.kind());
+    fs::remove_file(filler).unwrap();
+    swap::swap_back(&run(), &dirs).unwrap();
+    write(segment, batch(9000, 10, 8, b"the leader's"));
+    let lacking = lacking(&dirs);
+    assert!(run_on_root("umount", &["--lazy"]));
+    assert_eq!(lacking, [(9000, 9010)]);
+    assert_eq!(on_full_disk, Err(kbo_core::ports::node::NodeErrorKind::NoSpace));
+}
+
+#[test]
 fn a_displaced_transaction_ends_as_it_has_ended_in_the_live_partition() {
     let root = tempfile::tempdir().unwrap();
     let dirs = [log_dir(root.path(), "today", 0)];

@@ -291,6 +291,9 @@ impl Run<'_> {
         if !self.results().attention.is_empty() {
             return Some("the run needs attention".to_owned());
         }
+        if self.serving().is_disproven {
+            return Some("Kafka does not serve all that was restored".to_owned());
+        }
         let (states, _) = self.o.states().await;
         let up = |node: &&Node| states.get(&node.name) == Some(&ContainerState::Running);
         let nodes = self.o.cluster.start_order();

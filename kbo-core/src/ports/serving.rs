@@ -43,6 +43,8 @@ pub enum ServingRequest {
         /// The period, in milliseconds.
         period_ms: i64,
     },
+    /// Only checks that kbo is allowed to commit these offsets, by group. Any broker answers, with the groups for which it is not.
+    MayRenew(BTreeMap<String, Vec<Committed>>),
     /// Links the segments of topics that an undo is about to delete or replace, beside those that the run has set aside.
     Keep {
         /// The run that is undone.

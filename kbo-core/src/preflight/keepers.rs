@@ -142,10 +142,10 @@ fn under_compose(node: &Node, facts: &NodeFacts) -> Option<Finding> {
     let Ok(Some(container)) = &facts.container else {
         return None;
     };
-    // Directories of the node outlive `down -v`.
+    // Directories of the node outlive `down -v`, and the volumes that an image declares are mostly empty.
     let mut volumes = container.mounts.iter().filter(|mount| mount.source.ends_with("/_data"));
     let has_volumes = volumes.any(|volume| match &facts.kafka {
-        Some(Ok(setup)) => setup
+        Some(Ok(setup)) if anonymous_volume(&volume.source).is_some() => setup
             .dirs()
             .any(|dir| std::path::Path::new(&dir.path).starts_with(&volume.destination)),
         _ => true,

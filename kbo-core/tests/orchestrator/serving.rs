@@ -150,6 +150,25 @@ async fn what_kbo_may_not_or_should_not_hold_is_told_before_the_stop() {
 }
 
 #[tokio::test]
+async fn a_lacking_permission_to_hold_is_told_without_an_index_too() {
+    for denies in [true, false] {
+        let scene = Scene::new(Shape::SINGLE, Job::ProvenRestore).await;
+        scene.cluster.serving(|kafka| kafka.denies = denies);
+        let (orchestrator, manifest) = (
+            scene.orchestrator(None),
+            scene.store.manifest_of(&scene.visible[0]).unwrap(),
+        );
+        let mut prepared = orchestrator
+            .prepare_restore(restoring(manifest, vec![Dataset::Data]))
+            .await;
+        orchestrator
+            .plan_serving(&mut prepared, ServingOptions::default())
+            .await;
+        assert_eq!(warnings(&prepared).contains("cannot hold"), denies);
+    }
+}
+
+#[tokio::test]
 async fn a_backup_records_the_holds_and_warns_after_their_end_until_they_are_released() {
     let scene = Scene::new(Shape::SINGLE, Job::ProvenRestore).await;
     let holds = run(&scene, restore(&scene, false).await).await.holds;
@@ -230,4 +249,6 @@ async fn a_cluster_that_others_have_started_and_used_gets_no_groups_back_and_no_
     let report = power(&scene, Operation::Restart).await;
     assert_eq!((report.outcome, &report.holds), (Outcome::Done, &vec![]), "{report:#?}");
     assert!(scene.cluster.serving(|kafka| kafka.renewed.is_empty()));
+    let again = power(&scene, Operation::Restart).await;
+    assert_eq!((report.discarded, again.discarded), (vec![], vec![]));
 }

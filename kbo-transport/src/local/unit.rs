@@ -1,5 +1,7 @@
 //! Finds the systemd unit that runs a node's container, and stops and starts the container through it.
 
+mod script;
+
 use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -7,6 +9,8 @@ use std::time::{Duration, Instant};
 use kbo_core::ports::node::{ContainerFacts, NodeError, NodeErrorKind, UnitFacts};
 use serde_json::Value;
 use tokio::process::Command;
+
+use script::Script;
 
 /// Time limit for a query to systemd.
 const QUESTION: Duration = Duration::from_secs(10);
@@ -118,7 +122,30 @@ fn read(block: &str, container: &str, labels: &Value) -> Option<(UnitFacts, bool
         }
     }
     unit.runs_compose = on_start.iter().any(|command| composes(command, dir, labels));
-    let runs = unit.runs_compose || on_start.iter().any(|command| starts(command, container));
+    let mut runs = unit.runs_compose || on_start.iter().any(|command| starts(command, container));
+    let is_waiting = unit.active && unit.kind != "oneshot";
+    for script in on_start
+        .iter()
+        .filter(|_| is_waiting)
+        .filter_map(|command| Script::of(command, dir))
+    {
+        let is_compose = |line: &str| script.dirs.iter().any(|dir| composes(line, dir, labels));
+        if let Some(at) = script
+            .lines
+            .iter()
+            .position(|line| is_compose(line) || starts(line, container))
+        {
+            (runs, unit.runs_compose) = (true, is_compose(&script.lines[at]));
+            unit.on_stop.extend(script.removals(at, container));
+        }
+    }
+    let scripts = unit
+        .on_stop
+        .iter()
+        .filter(|_| runs)
+        .filter_map(|command| Script::of(command, dir));
+    let removals: Vec<String> = scripts.flat_map(|script| script.removals(0, container)).collect();
+    unit.on_stop.extend(removals);
     (!unit.name.is_empty()).then_some((unit, runs))
 }
 
@@ -315,6 +342,49 @@ mod tests {
                 format!("ExecStart={{ argv[]={command} ; ignore_errors=no }}\nWorkingDirectory={dir}\nId=k.service\n");
             let found = find(&shown, "kafka-1", &labels).map(|unit| unit.runs_compose);
             assert_eq!(found, is_found.then_some(true), "{command} in {dir}");
+        }
+    }
+
+    #[test]
+    fn the_scripts_of_a_unit_count_as_its_commands() {
+        let dir = tempfile::tempdir().unwrap();
+        let labels = json!({ "com.docker.compose.project.working_dir": dir.path() });
+        let (up, down) = (dir.path().join("up.sh"), dir.path().join("down.sh"));
+        std::fs::write(&down, "#!/bin/sh\nPASSWORD=secret docker rm -v kafka-1\n").unwrap();
+        let shown = format!(
+            "ExecStart={{ argv[]=/bin/sh {} start ; ignore_errors=no }}\nExecStop={{ argv[]={} ; ignore_errors=no }}\nId=k.service\nActiveState=active\n",
+            up.display(),
+            down.display()
+        );
+        for (script, discards) in [
+            (
+                "cd \"$(dirname \"$0\")\"\ndocker compose \\\n up\ndocker compose down -v\n",
+                Some(true),
+            ),
+            ("trap 'docker compose down -v' EXIT\ndocker compose up\n", Some(true)),
+            ("docker compose down -v\ndocker start -a kafka-1\n", Some(false)),
+            (
+                "C='docker compose'\nend() { $C down -v; }\n$C up -d\n${C} logs -f\nend\n",
+                Some(true),
+            ),
+            (
+                "case $1 in start) docker compose up;; reset) docker compose down -v;; esac\n",
+                Some(false),
+            ),
+            (
+                "trap 'rm pid' EXIT\ndocker compose down -v\ndocker compose up\n",
+                Some(false),
+            ),
+            ("# docker compose up\ndocker compose up -d\n", None),
+        ] {
+            std::fs::write(&up, script).unwrap();
+            let on_stop = find(&shown, "kafka-1", &labels).map(|unit| unit.on_stop.join(";"));
+            assert_eq!(
+                on_stop.as_ref().map(|all| all.contains("down -v")),
+                discards,
+                "{script}"
+            );
+            assert!(on_stop.is_none_or(|all| all.contains("docker rm -v") && !all.contains("secret")));
         }
     }
 }

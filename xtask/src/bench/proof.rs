@@ -1,9 +1,11 @@
 //! What the proof of a restore costs with many partitions. One broker leads them all, so nothing is asked in parallel, and the restart is
 //! as short as it can be.
 
+use std::time::Instant;
+
 use anyhow::{Context, Result};
 
-use super::kbo::{Kbo, window};
+use super::kbo::{Kbo, phase, window};
 use super::table::{Table, Wanted};
 use super::{files, median, ratio};
 use crate::lab::{Kind, Lab, Shape};
@@ -16,21 +18,47 @@ pub(super) fn measure(table: &mut Table, pairs: usize) -> Result<()> {
     let kbo = Kbo::release(&lab)?;
     files::spread(&lab, PARTITIONS)?;
     kbo.run(&["backup"])?;
-    let (mut restarts, mut restores, mut proofs) = (vec![], vec![], vec![]);
+    let (topic, partitions) = (format!("{}-0", files::TOPIC), PARTITIONS.to_string());
+    let ask = || {
+        let begun = Instant::now();
+        lab.client_run(["ends", "--topic", &topic, "--partitions", &partitions])?;
+        anyhow::Ok(begun.elapsed().as_secs_f64())
+    };
+    ask()?;
+    let [mut restarts, mut served, mut restores, mut proven, mut rounds] = [const { Vec::new() }; 5];
     for _ in 0..pairs {
-        restarts.push(window(&kbo.run(&["restart"])?)?);
-        restores.push(window(&kbo.run(&["-v", "restore", "latest", "--yes"])?)?);
-        let log = std::fs::read_to_string(crate::target_dir()?.join("bench.log"))?;
-        let (_, rest) = log
-            .rsplit_once("serves the backup seconds=")
-            .context("the log has no proof")?;
-        proofs.push(rest.split_whitespace().next().unwrap_or_default().parse()?);
+        // A broker is ready seconds before it leads all its partitions. The second question shows what the client itself takes.
+        let restart = kbo.run(&["restart"])?;
+        served.push(window(&restart)? + phase(&restart, "settling")? + ask()? - ask()?);
+        restarts.push(window(&restart)?);
+        let restore = window(&kbo.run(&["-vv", "restore", "latest", "--yes"])?)?;
+        restores.push(restore);
+        proven.push(restore + logged("serves the backup")?);
+        rounds.push(logged("compared with the backup")?);
     }
-    let restart = median(restarts);
-    for (what, seconds, limit) in [("proof", median(proofs), 0.05), ("window", median(restores), 1.10)] {
-        let name = format!("{what} of a restore / window of a restart, {PARTITIONS} partitions");
-        let detail = format!("{seconds:.2} s / {restart:.1} s, median of {pairs} pairs");
-        table.add(ratio(name, seconds, restart, Wanted::AtMost(limit), detail));
+    let (restart, served) = (median(restarts), median(served));
+    for (what, seconds, peer, limit) in [
+        (
+            "comparison of all partitions / restart until served",
+            rounds,
+            served,
+            0.05,
+        ),
+        ("restore until proven / restart until served", proven, served, 1.05),
+        ("window of a restore / window of a restart", restores, restart, 1.10),
+    ] {
+        let (name, seconds) = (format!("{what}, {PARTITIONS} partitions"), median(seconds));
+        let detail = format!("{seconds:.2} s / {peer:.1} s, median of {pairs} pairs");
+        table.add(ratio(name, seconds, peer, Wanted::AtMost(limit), detail));
     }
     Lab::down(Kind::Docker)
+}
+
+/// The seconds in kbo's last line with this text.
+fn logged(text: &str) -> Result<f64> {
+    let log = std::fs::read_to_string(crate::target_dir()?.join("bench.log"))?;
+    let (_, rest) = log
+        .rsplit_once(&format!("{text} seconds="))
+        .context("the log has no proof")?;
+    Ok(rest.split_whitespace().next().unwrap_or_default().parse()?)
 }

@@ -6,8 +6,11 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::having;
+use crate::inventory::Node;
+use crate::orchestrator::Orchestrator;
 use crate::orchestrator::run::Run;
 use crate::ports::serving::{GroupState, Recipient, ServingAnswer, ServingRequest};
+use crate::preflight::Finding;
 use crate::served::{Expectation, Served};
 use crate::text::some_of;
 use crate::topics::Committed;
@@ -21,6 +24,41 @@ const SESSION: Duration = Duration::from_secs(60);
 fn lacking<'a>(offsets: &'a [Committed], now: &BTreeMap<String, BTreeMap<i32, i64>>) -> Option<&'a Committed> {
     let live = |one: &Committed| now.get(&one.topic)?.get(&one.partition).copied();
     offsets.iter().find(|one| live(one) < Some(one.offset))
+}
+
+fn offsets_of(expectation: &Expectation, names: &[String]) -> BTreeMap<String, Vec<Committed>> {
+    let with_offsets = |name: &String| Some((name.clone(), expectation.groups.get(name)?.clone()));
+    names.iter().filter_map(with_offsets).collect()
+}
+
+impl Orchestrator {
+    /// The warning about those of the groups that today's cluster would not let kbo renew.
+    pub(super) async fn unrenewable(
+        &self,
+        up: &[&Node],
+        expectation: &Expectation,
+        names: &[String],
+    ) -> Option<Finding> {
+        let (brokers, mut denied) = (having(up, Recipient::Broker), vec![]);
+        for some in names.chunks(AT_ONCE) {
+            let request = ServingRequest::MayRenew(offsets_of(expectation, some));
+            let Ok(ServingAnswer::Groups(states)) = self.ask_any(&brokers, &request).await else {
+                break;
+            };
+            denied.extend(states.into_iter().filter_map(|(name, state)| match state {
+                GroupState::Denied(why) => Some(format!("{name} ({why})")),
+                _ => None,
+            }));
+        }
+        let text = format!(
+            "kbo cannot renew the offsets of {}: they may expire at Kafka's first check",
+            some_of(&denied)
+        );
+        (!denied.is_empty()).then(|| {
+            Finding::warning(text)
+                .hint("`kbo topics --groups` shows them; kbo's principal needs READ on the groups and their topics")
+        })
+    }
 }
 
 impl Run<'_> {
@@ -62,10 +100,7 @@ impl Run<'_> {
         let (expectation, names) = (self.expectation(), self.serving().renewing.clone());
         let period_ms = self.serving().settings.defaults.offsets_ms;
         let request = |some: &[String]| ServingRequest::Renew {
-            groups: (some
-                .iter()
-                .filter_map(|name| Some((name.clone(), expectation.groups.get(name)?.clone()))))
-            .collect(),
+            groups: offsets_of(&expectation, some),
             period_ms,
         };
         let (mut left, mut failed, from) = (names.clone(), vec![], self.o.clock.monotonic());

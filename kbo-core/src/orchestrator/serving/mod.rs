@@ -73,7 +73,7 @@ pub(super) struct Serving {
     /// Whether a topic or a group could not be asked for.
     is_unasked: bool,
     /// Whether a start has found that Kafka does not serve the restore.
-    is_disproven: bool,
+    pub(super) is_disproven: bool,
     /// What the proof says of the backup.
     verdict: Option<Verdict>,
 }

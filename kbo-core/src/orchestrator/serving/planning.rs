@@ -18,6 +18,11 @@ use crate::text::some_of;
 
 const START: &str = "start the nodes with `kbo start`, which holds retention before Kafka can delete anything";
 
+const PERMISSION: &str = "give kbo's principal ALTER_CONFIGS on the topics, or read the records with `kbo cat`";
+
+/// Stands for the topics of data without an index, whose names show only after the stop. Only a permission on all topics covers it.
+const ANY_TOPIC: &str = "any-topic";
+
 /// Brokers that somebody else has started this long ago have made their checks of retention, and have had clients.
 const IN_USE: SignedDuration = SignedDuration::from_mins(15);
 
@@ -204,9 +209,21 @@ impl Orchestrator {
                     START,
                 ))
             } else {
-                let denial = self.denial(&up, &holds).await;
-                let hint = "give kbo's principal ALTER_CONFIGS on the topics, or read the records with `kbo cat`";
-                denial.map(|why| (format!("kbo cannot hold retention ({why})"), hint))
+                if prepared.facts.partitions.is_some() {
+                    prepared
+                        .findings
+                        .extend(self.unrenewable(&up, expectation, &groups).await);
+                }
+                let denial = self
+                    .denial(
+                        &up,
+                        holds
+                            .iter()
+                            .map(|hold| (hold.topic.clone(), Some(hold.held_ms)))
+                            .collect(),
+                    )
+                    .await;
+                denial.map(|why| (format!("kbo cannot hold retention ({why})"), PERMISSION))
             };
             if let Some((why, hint)) = obstacle {
                 let topics = holds
@@ -228,6 +245,13 @@ impl Orchestrator {
         } else if !has_quorum && !facts.options.starts_later {
             let text = "this run starts no cluster, and cannot hold retention: records that have expired are lost within a minute of the start";
             prepared.findings.push(Finding::warning(text).hint(START));
+        } else if !planned.lets_expire
+            && let Some(why) = self.denial(&up, vec![(ANY_TOPIC.to_owned(), None)]).await
+        {
+            let text = format!(
+                "kbo cannot hold the retention of every topic ({why}): records that have expired may be lost within a minute of the start"
+            );
+            prepared.findings.push(Finding::warning(text).hint(PERMISSION));
         }
         if prepared.plan.topics.is_none() {
             (prepared.plan).prove(has_quorum, has_brokers, has_groups && !planned.lets_expire);
@@ -241,13 +265,13 @@ impl Orchestrator {
     }
 
     /// Why today's cluster would not take the holds, at a controller or at a broker. One that does not answer may do so after the restore.
-    async fn denial(&self, up: &[&Node], holds: &[Hold]) -> Option<String> {
-        let holds = holds.chunks(super::holds::AT_ONCE).next()?;
+    async fn denial(&self, up: &[&Node], values: Vec<(String, Option<i64>)>) -> Option<String> {
+        let values = values.chunks(super::holds::AT_ONCE).next()?;
         let mut denial = None;
         for at in [Recipient::Broker, Recipient::Controller] {
             let request = ServingRequest::Retain {
                 at,
-                values: (holds.iter().map(|hold| (hold.topic.clone(), Some(hold.held_ms)))).collect(),
+                values: values.iter().cloned().collect(),
                 dry_run: true,
             };
             denial = Some(self.refusal_of(&having(up, at), &request).await?);

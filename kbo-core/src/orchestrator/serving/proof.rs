@@ -51,13 +51,15 @@ impl Run<'_> {
             self.attend(format!(
                 "{text}; if brokers have run since the restore, their clients may have changed that"
             ));
-            self.serving().is_disproven = true;
             served.unproven = vec!["Kafka does not serve all of it".to_owned()];
         }
         let aging = expectation.aging(self.o.clock.now(), self.serving().settings.defaults);
         let at_risk: Vec<String> = expectation.needed(&aging).into_iter().map(|hold| hold.topic).collect();
         let holds = self.planned_serving().is_some_and(|planned| !planned.lets_expire);
         let deleted = comparison.deleted.iter();
+        // Clients may explain it, but the replaced data may just as well be the only ones with records.
+        let has_expired = was_in_service && at_risk.iter().any(|topic| comparison.deleted.contains_key(topic));
+        self.serving().is_disproven = !self.is_restore() && (has_expired || !faults.is_empty());
         let (early, due): (Vec<_>, Vec<_>) = deleted.partition(|(topic, _)| holds && at_risk.contains(topic));
         let listed = |topics: Vec<(_, &Vec<String>)>| {
             let partitions: Vec<String> = topics.into_iter().flat_map(|(_, lines)| lines.clone()).collect();
@@ -68,7 +70,7 @@ impl Run<'_> {
                 "Kafka was faster than the hold, and has deleted restored records: {partitions}; `kbo cat` reads them from the backup"
             ));
         }
-        if let Some(partitions) = listed(due).filter(|_| !was_in_service) {
+        if let Some(partitions) = listed(due).filter(|_| !was_in_service || has_expired) {
             self.warn(format!("Kafka has deleted restored records already: {partitions}"));
         }
         if !holds && !was_in_service {
@@ -102,6 +104,7 @@ impl Run<'_> {
         let mut from = self.o.clock.monotonic();
         loop {
             let (left, mut silence, mut may_answer) = (comparison.left(), None, false);
+            let begun = self.o.clock.monotonic();
             for asked in comparison.open().chunks(AT_ONCE) {
                 let request = ServingRequest::Topics(asked.to_vec());
                 for answer in join_all(brokers.iter().map(|node| self.o.ask_node(&node.name, &request))).await {
@@ -114,6 +117,8 @@ impl Run<'_> {
                     }
                 }
             }
+            let seconds = self.o.clock.monotonic().saturating_sub(begun).as_secs_f64();
+            tracing::debug!(seconds, left = comparison.left(), "compared with the backup");
             if comparison.left() < left {
                 from = self.o.clock.monotonic();
             }

@@ -40,7 +40,7 @@ impl Orchestrator {
         let mut plan = Plan::restore_topics(RunId::at(self.clock.now()), topics, &self.cluster, &facts.prior);
         plan.about = about;
         plan.notes.push(format!(
-            "no other topic changes; a transaction whose commit is in neither these records nor their partition is aborted, so only read_uncommitted shows it; the files stay until `kbo previous discard {}`",
+            "no other topic changes; a transaction that is open in these records ends like its producer's next one in today's partition, or else is aborted, so that only read_uncommitted shows it; the files stay until `kbo previous discard {}`",
             kept.run
         ));
         plan

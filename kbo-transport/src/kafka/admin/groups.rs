@@ -39,6 +39,26 @@ impl Position {
     }
 }
 
+fn commit_request(group: &str, positions: &Positions) -> OffsetCommitRequest {
+    let all: Vec<_> = positions.iter().collect();
+    let partition = |(name, position): &(&PartitionName, &Position)| {
+        OffsetCommitRequestPartition::default()
+            .with_partition_index(name.number)
+            .with_committed_offset(position.offset)
+            // With an epoch above the partition's, a Java consumer waits for newer metadata forever.
+            .with_committed_leader_epoch(-1)
+            .with_committed_metadata(Some(text(&position.metadata)))
+    };
+    let topics = all.chunk_by(|one, next| one.0.topic == next.0.topic).map(|of_topic| {
+        OffsetCommitRequestTopic::default()
+            .with_name(topic_name(&of_topic[0].0.topic))
+            .with_partitions(of_topic.iter().map(partition).collect())
+    });
+    OffsetCommitRequest::default()
+        .with_group_id(GroupId(text(group)))
+        .with_topics(topics.collect())
+}
+
 impl Broker {
     /// Name, state and type of the groups that this broker coordinates. The type is in lower case, and empty before Kafka 3.8.
     fn listed(&mut self) -> Result<Vec<(String, String, String)>, ClientError> {
@@ -123,22 +143,7 @@ impl Broker {
         const WITH_PERIOD: i16 = 4;
         let all: Vec<_> = positions.iter().collect();
         let by_topic = all.chunk_by(|one, next| one.0.topic == next.0.topic);
-        let partition = |(name, position): &(&PartitionName, &Position)| {
-            OffsetCommitRequestPartition::default()
-                .with_partition_index(name.number)
-                .with_committed_offset(position.offset)
-                // With an epoch above the partition's, a Java consumer waits for newer metadata forever.
-                .with_committed_leader_epoch(-1)
-                .with_committed_metadata(Some(text(&position.metadata)))
-        };
-        let topics = by_topic.clone().map(|of_topic| {
-            OffsetCommitRequestTopic::default()
-                .with_name(topic_name(&of_topic[0].0.topic))
-                .with_partitions(of_topic.iter().map(partition).collect())
-        });
-        let request = OffsetCommitRequest::default()
-            .with_group_id(GroupId(text(group)))
-            .with_topics(topics.collect());
+        let request = commit_request(group, positions);
         let codes = match period_ms {
             Some(ms) => self.call_in(WITH_PERIOD, &request.with_retention_time_ms(ms), |r, _| {
                 partitions(r, Reader::i16)
@@ -164,6 +169,24 @@ impl Broker {
             ))),
             None => Ok(true),
         }
+    }
+
+    /// Why kbo is not allowed to commit these offsets. Kafka checks that first, and then rejects the commit of a member that it does not know.
+    pub(super) fn denial_of_commit(
+        &mut self,
+        group: &str,
+        positions: &Positions,
+    ) -> Result<Option<String>, ClientError> {
+        let request = commit_request(group, positions)
+            .with_member_id(text("kbo-is-no-member"))
+            .with_generation_id_or_member_epoch(i32::MAX);
+        let codes = self.call(&request, |r, _| partitions(r, Reader::i16))?;
+        Ok(codes.into_iter().find_map(
+            |(name, code)| match self.check(&format!("OffsetCommit of {name}"), code, "") {
+                Err(ClientError::Failed(error)) if error.kind == NodeErrorKind::Refused => Some(error.message),
+                _ => None,
+            },
+        ))
     }
 
     /// Reads a group's offsets at its coordinator: those in `topics`, or all.

@@ -58,6 +58,7 @@ pub(in crate::kafka) fn serve(
         ServingRequest::Renew { groups, period_ms } => {
             coordinated(groups.keys(), |name| broker.renew(name, &groups[name], *period_ms))
         }
+        ServingRequest::MayRenew(groups) => broker.denied_renewals(groups).map(ServingAnswer::Groups),
         _ => Err(ClientError::Failed(NodeError::new(
             NodeErrorKind::Agent,
             "this is no request to Kafka",
@@ -160,6 +161,18 @@ impl Broker {
                 .insert(name.number, position.offset);
         }
         Ok(GroupState::Offsets(offsets))
+    }
+
+    fn denied_renewals(
+        &mut self,
+        groups: &BTreeMap<String, Vec<Committed>>,
+    ) -> Result<BTreeMap<String, GroupState>, ClientError> {
+        let mut denied = BTreeMap::new();
+        for (name, offsets) in groups {
+            let denial = self.denial_of_commit(name, &offsets.iter().map(Position::of).collect())?;
+            denied.extend(denial.map(|why| (name.clone(), GroupState::Denied(why))));
+        }
+        Ok(denied)
     }
 
     /// Commits the offsets again that the group has lost, or has not passed. The last commits of an instant backup may be cut off.

@@ -19,6 +19,10 @@ pub(super) const CASES: &[Case] = &[
         from_a_repository,
     ),
     Case::new("the_examples_of_the_library_back_up_and_restore_the_cluster", embedded),
+    Case::new(
+        "a_volume_outlives_a_script_that_discards_it_when_kafka_stops",
+        discarded,
+    ),
 ];
 
 fn from_a_repository(scene: &mut Scene) -> Result<()> {
@@ -50,6 +54,19 @@ fn from_a_repository(scene: &mut Scene) -> Result<()> {
     kbo.expect(0, &["restore", &id, "--yes"])?;
     is_restored(scene, &digest)?;
     restic(&kbo, &repository)
+}
+
+/// What `compose up; compose down -v` does in a unit or a terminal, which a helper container cannot see.
+fn discarded(scene: &mut Scene) -> Result<()> {
+    scene.start()?;
+    scene.create_topic("orders", &[])?;
+    scene.produce("orders", 100)?;
+    let run = scene.kbo.spawn(&["backup"])?;
+    scene.node.docker(&["wait", &scene.node.name])?;
+    let _ = scene.node.wipe();
+    run.end()?.says("removed")?;
+    scene.node.create()?;
+    scene.has_records("orders", 100)
 }
 
 fn embedded(scene: &mut Scene) -> Result<()> {

@@ -164,6 +164,7 @@ fn denied(scene: &mut Scene) -> Result<()> {
         "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     );
     scene.node.set("KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND", "true");
+    scene.node.set("KAFKA_OFFSETS_RETENTION_MINUTES", "1");
     scene.start()?;
     scene.create_topic("secret", &[])?;
     scene.produce("secret", 100)?;
@@ -183,7 +184,35 @@ fn denied(scene: &mut Scene) -> Result<()> {
         .kbo
         .expect(0, &["start"])?
         .says("restored and served: 1 topic, 100 records")?;
-    scene.has_records("secret", 100)
+    scene.has_records("secret", 100)?;
+
+    scene.create_topic("watched", &[])?;
+    scene.produce("watched", 10)?;
+    for topic in ["secret", "watched"] {
+        scene
+            .node
+            .client(&["commit-group", "--topic", topic, "--group", topic])?;
+    }
+    scene
+        .node
+        .client(&["allow", "--prefix", "watched", "--operations", "describe"])?;
+    let backup = scene.back_up()?;
+    scene.produce("secret", 100)?;
+    scene
+        .node
+        .client(&["commit-group", "--topic", "secret", "--group", "secret"])?;
+    let before = scene.node.client(&["digest", "--topic", "secret"])?;
+    // A tenth of the offsets' period.
+    std::thread::sleep(CHECKS);
+    scene
+        .kbo
+        .expect(0, &["restore", &backup, "--dry-run"])?
+        .says("kbo cannot renew the offsets of watched (")?;
+    ensure!(
+        scene.node.client(&["digest", "--topic", "secret"])? == before,
+        "asking for the permission has committed offsets"
+    );
+    Ok(())
 }
 
 fn disproven(scene: &mut Scene) -> Result<()> {
