@@ -2,34 +2,53 @@
 
 use std::fs::File;
 use std::io::{self, Read};
+use std::path::Path;
 
 use bytes::Bytes;
 use futures_util::stream::{self, Stream};
 
 use super::helper::PROGRAM;
 use crate::binary::AgentBinary;
+use crate::linked::LOADER;
 
-/// The program as a tar stream that extracts to `/kbo-agent`. It is read while it is sent, since it has tens of MB and
+/// Folder of the program's libraries in the container's root directory.
+const LIBRARIES: &str = "kbo-agent.lib";
+
+/// Variables that make the program use its own libraries, and none of the image.
+pub(super) fn environment() -> Vec<String> {
+    vec![format!("LD_LIBRARY_PATH=/{LIBRARIES}"), "LD_PRELOAD=".to_owned()]
+}
+
+/// The program and its libraries as a tar stream for the root directory. It is read while it is sent, since it has tens of MB and
 /// every node needs one.
 pub(super) fn archive(binary: &AgentBinary) -> io::Result<impl Stream<Item = io::Result<Bytes>> + Send + use<>> {
+    let mut entries = vec![entry(Path::new(PROGRAM), binary)?];
+    for (name, file) in &binary.libraries {
+        entries.push(match name.as_str() {
+            // It replaces the image's loader, which nothing else in this container uses.
+            LOADER => entry(file.path.strip_prefix("/").unwrap_or(&file.path), file)?,
+            _ => entry(&Path::new(LIBRARIES).join(name), file)?,
+        });
+    }
+    // Two empty blocks end a tar.
+    Ok(stream::iter(
+        entries.into_iter().flatten().chain([Ok(vec![0; 1024].into())]),
+    ))
+}
+
+fn entry(path: &Path, file: &AgentBinary) -> io::Result<impl Iterator<Item = io::Result<Bytes>> + Send + use<>> {
     let mut header = tar::Header::new_ustar();
-    header.set_path(PROGRAM)?;
-    header.set_size(binary.size);
+    header.set_path(path)?;
+    header.set_size(file.size);
     header.set_mode(0o755);
     header.set_cksum();
-    // Pad to a multiple of 512 bytes, followed by two empty blocks.
-    let padding = (512 - binary.size % 512) % 512 + 1024;
-    let chunks = std::iter::once(Ok(Bytes::copy_from_slice(header.as_bytes())))
-        .chain(Chunks {
-            file: binary.reader()?,
-            left: binary.size,
-        })
-        .chain(std::iter::once(Ok(Bytes::from(vec![
-            0;
-            usize::try_from(padding)
-                .unwrap_or(1024)
-        ]))));
-    Ok(stream::iter(chunks))
+    let content = Chunks {
+        file: file.reader()?,
+        left: file.size,
+    };
+    let padding: Bytes = (file.size..file.size.next_multiple_of(512)).map(|_| 0).collect();
+    let header = Bytes::copy_from_slice(header.as_bytes());
+    Ok([Ok(header)].into_iter().chain(content).chain([Ok(padding)]))
 }
 
 /// Reads a file of known size in chunks.
