@@ -123,7 +123,8 @@ fn dial(settings: &SshSettings) -> Result<TcpStream, NodeError> {
         unreachable(
             format!("ssh {}: cannot resolve {host}: {why}", settings.peer()),
             format!(
-                "check the name with `getent hosts {}`. A `Host` in ~/.ssh/config applies only to the user who owns the file",
+                "check the name with `getent hosts {}`; it has to be in DNS or /etc/hosts. \
+                 A `Host` in ~/.ssh/config applies only to the user who owns the file",
                 quote(host)
             ),
         )

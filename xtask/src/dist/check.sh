@@ -40,8 +40,8 @@ rm /etc/kbo/kbo.toml
 step "a host and a user that only the modules of nsswitch.conf could know"
 cp /etc/nsswitch.conf /tmp/nsswitch.conf
 printf 'hosts: files myhostname\npasswd: files systemd\n' > /etc/nsswitch.conf
-setpriv --reuid 4321 env -i LD_LIBRARY_PATH=/dist/nss DOCKER_HOST=tcp://engine.localhost:2375 \
-    /usr/bin/kbo check --container kafka 2>&1 | grep engine.localhost
+HOME=/tmp LD_LIBRARY_PATH=/dist/nss kbo ssh-setup --host root@node.localhost 2>&1 | grep 'cannot resolve'
+setpriv --reuid 4321 env -i LD_LIBRARY_PATH=/dist/nss /usr/bin/kbo list 2>&1 | grep kbo.toml
 cp /tmp/nsswitch.conf /etc/nsswitch.conf
 
 step "a manual page for every command"
