@@ -155,14 +155,18 @@ fn copy(row: &mut Row<'_>) -> Result<()> {
     let mut copy = Project::empty(&scene)?;
     copy.port = scene.node.port;
     let (file, name) = (scene.dir.join("kbo.toml"), &scene.node.name);
+    // A copy needs a named volume, also if its original has none.
+    let volume = match row.image {
+        Image::BITNAMI => format!("[map.volumes]\n{}_data = {name:?}", original.node.name),
+        image => format!("[node.container]\nmounts = [\"{name}:{}\"]", image.data),
+    };
     let text = format!(
         "[cluster]\nname = \"copy\"\n[storage]\ncold = {:?}\n[docker]\nhost = {:?}\n[map.ports]\n{} = {}\n\
-         [map.volumes]\n{}_data = {name:?}\n[[node]]\nname = {name:?}\nrole = \"combined\"\ntransport = \"docker\"\ndata = {:?}\n",
+         [[node]]\nname = {name:?}\nrole = \"combined\"\ntransport = \"docker\"\ndata = {:?}\n{volume}\n",
         copy.folder,
         Single::ENGINE,
         original.port,
         copy.port,
-        original.node.name,
         row.image.data,
     );
     fs::write(&file, text)?;
