@@ -127,11 +127,7 @@ impl<'a> Project<'a> {
         kcat.args([
             "90", "nsenter", "--net", "--target", &pid, "kcat", "-q", "-m", "30", "-b", &broker,
         ]);
-        self.run(
-            kcat.args(["-X", "broker.address.family=v4"])
-                .args(&self.client)
-                .args(args),
-        )
+        self.run(kcat.args(&self.client).args(args))
     }
 
     /// Adds twenty records to a topic, and returns all that it has then.
