@@ -115,8 +115,6 @@ impl Node {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cluster {
     nodes: Vec<Node>,
-    /// `restore.keep_config`
-    pub(crate) keeps_config: bool,
 }
 
 /// Why a list of nodes is not a valid cluster.
@@ -211,14 +209,7 @@ impl Cluster {
             }
             Some(order) => ordered(nodes, order)?,
         };
-        Ok(Self {
-            nodes,
-            keeps_config: false,
-        })
-    }
-
-    pub(crate) fn keeping_config(self, keeps_config: bool) -> Self {
-        Self { keeps_config, ..self }
+        Ok(Self { nodes })
     }
 
     /// The nodes in start order.

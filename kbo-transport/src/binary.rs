@@ -1,4 +1,4 @@
-//! The agent's program file: its digest, its name on a node, its libraries, and the architecture it was built for.
+//! The agent's program file: its digest, its name on a node, and the architecture it was built for.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -12,15 +12,13 @@ use sha2::{Digest, Sha256};
 /// An agent program on this machine.
 #[derive(Debug, Clone)]
 pub(crate) struct AgentBinary {
-    pub(crate) path: PathBuf,
+    path: PathBuf,
     /// Size in bytes.
     pub(crate) size: u64,
     /// SHA-256 digest in hex.
     pub(crate) sha256: String,
     /// The architecture as `uname -m` prints it; `None` for a script or an architecture that is not in the table.
     pub(crate) machine: Option<&'static str>,
-    /// Its loader and libraries, by their names on a node. Empty unless it is linked dynamically.
-    pub(crate) libraries: Vec<(String, Self)>,
 }
 
 /// Identifies one version of a file. It changes whenever the file is replaced or modified.
@@ -65,15 +63,12 @@ impl AgentBinary {
         {
             return Ok(binary.clone());
         }
-        let mut binary = Self::read(path, &file)?;
-        for (name, path) in crate::linked::libraries(path, &file)? {
-            binary.libraries.push((name, Self::read(&path, &File::open(&path)?)?));
-        }
+        let binary = Self::read(path, file)?;
         *last = Some((version, binary.clone()));
         Ok(binary)
     }
 
-    fn read(path: &Path, mut file: &File) -> io::Result<Self> {
+    fn read(path: &Path, mut file: File) -> io::Result<Self> {
         let mut hash = Sha256::new();
         let mut head = Vec::new();
         let mut size = 0u64;
@@ -94,7 +89,6 @@ impl AgentBinary {
             size,
             sha256: hex::encode(hash.finalize()),
             machine: elf_machine(&head),
-            libraries: vec![],
         })
     }
 
@@ -103,12 +97,9 @@ impl AgentBinary {
         kbo_archive::regular::open(&self.path)
     }
 
-    /// Its file name on a node, unique for each version, build and set of libraries.
+    /// Its file name on a node, unique for each version and build.
     pub(crate) fn name(&self) -> String {
-        let digest = self.libraries.iter().fold(self.sha256.clone(), |digest, (_, library)| {
-            hex::encode(Sha256::digest(digest + &library.sha256))
-        });
-        format!("kbo-agent-{}-{}", env!("CARGO_PKG_VERSION"), &digest[..16])
+        format!("kbo-agent-{}-{}", env!("CARGO_PKG_VERSION"), &self.sha256[..16])
     }
 }
 

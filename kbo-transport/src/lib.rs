@@ -11,7 +11,6 @@ pub mod docker;
 pub mod drill;
 mod engine_api;
 pub mod kafka;
-mod linked;
 pub mod local;
 pub mod process;
 pub mod ssh;

@@ -123,7 +123,6 @@ pub mod config;
 pub mod containers;
 mod copy;
 pub mod definition;
-pub mod discovery;
 pub mod draft;
 pub mod drill;
 mod error;

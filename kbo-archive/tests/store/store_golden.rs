@@ -115,7 +115,6 @@ fn full() -> Manifest {
         kafka_version: Some("4.1.1".to_owned()),
         clean_stop,
         degraded: false,
-        left_out: vec![],
     };
     Manifest {
         format: 2,

@@ -23,7 +23,6 @@ mod keeping;
 mod kept;
 mod log_dirs;
 mod looks;
-mod mounts;
 mod others;
 mod outcome;
 mod phases;

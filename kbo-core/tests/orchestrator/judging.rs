@@ -179,7 +179,6 @@ fn restore_from(version: &str) -> Purpose {
         kafka_version: Some(version.to_owned()),
         clean_stop: None,
         degraded: false,
-        left_out: vec![],
     };
     match restore(&BOTH) {
         Purpose::Restore {

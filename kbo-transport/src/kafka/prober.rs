@@ -168,14 +168,11 @@ impl Prober {
                         continue;
                     }
                     tried.extend(&addresses);
-                    let is_own = addresses
-                        .iter()
-                        .all(|address| self.addresses.container_ips.contains(&address.ip()));
                     let server_name = target.advertised_host.clone().unwrap_or_else(|| host.clone());
                     self.ask_at(
                         talk.clone(),
                         addresses,
-                        (tls.clone(), login.sasl_for(is_own)),
+                        (tls.clone(), login.sasl.clone()),
                         server_name,
                         connect,
                         deadline,

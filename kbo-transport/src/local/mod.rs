@@ -14,7 +14,6 @@ mod freezer;
 mod host;
 mod kafka;
 mod log_dirs;
-mod needs;
 pub mod paths;
 mod serving;
 mod setup;

@@ -125,7 +125,7 @@ impl Made<'_> {
                 .changed_texts()
                 .map(|(path, text)| (path.clone(), bytes(text)))
                 .collect(),
-            ..Changes::default()
+            cluster_id: None,
         };
         if config.files.values().map(Vec::len).sum::<usize>() > MAX_BYTES {
             let text = format!(
@@ -136,8 +136,8 @@ impl Made<'_> {
             findings.push(Finding::refusal(text).on(name).hint(hint));
         }
         let data = Changes {
+            files: BTreeMap::new(),
             cluster_id: new_id.cloned(),
-            ..Changes::default()
         };
         [
             ((name.clone(), Dataset::Config), config),

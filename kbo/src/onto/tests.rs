@@ -58,7 +58,6 @@ fn backup() -> Backup {
             kafka_version: None,
             clean_stop: None,
             degraded: false,
-            left_out: vec![],
         });
         for dataset in ["config", "data"] {
             let archive = json!({

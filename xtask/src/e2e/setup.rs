@@ -53,8 +53,7 @@ fn initialised(world: &mut World, mut args: Vec<String>, known: &[Section]) -> R
         bail!("cluster.id in {out} differs from the lab's");
     }
     for key in ["config", "data"] {
-        // Over SSH, `config` also names the mounted certificates.
-        if !lookup(&found, "defaults", key)?.contains(lookup(known, "defaults", key)?) {
+        if lookup(&found, "defaults", key)? != lookup(known, "defaults", key)? {
             bail!("defaults.{key} in {out} differs from the lab's");
         }
     }

@@ -1,2 +1,0 @@
-#!/bin/bash
-exec /opt/bitnami/kafka/bin/kafka-server-start.sh /opt/bitnami/kafka/config/server.properties "$@"
