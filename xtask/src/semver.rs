@@ -44,6 +44,8 @@ pub fn run(args: &Args) -> Result<ExitCode> {
         // The tool would take `host-tuple` of .cargo/config.toml for the name of a folder.
         .args(["--target", &format!("{}-unknown-linux-gnu", std::env::consts::ARCH)])
         .args(LIBRARIES.into_iter().flat_map(|name| ["--package", name]))
+        // It would also pass crt-static on to procedural macros, which cannot be static.
+        .env("RUSTFLAGS", "--cap-lints=allow")
         .current_dir(lab::workspace()?)
         .status()
         .context("cannot run cargo-semver-checks")?;
