@@ -7,6 +7,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
 use kbo_core::ids::RunId;
+use kbo_core::inventory::Dataset;
 use kbo_core::kept::PARTITIONS_OF;
 use kbo_core::ports::node::KeptDir;
 
@@ -131,6 +132,14 @@ pub fn stage(run: &RunId, of: &RunId, dirs: &[DirSpec]) -> Result<(), Error> {
     for spec in dirs {
         let place = Place::of(spec)?;
         if Staged::read(&place, run)?.is_some() {
+            continue;
+        }
+        // A restore may have replaced only some of the configuration directories.
+        let is_replaced = |other: &DirSpec| {
+            other.dataset == Dataset::Config && Place::of(other).is_ok_and(|place| found(&place, of).is_some())
+        };
+        if spec.dataset == Dataset::Config && !is_replaced(spec) && dirs.iter().any(is_replaced) {
+            Staged::spare(&place, run)?;
             continue;
         }
         let kept = found(&place, of).ok_or_else(|| Error::State {

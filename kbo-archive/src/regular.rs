@@ -98,12 +98,41 @@ pub fn read_to_string(path: &Path, longest: u64) -> io::Result<String> {
     text_of(open(path)?, longest)
 }
 
-/// Reads a text of at most `longest` bytes that the operator named.
+/// Reads a text of at most `longest` bytes that the operator named, as [`plain`] text.
 ///
 /// # Errors
-/// As for [`open_given`]; `InvalidData` if the text is longer or not UTF-8.
+/// As for [`open_given`]; `InvalidData` if the text is longer, or neither UTF-8 nor marked as UTF-16.
 pub fn read_given(path: &Path, longest: u64) -> io::Result<String> {
-    text_of(open_given(path)?, longest)
+    let (file, mut bytes) = (open_given(path)?, vec![]);
+    check_length(file.metadata()?.len(), longest)?;
+    file.take(longest.saturating_add(1)).read_to_end(&mut bytes)?;
+    check_length(bytes.len() as u64, longest)?;
+    let wide = |units: &[[u8; 2]], order: fn([u8; 2]) -> u16| {
+        char::decode_utf16(units.iter().copied().map(order))
+            .map(Result::ok)
+            .collect()
+    };
+    // PowerShell's `>` writes UTF-16.
+    let text = match bytes.as_chunks::<2>() {
+        ([[0xff, 0xfe], units @ ..], []) => wide(units, u16::from_le_bytes),
+        ([[0xfe, 0xff], units @ ..], []) => wide(units, u16::from_be_bytes),
+        _ => String::from_utf8(bytes).ok(),
+    };
+    text.map(plain)
+        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "it is not valid UTF-8"))
+}
+
+/// A text without what editors on Windows add: a byte order mark, and the CR before each LF.
+pub fn plain(mut text: String) -> String {
+    // In place, so that no copy of a secret is left behind.
+    let ends: Vec<usize> = text.match_indices("\r\n").map(|(at, _)| at).collect();
+    let mut at = 0;
+    text.retain(|c| {
+        let is_added = (at == 0 && c == '\u{feff}') || ends.binary_search(&at).is_ok();
+        at += c.len_utf8();
+        !is_added
+    });
+    text
 }
 
 fn text_of(file: File, longest: u64) -> io::Result<String> {

@@ -32,7 +32,7 @@ use crate::write_behind::WriteBehind;
 /// staging of the same run is replaced.
 ///
 /// If the backup lacks a configuration directory, a copy of the live one is staged. So a restore always replaces, keeps
-/// and reverts a whole dataset.
+/// and reverts a whole dataset, unless the request chooses directories.
 ///
 /// `progress` receives the number of bytes decompressed so far. `cancel` is polled regularly.
 ///
@@ -51,10 +51,13 @@ pub fn unpack(
         return partitions::unpack(request, dirs, source, progress, cancel);
     }
     let names: Vec<Option<String>> = dirs.iter().map(|dir| dir.name.clone()).collect();
-    let held = pair(&request.dirs, &names).map_err(|mismatch| Error::State {
-        what: mismatch.to_string(),
-        hint: Some(mismatch.hint()),
-    })?;
+    let chosen = request.changes.only.clone();
+    let held = chosen
+        .map_or_else(|| pair(&request.dirs, &names), Ok)
+        .map_err(|mismatch| Error::State {
+            what: mismatch.to_string(),
+            hint: Some(mismatch.hint()),
+        })?;
     work::check_apart(dirs)?;
     let places = dirs.iter().map(Place::of).collect::<Result<Vec<_>, _>>()?;
     for place in &places {
@@ -63,11 +66,8 @@ pub fn unpack(
     }
     let staged = stage_unheld(request, dirs, &places, &held).and_then(|()| {
         // In archive order.
-        let mut targets: Vec<(usize, &Place)> = (held.iter().zip(&places))
-            .filter_map(|(at, place)| Some(((*at)?, place)))
-            .collect();
-        targets.sort_by_key(|(at, _)| *at);
-        let targets: Vec<&Place> = targets.into_iter().map(|(_, place)| place).collect();
+        let target = |at| places.get(held.iter().position(|held| *held == Some(at))?);
+        let targets: Vec<Option<&Place>> = (0..request.dirs.len()).map(target).collect();
         stage_all(request, &targets, source, progress, cancel)
     });
     if staged.is_err() {
@@ -142,6 +142,10 @@ fn stage_unheld(
     held: &[Option<usize>],
 ) -> Result<(), Error> {
     for ((spec, place), _) in dirs.iter().zip(places).zip(held).filter(|(_, at)| at.is_none()) {
+        if request.changes.only.is_some() {
+            Staged::spare(place, &request.run)?;
+            continue;
+        }
         unstage(place, &request.run)?;
         create_parents(place)?;
         let folder = place.create(&request.run)?;
@@ -154,13 +158,14 @@ fn stage_unheld(
 
 fn stage_all(
     request: &StageRequest,
-    places: &[&Place],
+    places: &[Option<&Place>],
     source: &mut dyn Read,
     progress: &dyn Fn(u64),
     cancel: &dyn Fn() -> bool,
 ) -> Result<StageReport, Error> {
-    let mut roots = Vec::new();
-    for place in places {
+    let mut roots = BTreeMap::new();
+    for (at, place) in places.iter().enumerate() {
+        let Some(place) = place else { continue };
         unstage(place, &request.run)?;
         create_parents(place)?;
         swap::probe(&place.create(&request.run)?)?;
@@ -168,11 +173,12 @@ fn stage_all(
         work::create_all(&path)?;
         let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let fd = rustix::fs::open(&path, flags, Mode::empty()).at("open", &path)?;
-        roots.push(Root { path, fd });
+        roots.insert(at, Root { path, fd });
     }
     let mut unpacker = Unpacker {
         dirs: &request.dirs,
         roots,
+        skips: false,
         folders: BTreeMap::new(),
         links: Vec::new(),
         output: Output {
@@ -187,11 +193,12 @@ fn stage_all(
     // Everything is unpacked and verified. Links come last, so that nothing can be written through one. Directory times
     // are set after everything that changes them.
     unpacker.finish()?;
-    for root in &unpacker.roots {
+    for root in unpacker.roots.values() {
         // One flush for the whole filesystem instead of one per file.
         rustix::fs::syncfs(&root.fd).at("sync", &root.path)?;
     }
     for (place, dir) in places.iter().zip(&request.dirs) {
+        let Some(place) = place else { continue };
         Staged::declare(place, &request.run, &dir.path, None)?;
     }
     Ok(unpacker.output.report)
@@ -228,7 +235,10 @@ struct Root {
 /// created last, and only this user can access the folder.
 struct Unpacker<'a> {
     dirs: &'a [DirRecord],
-    roots: Vec<Root>,
+    /// By index in `dirs`. Directories that are not restored have none.
+    roots: BTreeMap<usize, Root>,
+    /// Whether the current entry is in such a directory.
+    skips: bool,
     /// The directories unpacked so far, by their paths in the archive.
     folders: BTreeMap<String, Item>,
     links: Vec<Item>,
@@ -238,14 +248,15 @@ struct Unpacker<'a> {
 impl Unpacker<'_> {
     fn target<'i>(&self, item: &'i Item) -> Result<(&Root, &'i str), Error> {
         let (index, path) = records::placed(self.dirs, item)?;
-        let root = self.roots.get(index);
+        let root = self.roots.get(&index);
         root.map(|root| (root, path))
             .ok_or_else(|| damaged_entry(&item.path, "does not belong to any directory"))
     }
 
     fn finish(&self) -> Result<(), Error> {
         let is_held = |dir: &&DirRecord| self.folders.contains_key(dir.prefix.trim_end_matches('/'));
-        if let Some(lacking) = self.dirs.iter().find(|dir| !is_held(dir)) {
+        let mut restored = self.roots.keys().filter_map(|at| self.dirs.get(*at));
+        if let Some(lacking) = restored.find(|dir| !is_held(dir)) {
             let what = format!("the archive has no entry for {} itself", lacking.path);
             return Err(Error::Damaged(what));
         }
@@ -281,6 +292,10 @@ impl Unpacker<'_> {
 
 impl Handler for Unpacker<'_> {
     fn begin(&mut self, item: &Item) -> Result<(), Error> {
+        self.skips = !self.roots.contains_key(&records::placed(self.dirs, item)?.0);
+        if self.skips {
+            return Ok(());
+        }
         let (root, path) = self.target(item)?;
         let full = root.path.join(path);
         if !path.is_empty() {
@@ -313,7 +328,7 @@ impl Handler for Unpacker<'_> {
     }
 
     fn content(&mut self, bytes: &[u8]) -> Result<(), Error> {
-        self.output.write(bytes)
+        if self.skips { Ok(()) } else { self.output.write(bytes) }
     }
 
     fn end(&mut self, item: &Item) -> Result<(), Error> {

@@ -8,8 +8,10 @@ use kbo_core::ids::RunId;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{At, Error};
-use crate::work::{self, Place};
+use crate::work::{self, DirSpec, Place};
 use crate::{atomic, kept_name};
+
+const SPARED: &str = "stage.spared";
 
 /// The marker of a completely staged directory. Written last.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,6 +47,17 @@ impl Staged {
     /// An empty file that exists until the staged directory is first made live. Removing a file works on a full disk too.
     pub(crate) fn unused(place: &Place, run: &RunId) -> PathBuf {
         place.folder(run).join("stage.unused")
+    }
+
+    /// Notes that the run swaps the rest of the dataset, and leaves this directory alone.
+    pub(crate) fn spare(place: &Place, run: &RunId) -> Result<(), Error> {
+        let path = place.create(run)?.join(SPARED);
+        File::create(&path).at("create", &path)?;
+        place.sync(run)
+    }
+
+    pub(crate) fn is_spared(spec: &DirSpec, run: &RunId) -> bool {
+        Place::of(spec).is_ok_and(|place| place.folder(run).join(SPARED).exists())
     }
 
     /// Reads the marker; `None` if staging was not completed.

@@ -137,7 +137,7 @@ pub fn swap(run: &RunId, dirs: &[DirSpec]) -> Result<SwapOutcome, Error> {
         return exchange.swap();
     }
     let mut sides = Vec::new();
-    for spec in dirs {
+    for spec in dirs.iter().filter(|spec| !Staged::is_spared(spec, run)) {
         let side = Side::of(run, spec)?
             .ok_or_else(|| Error::state(format!("run {run} has not completely staged {}", spec.label)))?;
         check(&side)?;
@@ -183,7 +183,7 @@ pub fn swapped(run: &RunId, dirs: &[DirSpec]) -> Result<Vec<Dataset>, Error> {
         return Ok(Vec::from_iter(exchange.is_swapped()?.then_some(Dataset::Data)));
     }
     let mut swapped = BTreeMap::new();
-    for spec in dirs {
+    for spec in dirs.iter().filter(|spec| !Staged::is_spared(spec, run)) {
         let is_swapped = Side::of(run, spec)?.is_some_and(|side| side.is_swapped());
         *swapped.entry(spec.dataset).or_insert(true) &= is_swapped;
     }

@@ -75,6 +75,7 @@ async fn conduct(global: &Global) -> Result<u8, Error> {
     // The command itself reports errors in kbo.toml.
     let config = kbo::config::load(global.config.as_deref())
         .ok()
+        .filter(|_| global.containers().is_none())
         .map(|(config, _)| config);
     let patience = config.as_ref().map_or(Settings::default().store_timeout, |config| {
         config.settings.store_timeout

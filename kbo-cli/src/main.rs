@@ -76,6 +76,14 @@ fn main() -> ExitCode {
             .hint("leave it out; `kbo copy --all` brings new backups to the second repository");
         return ExitCode::from(Answer::from(refused).print(cli.global.json));
     }
+    if cli.global.choices() > 1 {
+        let refused = kbo::Error::new(
+            Outcome::Usage,
+            "--config, --compose and --container each choose a cluster",
+        )
+        .hint("give only one of them");
+        return ExitCode::from(Answer::from(refused).print(cli.global.json));
+    }
     if let Command::Agent(args) = &cli.command {
         return commands::agent::run(args);
     }

@@ -115,6 +115,8 @@ impl Node {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cluster {
     nodes: Vec<Node>,
+    /// `restore.keep_config`
+    pub(crate) keeps_config: bool,
 }
 
 /// Why a list of nodes is not a valid cluster.
@@ -209,7 +211,14 @@ impl Cluster {
             }
             Some(order) => ordered(nodes, order)?,
         };
-        Ok(Self { nodes })
+        Ok(Self {
+            nodes,
+            keeps_config: false,
+        })
+    }
+
+    pub(crate) fn keeping_config(self, keeps_config: bool) -> Self {
+        Self { keeps_config, ..self }
     }
 
     /// The nodes in start order.

@@ -73,7 +73,7 @@ impl Kept {
             parts.flat_map(|(_, dirs)| dirs.clone()).collect()
         };
         let is_complete = |run: &RunId| {
-            let all = of_run(run);
+            let all = of_every_node(cluster, of_run(run));
             let nodes = cluster.start_order().iter().filter(|node| told.contains(&node.name));
             nodes.flat_map(|node| lacking(node, &all)).next().is_none()
         };
@@ -132,6 +132,12 @@ pub(crate) fn commands_for_partitions(run: &RunId) -> String {
     format!(
         "`kbo previous restore {run}` puts the records that the topics lack into new topics, `kbo previous discard {run}` removes the files"
     )
+}
+
+/// The kept directories of the datasets that a restore replaces everywhere or nowhere.
+pub(crate) fn of_every_node(cluster: &Cluster, mut kept: Vec<KeptOn>) -> Vec<KeptOn> {
+    kept.retain(|dir| !cluster.keeps_config || dir.dataset == Dataset::Data);
+    kept
 }
 
 /// Directories of the node that are not kept, among the datasets that are kept on any node.

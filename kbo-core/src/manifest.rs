@@ -199,6 +199,9 @@ pub struct NodeRecord {
     /// log dir.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub degraded: bool,
+    /// Mounted files and directories that Kafka may need and the backup lacks, as paths in the container.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub left_out: Vec<String>,
 }
 
 /// What a node's log dirs tell about its last stop.

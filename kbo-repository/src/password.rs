@@ -50,6 +50,13 @@ pub fn password_for(backend: &dyn Backend, from: &Password) -> Result<Secret, Er
     if key_of(backend, &of_restic)?.is_some() {
         return Ok(of_restic);
     }
+    // A byte order mark is part of the password only if the key was made with it.
+    if let Some(unmarked) = first.expose().strip_prefix('\u{feff}').map(Secret::new)
+        && unmarked != of_restic
+        && key_of(backend, &unmarked)?.is_some()
+    {
+        return Ok(unmarked);
+    }
     if let Password::File(file) = from
         && key_of(backend, &first)?.is_some()
     {

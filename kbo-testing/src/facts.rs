@@ -156,6 +156,7 @@ fn setup(node: &NodeState) -> KafkaSetup {
     };
     let is_elsewhere = node.writes_elsewhere();
     KafkaSetup {
+        needs: vec![],
         in_container: paths.clone().filter(|_| node.unmounted).cloned().collect(),
         source: "server.properties".to_owned(),
         node_id: Some(node.node_id),

@@ -1,4 +1,4 @@
-//! The agent's program file: its digest, its name on a node, and the architecture it was built for.
+//! The agent's program file: its digest, its name on a node, its libraries, and the architecture it was built for.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -12,13 +12,15 @@ use sha2::{Digest, Sha256};
 /// An agent program on this machine.
 #[derive(Debug, Clone)]
 pub(crate) struct AgentBinary {
-    path: PathBuf,
+    pub(crate) path: PathBuf,
     /// Size in bytes.
     pub(crate) size: u64,
     /// SHA-256 digest in hex.
     pub(crate) sha256: String,
     /// The architecture as `uname -m` prints it; `None` for a script or an architecture that is not in the table.
     pub(crate) machine: Option<&'static str>,
+    /// Its loader and libraries, by their names on a node. Empty unless it is linked dynamically.
+    pub(crate) libraries: Vec<(String, Self)>,
 }
 
 /// Identifies one version of a file. It changes whenever the file is replaced or modified.
@@ -63,12 +65,15 @@ impl AgentBinary {
         {
             return Ok(binary.clone());
         }
-        let binary = Self::read(path, file)?;
+        let mut binary = Self::read(path, &file)?;
+        for (name, path) in crate::linked::libraries(path, &file)? {
+            binary.libraries.push((name, Self::read(&path, &File::open(&path)?)?));
+        }
         *last = Some((version, binary.clone()));
         Ok(binary)
     }
 
-    fn read(path: &Path, mut file: File) -> io::Result<Self> {
+    fn read(path: &Path, mut file: &File) -> io::Result<Self> {
         let mut hash = Sha256::new();
         let mut head = Vec::new();
         let mut size = 0u64;
@@ -89,6 +94,7 @@ impl AgentBinary {
             size,
             sha256: hex::encode(hash.finalize()),
             machine: elf_machine(&head),
+            libraries: vec![],
         })
     }
 
@@ -97,9 +103,12 @@ impl AgentBinary {
         kbo_archive::regular::open(&self.path)
     }
 
-    /// Its file name on a node, unique for each version and build.
+    /// Its file name on a node, unique for each version, build and set of libraries.
     pub(crate) fn name(&self) -> String {
-        format!("kbo-agent-{}-{}", env!("CARGO_PKG_VERSION"), &self.sha256[..16])
+        let digest = self.libraries.iter().fold(self.sha256.clone(), |digest, (_, library)| {
+            hex::encode(Sha256::digest(digest + &library.sha256))
+        });
+        format!("kbo-agent-{}-{}", env!("CARGO_PKG_VERSION"), &digest[..16])
     }
 }
 

@@ -11,6 +11,7 @@ pub mod docker;
 pub mod drill;
 mod engine_api;
 pub mod kafka;
+mod linked;
 pub mod local;
 pub mod process;
 pub mod ssh;

@@ -177,6 +177,7 @@ pub struct Restore {
     pub(crate) topics: Option<Vec<String>>,
     pub(crate) groups: bool,
     pub(crate) lets_expire: bool,
+    pub(crate) replaces_config: bool,
 }
 
 impl Restore {
@@ -190,6 +191,7 @@ impl Restore {
             topics: None,
             groups: false,
             lets_expire: false,
+            replaces_config: false,
         }
     }
 
@@ -222,6 +224,13 @@ impl Restore {
     #[must_use]
     pub fn let_expire(mut self, lets_expire: bool) -> Self {
         self.lets_expire = lets_expire;
+        self
+    }
+
+    /// Whether configuration directories that are not empty are replaced in spite of `restore.keep_config`.
+    #[must_use]
+    pub fn replace_config(mut self, is_replaced: bool) -> Self {
+        self.replaces_config = is_replaced;
         self
     }
 

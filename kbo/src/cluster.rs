@@ -7,11 +7,11 @@ use kbo_archive::store::ProcessStore;
 use kbo_archive::writer::Options;
 use kbo_core::belonging::Identity;
 use kbo_core::cancel::{Cancel, Urgency};
-use kbo_core::config::Config;
+use kbo_core::config::{Access, Config};
 use kbo_core::ids::{ClusterName, NodeName, RunId};
 use kbo_core::inventory::Dataset;
 use kbo_core::lineage::History;
-use kbo_core::manifest::BackupKind;
+use kbo_core::manifest::{BackupKind, NodeRecord};
 use kbo_core::orchestrator::{
     BackupRequest, CreateRequest, Formatting, KeptData, Orchestrator, Prepared, RestoreRequest, Rotation,
     RotationRequest, ServingOptions,
@@ -250,7 +250,54 @@ impl Cluster {
         if restore.datasets.contains(&Dataset::Data) {
             serving = self.expectation(&restore.backup.id).await?;
         }
-        self.plan_whole_restore(restore, serving).await
+        let plan = self.plan_whole_restore(restore.clone(), serving.clone()).await?;
+        if restore.other_cluster || !restore.datasets.contains(&Dataset::Data) || !self.has_drawn_a_new_id(&plan) {
+            return Ok(plan);
+        }
+        let mut plan = self.plan_whole_restore(restore.other_cluster(true), serving).await?;
+        let note =
+            "the containers have formatted their log dirs with a random cluster id; that of the backup replaces it";
+        plan.prepared.plan.about.push(note.to_owned());
+        Ok(plan)
+    }
+
+    /// Whether the nodes are those of the backup, and have another cluster id only because their start script draws one for empty log dirs.
+    fn has_drawn_a_new_id(&self, plan: &Plan) -> bool {
+        let Some(backup) = plan.source() else { return false };
+        let is_same = |record: &NodeRecord| {
+            let facts = plan.nodes().get(&record.name)?.as_ref().ok()?;
+            let now = &facts.container.as_ref().ok()?.as_ref()?.definition["Config"];
+            let then = &record.container.as_ref()?["Config"];
+            let command = format!("{} {}", now["Entrypoint"], now["Cmd"]);
+            let mut variables = now["Env"]
+                .as_array()?
+                .iter()
+                .filter_map(|line| line.as_str()?.split_once('='));
+            let draws = (command.contains("/opt/bitnami/") || command.contains("random-uuid"))
+                && !variables.any(|(name, value)| name.ends_with("CLUSTER_ID") && !value.is_empty());
+            let folder = "com.docker.compose.project.working_dir";
+            let mut metas = facts.dirs.iter().filter_map(|dir| dir.meta.as_ref());
+            // Over SSH, another id may mean that kbo.toml names the wrong host.
+            let is_of_engine = matches!(self.config().access.get(&record.name)?, Access::Docker { .. });
+            Some(
+                draws
+                    && is_of_engine
+                    && now["Labels"][folder] == then["Labels"][folder]
+                    && metas.all(|meta| meta.node_id == record.node_id),
+            )
+        };
+        backup.cluster == *self.name()
+            && self
+                .config()
+                .cluster_id
+                .as_ref()
+                .is_none_or(|id| Some(id) == backup.cluster_id.as_ref())
+            && plan
+                .prepared
+                .facts
+                .cluster_id()
+                .is_some_and(|id| Some(id) != backup.cluster_id)
+            && backup.nodes.iter().all(|record| is_same(record) == Some(true))
     }
 
     pub(crate) async fn plan_whole_restore(
@@ -288,13 +335,18 @@ impl Cluster {
             previous,
         };
         let mut plan = self
-            .planned_with(self.0.orchestrator.prepare_restore(request), serving)
+            .planned_with(
+                self.0
+                    .orchestrator
+                    .prepare_restore_with(request, restore.replaces_config),
+                serving,
+            )
             .await?;
         if let Some(id) = adopts {
             plan.adopt(id);
         }
         plan.replaces_by = Some(replaces_by);
-        plan.prepared.plan.about = backup.lines();
+        plan.prepared.plan.about.splice(..0, backup.lines());
         plan.prepared.plan.about[0] = format!("restore {names}: {}", backup.about);
         Ok(plan)
     }

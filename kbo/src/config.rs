@@ -8,9 +8,9 @@ use std::sync::Arc;
 use figment::Figment;
 use figment::error::Kind;
 use figment::providers::{Env, Format, Toml};
-use kbo_core::config::Config;
 use kbo_core::config::bucket::{SCHEME, bucket};
 use kbo_core::config::raw::{Raw, RawNode, TransportKind};
+use kbo_core::config::{Config, ConfigError};
 use kbo_core::ssh_config::SshConfig;
 use kbo_repository::{Backend, Bucket, Directory};
 
@@ -48,19 +48,23 @@ fn text(file: &Path) -> Result<String, Error> {
 /// # Errors
 /// Fails if there is no such file or if it is not valid. The message names the file and the key.
 pub fn load(given: Option<&Path>) -> Result<(Config, PathBuf), Error> {
+    let file = find(given).ok_or_else(nowhere)?;
+    Ok((of_text(&text(&file)?, &file)?, file))
+}
+
+/// The configuration that `file` has with this text, with the environment variables on top.
+pub(crate) fn of_text(text: &str, file: &Path) -> Result<Config, Error> {
     let home = std::env::home_dir();
-    let file = find(given, home.as_deref())?;
-    let text = text(&file)?;
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
     misspelt(names)?;
-    let figment = Figment::from(Toml::string(&text)).merge(environment());
-    let raw: Raw = figment.extract().map_err(|error| describe(&error, &file))?;
+    let figment = Figment::from(Toml::string(text)).merge(environment());
+    let raw: Raw = figment.extract().map_err(|error| describe(&error, file))?;
     let mut config = checked(&raw, home.as_deref()).map_err(|error| error.of(file.display()))?;
     let second = config.storage.second.iter_mut().map(|second| &mut second.repository);
     for repository in config.storage.repository.iter_mut().chain(second) {
-        repository.definition = without_secrets(&text);
+        repository.definition = without_secrets(text);
     }
-    Ok((config, file))
+    Ok(config)
 }
 
 /// A repository that no kbo.toml names yet: a folder, or `s3://BUCKET/PREFIX`. How to reach the bucket is taken from the variables of
@@ -115,7 +119,45 @@ fn checked(raw: &Raw, home: Option<&Path>) -> Result<Config, Error> {
         true => ssh_config::read(home)?,
         false => SshConfig::default(),
     };
-    Config::with_ssh_config(raw, home, &ssh_config).map_err(|error| Error::usage(error.to_string()))
+    let check = |raw: &Raw| Config::with_ssh_config(raw, home, &ssh_config);
+    check(raw).map_err(|first| {
+        // Validation ends at the first fault. With a stand-in for each missing key it gets to the next one.
+        let (mut raw, mut errors) = (raw.clone(), vec![first]);
+        while let Some(ConfigError::Missing { key, .. }) = errors.last()
+            && let Some(filled) = with_stand_in(&raw, key)
+            && let Err(next @ (ConfigError::Missing { .. } | ConfigError::Cluster(_))) = check(&filled)
+            && !errors.contains(&next)
+        {
+            raw = filled;
+            errors.push(next);
+        }
+        Error::usage(
+            errors
+                .iter()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>()
+                .join(". Also, "),
+        )
+    })
+}
+
+fn with_stand_in(raw: &Raw, key: &str) -> Option<Raw> {
+    let mut tables = serde_json::to_value(raw).ok()?;
+    let (table, name) = key.rsplit_once('.')?;
+    let table = match table.strip_prefix("node.") {
+        Some(node) => format!("/node/{}", raw.node.iter().position(|known| known.name == node)?),
+        None => format!("/{}", table.replace('.', "/")),
+    };
+    let value = if name == "host" || name.ends_with("name") {
+        name.to_owned()
+    } else {
+        format!("/{key}")
+    };
+    tables
+        .pointer_mut(&table)?
+        .as_object_mut()?
+        .insert(name.to_owned(), value.into());
+    serde_json::from_value(tables).ok()
 }
 
 /// Parses a configuration from text, ignoring the environment.
@@ -149,24 +191,28 @@ pub fn parse(text: &str) -> Result<Config, Error> {
 
 /// Whether a file was given or a kbo.toml exists in one of the usual places.
 pub fn is_anywhere(given: Option<&Path>) -> bool {
-    find(given, std::env::home_dir().as_deref()).is_ok()
+    find(given).is_some()
 }
 
-fn find(given: Option<&Path>, home: Option<&Path>) -> Result<PathBuf, Error> {
-    if let Some(file) = given {
-        return Ok(file.to_owned());
-    }
-    let mut candidates = vec![PathBuf::from("kbo.toml")];
-    candidates.extend(home.map(|home| home.join(".config/kbo/kbo.toml")));
-    candidates.push(PathBuf::from("/etc/kbo/kbo.toml"));
-    if let Some(file) = candidates.iter().find(|file| file.exists()) {
-        return Ok(file.clone());
-    }
-    let looked: Vec<String> = candidates.iter().map(|file| file.display().to_string()).collect();
-    Err(Error::usage(format!(
+fn find(given: Option<&Path>) -> Option<PathBuf> {
+    given
+        .map(Path::to_owned)
+        .or_else(|| places().find(|file| file.exists()))
+}
+
+fn places() -> impl Iterator<Item = PathBuf> {
+    let of_user = std::env::home_dir().map(|home| home.join(".config/kbo/kbo.toml"));
+    [Some("kbo.toml".into()), of_user, Some("/etc/kbo/kbo.toml".into())]
+        .into_iter()
+        .flatten()
+}
+
+pub(crate) fn nowhere() -> Error {
+    let looked: Vec<String> = places().map(|file| file.display().to_string()).collect();
+    Error::usage(format!(
         "no configuration found; looked for {}; name one with --config FILE or KBO_CONFIG",
         looked.join(", ")
-    )))
+    ))
 }
 
 /// Sections with keys that environment variables can set.
@@ -358,6 +404,28 @@ mod tests {
             text.contains("kbo.toml") && text.contains("colt") && text.contains("did you mean `cold`?"),
             "{text}"
         );
+    }
+
+    #[test]
+    fn one_error_names_all_missing_keys() {
+        let error = parse("[storage]\nrepository = '/r'\n[[node]]\nname = 'k.1'\nrole = 'combined'").unwrap_err();
+        for key in [
+            "cluster.name",
+            "storage.cold",
+            "node.k.1.data",
+            "node.k.1.host",
+            "storage.password_file",
+        ] {
+            assert!(error.message.contains(&format!("{key} is missing")), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_byte_order_mark_and_crlf_are_not_part_of_the_text() {
+        let (_dir, file) = written(&format!("\u{feff}{}", GOOD.replace('\n', "\r\n")));
+        assert_eq!(read(&file).unwrap(), GOOD);
+        std::fs::write(&file, b"\xff\xfea\0\r\0\n\0").unwrap();
+        assert_eq!(read(&file).unwrap(), "a\n");
     }
 
     #[test]

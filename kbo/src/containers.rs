@@ -1,6 +1,7 @@
 //! Definitions of the nodes' containers, with the secret variables that are kept in separate files.
 
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 
 use kbo_core::config::Config;
 use kbo_core::container::{Body, Definition};
@@ -81,7 +82,25 @@ pub fn new_cluster_id() -> ClusterId {
 /// # Errors
 /// Fails if the file cannot be read, or if a line is not `NAME=VALUE`.
 pub fn variables(definition: &Definition) -> Result<BTreeMap<String, String>, Error> {
-    let Some(file) = &definition.environment_file else {
+    variables_in(definition.environment_file.as_deref())
+}
+
+/// The variables that kbo.toml gives to a node's container, to fill in the secrets of its definition in a backup.
+///
+/// # Errors
+/// As for [`variables`].
+pub fn known_variables(config: &Config, node: &NodeName) -> Result<BTreeMap<String, String>, Error> {
+    let definition = config.containers.get(node);
+    let mut known = definition
+        .map(|definition| definition.environment.clone())
+        .unwrap_or_default();
+    let file = config.environment_files.get(node).map(PathBuf::as_path);
+    known.extend(variables_in(file).map_err(|error| error.of(node))?);
+    Ok(known)
+}
+
+fn variables_in(file: Option<&Path>) -> Result<BTreeMap<String, String>, Error> {
+    let Some(file) = file else {
         return Ok(BTreeMap::new());
     };
     let text = read(file).or_usage(|| format!("environment_file: cannot read {}", file.display()))?;

@@ -44,7 +44,7 @@ impl StoreSession {
         let stores = self.stores();
         let (Some(source), Some(target)) = (stores.get(from), stores.get(to)) else {
             return Err(Error::usage("kbo.toml names no repository")
-                .hint("write repository = \"/backup/repository\" under [storage], then kbo repository init"));
+                .hint("write repository = \"/backup/repository\" and password_file = \"/etc/kbo/repository.password\" under [storage], then kbo repository init"));
         };
         match target.manifest(id).await {
             Ok(there) if there.cluster == *self.name() => {

@@ -30,11 +30,11 @@ use crate::recovery::Recovery;
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum Event {
-    /// Another run holds the lock, and this one waits for it.
+    /// This run waits for the lock that another one holds, or for a Kafka that is starting.
     Waiting {
         /// The longest time to wait.
         limit: Duration,
-        /// Who holds the lock, as an error.
+        /// What is in the way, as an error.
         why: Error,
     },
     /// Dead runs are being undone. Nodes may stop and start.

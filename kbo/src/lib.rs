@@ -123,6 +123,7 @@ pub mod config;
 pub mod containers;
 mod copy;
 pub mod definition;
+pub mod discovery;
 pub mod draft;
 pub mod drill;
 mod error;

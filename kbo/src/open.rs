@@ -107,7 +107,7 @@ impl Kbo {
     }
 
     /// Path of the program that runs on the nodes and accesses the store's disk: `kbo` of this crate's version. It
-    /// has to be statically linked, because it is copied to the nodes. The default is the `kbo` in `PATH`.
+    /// is copied to the nodes, with the libraries that it needs. The default is the `kbo` in `PATH`.
     #[must_use]
     pub fn program(mut self, file: impl Into<PathBuf>) -> Self {
         self.program = Program::At(file.into());

@@ -70,7 +70,7 @@ fn text(file: &Path) -> Result<Option<String>, Error> {
         let text = format!("others may write to {shown}, which decides where connections go: chmod go-w {shown}");
         return Err(Error::usage(text));
     }
-    let text = kbo_archive::regular::read_to_string(file, LONGEST);
+    let text = kbo_archive::regular::read_to_string(file, LONGEST).map(kbo_archive::regular::plain);
     text.or_usage(|| format!("cannot read {shown}")).map(Some)
 }
 

@@ -74,8 +74,6 @@ import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.errors.UnknownTopicOrPartitionException;
 import org.apache.kafka.common.header.Header;
 import org.apache.kafka.common.header.internals.RecordHeaders;
-import org.apache.kafka.common.record.MemoryRecords;
-import org.apache.kafka.common.record.SimpleRecord;
 import org.apache.kafka.common.record.TimestampType;
 import org.apache.kafka.common.resource.PatternType;
 import org.apache.kafka.common.resource.ResourcePattern;
@@ -532,7 +530,9 @@ public final class LabClient {
     private void share() throws Exception {
         try (Admin admin = admin()) {
             FeatureUpdate on = new FeatureUpdate((short) 1, FeatureUpdate.UpgradeType.UPGRADE);
-            admin.updateFeatures(Map.of("share.version", on), new UpdateFeaturesOptions()).all().get();
+            if (!admin.describeFeatures().featureMetadata().get().finalizedFeatures().containsKey("share.version")) {
+                admin.updateFeatures(Map.of("share.version", on), new UpdateFeaturesOptions()).all().get();
+            }
         }
         Properties config = clientConfig();
         config.put("group.id", text("group"));
@@ -679,18 +679,33 @@ public final class LabClient {
 
     /** Writes a segment with plain and compressed messages of Kafka before 0.11. */
     private void oldSegment() throws Exception {
+        Class<?> batch = recordClass("MemoryRecords"), record = recordClass("SimpleRecord");
+        var withRecords = batch.getMethod("withRecords", byte.class, long.class, Compression.class, TimestampType.class, record.arrayType());
         ByteBuffer segment = ByteBuffer.allocate(1 << 16);
         long offset = 0;
         for (byte magic = 0; magic < 2; magic++) {
             for (Compression compression : List.of(Compression.NONE, Compression.gzip().build())) {
                 long time = magic == 0 ? -1 : System.currentTimeMillis();
-                segment.put(MemoryRecords.withRecords(magic, offset, compression, TimestampType.CREATE_TIME,
-                    new SimpleRecord(time, numbered(offset)), new SimpleRecord(time, numbered(offset + 1))).buffer());
+                Object[] two = (Object[]) java.lang.reflect.Array.newInstance(record, 2);
+                for (int at = 0; at < 2; at++) {
+                    two[at] = record.getConstructor(long.class, byte[].class).newInstance(time, numbered(offset + at));
+                }
+                Object records = withRecords.invoke(null, magic, offset, compression, TimestampType.CREATE_TIME, two);
+                segment.put((ByteBuffer) batch.getMethod("buffer").invoke(records));
                 offset += 2;
             }
         }
         Files.write(Path.of(text("file")), Arrays.copyOf(segment.array(), segment.position()));
         print(Map.of("records", offset));
+    }
+
+    /** The package of these classes depends on the version of Kafka. */
+    private static Class<?> recordClass(String name) throws ClassNotFoundException {
+        try {
+            return Class.forName("org.apache.kafka.common.record.internal." + name);
+        } catch (ClassNotFoundException older) {
+            return Class.forName("org.apache.kafka.common.record." + name);
+        }
     }
 
     // ---- proof

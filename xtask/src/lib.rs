@@ -32,6 +32,8 @@ pub mod tidy;
 mod tool;
 mod unit;
 
+pub use e2e::single::matrix;
+
 /// Prints progress or an error to standard error. Standard output is reserved for the result of a task.
 #[expect(clippy::print_stderr, reason = "the output of a task for its user")]
 pub fn say(line: &str) {

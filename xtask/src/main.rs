@@ -35,6 +35,8 @@ enum Task {
         #[command(subcommand)]
         command: xtask::lab::Command,
     },
+    /// Run kbo on every supported image and version of Kafka, and write docs/supported.md (needs root).
+    Matrix(xtask::matrix::Args),
     /// Run the simulation, which tests all of kbo in memory with random faults.
     Sim(xtask::sim::Args),
     /// Change the code in small ways, one at a time, and see that a test finds each.
@@ -66,6 +68,7 @@ fn main() -> ExitCode {
         Task::Dist(args) => xtask::dist::run(&args),
         Task::Reference(args) => xtask::reference::run(&args),
         Task::Lab { command } => xtask::lab::run(command),
+        Task::Matrix(args) => xtask::matrix::run(&args),
         Task::Sim(args) => xtask::sim::run(&args),
         Task::Mutants(args) => xtask::mutants::run(&args),
         Task::Fuzz(args) => xtask::fuzz::run(&args),

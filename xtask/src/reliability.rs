@@ -47,6 +47,19 @@ pub(crate) fn record_figure_rows(task: &str, head: &str, rows: &[String]) -> Res
     change(PERFORMANCE, task, |old| merged(old, head, rows))
 }
 
+/// Takes a row into the table of docs/supported.md, which stays sorted.
+///
+/// # Errors
+/// As [`record`].
+pub(crate) fn record_supported(head: &str, row: String) -> Result<()> {
+    change("docs/supported.md", "matrix", |old| {
+        let table = merged(old, head, &[row]);
+        let mut lines: Vec<&str> = table.lines().collect();
+        lines[2..].sort_unstable();
+        lines.join("\n")
+    })
+}
+
 fn change(document: &str, task: &str, new: impl FnOnce(&str) -> String) -> Result<()> {
     let path = path(document)?;
     let text = fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;

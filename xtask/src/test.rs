@@ -113,6 +113,9 @@ pub struct Args {
     /// Only end-to-end cases whose names contain one of these
     #[arg(long, num_args = 1.., value_name = "SUBSTRING")]
     case: Vec<String>,
+    /// In the suite single, pull the published images of Kafka instead of building look-alikes
+    #[arg(long)]
+    real_images: bool,
     /// Skip the end-to-end suites and the packages
     #[arg(long)]
     fast: bool,
@@ -179,6 +182,7 @@ enum Ended {
 ///
 /// Fails if the tests cannot be started. Failed suites only change the exit code.
 pub fn run(args: &Args) -> Result<ExitCode> {
+    lab::Image::use_real(args.real_images);
     let ci = std::env::var_os("CI").is_some_and(|value| value == "true");
     if ci && args.fast {
         bail!("--fast skips the end-to-end suites, but CI=true requires all suites");

@@ -138,6 +138,7 @@ async fn real_backup(store: &DirStore, id: &BackupId, dirs: &[NodeDir<'_>]) -> M
                 kafka_version: Some("4.1.1".to_owned()),
                 clean_stop: None,
                 degraded: false,
+                left_out: vec![],
             });
         }
         archives.push(report.record(node, *dataset));

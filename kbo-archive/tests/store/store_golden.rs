@@ -115,6 +115,7 @@ fn full() -> Manifest {
         kafka_version: Some("4.1.1".to_owned()),
         clean_stop,
         degraded: false,
+        left_out: vec![],
     };
     Manifest {
         format: 2,

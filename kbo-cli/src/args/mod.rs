@@ -11,11 +11,13 @@ mod repository;
 mod schedule;
 mod setup;
 mod store;
+mod time;
 mod topics;
 
 use std::path::PathBuf;
 
 use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
+use kbo::discovery::Choice;
 use kbo_core::ids::ScheduleName;
 
 use crate::progress::ProgressMode;
@@ -28,6 +30,7 @@ pub(crate) use repository::{CopyArgs, CopyTarget, KeyAction, RepositoryAction, R
 pub(crate) use schedule::{InstallArgs, Kind, RemoveArgs, ScheduleAction, ScheduleArgs, ScheduleRoot};
 pub(crate) use setup::{ImportConfigArgs, InitArgs, SshSetupArgs, SurveyArgs};
 pub(crate) use store::{AdoptArgs, ExportArgs, ImportArgs, PinArgs, ReportArgs, RotateArgs, UnpinArgs, VerifyArgs};
+pub(crate) use time::Time;
 pub(crate) use topics::{CatArgs, DiffArgs, Format, Isolation, ReplayArgs, TopicsArgs};
 
 /// Consistent backups of whole Kafka clusters
@@ -48,9 +51,15 @@ pub(crate) struct Cli {
 /// Options of every command.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Global {
-    /// Configuration file [default: ./kbo.toml, ~/.config/kbo/kbo.toml, /etc/kbo/kbo.toml]
+    /// Configuration file [default: ./kbo.toml, ~/.config/kbo/kbo.toml, /etc/kbo/kbo.toml; without any, this folder's Compose project]
     #[arg(long, global = true, env = "KBO_CONFIG", value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
+    /// Work on the Kafka nodes of this Compose project, without a kbo.toml
+    #[arg(long, global = true, value_name = "PROJECT")]
+    pub(crate) compose: Option<String>,
+    /// Work on the cluster of this Kafka container, without a kbo.toml
+    #[arg(long, global = true, value_name = "NAME", conflicts_with = "compose")]
+    pub(crate) container: Option<String>,
     /// Work on the backups of the second repository
     // `kbo diff` has an argument with the id `second`.
     #[arg(id = "on_second", long = "second", global = true)]
@@ -73,6 +82,29 @@ pub(crate) struct Global {
     /// Do not run; report a failed run if this systemd service lacks a disk (schedules pass it by themselves)
     #[arg(long, hide = true, value_name = "SERVICE")]
     pub(crate) after_failure_of: Option<String>,
+}
+
+impl Global {
+    /// The choice of `--compose` or `--container`.
+    pub(crate) fn containers(&self) -> Option<Choice> {
+        self.compose
+            .clone()
+            .map(Choice::Compose)
+            .or(self.container.clone().map(Choice::Container))
+    }
+
+    /// Which cluster is meant. Options win over `KBO_CONFIG`.
+    pub(crate) fn choice(&self) -> Choice {
+        self.containers()
+            .or(self.config.clone().map(Choice::File))
+            .unwrap_or(Choice::Here)
+    }
+
+    /// How many options on the command line choose a cluster. clap would count `KBO_CONFIG` as one.
+    pub(crate) fn choices(&self) -> usize {
+        let has_file = self.config.is_some() && self.config != std::env::var_os("KBO_CONFIG").map(PathBuf::from);
+        usize::from(has_file) + self.compose.iter().chain(&self.container).count()
+    }
 }
 
 /// The commands.
@@ -209,6 +241,17 @@ impl Command {
         }
     }
 
+    /// Whether it replaces or deletes what is on the nodes.
+    pub(crate) fn replaces_data(&self) -> bool {
+        match self {
+            Command::Restore(_) | Command::Previous(_) | Command::Replay(_) | Command::Release(_) => true,
+            Command::Format(_) | Command::Remove(_) => true,
+            Command::Create(args) => args.recreate,
+            Command::Certs(args) => args.action.is_deployment(),
+            _ => false,
+        }
+    }
+
     /// The value of `--parallel`, for commands that have it.
     pub(crate) fn parallel(&self) -> Option<usize> {
         let order = match self {
@@ -317,6 +360,9 @@ pub(crate) struct RestoreArgs {
     /// Do not ask for confirmation
     #[arg(short, long)]
     pub(crate) yes: bool,
+    /// Also replace the configuration directories that are not empty, such as mounted secrets
+    #[arg(long, conflicts_with_all = ["topic", "onto", "only"])]
+    pub(crate) replace_config: bool,
     /// Keep the replaced data until `kbo previous discard`
     #[arg(long)]
     pub(crate) keep_previous: bool,

@@ -62,11 +62,13 @@ pub(crate) struct SshSetupArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = "kbo init                                                 # interactive
+#[command(
+    after_help = "kbo init                                                 # this folder's Compose project, else interactive
 kbo init --host 10.0.0.21 --host ops@10.0.0.31:2222 --name dev --cold /backup/cold
 kbo init --docker --name dev --cold /backup/cold         # containers of this machine's engine
 kbo init --docker --cluster dev --cold /backup/cold      # one compose project, if there are several clusters
-kbo init --from s3://backups/kafka                       # the kbo.toml that the backups there carry")]
+kbo init --from s3://backups/kafka                       # the kbo.toml that the backups there carry"
+)]
 pub(crate) struct InitArgs {
     /// Host of a node; can be repeated
     #[arg(long = "host", value_name = "[USER@]HOST[:PORT]", conflicts_with = "docker")]

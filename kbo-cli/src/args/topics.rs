@@ -4,9 +4,8 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
-use jiff::Timestamp;
-use jiff::civil::DateTime;
-use jiff::tz::TimeZone;
+
+use super::Time;
 
 #[derive(Debug, Args)]
 pub(crate) struct TopicsArgs {
@@ -41,12 +40,12 @@ pub(crate) struct CatArgs {
     /// Read only these offsets: A..B (without B), A.., ..B, or a single one
     #[arg(long, value_name = "A..B", value_parser = offsets)]
     pub(crate) offset: Option<Range<i64>>,
-    /// Read only records from this time on, such as 2026-11-22T03:00:00Z
-    #[arg(long, value_name = "TIME", value_parser = time)]
-    pub(crate) since: Option<Timestamp>,
+    /// Read only records from this time on: 2026-11-22T03:00:00Z, 1h, "2 days ago", yesterday; UTC unless it names a zone
+    #[arg(long, value_name = "TIME")]
+    pub(crate) since: Option<Time>,
     /// Read only records before this time
-    #[arg(long, value_name = "TIME", value_parser = time)]
-    pub(crate) until: Option<Timestamp>,
+    #[arg(long, value_name = "TIME")]
+    pub(crate) until: Option<Time>,
     /// Read only records with this key
     #[arg(long)]
     pub(crate) key: Option<String>,
@@ -128,12 +127,12 @@ pub(crate) struct ReplayArgs {
     /// Client properties with TLS and SASL for --bootstrap, as for Kafka's own tools
     #[arg(long, value_name = "FILE", requires = "bootstrap")]
     pub(crate) command_config: Option<PathBuf>,
-    /// Write only records from this time on, such as 2026-11-22T03:00:00Z
-    #[arg(long, value_name = "TIME", value_parser = time)]
-    pub(crate) since: Option<Timestamp>,
+    /// Write only records from this time on: 2026-11-22T03:00:00Z, 1h, "2 days ago", yesterday; UTC unless it names a zone
+    #[arg(long, value_name = "TIME")]
+    pub(crate) since: Option<Time>,
     /// Write only records before this time
-    #[arg(long, value_name = "TIME", value_parser = time)]
-    pub(crate) until: Option<Timestamp>,
+    #[arg(long, value_name = "TIME")]
+    pub(crate) until: Option<Time>,
     /// Write only the records of this partition
     #[arg(long, value_name = "P")]
     pub(crate) partition: Option<i32>,
@@ -190,15 +189,6 @@ fn offsets(text: &str) -> Result<Range<i64>, String> {
     }
 }
 
-/// A time; without a time zone it is in UTC.
-fn time(text: &str) -> Result<Timestamp, String> {
-    // jiff would ignore the name of a time zone here.
-    let without_zone = || text.parse::<DateTime>().ok().filter(|_| !text.contains('['));
-    let in_utc = || Some(without_zone()?.to_zoned(TimeZone::UTC).ok()?.timestamp());
-    let time = text.parse().ok().or_else(in_utc);
-    time.ok_or_else(|| "write a time such as 2026-11-22T03:00:00Z, or a date".to_owned())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -217,20 +207,5 @@ mod tests {
         for text in ["", "9..5", "5..5", "-1", "-3..4", "a", "1..2..3"] {
             assert!(offsets(text).is_err(), "{text:?}");
         }
-    }
-
-    #[test]
-    fn a_time_without_a_zone_is_in_utc() {
-        let expected: Timestamp = "2026-11-22T03:00:00Z".parse().unwrap();
-        for text in [
-            "2026-11-22T03:00:00Z",
-            "2026-11-22T04:00:00+01:00",
-            "2026-11-22 03:00",
-            "2026-11-22T03:00:00",
-        ] {
-            assert_eq!(time(text), Ok(expected), "{text}");
-        }
-        assert_eq!(time("2026-11-22"), Ok("2026-11-22T00:00:00Z".parse().unwrap()));
-        assert!(time("yesterday").is_err());
     }
 }

@@ -16,7 +16,7 @@ use serde_json::Value;
 use super::topics::{missing, moment, seen};
 use super::{Context, Ended, Error, Outcome};
 use crate::answer::Answer;
-use crate::args::{CatArgs, Format, Isolation};
+use crate::args::{CatArgs, Format, Isolation, Time};
 use crate::{output, terminal};
 
 /// Bytes of records that fit into the document of `--json`.
@@ -94,7 +94,7 @@ pub(super) async fn run(context: &Context, args: &CatArgs) -> Ended {
 
 fn chosen(args: &CatArgs) -> Chosen {
     let milliseconds = |time: Timestamp| time.as_millisecond();
-    let times = match (args.since, args.until) {
+    let times = match Time::range(args.since, args.until) {
         (None, None) => None,
         (since, until) => Some(since.map_or(i64::MIN, milliseconds)..until.map_or(i64::MAX, milliseconds)),
     };

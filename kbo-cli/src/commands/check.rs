@@ -1,4 +1,6 @@
-//! `kbo check`: runs only the preflight of a backup.
+//! `kbo check`: the preflight of a backup, and what else would fail it.
+
+mod centre;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +8,7 @@ use kbo::{BackupKind, Plan};
 use kbo_core::config::{Access, Ssh};
 use kbo_core::ids::NodeName;
 use kbo_core::ports::node::NodeFacts;
-use kbo_core::preflight::Finding;
+use kbo_core::preflight::{Finding, refuses};
 use kbo_core::text::human;
 use serde::Serialize;
 
@@ -48,7 +50,7 @@ pub(super) async fn run(context: &Context) -> Ended {
 pub(super) struct Checked {
     pub(super) outcome: Outcome,
     plan: Plan,
-    /// Those of the plan, and what keeps schedules from running.
+    /// Those of this machine and of the plan, and what keeps schedules from running.
     findings: Vec<Finding>,
     /// Addresses taken from `~/.ssh/config`, by node.
     addresses: BTreeMap<NodeName, String>,
@@ -59,20 +61,19 @@ pub(super) struct Checked {
 /// Runs preflight without printing the result.
 pub(super) async fn examine(context: &Context) -> Result<Checked, Error> {
     let plan = context.cluster.plan_backup(BackupKind::Cluster).await?;
+    let mut findings = centre::findings(context).await?;
+    findings.retain(|finding| !plan.findings().contains(finding));
+    findings.extend_from_slice(plan.findings());
     context.progress.pauses();
-    let outcome = match plan.is_refused() {
+    let outcome = match refuses(&findings) {
         true => Outcome::Refused,
         false => Outcome::Done,
     };
     let obstacles = super::schedule::obstacles::of_cluster(context).into_iter();
+    findings.extend(obstacles.map(Finding::warning));
     let mut checked = Checked {
         outcome,
-        findings: plan
-            .findings()
-            .iter()
-            .cloned()
-            .chain(obstacles.map(Finding::warning))
-            .collect(),
+        findings,
         plan,
         addresses: BTreeMap::new(),
         unfollowed: BTreeSet::new(),

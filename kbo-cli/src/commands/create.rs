@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use kbo::containers::{bodies, variables};
+use kbo::containers::{bodies, known_variables};
 use kbo::{Cluster, Wanted};
-use kbo_core::container::{Body, Captured, captured};
+use kbo_core::container::{Body, Captured, captured, compose_up};
 use kbo_core::ids::NodeName;
 use kbo_core::orchestrator::CreateRequest;
 use kbo_core::ports::store::BackupStore;
@@ -55,16 +55,7 @@ async fn captured_bodies(
         .filter(|record| chosen.is_empty() || chosen.contains(&record.name))
     {
         let name = &record.name;
-        let definition = context.config().containers.get(name);
-        let known = match definition {
-            Some(definition) => variables(definition).map(|more| {
-                let mut known = definition.environment.clone();
-                known.extend(more);
-                known
-            }),
-            None => Ok(BTreeMap::new()),
-        };
-        let known = known.map_err(|error| Error::new(error.outcome, format!("{name}: {error}")))?;
+        let known = known_variables(context.config(), name)?;
         let inspected = record
             .container
             .as_ref()
@@ -83,9 +74,9 @@ async fn captured_bodies(
                 "{name}: backup {id} has the names but not the secret values of: {}",
                 lacking.join(", ")
             );
-            return Err(Error::new(Outcome::Usage, text).hint(
-                "put the variables into a file, one NAME=VALUE per line, and set it as `environment_file` of this node's container in kbo.toml; if the secret is in the command, define the container in kbo.toml",
-            ));
+            let by_compose = compose_up(&body.0).map(|hint| hint + "; or ").unwrap_or_default();
+            let by_file = "put the variables into a file, one NAME=VALUE per line, and set it as `environment_file` of this node's container in kbo.toml; if the secret is in the command, define the container in kbo.toml";
+            return Err(Error::new(Outcome::Usage, text).hint(by_compose + by_file));
         }
         bodies.insert(name.clone(), body);
     }

@@ -46,7 +46,8 @@ mod verify;
 
 use std::path::PathBuf;
 
-use kbo::{Accepts, Cancel, Cluster, Locking, config};
+use kbo::discovery::{Located, is_note, locate};
+use kbo::{Accepts, Cancel, Cluster, Locking};
 use kbo_core::config::Config;
 use kbo_core::manifest::BackupKind;
 use kbo_core::plan::Mode;
@@ -205,24 +206,37 @@ async fn on(cli: &Cli, needs: Needs, work: impl AsyncFnOnce(&Context) -> Ended) 
     if failure != Some(Outcome::Interrupted) {
         health::publish(&context, &cli.command, failure == Some(Outcome::Damaged)).await;
     }
-    ended
+    ended.map_err(|error| match &error.hint {
+        Some(hint) if hint.contains("under [") && is_note(&context.file) => {
+            let hint = format!("`kbo init` writes the kbo.toml of this cluster; there, {hint}");
+            error.hint(hint)
+        }
+        _ => error,
+    })
 }
 
 /// Opens the cluster. If that fails for a backup, it counts as a failed run: hooks and metrics report it.
 async fn begin(cli: &Cli, needs: Needs) -> Result<Context, Box<Answer>> {
     let failed = cli.global.after_failure_of.as_deref();
     let unmounted = failed.map(schedule::obstacles::unmounted).transpose()?;
-    let (config, file) = match config::load(cli.global.config.as_deref()) {
-        Ok(loaded) => loaded,
+    let located = match locate(&cli.global.choice()).await {
+        Ok(located) => located,
         Err(error) => return Err(Box::new(unread::report_failure(cli, error).await)),
     };
+    let refusal = unmounted.or(vet(cli, needs, &located).await);
+    let Located { config, file, .. } = located.clone();
     let cancel = Cancel::default();
-    let prepared = match unmounted {
+    let prepared = match refusal {
         Some(error) => Err(error),
         None => prepare(cli, needs, config.clone(), file.clone(), cancel.clone()).await,
     };
     let error = match prepared {
-        Ok(context) => return Ok(context),
+        Ok(context) => {
+            if matches!(cli.command, Command::Check | Command::Backup(_) | Command::Restore(_)) {
+                located.await_start(&context.cluster).await;
+            }
+            return Ok(context);
+        }
         Err(error) => error,
     };
     Err(Box::new(match &cli.command {
@@ -241,6 +255,27 @@ async fn begin(cli: &Cli, needs: Needs) -> Result<Context, Box<Answer>> {
         }
         _ => error.into(),
     }))
+}
+
+/// Warns of a choice of cluster that may surprise. Returns why the command cannot work on it.
+async fn vet(cli: &Cli, needs: Needs, located: &Located) -> Option<Error> {
+    let mut warning = located.warning.clone();
+    if cli.command.replaces_data() && cli.global.choices() == 0 {
+        warning = warning.or(located.overshadows().await);
+    }
+    if let Some(text) = warning {
+        output::error_spans(&[(Tone::Warning, format!("warning: {text}"))]);
+    }
+    let needs_containers = match &cli.command {
+        Command::Recover => false,
+        Command::Replay(args) => args.cluster.is_none() && args.bootstrap.is_empty(),
+        _ => matches!(needs, Needs::Look | Needs::Change | Needs::ChangeVolumes),
+    };
+    match (&located.absent, &cli.command) {
+        (Some(error), _) if needs_containers => Some(error.clone()),
+        (_, Command::Check | Command::Backup(_) | Command::Import(_)) => located.fleeting_store().await,
+        _ => None,
+    }
 }
 
 async fn prepare(cli: &Cli, needs: Needs, mut config: Config, file: PathBuf, cancel: Cancel) -> Result<Context, Error> {

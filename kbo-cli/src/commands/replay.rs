@@ -5,7 +5,7 @@ use kbo::replay::{Existing, Reached, Replay, ReplayEvent, Replayed, Target};
 use super::topics::seen;
 use super::{Context, Ended, Error};
 use crate::answer::Answer;
-use crate::args::ReplayArgs;
+use crate::args::{ReplayArgs, Time};
 use crate::{interrupt, open, output};
 
 pub(super) async fn run(context: &Context, args: &ReplayArgs) -> Ended {
@@ -50,8 +50,9 @@ pub(super) async fn run(context: &Context, args: &ReplayArgs) -> Ended {
             .map(|hint| format!("{hint}; then "))
             .unwrap_or_default();
         let hint = format!(
-            "{first}run the same command again with backup {}: it writes only what is missing",
-            seen.id
+            "{first}run the same command again with backup {}{}: it writes only what is missing",
+            seen.id,
+            fixed_times(args)
         );
         output::error_line(&format!("hint: {hint}"));
         answer = answer.with("hint", &hint);
@@ -62,11 +63,25 @@ pub(super) async fn run(context: &Context, args: &ReplayArgs) -> Ended {
         .warnings(replayed.warnings))
 }
 
+/// The times that relative ones stand for. A later run would take `1h` for other records.
+fn fixed_times(args: &ReplayArgs) -> String {
+    let times = [("--since", args.since), ("--until", args.until)].into_iter();
+    times
+        .filter_map(|(option, time)| Some(format!(" {option} {}", time.filter(|time| time.is_relative)?.at)))
+        .collect()
+}
+
 fn request(args: &ReplayArgs) -> Replay {
+    let fixed = fixed_times(args);
+    if !fixed.is_empty() {
+        output::error_line(&format!(
+            "note: to continue this replay after an interruption, write{fixed}"
+        ));
+    }
     let mut replay = Replay::of(&args.topic);
     replay.to = args.to.clone();
     replay.partition = args.partition;
-    (replay.since, replay.until) = (args.since, args.until);
+    (replay.since, replay.until) = Time::range(args.since, args.until);
     replay.partitions = args.partitions;
     replay.settings = args.set.iter().cloned().collect();
     replay.groups = args.groups;

@@ -27,6 +27,7 @@ pub(super) async fn run(context: &Context, args: &RestoreArgs) -> Ended {
     let mut restore = Restore::of(backup)
         .only(datasets)
         .other_cluster(args.other_cluster)
+        .replace_config(args.replace_config)
         .let_expire(args.let_expire)
         .previous(match (args.keep_previous, args.discard_previous) {
             (true, _) => Previous::Keep,

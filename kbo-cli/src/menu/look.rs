@@ -1,10 +1,10 @@
 //! Queries the cluster for the top of the menu, in the background and with a time limit. Results are shown as they
 //! arrive.
 
-use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use kbo::discovery::{Choice, Located, locate};
 use kbo::{Cancel, Kbo, Passphrases, Stores, config};
 use kbo_core::belonging::{Identity, identity};
 use kbo_core::config::Config;
@@ -39,13 +39,13 @@ impl Drop for Look {
 }
 
 /// Loads the configuration, with its state for the top of the menu.
-pub(super) fn configuration(given: Option<&Path>) -> (Configuration, Option<Config>) {
-    match config::load(given) {
-        Ok((config, file)) => {
+pub(super) async fn configuration(choice: &Choice) -> (Configuration, Option<Config>) {
+    match locate(choice).await {
+        Ok(Located { config, file, .. }) => {
             let cluster = config.cluster_name.to_string();
             (Configuration::Loaded { file, cluster }, Some(config))
         }
-        Err(_) if !config::is_anywhere(given) => (Configuration::None, None),
+        Err(_) if *choice == Choice::Here && !config::is_anywhere(None) => (Configuration::None, None),
         Err(error) => (Configuration::Wrong(error.message), None),
     }
 }

@@ -78,7 +78,7 @@ struct Menu<'a> {
     screen: Screen,
     /// Global options passed on to its commands.
     inherited: Vec<String>,
-    given: Option<PathBuf>,
+    choice: kbo::discovery::Choice,
     config: Option<Config>,
     passphrases: Passphrases,
     look: Look,
@@ -91,7 +91,7 @@ impl<'a> Menu<'a> {
             runtime,
             screen: Screen::open()?,
             inherited: words::inherited(global, environment.as_deref()),
-            given: global.config.clone(),
+            choice: global.choice(),
             config: None,
             passphrases: Passphrases::default(),
             look: Look::new(Configuration::None, None),
@@ -106,7 +106,7 @@ impl<'a> Menu<'a> {
         if self.look.has_wrong_passphrase() {
             self.passphrases.forget();
         }
-        let (configuration, config) = look::configuration(self.given.as_deref());
+        let (configuration, config) = self.runtime.block_on(look::configuration(&self.choice));
         self.look = Look::new(configuration, config.as_ref());
         if let Some(config) = &config {
             for key in self.passphrases.lacking(config) {

@@ -59,6 +59,8 @@ pub(super) fn inherited(global: &Global, environment: Option<&Path>) -> Vec<Stri
     if let Some(config) = global.config.as_deref().filter(|config| Some(*config) != environment) {
         words.extend(["--config".to_owned(), config.display().to_string()]);
     }
+    words.extend(global.compose.iter().map(|project| format!("--compose={project}")));
+    words.extend(global.container.iter().map(|name| format!("--container={name}")));
     match (global.quiet, global.verbose) {
         (true, _) => words.push("-q".to_owned()),
         (false, 0) => {}
@@ -123,6 +125,8 @@ mod tests {
     fn the_commands_are_given_what_the_menu_was_given() {
         let global = |config: Option<&str>, verbose, quiet| Global {
             config: config.map(Into::into),
+            compose: None,
+            container: None,
             second: false,
             json: false,
             verbose,

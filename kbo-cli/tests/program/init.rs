@@ -1,9 +1,10 @@
-//! `kbo init` with a fake container engine.
+//! `kbo init`, and commands without a kbo.toml, with a fake container engine.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::{UnixListener, UnixStream};
-use std::process::{Command, Stdio};
+use std::path::Path;
+use std::process::{Command, Output, Stdio};
 use std::sync::Arc;
 use std::thread;
 
@@ -90,10 +91,19 @@ impl Engine {
         let _ = (&stream).write_all(&[head.as_bytes(), &body].concat());
     }
 
-    /// Runs `kbo init --docker --dry-run` with more options. Returns the exit code and the document.
-    fn init(self, more: &[&str]) -> (i32, Value) {
-        let home = tempfile::tempdir().unwrap();
-        let socket = home.path().join("engine.sock");
+    /// Makes `folder` the working directory of a project.
+    fn started_in(mut self, project: &str, folder: &Path) -> Self {
+        for labels in self.containers.iter_mut().map(|known| &mut known["Config"]["Labels"]) {
+            if labels["com.docker.compose.project"] == project {
+                labels["com.docker.compose.project.working_dir"] = json!(folder);
+            }
+        }
+        self
+    }
+
+    /// Runs kbo in `home`, with this engine as that of the shell.
+    fn kbo(self, home: &Path, arguments: &[&str]) -> Output {
+        let socket = home.join("engine.sock");
         let listener = UnixListener::bind(&socket).unwrap();
         let engine = Arc::new(self);
         thread::spawn(move || {
@@ -103,13 +113,37 @@ impl Engine {
             }
         });
         let output = Command::new(env!("CARGO_BIN_EXE_kbo"))
-            .args(["--json", "init", "--dry-run", "--docker"])
-            .arg(format!("unix://{}", socket.display()))
-            .args(more)
-            .env("HOME", home.path())
+            .args(arguments)
+            .current_dir(home)
+            .env("DOCKER_HOST", format!("unix://{}", socket.display()))
+            .env("HOME", home)
+            .env_remove("XDG_DATA_HOME")
             .stdin(Stdio::null())
             .output()
             .unwrap();
+        std::fs::remove_file(socket).unwrap();
+        output
+    }
+
+    /// Checks the exit code of a command, and that it prints `expected`.
+    #[track_caller]
+    fn says(self, home: &Path, command: &str, code: i32, expected: &str) {
+        let output = self.kbo(home, &command.split(' ').collect::<Vec<_>>());
+        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(
+            output.status.code() == Some(code) && said.contains(expected),
+            "{}: {said}",
+            output.status
+        );
+    }
+
+    /// Runs `kbo init --docker --dry-run` with more options. Returns the exit code and the document.
+    fn init(self, more: &[&str]) -> (i32, Value) {
+        let home = tempfile::tempdir().unwrap();
+        let output = self.kbo(
+            home.path(),
+            &[&["--json", "init", "--dry-run", "--docker"], more].concat(),
+        );
         let text = String::from_utf8(output.stdout).unwrap();
         (output.status.code().unwrap(), serde_json::from_str(&text).unwrap())
     }
@@ -219,5 +253,57 @@ fn a_properties_file_beside_the_data_still_makes_a_file_that_loads() {
     assert!(
         document["warnings"].to_string().contains("beside the data of kafka1"),
         "{document}"
+    );
+}
+
+#[test]
+fn without_a_file_the_folder_or_an_option_chooses_and_nothing_is_guessed() {
+    let temp = tempfile::tempdir().unwrap();
+    let (home, both) = (temp.path(), "--compose dev or --compose test");
+    let here = || two_clusters().started_in("dev", home);
+    two_clusters().says(home, "list", 2, both);
+    here().started_in("test", home).says(home, "list", 2, both);
+    here().says(home, "list --container dev-topics", 2, "it runs kafka-topics.sh");
+    here().says(home, "--config x list --compose dev", 2, "only one");
+    here().says(home, "init --dry-run", 0, ".local/share/kbo/dev\"");
+    here().says(home, "init --dry-run --container test-kafka2", 0, "test-kafka3");
+    assert!(!home.join(".local").exists());
+}
+
+#[test]
+fn two_single_nodes_with_the_ids_of_their_image_are_two_clusters() {
+    let temp = tempfile::tempdir().unwrap();
+    let node = ["KAFKA_PROCESS_ROLES=broker,controller", "KAFKA_NODE_ID=1"];
+    let engine = || {
+        Engine::default()
+            .with("a", "p", RUN, &node, &[])
+            .with("b", "p", RUN, &node, &[])
+    };
+    engine().says(temp.path(), "list --compose p", 2, "--container a or --container b");
+    engine().says(
+        temp.path(),
+        "init --dry-run --container b",
+        0,
+        "data = \"/tmp/kafka-logs\"",
+    );
+}
+
+#[test]
+fn a_project_is_remembered_when_it_is_down_and_named_when_a_file_wins_over_it() {
+    let temp = tempfile::tempdir().unwrap();
+    let home = temp.path();
+    let here = || two_clusters().started_in("dev", home);
+    here().says(home, "list", 0, "no backups");
+    Engine::default().says(home, "list", 0, "no backups");
+    Engine::default().says(home, "restore latest --yes", 3, "=dev docker compose up -d");
+
+    let other = here().kbo(home, &["init", "--dry-run", "--compose", "test"]).stdout;
+    std::fs::create_dir_all(home.join(".config/kbo")).unwrap();
+    std::fs::write(home.join(".config/kbo/kbo.toml"), other).unwrap();
+    here().says(
+        home,
+        "restore latest --yes -q",
+        2,
+        "wins over this folder's Compose project dev",
     );
 }

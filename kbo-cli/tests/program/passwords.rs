@@ -20,6 +20,15 @@ fn write(scene: &Scene, text: &str) -> String {
     file.display().to_string()
 }
 
+#[test]
+fn a_password_file_that_an_editor_has_saved_again_still_opens_the_repository() {
+    let scene = with_repository();
+    write(&scene, "first\n");
+    done(&scene, &["repository", "init"]);
+    write(&scene, "\u{feff}first\r\na remark\r\n");
+    done(&scene, &["repository", "stats"]);
+}
+
 fn restic(scene: &Scene, arguments: &[&str]) -> bool {
     let mut restic = Command::new("restic");
     restic

@@ -184,6 +184,23 @@ fn a_store_of_a_later_format_is_exit_2_and_no_damage() {
     );
 }
 
+#[test]
+fn a_check_refuses_what_would_fail_the_backup_on_this_machine() {
+    let scene = Scene::new();
+    let is_refused_for = |words: &str| {
+        let (_, document) = scene.json(&["check"]);
+        let mut findings = document["data"]["findings"].as_array().unwrap().iter();
+        findings.any(|finding| finding["severity"] == "refusal" && finding["message"].to_string().contains(words))
+    };
+    scene.configure("[hooks]\nbefore = [[\"/nowhere/hook\"]]\n");
+    assert!(is_refused_for("/nowhere/hook"));
+    scene.configure("");
+    fs::remove_dir_all(scene.store()).unwrap();
+    assert!(!is_refused_for("the store") && !scene.store().exists());
+    std::os::unix::fs::symlink("unmounted/cold", scene.store()).unwrap();
+    assert!(is_refused_for("the store"));
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_locked_cluster_is_exit_6_and_says_whose_lock_it_is() {
     let scene = Scene::new();

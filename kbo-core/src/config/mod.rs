@@ -47,6 +47,8 @@ pub struct Config {
     pub ssh_config_files: Vec<PathBuf>,
     /// Container definitions for `kbo run`, for nodes with a known image.
     pub containers: BTreeMap<NodeName, Definition>,
+    /// The `environment_file` of each node's container, even if only a backup defines that container.
+    pub environment_files: BTreeMap<NodeName, PathBuf>,
     /// `storage`
     pub storage: Storage,
     /// `retention`

@@ -43,6 +43,9 @@ pub struct Raw {
     /// `[backup]`: how backups are made
     #[serde(default)]
     pub backup: RawBackup,
+    /// `[restore]`: what a restore replaces
+    #[serde(default, skip_serializing_if = "RawRestore::is_unset")]
+    pub restore: RawRestore,
     /// `[archive]`: how archives are made
     #[serde(default)]
     pub archive: RawArchive,
@@ -248,6 +251,23 @@ pub struct RawBackup {
     /// Back up a cluster even if a broker is dead, a log dir is offline or partitions have no leader. The backup is
     /// marked as degraded. Default false.
     pub allow_degraded: Option<bool>,
+}
+
+/// `[restore]`
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct RawRestore {
+    /// Restore a configuration directory only if it is empty, or with `--replace-config` or `--only config`. It may hold
+    /// renewed keys, or files of a checkout. Default false; `kbo init` writes true.
+    pub keep_config: Option<bool>,
+}
+
+impl RawRestore {
+    fn is_unset(&self) -> bool {
+        self.keep_config.is_none()
+    }
 }
 
 /// `[archive]`

@@ -51,7 +51,13 @@ impl Config {
         };
         let mut access = BTreeMap::new();
         let mut containers = BTreeMap::new();
+        let mut environment_files = BTreeMap::new();
         for (node, checked) in raw.node.iter().zip(&nodes) {
+            let file = levels(raw, node)
+                .into_iter()
+                .rev()
+                .find_map(|level| level.environment_file.as_ref());
+            environment_files.extend(file.map(|file| (checked.name.clone(), expand(file, home))));
             access.insert(checked.name.clone(), self::access(raw, node, home, ssh_config)?);
             if let Some(container) = container(raw, node, checked, settings.stop_timeout, home)? {
                 containers.insert(checked.name.clone(), container);
@@ -68,7 +74,8 @@ impl Config {
                 .as_deref()
                 .map(|text| id::<ClusterId>("cluster.id", text))
                 .transpose()?,
-            cluster: Cluster::new(nodes, raw.order.startup.as_deref())?,
+            cluster: Cluster::new(nodes, raw.order.startup.as_deref())?
+                .keeping_config(raw.restore.keep_config == Some(true)),
             access,
             ssh_config_files: ssh_config.files().to_vec(),
             storage: Storage {
@@ -78,6 +85,7 @@ impl Config {
                 is_on_second: false,
             },
             containers,
+            environment_files,
             retention,
             settings,
             kafka: super::kafka::kafka(raw, home)?,

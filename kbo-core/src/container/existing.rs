@@ -7,6 +7,7 @@ use serde_json::Value;
 use crate::inventory::Node;
 use crate::ports::node::ContainerFacts;
 use crate::preflight::Finding;
+use crate::text::quoted;
 
 /// Where Bitnami's image looks for mounted configuration and certificates.
 const BITNAMI_MOUNTED: &str = "/bitnami/kafka/config";
@@ -66,4 +67,37 @@ pub fn copied_once(node: &Node, container: &ContainerFacts, dir: &str) -> Option
         node.container, node.name
     );
     Some(Finding::warning(text).on(&node.name).hint(hint))
+}
+
+/// How to get a container back that Compose has made, by the labels in its inspect or in a request's body; `None` for other containers.
+pub fn compose_up(container: &Value) -> Option<String> {
+    let labels = &container.get("Config").unwrap_or(container)["Labels"];
+    let label = |name: &str| labels[format!("com.docker.compose.project{name}")].as_str();
+    let (project, folder) = (label("")?, label(".working_dir")?);
+    let files: Vec<&str> = label(".config_files")
+        .unwrap_or_default()
+        .split_terminator(',')
+        .collect();
+    let is_usual = |file: &&str| {
+        let name = Path::new(file)
+            .strip_prefix(folder)
+            .ok()
+            .and_then(Path::to_str)
+            .unwrap_or_default();
+        let name = name.trim_start_matches("docker-").replace(".override", "");
+        name == "compose.yml" || name == "compose.yaml"
+    };
+    // Variables instead of options, so that the command reads the same in every case.
+    let mut words = vec![];
+    if !Path::new(folder).ends_with(project) {
+        words.push(format!("COMPOSE_PROJECT_NAME={}", quoted(project)));
+    }
+    if !files.iter().all(is_usual) {
+        words.push(format!("COMPOSE_FILE={}", quoted(&files.join(":"))));
+    }
+    words.push("docker compose up -d".to_owned());
+    Some(format!(
+        "Compose made this container: run `{}` in {folder}",
+        words.join(" ")
+    ))
 }

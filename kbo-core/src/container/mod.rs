@@ -17,8 +17,8 @@ use serde_json::Value;
 
 pub use captured::{Captured, captured};
 pub use difference::{Difference, differences};
-pub use existing::copied_once;
 pub(crate) use existing::{command_names, mounted_at, variable};
+pub use existing::{compose_up, copied_once};
 pub use redact::redact;
 pub(crate) use script::ScriptIds;
 pub use volumes::anonymous_volume;
@@ -236,8 +236,21 @@ const SUSPECT: [&str; 8] = [
     "user_info",
 ];
 
+/// Endings of names whose values say where a secret is, or how it is used. The images' `CREDENTIALS` are names of files.
+const HARMLESS: &str = "name filename file location path dir type class algorithm mechanism mechanisms protocol enable enabled ms \
+    seconds bytes size length iterations endpoint_url client_auth client_authentication auth_login_config \
+    ssl_key_credentials ssl_keystore_credentials ssl_truststore_credentials";
+
 /// Whether the name of an environment variable or label suggests a secret.
 pub fn is_suspect(name: &str) -> bool {
-    let name = name.to_ascii_lowercase();
+    let name = name.to_ascii_lowercase().replace(['.', '-'], "_");
+    let ends_in = |end: &str| name.strip_suffix(end).is_some_and(|rest| rest.ends_with('_'));
+    // A line of a script may have a secret anywhere.
+    if !name.contains(char::is_whitespace) && HARMLESS.split_whitespace().any(ends_in) {
+        return false;
+    }
+    let name = ["authorizer", "authors", "sasl_oauthbearer_"]
+        .iter()
+        .fold(name, |name, word| name.replace(word, "_"));
     SUSPECT.iter().any(|word| name.contains(word))
 }

@@ -104,6 +104,20 @@ mod tests {
     use serde_json::json;
 
     #[test]
+    fn settings_about_secrets_are_no_secrets() {
+        let harmless = "KAFKA_AUTHORIZER_CLASS_NAME KAFKA_SSL_CLIENT_AUTH KAFKA_SSL_KEYSTORE_FILENAME KAFKA_SSL_KEY_CREDENTIALS \
+            KAFKA_CERTIFICATE_PASSWORD_FILE KAFKA_SASL_OAUTHBEARER_EXPECTED_AUDIENCE org.opencontainers.image.authors";
+        for name in harmless.split(' ') {
+            assert!(!is_suspect(name), "{name}");
+        }
+        let secret = "KAFKA_SSL_KEYSTORE_KEY,KAFKA_CLIENT_PASSWORDS,AWS_CREDENTIALS,AUTHORIZATION,SECRET_ITEMS,\
+            KAFKA_SASL_OAUTHBEARER_CLIENT_CREDENTIALS_CLIENT_SECRET,run --password hunter2 --log-dir";
+        for name in secret.split(',') {
+            assert!(is_suspect(name), "{name}");
+        }
+    }
+
+    #[test]
     fn values_of_suspect_names_do_not_survive_and_names_do() {
         let mut definition = json!({
             "Config": {

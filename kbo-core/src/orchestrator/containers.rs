@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::gather::Look;
 use super::run::{Run, StepError};
 use super::{Facts, Orchestrator, Prepared};
-use crate::container::Body;
+use crate::container::{Body, compose_up};
 use crate::ids::{NodeName, RunId};
 use crate::inventory::Node;
 use crate::machine::{Operation, Phase};
@@ -155,6 +155,17 @@ impl Orchestrator {
             creations.extend(creation.map(|creation| (name.clone(), creation)));
             let report = compared.ok().filter(is_different);
             look.facts.comparisons.extend(report.map(|report| (name, report)));
+        }
+        for (name, body) in &request.bodies {
+            let Some(hint) = compose_up(&body.0) else { continue };
+            look.hint_if_gone(name, &hint);
+            if creations
+                .get(name)
+                .is_some_and(|creation| *creation != Creation::Replacement)
+            {
+                let text = "kbo creates the container, but not the networks of its Compose project";
+                look.findings.push(Finding::warning(text).on(name).hint(hint));
+            }
         }
         look.findings.extend(self.undefined(request, &look.facts));
         look.findings.extend(self.unknown(&request.chosen));

@@ -105,6 +105,22 @@ pub(super) struct Look {
     pub(super) backups: Option<(Vec<Listed>, Identity)>,
 }
 
+impl Look {
+    /// Replaces the hint of the refusals that a node's container, or its network, does not exist.
+    pub(super) fn hint_if_gone(&mut self, node: &NodeName, hint: &str) {
+        for finding in self
+            .findings
+            .iter_mut()
+            .filter(|finding| finding.node.as_ref() == Some(node))
+        {
+            let says = |words: &str| finding.message.contains(words);
+            if says("no container") || (says("network") && says("not found")) {
+                finding.hint = Some(hint.to_owned());
+            }
+        }
+    }
+}
+
 /// Runs whose journals are open.
 #[derive(Default)]
 pub(super) struct Journals {

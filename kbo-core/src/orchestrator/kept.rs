@@ -8,7 +8,7 @@ use super::run::Run;
 use super::{Facts, Orchestrator, Prepared};
 use crate::ids::{NodeName, RunId};
 use crate::inventory::{Dataset, Node};
-use crate::kept::{Kept, KeptOn, lacking};
+use crate::kept::{Kept, lacking, of_every_node};
 use crate::machine::{Operation, Phase};
 use crate::plan::{Plan, Previous, Step};
 use crate::ports::monitor::MonitorEvent;
@@ -95,7 +95,7 @@ impl Orchestrator {
         };
         let datasets: BTreeSet<Dataset> = of_it().map(|dir| dir.dataset).collect();
         let datasets: Vec<Dataset> = datasets.into_iter().collect();
-        let all: Vec<KeptOn> = of_it().cloned().collect();
+        let all = of_every_node(&self.cluster, of_it().cloned().collect());
         for node in self.cluster.start_order() {
             let lacking = lacking(node, &all);
             let is_told = matches!(look.facts.nodes.get(&node.name), Some(Ok(facts)) if facts.kept.is_ok());
@@ -121,7 +121,11 @@ impl Orchestrator {
         };
         let has_quorum = controllers().filter(is_up).count() * 2 > controllers().count();
         let restart = has_quorum || !self.cluster.start_order().iter().any(|node| is_up(&node));
-        let mut plan = Plan::go_back(run, chosen, &datasets, restart, &self.cluster, prior);
+        let is_kept = |node: &Node, dataset| of_it().any(|dir| dir.node == node.name && dir.dataset == dataset);
+        let returns = |node: &Node, dataset| {
+            datasets.contains(&dataset) && (!self.cluster.keeps_config || is_kept(node, dataset))
+        };
+        let mut plan = Plan::go_back_where(run, chosen, returns, restart, &self.cluster, prior);
         let bytes = kept.iter().filter(|kept| kept.run == *chosen);
         plan.about = bytes
             .map(|kept| format!("return to {kept}, as of {:.0}", kept.since))

@@ -23,6 +23,7 @@ mod keeping;
 mod kept;
 mod log_dirs;
 mod looks;
+mod mounts;
 mod others;
 mod outcome;
 mod phases;

@@ -6,6 +6,7 @@ use super::gather::{Journals, Look};
 use super::kept::stays;
 use super::{BackupRequest, Facts, Orchestrator, Prepared, RestoreRequest};
 use crate::belonging::Identity;
+use crate::container::compose_up;
 use crate::ids::{BackupId, NodeName, RunId};
 use crate::inventory::{Dataset, Node, Role};
 use crate::machine::{Operation, Phase};
@@ -127,7 +128,8 @@ impl Orchestrator {
             datasets: datasets.clone(),
             mode,
         };
-        let look = self.look(&purpose, looked_at).await;
+        let mut look = self.look(&purpose, looked_at).await;
+        look.findings.extend(self.not_backed_up(&look.facts));
         let now = self.clock.now();
         let (run, id) = (RunId::at(now), BackupId::at(now));
         let mut plan = match mode {
@@ -142,6 +144,11 @@ impl Orchestrator {
 
     /// Runs the preflight of a restore and plans it. No node is stopped yet.
     pub async fn prepare_restore(&self, request: RestoreRequest) -> Prepared {
+        self.prepare_restore_with(request, false).await
+    }
+
+    /// The same. `replaces_config` overrides `restore.keep_config`, as a restore of the configuration alone does.
+    pub async fn prepare_restore_with(&self, request: RestoreRequest, replaces_config: bool) -> Prepared {
         self.monitor.event(MonitorEvent::Phase(Phase::Preflight));
         let RestoreRequest {
             manifest,
@@ -168,13 +175,24 @@ impl Orchestrator {
             starts: true,
         };
         let mut look = self.look(&purpose, &[Dataset::Config, Dataset::Data]).await;
-        look.findings.splice(0..0, self.fit(&manifest, &datasets));
+        let (mut whole, mut used, mut about) = (datasets.clone(), manifest.clone(), vec![]);
+        if self.cluster.keeps_config && datasets.contains(&Dataset::Config) {
+            whole.retain(|dataset| *dataset != Dataset::Config);
+            about = self.choose_config(&mut used, replaces_config || whole.is_empty(), &mut look);
+        }
+        look.findings.splice(0..0, self.fit(&manifest, &whole));
+        for record in &manifest.nodes {
+            if let Some(hint) = record.container.as_ref().and_then(compose_up) {
+                look.hint_if_gone(&record.name, &hint);
+            }
+        }
         if datasets.contains(&Dataset::Data) {
             look.findings
                 .extend(self.reformats_around(&manifest, &look.facts).await);
         }
         let run = RunId::at(self.clock.now());
-        let mut plan = Plan::restore(run, &manifest, &datasets, previous, &self.cluster, &look.facts.prior);
+        let mut plan = Plan::restore(run, &used, &datasets, previous, &self.cluster, &look.facts.prior);
+        plan.about = about;
         plan.notes
             .extend(previous.note(&plan).or_else(|| stays(&plan, &look.facts)));
         if let Some(note) = recovery(&manifest, &datasets) {

@@ -123,6 +123,7 @@ impl Run<'_> {
             container: container.map(|container| container.definition.clone()),
             kafka_version: facts.and_then(|facts| facts.kafka_version.clone()),
             clean_stop: proofs.get(&node.name).cloned(),
+            left_out: self.o.left_out(node, &self.prepared.facts),
             degraded: proofs
                 .get(&node.name)
                 .is_some_and(|proof| self.is_degraded(&node.name, proof)),

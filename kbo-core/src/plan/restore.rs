@@ -67,9 +67,30 @@ impl Plan {
         cluster: &Cluster,
         prior: &Prior,
     ) -> Self {
+        Self::go_back_where(
+            run,
+            of,
+            |_, dataset| datasets.contains(&dataset),
+            restart,
+            cluster,
+            prior,
+        )
+    }
+
+    /// The same for datasets that differ from node to node.
+    pub(crate) fn go_back_where(
+        run: RunId,
+        of: &RunId,
+        returns: impl Fn(&Node, Dataset) -> bool,
+        restart: bool,
+        cluster: &Cluster,
+        prior: &Prior,
+    ) -> Self {
         let held = |node: &Node| -> Vec<Dataset> {
-            let datasets = datasets.iter().copied();
-            datasets.filter(|dataset| !node.dirs(*dataset).is_empty()).collect()
+            let datasets = [Dataset::Config, Dataset::Data].into_iter();
+            datasets
+                .filter(|dataset| returns(node, *dataset) && !node.dirs(*dataset).is_empty())
+                .collect()
         };
         let replaced = |node: &Node| match restart && was_up(prior, node) {
             true => Replaced::Deleted,

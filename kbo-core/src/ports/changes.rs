@@ -1,4 +1,4 @@
-//! How restored files differ from their backup, when they are for a copy of its cluster.
+//! How restored files differ from their backup: in a copy of its cluster, and where configuration is kept.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,12 +18,15 @@ pub struct Changes {
     pub files: BTreeMap<String, Vec<u8>>,
     /// The `cluster.id` for the `meta.properties` of every directory.
     pub cluster_id: Option<ClusterId>,
+    /// If only some directories are restored: for each one of the node its index in the archive, or `None` if it is not touched.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub only: Option<Vec<Option<usize>>>,
 }
 
 impl Changes {
     /// Whether the archive is staged as it is.
     pub fn is_empty(&self) -> bool {
-        self.files.is_empty() && self.cluster_id.is_none()
+        self.files.is_empty() && self.cluster_id.is_none() && self.only.is_none()
     }
 }
 

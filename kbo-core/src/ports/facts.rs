@@ -207,6 +207,9 @@ pub struct KafkaSetup {
     /// The ids in `controller.quorum.voters`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub voters: Vec<i32>,
+    /// Mounted files and directories beside the data that Kafka may need, as paths in the container. Only if the configuration was requested.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub needs: Vec<String>,
 }
 
 impl KafkaSetup {

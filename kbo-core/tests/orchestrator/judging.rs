@@ -179,6 +179,7 @@ fn restore_from(version: &str) -> Purpose {
         kafka_version: Some(version.to_owned()),
         clean_stop: None,
         degraded: false,
+        left_out: vec![],
     };
     match restore(&BOTH) {
         Purpose::Restore {

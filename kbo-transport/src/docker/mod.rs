@@ -12,6 +12,7 @@ pub(crate) mod engine;
 mod helper;
 mod mounts;
 mod planned;
+mod program;
 mod throwaway;
 
 use std::path::PathBuf;
@@ -290,7 +291,7 @@ impl DockerCarrier {
             path: "/".into(),
             ..Default::default()
         };
-        let program = helper::program_archive(binary).map_err(|error| {
+        let program = program::archive(binary).map_err(|error| {
             NodeError::new(
                 NodeErrorKind::Agent,
                 format!("the agent's program cannot be read: {error}"),

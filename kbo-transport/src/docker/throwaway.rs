@@ -58,6 +58,7 @@ impl Throwaway {
         let binary = AgentBinary::of(program)?;
         self.carrier.check_machine(&self.docker, &binary).await?;
         body["Entrypoint"] = json!([format!("/{}", helper::PROGRAM)]);
+        body["Env"] = json!(super::program::environment());
         body["Cmd"] = json!([argument]);
         for flag in ["OpenStdin", "StdinOnce", "AttachStdin", "AttachStdout", "AttachStderr"] {
             body[flag] = json!(true);

@@ -69,7 +69,7 @@ pub struct Room {
 #[derive(Debug, Serialize, Deserialize)]
 enum Order {
     /// Unpack an archive, which follows in frames. The last of them is empty.
-    Unpack(NodeName, StageRequest),
+    Unpack(NodeName, Box<StageRequest>),
     /// Note what the files hold, and configure the nodes.
     Prepare(Box<Subject>),
     /// Wait for the nodes, which have been started, and compare what they serve.

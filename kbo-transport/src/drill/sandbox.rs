@@ -96,7 +96,7 @@ impl Sandbox {
     /// # Errors
     /// As for [`Self::room`].
     pub async fn unpack(&mut self, node: &NodeName, request: StageRequest) -> Result<(), NodeError> {
-        self.order(&Order::Unpack(node.clone(), request)).await
+        self.order(&Order::Unpack(node.clone(), Box::new(request))).await
     }
 
     /// The next bytes of the archive.

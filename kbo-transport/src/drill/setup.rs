@@ -190,20 +190,17 @@ fn configuration(manifest: &Manifest, node: &NodeRecord) -> Result<NodeKafkaConf
         .iter()
         .find(|dir| dir.name.is_none())
         .map(|dir| root.join(&dir.prefix));
-    let dirs: Vec<_> = dirs
-        .iter()
-        .map(|dir| (dir.path.clone(), root.join(&dir.prefix)))
+    // Of nodes that share a directory, only one has it in its archive.
+    let dirs: Vec<_> = std::iter::once(node)
+        .chain(&manifest.nodes)
+        .map(|node| config_dirs(manifest, node))
         .collect();
-    let mounts = container["Mounts"].as_array().into_iter().flatten();
-    let mounts: Vec<_> = mounts
-        .map(|mount| (text(&mount["Destination"]), PathBuf::from(text(&mount["Source"]))))
-        .collect();
-    // The manifest has the paths in the container, or those on the node, depending on the transport.
+    let mounts = mounts(node);
     let locate = move |path: &str| {
         let on_node = moved(Path::new(path), &mounts);
-        on_node
-            .and_then(|path| moved(&path, &dirs))
-            .or_else(|| moved(Path::new(path), &dirs))
+        let own = on_node.as_ref().and_then(|path| moved(path, &dirs[0]));
+        own.or_else(|| moved(Path::new(path), &dirs[0]))
+            .or_else(|| dirs.iter().find_map(|dirs| moved(on_node.as_ref()?, dirs)))
     };
     let config = &container["Config"];
     let pair = |entry: &String| {
@@ -222,6 +219,42 @@ fn configuration(manifest: &Manifest, node: &NodeRecord) -> Result<NodeKafkaConf
         working_dir: text(&config["WorkingDir"]),
     };
     NodeKafkaConfig::read(&around, &process)
+}
+
+/// The paths in a node's container, each with its source.
+fn mounts(node: &NodeRecord) -> Vec<(String, PathBuf)> {
+    let list = |key: &'static str| {
+        node.container
+            .iter()
+            .filter_map(move |container| container["HostConfig"][key].as_array())
+            .flatten()
+    };
+    let binds = list("Binds").filter_map(|bind| {
+        let mut parts = bind.as_str()?.split(':');
+        parts.next().zip(parts.next())
+    });
+    let others = list("Mounts").filter_map(|mount| mount["Source"].as_str().zip(mount["Target"].as_str()));
+    binds
+        .chain(others)
+        .map(|(source, target)| (target.into(), source.into()))
+        .collect()
+}
+
+/// Where a node's configuration directories are unpacked. The manifest has the paths on the node, or those in the container,
+/// depending on the transport. The latter are also listed by their sources.
+fn config_dirs(manifest: &Manifest, node: &NodeRecord) -> Vec<(String, PathBuf)> {
+    let mut dirs = vec![];
+    for dir in manifest
+        .archive(&node.name, Dataset::Config)
+        .iter()
+        .flat_map(|archive| &archive.dirs)
+    {
+        let here = unpacked(&node.name, Dataset::Config).join(&dir.prefix);
+        let source = moved(Path::new(&dir.path), &mounts(node));
+        dirs.extend(source.map(|source| (source.display().to_string(), here.clone())));
+        dirs.push((dir.path.clone(), here));
+    }
+    dirs
 }
 
 /// Translates a path by the innermost of the directories that contain it.

@@ -29,6 +29,7 @@ enum Token {
     Word(String),
     Equals,
     End,
+    Brace,
 }
 
 /// Parses the setting. The error describes the problem without quoting any of the text.
@@ -57,10 +58,27 @@ pub(super) fn parse(text: &str) -> Result<Jaas, &'static str> {
                 };
                 options.push((key, Secret::new(value)));
             }
-            Some(Token::Equals) => return Err("an option has no name"),
+            Some(Token::Equals | Token::Brace) => return Err("an option has no name"),
             None => return Err("it does not end in a semicolon"),
         }
     }
+}
+
+/// The entries of the section `NAME { ENTRY; ENTRY; };` of a JAAS file, each for [`parse`].
+pub(super) fn section<'a>(file: &'a str, name: &str) -> Vec<&'a str> {
+    let mut chars = file.chars().peekable();
+    let at = |chars: &Peekable<Chars<'_>>| file.len() - chars.clone().map(char::len_utf8).sum::<usize>();
+    let (mut entries, mut is_named, mut start) = (vec![], false, None);
+    while let Ok(Some(token)) = token(&mut chars) {
+        match (token, start) {
+            (Token::Word(word), _) => is_named = *zeroize::Zeroizing::new(word) == name,
+            (Token::Brace, None) if is_named => start = Some(at(&chars)),
+            (Token::Brace, Some(_)) => break,
+            (Token::End, Some(from)) => entries.push(&file[from..*start.insert(at(&chars))]),
+            _ => {}
+        }
+    }
+    entries
 }
 
 fn token(chars: &mut Peekable<Chars<'_>>) -> Result<Option<Token>, &'static str> {
@@ -86,11 +104,12 @@ fn token(chars: &mut Peekable<Chars<'_>>) -> Result<Option<Token>, &'static str>
     match chars.next() {
         None => Ok(None),
         Some('=') => Ok(Some(Token::Equals)),
+        Some('{' | '}') => Ok(Some(Token::Brace)),
         Some(';') => Ok(Some(Token::End)),
         Some(quote @ ('"' | '\'')) => quoted(chars, quote).map(|text| Some(Token::Word(text))),
         Some(first) => {
             let mut word = String::from(first);
-            while let Some(c) = chars.next_if(|c| !c.is_whitespace() && !matches!(c, '=' | ';' | '"' | '\'')) {
+            while let Some(c) = chars.next_if(|c| !c.is_whitespace() && !matches!(c, '=' | ';' | '{' | '"' | '\'')) {
                 word.push(c);
             }
             Ok(Some(Token::Word(word)))
@@ -204,19 +223,20 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn no_text_makes_it_panic(text in "(?s)(m required )?(\\PC|[\"'\\\\=;/* \n0-9]){0,80}") {
-            drop(parse(&text));
-        }
+           #[test]
+           fn no_text_makes_it_panic(text in "(?s)(m required )?(\\PC|[\"'\\\\=;/* \n0-9]){0,80}") {
+               drop(parse(&text));
+    drop(section(&format!("s {{{text}"), "s"));
+           }
 
-        #[test]
-        fn quoted_values_come_back(values in proptest::collection::vec("[^\n\r]{0,20}", 0..5), quote in "[\"']") {
-            let escaped = |value: &str| value.replace('\\', "\\\\").replace(&quote, &format!("\\{quote}"));
-            let pairs: Vec<String> = values.iter().enumerate()
-                .map(|(n, value)| format!("k{n}={quote}{}{quote}", escaped(value)))
-                .collect();
-            let read = options(&format!("m required {};", pairs.join(" ")));
-            prop_assert_eq!(read.into_iter().map(|(_, value)| value).collect::<Vec<_>>(), values);
-        }
-    }
+           #[test]
+           fn quoted_values_come_back(values in proptest::collection::vec("[^\n\r]{0,20}", 0..5), quote in "[\"']") {
+               let escaped = |value: &str| value.replace('\\', "\\\\").replace(&quote, &format!("\\{quote}"));
+               let pairs: Vec<String> = values.iter().enumerate()
+                   .map(|(n, value)| format!("k{n}={quote}{}{quote}", escaped(value)))
+                   .collect();
+               let read = options(&format!("m required {};", pairs.join(" ")));
+               prop_assert_eq!(read.into_iter().map(|(_, value)| value).collect::<Vec<_>>(), values);
+           }
+       }
 }

@@ -168,11 +168,14 @@ impl Prober {
                         continue;
                     }
                     tried.extend(&addresses);
+                    let is_own = addresses
+                        .iter()
+                        .all(|address| self.addresses.container_ips.contains(&address.ip()));
                     let server_name = target.advertised_host.clone().unwrap_or_else(|| host.clone());
                     self.ask_at(
                         talk.clone(),
                         addresses,
-                        (tls.clone(), login.sasl.clone()),
+                        (tls.clone(), login.sasl_for(is_own)),
                         server_name,
                         connect,
                         deadline,

@@ -31,6 +31,7 @@ impl NodeData for LocalNode {
         let spec = self.spec.clone();
         let kept = blocking(move || spec.kept()).await;
         let (mut kafka, mut unit, mut freezer, mut exit_cause) = (None, None, None, None);
+        let mut needs = vec![];
         if let Ok(Some(found)) = &mut container {
             if found.facts.state == ContainerState::Running {
                 freezer = Some(self.freezer(&found.facts.id).await);
@@ -38,6 +39,9 @@ impl NodeData for LocalNode {
             found.facts.state = self.under_its_unit(found.facts.state).await;
             let (config, _) = self.kafka_config(found).await;
             exit_cause = self.exit_cause(found, config.as_ref().ok()).await;
+            if let (Ok(config), true) = (&config, request.datasets.contains(&Dataset::Config)) {
+                needs = self.needs(&found.facts.mounts, config).await;
+            }
             kafka = Some(config.map(|config| setup::setup(&self.spec, &found.facts.mounts, &config)));
             unit = self.systemctl.unit_of(&self.spec.container, &found.facts).await;
         }
@@ -51,6 +55,7 @@ impl NodeData for LocalNode {
         }
         let log_dirs = self.log_dirs(container.iter().flatten().next()).await?;
         if let Some(Ok(setup)) = &mut kafka {
+            setup.needs = needs;
             setup.in_container = self.in_container(setup, &log_dirs).await;
         }
         Ok(NodeFacts {

@@ -31,6 +31,11 @@ pub trait Engine: Send + Sync {
         None
     }
 
+    /// Whether a path in the container is a file, or a directory with entries.
+    async fn is_filled(&self, _container: &str, _path: &str) -> bool {
+        false
+    }
+
     /// The last lines that the container has printed since it was started; empty where the engine cannot tell.
     async fn said(&self, _container: &str) -> Result<String, NodeError> {
         Ok(String::new())

@@ -156,6 +156,13 @@ impl Engine for EngineSocket {
         Ok(rows.filter_map(|mut columns| columns.pop()).collect())
     }
 
+    async fn is_filled(&self, container: &str, path: &str) -> bool {
+        match (self.client().await, checked(container)) {
+            (Ok(docker), Ok(container)) => crate::engine_api::mounted::is_filled(docker, container, path).await,
+            _ => true,
+        }
+    }
+
     async fn file(&self, container: &str, path: &str) -> Option<Vec<u8>> {
         files::file(self.client().await.ok()?, checked(container).ok()?, path).await
     }

@@ -14,6 +14,7 @@ mod freezer;
 mod host;
 mod kafka;
 mod log_dirs;
+mod needs;
 pub mod paths;
 mod serving;
 mod setup;

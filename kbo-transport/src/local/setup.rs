@@ -54,6 +54,7 @@ pub(super) fn setup(spec: &NodeSpec, mounts: &[Mount], config: &NodeKafkaConfig)
         preallocates: is_on("log.preallocate"),
         remote_storage: is_on("remote.log.storage.system.enable"),
         in_container: vec![],
+        needs: vec![],
         voters: config.voters.iter().map(|(id, ..)| *id).collect(),
     }
 }

@@ -62,7 +62,7 @@ impl Default for SwitchProgram {
     fn default() -> Self {
         Self {
             program: PathBuf::from("/proc/self/exe"),
-            arguments: vec![OsString::from("freeze-agent")],
+            arguments: crate::linked::own_arguments("freeze-agent"),
         }
     }
 }

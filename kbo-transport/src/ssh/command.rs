@@ -129,12 +129,12 @@ fn write(channel: &mut Channel, mut bytes: &[u8]) -> bool {
 }
 
 /// Starts the agent on its own channel, with a window that is large enough for bulk data.
-pub(super) fn start_agent(session: &Session, settings: &SshSettings, program: &str) -> Result<Channel, NodeError> {
+pub(super) fn start_agent(session: &Session, settings: &SshSettings, launch: &str) -> Result<Channel, NodeError> {
     let mut channel = session
         .channel_open("session", settings.window.max(PACKET), PACKET, None)
         .map_err(|error| no_channel(settings, &error))?;
     let mut command = String::from(if settings.sudo() { "exec sudo -n " } else { "exec " });
-    command.push_str(&quote(program));
+    command.push_str(launch);
     for argument in &settings.agent_args {
         command.push(' ');
         command.push_str(&quote(argument));

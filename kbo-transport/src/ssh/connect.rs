@@ -123,7 +123,8 @@ fn dial(settings: &SshSettings) -> Result<TcpStream, NodeError> {
         unreachable(
             format!("ssh {}: cannot resolve {host}: {why}", settings.peer()),
             format!(
-                "check the name with `getent hosts {}`. A `Host` in ~/.ssh/config applies only to the user who owns the file",
+                "check the name with `getent hosts {}`; it has to be in DNS or /etc/hosts. \
+                 A `Host` in ~/.ssh/config applies only to the user who owns the file",
                 quote(host)
             ),
         )
@@ -162,7 +163,9 @@ fn dial(settings: &SshSettings) -> Result<TcpStream, NodeError> {
 
 pub(super) fn read_known_hosts(path: &Path) -> Result<KnownHosts, NodeError> {
     match kbo_archive::regular::read(path, 64 << 20) {
-        Ok(bytes) => Ok(KnownHosts::parse(&String::from_utf8_lossy(&bytes))),
+        Ok(bytes) => Ok(KnownHosts::parse(&kbo_archive::regular::plain(
+            String::from_utf8_lossy(&bytes).into(),
+        ))),
         // A missing file is the same as an empty one: no host is known.
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(KnownHosts::default()),
         Err(error) => Err(NodeError::new(

@@ -14,6 +14,16 @@ use super::command::{self, Ended};
 use super::quote::{quote, sh};
 use crate::binary::{AgentBinary, machines};
 use crate::complaints::printable;
+use crate::linked::{LIBRARY_PATH, LOADER};
+
+/// The words that start `file`, which is installed as `path` or is about to be. Both are quoted for a shell. The loader and the libraries
+/// of a program are in the folder `path.lib`.
+pub(super) fn launch(binary: &AgentBinary, path: &str, file: &str) -> String {
+    match binary.libraries.is_empty() {
+        true => file.to_owned(),
+        false => format!("{path}.lib/{LOADER} {LIBRARY_PATH} {path}.lib {file}"),
+    }
+}
 
 /// Finds the agent's program on the node, or uploads it. Returns its path on the node.
 pub(super) fn install(session: &Session, settings: &SshSettings, binary: &AgentBinary) -> Result<String, NodeError> {
@@ -32,7 +42,7 @@ pub(super) fn install(session: &Session, settings: &SshSettings, binary: &AgentB
         for folder in survey.found {
             // If the node has no tool for hashing, read the file and hash it here.
             let path = format!("{folder}/{}", binary.name());
-            if !survey.unhashed || node.sha256(&path)? == binary.sha256 {
+            if !survey.unhashed || node.is_intact(&path)? {
                 return Ok(path);
             }
         }
@@ -147,22 +157,24 @@ impl Node<'_> {
             .map_or_else(|| "*".to_owned(), |made_for| machines(made_for).join("|"));
         let skip: Vec<String> = skip.iter().map(|folder| quote(folder)).collect();
         let skip = skip.join(" ");
-        let (size, sha256, probe) = (self.binary.size, &self.binary.sha256, self.probe());
+        let probe = self.probe(r#""$f""#);
+        let files = self.files().map(|(suffix, AgentBinary { size, sha256, .. })| {
+            format!(r#"has "$f"{} {size} {sha256} || continue"#, quote(&suffix))
+        });
         let temporary = quote(&format!(".kbo-probe-{}", self.tag));
         [
             "umask 077",
             HASH,
             MINE,
+            HAS,
             r#"a=$(uname -m); echo "kbo-machine $a""#,
             // Change nothing on a node with another architecture.
             &format!(r#"case "$a" in {machine}) ;; *) exit 0 ;; esac"#),
             // Is the program already there?
             &format!("n={name}; for d in {folders}; do f=\"$d/$n\""),
-            r#"if mine "$d" && [ -f "$f" ] && [ -O "$f" ] && [ -x "$f" ]; then :; else continue; fi"#,
-            &format!(r#"[ "$(wc -c < "$f")" -eq {size} ] || continue"#),
-            r#"h=$(hash "$f")"#,
-            &format!(r#"[ -z "$h" ] || [ "$h" = {sha256} ] || continue"#),
-            &format!(r#""$f" {probe} < /dev/null > /dev/null 2>&1 || continue"#),
+            r#"mine "$d" || continue"#,
+            &files.collect::<Vec<_>>().join("; "),
+            &format!("{probe} < /dev/null > /dev/null 2>&1 || continue"),
             r#"[ -n "$h" ] || echo kbo-unhashed"#,
             r#"echo "kbo-found $d""#,
             r#"[ -z "$h" ] || exit 0; done"#,
@@ -181,13 +193,24 @@ impl Node<'_> {
         .join("; ")
     }
 
-    fn probe(&self) -> String {
-        self.settings
-            .probe_args
-            .iter()
-            .map(|argument| quote(argument))
-            .collect::<Vec<_>>()
-            .join(" ")
+    /// The command that tries whether `file` runs. The program's final path is in `$f`.
+    fn probe(&self, file: &str) -> String {
+        let mut words = vec![launch(self.binary, r#""$f""#, file)];
+        words.extend(self.settings.probe_args.iter().map(|argument| quote(argument)));
+        words.join(" ")
+    }
+
+    /// The libraries and then the program, each with what its path has after that of the program.
+    fn files(&self) -> impl Iterator<Item = (String, &AgentBinary)> {
+        let libraries = self.binary.libraries.iter();
+        let libraries = libraries.map(|(name, file)| (format!(".lib/{name}"), file));
+        libraries.chain([(String::new(), self.binary)])
+    }
+
+    fn is_intact(&self, path: &str) -> Result<bool, NodeError> {
+        self.files().try_fold(true, |so_far, (suffix, file)| {
+            Ok(so_far && self.sha256(&format!("{path}{suffix}"))? == file.sha256)
+        })
     }
 
     fn check_machine(&self, survey: &Survey) -> Result<(), NodeError> {
@@ -212,13 +235,57 @@ impl Node<'_> {
         let path = format!("{folder}/{name}");
         let temporary = format!("{folder}/.{name}-{}", self.tag);
         tracing::info!(node = %self.settings.peer(), path, bytes = size, "uploading the agent's program to the node");
-        let file = self.binary.reader().map_err(|error| {
+        let (d, t, f) = (quote(folder), quote(&temporary), quote(&path));
+        // Libraries stay only with a program, which another connection may have installed meanwhile.
+        let given_up = |why| {
+            self.run(&format!("rm -f {t}; [ -f {f} ] || rm -rf {f}.lib"), io::empty())
+                .map(|_| Err(why))
+        };
+        for (suffix, file) in self.files() {
+            if let Some(why) = self.upload(file, &temporary)? {
+                return given_up(why);
+            }
+            if !suffix.is_empty() {
+                let rename = format!(
+                    "umask 077; mkdir -p {f}.lib && [ -O {f}.lib ] && mv -f {t} {f}{}",
+                    quote(&suffix)
+                );
+                let ended = self.run(&rename, io::empty())?;
+                if ended.status != Some(0) {
+                    return given_up(complaint(&ended));
+                }
+            }
+        }
+        // Rename the file only after it has been verified and has run once. The final name never refers to an
+        // incomplete program.
+        let probe = self.probe(r#""$t""#);
+        let finish = [
+            format!("d={d}; t={t}; f={f}"),
+            format!(r#"e=$({probe} < /dev/null 2>&1) || {{ s=$?; echo "kbo-failed it does not run there (status $s): $e"; exit 1; }}"#),
+            r#"e=$(mv -f "$t" "$f" 2>&1) || { echo "kbo-failed $e"; exit 1; }"#.into(),
+            // Remove other versions, and remains of interrupted uploads after an hour. A running program survives the
+            // removal of its file.
+            r#"for o in "$d"/kbo-agent-*; do case "$o" in "$f" | "$f".lib) ;; *.lib) rm -rf "$o" ;; *) rm -f "$o" ;; esac; done"#.into(),
+            r#"find "$d" -name '.kbo-*' -type f -mmin +60 -exec rm -f '{}' ';' 2> /dev/null"#.into(),
+            "echo kbo-installed".into(),
+        ]
+        .join("; ");
+        let ended = self.run(&finish, io::empty())?;
+        match values(&ended.output, "kbo-installed").next() {
+            Some(_) => Ok(Ok(path)),
+            None => given_up(complaint(&ended)),
+        }
+    }
+
+    /// Uploads a file, and compares its size and digest. Returns the difference, or `None` if there is none.
+    fn upload(&self, binary: &AgentBinary, path: &str) -> Result<Option<String>, NodeError> {
+        let file = binary.reader().map_err(|error| {
             NodeError::new(
                 NodeErrorKind::Agent,
                 format!("the agent's program cannot be read on this machine: {error}"),
             )
         })?;
-        let t = quote(&temporary);
+        let t = quote(path);
         let upload = [
             "umask 077".to_owned(),
             HASH.to_owned(),
@@ -228,44 +295,17 @@ impl Node<'_> {
         ]
         .join("; ");
         let ended = self.run(&upload, file)?;
-        if let Some(why) = self.incomplete(&ended, &temporary)? {
-            self.run(&format!("rm -f {t}"), io::empty())?;
-            return Ok(Err(why));
-        }
-        // Rename the file only after it has been verified and has run once. The final name never refers to an
-        // incomplete program.
-        let (d, f, probe) = (quote(folder), quote(&path), self.probe());
-        let finish = [
-            format!("d={d}; t={t}; f={f}"),
-            format!(r#"e=$("$t" {probe} < /dev/null 2>&1) || {{ s=$?; rm -f "$t"; echo "kbo-failed it does not run there (status $s): $e"; exit 1; }}"#),
-            r#"e=$(mv -f "$t" "$f" 2>&1) || { rm -f "$t"; echo "kbo-failed $e"; exit 1; }"#.into(),
-            // Remove other versions, and remains of interrupted uploads after an hour. A running program survives the
-            // removal of its file.
-            r#"for o in "$d"/kbo-agent-*; do [ "$o" = "$f" ] || rm -f "$o"; done"#.into(),
-            r#"find "$d" -name '.kbo-*' -type f -mmin +60 -exec rm -f '{}' ';' 2> /dev/null"#.into(),
-            "echo kbo-installed".into(),
-        ]
-        .join("; ");
-        let ended = self.run(&finish, io::empty())?;
-        Ok(match values(&ended.output, "kbo-installed").next() {
-            Some(_) => Ok(path),
-            None => Err(complaint(&ended)),
-        })
-    }
-
-    /// Compares size and digest of the uploaded file. Returns the difference, or `None` if there is none.
-    fn incomplete(&self, ended: &Ended, path: &str) -> Result<Option<String>, NodeError> {
         let Some(size) = values(&ended.output, "kbo-size").next() else {
-            return Ok(Some(complaint(ended)));
+            return Ok(Some(complaint(&ended)));
         };
-        if size.trim() != self.binary.size.to_string() {
-            return Ok(Some(format!("{} of {} bytes arrived", size.trim(), self.binary.size)));
+        if size.trim() != binary.size.to_string() {
+            return Ok(Some(format!("{} of {} bytes arrived", size.trim(), binary.size)));
         }
         let sha256 = match values(&ended.output, "kbo-sha256").next() {
             Some(hash) if !hash.trim().is_empty() => hash.trim().to_owned(),
             _ => self.sha256(path)?,
         };
-        Ok((sha256 != self.binary.sha256).then(|| "the uploaded file has a different SHA-256".to_owned()))
+        Ok((sha256 != binary.sha256).then(|| "the uploaded file has a different SHA-256".to_owned()))
     }
 
     /// Reads a file from the node and hashes it here.
@@ -285,6 +325,10 @@ const HASH: &str = "hash() { for c in sha256sum 'shasum -a 256' 'openssl dgst -s
 /// A shell function: whether a directory belongs to our user. Links in /var/tmp are rejected, since their owner could
 /// redirect them later.
 const MINE: &str = "mine() { [ -d \"$1\" ] && [ -O \"$1\" ] || return 1; case \"$1\" in /var/tmp/*) if [ -h \"$1\" ]; then return 1; fi;; esac; }";
+
+/// A shell function: whether a file and its directory belong to our user, and it has this size and digest. It sets `h` as `hash` prints it.
+const HAS: &str = "has() { [ -O \"${1%/*}\" ] && [ -f \"$1\" ] && [ -O \"$1\" ] && [ -x \"$1\" ] && \
+    [ \"$(wc -c < \"$1\")\" -eq \"$2\" ] || return 1; h=$(hash \"$1\"); [ -z \"$h\" ] || [ \"$h\" = \"$3\" ]; }";
 
 /// The text after `word` in each line that starts with it. Other lines may come from login scripts.
 fn values<'a>(output: &'a [u8], word: &str) -> impl Iterator<Item = String> + use<'a> {

@@ -45,6 +45,7 @@ impl KeyFile {
             ))
             .hint(format!("chmod 600 {}", super::quote::quote(&path.to_string_lossy()))));
         }
+        let text = kbo_archive::regular::plain(text);
         if !text.contains("-----BEGIN ") {
             let what = if text.starts_with("ssh-") || text.starts_with("ecdsa-") {
                 "is a public key"

@@ -274,7 +274,8 @@ impl Job {
         let session = &connection.session;
         session.set_timeout(millis(settings.connect_timeout.max(command::PATIENCE)));
         let path = install::install(session, settings, &binary)?;
-        let channel = command::start_agent(session, settings, &path)?;
+        let quoted = quote::quote(&path);
+        let channel = command::start_agent(session, settings, &install::launch(&binary, &quoted, &quoted))?;
         connection.turn = None;
         tracing::debug!(node = %settings.peer(), program = %path, "agent started");
         Ok(Opened { connection, channel })

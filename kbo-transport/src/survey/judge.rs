@@ -204,6 +204,7 @@ pub(super) fn node(seen: &InspectedContainer, lent: &EngineFiles) -> Result<Surv
         project: seen.project.clone(),
         voters,
         config,
+        other_config: Default::default(),
         config_is_one_file,
         properties,
         data,

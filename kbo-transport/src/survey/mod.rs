@@ -5,6 +5,8 @@
 //! is queried directly.
 
 mod judge;
+mod mounts;
+mod placed;
 mod read;
 
 use std::time::Duration;
@@ -17,6 +19,7 @@ use tokio::io::AsyncReadExt;
 use crate::carrier::Carrier;
 use crate::kafka::EngineFiles;
 use crate::ssh::{SshCarrier, SshSettings};
+pub use placed::{OwnMount, Placed, placed};
 
 /// Maximum number of passes to fetch missing files. A script may refer to a file, and that file to one of a config
 /// provider.
@@ -52,6 +55,9 @@ pub struct Surveyed {
     pub voters: Vec<i32>,
     /// The configuration directory; `None` if the container is configured by its environment.
     pub config: Option<Place>,
+    /// Other mounted directories that Kafka may need, by their names in `config` of kbo.toml.
+    #[serde(default)]
+    pub other_config: std::collections::BTreeMap<String, Place>,
     /// Whether only the properties file is mounted, not the whole directory.
     pub config_is_one_file: bool,
     /// Name of the properties file in that directory.
@@ -89,12 +95,23 @@ pub struct Ignored {
 /// # Errors
 /// Fails if the engine does not answer.
 pub async fn of_engine(host: &str) -> Result<Survey, NodeError> {
+    of_containers(host, |_| true).await
+}
+
+/// Surveys the containers of an engine whose names are wanted.
+///
+/// # Errors
+/// Fails if the engine does not answer.
+pub async fn of_containers(host: &str, is_wanted: impl Fn(&str) -> bool) -> Result<Survey, NodeError> {
     let docker = read::connect(host).await?;
     let mut survey = Survey {
         nodes: vec![],
         ignored: vec![],
     };
     for mut seen in read::containers(&docker, host).await? {
+        if !is_wanted(&seen.name) {
+            continue;
+        }
         if seen.is_running {
             seen.processes = read::processes(&docker, &seen.name).await;
         }
@@ -117,6 +134,7 @@ pub async fn of_engine(host: &str) -> Result<Survey, NodeError> {
         }
     }
     judge::keep_apart(&mut survey.nodes);
+    mounts::choose(&docker, &mut survey.nodes).await;
     Ok(survey)
 }
 

@@ -11,42 +11,50 @@ use crate::engine_api::{containers, files, volumes};
 use crate::kafka::{EngineFiles, Process};
 use crate::local::environment;
 
+/// Labels that identify the project or stack of a container.
+pub(super) const PROJECTS: [&str; 3] = [
+    "com.docker.compose.project",
+    "io.podman.compose.project",
+    "com.docker.stack.namespace",
+];
+
 pub(super) async fn connect(host: &str) -> Result<Docker, NodeError> {
     engine::connect(&DockerSettings::new(host, "", vec![])).await
 }
 
 /// Inspects all containers, including stopped ones.
-pub(super) async fn containers(docker: &Docker, host: &str) -> Result<Vec<InspectedContainer>, NodeError> {
+pub(super) async fn inspected(docker: &Docker, host: &str) -> Result<Vec<ContainerInspectResponse>, NodeError> {
     let listed = containers::list(docker, &[])
         .await
         .map_err(|error| engine::explain(host, "list the containers", &error))?;
-    let mut seen = vec![];
+    let mut all = vec![];
     for container in listed {
         // Skip a container that has been removed since the listing.
-        if let Ok(inspected) = containers::inspect(docker, &container.id).await {
-            let by_engine = volumes::by_engine(docker, inspected.mounts.as_deref().unwrap_or_default()).await;
-            let mut container = self::seen(inspected);
-            for mount in &mut container.mounts {
-                // The path of the folder itself, which also exists while the container is stopped.
-                if let Some(EngineMount::Folder(folder)) = by_engine.get(&mount.target) {
-                    mount.source.clone_from(folder);
-                }
-            }
-            seen.push(container);
-        }
+        all.extend(containers::inspect(docker, &container.id).await);
     }
-    seen.sort_by(|a, b| a.name.cmp(&b.name));
+    all.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(all)
+}
+
+/// What the survey needs of all containers.
+pub(super) async fn containers(docker: &Docker, host: &str) -> Result<Vec<InspectedContainer>, NodeError> {
+    let mut seen = vec![];
+    for inspected in inspected(docker, host).await? {
+        let by_engine = volumes::by_engine(docker, inspected.mounts.as_deref().unwrap_or_default()).await;
+        let mut container = self::seen(inspected);
+        for mount in &mut container.mounts {
+            // The path of the folder itself, which also exists while the container is stopped.
+            if let Some(EngineMount::Folder(folder)) = by_engine.get(&mount.target) {
+                mount.source.clone_from(folder);
+            }
+        }
+        seen.push(container);
+    }
     Ok(seen)
 }
 
 /// Extracts the relevant fields from an inspected container.
 pub(super) fn seen(inspected: ContainerInspectResponse) -> InspectedContainer {
-    /// Labels that identify the project or stack of a container.
-    const PROJECTS: [&str; 3] = [
-        "com.docker.compose.project",
-        "io.podman.compose.project",
-        "com.docker.stack.namespace",
-    ];
     let name = inspected.name.unwrap_or_default();
     let config = inspected.config.unwrap_or_default();
     let labels = config.labels.unwrap_or_default();

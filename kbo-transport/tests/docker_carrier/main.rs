@@ -231,6 +231,26 @@ async fn what_is_not_there_is_named_with_a_hint() {
 }
 
 #[tokio::test]
+async fn a_dynamic_program_runs_on_its_own_libraries_in_an_image_with_or_without_any() {
+    let Some(node) = Node::start() else { return };
+    let tar = node.dir.path().join("empty.tar");
+    std::fs::write(&tar, [0; 1024]).unwrap();
+    docker(&["import", tar.to_str().unwrap(), "kbo-test/empty:1"]);
+    for image in [None, Some("kbo-test/empty:1".to_owned())] {
+        let mut settings = node.settings(&["/proc/self/maps"]);
+        settings.agent_binary = "/bin/cat".into();
+        settings.helper_image = image;
+        let mut pipe = DockerCarrier::new(settings).open().await.unwrap();
+        let maps = all(&mut pipe).await;
+        assert!(
+            maps.contains("/kbo-agent.lib/libc.so.6"),
+            "{maps}{}",
+            (pipe.complaints)()
+        );
+    }
+}
+
+#[tokio::test]
 async fn a_container_that_was_not_listening_yet_is_asked_again_to_end() {
     let Some(node) = Node::said(Node::prepared()) else {
         return;

@@ -70,6 +70,24 @@ async fn a_damaged_one_is_replaced_and_old_versions_go() {
 }
 
 #[tokio::test]
+async fn a_dynamic_program_runs_on_its_own_libraries_which_are_mended_and_go_with_it() {
+    let Some(sshd) = Sshd::start("") else { return };
+    let mut settings = sshd.settings(&["/proc/self/maps"]);
+    settings.agent_binary = "/bin/cat".into();
+    let carrier = SshCarrier::new(settings);
+    let agents = sshd.path("agents");
+    for _ in 0..2 {
+        let maps = String::from_utf8(read_all(&mut carrier.open().await.unwrap()).await.unwrap()).unwrap();
+        let libc = agents.join(&names(&agents)[1]).join("libc.so.6");
+        assert!(maps.contains(libc.to_str().unwrap()), "{maps}");
+        // Without it, the program would still run here, on the system's.
+        fs::remove_file(libc).unwrap();
+    }
+    echoes(&sshd.carrier(&["echo"])).await;
+    only(&agents);
+}
+
+#[tokio::test]
 async fn folders_with_unusual_names_are_no_trouble() {
     let Some(sshd) = Sshd::start("") else { return };
     for name in ["with space", "it's", "a\"b", "$HOME `id` !x", "-n", "*"] {

@@ -69,6 +69,8 @@ pub(super) fn finish(
     let startup = parts.startup.map(|(_, names)| names).unwrap_or_default();
     let nodes = ordered(parts.nodes, &startup);
     let draft = Draft {
+        engine_socket: None,
+        keep_config: false,
         head: head(file, &nodes),
         name,
         id: parts.id.map(Commented::plain),

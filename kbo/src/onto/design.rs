@@ -125,7 +125,7 @@ impl Made<'_> {
                 .changed_texts()
                 .map(|(path, text)| (path.clone(), bytes(text)))
                 .collect(),
-            cluster_id: None,
+            ..Changes::default()
         };
         if config.files.values().map(Vec::len).sum::<usize>() > MAX_BYTES {
             let text = format!(
@@ -136,8 +136,8 @@ impl Made<'_> {
             findings.push(Finding::refusal(text).on(name).hint(hint));
         }
         let data = Changes {
-            files: BTreeMap::new(),
             cluster_id: new_id.cloned(),
+            ..Changes::default()
         };
         [
             ((name.clone(), Dataset::Config), config),

@@ -103,7 +103,7 @@ impl OntoPlan {
             Previous::UntilReady
         };
         let restore = Restore::of(self.backup.clone()).other_cluster(true).previous(previous);
-        let restore = restore.let_expire(self.onto.lets_expire);
+        let restore = restore.let_expire(self.onto.lets_expire).replace_config(true);
         let mut plan = copy.plan_whole_restore(restore, self.serving.clone()).await?;
         // A prompt may have taken hours, and only now do the nodes show what their containers mount.
         let nodes = copy.config().cluster.start_order().iter();

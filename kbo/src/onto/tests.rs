@@ -58,6 +58,7 @@ fn backup() -> Backup {
             kafka_version: None,
             clean_stop: None,
             degraded: false,
+            left_out: vec![],
         });
         for dataset in ["config", "data"] {
             let archive = json!({

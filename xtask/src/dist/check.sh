@@ -37,6 +37,13 @@ cp /etc/kbo/kbo.toml.example /etc/kbo/kbo.toml
 KBO_STORAGE_COLD=/tmp/cold KBO_LOG_FILE=/tmp/kbo.log kbo list > /dev/null
 rm /etc/kbo/kbo.toml
 
+step "a host and a user that only the modules of nsswitch.conf could know"
+cp /etc/nsswitch.conf /tmp/nsswitch.conf
+printf 'hosts: files myhostname\npasswd: files systemd\n' > /etc/nsswitch.conf
+HOME=/tmp LD_LIBRARY_PATH=/dist/nss kbo ssh-setup --host root@node.localhost 2>&1 | grep 'cannot resolve'
+setpriv --reuid 4321 env -i LD_LIBRARY_PATH=/dist/nss /usr/bin/kbo list 2>&1 | grep kbo.toml
+cp /tmp/nsswitch.conf /etc/nsswitch.conf
+
 step "a manual page for every command"
 commands=$(kbo --help | sed -n '/^Commands:/,/^Options:/s/^  \([a-z][a-z-]*\).*/\1/p' | grep -vx help)
 [ "$(echo "$commands" | wc -l)" -ge 15 ]

@@ -1,10 +1,10 @@
 //! `cargo xtask dist`: builds the release packages. For each supported architecture these are a folder, its
-//! `.tar.zst` and a `.deb`, with signed checksums.
+//! `.tar.zst`, a `.deb` and a container image, with signed checksums.
 
 mod check;
-mod deb;
 mod sign;
 mod tree;
+mod ways;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,12 +13,11 @@ use std::process::{Command, ExitCode};
 use anyhow::{Context, Result, bail};
 
 use crate::{lab, say, test};
-pub(crate) use deb::cargo_deb;
 
 /// `cargo xtask dist`
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Then install the package in a clean container and test it there (needs root)
+    /// Then install kbo in every way, and back up and restore a node with each (needs root)
     #[arg(long)]
     check: bool,
 }
@@ -27,7 +26,8 @@ pub struct Args {
 const PROGRAMS: &[(&str, &str)] = &[
     ("tar", "tar"),
     ("zstd", "zstd"),
-    ("xz", "xz-utils"),
+    ("gzip", "gzip"),
+    ("/usr/sbin/update-ca-certificates", "ca-certificates"),
     ("sha256sum", "coreutils"),
     ("dpkg-deb", "dpkg"),
     ("strip", "binutils"),
@@ -59,6 +59,7 @@ pub(crate) struct Made {
     tree: PathBuf,
     archive: PathBuf,
     deb: PathBuf,
+    image: PathBuf,
 }
 
 /// Builds the packages, and tests them with `--check`.
@@ -69,14 +70,14 @@ pub(crate) struct Made {
 pub fn run(args: &Args) -> Result<ExitCode> {
     let made = make(For::HandingOut)?;
     if args.check {
-        check::installed(&made)?;
+        check::installed(&made, For::HandingOut)?;
     }
     Ok(ExitCode::SUCCESS)
 }
 
 /// The test suite: builds the package, installs it and tests it.
 pub(crate) fn suite() -> Result<()> {
-    check::installed(&make(For::Trying)?)
+    check::installed(&make(For::Trying)?, For::Trying)
 }
 
 /// Purpose of the packages.
@@ -85,6 +86,25 @@ enum For {
     HandingOut,
     /// One installation by the tests. Packages the already built program of the other tests, for this machine only.
     Trying,
+}
+
+impl For {
+    /// Name of the container image. The tests must not replace an installed one.
+    fn image(self) -> &'static str {
+        match self {
+            Self::HandingOut => "kbo",
+            Self::Trying => "kbo-lab/kbo",
+        }
+    }
+}
+
+/// Creates a folder, without what it had before.
+fn emptied(folder: PathBuf) -> Result<PathBuf> {
+    if folder.exists() {
+        fs::remove_dir_all(&folder).with_context(|| format!("cannot empty {}", folder.display()))?;
+    }
+    fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
+    Ok(folder)
 }
 
 /// Builds the packages and returns those for this machine.
@@ -112,16 +132,43 @@ fn make(purpose: For) -> Result<Made> {
         };
         let tree = tree::make(&folder, target, &program)?;
         let archive = tree::pack(&tree, epoch, purpose)?;
-        let deb = deb::make(&folder, &tree, target, epoch, purpose)?;
-        for file in [&archive, &deb] {
+        let version = env!("CARGO_PKG_VERSION");
+        let deb = folder.join(format!("kbo_{version}_{}.deb", target.debian));
+        let image = folder.join(format!("kbo-{version}-{}-image.tar.gz", target.machine()));
+        for (script, out) in [("packaging/deb.sh", &deb), ("packaging/image.sh", &image)] {
+            let stage = emptied(folder.join("stage"))?;
+            let mut sh = Command::new("sh");
+            sh.arg("-eu").arg(lab::workspace()?.join(script)).current_dir(&stage);
+            sh.envs([
+                ("VERSION", version),
+                ("ARCH", target.debian),
+                ("IMAGE", purpose.image()),
+            ]);
+            sh.env("TRYING", if purpose == For::Trying { "yes" } else { "" });
+            sh.env("SOURCE_DATE_EPOCH", epoch.to_string());
+            output(sh.env("TREE", &tree).env("OUT", out))?;
+            fs::remove_dir_all(stage)?;
+        }
+        for file in [&archive, &deb, &image] {
             let bytes = fs::metadata(file)
                 .with_context(|| format!("cannot read the size of {}", file.display()))?
                 .len();
             say(&format!("dist: {} ({} kB)", file.display(), bytes / 1000));
         }
-        all.push((target.is_here(), Made { tree, archive, deb }));
+        all.push((
+            target.is_here(),
+            Made {
+                tree,
+                archive,
+                deb,
+                image,
+            },
+        ));
     }
-    tree::sums(&folder, all.iter().flat_map(|(_, made)| [&made.archive, &made.deb]))?;
+    tree::sums(
+        &folder,
+        all.iter().flat_map(|(_, made)| [&made.archive, &made.deb, &made.image]),
+    )?;
     sign::packages(&folder)?;
     let here = all.into_iter().find(|(is_here, _)| *is_here).map(|(_, made)| made);
     here.context("nothing was built for this machine")

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-use super::{For, Target, output};
+use super::{For, Target, emptied, output};
 use crate::{lab, reference, test};
 
 /// Files from the repository and their place in the release.
@@ -22,10 +22,7 @@ const COPIED: &[(&str, &str)] = &[
 /// Collects all files of the release in one folder, with their checksums.
 pub(super) fn make(folder: &Path, target: &Target, program: &Path) -> Result<PathBuf> {
     let version = env!("CARGO_PKG_VERSION");
-    let tree = folder.join(format!("kbo-{version}-{}-linux", target.machine()));
-    if tree.exists() {
-        fs::remove_dir_all(&tree).with_context(|| format!("cannot empty {}", tree.display()))?;
-    }
+    let tree = emptied(folder.join(format!("kbo-{version}-{}-linux", target.machine())))?;
     is_static(program)?;
     copy(program, &tree.join("bin/kbo"))?;
     // A program for another architecture does not run here, so this machine's build generates its manual pages.
@@ -120,7 +117,7 @@ fn files(folder: &Path, root: &Path) -> Result<Vec<PathBuf>> {
 }
 
 /// Copies a file, or a folder with everything in it.
-pub(super) fn copy(from: &Path, to: &Path) -> Result<()> {
+fn copy(from: &Path, to: &Path) -> Result<()> {
     if from.is_dir() {
         for file in files(from, from)? {
             copy(&from.join(&file), &to.join(&file))?;

@@ -21,6 +21,8 @@ const LIMIT: Duration = Duration::from_secs(420);
 pub(crate) struct Kbo {
     program: PathBuf,
     config: PathBuf,
+    /// If set, kbo runs in this folder, and is not told of `config`.
+    folder: Option<PathBuf>,
     transcripts: PathBuf,
     env: Vec<(String, OsString)>,
     runs: Rc<Cell<usize>>,
@@ -57,6 +59,7 @@ impl Kbo {
         Ok(Self {
             program,
             config,
+            folder: None,
             transcripts,
             env: vec![],
             runs: Rc::default(),
@@ -75,6 +78,24 @@ impl Kbo {
         let mut other = self.clone();
         other.config = config;
         other
+    }
+
+    /// Returns a copy that finds its cluster by itself, from `folder`, and keeps its backups below `home`.
+    pub(crate) fn unconfigured(&self, folder: &Path, home: &Path) -> Result<Self> {
+        if Path::new("/etc/kbo/kbo.toml").exists() || std::env::var_os("KBO_CONFIG").is_some() {
+            bail!(
+                "this case would restore the cluster of /etc/kbo/kbo.toml or KBO_CONFIG; run it on a machine without them"
+            );
+        }
+        fs::create_dir_all(home).with_context(|| format!("cannot create {}", home.display()))?;
+        let mut other = self
+            .with("HOME", home)
+            .with("XDG_CONFIG_HOME", home.join(".config"))
+            .with("XDG_DATA_HOME", home.join(".local/share"))
+            .with("DOCKER_HOST", crate::lab::Single::ENGINE);
+        other.program = std::path::absolute(&self.program)?;
+        other.folder = Some(folder.to_owned());
+        Ok(other)
     }
 
     /// Returns the path of the program, for cases that start it on a terminal.
@@ -148,13 +169,12 @@ impl Kbo {
     fn started(&self, before: &[&str], args: &[&str]) -> Result<Running> {
         // Tests started with nohup pass on an ignored SIGHUP, which kbo would respect.
         let mut command = Command::new("env");
-        command
-            .arg("--default-signal=HUP")
-            .arg(&self.program)
-            .arg("--config")
-            .arg(&self.config)
-            .args(before)
-            .args(args);
+        command.arg("--default-signal=HUP").arg(&self.program);
+        match &self.folder {
+            Some(folder) => command.current_dir(folder).env("PWD", folder),
+            None => command.arg("--config").arg(&self.config),
+        };
+        command.args(before).args(args);
         self.begun(command, format!("kbo {}", args.join(" ")))
     }
 

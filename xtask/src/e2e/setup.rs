@@ -53,7 +53,8 @@ fn initialised(world: &mut World, mut args: Vec<String>, known: &[Section]) -> R
         bail!("cluster.id in {out} differs from the lab's");
     }
     for key in ["config", "data"] {
-        if lookup(&found, "defaults", key)? != lookup(known, "defaults", key)? {
+        // Over SSH, `config` also names the mounted certificates.
+        if !lookup(&found, "defaults", key)?.contains(lookup(known, "defaults", key)?) {
             bail!("defaults.{key} in {out} differs from the lab's");
         }
     }

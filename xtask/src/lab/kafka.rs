@@ -3,7 +3,7 @@
 use super::{Kind, Shape, classes};
 
 /// Version of Kafka if KAFKA_VERSION is not set.
-pub(super) const DEFAULT_VERSION: &str = "4.1.1";
+pub(super) const DEFAULT_VERSION: &str = "4.4.0";
 
 /// Seconds that the engine gives Kafka to stop, like kbo.
 pub(super) const STOP_TIMEOUT: &str = "360";
@@ -280,22 +280,8 @@ pub(super) fn container_toml(kind: Kind, shape: &Shape, log_dir: &str) -> String
     )
 }
 
-const LOG4J2: &str = "\
-status=error
-appender.out.type=Console
-appender.out.name=out
-appender.out.layout.type=PatternLayout
-appender.out.layout.pattern=[%d] %p %m (%c)%n
-rootLogger.level=info
-rootLogger.appenderRef.out.ref=out
-";
-
-const RELOAD4J: &str = "\
-log4j.rootLogger=INFO, out
-log4j.appender.out=org.apache.log4j.ConsoleAppender
-log4j.appender.out.layout=org.apache.log4j.PatternLayout
-log4j.appender.out.layout.ConversionPattern=[%d] %p %m (%c)%n
-";
+const LOG4J2: &str = include_str!("../../lab/images/common/log4j2.properties");
+const RELOAD4J: &str = include_str!("../../lab/images/common/log4j.properties");
 
 #[cfg(test)]
 mod tests {

@@ -1,8 +1,7 @@
-//! One combined node in a container, configured by variables like the image apache/kafka. Each has a name and a port of its own, so
+//! One combined node in a container, by default of the image apache/kafka or its look-alike. Each has a name and a port of its own, so
 //! several run at once, and beside the clusters.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -12,7 +11,7 @@ use serde_json::Value;
 
 use super::client::{Client, Served};
 use super::engine::{self, docker};
-use super::{image, kafka, packages, paths};
+use super::{Image, image, kafka, paths};
 
 const LABEL: &str = "kbo.lab.single";
 
@@ -36,13 +35,6 @@ const VARIABLES: [(&str, &str); 16] = [
     ("CLUSTER_ID", "kboLabSingleNode00001Q"),
 ];
 
-const DOCKERFILE: &str = "\
-FROM BASE
-COPY --chown=1000:1000 root/ /
-VOLUME /var/lib/kafka/data
-CMD [\"/etc/kafka/docker/run\"]
-";
-
 /// A node that is a cluster by itself. Dropping it removes its container and volumes.
 pub(crate) struct Single {
     /// Name of the container, and of its named volume.
@@ -53,7 +45,8 @@ pub(crate) struct Single {
     pub(crate) mounts: Vec<String>,
     /// Image of the next container.
     pub(crate) image: String,
-    port: u16,
+    /// Port for clients, on this machine and in the container.
+    pub(crate) port: u16,
     client: Option<Served>,
 }
 
@@ -65,29 +58,8 @@ impl Single {
 
     /// Builds image and client, which all nodes share, and returns the image's name. An engine must be running.
     pub(crate) fn prepare() -> Result<String> {
-        packages::ensure(packages::COMMON)?;
+        let tag = Image::APACHE.provide(&version())?;
         let _lock = paths::lock()?;
-        let version = version();
-        let base = image::load(&version)?;
-        let context = paths::cache_dir()?.join("single-image");
-        let defaults = context.join("root/etc/kafka/docker");
-        for dir in [&defaults, &context.join("root/opt/kafka/config")] {
-            fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
-        }
-        for (name, text) in kafka::alone("/tmp/kraft-combined-logs") {
-            fs::write(defaults.join(name), text)?;
-        }
-        // Apache's class copies these, whichever its version reads.
-        for name in ["log4j2.yaml", "tools-log4j2.yaml", "tools-log4j.properties"] {
-            fs::write(defaults.join(name), "")?;
-        }
-        fs::copy(paths::source("start-by-variables.sh")?, defaults.join("run"))?;
-        fs::write(context.join("Dockerfile"), DOCKERFILE.replace("BASE", &base))?;
-        let tag = Self::base_image();
-        let build = docker()
-            .env("DOCKER_BUILDKIT", "0")
-            .args(["build", "--quiet", "--tag", &tag]);
-        build.arg(&context).run()?;
         client(0).map(|_| tag)
     }
 
@@ -124,11 +96,6 @@ impl Single {
             .args(["build", "--quiet", "--tag", &self.image])
             .arg(context)
             .run()
-    }
-
-    /// The image that all nodes share.
-    pub(crate) fn base_image() -> String {
-        format!("kbo-lab/kafka-by-variables:{}", version())
     }
 
     /// A folder for the files of this node's case.
@@ -170,22 +137,23 @@ impl Single {
 
     /// Waits until Kafka has started.
     pub(crate) fn wait_ready(&mut self) -> Result<()> {
+        self.wait_for(&self.name)
+    }
+
+    /// The same for any container.
+    pub(crate) fn wait_for(&self, name: &str) -> Result<()> {
         let begun = Instant::now();
         loop {
-            let state = self.docker(&[
-                "inspect",
-                "--format={{.State.Running}} {{.State.StartedAt}}",
-                &self.name,
-            ])?;
+            let state = self.docker(&["inspect", "--format={{.State.Running}} {{.State.StartedAt}}", name])?;
             let (runs, since) = state.trim().split_once(' ').context("the container has no state")?;
-            let log = self.docker(&["logs", "--since", since, &self.name])?;
+            let log = self.docker(&["logs", "--since", since, name])?;
             if log.contains("Kafka Server started") {
                 return Ok(());
             }
             if runs != "true" || begun.elapsed() > Duration::from_secs(180) {
                 let lines: Vec<&str> = log.lines().collect();
                 let last = lines[lines.len().saturating_sub(15)..].join("\n");
-                bail!("Kafka does not start in {}:\n{last}", self.name);
+                bail!("Kafka does not start in {name}:\n{last}");
             }
             std::thread::sleep(Duration::from_millis(400));
         }

@@ -4,7 +4,7 @@
 use std::thread::JoinHandle;
 
 use super::{CLIPPY, DOC, NICE, PROGRAMS, cargo_with};
-use crate::{dist, lab, s3, say};
+use crate::{lab, s3, say};
 
 /// Work in the background.
 pub(super) struct Ahead {
@@ -29,9 +29,8 @@ impl Ahead {
 
     /// Builds the programs of others.
     pub(super) fn tools() -> Self {
-        Self::when_idle("the S3 server and cargo-deb", || {
+        Self::when_idle("the S3 server", || {
             let _ = s3::built(s3::Server::default());
-            let _ = dist::cargo_deb();
         })
     }
 

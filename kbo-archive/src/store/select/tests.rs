@@ -113,6 +113,7 @@ fn latest_is_never_one_that_is_not_good() {
     });
     change(&mut listed[4], |manifest| {
         manifest.nodes = vec![NodeRecord {
+            left_out: vec![],
             name: "b1".parse().unwrap(),
             role: kbo_core::inventory::Role::Broker,
             node_id: None,
@@ -177,6 +178,7 @@ fn containers_are_taken_from_the_newest_that_knows_them() {
         kafka_version: None,
         clean_stop: None,
         degraded: false,
+        left_out: vec![],
     };
     listed[0].manifest.as_mut().unwrap().nodes = vec![record("b1"), record("b2")];
     listed[2].manifest.as_mut().unwrap().nodes = vec![record("b1")];

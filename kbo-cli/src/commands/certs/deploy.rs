@@ -66,7 +66,7 @@ pub(super) async fn run(context: &Context, args: &CertsDeployArgs) -> Ended {
     let certs = &context.config().certs;
     let dir = certs
         .required_dir()
-        .map_err(|error| Error::new(Outcome::Usage, error.to_string()))?;
+        .map_err(|error| Error::new(Outcome::Usage, error.to_string()).hint(super::lacking(certs)))?;
     let chosen = power::chosen(context, &args.nodes)?;
     let all = context
         .config()

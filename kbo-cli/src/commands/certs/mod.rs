@@ -17,7 +17,7 @@ use kbo_certs::check::{Code, Finding, Severity};
 use kbo_certs::folder::{FolderError, without_number};
 use kbo_certs::key::KeyError;
 use kbo_certs::{Expectation, Layout, Options, Report, SetError, WildcardSet};
-use kbo_core::config::certs::StoreFormat;
+use kbo_core::config::certs::{Certs, StoreFormat};
 use kbo_core::report::chain;
 use kbo_transport::ssh::read_passphrase;
 
@@ -152,13 +152,36 @@ fn of_its_domain(report: &mut Report, expected: &Expectation, domain: Option<&st
     report.findings.insert(0, finding);
 }
 
+/// The hint with all keys that `[certs]` lacks, so that one edit is enough.
+fn lacking(certs: &Certs) -> String {
+    let keys = [
+        (
+            certs.source.is_none() && certs.files.is_empty(),
+            "source = \"/data/certificates\"",
+        ),
+        (
+            certs.password.is_none() && certs.needs_password(),
+            "password_file, password_command or password_env, to make stores",
+        ),
+        (
+            certs.dir.is_none(),
+            "dir = \"/data/cluster/certificates\", to deploy them",
+        ),
+    ];
+    let keys: Vec<&str> = keys
+        .into_iter()
+        .filter_map(|(lacks, key)| lacks.then_some(key))
+        .collect();
+    format!("set under [certs]: {}", keys.join("; "))
+}
+
 fn load(context: &Context, now: Timestamp) -> Result<WildcardSet, Error> {
     let certs = &context.config().certs;
     // certs.files may contain only absolute paths. Then certs.source is not needed.
     let anywhere = (!certs.files.is_empty()).then_some(Path::new("/"));
     let Some(source) = certs.source.as_deref().or(anywhere) else {
         let text = "certs.source is not set: the directory where the ACME client puts certificates";
-        return Err(Error::new(Outcome::Usage, text).hint("source = \"/data/certificates\" under [certs]"));
+        return Err(Error::new(Outcome::Usage, text).hint(lacking(certs)));
     };
     let passphrase = match &certs.key_passphrase_file {
         Some(file) => {

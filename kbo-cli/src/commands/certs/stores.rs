@@ -29,8 +29,7 @@ impl Passwords {
         }
         let Some(source) = &certs.password else {
             let text = "certs.password is not set: PKCS12 and JKS stores need a password";
-            return Err(Error::new(Outcome::Usage, text)
-                .hint("set password_file, password_command or password_env under [certs]"));
+            return Err(Error::new(Outcome::Usage, text).hint(super::lacking(certs)));
         };
         let keystore = password::read(source, "certs.password").await?;
         let truststore = match &certs.truststore_password {

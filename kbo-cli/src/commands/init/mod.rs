@@ -1,11 +1,12 @@
 //! `kbo init`: examines the nodes and writes a kbo.toml.
 
-mod clusters;
-mod draft;
 mod from;
 
 use std::path::{Path, PathBuf};
 
+use kbo::discovery::clusters::{self, Cluster};
+use kbo::discovery::{self, Choice, DiscoveredNode, Drafting, LOCAL_ENGINE, Site};
+use kbo::draft::DraftAccess;
 use kbo::{Cancel, config, ssh_config, ssh_settings};
 use kbo_core::config::{Ssh, WantedSsh, clear_tcp};
 use kbo_core::ids::ClusterName;
@@ -20,17 +21,8 @@ use crate::answer::Answer;
 use crate::args::{Global, InitArgs};
 use crate::progress::Progress;
 use crate::{logging, open, output, passphrases, terminal, written};
-use clusters::Cluster;
 
 const SOCKET: &str = "/var/run/docker.sock";
-const LOCAL_ENGINE: &str = "unix:///var/run/docker.sock";
-
-/// The options, completed by answers to prompts.
-struct Wanted {
-    places: Vec<Place>,
-    name: Option<String>,
-    cold: Option<String>,
-}
 
 /// Where to look for containers.
 enum Place {
@@ -47,11 +39,21 @@ struct Reached {
 }
 
 impl Place {
-    fn shown(&self) -> String {
-        match self {
-            Place::Ssh(reached) => reached.ssh.named.clone(),
-            Place::Engine(host) => host.clone(),
-        }
+    fn site(&self) -> Site {
+        let Reached { ssh, key, .. } = match self {
+            Place::Ssh(reached) => &**reached,
+            Place::Engine(host) => return Site::Engine(host.clone()),
+        };
+        let mut access = DraftAccess::default();
+        access.user = Some(ssh.user.clone());
+        access.port = (ssh.port != 22).then_some(ssh.port);
+        access.key = key
+            .clone()
+            .map(|key| std::path::absolute(&key).unwrap_or(key).display().to_string());
+        access.jump = ssh.jump_text();
+        access.r#become = ssh.r#become.then_some(true);
+        // By its name in ~/.ssh/config, which may have settings that kbo.toml cannot express.
+        Site::Ssh(ssh.named.clone(), access)
     }
 }
 
@@ -60,7 +62,7 @@ struct InitOutput<'a> {
     file: String,
     written: bool,
     toml: &'a str,
-    nodes: &'a [draft::DiscoveredNode],
+    nodes: &'a [DiscoveredNode],
     ignored: &'a [IgnoredAt],
     #[serde(skip_serializing_if = "Option::is_none")]
     check: Option<serde_json::Value>,
@@ -92,9 +94,35 @@ pub(super) async fn run(args: &InitArgs, global: &Global) -> Ended {
     }
 }
 
+/// Surveys the hosts or the engine that the options name. Without any, it is what other commands would work on without a kbo.toml.
+async fn surveyed(args: &InitArgs, global: &Global) -> Result<(Vec<(Site, Survey)>, Drafting), Error> {
+    let found = match (global.containers(), args.hosts.is_empty() && args.docker.is_none()) {
+        (chosen, true) => discovery::find(&chosen.unwrap_or(Choice::Here)).await?,
+        (None, false) => None,
+        (Some(_), false) => {
+            return Err(Error::new(
+                Outcome::Usage,
+                "--compose and --container cannot be used with --host or --docker",
+            )
+            .hint("leave out --host and --docker; DOCKER_HOST selects another engine"));
+        }
+    };
+    let (surveys, mut drafting) = match found {
+        Some(found) => (found.surveys, found.drafting),
+        None => {
+            let (places, drafting) = wanted(args, global).await?;
+            (look(args, places).await?, drafting)
+        }
+    };
+    drafting.name = args.name.clone().or(drafting.name);
+    drafting.cold = args.cold.clone().or(drafting.cold);
+    drafting.engine_socket = args.engine_socket.clone().or(drafting.engine_socket);
+    drafting.known_hosts.clone_from(&args.known_hosts);
+    Ok((surveys, drafting))
+}
+
 async fn initialise(args: &InitArgs, global: &Global) -> Ended {
-    let mut wanted = wanted(args, global).await?;
-    let mut surveys = look(args, wanted.places).await?;
+    let (mut surveys, mut wanted) = surveyed(args, global).await?;
     let mut warnings: Vec<String> = (surveys.iter())
         .filter(|(_, survey)| survey.nodes.is_empty())
         .map(|(place, _)| format!("{}: no Kafka container", place.shown()))
@@ -120,7 +148,7 @@ async fn initialise(args: &InitArgs, global: &Global) -> Ended {
         let Container { container, image, why } = &left.container;
         print_unless_quiet(global, &format!("{}: left out {container} ({image}): {why}", left.host));
     }
-    let drafted = draft::of(args, &surveys, wanted.name, wanted.cold)?;
+    let drafted = wanted.draft(&surveys)?;
     warnings.extend(drafted.warnings.iter().cloned());
     for warning in &warnings {
         print_unless_quiet(global, &format!("warning: {warning}"));
@@ -202,7 +230,7 @@ async fn context(file: &Path, global: &Global) -> Result<Context, Error> {
 }
 
 /// Collects the options. If there is a terminal, missing ones are asked for.
-async fn wanted(args: &InitArgs, global: &Global) -> Result<Wanted, Error> {
+async fn wanted(args: &InitArgs, global: &Global) -> Result<(Vec<Place>, Drafting), Error> {
     let asks = output::has_terminal() && !args.yes;
     let ask = async |question: &str, default: &str| -> Result<String, Error> {
         let answer = terminal::ask(format!("{question} [{default}]: ")).await?;
@@ -231,24 +259,26 @@ async fn wanted(args: &InitArgs, global: &Global) -> Result<Wanted, Error> {
             user = terminal::ask(question).await?.filter(|user| !user.is_empty());
         }
     }
-    let mut name = args.name.clone();
-    let mut cold = args.cold.clone();
-    if asks && name.is_none() {
-        name = Some(ask("Name of the cluster", "kafka").await?);
+    let mut drafting = Drafting::default();
+    if asks && args.name.is_none() {
+        drafting.name = Some(ask("Name of the cluster", "kafka").await?);
     }
-    if asks && cold.is_none() {
-        cold = Some(ask("Directory for backups on this machine", "/backup/cold").await?);
+    if asks && args.cold.is_none() {
+        drafting.cold = Some(ask("Directory for backups on this machine", "/backup/cold").await?);
     }
     let places = match &args.docker {
         Some(engine) => {
-            let engine = engine.clone().unwrap_or_else(|| LOCAL_ENGINE.to_owned());
+            let of_shell = std::env::var("DOCKER_HOST")
+                .ok()
+                .filter(|host| host.starts_with("unix://"));
+            let engine = engine.clone().or(of_shell).unwrap_or_else(|| LOCAL_ENGINE.to_owned());
             // Checked before the engine is queried, because its answers contain passwords.
             clear_tcp(&engine, false).map_err(|error| Error::new(Outcome::Usage, error.to_string()))?;
             vec![Place::Engine(engine)]
         }
         None => ssh_places(args, global, &hosts, user.as_deref())?,
     };
-    Ok(Wanted { places, name, cold })
+    Ok((places, drafting))
 }
 
 fn ssh_places(args: &InitArgs, global: &Global, hosts: &[String], user: Option<&str>) -> Result<Vec<Place>, Error> {
@@ -286,7 +316,7 @@ fn ssh_places(args: &InitArgs, global: &Global, hosts: &[String], user: Option<&
 }
 
 /// Examines all hosts at once. If one fails, nothing is written, since the result could be half a cluster.
-async fn look(args: &InitArgs, places: Vec<Place>) -> Result<Vec<(Place, Survey)>, Error> {
+async fn look(args: &InitArgs, places: Vec<Place>) -> Result<Vec<(Site, Survey)>, Error> {
     let socket = args.engine_socket.clone().unwrap_or_else(|| SOCKET.to_owned());
     let engine = format!("unix://{}", socket.strip_prefix("unix://").unwrap_or(&socket));
     let looking: Vec<_> = places
@@ -298,7 +328,7 @@ async fn look(args: &InitArgs, places: Vec<Place>) -> Result<Vec<(Place, Survey)
                     Place::Ssh(reached) => survey::over_ssh(reached.settings.clone(), &engine).await,
                     Place::Engine(host) => survey::of_engine(host).await,
                 };
-                (place, survey)
+                (place.site(), survey)
             })
         })
         .collect();

@@ -34,6 +34,8 @@ pub(super) struct Node {
     pub(super) name: NodeName,
     pub(super) role: Role,
     pub(super) kafka_version: Option<String>,
+    /// Mounts that Kafka may need and the backup lacks.
+    left_out: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -56,6 +58,7 @@ impl Contents {
             name: node.name.clone(),
             role: node.role,
             kafka_version: node.kafka_version.clone(),
+            left_out: node.left_out.clone(),
         });
         Self {
             id: manifest.id.clone(),
@@ -67,6 +70,15 @@ impl Contents {
             topics: picture.as_ref().map(by_size),
             groups: picture.map(|picture| picture.groups.len()),
         }
+    }
+
+    /// `/etc/kafka/secrets of b1`, for each node of which something is left out.
+    pub(super) fn left_out(&self) -> Option<String> {
+        let nodes = self.nodes.iter().filter(|node| !node.left_out.is_empty());
+        let parts: Vec<String> = nodes
+            .map(|node| format!("{} of {}", node.left_out.join(", "), node.name))
+            .collect();
+        (!parts.is_empty()).then(|| parts.join("; "))
     }
 
     /// `6 nodes, 2 topics, 5 partitions, 1,200 records, 1 consumer group`, as far as that is known.

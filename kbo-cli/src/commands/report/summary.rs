@@ -16,6 +16,9 @@ pub(super) fn show(report: &Report) {
         let (age, size) = (ago(protected.created, now), human(protected.raw_bytes));
         plain("last good backup", &format!("{}, {age}, {size}", protected.id));
         plain("it holds", &protected.extent());
+        if let Some(paths) = protected.left_out() {
+            line("left out", Tone::Warning, &paths);
+        }
         let largest = protected.topics.iter().flatten().take(SHOWN);
         let largest: Vec<String> = largest
             .map(|topic| format!("{} ({})", topic.name, human(topic.bytes)))

@@ -1,5 +1,6 @@
 //! `kbo schedule install`
 
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
@@ -42,6 +43,9 @@ pub(super) fn run(context: &Context, args: &InstallArgs) -> Ended {
         warnings.extend(understood(calendar.as_str())?);
     }
     let owner = owner(args, &place)?;
+    if !place.is_image() {
+        stays_with_its_owner(&context.file, args, &owner)?;
+    }
     let config = config(context, args, &owner)?;
     warnings.extend(owner.warning.clone());
     let mut job = job(&config, &context.file, args, when, &mut warnings)?;
@@ -256,6 +260,21 @@ fn owner(args: &InstallArgs, place: &Place) -> Result<Owner, Error> {
             )),
         }),
     }
+}
+
+/// A store without a kbo.toml is its user's. Plain sudo would lead to root's store, and runs of root would lock the user out of it.
+fn stays_with_its_owner(file: &Path, args: &InstallArgs, owner: &Owner) -> Result<(), Error> {
+    let Some(meta) = file.metadata().ok().filter(|_| kbo::discovery::is_note(file)) else {
+        return Ok(());
+    };
+    let may_install = rustix::process::geteuid().is_root() || args.print || args.dry_run;
+    if may_install && owner.ids.is_some_and(|(uid, _)| uid == meta.uid()) {
+        return Ok(());
+    }
+    let (file, uid) = (kbo_core::text::quoted(&file.display().to_string()), meta.uid());
+    Err(Error::new(Outcome::Usage, "root installs a schedule, and it has to run as the owner of the store").hint(format!(
+        "run `sudo \"$(command -v kbo)\" --config {file} schedule install --user \"$(id -nu {uid})\"` with the same kind and times"
+    )))
 }
 
 /// The configuration as the scheduled run sees it: without environment variables, and with the home directory of its

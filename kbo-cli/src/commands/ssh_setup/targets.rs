@@ -30,6 +30,12 @@ impl Target {
 pub(super) fn targets(args: &SshSetupArgs, global: &Global) -> Result<Vec<Target>, Error> {
     let home = std::env::home_dir().unwrap_or_else(|| PathBuf::from("/root"));
     let mut hosts: Vec<Ssh> = vec![];
+    if global.containers().is_some() {
+        return Err(Error::new(
+            Outcome::Usage,
+            "the containers of --compose and --container need no SSH login",
+        ));
+    }
     if args.hosts.is_empty() {
         let (config, file) = config::load(global.config.as_deref())
             .map_err(|error| error.hint("without a kbo.toml, give the hosts with --host USER@HOST"))?;

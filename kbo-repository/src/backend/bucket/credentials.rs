@@ -136,7 +136,9 @@ fn of_file(path: &Path, profile: &str) -> Result<AwsCredential, String> {
             mode & 0o7777
         ));
     }
-    let text = regular::read_to_string(path, LONGEST).map_err(failed)?;
+    let text = regular::read_to_string(path, LONGEST)
+        .map(regular::plain)
+        .map_err(failed)?;
     section(&text, profile).ok_or_else(|| format!("{shown} has no access key in its section [{profile}]"))
 }
 

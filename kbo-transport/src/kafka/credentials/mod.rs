@@ -5,6 +5,7 @@
 //! between brokers. Credentials that were configured for clients must be usable, otherwise there is an error. Problems
 //! with the server's own credentials are only noted, unless nothing else works.
 
+mod own;
 mod source;
 mod stores;
 
@@ -47,6 +48,17 @@ pub(crate) struct Login {
     pub(crate) sasl: Option<Sasl>,
     /// Problems with the server's own credentials.
     pub(crate) notes: Vec<String>,
+    /// Whether nothing was configured for clients, so that a password is the server's own.
+    is_servers: bool,
+}
+
+impl Login {
+    /// The credentials for SASL at one address. The node's own container learns nothing from its own password, even without TLS.
+    pub(crate) fn sasl_for(&self, is_own_container: bool) -> Option<Sasl> {
+        let mut sasl = self.sasl.clone()?;
+        sasl.plain_in_clear |= self.is_servers && is_own_container;
+        Some(sasl)
+    }
 }
 
 /// Uses only the credentials from kbo.toml.
@@ -79,6 +91,11 @@ impl Credentials {
         })
     }
 
+    /// Asks for every file that a login may need, so that those are noted which the engine has to provide.
+    pub(crate) fn touch(&self, config: &NodeKafkaConfig) {
+        self.sources(self.server(config, "").as_ref()).for_each(Source::touch);
+    }
+
     /// Checks whether there are sufficient credentials for the listener, without reading any stores.
     ///
     /// # Errors
@@ -97,7 +114,7 @@ impl Credentials {
         {
             let text = format!("listener {listener} requires a client certificate (ssl.client.auth=required)");
             return Err(NodeError::new(NodeErrorKind::Refused, text).hint(
-                "set `cert` and `key` in `[kafka]` of kbo.toml, or set ssl.keystore.location in a client.properties in the node's \
+                "set `ca`, `cert` and `key` in `[kafka]` of kbo.toml, or set the truststore and ssl.keystore.location in a client.properties in the node's \
                  configuration directory",
             ));
         }
@@ -129,7 +146,13 @@ impl Credentials {
         } else {
             None
         };
-        Ok(Login { tls, sasl, notes })
+        let is_servers = self.access.sasl.is_none() && self.client.is_none();
+        Ok(Login {
+            tls,
+            sasl,
+            notes,
+            is_servers,
+        })
     }
 
     fn server(&self, config: &NodeKafkaConfig, listener: &str) -> Option<Source> {
@@ -139,7 +162,8 @@ impl Credentials {
             None => "the container's environment".to_owned(),
         };
         let prefix = format!("listener.name.{}.", listener.to_ascii_lowercase());
-        Some(Source::new(what, config.own.clone(), surroundings.clone()).with_prefix(prefix))
+        let own = own::complete(config.own.clone(), surroundings, listener);
+        Some(Source::new(what, own, surroundings.clone()).with_prefix(prefix))
     }
 
     /// The `security.protocol` of the client properties, in upper case.
@@ -340,8 +364,20 @@ fn of_server(server: &Source, config: &NodeKafkaConfig, listener: &str) -> Resul
     match (server.get(KEY)?, fault) {
         (Some(text), _) => of_jaas(&text, used).map_err(|why| unreadable(server, KEY, why)),
         (None, Some(fault)) => Err(fault),
-        (None, None) => Ok(None),
+        (None, None) => of_jaas_file(server, used),
     }
+}
+
+/// The first login of the JAAS file whose mechanism the listener has. Its entries do not tell the two kinds of SCRAM apart.
+fn of_jaas_file(server: &Source, used: Option<Mechanism>) -> Result<Option<Sasl>, NodeError> {
+    let enabled = server.get("sasl.enabled.mechanisms")?;
+    let is_enabled = |mechanism: &Mechanism| enabled.as_ref().is_none_or(|names| names.contains(mechanism.name()));
+    for mechanism in used.into_iter().chain(Mechanism::ALL).filter(is_enabled) {
+        if let Some(text) = server.get(&format!("{}.{}", mechanism.name().to_ascii_lowercase(), own::OF_FILE))? {
+            return of_jaas(&text, None).map_err(|why| unreadable(server, own::OF_FILE, why));
+        }
+    }
+    Ok(None)
 }
 
 /// Returns `None` for a module without username and password. Servers use such modules only to accept logins.

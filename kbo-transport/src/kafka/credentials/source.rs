@@ -9,9 +9,8 @@ use super::super::properties::{self, Quiet};
 use super::super::provider;
 use super::super::surroundings::{Surroundings, read};
 
-/// Size limits in bytes. Properties files have a few KiB, stores a few dozen.
+/// Size limit in bytes. Properties files have a few KiB.
 const MAX_PROPERTIES: u64 = 1024 * 1024;
-const MAX_STORE: u64 = 4 * 1024 * 1024;
 
 /// The properties of a client, or of the node's own Kafka.
 #[derive(Debug, Clone)]
@@ -43,7 +42,7 @@ impl Source {
         let Some(bytes) = read(path, MAX_PROPERTIES)? else {
             return Ok(None);
         };
-        let properties = properties::parse_bytes(&bytes);
+        let properties = properties::parse_bytes(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes));
         Ok(Some(Self::new(
             path.display().to_string(),
             properties,
@@ -93,17 +92,27 @@ impl Source {
     /// Reads the file to which `key` refers.
     pub(super) fn file(&self, key: &str, path: &str) -> Result<Zeroizing<Vec<u8>>, NodeError> {
         let named = format!("{key} in {} names {path}", self.what);
-        let Some(here) = (self.surroundings.locate)(path) else {
-            let text = format!("{named}, which is not mounted in the container");
-            return Err(NodeError::new(NodeErrorKind::State, text));
-        };
-        match read(&here, MAX_STORE) {
+        let lacking = |why: &str| Err(NodeError::new(NodeErrorKind::State, format!("{named}, which {why}")));
+        match self.surroundings.file(path) {
             Ok(Some(bytes)) => Ok(bytes),
-            Ok(None) => {
-                let text = format!("{named}, which is not a file ({} on the node)", here.display());
-                Err(NodeError::new(NodeErrorKind::State, text))
-            }
+            Ok(None) if self.surroundings.knows(path) => lacking("is not a file"),
+            Ok(None) => lacking("is not mounted in the container"),
             Err(error) => Err(NodeError::new(error.kind, format!("{named}: {}", error.message))),
+        }
+    }
+
+    /// Asks for the files that its settings for TLS and SASL refer to.
+    pub(super) fn touch(&self) {
+        for (key, _) in self
+            .properties
+            .entries()
+            .filter(|(key, _)| key.contains("ssl.") || key.contains("sasl."))
+        {
+            if let Ok(Some(path)) = self.get(key)
+                && key.ends_with("store.location")
+            {
+                drop(self.surroundings.file(&path));
+            }
         }
     }
 }

@@ -373,3 +373,43 @@ async fn a_plaintext_listener_is_asked_whatever_the_credentials_are() {
     ));
     assert!(matches!(closed.ask().await, Ok(KafkaAnswer::NotYet(_))));
 }
+
+#[test]
+fn the_files_that_variables_name_come_from_the_engine_and_serve_as_credentials() {
+    let authority = Identity::authority("lab");
+    let jaas = format!(
+        "// KafkaServer {{\nClient {{ {SCRAM} username=zk password=no; }};\n\
+         KafkaServer{{ {SCRAM}; {SCRAM} username=\"ädmin\" password=\"}};\"; }};\n\
+         other.KafkaServer {{ {SCRAM} username=other password=x;}};"
+    );
+    let env = [
+        ("KAFKA_SSL_KEYSTORE_FILENAME", "own.p12"),
+        ("KAFKA_SSL_KEYSTORE_CREDENTIALS", "creds"),
+        ("KAFKA_OPTS", "-Da=b -Djava.security.auth.login.config=/jaas.conf"),
+    ];
+    let lent = EngineFiles::by_engine();
+    let around = Surroundings {
+        config_dir: None,
+        env: env.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec(),
+        locate: Arc::new(|_| None),
+        lent: lent.clone(),
+    };
+    let config = Node::new(BROKER).config();
+    let credentials = Credentials::gather(KafkaAccess::default(), around).unwrap();
+    credentials.touch(&config);
+    for path in lent.wanted() {
+        let bytes = match path.as_str() {
+            "/etc/kafka/secrets/own.p12" => pkcs12(&owning(&authority)),
+            "/etc/kafka/secrets/creds" => b"changeit\n".to_vec(),
+            "/jaas.conf" => jaas.clone().into_bytes(),
+            other => panic!("{other} is not needed"),
+        };
+        lent.lend(&path, Some(bytes));
+    }
+    for (listener, expected) in [("SASL_SSL", ("ädmin", "};")), ("OTHER", ("other", "x"))] {
+        let login = credentials.login(&config, listener, Protocol::SaslSsl).unwrap();
+        assert!(login.tls.unwrap().has_identity(), "{:?}", login.notes);
+        let sasl = login.sasl.unwrap();
+        assert_eq!((sasl.username.as_str(), sasl.password.expose()), expected);
+    }
+}

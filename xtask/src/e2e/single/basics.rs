@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 
 use super::{Case, Scene};
 
-pub(super) const CASES: &[Case] = &[Case::new("a_restore_brings_back_a_deleted_topic", restore)];
+pub(super) const CASES: &[Case] = &[Case::new("a_restore_brings_back_a_deleted_topic", restore).long()];
 
 fn restore(scene: &mut Scene) -> Result<()> {
     scene.start()?;

@@ -2,12 +2,11 @@
 //! and consumers that a hook stops.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 
 use anyhow::{Context, Result, ensure};
 
 use super::{Case, Scene, text};
-use crate::lab::Single;
+use crate::lab::{self, Single};
 
 pub(super) const CASES: &[Case] = &[
     Case::new(
@@ -19,12 +18,6 @@ pub(super) const CASES: &[Case] = &[
     Case::new("a_before_hook_stops_the_consumers_of_a_restored_topic", hook),
 ];
 
-/// Starts as bitnami/kafka does: it copies the mounted configuration only if the container has none yet.
-const BITNAMI: &str = "#!/bin/sh
-[ -f /opt/bitnami/kafka/config/server.properties ] || cp -Lr /bitnami/kafka/config/. /opt/bitnami/kafka/config
-exec /etc/kafka/docker/run
-";
-
 /// An image of one case. It is removed with the node.
 struct Image<'a>(&'a mut Scene);
 
@@ -33,8 +26,6 @@ impl<'a> Image<'a> {
     fn build(scene: &'a mut Scene, lines: &str) -> Result<Self> {
         let context = scene.dir.join("image");
         fs::create_dir_all(&context)?;
-        fs::write(context.join("run.sh"), BITNAMI)?;
-        fs::set_permissions(context.join("run.sh"), fs::Permissions::from_mode(0o755))?;
         fs::write(
             context.join("Dockerfile"),
             format!("FROM {}\n{lines}", scene.node.image),
@@ -57,6 +48,7 @@ fn append(scene: &Scene, more: &str) -> Result<()> {
 }
 
 fn format(scene: &mut Scene) -> Result<()> {
+    let base = scene.node.image.clone();
     let label = format!("LABEL of={}\n", scene.node.name);
     let image = Image::build(scene, &label)?;
     let scene = &mut *image.0;
@@ -77,7 +69,7 @@ fn format(scene: &mut Scene) -> Result<()> {
 
     // The container's image goes, first with a successor under its tag. The containerd image store does that when the tag is built again.
     let id = scene.node.docker(&["inspect", "--format={{.Image}}", &name])?;
-    scene.node.docker(&["tag", &Single::base_image(), &tag])?;
+    scene.node.docker(&["tag", &base, &tag])?;
     scene.node.docker(&["rmi", "--force", "--no-prune", id.trim()])?;
     scene.kbo.expect(0, &["status"])?;
     scene.node.docker(&["rmi", &tag])?;
@@ -96,7 +88,7 @@ fn format(scene: &mut Scene) -> Result<()> {
         .variables
         .iter()
         .map(|(name, value)| format!("{name} = {value:?}\n"));
-    let (base, variables) = (Single::base_image(), variables.collect::<String>());
+    let variables: String = variables.collect();
     let mounts = format!("mounts = [\"{name}:{}\"]", Single::DATA);
     append(
         scene,
@@ -114,20 +106,29 @@ fn format(scene: &mut Scene) -> Result<()> {
 }
 
 fn bitnami(scene: &mut Scene) -> Result<()> {
-    let lines = "USER root\nCOPY run.sh /opt/bitnami/scripts/kafka/\n\
-        RUN mkdir -p /opt/bitnami/kafka/config /mnt/shared && chown 1000 /opt/bitnami/kafka/config && ln -s /opt/bitnami/kafka/config /mnt/shared/config\n\
-        USER 1000\nCMD [\"/opt/bitnami/scripts/kafka/run.sh\"]\n";
-    let image = Image::build(scene, lines)?;
-    let scene = &mut *image.0;
+    scene.node.image = lab::Image::BITNAMI.provide(&Single::version())?;
     let (config, name) = (scene.dir.join("config"), scene.node.name.clone());
     fs::create_dir_all(&config)?;
-    let set = |count: u8| fs::write(config.join("server.properties"), format!("num.partitions={count}\n"));
+    // With a mounted file, the image ignores the variables.
+    let data = lab::Image::BITNAMI.data;
+    scene.node.set("KAFKA_LOG_DIRS", data);
+    let variables = std::mem::take(&mut scene.node.variables).into_iter();
+    let key = |name: &str| Some(name.strip_prefix("KAFKA_")?.to_lowercase().replace('_', "."));
+    let settings: String = variables
+        .filter_map(|(name, value)| Some(format!("{}={value}\n", key(&name)?)))
+        .collect();
+    let set = |count: u8| {
+        fs::write(
+            config.join("server.properties"),
+            format!("{settings}num.partitions={count}\n"),
+        )
+    };
     set(2)?;
-    scene
-        .node
-        .mounts
-        .push(format!("{}:/bitnami/kafka/config", config.display()));
-    scene.start()?;
+    scene.node.mounts = vec![
+        format!("{name}:/bitnami"),
+        format!("{}:/bitnami/kafka/config", config.display()),
+    ];
+    scene.start_with(data)?;
     append(scene, "config = \"/bitnami/kafka/config\"\n")?;
     set(7)?;
     let backup = text(&scene.kbo.json(&["backup", "--only", "config"])?, "id")?;
@@ -135,7 +136,7 @@ fn bitnami(scene: &mut Scene) -> Result<()> {
     let is_in_effect = || {
         let used = scene
             .node
-            .docker(&["exec", &name, "cat", "/opt/kafka/config/server.properties"]);
+            .docker(&["exec", &name, "cat", "/opt/bitnami/kafka/config/server.properties"]);
         used.map(|used| used.contains("num.partitions=7"))
     };
     let restored = scene

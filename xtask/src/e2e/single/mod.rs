@@ -3,9 +3,13 @@
 mod basics;
 mod disasters;
 mod displaced;
+mod field;
 mod health;
 mod history;
 mod images;
+pub mod matrix;
+mod mounts;
+mod project;
 mod records;
 mod release;
 mod served;
@@ -34,6 +38,8 @@ pub(super) fn cases() -> Vec<Case> {
         // One line for each file of cases.
         records::CASES,
         history::CASES,
+        field::CASES,
+        mounts::CASES,
         release::CASES,
         served::CASES,
         displaced::CASES,
@@ -66,14 +72,18 @@ impl Scene {
 
     /// Starts the node, and writes a kbo.toml for it.
     fn start(&mut self) -> Result<()> {
+        self.start_with(Single::DATA)
+    }
+
+    /// The same with another log dir.
+    fn start_with(&mut self, data: &str) -> Result<()> {
         self.node.create()?;
         let text = format!(
             "[cluster]\nname = \"single\"\n\n[storage]\ncold = {:?}\n\n[docker]\nhost = {:?}\n\n\
-             [[node]]\nname = {:?}\nrole = \"combined\"\ntransport = \"docker\"\ndata = {:?}\n",
+             [[node]]\nname = {:?}\nrole = \"combined\"\ntransport = \"docker\"\ndata = {data:?}\n",
             self.dir.join("cold"),
             Single::ENGINE,
             self.node.name,
-            Single::DATA,
         );
         fs::create_dir_all(self.dir.join("cold")).context("cannot create the store")?;
         fs::write(self.dir.join("kbo.toml"), text).context("cannot write kbo.toml")

@@ -43,6 +43,10 @@ pub(super) fn protected(report: &Report) -> Html {
         Some(topics) => by_topic(topics),
         None => note("There is no index of its topics to read. The command kbo topics finds them in the data."),
     };
+    let left_out = backup
+        .left_out()
+        .map(|paths| format!(" Mounts that Kafka may need are left out: {paths}."));
+    let lead = lead + &left_out.unwrap_or_default();
     section(TITLE, vec![tag("p").of(lead), topics, nodes(backup)])
 }
 

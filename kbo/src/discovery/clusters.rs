@@ -2,14 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kbo::{Error, Outcome};
+use kbo_core::inventory::Role;
 use kbo_transport::survey::{Ignored, Survey, Surveyed};
 
-use super::Place;
+use super::Site;
+use crate::{Error, Outcome};
 
 /// The nodes of one cluster. `members` holds the index of the survey and the index of the node in it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Cluster {
+pub struct Cluster {
     id: Option<String>,
     projects: BTreeSet<String>,
     containers: Vec<String>,
@@ -42,7 +43,7 @@ impl Cluster {
     }
 
     /// The compose project of its nodes, if there is exactly one.
-    pub(super) fn project(&self) -> Option<&str> {
+    pub fn project(&self) -> Option<&str> {
         self.projects
             .first()
             .filter(|_| self.projects.len() == 1)
@@ -73,7 +74,7 @@ impl Cluster {
 }
 
 /// Groups the nodes by cluster id, and by compose project if several projects share an id.
-pub(super) fn clusters(surveys: &[&Survey]) -> Vec<Cluster> {
+pub fn clusters(surveys: &[&Survey]) -> Vec<Cluster> {
     let mut parts: BTreeMap<(Option<&str>, Option<&str>), Cluster> = BTreeMap::new();
     for (place, survey) in surveys.iter().enumerate() {
         for (at, node) in survey.nodes.iter().enumerate() {
@@ -107,6 +108,33 @@ pub(super) fn clusters(surveys: &[&Survey]) -> Vec<Cluster> {
     clusters
 }
 
+/// The nodes of each cluster of one engine; none is empty. Images have a default cluster id, so that proves little: nodes with other
+/// voters are another cluster, and so is each combined node if all have the same node.id.
+pub(super) fn apart(survey: &Survey) -> Vec<Vec<Surveyed>> {
+    let mut groups = vec![];
+    for cluster in clusters(&[survey]) {
+        let mut by_voters: BTreeMap<&[i32], Vec<Surveyed>> = BTreeMap::new();
+        for node in cluster.members.iter().map(|(_, at)| &survey.nodes[*at]) {
+            // A broker may know its controllers by their addresses alone.
+            let follows = node.voters.is_empty() && node.role == Role::Broker;
+            by_voters
+                .entry(if follows { &cluster.voters } else { &node.voters })
+                .or_default()
+                .push(node.clone());
+        }
+        for nodes in by_voters.into_values() {
+            match nodes
+                .iter()
+                .all(|node| node.role == Role::Combined && node.node_id == nodes[0].node_id)
+            {
+                true => groups.extend(nodes.into_iter().map(|node| vec![node])),
+                false => groups.push(nodes),
+            }
+        }
+    }
+    groups
+}
+
 fn alone(node: &Surveyed, member: (usize, usize)) -> Cluster {
     Cluster {
         id: node.cluster_id.clone(),
@@ -122,7 +150,7 @@ fn alone(node: &Surveyed, member: (usize, usize)) -> Cluster {
 ///
 /// # Errors
 /// Fails if several match, or if none has the given name.
-pub(super) fn choose<'a>(clusters: &'a [Cluster], named: Option<&str>) -> Result<Option<&'a Cluster>, Error> {
+pub fn choose<'a>(clusters: &'a [Cluster], named: Option<&str>) -> Result<Option<&'a Cluster>, Error> {
     let meant: Vec<&Cluster> = match named {
         Some(name) => clusters.iter().filter(|cluster| cluster.is_called(name)).collect(),
         None => clusters.iter().collect(),
@@ -171,7 +199,7 @@ pub(super) fn choose<'a>(clusters: &'a [Cluster], named: Option<&str>) -> Result
 }
 
 /// A prompt that lists the clusters. The answer may be a number, an id or a project.
-pub(super) fn question(clusters: &[Cluster]) -> String {
+pub fn question(clusters: &[Cluster]) -> String {
     let lines = clusters.iter().enumerate();
     let lines: String = lines
         .map(|(at, cluster)| format!("{:>3}  {}\n", at + 1, cluster.shown()))
@@ -180,7 +208,10 @@ pub(super) fn question(clusters: &[Cluster]) -> String {
 }
 
 /// The cluster selected by an answer to [`question`].
-pub(super) fn answered<'a>(clusters: &'a [Cluster], answer: &str) -> Result<Option<&'a Cluster>, Error> {
+///
+/// # Errors
+/// As for [`choose`].
+pub fn answered<'a>(clusters: &'a [Cluster], answer: &str) -> Result<Option<&'a Cluster>, Error> {
     let number = answer.parse::<usize>().ok().and_then(|number| number.checked_sub(1));
     match number.and_then(|at| clusters.get(at)) {
         Some(cluster) => Ok(Some(cluster)),
@@ -189,7 +220,7 @@ pub(super) fn answered<'a>(clusters: &'a [Cluster], answer: &str) -> Result<Opti
 }
 
 /// Removes the nodes of other clusters from the surveys and notes the reason.
-pub(super) fn keep(cluster: &Cluster, surveys: &mut [(Place, Survey)]) {
+pub fn keep(cluster: &Cluster, surveys: &mut [(Site, Survey)]) {
     for (place, (_, survey)) in surveys.iter_mut().enumerate() {
         let (kept, others): (Vec<_>, Vec<_>) = std::mem::take(&mut survey.nodes)
             .into_iter()
@@ -210,8 +241,6 @@ pub(super) fn keep(cluster: &Cluster, surveys: &mut [(Place, Survey)]) {
 
 #[cfg(test)]
 mod tests {
-    use kbo_core::inventory::Role;
-
     use super::*;
 
     /// Parses `name project id node-id voters`, with `-` for a missing value.
@@ -232,6 +261,7 @@ mod tests {
                 is_running: true,
                 role: Role::Combined,
                 config: None,
+                other_config: Default::default(),
                 config_is_one_file: false,
                 properties: None,
                 data: vec![],
@@ -338,7 +368,7 @@ mod tests {
     #[test]
     fn the_nodes_of_other_clusters_are_left_out_with_the_reason() {
         let mut surveys = [(
-            Place::Engine("unix:///e".to_owned()),
+            Site::Engine("unix:///e".to_owned()),
             survey(&["a1 dev X 1", "b1 test Y 1"]),
         )];
         let clusters = clusters(&[&surveys[0].1]);

@@ -1,0 +1,128 @@
+//! The times of `--since` and `--until`.
+
+use std::str::FromStr;
+
+use jiff::civil::{self, DateTime};
+use jiff::tz::TimeZone;
+use jiff::{Span, Timestamp, Zoned};
+
+use crate::output;
+
+/// A time as it was typed.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Time {
+    pub(crate) at: Timestamp,
+    /// Whether the same words mean another time later.
+    pub(crate) is_relative: bool,
+    lacks_zone: bool,
+}
+
+impl Time {
+    fn parse(text: &str, now: Timestamp) -> Option<Self> {
+        let (text, now) = (text.trim(), now.to_zoned(TimeZone::UTC));
+        let time = |at, is_relative, lacks_zone| {
+            Some(Self {
+                at,
+                is_relative,
+                lacks_zone,
+            })
+        };
+        let in_utc = |time: DateTime| Some(time.to_zoned(TimeZone::UTC).ok()?.timestamp());
+        let with_offset = text.replace(" UTC", "Z").parse().ok();
+        if let Some(at) = with_offset.or_else(|| Some(text.parse::<Zoned>().ok()?.timestamp())) {
+            return time(at, false, false);
+        }
+        // jiff would ignore the name of a time zone here.
+        if let Some(civil) = text.parse().ok().filter(|_| !text.contains('[')) {
+            return time(in_utc(civil)?, false, true);
+        }
+        let text = text.to_lowercase();
+        let (day, clock) = match text.split_once(' ').unwrap_or((&text, "00:00")) {
+            _ if text == "now" => return time(now.timestamp(), true, false),
+            ("today", clock) => (now.date(), clock),
+            ("yesterday", clock) => (now.date().yesterday().ok()?, clock),
+            _ => {
+                // A backup has no future, so `1h` and `1h ago` are the same.
+                let span = text.parse::<Span>().ok().filter(|_| !text.starts_with('+'))?;
+                return time(now.checked_sub(span.abs()).ok()?.timestamp(), true, false);
+            }
+        };
+        let clock = ["%H:%M", "%H:%M:%S"]
+            .iter()
+            .find_map(|form| civil::Time::strptime(form, clock).ok())?;
+        time(in_utc(day.to_datetime(clock))?, true, true)
+    }
+
+    /// What to tell somebody in this zone, who may have meant the local time.
+    fn note(&self, zone: &TimeZone) -> Option<String> {
+        let (at, offset) = (self.at, zone.to_offset(self.at));
+        let local = TimeZone::UTC.to_datetime(at).to_zoned(zone.clone()).ok()?;
+        let local = local.strftime("%Y-%m-%dT%H:%M:%S%:z");
+        (self.lacks_zone && offset.seconds() != 0)
+            .then(|| format!("has no time zone and is taken as UTC, {at}; for local time write {local}"))
+    }
+
+    /// The values of both options. Prints a note for each that is not in the local zone without saying so.
+    pub(crate) fn range(since: Option<Self>, until: Option<Self>) -> (Option<Timestamp>, Option<Timestamp>) {
+        let told = |option: &str, time: Self| {
+            if let Some(note) = time.note(&TimeZone::system()) {
+                output::error_line(&format!("note: {option} {note}"));
+            }
+            time.at
+        };
+        (
+            since.map(|time| told("--since", time)),
+            until.map(|time| told("--until", time)),
+        )
+    }
+}
+
+impl FromStr for Time {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        Self::parse(text, kbo_core::ports::clock::now())
+            .ok_or("write a time such as 2026-11-22T03:00:00Z, a date, 1h, \"2 days ago\" or yesterday")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_in_utc_unless_they_name_a_zone_and_spans_go_back_from_now() {
+        let parse = |text| Time::parse(text, "2026-11-22T12:00:00Z".parse().unwrap());
+        for (text, expected, is_noted) in [
+            ("2026-11-22T04:00:00+01:00", "22T03:00", false),
+            ("2026-11-22 03:00 UTC", "22T03:00", false),
+            ("2026-11-22 03:00", "22T03:00", true),
+            ("2026-11-22", "22T00:00", true),
+            ("1h", "22T11:00", false),
+            ("1h30m", "22T10:30", false),
+            ("2 days ago", "20T12:00", false),
+            ("Yesterday", "21T00:00", true),
+            ("today 9:30", "22T09:30", true),
+        ] {
+            let time = parse(text).unwrap();
+            assert_eq!(time.at.to_string(), format!("2026-11-{expected}:00Z"), "{text}");
+            assert_eq!(
+                time.note(&TimeZone::fixed(jiff::tz::offset(1))).is_some(),
+                is_noted,
+                "{text}"
+            );
+            assert_eq!(time.note(&TimeZone::UTC), None);
+        }
+        for text in [
+            "",
+            "5",
+            "+1h",
+            "soon",
+            "today 9:30+02:00",
+            "2026-11-22T03:00[Nowhere]",
+            "19000 years",
+        ] {
+            assert!(parse(text).is_none(), "{text}");
+        }
+    }
+}

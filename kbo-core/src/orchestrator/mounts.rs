@@ -1,0 +1,126 @@
+//! What a node mounts beside its data: which of it a backup lacks, and which of it a restore puts back.
+
+use std::path::{Path, PathBuf};
+
+use super::gather::Look;
+use super::{Facts, Orchestrator};
+use crate::container::{copied_once, mounted_at};
+use crate::inventory::{Dataset, Node};
+use crate::manifest::{DirRecord, Manifest};
+use crate::ports::node::{ContainerFacts, NodeFacts, Presence};
+use crate::preflight::Finding;
+
+impl Orchestrator {
+    /// The paths in the node's container that Kafka may need, and that no directory of kbo.toml contains.
+    pub(super) fn left_out(&self, node: &Node, facts: &Facts) -> Vec<String> {
+        let Some((own, container)) = seen(node, facts) else {
+            return vec![];
+        };
+        let dirs = node.all_dirs();
+        // Nodes whose directories are paths in the container are on one engine. One of them backs up what they share.
+        let shared = self.cluster.start_order().iter().filter_map(|other| {
+            let (_, container) = seen(other, facts)?;
+            let inner = other
+                .dirs(Dataset::Config)
+                .into_iter()
+                .filter(|dir| mounted_at(container, dir).is_none());
+            Some(inner.filter_map(|dir| source(container, &dir)))
+        });
+        let sources: Vec<PathBuf> = shared.flatten().chain(dirs.iter().map(PathBuf::from)).collect();
+        let is_held = |path: &&String| {
+            source(container, path).is_some_and(|path| sources.iter().any(|dir| path.starts_with(dir)))
+        };
+        let needs = own.kafka.iter().flatten().flat_map(|setup| &setup.needs);
+        needs.filter(|path| !is_held(path)).cloned().collect()
+    }
+
+    /// A warning for each node of which a backup leaves something out.
+    pub(super) fn not_backed_up(&self, facts: &Facts) -> Vec<Finding> {
+        let hint = "keep a copy elsewhere, or name a mounted directory in `config` of the node in kbo.toml";
+        let warnings = self.cluster.start_order().iter().filter_map(|node| {
+            let paths = self.left_out(node, facts).join(", ");
+            let text = format!("left out of the backup, although Kafka may need it to start: {paths}");
+            (!paths.is_empty()).then(|| Finding::warning(text).on(&node.name).hint(hint))
+        });
+        warnings.collect()
+    }
+
+    /// Under `restore.keep_config`: chooses the configuration directories to restore, and takes the archives out of `backup`
+    /// that have none of them. Returns a line for each directory with files.
+    pub(super) fn choose_config(&self, backup: &mut Manifest, is_asked: bool, look: &mut Look) -> Vec<String> {
+        let mut lines = vec![];
+        for node in self.cluster.start_order() {
+            let name = &node.name;
+            let Some(archive) = backup.archive(name, Dataset::Config) else {
+                continue;
+            };
+            let Some(Ok(facts)) = look.facts.nodes.get(name) else {
+                continue;
+            };
+            let dirs = node.dirs(Dataset::Config);
+            let mut only = vec![None; dirs.len()];
+            for (at, held) in archive.dirs.iter().enumerate() {
+                let Some(own) = counterpart(held, &archive.dirs, node) else {
+                    let text = format!(
+                        "{} of the backup is not restored: it is no `config` of this node",
+                        held.path
+                    );
+                    look.findings.push(Finding::warning(text).on(name));
+                    continue;
+                };
+                let dir = &dirs[own];
+                let is_empty = facts.dirs.iter().any(|now| {
+                    now.path == *dir
+                        && now.error.is_none()
+                        && matches!(now.presence, Presence::Empty | Presence::Missing)
+                });
+                if is_asked || (is_empty && archive.dir_sizes.get(at) != Some(&0)) {
+                    only[own] = Some(at);
+                    lines.push(format!("{name}: {dir} is restored"));
+                    continue;
+                }
+                if !is_empty {
+                    lines.push(format!(
+                        "{name}: {dir} is not empty and stays as it is; --replace-config restores it"
+                    ));
+                }
+                let moot = seen(node, &look.facts).and_then(|(_, container)| copied_once(node, container, dir));
+                look.findings.retain(|finding| Some(finding) != moot.as_ref());
+            }
+            if only.iter().any(Option::is_some) {
+                look.facts
+                    .changes
+                    .entry((name.clone(), Dataset::Config))
+                    .or_default()
+                    .only = Some(only);
+            } else {
+                backup
+                    .archives
+                    .retain(|archive| archive.node != *name || archive.dataset != Dataset::Config);
+            }
+        }
+        lines
+    }
+}
+
+/// The index of the node's configuration directory for `held`, one of `all` in a backup. Without a namesake the path counts:
+/// a directory that has lost Kafka's properties is not recognised as `main`.
+fn counterpart(held: &DirRecord, all: &[DirRecord], node: &Node) -> Option<usize> {
+    let names = node.dir_names(Dataset::Config);
+    let by_path = node.dirs(Dataset::Config).iter().position(|dir| *dir == held.path);
+    let by_path = by_path.filter(|at| all.iter().all(|other| other.name != names[*at]));
+    names.iter().position(|name| *name == held.name).or(by_path)
+}
+
+fn seen<'a>(node: &Node, facts: &'a Facts) -> Option<(&'a NodeFacts, &'a ContainerFacts)> {
+    let facts = facts.nodes.get(&node.name)?.as_ref().ok()?;
+    Some((facts, facts.container.as_ref().ok()?.as_ref()?))
+}
+
+/// Where a path of the container is on its machine.
+fn source(container: &ContainerFacts, path: &str) -> Option<PathBuf> {
+    let mounts = container.mounts.iter().filter(|mount| !mount.source.is_empty());
+    let around = mounts.filter_map(|mount| Some((mount, Path::new(path).strip_prefix(&mount.destination).ok()?)));
+    let (mount, rest) = around.max_by_key(|(mount, _)| mount.destination.len())?;
+    Some(Path::new(&mount.source).join(rest))
+}

@@ -1,0 +1,49 @@
+//! What Kafka may need from its mounts, apart from its data.
+
+use std::path::Path;
+
+use kbo_core::ports::node::Mount;
+
+use super::LocalNode;
+use crate::engine_api::mounted::{may_be_needed, overlap};
+use crate::kafka::NodeKafkaConfig;
+
+/// Bitnami's image copies this directory, so no setting names it. It is usually in the volume with the data.
+const BITNAMI: &str = "/bitnami/kafka/config";
+
+impl LocalNode {
+    /// Paths in the container: the mounts that are not empty, and the stores in mounts that are there for another purpose.
+    pub(super) async fn needs(&self, mounts: &[Mount], config: &NodeKafkaConfig) -> Vec<String> {
+        let data = || {
+            config
+                .log_dirs
+                .iter()
+                .map(String::as_str)
+                .chain(config.own.get("metadata.log.dir"))
+        };
+        let (whole, others): (Vec<&Mount>, Vec<&Mount>) = mounts.iter().partition(|mount| {
+            may_be_needed(&mount.source, &mount.destination) && !data().any(|dir| overlap(dir, &mount.destination))
+        });
+        let stores = config.own.entries().filter(|(key, _)| key.ends_with("store.location"));
+        let named = stores.map(|(_, path)| path).chain([BITNAMI]).filter(|path| {
+            others
+                .iter()
+                .any(|mount| Path::new(path).starts_with(&mount.destination))
+                && !whole.iter().any(|mount| overlap(path, &mount.destination))
+        });
+        let mut paths: Vec<&str> = whole
+            .iter()
+            .map(|mount| mount.destination.as_str())
+            .chain(named)
+            .collect();
+        paths.sort_unstable();
+        paths.dedup();
+        let mut needs = vec![];
+        for path in paths {
+            if self.engine.is_filled(&self.spec.container, path).await {
+                needs.push(path.to_owned());
+            }
+        }
+        needs
+    }
+}

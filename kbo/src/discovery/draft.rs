@@ -1,0 +1,295 @@
+//! Drafts a kbo.toml from the surveys of the nodes.
+
+use std::path::{Path, PathBuf};
+
+use kbo_core::ids::{ClusterName, NodeName};
+use kbo_core::inventory::Role;
+use kbo_transport::survey::{Survey, Surveyed};
+use serde::Serialize;
+
+use super::LOCAL_ENGINE;
+use crate::draft::{Commented, Draft, DraftAccess, DraftNode, Line, one_or_many, quoted};
+use crate::{Error, Outcome};
+
+/// Where a survey was made.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub enum Site {
+    /// On the host with this name, over SSH.
+    Ssh(String, DraftAccess),
+    /// On the engine with this address.
+    Engine(String),
+}
+
+impl Site {
+    /// The host or the address.
+    pub fn shown(&self) -> String {
+        let (Self::Ssh(name, _) | Self::Engine(name)) = self;
+        name.clone()
+    }
+}
+
+/// A Kafka node that was found.
+#[derive(Debug, Clone, Serialize)]
+pub struct DiscoveredNode {
+    name: String,
+    host: String,
+    #[serde(flatten)]
+    node: Surveyed,
+}
+
+/// A kbo.toml that was made from surveys.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Drafted {
+    /// Its text.
+    pub toml: String,
+    /// Its nodes, in start order.
+    pub found: Vec<DiscoveredNode>,
+    /// What the operator should check.
+    pub warnings: Vec<String>,
+}
+
+/// The settings that no survey tells.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Drafting {
+    /// `cluster.name`
+    pub name: Option<String>,
+    /// `storage.cold`
+    pub cold: Option<String>,
+    /// `ssh.known_hosts`
+    pub known_hosts: Option<PathBuf>,
+    /// `engine.socket`
+    pub engine_socket: Option<String>,
+    /// Leaves `cluster.id` to the store's record. A recreated container may have a new one, under which no backup would be found.
+    pub(super) leaves_id_open: bool,
+}
+
+impl Drafting {
+    /// Drafts the kbo.toml from the surveys of one cluster.
+    ///
+    /// # Errors
+    /// Fails if they have no node, or two with one node.id, or if a name is not valid.
+    pub fn draft(&self, surveys: &[(Site, Survey)]) -> Result<Drafted, Error> {
+        let mut warnings = vec![];
+        let found = found(surveys, &mut warnings)?;
+        if found.is_empty() {
+            return Err(
+            Error::new(Outcome::Failed, "no Kafka container was found, and nothing was written").hint(
+                "check the engine (--engine-socket, --docker ENGINE); the lines above tell why containers were left out",
+            ),
+        );
+        }
+        let id = if self.leaves_id_open {
+            None
+        } else {
+            cluster_id(&found, &mut warnings)
+        };
+        let docker = surveys
+            .iter()
+            .find_map(|(site, _)| matches!(site, Site::Engine(_)).then(|| site.shown()));
+        let is_docker = docker.is_some();
+        let (name, cold) = (self.name.clone(), self.cold.clone());
+        let nodes = found
+            .iter()
+            .map(|(place, found)| node(place, found, is_docker))
+            .collect();
+        if let Some(name) = &name {
+            name.parse::<ClusterName>()
+                .map_err(|error| Error::new(Outcome::Usage, format!("--name: {error}")))?;
+        }
+        let assumed =
+            |value: &str, option: &str| Commented::with(value.to_owned(), format!("ASSUMED: set it with {option}"));
+        let engine = self
+            .engine_socket
+            .as_deref()
+            .filter(|socket| format!("unix://{socket}") != LOCAL_ENGINE);
+        let name = name.map_or_else(|| assumed("kafka", "--name"), Commented::plain);
+        let cold = cold.map_or_else(|| assumed("/backup/cold", "--cold"), Commented::plain);
+        let mut draft = Draft::new(name, cold, nodes);
+        draft.head = vec![
+            "kbo.toml, written by `kbo init` from what it found on the nodes.".to_owned(),
+            "`kbo check` tests it; docs/configuration.md describes all keys.".to_owned(),
+        ];
+        draft.id = id.map(|id| Commented::with(id, "as in every meta.properties; kbo checks it"));
+        draft.known_hosts = self.known_hosts.as_ref().map(|file| absolute(file));
+        draft.docker = docker.map(|host| Some(host).filter(|host| host != LOCAL_ENGINE));
+        draft.containers = containers(&found, is_docker);
+        draft.engine_socket = engine.map(str::to_owned);
+        draft.keep_config = true;
+        let toml = draft.to_toml();
+        for (_, found) in &found {
+            let warned = found.node.warnings.iter();
+            warnings.extend(warned.map(|warning| format!("{}: {warning}", found.name)));
+            if is_docker && found.node.config_is_one_file && found.node.config.is_some() {
+                warnings.push(format!(
+                "{}: its properties file is mounted as a single file, so it gets no `config` and backups will lack the file; mount its \
+                 directory to back it up",
+                found.name
+            ));
+            }
+        }
+        Ok(Drafted {
+            toml,
+            found: found.into_iter().map(|(_, found)| found).collect(),
+            warnings,
+        })
+    }
+}
+
+/// An absolute path, so that it is valid wherever kbo is started.
+fn absolute(file: &Path) -> String {
+    std::path::absolute(file)
+        .unwrap_or_else(|_| file.to_owned())
+        .display()
+        .to_string()
+}
+
+/// All nodes in start order, each with a unique name.
+fn found<'a>(
+    surveys: &'a [(Site, Survey)],
+    warnings: &mut Vec<String>,
+) -> Result<Vec<(&'a Site, DiscoveredNode)>, Error> {
+    let mut all: Vec<(&Site, Surveyed)> = vec![];
+    for (place, survey) in surveys {
+        all.extend(survey.nodes.iter().map(|node| (place, node.clone())));
+    }
+    all.sort_by_key(|(_, node)| {
+        let role = match node.role {
+            Role::Controller => 0,
+            Role::Combined => 1,
+            Role::Broker => 2,
+        };
+        (role, node.node_id.unwrap_or(i32::MAX), node.container.clone())
+    });
+    let mut taken: Vec<(i32, String)> = vec![];
+    for (place, node) in &all {
+        let Some(id) = node.node_id else { continue };
+        let shown = format!("{} on {}", node.container, place.shown());
+        if let Some((_, other)) = taken.iter().find(|(known, _)| *known == id) {
+            return Err(Error::new(
+                Outcome::Failed,
+                format!("{other} and {shown} both have node.id {id}, and nothing was written"),
+            )
+            .hint(match place {
+                Site::Engine(_) => "if one of them is a leftover, remove that container (docker rm)",
+                Site::Ssh(..) => {
+                    "if one of them is a leftover, remove that container; if a host was given twice, leave one out"
+                }
+            }));
+        }
+        taken.push((id, shown));
+    }
+    let is_shared = |name: &str| all.iter().filter(|(_, node)| node.container == name).count() > 1;
+    let named = all.iter().enumerate().map(|(at, (place, node))| {
+        let name = match is_shared(&node.container) {
+            false => node.container.clone(),
+            true => {
+                let number = node.node_id.map_or_else(|| format!("x{at}"), |id| id.to_string());
+                format!("kafka-{}-{number}", node.role)
+            }
+        };
+        (*place, name, node.clone())
+    });
+    let found = named.map(|(place, name, node)| {
+        name.parse::<NodeName>()
+            .map_err(|error| Error::new(Outcome::Failed, error.to_string()))?;
+        let host = place.shown();
+        Ok((place, DiscoveredNode { name, host, node }))
+    });
+    let found: Vec<(&Site, DiscoveredNode)> = found.collect::<Result<_, Error>>()?;
+    for (place, survey) in surveys {
+        if survey.nodes.len() > 1 && matches!(place, Site::Ssh(..)) {
+            let names: Vec<&str> = survey.nodes.iter().map(|node| node.container.as_str()).collect();
+            warnings.push(format!(
+                "{} has several Kafka containers: {}",
+                place.shown(),
+                names.join(", ")
+            ));
+        }
+    }
+    Ok(found)
+}
+
+/// The cluster id that the nodes report. All of them belong to one cluster.
+fn cluster_id(found: &[(&Site, DiscoveredNode)], warnings: &mut Vec<String>) -> Option<String> {
+    let id = found.iter().find_map(|(_, found)| found.node.cluster_id.clone());
+    if id.is_none() {
+        warnings.push("no node reports a cluster.id, so none is written".to_owned());
+    }
+    id
+}
+
+fn node(place: &Site, found: &DiscoveredNode, is_docker: bool) -> DraftNode {
+    let node = &found.node;
+    let path = |place: &kbo_transport::survey::Place| match is_docker {
+        true => Some(place.in_container.clone()),
+        false => place.on_node.clone(),
+    };
+    // A log dir in no mount has no path but that in the container.
+    let data: Vec<String> = node
+        .data
+        .iter()
+        .map(|dir| path(dir).unwrap_or_else(|| dir.in_container.clone()))
+        .collect();
+    // With direct access to an engine, a single mounted file has no directory that could be backed up.
+    let config = node
+        .config
+        .as_ref()
+        .filter(|_| !(is_docker && node.config_is_one_file))
+        .and_then(path);
+    let (host, access) = match place {
+        Site::Engine(_) => (None, DraftAccess::default()),
+        Site::Ssh(host, access) => (Some(host.clone()), access.clone()),
+    };
+    let mut drafted = DraftNode::new(&found.name, node.role, data);
+    (drafted.host, drafted.access) = (host, access);
+    drafted.container = Some(node.container.clone());
+    let others = node
+        .other_config
+        .iter()
+        .filter_map(|(name, dir)| Some((name.clone(), path(dir)?)));
+    let is_apart = |dir: &String| {
+        config
+            .iter()
+            .all(|main| !Path::new(dir).starts_with(main) && !Path::new(main).starts_with(dir))
+    };
+    drafted.other_config = others.filter(|(_, dir)| is_apart(dir)).collect();
+    drafted.config = config.map(Commented::plain);
+    drafted.node_id = node.node_id;
+    drafted
+}
+
+/// The container definition for `kbo run`, if all nodes agree. With direct access to an engine it would need the
+/// mounts too, so there is none.
+fn containers(found: &[(&Site, DiscoveredNode)], is_docker: bool) -> Vec<(String, Vec<Line>)> {
+    let definition = |node: &Surveyed| {
+        let data: Vec<String> = node.data.iter().map(|dir| dir.in_container.clone()).collect();
+        let config = node.config.as_ref().map(|config| config.in_container.clone());
+        (node.image.clone(), node.properties.clone(), config, data)
+    };
+    let Some((_, first)) = found.first() else { return vec![] };
+    let first = definition(&first.node);
+    // `kbo run` would mount an empty folder over a log dir that is in no mount.
+    let is_unmounted = found
+        .iter()
+        .flat_map(|(_, found)| &found.node.data)
+        .any(|dir| dir.on_node.is_none());
+    if is_docker || is_unmounted || found.iter().any(|(_, found)| definition(&found.node) != first) {
+        return vec![];
+    }
+    let (image, properties, config, data) = first;
+    // Network, ports, environment and the rest differ between containers. Only the engine knows them.
+    let said = "incomplete: check the differences that `kbo run --dry-run` shows before using --recreate";
+    let mut lines = vec![("image".to_owned(), Commented::with(quoted(&image), said))];
+    let mut more = |key: &str, value: String| lines.push((key.to_owned(), Commented::plain(value)));
+    if let Some(properties) = properties {
+        more("properties", quoted(&properties));
+    }
+    if let Some(config) = config {
+        more("config_mount", quoted(&config));
+    }
+    more("data_mount", one_or_many(&data));
+    vec![("defaults.container".to_owned(), lines)]
+}

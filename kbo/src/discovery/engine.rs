@@ -1,0 +1,200 @@
+//! Finds the cluster of a choice among the containers of an engine.
+
+use std::path::{Path, PathBuf};
+
+use kbo_core::config::clear_tcp;
+use kbo_core::container::compose_up;
+use kbo_core::ports::node::NodeError;
+use kbo_transport::survey::{self, Placed, Survey, Surveyed};
+
+use super::origin::{Origin, stores};
+use super::{Choice, Drafting, Found, LOCAL_ENGINE, Site, clusters, is_this_folder, option, several};
+use crate::{Error, Outcome};
+
+const FOLDER: &str = "com.docker.compose.project.working_dir";
+
+/// The engine that the user's shell talks to.
+pub(super) fn address() -> String {
+    let mut set = ["KBO_DOCKER_HOST", "DOCKER_HOST"].into_iter().flat_map(std::env::var);
+    set.find(|host| !host.is_empty())
+        .unwrap_or_else(|| LOCAL_ENGINE.to_owned())
+}
+
+/// Whether a choice names this container or its project.
+pub(super) fn is_meant(choice: &Choice, placed: &Placed) -> bool {
+    match choice {
+        Choice::Container(name) => placed.name == *name,
+        // What `docker compose run` has left has the settings of a node, and is none.
+        _ if placed
+            .labels
+            .get("com.docker.compose.oneoff")
+            .is_some_and(|is| is == "True") =>
+        {
+            false
+        }
+        Choice::Compose(project) => placed.project.as_ref() == Some(project),
+        _ => placed
+            .labels
+            .get(FOLDER)
+            .is_some_and(|folder| is_this_folder(Path::new(folder))),
+    }
+}
+
+fn refused(error: NodeError) -> Error {
+    let hint = error.hint.map(|hint| hint.replace("[docker] host", "DOCKER_HOST"));
+    Error::new(Outcome::Refused, error.message).maybe_hint(hint)
+}
+
+pub(super) struct Engine {
+    host: String,
+    pub(super) all: Vec<Placed>,
+}
+
+impl Engine {
+    pub(super) async fn at(host: String) -> Result<Self, Error> {
+        // Checked before the engine is queried, because its answers contain passwords. `ssh://` has an error of its own.
+        let is_accepted =
+            host.starts_with("ssh://") || std::env::var("KBO_DOCKER_INSECURE_TCP").is_ok_and(|is| is == "true");
+        clear_tcp(&host, is_accepted).map_err(|error| Error::usage(error.to_string()))?;
+        let all = survey::placed(&host).await.map_err(refused)?;
+        Ok(Self { host, all })
+    }
+
+    /// The container that runs this program.
+    pub(super) fn own(&self) -> Option<&Placed> {
+        self.all.iter().find(|placed| placed.own_mounts.is_some())
+    }
+
+    pub(super) fn named(&self, name: &str) -> Option<&Placed> {
+        let by_id = || {
+            self.all
+                .iter()
+                .find(|placed| name.len() >= 12 && placed.id.starts_with(name))
+        };
+        self.all.iter().find(|placed| placed.name == name).or_else(by_id)
+    }
+
+    /// Replaces a container's id with its name, and a folder without a project with the project of this program's container.
+    pub(super) fn narrowed(&self, choice: &Choice) -> Choice {
+        let narrowed = match choice {
+            Choice::Container(name) => self.named(name).map(|placed| Choice::Container(placed.name.clone())),
+            Choice::Here if !self.all.iter().any(|placed| is_meant(choice, placed)) => {
+                self.own().and_then(|own| own.project.clone()).map(Choice::Compose)
+            }
+            _ => None,
+        };
+        narrowed.unwrap_or_else(|| choice.clone())
+    }
+
+    pub(super) async fn survey(&self, is_wanted: impl Fn(&Placed) -> bool) -> Result<Survey, Error> {
+        let names: Vec<&str> = self
+            .all
+            .iter()
+            .filter(|placed| is_wanted(placed))
+            .map(|placed| placed.name.as_str())
+            .collect();
+        survey::of_containers(&self.host, |name| names.contains(&name))
+            .await
+            .map_err(refused)
+    }
+
+    /// The cluster of a choice. If its note was `given`, it keeps that name and store.
+    pub(super) async fn find(&self, choice: &Choice, given: Option<&Origin>) -> Result<Option<Found>, Error> {
+        let meant: Vec<&Placed> = self.all.iter().filter(|placed| is_meant(choice, placed)).collect();
+        let is_near = |placed: &Placed| {
+            meant.iter().any(|meant| match &meant.project {
+                _ if meant.id == placed.id => true,
+                Some(project) => is_meant(&Choice::Compose(project.clone()), placed),
+                None => placed.project.is_none() && !placed.networks.is_disjoint(&meant.networks),
+            })
+        };
+        let mut survey = self.survey(is_near).await?;
+        let ignored = survey.ignored.iter().filter_map(|left| self.named(&left.container));
+        let ignored = ignored.map(|placed| placed.id.clone()).collect();
+        let groups = clusters::apart(&survey);
+        let whole_project = |nodes: &[Surveyed]| {
+            let is_alone = groups
+                .iter()
+                .filter(|other| other[0].project == nodes[0].project)
+                .count()
+                == 1;
+            nodes[0].project.clone().filter(|_| is_alone)
+        };
+        let is_chosen = |node: &Surveyed| !matches!(choice, Choice::Container(name) if *name != node.container);
+        let chosen: Vec<_> = groups.iter().filter(|nodes| nodes.iter().any(is_chosen)).collect();
+        let nodes = match chosen[..] {
+            [] => return Ok(None),
+            [nodes] => nodes,
+            _ => {
+                return Err(several(
+                    chosen
+                        .iter()
+                        .map(|nodes| option(whole_project(nodes).as_deref(), &nodes[0].container)),
+                ));
+            }
+        };
+        let placed: Vec<&Placed> = nodes.iter().filter_map(|node| self.named(&node.container)).collect();
+        let project = nodes[0].project.clone();
+        // A cluster keeps its store when nodes are added, or when its project gets a second cluster or loses it.
+        let is_earlier = |known: &Origin| {
+            known.project == project
+                && known
+                    .containers
+                    .values()
+                    .any(|name| nodes.iter().any(|node| node.container == *name))
+        };
+        let earlier = given.cloned().or_else(|| Origin::all().into_iter().find(is_earlier));
+        let (name, store) = match (earlier, whole_project(nodes), &nodes[0].container) {
+            (Some(earlier), ..) => (earlier.name, earlier.store),
+            (None, Some(project), _) => (project.clone(), stores()?.join(project)),
+            // No project has a dot in its name.
+            (None, None, container) => (container.clone(), stores()?.join(format!("container.{container}"))),
+        };
+        let drafting = Drafting {
+            name: Some(name.clone()),
+            cold: Some(store.display().to_string()),
+            engine_socket: self.socket_outside(),
+            leaves_id_open: true,
+            ..Drafting::default()
+        };
+        let origin = Origin {
+            store,
+            name,
+            engine: self.host.clone(),
+            project,
+            is_whole_project: whole_project(nodes).is_some(),
+            folder: placed
+                .iter()
+                .find_map(|placed| placed.labels.get(FOLDER))
+                .map(PathBuf::from),
+            up: placed
+                .iter()
+                .find_map(|placed| compose_up(&serde_json::json!({ "Labels": placed.labels }))),
+            containers: placed
+                .iter()
+                .map(|placed| (placed.id.clone(), placed.name.clone()))
+                .collect(),
+        };
+        survey.nodes.clone_from(nodes);
+        let surveys = vec![(Site::Engine(self.host.clone()), survey)];
+        Ok(Some(Found {
+            surveys,
+            drafting,
+            origin,
+            ignored,
+            started: placed.iter().filter_map(|placed| placed.started).max(),
+        }))
+    }
+
+    /// The engine's socket on its own machine, if this program's container has it at another path. Helper containers mount it.
+    fn socket_outside(&self) -> Option<String> {
+        let socket = Path::new(self.host.strip_prefix("unix://")?);
+        let mount = self
+            .own()?
+            .own_mounts
+            .iter()
+            .flatten()
+            .find(|mount| mount.target == socket)?;
+        Some(mount.source.clone())
+    }
+}

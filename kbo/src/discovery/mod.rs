@@ -1,0 +1,361 @@
+//! Works out a configuration from the containers of an engine: for `kbo init`, and for commands that have no kbo.toml.
+//!
+//! ```no_run
+//! # async fn example() -> Result<(), kbo::Error> {
+//! use kbo::discovery::{Choice, locate};
+//!
+//! let located = locate(&Choice::Compose("shop".to_owned())).await?;
+//! let cluster = kbo::Kbo::new(located.config).open().await?;
+//! println!("{} backups", cluster.backups().await?.len());
+//! # Ok(()) }
+//! ```
+
+pub mod clusters;
+mod draft;
+mod engine;
+mod origin;
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use jiff::Timestamp;
+use kbo_core::config::{Access, Config};
+use kbo_core::ports::node::{ContainerState, KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind};
+use kbo_core::text::quoted;
+use kbo_transport::survey::Survey;
+use tokio::time::timeout;
+
+use crate::{Cluster, Error, Event, Outcome, config};
+pub use draft::{DiscoveredNode, Drafted, Drafting, Site};
+use engine::Engine;
+use origin::Origin;
+
+/// Docker's usual address.
+pub const LOCAL_ENGINE: &str = "unix:///var/run/docker.sock";
+
+/// Time limit for a look at the engine that the command can do without.
+const GLANCE: Duration = Duration::from_secs(10);
+
+/// The files that Compose reads unless it is given others.
+const COMPOSE_FILES: [&str; 4] = [
+    "compose.yaml",
+    "compose.yml",
+    "docker-compose.yaml",
+    "docker-compose.yml",
+];
+
+/// How long after the start of its container Kafka may still be starting.
+const STARTING: Duration = Duration::from_secs(45);
+
+/// Which cluster is meant.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Choice {
+    /// That of a kbo.toml in its usual places, else the Compose project of this folder, or of the container that runs this program.
+    Here,
+    /// That of this file.
+    File(PathBuf),
+    /// The Kafka nodes of this Compose project.
+    Compose(String),
+    /// The cluster to which this container belongs.
+    Container(String),
+}
+
+/// A configuration, and where it comes from.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Located {
+    /// With the environment variables on top.
+    pub config: Config,
+    /// The kbo.toml, or the note of what was found. As [`Choice::File`], the note leads to the same containers, even recreated ones.
+    pub file: PathBuf,
+    /// Why the nodes cannot be reached, as after `docker compose down`. The store can be used all the same.
+    pub absent: Option<Error>,
+    /// What the user should know about the choice.
+    pub warning: Option<String>,
+    started: Option<Timestamp>,
+}
+
+/// A cluster that was found on an engine.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Found {
+    /// Its nodes, and what was left out.
+    pub surveys: Vec<(Site, Survey)>,
+    /// Its name and store.
+    pub drafting: Drafting,
+    origin: Origin,
+    /// Ids of the containers that were examined, and are not nodes.
+    ignored: Vec<String>,
+    /// The latest start of a node.
+    started: Option<Timestamp>,
+}
+
+/// Loads the kbo.toml, or makes the configuration from the containers that the choice names. Their store is in the user's data folder,
+/// and gets a note by which it is found again when they are gone.
+///
+/// # Errors
+/// Fails if the file is not valid, or if the choice names no cluster or several.
+pub async fn locate(choice: &Choice) -> Result<Located, Error> {
+    let loaded = |file: Option<&Path>, absent| {
+        let (config, file) = config::load(file)?;
+        Ok(Located {
+            config,
+            file,
+            absent,
+            warning: None,
+            started: None,
+        })
+    };
+    let given = match choice {
+        Choice::File(file) if !is_note(file) => return loaded(Some(file), None),
+        Choice::File(file) => Origin::read(file),
+        Choice::Here if config::is_anywhere(None) => return loaded(None, None),
+        _ => None,
+    };
+    let mut choice = given.as_ref().map_or_else(|| choice.clone(), |origin| origin.choice());
+    let engine = Engine::at(
+        given
+            .as_ref()
+            .map_or_else(engine::address, |origin| origin.engine.clone()),
+    )
+    .await;
+    let found = match &engine {
+        Ok(engine) => {
+            choice = engine.narrowed(&choice);
+            engine.find(&choice, given.as_ref()).await?
+        }
+        Err(_) => None,
+    };
+    let Some(found) = found else {
+        let Some(known) = given.map_or_else(|| Origin::recall(&choice), |given| Ok(Some(given)))? else {
+            return Err(nothing(&choice, engine).await);
+        };
+        let absent = match engine {
+            Ok(engine) => (!engine
+                .all
+                .iter()
+                .any(|placed| known.containers.contains_key(&placed.id)))
+            .then(|| known.gone()),
+            Err(error) => Some(error),
+        };
+        return loaded(Some(&known.file()), absent);
+    };
+    let file = found.origin.file();
+    let known = Origin::read(&file);
+    // A node cannot always be recognised while it is stopped, or set aside by a run. It is still a node.
+    if known
+        .as_ref()
+        .is_some_and(|known| found.ignored.iter().any(|id| known.containers.contains_key(id)))
+    {
+        return loaded(Some(&file), None);
+    }
+    let toml = found.drafting.draft(&found.surveys)?.toml;
+    let mut warning = known.and_then(|known| found.origin.moved_from(&known));
+    if let Err(error) = found.origin.write(&toml) {
+        // A full or read-only disk must not prevent a look into the backups.
+        warning = Some(format!("cannot write {}: {error}", file.display()));
+    }
+    let config = config::of_text(&toml, &file)?;
+    Ok(Located {
+        config,
+        file,
+        absent: None,
+        started: found.started,
+        warning,
+    })
+}
+
+/// Finds the containers of a choice, whatever kbo.toml there is. Nothing is written. Only [`Choice::Here`] may find nothing.
+///
+/// # Errors
+/// Fails if the choice names no cluster or several.
+pub async fn find(choice: &Choice) -> Result<Option<Found>, Error> {
+    let engine = Engine::at(engine::address()).await;
+    let found = match &engine {
+        Ok(engine) => engine.find(&engine.narrowed(choice), None).await?,
+        Err(_) => None,
+    };
+    match found {
+        None if *choice != Choice::Here => Err(nothing(choice, engine).await),
+        found => Ok(found),
+    }
+}
+
+/// Whether this is the note that [`locate`] keeps in a store.
+pub fn is_note(file: &Path) -> bool {
+    Origin::read(file).is_some()
+}
+
+/// The error for a choice that names nothing, with the choices that there are.
+async fn nothing(choice: &Choice, engine: Result<Engine, Error>) -> Error {
+    let has_project = *choice == Choice::Here && COMPOSE_FILES.iter().any(|name| Path::new(name).exists());
+    let error = match choice {
+        Choice::Compose(name) => Error::usage(format!("there is no Compose project {name} with Kafka nodes")),
+        Choice::Container(name) => Error::usage(format!("there is no container {name} that is a Kafka node")),
+        _ => config::nowhere(),
+    };
+    let engine = match engine {
+        Ok(engine) => engine,
+        Err(_) if *choice == Choice::Here && !has_project => return error,
+        Err(error) => return error,
+    };
+    let mut hints = vec![];
+    if has_project {
+        hints.push("if this folder's Compose project has Kafka nodes, start them: docker compose up -d".to_owned());
+    }
+    let mut choices: Vec<String> = Origin::all().iter().map(Origin::option).collect();
+    if let Ok(Ok(survey)) = timeout(GLANCE, engine.survey(|_| true)).await {
+        let is_meant = |name: &str| {
+            engine
+                .named(name)
+                .is_some_and(|placed| engine::is_meant(choice, placed))
+        };
+        let ignored = survey.ignored.iter().filter(|left| is_meant(&left.container));
+        hints.extend(ignored.map(|left| format!("{}: {}", left.container, left.why)));
+        choices.extend(
+            survey
+                .nodes
+                .iter()
+                .map(|node| option(node.project.as_deref(), &node.container)),
+        );
+    }
+    choices.sort();
+    choices.dedup();
+    if !choices.is_empty() {
+        hints.push(format!("choose a cluster with {}", choices.join(" or ")));
+    }
+    error.maybe_hint((!hints.is_empty()).then(|| hints.join("; ")))
+}
+
+fn option(project: Option<&str>, container: &str) -> String {
+    match project {
+        Some(project) => format!("--compose {}", quoted(project)),
+        None => format!("--container {container}"),
+    }
+}
+
+fn several(options: impl Iterator<Item = String>) -> Error {
+    let options: Vec<String> = options.collect();
+    Error::usage(format!("{} Kafka clusters could be meant", options.len()))
+        .hint(format!("choose one with {}", options.join(" or ")))
+}
+
+fn is_this_folder(folder: &Path) -> bool {
+    folder
+        .canonicalize()
+        .is_ok_and(|folder| std::env::current_dir().is_ok_and(|here| here == folder))
+}
+
+impl Located {
+    /// Waits for the brokers whose containers were found just after their start, as `docker compose up -d` does not. What is still wrong
+    /// afterwards is left to preflight.
+    pub async fn await_start(&self, cluster: &Cluster) {
+        let age = self
+            .started
+            .map(|started| Timestamp::now().duration_since(started).unsigned_abs());
+        let Some(limit) = age.and_then(|age| STARTING.checked_sub(age)) else {
+            return;
+        };
+        let waiting = async {
+            let mut why = Some(Error::new(Outcome::Refused, "Kafka is starting"));
+            let brokers = self
+                .config
+                .cluster
+                .start_order()
+                .iter()
+                .filter(|node| node.role.is_broker());
+            for node in brokers.filter_map(|node| cluster.nodes().get(&node.name)) {
+                while matches!(node.state().await, Ok(ContainerState::Running))
+                    && !matches!(
+                        node.kafka(KafkaQuestion::Alive).await,
+                        Ok(KafkaAnswer::Alive)
+                            | Err(NodeError {
+                                kind: NodeErrorKind::Refused,
+                                ..
+                            })
+                    )
+                {
+                    if let Some(why) = why.take() {
+                        cluster.tell(Event::Waiting { limit, why });
+                    }
+                    tokio::time::sleep(Duration::from_millis(500)).await;
+                }
+            }
+        };
+        let _ = cluster.unless_interrupted(timeout(limit, waiting)).await;
+    }
+
+    /// What to say before data are replaced, if the file is elsewhere and this folder has a Compose project with Kafka nodes.
+    pub async fn overshadows(&self) -> Option<String> {
+        if is_this_folder(std::path::absolute(&self.file).ok()?.parent()?) || is_note(&self.file) {
+            return None;
+        }
+        let running = timeout(GLANCE, async {
+            let engine = Engine::at(engine::address()).await.ok()?;
+            let choice = engine.narrowed(&Choice::Here);
+            engine
+                .survey(|placed| engine::is_meant(&choice, placed))
+                .await
+                .ok()?
+                .nodes
+                .pop()?
+                .project
+        });
+        let project = running
+            .await
+            .ok()
+            .flatten()
+            .or_else(|| Origin::recall(&Choice::Here).ok()??.project)?;
+        Some(format!(
+            "this works on the cluster {} of {}, which wins over this folder's Compose project {project}; --compose {project} chooses that",
+            self.config.cluster_name,
+            self.file.display()
+        ))
+    }
+
+    /// The refusal if this program runs in a container, and new backups would be deleted together with it or with its project.
+    pub async fn fleeting_store(&self) -> Option<Error> {
+        ["/.dockerenv", "/run/.containerenv"]
+            .iter()
+            .find(|mark| Path::new(mark).exists())?;
+        let store = match &self.config.storage.repository {
+            Some(repository) if repository.bucket.is_some() => return None,
+            Some(repository) => &repository.path,
+            None => &self.config.storage.cold,
+        };
+        let host = self.config.access.values().find_map(|access| match access {
+            Access::Docker { host, .. } => Some(host.clone()),
+            _ => None,
+        })?;
+        let engine = timeout(GLANCE, Engine::at(host)).await.ok()?.ok()?;
+        let own = engine.own()?;
+        let remover = match own.project {
+            Some(_) => "`docker compose down -v`",
+            None if std::process::id() == 1 => "`docker rm -v`",
+            // A job that lives in a container may well keep its backups there.
+            None => return None,
+        };
+        let store = std::path::absolute(store).ok()?;
+        let real = store.ancestors().find_map(|folder| folder.canonicalize().ok())?;
+        let around = own
+            .own_mounts
+            .iter()
+            .flatten()
+            .filter(|mount| real.starts_with(&mount.target));
+        let (what, target) = match around.max_by_key(|mount| &mount.target) {
+            Some(mount) => (mount.fleeting.as_deref()?, mount.target.clone()),
+            None => (
+                "kbo's own container",
+                origin::data_home()
+                    .filter(|home| store.starts_with(home))
+                    .unwrap_or(store.clone()),
+            ),
+        };
+        let text = format!("the store {} is in {what}, which {remover} deletes", store.display());
+        Some(Error::new(Outcome::Refused, text).hint(format!(
+            "copy out the backups that it has, if any; then mount a folder (./backups:{}) or an external volume of another name there",
+            target.display()
+        )))
+    }
+}

@@ -1,0 +1,158 @@
+//! The note in a store that has no kbo.toml: where its cluster was found, and the configuration that it had then. Commands use it
+//! while the containers are gone, and schedules and hooks name the cluster by it.
+
+use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown};
+use std::path::{Path, PathBuf};
+
+use kbo_core::text::quoted;
+use serde::{Deserialize, Serialize};
+
+use super::{Choice, is_this_folder, option, several};
+use crate::{Error, Outcome, config};
+
+const NOTE: &str = "found.toml";
+const HEAD: &str = "# kbo rewrites this file. For one that you can edit, run `kbo init`.\n# ";
+
+/// The user's data folder.
+pub(super) fn data_home() -> Option<PathBuf> {
+    let set = std::env::var_os("XDG_DATA_HOME")
+        .map(PathBuf::from)
+        .filter(|home| home.is_absolute());
+    set.or_else(|| Some(std::env::home_dir()?.join(".local/share")))
+}
+
+/// The folder of all stores that have no kbo.toml.
+pub(super) fn stores() -> Result<PathBuf, Error> {
+    let home =
+        data_home().ok_or_else(|| Error::usage("there is no folder for the backups").hint("set HOME or XDG_DATA_HOME"));
+    Ok(home?.join("kbo"))
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Origin {
+    #[serde(skip)]
+    pub(super) store: PathBuf,
+    pub(super) name: String,
+    pub(super) engine: String,
+    pub(super) project: Option<String>,
+    /// False if the project has further clusters.
+    pub(super) is_whole_project: bool,
+    pub(super) folder: Option<PathBuf>,
+    /// How Compose creates the containers again.
+    pub(super) up: Option<String>,
+    /// Names by id.
+    pub(super) containers: BTreeMap<String, String>,
+}
+
+impl Origin {
+    pub(super) fn file(&self) -> PathBuf {
+        self.store.join(NOTE)
+    }
+
+    pub(super) fn read(file: &Path) -> Option<Self> {
+        // A copy under another name is the user's own kbo.toml.
+        let text = config::read(file.ends_with(NOTE).then_some(file)?).ok()?;
+        let origin = serde_json::from_str(text.strip_prefix(HEAD)?.lines().next()?).ok()?;
+        let store = std::path::absolute(file).ok()?.parent()?.to_owned();
+        Some(Self { store, ..origin })
+    }
+
+    /// The notes of all of the user's stores.
+    pub(super) fn all() -> Vec<Self> {
+        let entries = stores().into_iter().flat_map(fs::read_dir).flatten().flatten();
+        let mut all: Vec<Self> = entries
+            .filter_map(|entry| Self::read(&entry.path().join(NOTE)))
+            .collect();
+        all.sort_by(|a, b| a.store.cmp(&b.store));
+        all
+    }
+
+    /// The note of a choice whose containers are gone.
+    pub(super) fn recall(choice: &Choice) -> Result<Option<Self>, Error> {
+        let mut known = Self::all();
+        known.retain(|known| match choice {
+            Choice::Compose(project) => known.project.as_ref() == Some(project),
+            Choice::Container(name) => known.containers.values().any(|known| known == name),
+            _ => known.folder.as_deref().is_some_and(is_this_folder),
+        });
+        match known.len() {
+            0 | 1 => Ok(known.pop()),
+            _ => Err(several(
+                known.iter().map(|known| format!("--config {}", shown(&known.file()))),
+            )),
+        }
+    }
+
+    pub(super) fn write(&self, toml: &str) -> io::Result<()> {
+        let tables = toml.split_once("\n\n").map_or(toml, |(_, tables)| tables);
+        let text = format!("{HEAD}{}\n\n{tables}", serde_json::to_string(self)?);
+        if config::read(&self.file()).is_ok_and(|known| known == text) {
+            return Ok(());
+        }
+        DirBuilder::new().recursive(true).mode(0o700).create(&self.store)?;
+        let owner = fs::metadata(&self.store)?;
+        let temp = self
+            .store
+            .join(format!(".{NOTE}.{}", jiff::Timestamp::now().as_nanosecond()));
+        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&temp)?;
+        // The store's owner still has to read it after a command under sudo. Nobody but root can give it away, or needs to.
+        let _ = fchown(&file, Some(owner.uid()), Some(owner.gid()));
+        let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
+        written
+            .and_then(|()| fs::rename(&temp, self.file()))
+            .inspect_err(|_| drop(fs::remove_file(&temp)))
+    }
+
+    fn container(&self) -> &str {
+        self.containers.values().min().unwrap_or(&self.name)
+    }
+
+    pub(super) fn choice(&self) -> Choice {
+        let project = self.project.clone().filter(|_| self.is_whole_project);
+        project.map_or_else(|| Choice::Container(self.container().to_owned()), Choice::Compose)
+    }
+
+    pub(super) fn option(&self) -> String {
+        option(
+            self.project.as_deref().filter(|_| self.is_whole_project),
+            self.container(),
+        )
+    }
+
+    /// The warning if the store was last used for a cluster of the same name elsewhere.
+    pub(super) fn moved_from(&self, known: &Self) -> Option<String> {
+        let before = match &known.folder {
+            Some(folder) if known.folder != self.folder => format!("in {}", folder.display()),
+            _ if known.engine != self.engine => format!("on {}", known.engine),
+            _ => return None,
+        };
+        let (store, name) = (self.store.display(), &self.name);
+        Some(format!(
+            "the store {store} was last used for {name} {before}; if that is another cluster, give one of them another name"
+        ))
+    }
+
+    /// The refusal of commands that need the containers.
+    pub(super) fn gone(&self) -> Error {
+        let name = self.container();
+        let up = self
+            .up
+            .clone()
+            .unwrap_or_else(|| format!("start it as before, with `--name {name}`"));
+        Error::new(
+            Outcome::Refused,
+            format!(
+                "there is no container {name} now; the backups of {} are kept",
+                self.name
+            ),
+        )
+        .hint(format!("{up}, then repeat this command"))
+    }
+}
+
+fn shown(path: &Path) -> String {
+    quoted(&path.display().to_string())
+}

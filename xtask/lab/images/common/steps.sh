@@ -1,0 +1,58 @@
+# What the look-alikes share, while they are built and when they start.
+set -eu
+
+fail() { echo "$*" >&2; exit 1; }
+required() { [ -n "$(printenv "$1")" ] || fail "$1 is required"; }
+writable() { [ -w "$1" ] || fail "$1 is not writable"; }
+
+# DIRECTORY SUFFIX
+link_tools() {
+  mkdir -p "$1"
+  for tool in run-class server-start storage topics console-producer console-consumer; do
+    ln -sf /usr/share/lab/tool "$1/kafka-$tool$2"
+  done
+}
+
+add_appuser() {
+  if ! grep -q ^appuser: /etc/passwd; then
+    echo appuser:x:1000:1000::/home/appuser:/bin/bash >>/etc/passwd
+    echo appuser:x:1000: >>/etc/group
+  fi
+}
+
+# Prints the path of the secret that a variable names.
+secret() {
+  required "$1"
+  ls "/etc/kafka/secrets/$(printenv "$1")"
+}
+
+# Apache and Confluent derive these variables at each start, so the engine knows none of them.
+derive() {
+  advertised=${KAFKA_ADVERTISED_LISTENERS:-}
+  if [ "${KAFKA_PROCESS_ROLES:-}" = controller ]; then
+    [ -z "$advertised" ] || fail "KAFKA_ADVERTISED_LISTENERS is not supported on a controller"
+    unset KAFKA_ADVERTISED_LISTENERS
+  elif [ -z "${KAFKA_LISTENERS:-}" ] && [ -n "$advertised" ]; then
+    export KAFKA_LISTENERS="$(echo "$advertised" | sed 's|://[^:]*:|://0.0.0.0:|g')"
+  fi
+  set -a
+  case $advertised in *SSL://*)
+    KAFKA_SSL_KEYSTORE_LOCATION=$(secret KAFKA_SSL_KEYSTORE_FILENAME)
+    KAFKA_SSL_KEYSTORE_PASSWORD=$(cat "$(secret KAFKA_SSL_KEYSTORE_CREDENTIALS)")
+    KAFKA_SSL_KEY_PASSWORD=$(cat "$(secret KAFKA_SSL_KEY_CREDENTIALS)")
+    case ${KAFKA_SSL_CLIENT_AUTH:-} in required | requested)
+      KAFKA_SSL_TRUSTSTORE_LOCATION=$(secret KAFKA_SSL_TRUSTSTORE_FILENAME)
+      KAFKA_SSL_TRUSTSTORE_PASSWORD=$(cat "$(secret KAFKA_SSL_TRUSTSTORE_CREDENTIALS)")
+    esac
+  esac
+  set +a
+  case $advertised in *SASL_*) required KAFKA_OPTS ;; esac
+}
+
+# Runs a command that formats. A disk with another cluster id or node id ends the container.
+format() {
+  said=$("$@" 2>&1) || case $said in
+    *"already formatted"*) ;;
+    *) echo "$said" && exit 1 ;;
+  esac
+}

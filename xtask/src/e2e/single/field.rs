@@ -1,0 +1,275 @@
+//! Set-ups as people have them. Each is the usual Compose project of an image with a few changes, or a `docker run`.
+
+use std::fs;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+
+use super::project::{INSTANT, Project, RESTORE};
+use super::{Case, Scene};
+use crate::lab::{self, Image, Single};
+
+pub(super) const CASES: &[Case] = &[
+    Case::new(
+        "field_data_without_a_volume_survives_compose_down_and_a_killed_restore",
+        no_volume,
+    ),
+    Case::new("field_the_nodes_own_stores_are_credentials_and_come_back", ssl_secrets),
+    Case::new("field_the_first_lines_of_the_readme_work", readme),
+    Case::new("field_bitnami_needs_two_commands_and_no_helper_lingers", bitnami),
+    Case::new("field_confluent_needs_two_commands", |scene| {
+        two_commands(scene, Image::CONFLUENT, &[])
+    }),
+    Case::new("field_a_shared_network_allows_only_instant_backups", shared_network),
+    Case::new("field_a_tmpfs_allows_only_instant_backups", |scene| {
+        only_instant(scene, &["--tmpfs=/tmp/kraft-combined-logs:uid=1000"], "tmpfs")
+    }),
+    Case::new("field_rm_allows_only_instant_backups_also_without_a_network", |scene| {
+        only_instant(scene, &["--rm", "--network=none", "--hostname=localhost"], "--rm")
+    }),
+    Case::new("field_apache_needs_two_commands", |scene| {
+        two_commands(scene, Image::APACHE, &[])
+    })
+    .long(),
+    Case::new(
+        "field_a_shell_as_pid_1_and_a_controller_on_localhost_need_two_commands",
+        |scene| two_commands(scene, Image::APACHE, &[VOLUME, SHELL_PID_1, CONTROLLER_LOCALHOST]),
+    )
+    .long(),
+    Case::new("field_after_compose_down_the_hint_is_compose_up", compose_down).long(),
+    Case::new("field_an_anonymous_volume_is_warned_of_and_kept", anonymous_volume).long(),
+    Case::new("field_an_unused_directory_is_refused", unused_dir).long(),
+];
+
+const VOLUME: &str = "
+services: {kafka: {volumes: ['data:/var/lib/kafka/data'], environment: {KAFKA_LOG_DIRS: /var/lib/kafka/data}}}
+volumes: {data: {}}";
+
+/// The image's own volume hides the named one at its parent.
+const ANONYMOUS_VOLUME: &str = "
+services: {kafka: {volumes: ['data:/var/lib/kafka'], environment: {KAFKA_LOG_DIRS: /var/lib/kafka/data}}}
+volumes: {data: {}}";
+
+/// The shell does not pass SIGTERM on, and the engine would restart a container whose Kafka just ends.
+const SHELL_PID_1: &str = "services: {kafka: {restart: always, command: [bash, -c, '/etc/kafka/docker/run & wait']}}";
+
+const CONTROLLER_LOCALHOST: &str = "
+services:
+  kafka:
+    environment:
+      KAFKA_CONTROLLER_QUORUM_VOTERS: 1@localhost:9093
+      KAFKA_LISTENERS: CONTROLLER://localhost:9093,PLAINTEXT_HOST://:${PORT},PLAINTEXT://:19092";
+
+/// The name of the variable looks like that of a secret.
+const AUTHORIZER: &str = "
+services:
+  kafka:
+    environment:
+      KAFKA_AUTHORIZER_CLASS_NAME: org.apache.kafka.metadata.authorizer.StandardAuthorizer
+      KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND: 'true'";
+
+const SHARED_NETWORK: &str =
+    "services: {sidecar: {image: '${IMAGE}', network_mode: 'service:kafka', command: [sleep, infinity]}}";
+
+const SSL_SECRETS: &str = "
+services:
+  kafka:
+    volumes: ['./secrets:/etc/kafka/secrets']
+    environment:
+      KAFKA_LISTENERS: SSL://:${PORT},CONTROLLER://:9093
+      KAFKA_ADVERTISED_LISTENERS: SSL://localhost:${PORT}
+      KAFKA_INTER_BROKER_LISTENER_NAME: SSL
+      KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: SSL:SSL,CONTROLLER:PLAINTEXT
+      KAFKA_SSL_KEYSTORE_FILENAME: keystore.jks
+      KAFKA_SSL_KEYSTORE_CREDENTIALS: creds
+      KAFKA_SSL_KEY_CREDENTIALS: creds
+      KAFKA_SSL_TRUSTSTORE_FILENAME: truststore.jks
+      KAFKA_SSL_TRUSTSTORE_CREDENTIALS: creds
+      KAFKA_SSL_CLIENT_AUTH: required";
+
+const MAKE_SECRETS: &str = "
+mkdir secrets; echo lab-password >secrets/creds
+openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=localhost -addext subjectAltName=DNS:localhost -keyout ../key -out ../cert
+openssl pkcs12 -export -inkey ../key -in ../cert -passout file:secrets/creds -out ../p12
+keytool -importkeystore -srckeystore ../p12 -srcstorepass:file secrets/creds -deststoretype JKS \
+  -destkeystore secrets/keystore.jks -deststorepass:file secrets/creds
+keytool -importcert -noprompt -file ../cert -storetype JKS -keystore secrets/truststore.jks -storepass:file secrets/creds
+chmod -R a+rX secrets";
+
+const DOWN: &[&str] = &["down", "--timeout=0"];
+const WIPE: &[&str] = &["down", "--timeout=0", "--volumes"];
+
+fn two_commands(scene: &Scene, image: Image, changes: &[&str]) -> Result<()> {
+    let project = Project::filled(scene, image, changes)?;
+    project.restores(RESTORE, &project.backs_up(&["backup"])?)
+}
+
+/// A new volume gets another random cluster id.
+fn bitnami(scene: &mut Scene) -> Result<()> {
+    let mut project = Project::filled(scene, Image::BITNAMI, &[])?;
+    let records = project.records("orders")?;
+    project.kbo.expect(0, &["backup"])?;
+    let volume = format!("--filter=volume={}_data", scene.node.name);
+    let users = scene.node.docker(&["ps", "--all", "--format={{.Names}}", &volume])?;
+    ensure!(
+        users.trim() == project.container,
+        "these use the volume after kbo has ended: {users}"
+    );
+    project.compose(WIPE)?;
+    project.up()?;
+    project.restores(RESTORE, &records)
+}
+
+fn readme(scene: &mut Scene) -> Result<()> {
+    let project = Project::empty(scene)?;
+    let text = fs::read_to_string(lab::workspace()?.join("README.md"))?;
+    let code = text.lines().take(40).filter_map(|line| line.strip_prefix("    "));
+    let mut records = None;
+    for line in code {
+        let words = line.split_whitespace().take_while(|word| *word != "#");
+        let words = words.map(|word| match word {
+            "kafka" => &scene.node.name,
+            "apache/kafka" => &scene.node.image,
+            "9092:9092" => "127.0.0.1::9092",
+            word => word,
+        });
+        let words: Vec<&str> = words.collect();
+        match (&words[..], &records) {
+            (["docker", "run", ..], _) => {
+                ensure!(words.contains(&&*scene.node.image), "`{line}` runs another image");
+                scene.node.docker(&words[1..])?;
+                scene.node.wait_for(&project.container)?;
+                project.produce("orders")?;
+            }
+            (["kbo", "backup", ..], _) => records = Some(project.backs_up(&words[1..])?),
+            (["kbo", "restore", ..], Some(records)) => {
+                // Without a terminal, nobody answers the question.
+                return project.restores(&[&words[1..], &["--yes"]].concat(), records);
+            }
+            _ => {}
+        }
+    }
+    anyhow::bail!("the README's first screen has no backup followed by a restore")
+}
+
+fn no_volume(scene: &mut Scene) -> Result<()> {
+    let mut project = Project::filled(scene, Image::APACHE, &[SHELL_PID_1, CONTROLLER_LOCALHOST, AUTHORIZER])?;
+    let records = project.backs_up(INSTANT)?;
+    project.compose(WIPE)?;
+    hints_at_compose(&project, RESTORE)?;
+    project.up()?;
+
+    let newer = project.produce("orders")?;
+    let mut run = project.kbo.spawn(RESTORE)?;
+    ensure!(
+        run.says(" step=start ")?,
+        "the restore has not come as far as the start"
+    );
+    run.kill()?;
+    project.kbo.expect(0, &["recover"])?;
+    project.has(&newer)?;
+    project.restores(RESTORE, &records)
+}
+
+fn hints_at_compose(project: &Project<'_>, args: &[&str]) -> Result<()> {
+    let refused = project.kbo.run(args)?.says("docker compose ")?.says(" up -d")?;
+    ensure!(!refused.is_done(), "{args:?} succeeds without a container");
+    ensure!(!refused.tells("AUTHORIZER"), "a class name counts as a secret");
+    Ok(())
+}
+
+fn compose_down(scene: &mut Scene) -> Result<()> {
+    let mut project = Project::filled(scene, Image::APACHE, &[VOLUME, AUTHORIZER])?;
+    project.init()?;
+    let records = project.backs_up(INSTANT)?;
+    project.compose(DOWN)?;
+    hints_at_compose(&project, RESTORE)?;
+    hints_at_compose(&project, &["run", "--from", "latest"])?;
+    project.up()?;
+    project.restores(RESTORE, &records)?;
+
+    // The backup of a stopped node ends soonest after its helper container was last used.
+    project.compose(&["stop"])?;
+    project.kbo.expect(0, &["backup"])?;
+    project.compose(WIPE)?;
+    let volumes = scene.node.docker(&["volume", "ls", "--quiet"])?;
+    ensure!(
+        !volumes.contains(&scene.node.name),
+        "a helper container has kept the volume"
+    );
+    Ok(())
+}
+
+fn ssl_secrets(scene: &mut Scene) -> Result<()> {
+    let mut project = Project::new(scene, Image::APACHE, &Single::version(), &[VOLUME, SSL_SECRETS])?;
+    project.run(Command::new("sh").args(["-euc", MAKE_SECRETS]))?;
+    let tls = "security.protocol=ssl ssl.ca.location=../cert ssl.certificate.location=../cert ssl.key.location=../key";
+    project.client = tls.split(' ').map(|setting| format!("-X{setting}")).collect();
+    project.up()?;
+    project.produce("orders")?;
+    let records = project.backs_up(INSTANT)?;
+    project
+        .kbo
+        .expect(0, &["show", "latest", "--files"])?
+        .says("keystore.jks")?;
+
+    project.compose(WIPE)?;
+    fs::remove_dir_all(project.folder.join("secrets"))?;
+    ensure!(project.up().is_err(), "Kafka starts without its keystore");
+    project.kbo.expect(0, RESTORE)?;
+    project.up()?;
+    project.has(&records)
+}
+
+/// Fails unless an instant backup has the records, and all that would stop Kafka is refused with this reason.
+fn refuses_to_stop(project: &Project<'_>, choice: &[&str], reason: &str) -> Result<()> {
+    let started = project.state("StartedAt")?;
+    let kbo = |code, args: &[&str]| project.kbo.expect(code, &[args, choice].concat());
+    let records = project.backs_up(&[INSTANT, choice].concat())?;
+    kbo(0, &["cat", "latest", "orders"])?.says("value-19")?;
+    kbo(3, &["check"])?.says(reason)?;
+    kbo(3, &["backup"])?.says(reason)?.says("--instant")?;
+    kbo(3, RESTORE)?.says(reason)?;
+    ensure!(project.state("StartedAt")? == started, "Kafka was restarted");
+    project.has(&records)
+}
+
+fn only_instant(scene: &Scene, options: &[&str], reason: &str) -> Result<()> {
+    let (project, node) = (Project::empty(scene)?, &scene.node);
+    node.docker(&[&["run", "--detach", "--name", &node.name], options, &[&node.image]].concat())?;
+    node.wait_for(&node.name)?;
+    project.produce("orders")?;
+    refuses_to_stop(&project, &["--container", &node.name], reason)
+}
+
+fn shared_network(scene: &mut Scene) -> Result<()> {
+    let project = Project::filled(scene, Image::APACHE, &[VOLUME, SHARED_NETWORK])?;
+    refuses_to_stop(&project, &[], "sidecar")
+}
+
+fn anonymous_volume(scene: &mut Scene) -> Result<()> {
+    let mut project = Project::filled(scene, Image::APACHE, &[ANONYMOUS_VOLUME])?;
+    project.init()?.says("anonymous volume")?;
+    project.kbo.expect(0, &["check"])?.says("anonymous volume")?;
+    let records = project.backs_up(INSTANT)?;
+    project.change("services: {kafka: {environment: {KAFKA_NUM_IO_THREADS: 2}}}")?;
+    project.up()?;
+    let code = project.kbo.run(&["run", "--from", "latest", "--recreate"])?.code();
+    ensure!(matches!(code, Some(0 | 3)), "`kbo run` ends with {code:?}");
+    project.has(&records)?;
+    project.compose(DOWN)?;
+    project.up()?;
+    project.kbo.expect(3, INSTANT)?.says("kbo adopt").map(drop)
+}
+
+fn unused_dir(scene: &mut Scene) -> Result<()> {
+    let mut project = Project::filled(scene, Image::APACHE, &[VOLUME])?;
+    project.init()?;
+    project.backs_up(INSTANT)?;
+    project.change("services: {kafka: {environment: {KAFKA_LOG_DIRS: null}}}")?;
+    project.up()?;
+    for command in [&["backup"], &["diff", "latest", "live"][..], RESTORE] {
+        project.kbo.expect(3, command)?.says("/tmp/kafka-logs")?;
+    }
+    Ok(())
+}

@@ -1,0 +1,77 @@
+//! The images that people run. The lab builds look-alikes from `xtask/lab/images`, with the same paths, users, volumes and variables,
+//! or pulls the real ones.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use anyhow::{Context, Result};
+
+use super::engine::docker;
+use super::{image, packages, paths};
+
+static REAL: AtomicBool = AtomicBool::new(false);
+
+/// An image of Kafka, in any version.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Image {
+    /// Names its folder in `xtask/lab/images`, and its file in `xtask/lab/compose`.
+    pub(crate) maker: &'static str,
+    pub(crate) name: &'static str,
+    /// The log dir in its usual Compose project.
+    pub(crate) data: &'static str,
+}
+
+impl Image {
+    pub(crate) const APACHE: Self = Self {
+        maker: "apache",
+        name: "apache/kafka",
+        data: "/tmp/kraft-combined-logs",
+    };
+    pub(crate) const CONFLUENT: Self = Self {
+        maker: "confluent",
+        name: "confluentinc/cp-kafka",
+        data: "/var/lib/kafka/data",
+    };
+    pub(crate) const BITNAMI: Self = Self {
+        maker: "bitnami",
+        name: "bitnami/kafka",
+        data: "/bitnami/kafka/data",
+    };
+
+    /// Chooses between real images and look-alikes, for the whole process.
+    pub(crate) fn use_real(real: bool) {
+        REAL.store(real, Ordering::Relaxed);
+    }
+
+    /// The published image with this version of Kafka, if there is one.
+    pub(crate) fn published(self, version: &str) -> Option<String> {
+        let mut numbers = version.split('.').map(str::parse::<u32>);
+        let (major, minor) = (numbers.next()?.ok()?, numbers.next()?.ok()?);
+        match self {
+            Self::CONFLUENT => Some(format!("{}:{}.{minor}.0", self.name, major + 4)),
+            Self::BITNAMI => ((major, minor) <= (4, 0)).then(|| format!("bitnamilegacy/kafka:{major}.{minor}")),
+            _ => ((major, minor) >= (3, 7)).then(|| format!("{}:{version}", self.name)),
+        }
+    }
+
+    /// Brings the image with this version of Kafka into the running engine, and returns its tag.
+    pub(crate) fn provide(self, version: &str) -> Result<String> {
+        packages::ensure(packages::COMMON)?;
+        if REAL.load(Ordering::Relaxed) {
+            // Bitnami's free images end with 4.0.
+            let last = || self.published("4.0").filter(|_| self == Self::BITNAMI);
+            let tag = self.published(version).or_else(last);
+            let tag = tag.with_context(|| format!("there is no {} with Kafka {version}", self.name))?;
+            return docker().args(["pull", "--quiet", &tag]).run().map(|()| tag);
+        }
+        let _lock = paths::lock()?;
+        let (tag, context) = (format!("kbo-lab/{}:{version}", self.name), paths::source("images")?);
+        docker()
+            .env("DOCKER_BUILDKIT", "0")
+            .args(["build", "--quiet", "--force-rm", "--network=none", "--tag", &tag])
+            .arg(format!("--build-arg=BASE={}", image::load(version)?))
+            .arg("--file")
+            .args([context.join(self.maker).join("Dockerfile"), context])
+            .run()
+            .map(|()| tag)
+    }
+}
