@@ -286,7 +286,10 @@ impl Look<'_> {
     /// Only what somebody has set counts. Under SELinux every file has a label, which new files get by the policy.
     fn attributes(&mut self, path: &Path) {
         let mut names = [0u8; 1024];
-        let is_set = |name: &[u8]| name.starts_with(b"user.") || name.starts_with(b"system.posix_acl_");
+        let is_set = |name: &[u8]| {
+            (name.starts_with(b"user.") && !name.starts_with(b"user.overlay."))
+                || name.starts_with(b"system.posix_acl_")
+        };
         let has_some = match rustix::fs::llistxattr(self.live.join(path), &mut names[..]) {
             Ok(length) => names[..length].split(|byte| *byte == 0).any(is_set),
             Err(error) => error == rustix::io::Errno::RANGE,

@@ -372,7 +372,9 @@ fn resolve(path: &Path) -> Result<PathBuf, Error> {
             }
             Err(error) => return Err(error).at("resolve", path),
         };
-        if !meta.is_symlink() {
+        // The root of another process only looks like a link. Its text does not lead there.
+        let is_root = part == "root" && resolved.parent() == Some(Path::new("/proc"));
+        if !meta.is_symlink() || is_root {
             resolved = next;
             continue;
         }

@@ -119,6 +119,7 @@ fn main() -> ExitCode {
         _ => runtime.block_on(commands::run(cli)),
     };
     canvas::clear();
+    runtime.block_on(kbo_transport::docker::helpers_gone());
     // An interrupted prompt leaves a thread that still reads the terminal. Do not wait for it.
     runtime.shutdown_background();
     logging::file::finish();

@@ -20,6 +20,9 @@ pub trait Carrier: Send + Sync {
 
     /// The route to the node, for messages: `ssh root@10.77.0.21:22`, `docker unix:///var/run/docker.sock`.
     fn describe(&self) -> String;
+
+    /// Waits for a short while until nothing is left on the node of the agents whose pipes were dropped.
+    async fn closed(&self) {}
 }
 
 /// Allows several owners to share a carrier.
@@ -31,6 +34,10 @@ impl<C: Carrier + ?Sized> Carrier for Arc<C> {
 
     fn describe(&self) -> String {
         (**self).describe()
+    }
+
+    async fn closed(&self) {
+        (**self).closed().await;
     }
 }
 

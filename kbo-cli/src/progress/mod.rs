@@ -202,7 +202,7 @@ impl Monitor for Progress {
             }
             MonitorEvent::Waiting(waiting) => {
                 tracing::info!(text = %waiting, "waiting");
-                self.says(Tone::Faint, format!("   waiting for {waiting}"));
+                self.says(Tone::Faint, format!("   waiting for {}", briefly(&waiting.to_string())));
             }
             MonitorEvent::Answering { node } => {
                 tracing::info!(%node, "answers again");
@@ -222,4 +222,10 @@ impl Monitor for Progress {
             _ => {}
         }
     }
+}
+
+/// What is awaited, without the addresses that were tried. With -v the log shows those.
+fn briefly(waiting: &str) -> &str {
+    let before = waiting.split_once("Kafka's listener ").map(|(before, _)| before);
+    before.map_or(waiting, |before| before.trim_end_matches([' ', ':', '(']))
 }

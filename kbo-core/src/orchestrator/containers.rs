@@ -271,7 +271,7 @@ impl Orchestrator {
         let nodes = self.cluster.start_order().iter().filter(chosen);
         let known = nodes.filter_map(|node| Some((node, facts.nodes.get(&node.name)?.as_ref().ok()?)));
         known
-            .filter_map(|(node, facts)| crate::preflight::lost_with_container(node, facts))
+            .filter_map(|(node, facts)| crate::preflight::lost_with_container(&self.cluster, node, facts))
             .collect()
     }
 

@@ -110,7 +110,7 @@ impl Orchestrator {
         let is_chosen = |node: &&Node| chosen.is_empty() || chosen.contains(&node.name);
         let kept = self.cluster.start_order().iter().filter(is_chosen).filter_map(|node| {
             let facts = facts.nodes.get(&node.name)?.as_ref().ok()?;
-            kept_by_another(node, facts)
+            kept_by_another(&self.cluster, node, facts)
         });
         kept.collect()
     }

@@ -58,9 +58,17 @@ pub struct NodeFacts {
     /// Why the container has ended, from its engine and its log, without secrets; `None` if it has not, or that is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit_cause: Option<String>,
+    /// The running containers that live in its container's network namespace.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub guests: Vec<String>,
 }
 
 impl NodeFacts {
+    /// The log dirs of kbo.toml that have no volume.
+    pub(crate) fn unmounted(&self) -> impl Iterator<Item = &LogDirFacts> {
+        self.log_dirs.iter().filter(|dir| dir.storage != Storage::Mount)
+    }
+
     /// The dead run that has frozen the container and not thawed it.
     pub fn left_frozen(&self) -> Option<&RunId> {
         let is_alive = |run: &RunId| self.leases.iter().any(|lease| lease.is_alive && lease.run == *run);
@@ -78,6 +86,9 @@ pub struct LogDirFacts {
     pub file: Option<FileId>,
     /// State of Kafka's lock on it.
     pub lock: LogDirLock,
+    /// What keeps its files.
+    #[serde(default)]
+    pub storage: Storage,
     /// Contents of its `meta.properties`.
     pub meta: Option<MetaProperties>,
     /// Checksum of that file. It has the time of the format in a comment, so it tells directories apart that have no id.
@@ -214,10 +225,24 @@ pub struct KafkaSetup {
 
 impl KafkaSetup {
     /// All directories to which Kafka writes by this configuration.
-    pub(crate) fn dirs(&self) -> impl Iterator<Item = &KafkaDir> {
+    pub fn dirs(&self) -> impl Iterator<Item = &KafkaDir> {
         let log_dirs = self.log_dirs.iter().chain(&self.default_log_dir);
         log_dirs.chain(&self.metadata_log_dir)
     }
+}
+
+/// What keeps the files of a log dir.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Storage {
+    /// A volume, or a directory of the machine.
+    #[default]
+    Mount,
+    /// The container's writable layer, until the container is removed.
+    Layer,
+    /// A tmpfs, until the container stops.
+    Memory,
 }
 
 /// A directory from Kafka's configuration.

@@ -14,7 +14,7 @@ pub use crate::ports::data::{
 pub use crate::ports::facts::{
     ContainerFacts, ContainerNow, ContainerState, DirFacts, DirSpace, EngineFacts, EngineMount, FactsRequest, FileId,
     Incarnation, KafkaDir, KafkaSetup, KeptDir, LinkProbe, LogDirFacts, LogDirLock, MetaProperties, Mount, NodeFacts,
-    Presence, TopicSettings, TopicSetup, UnitFacts,
+    Presence, Storage, TopicSettings, TopicSetup, UnitFacts,
 };
 pub use crate::ports::fence::{Fence, FenceReport, FenceRequest, Thawed};
 pub use crate::ports::files::{FilesReport, FilesRequest, NewFile, NodeFiles, PlacedFile, RollbackOrigin};

@@ -5,9 +5,9 @@ use serde_json::Value;
 use super::log_dirs::anonymous_log_dirs;
 use super::{Finding, Judge, Purpose, Severity};
 use crate::container::anonymous_volume;
-use crate::inventory::Node;
+use crate::inventory::{Cluster, Node};
 use crate::machine::Mode;
-use crate::ports::node::{ContainerFacts, NodeFacts, UnitFacts};
+use crate::ports::node::{ContainerFacts, NodeFacts, Storage, UnitFacts};
 
 /// Exit status of a Kafka that was terminated (128 + SIGTERM).
 const TERMINATED: &str = "143";
@@ -22,7 +22,7 @@ impl Judge<'_> {
             } | Purpose::Restore { .. }
         );
         if stops {
-            self.findings.extend(kept_by_another(node, facts));
+            self.findings.extend(kept_by_another(self.input.cluster, node, facts));
             self.hasty_unit(node, facts);
         }
     }
@@ -57,13 +57,16 @@ impl Judge<'_> {
     }
 }
 
-/// The finding if somebody else would react when the node's running container is stopped; `None` if nobody would.
-pub(crate) fn kept_by_another(node: &Node, facts: &NodeFacts) -> Option<Finding> {
+/// The finding if somebody else would react, or something be lost, when the node's running container is stopped.
+pub(crate) fn kept_by_another(cluster: &Cluster, node: &Node, facts: &NodeFacts) -> Option<Finding> {
     let Ok(Some(container)) = &facts.container else {
         return None;
     };
     if !container.state.is_up() {
         return None;
+    }
+    if let Some(finding) = lost_with_a_stop(node, facts).or_else(|| guests(cluster, node, facts)) {
+        return Some(finding);
     }
     if facts.unit.as_ref().is_some_and(|unit| unit.runs_compose) {
         return under_compose(node, facts);
@@ -72,6 +75,51 @@ pub(crate) fn kept_by_another(node: &Node, facts: &NodeFacts) -> Option<Finding>
         .or_else(|| auto_remove(node, container))
         .or_else(|| unit(node, container, facts.unit.as_ref()))?;
     Some(Finding::refusal(message).on(&node.name).hint(hint))
+}
+
+/// The steps that carry the records over into a container that is made differently.
+fn move_out(change: &str) -> String {
+    format!(
+        "`kbo backup --instant` needs no stop. For all else: stop the producers, take that backup, recreate the container {change}, and run `kbo restore latest`"
+    )
+}
+
+/// The refusal for a log dir without a volume that would not outlast the stop.
+fn lost_with_a_stop(node: &Node, facts: &NodeFacts) -> Option<Finding> {
+    let (text, change) = match facts.unmounted().find(|dir| dir.storage == Storage::Memory) {
+        Some(dir) => (
+            format!("the log dir {} is in memory (tmpfs): a stop empties it", dir.path),
+            "without the tmpfs",
+        ),
+        None => {
+            let dir = &facts.unmounted().next()?.path;
+            let composes = facts.unit.as_ref().filter(|unit| unit.runs_compose && unit.active);
+            let unit = node.unit.as_ref().or(composes.map(|unit| &unit.name))?;
+            (
+                format!("the log dir {dir} is in no volume, and the systemd unit {unit} may replace its container"),
+                "outside that unit",
+            )
+        }
+    };
+    Some(Finding::refusal(text).on(&node.name).hint(move_out(change)))
+}
+
+/// The refusal for containers in the node's network namespace, which ends with the stop. Other nodes are started again anyway.
+fn guests(cluster: &Cluster, node: &Node, facts: &NodeFacts) -> Option<Finding> {
+    let later = || cluster.start_order().iter().skip_while(|other| other.name != node.name);
+    let guests = facts.guests.iter().map(String::as_str);
+    let guests: Vec<&str> = guests
+        .filter(|guest| later().all(|other| other.container != *guest))
+        .collect();
+    let names = (!guests.is_empty()).then(|| guests.join(" "))?;
+    let text = format!(
+        "a stop of {} would leave the containers that share its network without one: {names}",
+        node.container
+    );
+    let hint = format!(
+        "`kbo backup --instant` needs no stop. For all else: `docker stop {names}` before, and `docker start {names}` afterwards"
+    );
+    Some(Finding::refusal(text).on(&node.name).hint(hint))
 }
 
 fn label<'a>(container: &'a ContainerFacts, name: &str) -> Option<&'a str> {
@@ -107,24 +155,29 @@ fn auto_remove(node: &Node, container: &ContainerFacts) -> Option<(String, Strin
             "the container {} was made with --rm: once stopped, the engine removes it",
             node.container
         ),
-        "`docker update` cannot change that: recreate it without --rm and with its log dirs in a persistent mount (`kbo run --recreate` does so if kbo.toml defines the container)".to_owned(),
+        move_out("without --rm (`docker update` cannot change that)"),
     ))
 }
 
 /// The finding about what is lost if the node's container is removed or replaced.
-pub(crate) fn lost_with_container(node: &Node, facts: &NodeFacts) -> Option<Finding> {
-    let Some(dir) = facts
-        .kafka
-        .iter()
-        .flatten()
-        .find_map(|setup| setup.in_container.first())
-    else {
-        return under_compose(node, facts).or_else(|| removed_when_stopped(node, facts));
+pub(crate) fn lost_with_container(cluster: &Cluster, node: &Node, facts: &NodeFacts) -> Option<Finding> {
+    let unlisted = facts.kafka.iter().flatten().flat_map(|setup| &setup.in_container);
+    let listed = facts.unmounted().filter(|dir| dir.meta.is_some());
+    let Some(dir) = unlisted.chain(listed.map(|dir| &dir.path)).next() else {
+        let findings = [
+            guests(cluster, node, facts),
+            under_compose(node, facts),
+            removed_when_stopped(node, facts),
+        ];
+        return findings
+            .into_iter()
+            .flatten()
+            .min_by_key(|finding| finding.severity != Severity::Refusal);
     };
     let container = &node.container;
     let text = format!("the log dir {dir} is in no mount: its records would be removed with the container {container}");
     let hint = format!(
-        "stop it, save them with `docker cp -a {container}:{dir} DIR`, and remove it with `docker rm {container}`"
+        "with {dir} in `data`, stop the producers and run `kbo backup --instant`; then remove it with `docker rm -f {container}`"
     );
     Some(Finding::refusal(text).on(&node.name).hint(hint))
 }

@@ -74,14 +74,19 @@ impl<'a> Unlocked<'a> {
             );
         };
         let used: Vec<String> = setup.dirs().map(shown).collect();
+        let listed: Vec<&String> = setup
+            .dirs()
+            .map(|dir| dir.configured_as.as_ref().unwrap_or(&dir.path))
+            .collect();
         let reason = match setup.default_log_dir {
             Some(_) => format!("Kafka's default, since {} names no log.dirs", setup.source),
             None => format!("by {}", setup.source),
         };
         (
             format!("{unused}, and writes to {} ({reason})", some_of(&used)),
-            "correct log.dirs (KAFKA_LOG_DIRS) or `data` of this node, so that both name the same mounted directories"
-                .to_owned(),
+            format!(
+                "to back up what it serves now, set data = {listed:?} for this node. Do that before you correct log.dirs (KAFKA_LOG_DIRS), which leaves those records behind"
+            ),
         )
     }
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 use super::{Finding, Judge};
 use crate::container::anonymous_volume;
 use crate::inventory::{Dataset, Node};
-use crate::ports::node::{ContainerState, DirFacts, KafkaDir, KafkaSetup, Mount, NodeFacts, Presence};
+use crate::ports::node::{ContainerState, DirFacts, KafkaDir, KafkaSetup, Mount, NodeFacts, Presence, Storage};
 use crate::text::{human, some_of};
 
 /// With less free space than this, Kafka cannot even write its checkpoints on start.
@@ -20,22 +20,27 @@ impl Judge<'_> {
             return;
         }
         self.findings.extend(in_anonymous_volumes(node, facts));
+        for dir in facts.unmounted() {
+            let fate = match dir.storage {
+                Storage::Memory => "in memory (tmpfs): a stop empties it, so only instant backups are possible",
+                _ => "in no volume: a new container starts empty, until a backup is restored",
+            };
+            self.note(Some(node), format!("the log dir {} is {fate}", dir.path));
+        }
         let unknown = match &facts.kafka {
             // The missing container is refused elsewhere.
             None => return,
             Some(Ok(setup)) if !setup.log_dirs.is_empty() || setup.metadata_log_dir.is_some() => {
                 return self.compare(node, facts, setup);
             }
+            Some(Ok(setup)) if setup.dirs().any(|kafka| data(facts).any(|dir| is_same(kafka, dir))) => return,
             Some(Ok(setup)) => format!("{} does not name log.dirs", setup.source),
             Some(Err(error)) => error.message.clone(),
         };
         self.warn(
             Some(node),
             format!("its Kafka's log.dirs are unknown, so `data` in kbo.toml could not be checked: {unknown}"),
-            Some(
-                "set `config` of this node to the directory with Kafka's properties file, or set KAFKA_LOG_DIRS"
-                    .to_owned(),
-            ),
+            Some("set `config` of this node to the directory with Kafka's properties file".to_owned()),
         );
     }
 
@@ -95,17 +100,7 @@ impl Judge<'_> {
     fn lacking(&mut self, node: &Node, lacking: &[&(&str, &KafkaDir)]) {
         let mut all = node.data.clone();
         for (key, dir) in lacking {
-            let Some(path) = &dir.configured_as else {
-                self.refuse(
-                    Some(node),
-                    format!(
-                        "{key} of its Kafka names {}, which is not mounted in container {} and would not be backed up",
-                        dir.path, node.container
-                    ),
-                    Some("mount a directory of the node there and add it to `data` of this node".to_owned()),
-                );
-                continue;
-            };
+            let path = dir.configured_as.as_ref().unwrap_or(&dir.path);
             if !all.contains(path) {
                 all.push(path.clone());
             }
@@ -218,7 +213,7 @@ pub(crate) fn in_anonymous_volumes(node: &Node, facts: &NodeFacts) -> Vec<Findin
             "the log dir {dir} is in an anonymous volume: once the container is removed, as by `docker compose down`, the next one starts empty"
         );
         let hint = format!(
-            "mount a named volume at {place} itself, not above it, and copy the data into it from the volume {volume}"
+            "run `kbo backup`, mount a named volume at {place} itself, not above it, and run `kbo restore latest`; until then the records are in the volume {volume}"
         );
         Finding::warning(text).on(&node.name).hint(hint)
     };

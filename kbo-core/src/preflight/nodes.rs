@@ -136,6 +136,7 @@ impl Judge<'_> {
             .dirs
             .iter()
             .filter(|dir| dir.dataset == Dataset::Data && !is_mounted(dir))
+            .filter(|dir| facts.unmounted().all(|found| found.path != dir.path))
         {
             self.refuse(
                 Some(node),

@@ -134,6 +134,10 @@ impl Session {
         if let Some(engine) = &limits.engine {
             node = node.with_engine(engine.clone());
         }
+        if let Err(error) = node.find_unmounted().await {
+            send_reply(&outbox, Err(error.clone())).await;
+            return Err(error);
+        }
         let clock = Arc::new(SystemClock::default());
         let shelf = DiskShelf::new(node.spec().node.clone(), node.work_root()).recognising(node.spec());
         let leases = Leases::new(Box::new(shelf), new_holder(), clock.clone());

@@ -96,6 +96,7 @@ pub(super) fn body(
     Ok(ContainerCreateBody {
         image: Some(image),
         entrypoint: Some(vec![format!("/{PROGRAM}")]),
+        env: Some(super::program::environment()),
         cmd: Some(settings.agent_args.clone()),
         // Root, because the agent links, renames and changes the owner of files that belong to Kafka's user.
         user: Some("0:0".into()),
@@ -119,6 +120,13 @@ pub(super) fn body(
         host_config: Some(host_config(settings, node, layout, network, socket)),
         ..Default::default()
     })
+}
+
+/// Lets the helper see Kafka's process, read its files and enter its network. With the engine's socket it may do all that anyway.
+pub(super) fn let_look_inside(body: &mut ContainerCreateBody) {
+    let host = body.host_config.get_or_insert_default();
+    host.pid_mode = Some("host".to_owned());
+    host.cap_add = Some(vec!["SYS_ADMIN".to_owned(), "SYS_PTRACE".to_owned()]);
 }
 
 /// Creates the helper. The image of the node's container may be gone: the containerd image store drops it when its tag is built again.

@@ -10,6 +10,7 @@
 mod attach;
 pub(crate) mod engine;
 mod helper;
+mod lifetime;
 mod mounts;
 mod planned;
 mod program;
@@ -20,7 +21,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bollard::Docker;
-use bollard::models::{ContainerInspectResponse, EndpointSettings, NetworkConnectRequest};
+use bollard::models::{ContainerInspectResponse, EndpointSettings, MountPoint, NetworkConnectRequest};
 use bollard::query_parameters::{
     AttachContainerOptions, RemoveContainerOptions, StartContainerOptions, UploadToContainerOptions,
 };
@@ -30,8 +31,10 @@ use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use crate::binary::{AgentBinary, machines};
 use crate::carrier::{AgentPipe, Carrier};
 use crate::complaints::Complaints;
-use crate::engine_api::containers;
+use crate::engine_api::{containers, layer};
 use crate::local::DOCKER_SOCKET;
+use lifetime::Helpers;
+pub use lifetime::helpers_gone;
 use mounts::Layout;
 pub(crate) use throwaway::Throwaway;
 
@@ -113,14 +116,21 @@ impl DockerSettings {
 }
 
 /// Connects to a node through a helper container.
+#[derive(Clone)]
 pub struct DockerCarrier {
     settings: DockerSettings,
+    helpers: Helpers,
+    looks_inside: bool,
 }
 
 impl DockerCarrier {
     /// Creates a carrier. It does nothing before [`Carrier::open`].
     pub fn new(settings: DockerSettings) -> Self {
-        Self { settings }
+        Self {
+            settings,
+            helpers: Helpers::default(),
+            looks_inside: true,
+        }
     }
 
     fn error(&self, doing: &str, error: &bollard::errors::Error) -> NodeError {
@@ -257,7 +267,10 @@ impl DockerCarrier {
         socket: &str,
     ) -> Result<String, NodeError> {
         let network = helper::Network::of(node);
-        let body = helper::body(&self.settings, node, layout, &network, socket)?;
+        let mut body = helper::body(&self.settings, node, layout, &network, socket)?;
+        if self.looks_inside {
+            helper::let_look_inside(&mut body);
+        }
         let created = helper::create(docker, &self.settings, node, body)
             .await
             .map_err(|error| self.error("create a helper container", &error))?;
@@ -341,16 +354,27 @@ enum Node {
 #[async_trait]
 impl Carrier for DockerCarrier {
     async fn open(&self) -> Result<AgentPipe, NodeError> {
-        match self.open_helper().await {
-            // A rootless engine may have been given the freezer, but not the cpu controller.
-            Err(error) if self.settings.yields && error.message.to_lowercase().contains("cpu") => {
-                tracing::debug!(%error, "trying a helper of the usual weight");
-                let mut settings = self.settings.clone();
-                settings.yields = false;
-                Self::new(settings).open_helper().await
+        let mut carrier = self.clone();
+        loop {
+            let error = match carrier.open_helper().await {
+                Ok(pipe) => return Ok(pipe),
+                Err(error) => error,
+            };
+            let names = |words: &[&str]| words.iter().any(|word| error.message.to_lowercase().contains(word));
+            if carrier.settings.yields && names(&["cpu"]) {
+                // A rootless engine may have been given the freezer, but not the cpu controller.
+                carrier.settings.yields = false;
+            } else if carrier.looks_inside && names(&["pid", "cap", "proc", "authorization", "forbidden"]) {
+                carrier.looks_inside = false;
+            } else {
+                return Err(error);
             }
-            opened => opened,
+            tracing::debug!(%error, "trying a helper that asks less of the engine");
         }
+    }
+
+    async fn closed(&self) {
+        self.helpers.gone().await;
     }
 
     fn describe(&self) -> String {
@@ -364,11 +388,11 @@ impl DockerCarrier {
         let docker = engine::connect(&self.settings).await?;
         self.check_machine(&docker, &binary).await?;
         let node = self.inspect(&docker).await?;
-        let mut layout = match &node {
+        let layout = match &node {
             Node::Found(node) => {
                 let mut dirs = self.settings.dirs.clone();
                 dirs.extend(self.placed(&self.settings.extra_dirs, node));
-                self.layout(&dirs, node)?
+                self.layout_with_layer(&docker, &dirs, node).await?
             }
             // Skip directories that do not exist yet. They have no contents.
             Node::Planned(node) => {
@@ -379,6 +403,40 @@ impl DockerCarrier {
                 self.layout(&dirs, node)?
             }
         };
+        let (carrier, engine) = (self.clone(), docker.clone());
+        let starting = async move { carrier.start_helper(docker, node, layout, binary).await };
+        self.helpers.attend(engine, starting).await
+    }
+
+    /// Directories without a volume are in the container's writable layer. The agent checks them, and finds a tmpfs by itself.
+    async fn layout_with_layer(
+        &self,
+        docker: &Docker,
+        dirs: &[String],
+        node: &ContainerInspectResponse,
+    ) -> Result<Layout, NodeError> {
+        let (name, placed) = (&self.settings.container, self.placed(dirs, node));
+        let mut mounts = node.mounts.clone().unwrap_or_default();
+        if let Some(dir) = dirs.iter().find(|dir| !placed.contains(dir)) {
+            let upper = layer::upper(docker, node).await;
+            mounts.retain(|mount| mount.typ.as_deref() != Some("tmpfs"));
+            mounts.push(MountPoint {
+                source: Some(upper.ok_or_else(|| layer::out_of_reach(name, dir, layer::UNKNOWN))?),
+                destination: Some("/".into()),
+                ..Default::default()
+            });
+        }
+        Layout::of(name, dirs, &mounts)
+    }
+
+    /// Returns the helper's id with its pipe.
+    async fn start_helper(
+        &self,
+        docker: Docker,
+        node: Node,
+        mut layout: Layout,
+        binary: AgentBinary,
+    ) -> Result<(String, AgentPipe), NodeError> {
         let is_planned = matches!(node, Node::Planned(_));
         let (Node::Found(mut node) | Node::Planned(mut node)) = node;
         self.sweep(&docker).await;
@@ -400,7 +458,7 @@ impl DockerCarrier {
             }
         };
         tracing::debug!(container = self.settings.container, helper = id, "agent started");
-        Ok(AgentPipe {
+        let pipe = AgentPipe {
             reader: Box::new(ends.reader),
             writer: Box::new(ends.writer),
             complaints: complaints.reader(),
@@ -408,7 +466,8 @@ impl DockerCarrier {
             paths: layout.paths,
             engine_socket: Some(helper::SOCKET.to_owned()),
             guard: Box::new(ends.guard),
-        })
+        };
+        Ok((id, pipe))
     }
 }
 

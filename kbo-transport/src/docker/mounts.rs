@@ -101,17 +101,13 @@ fn locate<'a>(
         })
         .max_by_key(|(length, _, _)| *length);
     let Some((_, mount, rest)) = best else {
-        return Err(state(format!(
-            "{dir} is not in a volume or bind mount: it is lost with the container"
-        ))
-        .hint("use the path in the container; data in the container's writable layer are not backed up"));
+        return Err(state(format!("{dir} is not in a volume or bind mount")));
     };
     match mount.source.as_deref().map(normal) {
         Some(source) if source.starts_with('/') && mount.typ.as_deref() != Some("tmpfs") => Ok((mount, source, rest)),
         _ => Err(state(format!(
             "{dir} is in memory (tmpfs), or in a mount without a directory on the engine's machine"
-        ))
-        .hint("use a named volume or a bind mount")),
+        ))),
     }
 }
 

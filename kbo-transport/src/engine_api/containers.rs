@@ -24,6 +24,12 @@ pub(crate) struct Summary {
     /// Seconds since 1970.
     #[serde(default)]
     pub(crate) created: i64,
+    #[serde(default)]
+    pub(crate) names: Value,
+    #[serde(default)]
+    pub(crate) labels: Value,
+    #[serde(default)]
+    pub(crate) host_config: Value,
 }
 
 /// Inspects a container. Words that only its engine knows are left out; `State.Running` then tells the state.

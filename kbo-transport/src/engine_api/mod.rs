@@ -2,6 +2,7 @@
 
 pub(crate) mod containers;
 pub(crate) mod files;
+pub(crate) mod layer;
 pub(crate) mod mounted;
 pub(crate) mod volumes;
 

@@ -18,6 +18,34 @@ pub struct Process {
     pub working_dir: String,
 }
 
+/// The class of Kafka's server, and the name of its native program.
+const SERVER: &str = "kafka.Kafka";
+
+impl Process {
+    /// The server with its own arguments, if these words are the command line of a running Kafka, and not of a script on the way to it.
+    pub(crate) fn of_server(words: &[String], working_dir: &str) -> Option<Self> {
+        let program = base(words.first()?);
+        // Loaders and emulators come before the program that they run.
+        let is_runtime = ["java", SERVER, "ld-", "qemu-", "rosetta"]
+            .iter()
+            .any(|name| program.starts_with(name));
+        let at = words
+            .iter()
+            .rposition(|word| base(word) == SERVER)
+            .filter(|_| is_runtime)?;
+        let arguments = &words[at + 1..];
+        (arguments.first()? != "setup").then(|| Self {
+            command: [&[SERVER.to_owned()], arguments].concat(),
+            working_dir: working_dir.to_owned(),
+        })
+    }
+
+    /// Whether this is Kafka itself, which takes no settings from variables.
+    pub(super) fn is_server(&self) -> bool {
+        self.command.first().is_some_and(|program| program == SERVER)
+    }
+}
+
 // Implemented manually, because a command line may contain passwords.
 impl std::fmt::Debug for Process {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

@@ -10,6 +10,7 @@ use openssl::ssl::{HandshakeError, Ssl, SslContext, SslMethod, SslRef, SslVerify
 use super::client::{DeadlineStream, plain};
 use super::config::{Endpoint, NodeKafkaConfig, shown};
 use super::listener::{self, Addresses, Side};
+use super::network::{CLOSED, Network};
 use super::prober::{Timeouts, resolve};
 
 /// The node's listeners according to its configuration. Does not connect to any of them.
@@ -40,13 +41,18 @@ fn side_of(config: &NodeKafkaConfig, endpoint: &Endpoint) -> Side {
 }
 
 /// The same, with the certificates of all TLS listeners. They are inspected concurrently.
-pub(super) async fn look(config: &NodeKafkaConfig, addresses: &Addresses, timeouts: Timeouts) -> Vec<ListenerFacts> {
+pub(super) async fn look(
+    config: &NodeKafkaConfig,
+    addresses: &Addresses,
+    network: &Network,
+    timeouts: Timeouts,
+) -> Vec<ListenerFacts> {
     let looking = listeners(config).into_iter().zip(&config.listeners);
     let looking = looking.map(|(mut facts, endpoint)| async move {
         if facts.has_tls() {
             let advertised = listener::advertised(config, endpoint, side_of(config, endpoint));
             let candidates = listener::candidates(endpoint, advertised.as_ref(), addresses);
-            facts.shown = Some(look_at(candidates, facts.host.clone(), timeouts).await);
+            facts.shown = Some(look_at(candidates, facts.host.clone(), network, timeouts).await);
         }
         facts
     });
@@ -54,7 +60,7 @@ pub(super) async fn look(config: &NodeKafkaConfig, addresses: &Addresses, timeou
 }
 
 /// Tries the candidates in order. The first one that presents a certificate decides.
-async fn look_at(candidates: Vec<(String, u16)>, name: Option<String>, timeouts: Timeouts) -> Shown {
+async fn look_at(candidates: Vec<(String, u16)>, name: Option<String>, network: &Network, timeouts: Timeouts) -> Shown {
     let deadline = Instant::now() + timeouts.total;
     let mut failures = Vec::new();
     for (index, (host, port)) in candidates.iter().enumerate() {
@@ -71,7 +77,11 @@ async fn look_at(candidates: Vec<(String, u16)>, name: Option<String>, timeouts:
         };
         for address in addresses {
             let name = name.clone().unwrap_or_else(|| host.clone());
-            let shaking = move || shake_hands(address, &name, connect, deadline);
+            let network = network.clone();
+            let shaking = move || {
+                let shaken = network.run(|| shake_hands(address, &name, connect, deadline));
+                shaken.unwrap_or_else(|| Err(CLOSED.to_owned()))
+            };
             match tokio::task::spawn_blocking(shaking).await {
                 Ok(Ok(chain)) => return Shown::Chain(chain),
                 Ok(Err(why)) => failures.push(format!("{place}: {why}")),

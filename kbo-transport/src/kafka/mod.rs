@@ -19,6 +19,7 @@ mod launch;
 mod listener;
 mod look;
 mod messages;
+mod network;
 mod plain;
 mod prober;
 mod properties;
@@ -49,11 +50,13 @@ pub(crate) use version::version_in;
 // Whether a container is a Kafka node at all, for the survey.
 pub(crate) use launch::{Image, Launch, Starts};
 pub(crate) use sources::EffectiveConfig;
+pub(crate) use surroundings::MAX_FILE;
 
 // What it does with restored data.
 
 // Whether it is ready.
 pub use credentials::Credentials;
+pub(crate) use network::Network;
 pub use prober::{Answered, Prober, Timeouts};
 
 // What the brokers of a rehearsal serve.

@@ -17,6 +17,7 @@ use super::config::{NodeKafkaConfig, shown};
 use super::credentials::{Credentials, Login};
 use super::listener::{self, Addresses, Side, Target};
 use super::look;
+use super::network::{CLOSED, Network};
 use super::sasl::Sasl;
 use super::tls::Tls;
 
@@ -45,6 +46,7 @@ pub struct Prober {
     addresses: Arc<Addresses>,
     pub(super) credentials: Arc<Credentials>,
     timeouts: Timeouts,
+    network: Network,
     pub(super) answered: Answered,
 }
 
@@ -65,8 +67,14 @@ impl Prober {
             addresses: Arc::new(addresses),
             credentials: Arc::new(credentials.into()),
             timeouts,
+            network: Network::default(),
             answered: Answered::default(),
         }
+    }
+
+    /// Connects from this network.
+    pub(crate) fn within(self, network: Network) -> Self {
+        Self { network, ..self }
     }
 
     /// Stores successful addresses in `answered`, and tries them first.
@@ -79,7 +87,7 @@ impl Prober {
     /// The node's listeners, with the certificates that TLS listeners present in a handshake. Neither needs nor sends
     /// credentials.
     pub async fn look(&self) -> Vec<ListenerFacts> {
-        look::look(&self.config, &self.addresses, self.timeouts).await
+        look::look(&self.config, &self.addresses, &self.network, self.timeouts).await
     }
 
     /// The node's listeners without connecting to them. With `why_not`, this is recorded as the reason why TLS
@@ -254,8 +262,9 @@ impl Prober {
             }
             Err(last)
         };
-        match tokio::task::spawn_blocking(work).await {
-            Ok(outcome) => outcome,
+        let network = self.network.clone();
+        match tokio::task::spawn_blocking(move || network.run(work)).await {
+            Ok(outcome) => outcome.unwrap_or_else(|| Err(ClientError::Unreached(CLOSED.to_owned()))),
             Err(join) => Err(ClientError::Failed(broken(&join))),
         }
     }

@@ -46,7 +46,7 @@ impl EffectiveConfig {
     /// in the command takes precedence over everything.
     pub(crate) fn read(around: &Surroundings, process: &Process) -> Result<Self, NodeError> {
         let launch = Launch::of(process, &around.env, &|path| around.script(path));
-        let env = env_properties(&around.env);
+        let env = env_properties(if process.is_server() { &[] } else { &around.env });
         let file = find_file(around, &launch, &env)?;
         let mut merged = Quiet::default();
         let mut source = None;

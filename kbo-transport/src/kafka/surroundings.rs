@@ -9,7 +9,7 @@ use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use zeroize::Zeroizing;
 
 /// Maximum size in bytes of a properties file, secret or script. Normal ones have a few KiB.
-pub(super) const MAX_FILE: u64 = 1024 * 1024;
+pub(crate) const MAX_FILE: u64 = 1024 * 1024;
 
 /// Translates a path in the container to a local path; `None` if it is in no mount.
 pub(super) type Locate = dyn Fn(&str) -> Option<PathBuf> + Send + Sync;

@@ -14,7 +14,7 @@ use kbo_core::ports::node::{
 };
 use kbo_core::ports::stream::{ByteSink, ByteSource};
 
-use super::{LocalNode, SnapshotSize, blocking, format, setup, streams};
+use super::{LocalNode, SnapshotSize, blocking, format, streams};
 
 #[async_trait]
 impl NodeData for LocalNode {
@@ -31,10 +31,11 @@ impl NodeData for LocalNode {
         let spec = self.spec.clone();
         let kept = blocking(move || spec.kept()).await;
         let (mut kafka, mut unit, mut freezer, mut exit_cause) = (None, None, None, None);
-        let mut needs = vec![];
+        let (mut needs, mut guests) = (vec![], Ok(vec![]));
         if let Ok(Some(found)) = &mut container {
             if found.facts.state == ContainerState::Running {
                 freezer = Some(self.freezer(&found.facts.id).await);
+                guests = self.engine.guests(&self.spec.container, &found.facts.id).await;
             }
             found.facts.state = self.under_its_unit(found.facts.state).await;
             let (config, _) = self.kafka_config(found).await;
@@ -42,7 +43,7 @@ impl NodeData for LocalNode {
             if let (Ok(config), true) = (&config, request.datasets.contains(&Dataset::Config)) {
                 needs = self.needs(&found.facts.mounts, config).await;
             }
-            kafka = Some(config.map(|config| setup::setup(&self.spec, &found.facts.mounts, &config)));
+            kafka = Some(config.map(|config| self.setup(found, &config)));
             unit = self.systemctl.unit_of(&self.spec.container, &found.facts).await;
         }
         if let (Ok(None), Some(name)) = (&container, &self.spec.unit) {
@@ -74,6 +75,7 @@ impl NodeData for LocalNode {
             topics,
             log_dirs,
             exit_cause,
+            guests: guests.inspect_err(|error| tracing::warn!(%error)).unwrap_or_default(),
         })
     }
 
@@ -179,7 +181,9 @@ impl NodeData for LocalNode {
             }
             swap::swap(&run, &dirs)
         });
-        self.unless_started(request, swapped.await?).await
+        let swapped = swapped.await?;
+        self.cover_the_image();
+        self.unless_started(request, swapped).await
     }
 
     async fn swap_back(&self, request: &SwapRequest) -> Result<SwapOutcome, NodeError> {
@@ -201,12 +205,13 @@ impl NodeData for LocalNode {
 }
 
 impl LocalNode {
-    /// No lock keeps Kafka away from its configuration, so a container that has started during the swap may have read old files, or
+    /// No lock keeps Kafka away from its configuration or its layer, so a container that has started during the swap may have read old files, or
     /// some of each. On this error a run stops the container and repeats the request, as if it had been up before.
     async fn unless_started(&self, request: &SwapRequest, outcome: SwapOutcome) -> Result<SwapOutcome, NodeError> {
-        if request.datasets.contains(&Dataset::Config) && self.state().await.is_ok_and(ContainerState::is_up) {
+        let is_unguarded = request.datasets.contains(&Dataset::Config) || !self.unmounted.is_empty();
+        if is_unguarded && self.state().await.is_ok_and(ContainerState::is_up) {
             let text = format!(
-                "the container {} was started while its configuration was replaced",
+                "the container {} was started while its files were replaced",
                 self.spec.container
             );
             return Err(NodeError::new(NodeErrorKind::State, text).hint("stop it, and run the command again"));

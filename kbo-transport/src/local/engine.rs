@@ -36,6 +36,21 @@ pub trait Engine: Send + Sync {
         false
     }
 
+    /// The directory of the engine's machine that is the container's writable layer; `None` if it has none, or that is unknown.
+    async fn layer(&self, _container: &str) -> Option<String> {
+        None
+    }
+
+    /// Creates a directory for root alone in the container, and its parents.
+    async fn make_dir(&self, _container: &str, _path: &str) -> Result<(), NodeError> {
+        Ok(())
+    }
+
+    /// The running containers that have joined the network namespace of the one with this name and id, except kbo's helpers.
+    async fn guests(&self, _container: &str, _id: &str) -> Result<Vec<String>, NodeError> {
+        Ok(Vec::new())
+    }
+
     /// The last lines that the container has printed since it was started; empty where the engine cannot tell.
     async fn said(&self, _container: &str) -> Result<String, NodeError> {
         Ok(String::new())

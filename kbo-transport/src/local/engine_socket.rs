@@ -22,7 +22,7 @@ use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep};
 
 use super::engine::{Engine, Inspected};
-use crate::engine_api::{chain, containers, files, io_kind, volumes};
+use crate::engine_api::{chain, containers, files, io_kind, layer, volumes};
 
 /// Time limit for requests that do not wait for a container.
 const REQUEST: Duration = Duration::from_secs(60);
@@ -165,6 +165,30 @@ impl Engine for EngineSocket {
 
     async fn file(&self, container: &str, path: &str) -> Option<Vec<u8>> {
         files::file(self.client().await.ok()?, checked(container).ok()?, path).await
+    }
+
+    async fn layer(&self, container: &str) -> Option<String> {
+        let client = self.client().await.ok()?;
+        layer::upper(client, &containers::inspect(client, container).await.ok()?).await
+    }
+
+    async fn make_dir(&self, container: &str, path: &str) -> Result<(), NodeError> {
+        let made = layer::put(self.client().await?, checked(container)?, path, None).await;
+        made.map_err(|error| self.failed(&format!("create {path} in {container}"), &error))
+    }
+
+    async fn guests(&self, container: &str, id: &str) -> Result<Vec<String>, NodeError> {
+        let all = containers::list(self.client().await?, &[]).await;
+        let all = all.map_err(|error| self.failed("list its containers", &error))?;
+        let guests = all.iter().filter_map(|other| {
+            let host = other.host_config["NetworkMode"].as_str()?.strip_prefix("container:")?;
+            let is_guest = (host == container || id.starts_with(host))
+                && matches!(other.state.as_str(), "running" | "paused")
+                && other.labels[crate::docker::HELPER_LABEL].is_null();
+            let name = other.names[0].as_str().unwrap_or(&other.id);
+            is_guest.then(|| name.trim_start_matches('/').to_owned())
+        });
+        Ok(guests.collect())
     }
 
     async fn stop(&self, container: &str, timeout: Duration) -> Result<(), NodeError> {

@@ -1,5 +1,6 @@
 //! Reads the configuration of the node's own Kafka, and sends questions to it.
 
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -15,9 +16,11 @@ use kbo_core::ports::node::{
 use kbo_core::ports::serving::{ServingAnswer, ServingRequest};
 
 use super::engine::Inspected;
+use super::processes::{Member, Processes};
 use super::{LocalNode, blocking, environment};
 use crate::kafka::{
-    Addresses, Credentials, EngineFiles, NodeKafkaConfig, Prober, Process, Surroundings, Timeouts, remote, version_in,
+    Addresses, Credentials, EngineFiles, Network, NodeKafkaConfig, Prober, Process, Surroundings, Timeouts, remote,
+    version_in,
 };
 
 /// Maximum number of passes to fetch missing files. A script may refer to a file, and that file to one of a config
@@ -32,18 +35,33 @@ impl LocalNode {
         lines.ok()?.iter().find_map(|line| version_in(line))
     }
 
-    /// Reads Kafka's configuration from the container's properties, environment and command, and returns it with the
-    /// container's files. Files that are in no directory of the node come from the engine. A helper container sees only
-    /// a few directories, and some files belong to the image.
+    /// Reads Kafka's configuration, and returns it with the container's files. A running Kafka has the file and the overrides in its
+    /// arguments, whatever script made them. Otherwise the container's command and environment tell what it will get.
     pub(super) async fn kafka_config(
         &self,
         container: &Inspected,
     ) -> (Result<NodeKafkaConfig, NodeError>, Surroundings) {
+        let (processes, mounts) = (Processes::of(&container.facts.id), &container.facts.mounts);
+        if let Some((kafka, server)) = processes.kafka() {
+            let env = [environment(kafka.environment(), None), container.env.clone()].concat();
+            if let read @ (Ok(_), _) = self.kafka_of(server, &env, mounts, Some(kafka)).await {
+                return read;
+            }
+        }
         let process = Process {
             command: container.command.clone(),
             working_dir: container.working_dir.clone(),
         };
-        self.kafka_of(process, &container.env, &container.facts.mounts).await
+        self.kafka_of(process, &container.env, mounts, processes.entrance())
+            .await
+    }
+
+    /// Reads a small file that is in no directory of the node. A helper container sees only a few, and some files belong to the image.
+    pub(super) async fn file(&self, entrance: Option<Member>, path: &str) -> Option<Vec<u8>> {
+        match entrance.map(|entrance| entrance.file(path)) {
+            Some(Ok(file)) => file,
+            _ => self.engine.file(&self.spec.container, path).await,
+        }
     }
 
     /// The same for a server that is started with `properties`, even if the container does not exist yet. Without a path, it is
@@ -60,7 +78,7 @@ impl LocalNode {
             Some(container) => (container.env, container.facts.mounts),
             None => (vec![], vec![]),
         };
-        self.kafka_of(process, &env, &mounts).await.0
+        self.kafka_of(process, &env, &mounts, None).await.0
     }
 
     /// The configuration of a node that is formatted without a properties file: the variables of its definition, or else that of its container.
@@ -76,6 +94,7 @@ impl LocalNode {
         process: Process,
         env: &[(String, String)],
         mounts: &[Mount],
+        entrance: Option<Member>,
     ) -> (Result<NodeKafkaConfig, NodeError>, Surroundings) {
         let (spec, mounts) = (self.spec.clone(), mounts.to_vec());
         let around = Surroundings {
@@ -86,10 +105,14 @@ impl LocalNode {
         };
         let mut rounds = 0;
         loop {
-            let (mut asked, started) = (around.clone(), process.clone());
+            let (mut asked, started, access) = (around.clone(), process.clone(), self.spec.kafka.clone());
             let config = blocking(move || {
                 asked.config_dir = asked.config_dir.filter(|dir| dir.exists());
-                NodeKafkaConfig::read(&asked, &started)
+                let config = NodeKafkaConfig::read(&asked, &started)?;
+                if let Ok(credentials) = Credentials::gather(access, asked) {
+                    credentials.touch(&config);
+                }
+                Ok::<_, NodeError>(config)
             })
             .await;
             let wanted = around.lent.wanted();
@@ -98,7 +121,7 @@ impl LocalNode {
                 return (config, around);
             }
             for path in wanted {
-                let bytes = self.engine.file(&self.spec.container, &path).await;
+                let bytes = self.file(entrance, &path).await;
                 around.lent.lend(&path, bytes);
             }
         }
@@ -113,7 +136,11 @@ impl LocalNode {
     /// The current Kafka configuration, the possible addresses, and the container's files.
     pub(super) async fn kafka_now(&self) -> Result<(NodeKafkaConfig, Addresses, Surroundings), NodeError> {
         let container = self.inspect().await?.ok_or_else(|| self.missing())?;
-        let (config, around) = self.kafka_config(&container).await;
+        self.kafka_in(&container).await
+    }
+
+    async fn kafka_in(&self, container: &Inspected) -> Result<(NodeKafkaConfig, Addresses, Surroundings), NodeError> {
+        let (config, around) = self.kafka_config(container).await;
         let addresses = Addresses {
             container_ips: container.addresses.clone(),
             hosts: self.spec.hosts.clone(),
@@ -137,11 +164,40 @@ impl LocalNode {
 
     /// Creates a prober for the current configuration.
     pub(super) async fn prober(&self) -> Result<Prober, NodeError> {
-        let (config, addresses, surroundings) = self.kafka_now().await?;
         let access = self.spec.kafka.clone();
-        let credentials = blocking(move || Credentials::gather(access, surroundings)).await?;
+        self.prober_with(move |around| Credentials::gather(access, around))
+            .await
+    }
+
+    /// The prober asks from the container's own network if it may, where the loopback addresses are the container's too.
+    async fn prober_with(
+        &self,
+        credentials: impl FnOnce(Surroundings) -> Result<Credentials, NodeError> + Send + 'static,
+    ) -> Result<Prober, NodeError> {
+        let container = self.inspect().await?.ok_or_else(|| self.missing())?;
+        let (config, mut addresses, around) = self.kafka_in(&container).await?;
+        let credentials = blocking(move || credentials(around)).await?;
+        let entrance = Processes::of(&container.facts.id).entrance();
+        let network = entrance.and_then(|entrance| Network::at(&entrance.path("ns/net")));
+        if network.is_some() {
+            let bound = config
+                .listeners
+                .iter()
+                .filter_map(|listener| listener.host.parse().ok());
+            let loopback = bound.filter(IpAddr::is_loopback).chain([Ipv4Addr::LOCALHOST.into()]);
+            addresses.container_ips.extend(loopback);
+        }
         let prober = Prober::new(config, addresses, credentials, Timeouts::default());
-        Ok(prober.with_memory(self.answered.clone()))
+        Ok(prober
+            .within(network.unwrap_or_default())
+            .with_memory(self.answered.clone()))
+    }
+
+    /// Whether the container's script is still on its way to Kafka. Its settings and credentials may not be written yet.
+    async fn is_before_kafka(&self) -> bool {
+        let id = self.look().await.ok().and_then(|now| now.incarnation);
+        let processes = Processes::of(&id.map(|now| now.container).unwrap_or_default());
+        processes.entrance().is_some() && processes.kafka().is_none() && self.is_new().await
     }
 }
 
@@ -157,7 +213,11 @@ impl NodeKafka for LocalNode {
         if question == KafkaQuestion::Entrances {
             return self.entrances().await.map(KafkaAnswer::Entrances);
         }
-        match (question, self.prober().await?.ask(question).await?) {
+        let answer = match async { self.prober().await?.ask(question).await }.await {
+            Err(error) if self.is_before_kafka().await => KafkaAnswer::NotYet(error.message),
+            answer => answer?,
+        };
+        match (question, answer) {
             (KafkaQuestion::Alive, KafkaAnswer::NotYet(why)) => Ok(self.starting(why).await),
             (_, answer) => Ok(answer),
         }
@@ -195,8 +255,7 @@ impl NodeKafka for LocalNode {
     }
 
     async fn listeners(&self, handshake: bool) -> Result<Vec<ListenerFacts>, NodeError> {
-        let (config, addresses, _) = self.kafka_now().await?;
-        let prober = Prober::new(config, addresses, Credentials::default(), Timeouts::default());
+        let prober = self.prober_with(|_| Ok(Credentials::default())).await?;
         if !handshake {
             return Ok(prober.listeners(None));
         }

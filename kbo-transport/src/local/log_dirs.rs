@@ -14,7 +14,14 @@ impl LocalNode {
         let mut found: Vec<LogDirFacts> = blocking(look).await?;
         let running = container.filter(|container| container.facts.state == ContainerState::Running);
         for (dir, facts) in dirs.iter().zip(&mut found) {
-            if facts.lock == LogDirLock::Free && running.is_some_and(|container| self.is_remounted(container, dir)) {
+            if let Some(unmounted) = container.and_then(|container| self.unmounted_at(container, &dir.label)) {
+                facts.storage = unmounted.storage;
+                if running.is_some() {
+                    facts.lock = unmounted.lock();
+                }
+            } else if facts.lock == LogDirLock::Free
+                && running.is_some_and(|container| self.is_remounted(container, dir))
+            {
                 *facts = self.through_the_engine(&dir.label).await;
             }
         }
@@ -23,13 +30,8 @@ impl LocalNode {
 
     /// Kafka's directories that are in no mount, and formatted. A link in the image may still lead to one of `known`.
     pub(super) async fn in_container(&self, setup: &KafkaSetup, known: &[LogDirFacts]) -> Vec<String> {
-        let dirs = setup
-            .log_dirs
-            .iter()
-            .chain(&setup.default_log_dir)
-            .chain(&setup.metadata_log_dir);
         let mut found = vec![];
-        for dir in dirs {
+        for dir in setup.dirs() {
             if dir.configured_as.is_none()
                 && let Some(sum) = self.through_the_engine(&dir.path).await.meta_sha256
                 && known.iter().all(|known| known.meta_sha256 != Some(sum))
@@ -41,10 +43,11 @@ impl LocalNode {
     }
 
     /// A helper container has the mounts that the node's container had when the helper was made, and kbo.toml names paths in the
-    /// node's container. A replacement may have something else there.
+    /// node's container. A replacement may have something else there. So may a new container at a path that the machine lacks.
     fn is_remounted(&self, container: &Inspected, dir: &DirSpec) -> bool {
         let is_helper = !self.spec.engine_paths.is_empty();
-        is_helper && self.spec.in_container(&container.facts.mounts, &dir.label).as_ref() != Some(&dir.path)
+        (is_helper || (self.was_missing && !dir.path.exists()))
+            && self.spec.in_container(&container.facts.mounts, &dir.label).as_ref() != Some(&dir.path)
     }
 
     async fn through_the_engine(&self, dir: &str) -> LogDirFacts {

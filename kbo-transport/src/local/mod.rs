@@ -16,6 +16,7 @@ mod kafka;
 mod log_dirs;
 mod needs;
 pub mod paths;
+mod processes;
 mod serving;
 mod setup;
 mod spec;
@@ -23,6 +24,7 @@ mod starting;
 mod streams;
 pub(crate) mod switch;
 mod unit;
+mod unmounted;
 
 use std::convert::Infallible;
 use std::os::unix::fs::MetadataExt;
@@ -90,6 +92,11 @@ pub struct LocalNode {
     freezing: Freezing,
     /// The state of an instant backup between its steps.
     fence: Mutex<Option<fence::Held>>,
+    unmounted: Vec<unmounted::Unmounted>,
+    /// Why the engine could not say whether a log dir that the machine lacks is in the container.
+    unlocated: Option<NodeError>,
+    /// There was no container in which to look for such a log dir.
+    was_missing: bool,
 }
 
 /// Size of a run's snapshot in bytes.
@@ -111,6 +118,9 @@ impl LocalNode {
             snapshot: Mutex::default(),
             freezing: Freezing::default(),
             fence: Mutex::default(),
+            unmounted: Vec::new(),
+            unlocated: None,
+            was_missing: false,
         }
     }
 
@@ -234,6 +244,7 @@ impl LocalNode {
 
     /// Whether the run has a work folder beside any of the directories.
     async fn has_work(&self, run: &RunId, dirs: &[DirSpec]) -> Result<bool, NodeError> {
+        self.unlocated.clone().map_or(Ok(()), Err)?;
         let (run, dirs) = (run.clone(), dirs.to_vec());
         blocking(move || {
             for dir in &dirs {
@@ -294,7 +305,8 @@ impl NodeContainer for LocalNode {
     }
 
     async fn stop(&self, request: &StopRequest) -> Result<StopOutcome, NodeError> {
-        match self.state().await? {
+        let now = self.look().await?;
+        match now.state {
             ContainerState::Stopped => Ok(StopOutcome::AlreadyStopped),
             ContainerState::Missing => Err(self.missing()),
             ContainerState::Paused => {
@@ -306,6 +318,8 @@ impl NodeContainer for LocalNode {
             }
             ContainerState::Running | ContainerState::Restarting => {
                 let is_new = self.is_new().await;
+                let id = now.incarnation.map(|now| now.container);
+                let relay = processes::relay_stop(id.unwrap_or_default());
                 let stop = async {
                     match &self.spec.unit {
                         None => self.engine.stop(&self.spec.container, request.timeout).await,
@@ -315,6 +329,7 @@ impl NodeContainer for LocalNode {
                 tokio::select! {
                     stopped = stop => stopped.map(|()| StopOutcome::Stopped),
                     never = self.keep_asking(), if is_new => match never {},
+                    never = relay => match never {},
                 }
             }
         }

@@ -8,14 +8,14 @@ use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{FileId, KafkaDir, KafkaSetup, Mount, NodeError, NodeErrorKind, TopicSettings};
 
 use super::paths::on_node;
-use super::{LocalNode, NodeSpec, blocking};
+use super::{Inspected, LocalNode, NodeSpec, blocking};
 use crate::kafka::NodeKafkaConfig;
 
 /// Kafka's own default for `log.dir`. Images with another one write it into the properties.
 const DEFAULT_LOG_DIR: &str = "/tmp/kafka-logs";
 
 /// The log dirs in `config`, with the paths that kbo.toml has to use.
-pub(super) fn setup(spec: &NodeSpec, mounts: &[Mount], config: &NodeKafkaConfig) -> KafkaSetup {
+fn setup(spec: &NodeSpec, mounts: &[Mount], config: &NodeKafkaConfig) -> KafkaSetup {
     let dir = |path: &str| {
         let node = on_node(mounts, path);
         KafkaDir {
@@ -60,6 +60,18 @@ pub(super) fn setup(spec: &NodeSpec, mounts: &[Mount], config: &NodeKafkaConfig)
 }
 
 impl LocalNode {
+    /// The same for a container in which log dirs without a volume may have been found.
+    pub(super) fn setup(&self, container: &Inspected, config: &NodeKafkaConfig) -> KafkaSetup {
+        let mut setup = setup(&self.spec, &container.facts.mounts, config);
+        let others = setup.default_log_dir.iter_mut().chain(&mut setup.metadata_log_dir);
+        for dir in setup.log_dirs.iter_mut().chain(others) {
+            if self.unmounted_at(container, &dir.path).is_some() {
+                dir.configured_as = Some(dir.path.clone());
+            }
+        }
+        setup
+    }
+
     /// Topic settings from the node's own copy of the metadata log. Asking Kafka would require credentials.
     pub(super) async fn topic_settings(&self, datasets: &[Dataset]) -> Option<Result<TopicSettings, NodeError>> {
         if !datasets.contains(&Dataset::Data) {

@@ -38,6 +38,16 @@ impl InspectedContainer {
         found.map(|(_, value)| value.trim()).filter(|value| !value.is_empty())
     }
 
+    /// The settings that its running Kafka has got, whatever script made them.
+    fn running(&self, around: &Surroundings) -> Option<EffectiveConfig> {
+        let server = self.processes.iter().find_map(|line| {
+            let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
+            Process::of_server(&words, &self.process.working_dir)
+        })?;
+        let told = EffectiveConfig::read(around, &server).ok()?;
+        told.get("process.roles").is_some().then_some(told)
+    }
+
     /// Whether the environment defines Kafka roles.
     fn has_roles(&self) -> bool {
         let names = ["KAFKA_PROCESS_ROLES", "KAFKA_CFG_PROCESS_ROLES"];
@@ -82,8 +92,16 @@ fn suspicion(seen: &InspectedContainer, around: &Surroundings) -> Result<(&'stat
     }
     let understood = |process: &Process| Launch::of(process, &around.env, &|path| around.script(path));
     let launch = understood(&seen.process);
+    // A script may start Kafka in a way that cannot be read from it. A container that only waits does not start Kafka again.
+    let mut words = seen
+        .process
+        .command
+        .iter()
+        .filter(|word| !word.contains("cacert_entrypoint"));
+    let follows_a_script = words.any(|word| word.contains('$') || word.contains(".sh"));
     let program = match &launch.starts {
         Starts::Server => return Ok(("its command is kafka-server-start", launch, seen.process.clone())),
+        Starts::Other(name) if seen.running(around).is_some() && follows_a_script => Some(name.as_str()),
         Starts::Other(name) => return Err(format!("it runs {name}, not Kafka's server")),
         Starts::Unknown(name) => Some(name.as_str()),
         Starts::Image(_) | Starts::Nothing => None,
@@ -132,7 +150,13 @@ pub(super) fn node(seen: &InspectedContainer, lent: &EngineFiles) -> Result<Surv
     };
     let (evidence, launch, process) = suspicion(seen, &around)?;
     let told = EffectiveConfig::read(&around, &process).map_err(|error| error.message)?;
-    let path = told.source.as_ref().map(|path| path.to_string_lossy().into_owned());
+    let running = seen.running(&around);
+    let is_running_kafka = running.is_some();
+    // What a backup has to keep is the mounted file from which a script makes Kafka's own.
+    let files = running.iter().chain([&told]).filter_map(|told| told.source.as_ref());
+    let files = files.map(|path| path.to_string_lossy().into_owned());
+    let path = files.min_by_key(|path| seen.place(path).on_node.is_none());
+    let told = running.unwrap_or(told);
     let roles = told
         .get("process.roles")
         .ok_or_else(|| match (&path, launch.files.first()) {
@@ -155,6 +179,7 @@ pub(super) fn node(seen: &InspectedContainer, lent: &EngineFiles) -> Result<Surv
     if let Starts::Unknown(_) | Starts::Image(Image::Confluent) = launch.starts
         && !seen.has_roles()
         && !is_meant
+        && !is_running_kafka
     {
         return Err(
             "no process.roles in its environment or in a properties file of its own: not a KRaft node".to_owned(),
@@ -174,7 +199,15 @@ pub(super) fn node(seen: &InspectedContainer, lent: &EngineFiles) -> Result<Surv
         }
         (_, None) => None,
     };
-    let data = data(seen, &told, &launch);
+    let data = data(
+        seen,
+        &told,
+        if is_running_kafka {
+            &Starts::Server
+        } else {
+            &launch.starts
+        },
+    );
     warnings.extend(data.iter().filter_map(lost_with_the_container));
     if !seen.is_running {
         warnings.push("the container is not running".to_owned());
@@ -227,9 +260,9 @@ fn lost_with_the_container(place: &Place) -> Option<String> {
 }
 
 /// The log dirs, and the directory of the metadata log if it is a different one.
-fn data(seen: &InspectedContainer, told: &EffectiveConfig, launch: &Launch) -> Vec<Place> {
+fn data(seen: &InspectedContainer, told: &EffectiveConfig, starts: &Starts) -> Vec<Place> {
     // The default depends on the start script, because an image from a mirror may have a different name.
-    let usual = match launch.starts {
+    let usual = match starts {
         Starts::Image(Image::Confluent) => "/var/lib/kafka/data",
         Starts::Image(Image::Bitnami) => "/bitnami/kafka/data",
         _ => "/tmp/kafka-logs",

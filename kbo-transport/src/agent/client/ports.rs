@@ -171,6 +171,7 @@ impl<C: Carrier + 'static> NodeLease for RemoteNode<C> {
     async fn release(&self) -> Result<(), NodeError> {
         let released = self.give_back().await;
         self.close_beside().await;
+        self.carrier.closed().await;
         released
     }
 }

@@ -1,0 +1,112 @@
+//! The writable layer of a container: the directory of the engine's machine with all that the container writes outside its mounts.
+
+use std::path::Path;
+
+use bollard::Docker;
+use bollard::errors::Error;
+use bollard::exec::StartExecResults;
+use bollard::models::{ContainerInspectResponse, ExecConfig};
+use bollard::query_parameters::UploadToContainerOptions;
+use futures_util::{StreamExt, TryStreamExt};
+use kbo_core::ports::node::{NodeError, NodeErrorKind};
+
+use super::files;
+
+/// With the containerd image store only the mount table of a running container names its layer. This file in the container keeps
+/// the answer, since an undo needs it after the stop.
+const NOTE: &str = "/.kbo-layer";
+
+/// The upper directory of the container's overlay filesystem.
+pub(crate) async fn upper(docker: &Docker, container: &ContainerInspectResponse) -> Option<String> {
+    let driver = container.graph_driver.as_ref();
+    if let Some(upper) = driver.and_then(|driver| driver.data.get("UpperDir")) {
+        return Some(upper.clone());
+    }
+    let id = container.id.as_deref()?;
+    let note = files::file(docker, id, NOTE).await.unwrap_or_default();
+    // An image that was committed from a container has that container's note.
+    if let Some(upper) = String::from_utf8_lossy(&note).strip_prefix(id).and_then(snapshot) {
+        return Some(upper);
+    }
+    let upper = upper_in(&mount_table(docker, id).await?)?;
+    put(docker, id, NOTE, Some(&format!("{id} {upper}\n"))).await.ok()?;
+    Some(upper)
+}
+
+/// The error for a log dir in a layer that kbo cannot work on.
+pub(crate) fn out_of_reach(container: &str, dir: &str, why: &str) -> NodeError {
+    let text = format!("container {container}: {dir} is not in a volume or bind mount, and {why}");
+    NodeError::new(NodeErrorKind::State, text).hint(format!(
+        "if it is down, `docker start {container}` and try again. Otherwise save the data with \
+         `mkdir saved; docker cp {container}:{dir}/. - | sudo tar -xpC saved` while Kafka is idle, and mount that folder at {dir}"
+    ))
+}
+
+/// The reason if [`upper`] finds nothing.
+pub(crate) const UNKNOWN: &str = "the engine shows no overlay directory of the container";
+
+async fn mount_table(docker: &Docker, id: &str) -> Option<String> {
+    let cat = ExecConfig {
+        cmd: Some(vec!["cat".into(), "/proc/self/mountinfo".into()]),
+        attach_stdout: Some(true),
+        ..Default::default()
+    };
+    let exec = docker.create_exec(id, cat).await.ok()?;
+    let StartExecResults::Attached { output, .. } = docker.start_exec(&exec.id, None).await.ok()? else {
+        return None;
+    };
+    let text = output.take(64).map_ok(|piece| piece.to_string()).try_collect();
+    tokio::time::timeout(docker.timeout(), text).await.ok()?.ok()
+}
+
+fn upper_in(mount_table: &str) -> Option<String> {
+    let root = mount_table.lines().find(|line| line.split(' ').nth(4) == Some("/"))?;
+    root.split(',')
+        .find_map(|option| snapshot(option.strip_prefix("upperdir=")?))
+}
+
+/// The container has given this path, so it counts only if it has the form of a layer.
+fn snapshot(path: &str) -> Option<String> {
+    let path = path.trim();
+    let is_layer = matches!(
+        path.split('/').collect::<Vec<_>>()[..],
+        ["", .., "snapshots", _, "fs"] | ["", .., "overlay2" | "overlay", _, "diff"]
+    );
+    (is_layer && !path.contains("..")).then(|| path.to_owned())
+}
+
+/// Creates a file with this text in a container, or a directory without one. Both are root's alone.
+pub(crate) async fn put(docker: &Docker, container: &str, path: &str, text: Option<&str>) -> Result<(), Error> {
+    let bytes = text.unwrap_or_default().as_bytes();
+    let mut header = tar::Header::new_gnu();
+    header.set_entry_type(text.map_or(tar::EntryType::Directory, |_| tar::EntryType::Regular));
+    header.set_mode(text.map_or(0o700, |_| 0o600));
+    header.set_size(bytes.len() as u64);
+    let mut tar = tar::Builder::new(vec![]);
+    tar.append_data(&mut header, Path::new(path.trim_start_matches('/')), bytes)?;
+    let options = UploadToContainerOptions {
+        path: "/".into(),
+        ..Default::default()
+    };
+    let body = bollard::body_full(tar.into_inner()?.into());
+    docker.upload_to_container(container, Some(options), body).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_mount_table_counts_only_if_it_names_a_layer_for_the_root() {
+        let table = |point: &str, upper: &str| {
+            upper_in(&format!(
+                "9 8 0:5 / /proc rw - proc proc rw\n8 1 0:4 / {point} rw - overlay overlay rw,lowerdir=/l,upperdir={upper},workdir=/w"
+            ))
+        };
+        let layer = "/var/lib/containerd/io.containerd.snapshotter.v1.overlayfs/snapshots/17/fs";
+        assert_eq!(table("/", layer).as_deref(), Some(layer));
+        assert_eq!(table("/data", layer), None);
+        assert_eq!(table("/", "/etc"), None);
+        assert_eq!(table("/", "/snapshots/../fs"), None);
+    }
+}
