@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::fs::{self, Metadata};
 use std::io;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Component, Path};
 
 use jiff::Timestamp;
@@ -28,6 +28,8 @@ pub(crate) fn list(dir: &Path) -> io::Result<Vec<DirEntry>> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         match entry.metadata() {
+            // In a container's layer, this stands for a file of the image that was deleted.
+            Ok(meta) if meta.file_type().is_char_device() && meta.rdev() == 0 => {}
             Ok(meta) => found.push(DirEntry {
                 name: entry.file_name(),
                 meta,

@@ -67,6 +67,11 @@ impl Answer {
         self
     }
 
+    /// Whether the command has succeeded without a warning.
+    pub(crate) fn is_plain(&self) -> bool {
+        self.outcome.exit_code() == 0 && self.warnings.is_empty()
+    }
+
     /// Sets the backup concerned.
     pub(crate) fn about(mut self, id: Option<&impl ToString>) -> Self {
         self.id = id.map(ToString::to_string);

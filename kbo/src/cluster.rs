@@ -283,6 +283,8 @@ impl Cluster {
                 draws
                     && is_of_engine
                     && now["Labels"][folder] == then["Labels"][folder]
+// Outside a project, another cluster may have taken the container's name.
+&& (now["Labels"][folder].is_string() || facts.dirs.iter().all(|dir| !dir.has_records))
                     && metas.all(|meta| meta.node_id == record.node_id),
             )
         };

@@ -144,9 +144,9 @@ pub(super) enum Mark {
 }
 
 /// A later version may have a field between those that are read here.
-pub(super) const TOO_NEW: Malformed = Malformed("a record has a version from a Kafka after 4.3: use a newer kbo");
+pub(super) const TOO_NEW: Malformed = Malformed("a record has a version from a Kafka after 4.4: use a newer kbo");
 
-/// The newest version in Kafka 4.3 of each kind of record that matters; `None` for a kind that is skipped.
+/// The newest version in Kafka 4.4 of each kind of record that matters; `None` for a kind that is skipped.
 fn newest_version(key: u64) -> Option<u64> {
     match key {
         0 => Some(4),

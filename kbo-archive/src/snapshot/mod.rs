@@ -202,6 +202,8 @@ fn share<'a>(
 fn read_high_watermarks(live: &Path, warnings: &mut Vec<String>) -> Result<Option<Offsets>, Error> {
     let path = live.join(rules::HIGH_WATERMARKS);
     let text = match crate::regular::read_to_string(&path, 64 << 20) {
+        // A broker that has never had a partition leaves it empty.
+        Ok(text) if text.is_empty() => return Ok(None),
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) if error.kind() == io::ErrorKind::InvalidData => String::new(),

@@ -202,6 +202,15 @@ async fn on(cli: &Cli, needs: Needs, work: impl AsyncFnOnce(&Context) -> Ended) 
         Needs::Look | Needs::Store => terminal::interruptible(work(&context)).await,
         _ => work(&context).await,
     };
+    if !ended.as_ref().is_ok_and(Answer::is_plain) {
+        let compose = cli.global.compose.iter().map(|name| ("--compose", name));
+        for (option, name) in compose.chain(cli.global.container.iter().map(|name| ("--container", name))) {
+            output::error_line(&format!(
+                "note: commands of kbo in hints need `{option} {}` too",
+                quoted(name)
+            ));
+        }
+    }
     let failure = ended.as_ref().err().map(|error| error.outcome);
     if failure != Some(Outcome::Interrupted) {
         health::publish(&context, &cli.command, failure == Some(Outcome::Damaged)).await;

@@ -229,3 +229,9 @@ fn briefly(waiting: &str) -> &str {
     let before = waiting.split_once("Kafka's listener ").map(|(before, _)| before);
     before.map_or(waiting, |before| before.trim_end_matches([' ', ':', '(']))
 }
+
+#[test]
+fn a_waiting_line_has_no_addresses() {
+    let line = "b1 to be ready: it has loaded 3 partitions (Kafka's listener IN at a:1: connection refused; b:1: connection refused)";
+    assert_eq!(briefly(line), "b1 to be ready: it has loaded 3 partitions");
+}

@@ -307,3 +307,39 @@ fn a_project_is_remembered_when_it_is_down_and_named_when_a_file_wins_over_it() 
         "wins over this folder's Compose project dev",
     );
 }
+
+#[test]
+fn a_namesake_gets_a_store_of_its_own_and_a_project_that_has_moved_keeps_its_store() {
+    let temp = tempfile::tempdir().unwrap();
+    let home = temp.path();
+    let at = |folder: &str| {
+        std::fs::create_dir_all(home.join(folder)).unwrap();
+        two_clusters().started_in("dev", &home.join(folder))
+    };
+    at("a").says(home, "list --compose dev", 0, "no backups");
+    at("b").says(home, "list --compose dev", 0, "kbo/dev+2;");
+    // As a schedule of the first does.
+    at("b").says(
+        home,
+        "--config .local/share/kbo/dev/found.toml backup",
+        3,
+        "there is no container",
+    );
+    std::fs::remove_dir(home.join("a")).unwrap();
+    at("b").says(home, "init --dry-run --compose dev", 0, "kbo/dev+2\"");
+    at("c").says(home, "list --compose dev", 0, "kbo/dev was last used");
+}
+
+#[test]
+fn a_removed_node_is_missed() {
+    let temp = tempfile::tempdir().unwrap();
+    two_clusters().says(temp.path(), "list --compose test", 0, "no backups");
+    let mut engine = two_clusters();
+    engine.containers.retain(|container| container["Id"] != "test-kafka2");
+    engine.says(
+        temp.path(),
+        "backup --compose test",
+        3,
+        "there is no container test-kafka2",
+    );
+}

@@ -63,7 +63,7 @@ pub fn copied_once(node: &Node, container: &ContainerFacts, dir: &str) -> Option
         "new files in {dir} have no effect after a restart: Bitnami's image copies {BITNAMI_MOUNTED} only at the first start of a container"
     );
     let hint = format!(
-        "afterwards recreate the container (docker compose up -d --force-recreate), or run `docker exec {} rm {BITNAMI_COPIED}` on its machine and then `kbo restart {}`",
+        "afterwards run `docker exec {} rm {BITNAMI_COPIED}` on its machine and then `kbo restart {}`",
         node.container, node.name
     );
     Some(Finding::warning(text).on(&node.name).hint(hint))
@@ -95,6 +95,8 @@ pub fn compose_up(container: &Value) -> Option<String> {
     if !files.iter().all(is_usual) {
         words.push(format!("COMPOSE_FILE={}", quoted(&files.join(":"))));
     }
+    let variables = label(".environment_file").filter(|file| !file.is_empty() && *file != format!("{folder}/.env"));
+    words.extend(variables.map(|files| format!("COMPOSE_ENV_FILES={}", quoted(files))));
     words.push("docker compose up -d".to_owned());
     Some(format!(
         "Compose made this container: run `{}` in {folder}",

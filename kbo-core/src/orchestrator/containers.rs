@@ -151,7 +151,10 @@ impl Orchestrator {
         let mut creations: BTreeMap<NodeName, Creation> = BTreeMap::new();
         for (name, compared) in self.compare(request).await {
             let (creation, finding) = compared_with(&name, &compared, request);
-            look.findings.extend(finding);
+            // The look has already refused a node that cannot be reached.
+            if compared.is_ok() || look.facts.nodes.get(&name).is_none_or(Result::is_ok) {
+                look.findings.extend(finding);
+            }
             creations.extend(creation.map(|creation| (name.clone(), creation)));
             let report = compared.ok().filter(is_different);
             look.facts.comparisons.extend(report.map(|report| (name, report)));
@@ -268,10 +271,12 @@ impl Orchestrator {
     /// Findings about log dirs that go with their container, or with its stop.
     fn gone_with_their_stop(&self, chosen: &[NodeName], facts: &Facts) -> Vec<Finding> {
         let chosen = |node: &&Node| chosen.is_empty() || chosen.contains(&node.name);
-        let nodes = self.cluster.start_order().iter().filter(chosen);
-        let known = nodes.filter_map(|node| Some((node, facts.nodes.get(&node.name)?.as_ref().ok()?)));
+        let nodes: Vec<&Node> = self.cluster.start_order().iter().filter(chosen).collect();
+        let known = nodes
+            .iter()
+            .filter_map(|node| Some((node, facts.nodes.get(&node.name)?.as_ref().ok()?)));
         known
-            .filter_map(|(node, facts)| crate::preflight::lost_with_container(&self.cluster, node, facts))
+            .filter_map(|(node, facts)| crate::preflight::lost_with_container(&nodes, node, facts))
             .collect()
     }
 

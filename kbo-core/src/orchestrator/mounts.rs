@@ -65,7 +65,12 @@ impl Orchestrator {
                         "{} of the backup is not restored: it is no `config` of this node",
                         held.path
                     );
-                    look.findings.push(Finding::warning(text).on(name));
+                    let finding = match is_asked {
+                        true => Finding::refusal(text)
+                            .hint("name it in `config` of the node in kbo.toml, which `kbo init` writes"),
+                        false => Finding::warning(text),
+                    };
+                    look.findings.push(finding.on(name));
                     continue;
                 };
                 let dir = &dirs[own];

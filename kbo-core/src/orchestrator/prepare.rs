@@ -108,9 +108,10 @@ impl Orchestrator {
     /// empty.
     pub(super) fn kept_by_others(&self, chosen: &[NodeName], facts: &Facts) -> Vec<Finding> {
         let is_chosen = |node: &&Node| chosen.is_empty() || chosen.contains(&node.name);
-        let kept = self.cluster.start_order().iter().filter(is_chosen).filter_map(|node| {
+        let stopped: Vec<&Node> = self.cluster.start_order().iter().filter(is_chosen).collect();
+        let kept = stopped.iter().filter_map(|node| {
             let facts = facts.nodes.get(&node.name)?.as_ref().ok()?;
-            kept_by_another(&self.cluster, node, facts)
+            kept_by_another(&stopped, node, facts)
         });
         kept.collect()
     }

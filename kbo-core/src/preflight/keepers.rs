@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::log_dirs::anonymous_log_dirs;
 use super::{Finding, Judge, Purpose, Severity};
 use crate::container::anonymous_volume;
-use crate::inventory::{Cluster, Node};
+use crate::inventory::Node;
 use crate::machine::Mode;
 use crate::ports::node::{ContainerFacts, NodeFacts, Storage, UnitFacts};
 
@@ -22,7 +22,11 @@ impl Judge<'_> {
             } | Purpose::Restore { .. }
         );
         if stops {
-            self.findings.extend(kept_by_another(self.input.cluster, node, facts));
+            let all: Vec<&Node> = self.input.cluster.start_order().iter().collect();
+            // What is restored into a stopped container has to outlast its start.
+            let restores = matches!(self.input.purpose, Purpose::Restore { .. });
+            let lost = || lost_with_a_stop(node, facts).filter(|_| restores);
+            self.findings.extend(kept_by_another(&all, node, facts).or_else(lost));
             self.hasty_unit(node, facts);
         }
     }
@@ -58,14 +62,14 @@ impl Judge<'_> {
 }
 
 /// The finding if somebody else would react, or something be lost, when the node's running container is stopped.
-pub(crate) fn kept_by_another(cluster: &Cluster, node: &Node, facts: &NodeFacts) -> Option<Finding> {
+pub(crate) fn kept_by_another(stopped: &[&Node], node: &Node, facts: &NodeFacts) -> Option<Finding> {
     let Ok(Some(container)) = &facts.container else {
         return None;
     };
     if !container.state.is_up() {
         return None;
     }
-    if let Some(finding) = lost_with_a_stop(node, facts).or_else(|| guests(cluster, node, facts)) {
+    if let Some(finding) = lost_with_a_stop(node, facts).or_else(|| guests(stopped, node, facts)) {
         return Some(finding);
     }
     if facts.unit.as_ref().is_some_and(|unit| unit.runs_compose) {
@@ -80,7 +84,7 @@ pub(crate) fn kept_by_another(cluster: &Cluster, node: &Node, facts: &NodeFacts)
 /// The steps that carry the records over into a container that is made differently.
 fn move_out(change: &str) -> String {
     format!(
-        "`kbo backup --instant` needs no stop. For all else: stop the producers, take that backup, recreate the container {change}, and run `kbo restore latest`"
+        "`kbo backup --instant` needs no stop. For all else: stop the producers, take that backup, recreate the container under its name {change}, and run `kbo restore latest`"
     )
 }
 
@@ -104,9 +108,10 @@ fn lost_with_a_stop(node: &Node, facts: &NodeFacts) -> Option<Finding> {
     Some(Finding::refusal(text).on(&node.name).hint(move_out(change)))
 }
 
-/// The refusal for containers in the node's network namespace, which ends with the stop. Other nodes are started again anyway.
-fn guests(cluster: &Cluster, node: &Node, facts: &NodeFacts) -> Option<Finding> {
-    let later = || cluster.start_order().iter().skip_while(|other| other.name != node.name);
+/// The refusal for containers in the node's network namespace, which ends with the stop. Of the nodes that are `stopped` with it,
+/// those that start later join the new one.
+fn guests(stopped: &[&Node], node: &Node, facts: &NodeFacts) -> Option<Finding> {
+    let later = || stopped.iter().skip_while(|other| other.name != node.name);
     let guests = facts.guests.iter().map(String::as_str);
     let guests: Vec<&str> = guests
         .filter(|guest| later().all(|other| other.container != *guest))
@@ -160,12 +165,12 @@ fn auto_remove(node: &Node, container: &ContainerFacts) -> Option<(String, Strin
 }
 
 /// The finding about what is lost if the node's container is removed or replaced.
-pub(crate) fn lost_with_container(cluster: &Cluster, node: &Node, facts: &NodeFacts) -> Option<Finding> {
+pub(crate) fn lost_with_container(stopped: &[&Node], node: &Node, facts: &NodeFacts) -> Option<Finding> {
     let unlisted = facts.kafka.iter().flatten().flat_map(|setup| &setup.in_container);
     let listed = facts.unmounted().filter(|dir| dir.meta.is_some());
     let Some(dir) = unlisted.chain(listed.map(|dir| &dir.path)).next() else {
         let findings = [
-            guests(cluster, node, facts),
+            guests(stopped, node, facts),
             under_compose(node, facts),
             removed_when_stopped(node, facts),
         ];
@@ -177,7 +182,7 @@ pub(crate) fn lost_with_container(cluster: &Cluster, node: &Node, facts: &NodeFa
     let container = &node.container;
     let text = format!("the log dir {dir} is in no mount: its records would be removed with the container {container}");
     let hint = format!(
-        "with {dir} in `data`, stop the producers and run `kbo backup --instant`; then remove it with `docker rm -f {container}`"
+        "with {dir} in `data`, stop the producers and run `kbo backup --instant`; then remove it with `docker rm -f {container}`; `kbo restore latest` fills the next one"
     );
     Some(Finding::refusal(text).on(&node.name).hint(hint))
 }

@@ -213,7 +213,7 @@ pub(crate) fn in_anonymous_volumes(node: &Node, facts: &NodeFacts) -> Vec<Findin
             "the log dir {dir} is in an anonymous volume: once the container is removed, as by `docker compose down`, the next one starts empty"
         );
         let hint = format!(
-            "run `kbo backup`, mount a named volume at {place} itself, not above it, and run `kbo restore latest`; until then the records are in the volume {volume}"
+            "stop the producers, run `kbo backup`, mount a named volume at {place} itself, not above it, and run `kbo restore latest`; until then the records are in the volume {volume}"
         );
         Finding::warning(text).on(&node.name).hint(hint)
     };

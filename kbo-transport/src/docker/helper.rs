@@ -108,7 +108,7 @@ pub(super) fn body(
         attach_stdout: Some(true),
         attach_stderr: Some(true),
         tty: Some(false),
-        // As pid 1 of its container the agent ignores SIGTERM, and without its engine it can do nothing. With SIGTERM,
+        // In its container the agent ignores SIGTERM, and without its engine it can do nothing. With SIGTERM,
         // a restart of the engine would wait ten seconds for it while the cluster is down.
         stop_signal: Some("SIGKILL".into()),
         // The image's own health check would look for Kafka here.

@@ -38,6 +38,11 @@ pub use lifetime::helpers_gone;
 use mounts::Layout;
 pub(crate) use throwaway::Throwaway;
 
+/// Whether this process runs in a helper container.
+pub(crate) fn is_in_helper() -> bool {
+    std::env::current_exe().is_ok_and(|program| program == PathBuf::from("/").join(helper::PROGRAM))
+}
+
 /// Label of all helper containers.
 pub const HELPER_LABEL: &str = "kbo.helper";
 /// Label with the name of the node's container.
@@ -415,18 +420,25 @@ impl DockerCarrier {
         dirs: &[String],
         node: &ContainerInspectResponse,
     ) -> Result<Layout, NodeError> {
-        let (name, placed) = (&self.settings.container, self.placed(dirs, node));
-        let mut mounts = node.mounts.clone().unwrap_or_default();
-        if let Some(dir) = dirs.iter().find(|dir| !placed.contains(dir)) {
-            let upper = layer::upper(docker, node).await;
+        let placed = self.placed(dirs, node);
+        if placed != dirs
+            && let Some(upper) = layer::upper(docker, node).await
+        {
+            let mut mounts = node.mounts.clone().unwrap_or_default();
             mounts.retain(|mount| mount.typ.as_deref() != Some("tmpfs"));
             mounts.push(MountPoint {
-                source: Some(upper.ok_or_else(|| layer::out_of_reach(name, dir, layer::UNKNOWN))?),
+                source: Some(upper),
                 destination: Some("/".into()),
                 ..Default::default()
             });
+            return Layout::of(&self.settings.container, dirs, &mounts);
         }
-        Layout::of(name, dirs, &mounts)
+        let mut layout = self.layout(&placed, node)?;
+        let others = dirs.iter().filter(|dir| !placed.contains(dir));
+        layout
+            .paths
+            .extend(others.map(|dir| (dir.clone(), format!("/kbo/unmounted{dir}"))));
+        Ok(layout)
     }
 
     /// Returns the helper's id with its pipe.

@@ -8,7 +8,6 @@ use bollard::exec::StartExecResults;
 use bollard::models::{ContainerInspectResponse, ExecConfig};
 use bollard::query_parameters::UploadToContainerOptions;
 use futures_util::{StreamExt, TryStreamExt};
-use kbo_core::ports::node::{NodeError, NodeErrorKind};
 
 use super::files;
 
@@ -25,25 +24,15 @@ pub(crate) async fn upper(docker: &Docker, container: &ContainerInspectResponse)
     let id = container.id.as_deref()?;
     let note = files::file(docker, id, NOTE).await.unwrap_or_default();
     // An image that was committed from a container has that container's note.
-    if let Some(upper) = String::from_utf8_lossy(&note).strip_prefix(id).and_then(snapshot) {
-        return Some(upper);
+    let noted = String::from_utf8_lossy(&note).strip_prefix(id).and_then(snapshot);
+    match mount_table(docker, id).await.as_deref().and_then(upper_in) {
+        Some(upper) if noted.as_ref() != Some(&upper) => {
+            put(docker, id, NOTE, Some(&format!("{id} {upper}\n"))).await.ok()?;
+            Some(upper)
+        }
+        _ => noted,
     }
-    let upper = upper_in(&mount_table(docker, id).await?)?;
-    put(docker, id, NOTE, Some(&format!("{id} {upper}\n"))).await.ok()?;
-    Some(upper)
 }
-
-/// The error for a log dir in a layer that kbo cannot work on.
-pub(crate) fn out_of_reach(container: &str, dir: &str, why: &str) -> NodeError {
-    let text = format!("container {container}: {dir} is not in a volume or bind mount, and {why}");
-    NodeError::new(NodeErrorKind::State, text).hint(format!(
-        "if it is down, `docker start {container}` and try again. Otherwise save the data with \
-         `mkdir saved; docker cp {container}:{dir}/. - | sudo tar -xpC saved` while Kafka is idle, and mount that folder at {dir}"
-    ))
-}
-
-/// The reason if [`upper`] finds nothing.
-pub(crate) const UNKNOWN: &str = "the engine shows no overlay directory of the container";
 
 async fn mount_table(docker: &Docker, id: &str) -> Option<String> {
     let cat = ExecConfig {

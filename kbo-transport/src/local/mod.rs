@@ -93,9 +93,7 @@ pub struct LocalNode {
     /// The state of an instant backup between its steps.
     fence: Mutex<Option<fence::Held>>,
     unmounted: Vec<unmounted::Unmounted>,
-    /// Why the engine could not say whether a log dir that the machine lacks is in the container.
-    unlocated: Option<NodeError>,
-    /// There was no container in which to look for such a log dir.
+    /// There was no container in which to look for log dirs without a volume.
     was_missing: bool,
 }
 
@@ -119,7 +117,6 @@ impl LocalNode {
             freezing: Freezing::default(),
             fence: Mutex::default(),
             unmounted: Vec::new(),
-            unlocated: None,
             was_missing: false,
         }
     }
@@ -244,7 +241,6 @@ impl LocalNode {
 
     /// Whether the run has a work folder beside any of the directories.
     async fn has_work(&self, run: &RunId, dirs: &[DirSpec]) -> Result<bool, NodeError> {
-        self.unlocated.clone().map_or(Ok(()), Err)?;
         let (run, dirs) = (run.clone(), dirs.to_vec());
         blocking(move || {
             for dir in &dirs {
@@ -319,7 +315,13 @@ impl NodeContainer for LocalNode {
             ContainerState::Running | ContainerState::Restarting => {
                 let is_new = self.is_new().await;
                 let id = now.incarnation.map(|now| now.container);
-                let relay = processes::relay_stop(id.unwrap_or_default());
+                let relay = async {
+                    if self.spec.unit.is_some() {
+                        // The unit's own commands come first.
+                        tokio::time::sleep(ASKED_AGAIN).await;
+                    }
+                    processes::relay_stop(&id.unwrap_or_default()).await
+                };
                 let stop = async {
                     match &self.spec.unit {
                         None => self.engine.stop(&self.spec.container, request.timeout).await,
@@ -327,9 +329,10 @@ impl NodeContainer for LocalNode {
                     }
                 };
                 tokio::select! {
+                    biased;
+                    never = relay => match never {},
                     stopped = stop => stopped.map(|()| StopOutcome::Stopped),
                     never = self.keep_asking(), if is_new => match never {},
-                    never = relay => match never {},
                 }
             }
         }

@@ -87,7 +87,7 @@ impl NodeSpec {
         deepest.map(|(_, path)| path).ok_or_else(|| {
             let text = format!("{dir} is not mounted in container {}", self.container);
             NodeError::new(NodeErrorKind::State, text)
-                .hint("mount a directory of the node there, and use its path in the container")
+                .hint("take a backup, mount a directory of the node there, and use its path in the container")
         })
     }
 

@@ -126,6 +126,14 @@ impl Member {
         WAITERS.split(' ').any(|name| program.ends_with(name))
     }
 
+    fn catches_term(self) -> bool {
+        let status = self.text("status");
+        let caught = status
+            .lines()
+            .find_map(|line| u64::from_str_radix(line.strip_prefix("SigCgt:")?.trim(), 16).ok());
+        caught.is_some_and(|signals| signals & (1 << (Signal::TERM.as_raw() - 1)) != 0)
+    }
+
     fn signal(self, signal: Signal) -> bool {
         kill_process(self.0, signal).is_ok()
     }
@@ -140,38 +148,41 @@ impl Drop for Suspended {
     }
 }
 
-/// Ends a Kafka that is not its container's PID 1, which alone gets the engine's signal. Call it before the engine's stop, and run the
-/// future beside that stop.
+/// Ends a Kafka that is not its container's PID 1, which alone gets the engine's signal. This begins before the engine's stop, and
+/// runs beside it.
 ///
 /// A shell ignores the signal, or ends at once and takes Kafka with it. So it is suspended until Kafka has shut down.
-pub(super) fn relay_stop(id: String) -> impl Future<Output = Infallible> {
+pub(super) async fn relay_stop(id: &str) -> Infallible {
     let behind = |processes: &Processes| {
         let (first, (kafka, _)) = (processes.first()?, processes.kafka()?);
         let may_signal = rustix::process::test_kill_process(kafka.0).is_ok();
         (first != kafka && may_signal).then_some((first, kafka))
     };
-    let suspended = behind(&Processes::of(&id))
-        .filter(|(first, _)| first.only_waits() && first.signal(Signal::STOP))
-        .map(|(first, _)| Suspended(first));
-    async move {
+    let processes = Processes::of(id);
+    // An agent that was killed here has left it suspended.
+    drop(processes.first().filter(|first| first.only_waits()).map(Suspended));
+    let mut found = behind(&processes);
+    let suspended = found.filter(|(first, _)| first.only_waits() && first.signal(Signal::STOP));
+    let suspended = suspended.map(|(first, _)| Suspended(first));
+    let (first, kafka) = loop {
+        sleep(NOTED).await;
         // The script of a new container may not have come as far as Kafka yet.
-        let (first, kafka) = loop {
-            sleep(NOTED).await;
-            if let Some(found) = behind(&Processes::of(&id)) {
-                break found;
-            }
-        };
-        kafka.signal(Signal::TERM);
-        while !kafka.text("cmdline").is_empty() {
-            sleep(LOOK).await;
+        found = found.or_else(|| behind(&Processes::of(id)));
+        if let Some(found) = found {
+            break found;
         }
-        drop(suspended);
-        sleep(SCRIPT_ENDS).await;
-        if first.only_waits() {
-            end_the_rest(&id, first).await;
-        }
-        std::future::pending().await
+    };
+    kafka.signal(Signal::TERM);
+    while !kafka.text("cmdline").is_empty() {
+        sleep(LOOK).await;
     }
+    drop(suspended);
+    sleep(SCRIPT_ENDS).await;
+    let has_trap = |member: &Member| member.only_waits() && member.catches_term();
+    if first.only_waits() && !Processes::of(id).0.iter().any(has_trap) {
+        end_the_rest(id, first).await;
+    }
+    std::future::pending().await
 }
 
 /// Spares the cluster the wait for the engine's timeout, if a script goes on without Kafka.

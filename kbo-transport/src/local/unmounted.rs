@@ -11,12 +11,12 @@ use std::path::{Path, PathBuf};
 use kbo_archive::{DirSpec, facts, work};
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{ContainerFacts, LogDirLock, NodeError, NodeErrorKind, Storage};
+use kbo_core::text::quoted;
 use rustix::fs::{OFlags, XattrFlags};
 
 use super::paths::on_node;
 use super::processes::{Member, Processes};
 use super::{Inspected, LocalNode, blocking};
-use crate::engine_api::layer::{UNKNOWN, out_of_reach};
 
 /// What a format writes and Kafka then leaves alone. If an image has Kafka's data, one of them is in the image alone.
 const OF_FORMAT: [&str; 2] = ["bootstrap.checkpoint", "meta.properties"];
@@ -40,25 +40,27 @@ fn is_in_memory(container: &ContainerFacts, path: &str) -> bool {
     innermost.is_some_and(|(_, is_tmpfs)| is_tmpfs)
 }
 
+/// The error for a log dir in a layer that kbo cannot work on.
+fn out_of_reach(container: &str, dir: &str, why: &str) -> NodeError {
+    let text = format!("container {container}: {dir} is not in a volume or bind mount, and {why}");
+    let (saved, dir) = (quoted(&format!("{container}{}", dir.replace('/', "-"))), quoted(dir));
+    NodeError::new(NodeErrorKind::State, text).hint(format!(
+        "if it is down, `docker start {container}` and try again. Otherwise save the data with `docker pause {container}; \
+         mkdir {saved} && docker cp {container}:{dir}/. - | sudo tar -xpC {saved}`, and recreate it with that folder mounted at {dir}"
+    ))
+}
+
 impl LocalNode {
     /// Finds the log dirs without a volume, which kbo.toml names by their paths in the container.
     pub(crate) async fn find_unmounted(&mut self) -> Result<(), NodeError> {
-        let is_helper = !self.spec.engine_paths.is_empty();
+        let is_helper = !self.spec.seen_paths.is_empty();
         let may_be = |dir: &DirSpec| is_helper || (dir.dataset == Dataset::Data && !dir.path.exists());
         if !self.spec.dirs.iter().any(may_be) {
             return Ok(());
         }
-        let container = match self.inspect().await {
-            Ok(Some(container)) => container,
-            Ok(None) => {
-                self.was_missing = true;
-                return Ok(());
-            }
-            Err(error) if is_helper => return Err(error),
-            Err(error) => {
-                self.unlocated = Some(error);
-                return Ok(());
-            }
+        let Some(container) = self.inspect().await? else {
+            self.was_missing = true;
+            return Ok(());
         };
         for (at, dir) in self.spec.dirs.clone().into_iter().enumerate() {
             let is_in_layer = !is_in_memory(&container.facts, &dir.label);
@@ -119,7 +121,7 @@ impl LocalNode {
         let refusal = |why: &str| out_of_reach(name, dir, why);
         let upper = self.engine.layer(name).await;
         let upper = upper.and_then(|upper| self.spec.seen_here(upper.as_ref()));
-        let upper = upper.ok_or_else(|| refusal(UNKNOWN))?;
+        let upper = upper.ok_or_else(|| refusal("the engine shows no overlay directory of the container"))?;
         fs::metadata(&upper).map_err(|error| {
             refusal(&format!("its layer cannot be read: {error}")).hint("log in as root, or set `become = true`")
         })?;

@@ -157,21 +157,7 @@ pub(super) fn node(seen: &InspectedContainer, lent: &EngineFiles) -> Result<Surv
     let files = files.map(|path| path.to_string_lossy().into_owned());
     let path = files.min_by_key(|path| seen.place(path).on_node.is_none());
     let told = running.unwrap_or(told);
-    let roles = told
-        .get("process.roles")
-        .ok_or_else(|| match (&path, launch.files.first()) {
-            (Some(path), _) => format!("{path} has no process.roles: not a KRaft node"),
-            (None, Some(file)) => {
-                format!("its properties file {file} cannot be read, and its environment has no KAFKA_PROCESS_ROLES")
-            }
-            (None, None) => "no process.roles in its environment or in a properties file: not a KRaft node".to_owned(),
-        })?;
-    let role = match (roles.contains("controller"), roles.contains("broker")) {
-        (true, true) => Role::Combined,
-        (true, false) => Role::Controller,
-        (false, true) => Role::Broker,
-        (false, false) => return Err(told.wrong("process.roles", roles).message),
-    };
+    let (role, roles) = role(&told, path.as_deref(), &launch)?;
     // A file from the image itself counts only if the image's own script would start a node with it.
     let is_meant = path
         .as_ref()
@@ -247,6 +233,26 @@ pub(super) fn node(seen: &InspectedContainer, lent: &EngineFiles) -> Result<Surv
         },
         warnings,
     })
+}
+
+/// The node's role, with the value of `process.roles`.
+fn role<'a>(told: &'a EffectiveConfig, path: Option<&str>, launch: &Launch) -> Result<(Role, &'a str), String> {
+    let roles = told
+        .get("process.roles")
+        .ok_or_else(|| match (path, launch.files.first()) {
+            (Some(path), _) => format!("{path} has no process.roles: not a KRaft node"),
+            (None, Some(file)) => {
+                format!("its properties file {file} cannot be read, and its environment has no KAFKA_PROCESS_ROLES")
+            }
+            (None, None) => "no process.roles in its environment or in a properties file: not a KRaft node".to_owned(),
+        })?;
+    let role = match (roles.contains("controller"), roles.contains("broker")) {
+        (true, true) => Role::Combined,
+        (true, false) => Role::Controller,
+        (false, true) => Role::Broker,
+        (false, false) => return Err(told.wrong("process.roles", roles).message),
+    };
+    Ok((role, roles))
 }
 
 /// The warning for a log dir that a new container would not have.

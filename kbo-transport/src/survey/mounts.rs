@@ -16,14 +16,22 @@ pub(super) async fn choose(docker: &Docker, nodes: &mut [Surveyed]) {
     for at in 0..nodes.len() {
         let main = |node: &Surveyed| node.config.clone().filter(|_| !node.config_is_one_file)?.on_node;
         let node = &nodes[at];
-        if main(node).is_some()
-            && nodes[..at]
+        let (candidates, project) = candidates(docker, &node.container).await;
+        // A restore of the project's own folder would take a whole checkout back.
+        let is_project = |source: &str| {
+            project
+                .as_ref()
+                .is_some_and(|folder| Path::new(folder).starts_with(source))
+        };
+        let is_shared = || {
+            nodes[..at]
                 .iter()
                 .any(|other| are_peers(node, other) && main(other) == main(node))
-        {
+        };
+        if main(node).is_some_and(|source| is_project(&source) || is_shared()) {
             nodes[at].config = None;
         }
-        for (source, target) in candidates(docker, &nodes[at].container).await {
+        for (source, target) in candidates.into_iter().filter(|(source, _)| !is_project(source)) {
             let node = &nodes[at];
             let is_peer = |other: &&Surveyed| are_peers(node, other);
             let taken = nodes
@@ -52,22 +60,18 @@ fn dirs(node: &Surveyed) -> impl Iterator<Item = &Place> {
     main.chain(node.other_config.values()).chain(&node.data)
 }
 
-/// Source and target of the mounts that somebody has asked for, except the folder of the Compose project itself.
-async fn candidates(docker: &Docker, container: &str) -> Vec<(String, String)> {
+/// Source and target of the mounts that somebody has asked for, and the folder of the Compose project.
+async fn candidates(docker: &Docker, container: &str) -> (Vec<(String, String)>, Option<String>) {
     let Ok(inspected) = containers::inspect(docker, container).await else {
-        return vec![];
+        return (vec![], None);
     };
     let labels = inspected.config.and_then(|config| config.labels).unwrap_or_default();
-    let project = labels.get("com.docker.compose.project.working_dir").map(Path::new);
+    let project = labels.get("com.docker.compose.project.working_dir").cloned();
     let mounts = inspected.mounts.into_iter().flatten();
     let mut mounts: Vec<(String, String)> = mounts.filter_map(|mount| mount.source.zip(mount.destination)).collect();
-    mounts.retain(|(source, target)| {
-        may_be_needed(source, target)
-            && anonymous_volume(source).is_none()
-            && !project.is_some_and(|folder| folder.starts_with(source))
-    });
+    mounts.retain(|(source, target)| may_be_needed(source, target) && anonymous_volume(source).is_none());
     mounts.sort_by(|(_, one), (_, other)| one.cmp(other));
-    mounts
+    (mounts, project)
 }
 
 /// The name in kbo.toml, such as `etc-kafka-secrets`. It depends on nothing but the path, so that a later survey finds the same.

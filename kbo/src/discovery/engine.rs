@@ -4,12 +4,14 @@ use std::path::{Path, PathBuf};
 
 use kbo_core::config::clear_tcp;
 use kbo_core::container::compose_up;
+use kbo_core::manifest::Sha256;
 use kbo_core::ports::node::NodeError;
 use kbo_transport::survey::{self, Placed, Survey, Surveyed};
+use sha2::Digest;
 
-use super::origin::{Origin, stores};
+use super::origin::{Origin, store};
 use super::{Choice, Drafting, Found, LOCAL_ENGINE, Site, clusters, is_this_folder, option, several};
-use crate::{Error, Outcome};
+use crate::{Error, Outcome, config};
 
 const FOLDER: &str = "com.docker.compose.project.working_dir";
 
@@ -17,7 +19,22 @@ const FOLDER: &str = "com.docker.compose.project.working_dir";
 pub(super) fn address() -> String {
     let mut set = ["KBO_DOCKER_HOST", "DOCKER_HOST"].into_iter().flat_map(std::env::var);
     set.find(|host| !host.is_empty())
+        .or_else(of_context)
         .unwrap_or_else(|| LOCAL_ENGINE.to_owned())
+}
+
+/// The engine of Docker's current context. The default context has no file.
+fn of_context() -> Option<String> {
+    let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let folder = variable("DOCKER_CONFIG").map(PathBuf::from);
+    let folder = folder.or_else(|| Some(std::env::home_dir()?.join(".docker")))?;
+    let read = |file: &str, pointer| {
+        let document: serde_json::Value = serde_json::from_str(&config::read(&folder.join(file)).ok()?).ok()?;
+        Some(document.pointer(pointer)?.as_str()?.to_owned())
+    };
+    let name = variable("DOCKER_CONTEXT").or_else(|| read("config.json", "/currentContext"))?;
+    let name = Sha256(sha2::Sha256::digest(name).into());
+    read(&format!("contexts/meta/{name}/meta.json"), "/Endpoints/docker/Host")
 }
 
 /// Whether a choice names this container or its project.
@@ -74,6 +91,21 @@ impl Engine {
         self.all.iter().find(|placed| placed.name == name).or_else(by_id)
     }
 
+    /// The first container of a note that the engine does not have, not even set aside by a run.
+    pub(super) fn lacks<'a>(&self, known: &'a Origin) -> Option<&'a str> {
+        let is_there = |id: &str, name: &str| {
+            self.all.iter().any(|placed| {
+                let folder = placed.labels.get(FOLDER).map(Path::new);
+                placed.id == id
+                    || (placed.name == name
+                        && placed.project == known.project
+                        && !known.is_elsewhere(&self.host, folder))
+            })
+        };
+        let gone = known.containers.iter().filter(|(id, name)| !is_there(id, name));
+        gone.map(|(_, name)| name.as_str()).min()
+    }
+
     /// Replaces a container's id with its name, and a folder without a project with the project of this program's container.
     pub(super) fn narrowed(&self, choice: &Choice) -> Choice {
         let narrowed = match choice {
@@ -109,8 +141,6 @@ impl Engine {
             })
         };
         let mut survey = self.survey(is_near).await?;
-        let ignored = survey.ignored.iter().filter_map(|left| self.named(&left.container));
-        let ignored = ignored.map(|placed| placed.id.clone()).collect();
         let groups = clusters::apart(&survey);
         let whole_project = |nodes: &[Surveyed]| {
             let is_alone = groups
@@ -135,20 +165,37 @@ impl Engine {
         };
         let placed: Vec<&Placed> = nodes.iter().filter_map(|node| self.named(&node.container)).collect();
         let project = nodes[0].project.clone();
+        let folder = placed
+            .iter()
+            .find_map(|placed| placed.labels.get(FOLDER))
+            .map(PathBuf::from);
+        let is_namesake = |known: &Origin| known.is_elsewhere(&self.host, folder.as_deref());
+        if given.is_some_and(is_namesake) {
+            return Ok(None);
+        }
         // A cluster keeps its store when nodes are added, or when its project gets a second cluster or loses it.
         let is_earlier = |known: &Origin| {
             known.project == project
+                && !is_namesake(known)
                 && known
                     .containers
                     .values()
                     .any(|name| nodes.iter().any(|node| node.container == *name))
         };
-        let earlier = given.cloned().or_else(|| Origin::all().into_iter().find(is_earlier));
+        let earlier = given.cloned().or_else(|| {
+            Origin::all()
+                .into_iter()
+                .filter(is_earlier)
+                .min_by_key(|known| known.folder != folder)
+        });
         let (name, store) = match (earlier, whole_project(nodes), &nodes[0].container) {
             (Some(earlier), ..) => (earlier.name, earlier.store),
-            (None, Some(project), _) => (project.clone(), stores()?.join(project)),
+            (None, Some(project), _) => (project.clone(), store(&project, is_namesake)?),
             // No project has a dot in its name.
-            (None, None, container) => (container.clone(), stores()?.join(format!("container.{container}"))),
+            (None, None, container) => (
+                container.clone(),
+                store(&format!("container.{container}"), is_namesake)?,
+            ),
         };
         let drafting = Drafting {
             name: Some(name.clone()),
@@ -163,10 +210,7 @@ impl Engine {
             engine: self.host.clone(),
             project,
             is_whole_project: whole_project(nodes).is_some(),
-            folder: placed
-                .iter()
-                .find_map(|placed| placed.labels.get(FOLDER))
-                .map(PathBuf::from),
+            folder,
             up: placed
                 .iter()
                 .find_map(|placed| compose_up(&serde_json::json!({ "Labels": placed.labels }))),
@@ -181,7 +225,6 @@ impl Engine {
             surveys,
             drafting,
             origin,
-            ignored,
             started: placed.iter().filter_map(|placed| placed.started).max(),
         }))
     }

@@ -85,8 +85,6 @@ pub struct Found {
     /// Its name and store.
     pub drafting: Drafting,
     origin: Origin,
-    /// Ids of the containers that were examined, and are not nodes.
-    ignored: Vec<String>,
     /// The latest start of a node.
     started: Option<Timestamp>,
 }
@@ -127,31 +125,24 @@ pub async fn locate(choice: &Choice) -> Result<Located, Error> {
         }
         Err(_) => None,
     };
+    let absent = |known: &Origin| match &engine {
+        Ok(engine) => engine.lacks(known).map(|name| known.gone(name)),
+        Err(error) => Some(error.clone()),
+    };
     let Some(found) = found else {
         let Some(known) = given.map_or_else(|| Origin::recall(&choice), |given| Ok(Some(given)))? else {
             return Err(nothing(&choice, engine).await);
         };
-        let absent = match engine {
-            Ok(engine) => (!engine
-                .all
-                .iter()
-                .any(|placed| known.containers.contains_key(&placed.id)))
-            .then(|| known.gone()),
-            Err(error) => Some(error),
-        };
-        return loaded(Some(&known.file()), absent);
+        return loaded(Some(&known.file()), absent(&known));
     };
     let file = found.origin.file();
     let known = Origin::read(&file);
-    // A node cannot always be recognised while it is stopped, or set aside by a run. It is still a node.
-    if known
-        .as_ref()
-        .is_some_and(|known| found.ignored.iter().any(|id| known.containers.contains_key(id)))
-    {
-        return loaded(Some(&file), None);
+    // A node cannot always be recognised while it is stopped, set aside by a run, or removed. It is still a node.
+    if let Some(known) = known.as_ref().filter(|known| known.exceeds(&found.origin)) {
+        return loaded(Some(&file), absent(known));
     }
     let toml = found.drafting.draft(&found.surveys)?.toml;
-    let mut warning = known.and_then(|known| found.origin.moved_from(&known));
+    let mut warning = found.origin.news(known.as_ref());
     if let Err(error) = found.origin.write(&toml) {
         // A full or read-only disk must not prevent a look into the backups.
         warning = Some(format!("cannot write {}: {error}", file.display()));

@@ -25,10 +25,20 @@ pub(super) fn data_home() -> Option<PathBuf> {
 }
 
 /// The folder of all stores that have no kbo.toml.
-pub(super) fn stores() -> Result<PathBuf, Error> {
+fn stores() -> Result<PathBuf, Error> {
     let home =
         data_home().ok_or_else(|| Error::usage("there is no folder for the backups").hint("set HOME or XDG_DATA_HOME"));
     Ok(home?.join("kbo"))
+}
+
+/// The store of this name, with a number if another cluster has it.
+pub(super) fn store(name: &str, is_another: impl Fn(&Origin) -> bool) -> Result<PathBuf, Error> {
+    let (mut store, mut number) = (stores()?.join(name), 1);
+    while Origin::read(&store.join(NOTE)).is_some_and(|known| is_another(&known)) {
+        number += 1;
+        store.set_file_name(format!("{name}+{number}"));
+    }
+    Ok(store)
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -122,22 +132,38 @@ impl Origin {
         )
     }
 
-    /// The warning if the store was last used for a cluster of the same name elsewhere.
-    pub(super) fn moved_from(&self, known: &Self) -> Option<String> {
-        let before = match &known.folder {
-            Some(folder) if known.folder != self.folder => format!("in {}", folder.display()),
-            _ if known.engine != self.engine => format!("on {}", known.engine),
-            _ => return None,
-        };
+    /// Whether a cluster of this name on that engine and in that folder is another one. A project whose folder is gone has moved.
+    pub(super) fn is_elsewhere(&self, engine: &str, folder: Option<&Path>) -> bool {
+        let real = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
+        let socket = |address: &str| real(address.trim_start_matches("unix://").as_ref());
+        let own = self.folder.as_deref().filter(|own| own.exists());
+        socket(&self.engine) != socket(engine) || own.is_some_and(|own| Some(real(own)) != folder.map(real))
+    }
+
+    /// The warning if the project has taken over the store of another folder, or does not get the store of its name.
+    pub(super) fn news(&self, known: Option<&Self>) -> Option<String> {
         let (store, name) = (self.store.display(), &self.name);
+        let Some(known) = known else {
+            let other = Self::all().into_iter().find(|other| other.name == *name)?;
+            return Some(format!(
+                "another folder or engine has a cluster {name} too, so this one gets the store {store}; `--config {}` chooses the other",
+                shown(&other.file())
+            ));
+        };
+        let before = known.folder.as_ref().filter(|_| known.folder != self.folder)?.display();
         Some(format!(
-            "the store {store} was last used for {name} {before}; if that is another cluster, give one of them another name"
+            "the store {store} was last used for {name} in {before}; if that is another cluster, give one of them another name"
         ))
     }
 
-    /// The refusal of commands that need the containers.
-    pub(super) fn gone(&self) -> Error {
-        let name = self.container();
+    /// Whether the note has all the nodes that were found, and more.
+    pub(super) fn exceeds(&self, found: &Self) -> bool {
+        let is_known = |name| self.containers.values().any(|known| known == name);
+        self.containers.len() > found.containers.len() && found.containers.values().all(is_known)
+    }
+
+    /// The refusal of commands that need the container of this name.
+    pub(super) fn gone(&self, name: &str) -> Error {
         let up = self
             .up
             .clone()
@@ -149,7 +175,13 @@ impl Origin {
                 self.name
             ),
         )
-        .hint(format!("{up}, then repeat this command"))
+        .hint(match self.containers.len() {
+            1 => format!("{up}, then repeat this command"),
+            _ => format!(
+                "{up}, then repeat this command; if the cluster is meant to have fewer nodes, delete {}",
+                shown(&self.file())
+            ),
+        })
     }
 }
 

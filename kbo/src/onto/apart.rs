@@ -263,7 +263,10 @@ fn unfit(one: &Made<'_>) -> Vec<Finding> {
     }
     if pair.network.starts_with("container:") || strings(&one.body["HostConfig"]["VolumesFrom"]).next().is_some() {
         let text = "its container uses the network or the volumes of another container, which is not in the backup";
-        findings.push(Finding::refusal(text).hint("give the original a network and mounts of its own"));
+        findings.push(
+            Finding::refusal(text)
+                .hint("back the original up, give it a network and mounts of its own, and restore it"),
+        );
     }
     if one.listening.has_remote_storage {
         let text =

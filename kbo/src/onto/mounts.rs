@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use kbo_core::container::Source;
+use kbo_core::container::{Source, anonymous_volume};
 use kbo_core::inventory::Dataset;
 use kbo_core::manifest::pair;
 use kbo_core::preflight::Finding;
@@ -145,7 +145,11 @@ fn dirs(of: &Pair, findings: &mut Vec<Finding>) -> Vec<Dir> {
             }
             Ok(places) => dirs.extend(of.node.dirs(dataset).into_iter().zip(places).filter_map(|(new, at)| {
                 let old = held.get(at?)?.path.clone();
-                let inner = inner_path(&of.original, &old);
+                // kbo.toml names a log dir without a volume by its path in the container.
+                let is_unmounted = dataset == Dataset::Data
+                    && anonymous_volume(&old).is_none()
+                    && !mounts_of(&of.original.body).iter().any(Mount::is_writable);
+                let inner = inner_path(&of.original, &old).or_else(|| is_unmounted.then(|| old.clone()));
                 Some(Dir {
                     dataset,
                     old,

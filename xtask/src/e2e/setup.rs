@@ -54,7 +54,8 @@ fn initialised(world: &mut World, mut args: Vec<String>, known: &[Section]) -> R
     }
     for key in ["config", "data"] {
         // Over SSH, `config` also names the mounted certificates.
-        if !lookup(&found, "defaults", key)?.contains(lookup(known, "defaults", key)?) {
+        let (ours, theirs) = (lookup(&found, "defaults", key)?, lookup(known, "defaults", key)?);
+        if ours != theirs && !ours.contains(&format!("main = {theirs}")) {
             bail!("defaults.{key} in {out} differs from the lab's");
         }
     }

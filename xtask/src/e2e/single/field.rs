@@ -26,7 +26,8 @@ pub(super) const CASES: &[Case] = &[
     }),
     Case::new("field_rm_allows_only_instant_backups_also_without_a_network", |scene| {
         only_instant(scene, &["--rm", "--network=none", "--hostname=localhost"], "--rm")
-    }),
+    })
+    .long(),
     Case::new("field_apache_needs_two_commands", |scene| {
         two_commands(scene, Image::APACHE, &[])
     })
@@ -34,6 +35,12 @@ pub(super) const CASES: &[Case] = &[
     Case::new(
         "field_a_shell_as_pid_1_and_a_controller_on_localhost_need_two_commands",
         |scene| two_commands(scene, Image::APACHE, &[VOLUME, SHELL_PID_1, CONTROLLER_LOCALHOST]),
+    )
+    .long(),
+    Case::new("field_data_in_an_image_are_backed_up_and_replaced", committed).long(),
+    Case::new(
+        "field_a_script_that_changes_settings_and_outlives_kafka_needs_two_commands",
+        |scene| two_commands(scene, Image::APACHE, &[OWN_SCRIPT]),
     )
     .long(),
     Case::new("field_after_compose_down_the_hint_is_compose_up", compose_down).long(),
@@ -52,6 +59,13 @@ volumes: {data: {}}";
 
 /// The shell does not pass SIGTERM on, and the engine would restart a container whose Kafka just ends.
 const SHELL_PID_1: &str = "services: {kafka: {restart: always, command: [bash, -c, '/etc/kafka/docker/run & wait']}}";
+
+/// The container's variables are not Kafka's. The signal of a stop would end the shell, and Kafka with it.
+const OWN_SCRIPT: &str = "
+services:
+  kafka:
+    init: true
+    command: [bash, -c, 'KAFKA_LOG_DIRS=/tmp/$$(echo other) /etc/kafka/docker/run & sleep infinity']";
 
 const CONTROLLER_LOCALHOST: &str = "
 services:
@@ -239,7 +253,40 @@ fn only_instant(scene: &Scene, options: &[&str], reason: &str) -> Result<()> {
     node.docker(&[&["run", "--detach", "--name", &node.name], options, &[&node.image]].concat())?;
     node.wait_for(&node.name)?;
     project.produce("orders")?;
-    refuses_to_stop(&project, &["--container", &node.name], reason)
+    let choice = ["--container", &node.name];
+    refuses_to_stop(&project, &choice, reason)?;
+
+    // The hint's way out. The new container has never run, so its layer has not even the log dir's parent.
+    let records = project.records("orders")?;
+    node.docker(&["rm", "--force", "--volumes", &node.name])?;
+    node.docker(&["create", "--name", &node.name, &node.image])?;
+    project.kbo.expect(0, &[RESTORE, &choice].concat())?;
+    project.kbo.expect(0, &[&["start"], &choice[..]].concat())?;
+    project.has(&records)
+}
+
+/// The image has a topic that the first backup lacks, and none of its records is in the new container's layer.
+fn committed(scene: &mut Scene) -> Result<()> {
+    let mut project = Project::filled(scene, Image::APACHE, &[])?;
+    let records = project.backs_up(INSTANT)?;
+    project.produce("later")?;
+    project.compose(&["stop"])?;
+    let image = scene.node.docker(&["commit", &project.container])?;
+    let mut prove = || {
+        project.change(&format!("services: {{kafka: {{image: '{}'}}}}", image.trim()))?;
+        project.up()?;
+        project.backs_up(INSTANT)?;
+        project.kbo.expect(0, &["cat", "latest", "later"])?.says("value-19")?;
+        project.restores(&["restore", "latest~1", "--yes"], &records)?;
+        let files = scene
+            .node
+            .docker(&["exec", &project.container, "ls", Image::APACHE.data])?;
+        ensure!(!files.contains("later"), "the image's files show through: {files}");
+        Ok(())
+    };
+    let proven = prove();
+    drop(project);
+    proven.and(scene.node.docker(&["rmi", image.trim()]).map(drop))
 }
 
 fn shared_network(scene: &mut Scene) -> Result<()> {
@@ -259,7 +306,13 @@ fn anonymous_volume(scene: &mut Scene) -> Result<()> {
     project.has(&records)?;
     project.compose(DOWN)?;
     project.up()?;
-    project.kbo.expect(3, INSTANT)?.says("kbo adopt").map(drop)
+    project.kbo.expect(3, INSTANT)?.says("kbo adopt")?;
+
+    // The way out in the warning's hint.
+    project.compose(WIPE)?;
+    project.change("services: {kafka: {volumes: ['own:/var/lib/kafka/data']}}\nvolumes: {own: {}}")?;
+    project.up()?;
+    project.restores(RESTORE, &records)
 }
 
 fn unused_dir(scene: &mut Scene) -> Result<()> {

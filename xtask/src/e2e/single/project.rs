@@ -166,7 +166,8 @@ impl<'a> Project<'a> {
     /// Writes more records, and fails unless a restore then leaves exactly these.
     pub(super) fn restores(&self, args: &[&str], records: &str) -> Result<()> {
         ensure!(self.produce("orders")? != records, "there is nothing to restore");
-        self.kbo.expect(0, args)?;
+        let restored = self.kbo.expect(0, args)?;
+        ensure!(!restored.tells("unproven"), "the restore is not proven");
         self.has(records)
     }
 }
