@@ -349,6 +349,17 @@ fn conflicts(repository: &Repository, exclusive: bool, own: Option<Sha256>) -> R
 }
 
 impl Repository {
+    /// Takes a shared lock and gives it back, which shows that the repository can be written.
+    ///
+    /// # Errors
+    /// The lock cannot be written. A prune that keeps it out is no error, since a backup waits for that.
+    pub fn try_writing(self: &Arc<Self>) -> Result<(), Error> {
+        match Guard::take(self, false, None) {
+            Err(Error::Locked { .. }) => Ok(()),
+            taken => taken.map(Guard::release),
+        }
+    }
+
     /// Removes the locks of dead processes, or all. Returns how many were removed, and the remaining ones.
     ///
     /// # Errors

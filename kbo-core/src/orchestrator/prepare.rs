@@ -15,7 +15,7 @@ use crate::plan::{Leftovers, Mode, Overlap, Plan, Step};
 use crate::ports::monitor::MonitorEvent;
 use crate::ports::node::{DirFacts, LinkProbe};
 use crate::ports::store::{Listed, Place};
-use crate::preflight::{COPY_RATE, Finding, Purpose, Topics, kept_by_another, refuses};
+use crate::preflight::{COPY_RATE, Finding, Purpose, Topics, in_tmpfs_volumes, kept_by_another, refuses};
 use crate::retention::{Candidate, Condition};
 use crate::rotation::{PlannedRotation, RotationRequest};
 use crate::text::some_of;
@@ -299,6 +299,16 @@ impl Orchestrator {
         let is_up = |name: &NodeName| facts.prior.get(name).is_some_and(|state| state.is_up());
         let nodes = self.cluster.start_order();
         let mut findings = vec![];
+        for node in nodes
+            .iter()
+            .filter(|node| operation != Operation::Start && is_chosen(&node.name))
+        {
+            // With a volume's own path in `data`, there is no helper container that would keep it through a restart.
+            let unmounts = operation == Operation::Stop || node.data.iter().any(|dir| dir.contains("/_data"));
+            if let Some(Ok(facts)) = facts.nodes.get(&node.name).filter(|_| unmounts) {
+                findings.extend(in_tmpfs_volumes(node, facts, Finding::refusal));
+            }
+        }
         let controllers = || nodes.iter().filter(|node| node.role.is_controller());
         let brokers_stay_up = nodes
             .iter()

@@ -7,7 +7,9 @@ use std::path::Path;
 use super::{Finding, Judge};
 use crate::container::anonymous_volume;
 use crate::inventory::{Dataset, Node};
-use crate::ports::node::{ContainerState, DirFacts, KafkaDir, KafkaSetup, Mount, NodeFacts, Presence, Storage};
+use crate::ports::node::{
+    ContainerState, DirFacts, EngineMount, KafkaDir, KafkaSetup, Mount, NodeFacts, Presence, Storage,
+};
 use crate::text::{human, some_of};
 
 /// With less free space than this, Kafka cannot even write its checkpoints on start.
@@ -20,6 +22,7 @@ impl Judge<'_> {
             return;
         }
         self.findings.extend(in_anonymous_volumes(node, facts));
+        self.findings.extend(in_tmpfs_volumes(node, facts, Finding::warning));
         for dir in facts.unmounted() {
             let fate = match dir.storage {
                 Storage::Memory => "in memory (tmpfs): a stop empties it, so only instant backups are possible",
@@ -222,14 +225,29 @@ pub(crate) fn in_anonymous_volumes(node: &Node, facts: &NodeFacts) -> Vec<Findin
 
 /// Kafka's directories that are in an anonymous volume, as paths in the container, each with its mount.
 pub(super) fn anonymous_log_dirs(facts: &NodeFacts) -> Vec<(&str, &Mount)> {
+    log_dirs_in(facts, |mount| anonymous_volume(&mount.source).is_some())
+}
+
+/// Findings about log dirs in a volume of the type tmpfs. During a run, a helper container keeps such a volume mounted.
+pub(crate) fn in_tmpfs_volumes(node: &Node, facts: &NodeFacts, finding: fn(String) -> Finding) -> Vec<Finding> {
+    let is_tmpfs = |mount: &Mount| matches!(&mount.by_engine, Some(EngineMount::Device(device)) if device == "tmpfs");
+    let dirs = log_dirs_in(facts, is_tmpfs).into_iter().filter(|_| !is_down(facts));
+    let text =
+        |dir| format!("the log dir {dir} is in memory (tmpfs): its volume is emptied when no running container has it");
+    let hint = "take a backup before a stop, which then needs --force, and restore it after the next start";
+    dirs.map(|(dir, _)| finding(text(dir)).on(&node.name).hint(hint))
+        .collect()
+}
+
+fn log_dirs_in(facts: &NodeFacts, is_wanted: impl Fn(&Mount) -> bool) -> Vec<(&str, &Mount)> {
     let (Ok(Some(container)), Some(Ok(setup))) = (&facts.container, &facts.kafka) else {
         return vec![];
     };
-    let anonymous = setup.dirs().filter_map(|dir| {
+    let wanted = setup.dirs().filter_map(|dir| {
         let mounts = container.mounts.iter();
         let around = mounts.filter(|mount| Path::new(&dir.path).starts_with(&mount.destination));
         let mount = around.max_by_key(|mount| mount.destination.len())?;
-        anonymous_volume(&mount.source).map(|_| (dir.path.as_str(), mount))
+        is_wanted(mount).then_some((dir.path.as_str(), mount))
     });
-    anonymous.collect()
+    wanted.collect()
 }

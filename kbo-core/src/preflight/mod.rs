@@ -19,7 +19,7 @@ pub use degraded::Degraded;
 pub(crate) use degraded::{broken_partitions, is_leaderless};
 pub(crate) use keepers::{kept_by_another, lost_with_container};
 pub(crate) use locks::{Unlocked, other_directory};
-pub(crate) use log_dirs::in_anonymous_volumes;
+pub(crate) use log_dirs::{in_anonymous_volumes, in_tmpfs_volumes};
 pub(crate) use members::retired_partitions;
 pub(crate) use nodes::{CLOCK_SKEW, COPY_RATE};
 pub(crate) use start_ids::replacement_cannot_start;

@@ -10,7 +10,7 @@ use kbo_core::preflight::{Finding, Severity};
 use kbo_core::report::chain;
 use rustix::fs::{Access, PROC_SUPER_MAGIC, access, statfs};
 
-use super::super::{Context, Error};
+use super::super::{Context, Error, repository};
 
 pub(super) async fn findings(context: &Context) -> Result<Vec<Finding>, Error> {
     let (cluster, config) = (&context.cluster, context.config());
@@ -19,6 +19,21 @@ pub(super) async fn findings(context: &Context) -> Result<Vec<Finding>, Error> {
         Ok(_) => unwritable(config),
         Err(error) => vec![Finding::refusal(format!("the store cannot be used: {}", chain(&error)))],
     };
+    // A bucket has no permissions to look at.
+    let is_bucket = config
+        .storage
+        .repository
+        .as_ref()
+        .is_some_and(|repository| repository.bucket.is_some());
+    if is_bucket
+        && findings.is_empty()
+        && let Err(error) = repository::with(context, |opened| opened.try_writing()).await
+    {
+        findings.push(Finding::refusal(format!(
+            "the bucket cannot be written: {}",
+            error.message
+        )));
+    }
     let Some(program) = config.hooks.of(Moment::Before).first().and_then(|hook| hook.0.first()) else {
         return Ok(findings);
     };

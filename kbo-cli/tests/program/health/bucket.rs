@@ -61,6 +61,9 @@ fn serve(mut client: &TcpStream, root: &Path, glacier: &HashSet<PathBuf>) -> io:
     let file = root.join(target.trim_start_matches("/backups").trim_start_matches('/'));
     let (status, more, content) = match (method, target.split_once("prefix="), fs::read(&file)) {
         (_, Some((_, prefix)), _) => (200, String::new(), listing(root, prefix, glacier)),
+        ("PUT", ..) if root.join("read-only").exists() => {
+            (403, String::new(), b"<Error><Code>AccessDenied</Code></Error>".into())
+        }
         ("PUT", ..) => fs::write(&file, body).map(|()| (200, String::new(), vec![]))?,
         ("DELETE", ..) => fs::remove_file(&file).map(|()| (204, String::new(), vec![]))?,
         (_, _, Err(_)) => (404, String::new(), vec![]),
@@ -157,4 +160,19 @@ async fn the_word_of_the_server_neither_hides_nor_clears_what_a_reader_has_found
     store.note(&OLD.parse().unwrap(), &verdict).await.unwrap();
     assert_eq!(scene.json(&["verify", OLD, "--server"]).0, 5);
     assert_eq!(states(&scene), ["good", "damaged", "good"]);
+}
+
+#[test]
+fn check_finds_a_bucket_that_cannot_be_written() {
+    let (scene, ..) = bucket();
+    let is_refused = || {
+        scene
+            .json(&["check"])
+            .1
+            .to_string()
+            .contains("the bucket cannot be written")
+    };
+    assert!(!is_refused());
+    fs::write(repository(&scene).join("read-only"), "").unwrap();
+    assert!(is_refused());
 }

@@ -1,7 +1,7 @@
 //! Checks whether kbo.toml lists the whole cluster, and whether its nodes can be stopped. No healthy cluster may be
 //! refused.
 
-use kbo_core::ports::node::{FileId, KafkaDir, UnitFacts};
+use kbo_core::ports::node::{FileId, KafkaDir, Storage, UnitFacts};
 
 use super::*;
 
@@ -77,7 +77,7 @@ async fn a_backup_without_a_log_dir_of_kafka_is_refused_with_the_line_to_add() {
             "a log dir in no mount",
             |bench| bench.setup().log_dirs.push(kafka_dir("/tmp/logs", None)),
             Refusal,
-            &["/tmp/logs", "not mounted in container", "mount a directory"],
+            &["data = [\"/srv/kafka/data0\", \"/tmp/logs\"]"],
         ),
         (
             "a metadata.log.dir",
@@ -435,6 +435,31 @@ async fn a_unit_that_runs_compose_is_refused_if_its_end_deletes_volumes() {
             |bench| composed(bench, "/usr/bin/docker compose down -v"),
             Severity::Refusal,
             &["volumes", "Type=oneshot"],
+        ),
+        (
+            "down -v, with a volume that has no log dir",
+            |bench| {
+                composed(bench, "/usr/bin/docker compose down -v");
+                let container = bench
+                    .broker()
+                    .container
+                    .iter_mut()
+                    .flatten()
+                    .next()
+                    .expect("a container");
+                container.mounts.last_mut().expect("a volume").destination = "/etc/kafka/secrets".to_owned();
+            },
+            Severity::Refusal,
+            &["volumes"],
+        ),
+        (
+            "down, with a log dir in the container",
+            |bench| {
+                composed(bench, "/usr/bin/docker compose down");
+                bench.broker().log_dirs[0].storage = Storage::Layer;
+            },
+            Severity::Refusal,
+            &["may replace its container", "--instant"],
         ),
         (
             "down",
