@@ -226,7 +226,12 @@ impl Monitor for Progress {
 
 /// What is awaited, without the addresses that were tried. With -v the log shows those.
 fn briefly(waiting: &str) -> &str {
-    let before = waiting.split_once("Kafka's listener ").map(|(before, _)| before);
+    let details = if waiting.starts_with("the controllers ") {
+        ":"
+    } else {
+        "Kafka's listener "
+    };
+    let before = waiting.split_once(details).map(|(before, _)| before);
     before.map_or(waiting, |before| before.trim_end_matches([' ', ':', '(']))
 }
 

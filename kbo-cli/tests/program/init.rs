@@ -314,7 +314,11 @@ fn a_namesake_gets_a_store_of_its_own_and_a_project_that_has_moved_keeps_its_sto
     let home = temp.path();
     let at = |folder: &str| {
         std::fs::create_dir_all(home.join(folder)).unwrap();
-        two_clusters().started_in("dev", &home.join(folder))
+        let mut engine = two_clusters().started_in("dev", &home.join(folder));
+        for container in &mut engine.containers {
+            container["Id"] = json!(format!("{folder}-{}", container["Id"].as_str().unwrap()));
+        }
+        engine
     };
     at("a").says(home, "list --compose dev", 0, "no backups");
     at("b").says(home, "list --compose dev", 0, "kbo/dev+2;");

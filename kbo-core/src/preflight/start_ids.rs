@@ -46,7 +46,7 @@ impl Judge<'_> {
         };
         let text = format!("its container has {has}, and does not start on the backup, which needs {needs}");
         let hint = format!(
-            "run `kbo stop`, set {needs}, recreate the container without starting it (`docker compose up --no-start`, or `kbo run --recreate --no-start`), restore, and run `kbo start`"
+            "back up what it holds now, since a new container may not have it; run `kbo stop`, set {needs}, recreate the container without starting it (`docker compose up --no-start`, or `kbo run --recreate --no-start`), restore, and run `kbo start`"
         );
         self.find(severity, Some(node), text, Some(hint));
     }

@@ -235,10 +235,10 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_in_no_mount_is_an_error_with_a_hint() {
+    fn a_directory_in_no_mount_has_no_place() {
         let error = layout(&["/data"], &[]).unwrap_err();
         assert_eq!(error.kind, NodeErrorKind::State);
-        assert!(error.message.contains("/data") && error.hint.is_some(), "{error:?}");
+        assert!(error.message.contains("/data"), "{error:?}");
         assert!(layout(&["/data"], &[mount("tmpfs", None, "", "/data")]).is_err());
     }
 

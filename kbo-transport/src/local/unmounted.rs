@@ -53,7 +53,8 @@ fn out_of_reach(container: &str, dir: &str, why: &str) -> NodeError {
 impl LocalNode {
     /// Finds the log dirs without a volume, which kbo.toml names by their paths in the container.
     pub(crate) async fn find_unmounted(&mut self) -> Result<(), NodeError> {
-        let is_helper = !self.spec.seen_paths.is_empty();
+        let is_own = |(seen, _): &(String, String)| self.spec.dirs.iter().any(|dir| dir.label == *seen);
+        let is_helper = self.spec.seen_paths.iter().any(is_own);
         let may_be = |dir: &DirSpec| is_helper || (dir.dataset == Dataset::Data && !dir.path.exists());
         if !self.spec.dirs.iter().any(may_be) {
             return Ok(());

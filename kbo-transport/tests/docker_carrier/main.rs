@@ -191,9 +191,11 @@ async fn what_is_not_there_is_named_with_a_hint() {
 
     let mut settings = node.settings(&["echo"]);
     settings.dirs.push("/somewhere/else".into());
-    let error = refusal(settings).await;
-    assert_eq!(error.kind, NodeErrorKind::State);
-    assert!(error.message.contains("/somewhere/else"), "{error:?}");
+    // It may be a log dir without a volume, which only the agent can tell.
+    let paths = DockerCarrier::new(settings).open().await.unwrap().paths;
+    let is_placed = |(dir, seen): &(String, String)| dir == "/somewhere/else" && seen.starts_with("/kbo/");
+    assert!(paths.iter().any(is_placed), "{paths:?}");
+    kbo_transport::docker::helpers_gone().await;
 
     let mut settings = node.settings(&["echo"]);
     settings.socket_on_engine = Some("/nonexistent/docker.sock".into());

@@ -49,7 +49,9 @@ async fn assert_findings(cases: Vec<Lack>) {
         let findings = bench.judge(&restore(&BOTH));
         let refused = findings.iter().any(|finding| finding.severity == Severity::Refusal);
         // A restore stops the nodes. It must refuse if a container would disappear or be started by others.
-        let stops = ["--rm", "Swarm", "Quadlet", "a unit that restarts it", "down -v"].contains(&name);
+        let stops = ["--rm", "Swarm", "Quadlet", "a unit that restarts it", "down -v"].contains(&name)
+            || name.starts_with("down -v,")
+            || name.starts_with("down,");
         assert_eq!(refused, stops, "{name}: {findings:#?}");
     }
 }
