@@ -216,6 +216,11 @@ pub(crate) fn nowhere() -> Error {
 }
 
 /// Sections with keys that environment variables can set.
+pub fn sections() -> impl Iterator<Item = &'static str> {
+    SECTIONS.into_iter().chain(["restore"])
+}
+
+/// The [`sections`] of version 0.2. The length is part of the type, so it cannot grow.
 pub const SECTIONS: [&str; 16] = [
     "cluster",
     "storage",
@@ -252,9 +257,7 @@ fn environment() -> Env {
     Env::prefixed("KBO_")
         .filter(|key| {
             let key = key.as_str().to_ascii_lowercase();
-            SECTIONS
-                .iter()
-                .any(|section| key.strip_prefix(section).is_some_and(|rest| rest.starts_with('_')))
+            sections().any(|section| key.strip_prefix(section).is_some_and(|rest| rest.starts_with('_')))
         })
         .map(|key| key.as_str().to_ascii_lowercase().replacen('_', ".", 1).into())
 }
@@ -276,7 +279,7 @@ fn misspelt(names: impl Iterator<Item = String>) -> Result<(), Error> {
                 "the environment variable {name} has no effect: [{section}] is read from kbo.toml only. Set it there, and unset the variable"
             )));
         }
-        let is_ours = SECTIONS.iter().any(|ours| ours.eq_ignore_ascii_case(section));
+        let is_ours = sections().any(|ours| ours.eq_ignore_ascii_case(section));
         let of_section = |variable: &&String| is_ours && variable.split_once('_').is_some_and(|(of, _)| of == section);
         let told = if let Some(nearest) = nearest(&given, known.iter().map(String::as_str)) {
             format!("did you mean KBO_{nearest}?")
@@ -293,7 +296,7 @@ fn misspelt(names: impl Iterator<Item = String>) -> Result<(), Error> {
             )
         } else if let Some(meant) = known.iter().find(|known| is_form_of(&given, known)) {
             format!("did you mean KBO_{meant}?")
-        } else if let Some(meant) = nearest(&section.to_ascii_lowercase(), SECTIONS.into_iter()) {
+        } else if let Some(meant) = nearest(&section.to_ascii_lowercase(), sections()) {
             format!("did you mean KBO_{}_{key}?", meant.to_uppercase())
         } else {
             continue;
@@ -318,7 +321,7 @@ fn known_variables() -> Vec<String> {
             .collect::<Vec<_>>()
     };
     let options = ["CONFIG", "SCHEDULE_ROOT"].map(str::to_owned);
-    SECTIONS.into_iter().flat_map(keys).chain(options).collect()
+    sections().flat_map(keys).chain(options).collect()
 }
 
 /// Whether two variables have the same key, and sections that are forms of one word (`CERTIFICATES_SOURCE` and

@@ -28,10 +28,7 @@ pub(super) const CASES: &[Case] = &[
         only_instant(scene, &["--rm", "--network=none", "--hostname=localhost"], "--rm")
     })
     .long(),
-    Case::new("field_apache_needs_two_commands", |scene| {
-        two_commands(scene, Image::APACHE, &[])
-    })
-    .long(),
+    Case::new("field_apache_passes_its_row_of_the_matrix", super::matrix::apache),
     Case::new(
         "field_a_shell_as_pid_1_and_a_controller_on_localhost_need_two_commands",
         |scene| two_commands(scene, Image::APACHE, &[VOLUME, SHELL_PID_1, CONTROLLER_LOCALHOST]),
@@ -45,7 +42,7 @@ pub(super) const CASES: &[Case] = &[
     .long(),
     Case::new("field_after_compose_down_the_hint_is_compose_up", compose_down).long(),
     Case::new("field_an_anonymous_volume_is_warned_of_and_kept", anonymous_volume).long(),
-    Case::new("field_an_unused_directory_is_refused", unused_dir).long(),
+    Case::new("field_an_unused_directory_is_refused", unused_dir),
 ];
 
 const VOLUME: &str = "
@@ -318,6 +315,14 @@ fn anonymous_volume(scene: &mut Scene) -> Result<()> {
 fn unused_dir(scene: &mut Scene) -> Result<()> {
     let mut project = Project::filled(scene, Image::APACHE, &[VOLUME])?;
     project.init()?;
+    let right = fs::read_to_string(project.folder.join("kbo.toml"))?;
+    fs::write(
+        project.folder.join("wrong.toml"),
+        right.replace("/var/lib/kafka/data", "/nowhere"),
+    )?;
+    let refused = project.kbo.expect(3, &["--config=wrong.toml", "backup"])?;
+    refused.says("/nowhere is not in a volume")?;
+    refused.says("as `kbo init` finds it")?;
     project.backs_up(INSTANT)?;
     project.change("services: {kafka: {environment: {KAFKA_LOG_DIRS: null}}}")?;
     project.up()?;

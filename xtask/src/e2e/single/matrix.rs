@@ -110,6 +110,13 @@ pub fn run(args: &Args) -> Result<ExitCode> {
     })
 }
 
+/// The row that every run of the tests plays.
+pub(super) fn apache(scene: &mut Scene) -> Result<()> {
+    let passed = play(scene, Image::APACHE, &Single::version())?;
+    ensure!(!passed.contains(&false), "a column has failed, see above");
+    Ok(())
+}
+
 fn play(scene: &Scene, image: Image, version: &str) -> Result<[bool; COLUMNS.len()]> {
     let patch = (image == Image::CONFLUENT && version.starts_with("3.3.")).then_some(PATCHED);
     let mut project = Project::new(scene, image, version, patch.as_slice())?;

@@ -148,9 +148,8 @@ fn a_required_key_that_is_left_out_is_named_by_the_error() {
 fn every_key_has_its_sentence_and_every_section_its_place_in_the_environment() {
     let schema = schemars::schema_for!(Raw);
     for (name, _) in properties(schema.as_value()) {
-        // `[restore]` has no variables: the length of `SECTIONS` is part of its released type.
-        let elsewhere = ["restore", "second", "defaults", "order", "map", "node"].contains(&name.as_str());
-        assert_ne!(SECTIONS.contains(&name.as_str()), elsewhere, "[{name}]");
+        let elsewhere = ["second", "defaults", "order", "map", "node"].contains(&name.as_str());
+        assert_ne!(sections().any(|section| section == name), elsewhere, "[{name}]");
     }
     let document = document(schema.as_value());
     assert!(!document.contains(" |  |\n"), "{document}");
