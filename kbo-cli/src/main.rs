@@ -3,7 +3,6 @@
 mod answer;
 mod apart;
 mod args;
-mod atomic;
 mod canvas;
 mod commands;
 mod hooks;
@@ -19,7 +18,8 @@ mod progress;
 mod schedule;
 mod scheduler;
 mod terminal;
-mod written;
+
+use kbo::files::{atomic, output as written};
 
 use std::process::ExitCode;
 

@@ -117,6 +117,9 @@
 //! Unlike this crate's own, their structs may gain fields in any release.
 
 mod backup;
+pub mod backups;
+pub mod certs;
+pub mod check;
 mod cluster;
 pub mod comparison;
 pub mod config;
@@ -128,8 +131,13 @@ pub mod draft;
 pub mod drill;
 mod error;
 mod event;
+#[doc(hidden)]
+pub mod files;
+pub mod hooks;
 pub mod import;
+pub mod init;
 mod local_store;
+pub mod metrics;
 pub mod onto;
 mod open;
 mod passphrases;
@@ -138,10 +146,14 @@ mod power;
 mod program;
 mod recovery;
 pub mod replay;
+pub mod report;
+pub mod schedule;
 mod second;
 mod serving;
 mod session;
 pub mod ssh_config;
+pub mod ssh_setup;
+pub mod status;
 pub mod stores;
 mod topic_restore;
 mod topics;

@@ -58,7 +58,13 @@ const RULES: &[Rule] = &[
     },
     Rule {
         name: "kbo",
-        may: &["kbo-core", "kbo-archive", "kbo-repository", "kbo-transport"],
+        may: &[
+            "kbo-core",
+            "kbo-archive",
+            "kbo-certs",
+            "kbo-repository",
+            "kbo-transport",
+        ],
         // The program that embeds it decides how to print, ask and log.
         never: &["ssh2", "bollard", "zstd", "tar", "clap", "anyhow", "tracing-subscriber"],
     },

@@ -4,12 +4,12 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use kbo::{Error, Outcome};
+use crate::{Error, Outcome};
 
-use crate::atomic::Staged;
+use super::atomic::Staged;
 
 /// Fails early if the file exists and may not be overwritten.
-pub(crate) fn refuse_existing(file: &Path, force: bool) -> Result<(), Error> {
+pub fn refuse_existing(file: &Path, force: bool) -> Result<(), Error> {
     match fs::symlink_metadata(file) {
         Ok(_) if !force => Err(taken(file)),
         _ => Ok(()),
@@ -17,7 +17,7 @@ pub(crate) fn refuse_existing(file: &Path, force: bool) -> Result<(), Error> {
 }
 
 /// Writes `text` to `file`, atomically.
-pub(crate) fn to(file: &Path, text: &str, force: bool) -> Result<(), Error> {
+pub fn to(file: &Path, text: &str, force: bool) -> Result<(), Error> {
     refuse_existing(file, force)?;
     // Symbolic links are followed. A device or a pipe must not be replaced by a file.
     if fs::symlink_metadata(file).is_ok() && !fs::metadata(file).is_ok_and(|known| known.is_file()) {

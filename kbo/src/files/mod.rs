@@ -1,0 +1,4 @@
+//! Files that kbo writes on the central machine, outside of stores.
+
+pub mod atomic;
+pub mod output;
