@@ -321,8 +321,9 @@ fn unused_dir(scene: &mut Scene) -> Result<()> {
         right.replace("/var/lib/kafka/data", "/nowhere"),
     )?;
     let refused = project.kbo.expect(3, &["--config=wrong.toml", "backup"])?;
-    refused.says("/nowhere is not in a volume")?;
-    refused.says("as `kbo init` finds it")?;
+    refused
+        .says("/nowhere is not in a volume")?
+        .says("as `kbo init` finds it")?;
     project.backs_up(INSTANT)?;
     project.change("services: {kafka: {environment: {KAFKA_LOG_DIRS: null}}}")?;
     project.up()?;
