@@ -78,11 +78,17 @@ fn step(text: &str) {
 
 /// Returns the line of the proof.
 fn show() -> Result<String> {
-    step("Building kbo (takes some minutes the first time)");
+    step(
+        "Building kbo, and starting a Kafka cluster in Docker: three controllers and three brokers (takes some minutes the first time)",
+    );
     lab::install(test::BUILD)?;
-    let program = test::kbo_program()?;
-    step("Starting a Kafka cluster in Docker: three controllers and three brokers (installs missing packages first)");
-    let lab = Lab::up(Kind::Docker)?;
+    // The lab mostly waits for downloads.
+    let (program, lab) = std::thread::scope(|scope| {
+        let program = scope.spawn(test::kbo_for_demo);
+        let lab = Lab::up(Kind::Docker);
+        (program.join(), lab)
+    });
+    let (program, lab) = (program.ok().context("the build has panicked")??, lab?);
     print(&format!("Kafka {} is up at {}", lab.kafka_version(), lab.bootstrap()));
     let world = World::new(lab, program)?;
     let shown = act(&world);

@@ -470,6 +470,14 @@ pub(crate) fn kbo_with(features: &[&str]) -> Result<PathBuf> {
     built(&["-p", "kbo-cli", "--features", &features.join(",")], "kbo")
 }
 
+/// Builds kbo as quickly as possible: without optimisation, librdkafka and S3.
+pub(crate) fn kbo_for_demo() -> Result<PathBuf> {
+    under_test().map_or_else(
+        || built(&["-p", "kbo-cli", "--no-default-features", "--profile=demo"], "kbo"),
+        Ok,
+    )
+}
+
 /// Builds an example of the library and returns its path. kbo is built in the same command, so that both use the same
 /// features of their dependencies.
 pub(crate) fn example(name: &str) -> Result<PathBuf> {

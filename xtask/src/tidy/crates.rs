@@ -157,7 +157,7 @@ pub(super) fn diagram(document: &str, metadata: &Value) -> Vec<String> {
     wrong.chain(missing).collect()
 }
 
-fn reaches(arrows: &BTreeSet<(&str, &str)>, from: &str, to: &str) -> bool {
+pub(super) fn reaches(arrows: &BTreeSet<(&str, &str)>, from: &str, to: &str) -> bool {
     let mut reached = BTreeSet::from([from]);
     while let Some((_, next)) = arrows
         .iter()

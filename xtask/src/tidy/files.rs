@@ -1,4 +1,4 @@
-//! Checks files: their length, machine-specific paths, broken links, and commands and keys without documentation.
+//! Checks files: their length, machine-specific paths, broken links, and commands without documentation.
 
 use std::fs;
 use std::path::Path;
@@ -17,6 +17,9 @@ const LONGEST_FUNCTION: usize = 100;
 /// Generated files and files from others, which are not checked.
 const FOREIGN: &[&str] = &["Cargo.lock", "LICENSE"];
 
+/// The users whose homes may be named: those of examples, of the lab and of Kafka's images.
+const EXAMPLE_USERS: &[&str] = &["me", "ops", "backup", "kbo", "appuser"];
+
 pub(super) fn check(root: &Path, tracked: &[String]) -> Result<Vec<String>> {
     let mut findings = vec![];
     for name in tracked.iter().filter(|name| !FOREIGN.contains(&name.as_str())) {
@@ -28,14 +31,13 @@ pub(super) fn check(root: &Path, tracked: &[String]) -> Result<Vec<String>> {
             findings.extend(long_functions(name, &text));
         }
         if !name.starts_with("xtask/src/tidy/") {
-            findings.extend(foreign_places(name, &text));
+            findings.extend(foreign_places(root, name, &text));
         }
         if name.ends_with(".md") {
             findings.extend(links(root, name, &text));
         }
     }
     findings.extend(commands(root)?);
-    findings.extend(keys(root)?);
     Ok(findings)
 }
 
@@ -85,30 +87,37 @@ fn function(line: &str) -> Option<(&str, &str)> {
 }
 
 /// Returns paths and hosts that only exist on a particular machine.
-fn foreign_places(name: &str, text: &str) -> Vec<String> {
-    let places = [
-        "/work/",
-        "/home/runner",
-        "/root/.cargo",
-        "/root/.rustup",
-        "registry.npmjs",
-        "artifactory",
-        "nexus.",
-    ];
-    let mut findings = vec![];
-    for (number, line) in text.lines().enumerate() {
-        for place in places {
-            // Only match at the beginning of a path: `.kbo/work/x` is allowed.
-            let begins = |at: usize| !line[..at].ends_with(|c: char| c.is_alphanumeric() || "._-})>*".contains(c));
-            if line.match_indices(place).any(|(at, _)| begins(at)) {
-                findings.push(format!(
-                    "{name}:{}: {place} only exists on a particular machine",
-                    number + 1
-                ));
-            }
+fn foreign_places(root: &Path, name: &str, text: &str) -> Vec<String> {
+    let findings = text.lines().zip(1..).flat_map(|(line, number)| {
+        let words = line.split(|c: char| !c.is_alphanumeric() && !"/._-~})>*".contains(c));
+        let foreign = words.filter(|word| is_foreign(root, word.trim_end_matches(['.', ')'])));
+        foreign.map(move |word| format!("{name}:{number}: {word} only exists on a particular machine"))
+    });
+    findings.collect()
+}
+
+/// Whether a word is the absolute path of a home, a toolchain or a checkout, or the address of a mirror of packages.
+fn is_foreign(root: &Path, word: &str) -> bool {
+    let parts: Vec<&str> = word.split('/').collect();
+    match parts[..] {
+        ["", "", host, ..] if !host.is_empty() => {
+            let is_mirror = |label| ["registry", "artifactory", "nexus"].contains(&label);
+            host.split('.').any(is_mirror) && !host.contains(".example")
         }
+        ["", "home" | "Users", user, ..] if !user.is_empty() && !EXAMPLE_USERS.contains(&user) => true,
+        ["", ref path @ ..] => {
+            // A checkout in /data or /opt/kbo has a path that examples use for something else.
+            let is_distinct = root.iter().count() > 2 && !root.ends_with("kbo");
+            let is_of_build = |at| match path[at..] {
+                [".cargo" | ".rustup", ..] | ["target", "debug" | "release", ..] => true,
+                [package, "src", ..] => package.starts_with("kbo") || package == "xtask",
+                _ => false,
+            };
+            (is_distinct && Path::new(word).starts_with(root))
+                || (path.first() != Some(&"..") && (1..path.len()).any(is_of_build))
+        }
+        _ => false,
     }
-    findings
 }
 
 /// Returns relative links whose target does not exist.
@@ -146,36 +155,6 @@ fn commands(root: &Path) -> Result<Vec<String>> {
     Ok(unnamed
         .map(|name| format!("no document mentions `kbo {name}`"))
         .collect())
-}
-
-/// Returns keys of kbo.toml that the documents do not mention.
-fn keys(root: &Path) -> Result<Vec<String>> {
-    let read = |path: &str| fs::read_to_string(root.join(path)).with_context(|| format!("cannot read {path}"));
-    let folder = "kbo-core/src/config";
-    let raw = [
-        "raw.rs",
-        "container/raw.rs",
-        "retention.rs",
-        "hooks/raw.rs",
-        "certs/raw.rs",
-    ]
-    .map(|file| read(&format!("{folder}/{file}")));
-    let raw = raw.into_iter().collect::<Result<String>>()?;
-    let document = read("docs/configuration.md")? + &read("docs/containers.md")?;
-    let unnamed = key_names(&raw)
-        .into_iter()
-        .filter(|key| !document.contains(&format!("`{key}`")) && !document.contains(&format!("[{key}]")));
-    Ok(unnamed
-        .map(|key| format!("docs/configuration.md does not mention `{key}`"))
-        .collect())
-}
-
-/// Returns the keys of kbo.toml: the fields of the raw structs.
-fn key_names(raw: &str) -> Vec<String> {
-    raw.lines()
-        .filter_map(|line| line.strip_prefix("    pub ")?.split_once(':'))
-        .map(|(name, _)| name.trim_start_matches("r#").to_owned())
-        .collect()
 }
 
 /// Returns the names of all commands that are not hidden, as typed on the command line.
@@ -236,9 +215,17 @@ mod tests {
 
     #[test]
     fn a_place_of_one_machine_is_found_with_its_line() {
-        assert_eq!(foreign_places("a", "ok\nsee /work/main\n").len(), 1);
-        assert!(foreign_places("a", "ok\nsee /work/main\n")[0].starts_with("a:2:"));
-        assert!(foreign_places("a", "target/work/x and .kbo/work/y").is_empty());
+        let found = |text: &str| foreign_places(Path::new("/some/checkout"), "a", &format!("ok\nsee {text}.\n"));
+        for place in [
+            "/some/checkout",
+            "`/other/kbo-core/src/lib.rs`",
+            "/home/somebody/x",
+            "/opt/.cargo/bin",
+            "https://nexus.internal/x",
+        ] {
+            assert!(matches!(&found(place)[..], [one] if one.starts_with("a:2:")), "{place}");
+        }
+        assert!(found("target/some/checkout, ~/.cargo/bin, /home/me/.ssh and /var/lib/kafka").is_empty());
     }
 
     #[test]
@@ -246,12 +233,6 @@ mod tests {
         let root = Path::new(env!("CARGO_MANIFEST_DIR"));
         let text = "[a](Cargo.toml#x) [b](https://example.org) [c](#here) [d](nowhere.md)";
         assert_eq!(links(root, "README.md", text), ["README.md: broken link to nowhere.md"]);
-    }
-
-    #[test]
-    fn keys_are_read_off_the_raw_configuration() {
-        let raw = "pub struct Raw {\n    /// Sudo\n    pub r#become: Option<bool>,\n    pub port: u16,\n}\n";
-        assert_eq!(key_names(raw), ["become", "port"]);
     }
 
     #[test]

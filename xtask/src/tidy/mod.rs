@@ -3,7 +3,7 @@
 mod crates;
 mod documents;
 mod files;
-mod floors;
+mod imports;
 mod troubleshooting;
 
 use std::path::Path;
@@ -37,7 +37,7 @@ pub(crate) fn check() -> Result<()> {
     let tracked = tracked(&root)?;
     findings.extend(documents::check(&root, &tracked, &metadata)?);
     findings.extend(files::check(&root, &tracked)?);
-    findings.extend(floors::check(&root, &tracked)?);
+    findings.extend(imports::check(&root, &tracked)?);
     findings.extend(troubleshooting::check(&root, &tracked)?);
     for finding in &findings {
         crate::say(&format!("tidy: {finding}"));
