@@ -19,13 +19,16 @@ use bytes::Bytes;
 use figment::Figment;
 use figment::providers::{Format, Toml};
 use kbo::import::{Overrides, Scope, Source, import};
-use kbo_archive::checkpoint::Offsets;
-use kbo_archive::chunked::MAGIC;
-use kbo_archive::metadata::{self, Held, Image};
-use kbo_archive::segment::{Verifier, stable_prefix};
+use kbo_archive::DirSpec;
+use kbo_archive::format::chunked::MAGIC;
+use kbo_archive::format::reader;
+use kbo_archive::kafka::checkpoint::Offsets;
+use kbo_archive::kafka::metadata::{self, Held, Image};
+use kbo_archive::kafka::segment::{Verifier, stable_prefix};
+use kbo_archive::kafka::{meta_properties, rules};
+use kbo_archive::node::stage;
 use kbo_archive::store::Selector;
 use kbo_archive::topics::{live, parse_index, records_of};
-use kbo_archive::{DirSpec, metaprops, reader, rules, stage};
 use kbo_certs::jks::Jks;
 use kbo_certs::pkcs12::{Pkcs12, Profile};
 use kbo_certs::{Expectation, Options, WildcardSet, check};
@@ -302,7 +305,7 @@ pub fn manifest(data: &[u8]) {
 
 /// Parses the bytes as the `meta.properties` of a log dir.
 pub fn meta_properties(data: &[u8]) {
-    let _ = metaprops::parse(&String::from_utf8_lossy(data));
+    let _ = meta_properties::parse(&String::from_utf8_lossy(data));
 }
 
 /// Names of files, directories, nodes and backups. An accepted name must be displayed unchanged.

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::sync::OnceLock;
 
-use kbo_archive::chunked::{Chunk, MAGIC, Writer, compress};
-use kbo_archive::file_list;
-use kbo_archive::repack::{Item, ItemKind};
+use kbo_archive::format::chunked::{Chunk, MAGIC, Writer, compress};
+use kbo_archive::format::file_list;
+use kbo_archive::format::repack::{Item, ItemKind};
 use kbo_core::inventory::Dataset;
 use kbo_core::manifest::{ArchiveRecord, FileRecord, Manifest, Sha256};
 use kbo_transport::agent::proto::{Frame, Hello, encode};

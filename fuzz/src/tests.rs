@@ -121,7 +121,9 @@ fn the_seeds_are_understood() {
     let sound = seeds::sound_archive();
     let mut entries = sound.files.iter().cloned().map(Ok);
     let findings =
-        kbo_archive::reader::verify_archive(&sound.record, &mut entries, &mut &*sound.bytes, &|_| {}, &|| false);
+        kbo_archive::format::reader::verify_archive(&sound.record, &mut entries, &mut &*sound.bytes, &|_| {}, &|| {
+            false
+        });
     let findings = findings.unwrap();
     assert!(findings.is_empty(), "{findings:?}");
     let files = seeds::pem_set().remove(0);

@@ -144,6 +144,10 @@ impl<T, E: Into<io::Error>> At<T> for Result<T, E> {
     }
 }
 
+pub(crate) fn failed_to_write(source: io::Error) -> Error {
+    Error::Stream { doing: "write", source }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -5,8 +5,8 @@ use std::collections::BinaryHeap;
 use std::io::Write;
 
 use kbo_archive::Error as ArchiveError;
-use kbo_archive::chunked::{Chunk, Outline};
-use kbo_archive::repack::{Item, ItemKind, Parts};
+use kbo_archive::format::chunked::{Chunk, Outline};
+use kbo_archive::format::repack::{Item, ItemKind, Parts};
 use kbo_core::manifest::{Hashed, Sha256};
 
 use crate::error::Error;

@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use kbo_archive::chunk::has_batches;
+use kbo_archive::format::chunk::has_batches;
 use kbo_core::ids::ClusterName;
 use kbo_core::inventory::Dataset;
 use kbo_core::manifest::{ArchiveRecord, Sha256};

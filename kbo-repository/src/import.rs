@@ -6,8 +6,8 @@ use std::io::{self, Read};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use kbo_archive::node::writer::Options;
 use kbo_archive::store::{Receiver, Transfer, recode_into, unpack};
-use kbo_archive::writer::Options;
 use kbo_core::manifest::{ArchiveRecord, FORMAT, Manifest, Sha256};
 use kbo_core::ports::store::{BackupWriter, Pin, StoreError, Stored};
 use kbo_core::ports::stream::{ByteSource, StreamError};

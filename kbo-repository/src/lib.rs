@@ -9,7 +9,7 @@
 //! ```
 //!
 //! [`Store`] keeps one cluster's backups in it. Archives are split into files (`dataset`) and these into chunks that replicas
-//! share (`kbo_archive::chunk`), and are reassembled byte for byte. A backup exists once its snapshot does.
+//! share (`kbo_archive::format::chunk`), and are reassembled byte for byte. A backup exists once its snapshot does.
 
 mod append_only;
 mod backend;

@@ -3,8 +3,8 @@
 use std::io::{self, Write};
 
 use bytes::Bytes;
-use kbo_archive::chunked::{Chunk, Writer};
-use kbo_archive::repack::{Assembler, Item};
+use kbo_archive::format::chunked::{Chunk, Writer};
+use kbo_archive::format::repack::{Assembler, Item};
 use kbo_core::manifest::Sha256;
 
 use crate::backend::Kind;

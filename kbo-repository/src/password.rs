@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::{fs, io};
 
-use kbo_archive::regular;
+use kbo_archive::disk::regular;
 use kbo_core::config::repository::Password;
 use kbo_core::secret::Secret;
 

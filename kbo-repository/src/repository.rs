@@ -5,7 +5,7 @@ use std::io::{ErrorKind, Read};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use kbo_archive::chunk::CutKey;
+use kbo_archive::format::chunk::CutKey;
 use kbo_core::manifest::Sha256;
 use kbo_core::secret::Secret;
 use serde::Serialize;

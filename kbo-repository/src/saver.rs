@@ -5,7 +5,7 @@ use std::collections::hash_map::Entry;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kbo_archive::Error as ArchiveError;
-use kbo_archive::chunked::{Chunk, check, is_common};
+use kbo_archive::format::chunked::{Chunk, check, is_common};
 use kbo_core::manifest::Sha256;
 
 use crate::crypto::hash;

@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use kbo_archive::store::{Held, Pruned, Served, ServedWriter, space_at, verify_held};
-use kbo_archive::{file_list, reader};
+use kbo_archive::format::{file_list, reader};
+use kbo_archive::store::{ArchiveSource, Pruned, Served, ServedWriter, space_at, verify_held};
 use kbo_core::config::repository::{LOCK_WAIT, Password, Repository as Settings};
 use kbo_core::health::Verdict;
 use kbo_core::ids::{BackupId, ClusterName};
@@ -331,7 +331,7 @@ struct InRepository {
     backup: Backup,
 }
 
-impl Held for InRepository {
+impl ArchiveSource for InRepository {
     fn archive<'a>(&'a self, archive: &'a ArchiveRecord) -> Result<Box<dyn std::io::Read + 'a>, String> {
         match outgoing(&self.repository, &self.backup, archive, None) {
             Ok(archive) => Ok(Box::new(archive)),

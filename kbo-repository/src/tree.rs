@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use jiff::Timestamp;
-use kbo_archive::repack::{Item, ItemKind};
+use kbo_archive::format::repack::{Item, ItemKind};
 use kbo_core::manifest::Sha256;
 use serde::{Deserialize, Serialize};
 

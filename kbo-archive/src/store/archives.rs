@@ -13,8 +13,8 @@ use rustix::io::Errno;
 use super::document;
 use super::durable::{format, io as failed};
 use super::layout::Layout;
-use crate::file_list;
-use crate::reader::Entries;
+use crate::format::file_list;
+use crate::format::reader::Entries;
 
 /// The archives of one backup.
 pub(super) struct Archives {

@@ -15,7 +15,8 @@ use sha2::Digest;
 
 use super::durable::{format, io};
 use super::verify::sums_findings;
-use crate::{records, regular};
+use crate::disk::regular;
+use crate::format::paths;
 
 /// The commit record's file name, and that of the checksums.
 pub(super) use kbo_core::ports::whole::{MANIFEST, SUMS};
@@ -137,7 +138,7 @@ pub(super) fn check(manifest: &Manifest, id: &BackupId) -> Result<(), String> {
         if !owners.insert((&archive.node, archive.dataset)) {
             return Err(format!("two archives hold the {} of {}", archive.dataset, archive.node));
         }
-        records::check_dirs(&archive.dirs).map_err(|error| format!("archive `{name}`: {error}"))?;
+        paths::check_dirs(&archive.dirs).map_err(|error| format!("archive `{name}`: {error}"))?;
         let is_listed = archive.list.is_some_and(|list| list.size <= archive.size);
         if archive.dir_sizes.len() != archive.dirs.len() || (manifest.format > OLDEST_FORMAT && !is_listed) {
             return Err(format!(

@@ -13,8 +13,8 @@ use kbo_core::ports::store::StoreError;
 
 use super::durable::{format, remove_file, replace, sync_dir};
 use super::layout::Layout;
-use super::{document, keep, sealed};
-use crate::regular;
+use super::{document, pins, sealed};
+use crate::disk::regular;
 
 pub(super) const HEALTH: &str = "health.json";
 pub(super) const HEALTH_TEMP: &str = ".health.json.tmp";
@@ -40,12 +40,12 @@ pub(super) fn read(dir: &Path) -> Health {
 /// Records a verdict in every folder of a backup.
 pub(super) fn note(layout: &Layout, id: &BackupId, verdict: &Verdict) -> Result<(), StoreError> {
     // Most verdicts change nothing, and need no store that can be written.
-    let folders = keep::committed(layout, id)?;
+    let folders = pins::committed(layout, id)?;
     if folders.iter().all(|found| changed(&found.dir, id, verdict).is_none()) {
         return Ok(());
     }
     let _alone = layout.hold()?;
-    for found in keep::committed(layout, id)? {
+    for found in pins::committed(layout, id)? {
         let path = found.dir.join(HEALTH);
         match changed(&found.dir, id, verdict) {
             None => {}

@@ -37,7 +37,7 @@ pub(super) fn acceptance(layout: &Layout, cluster: &ClusterName) -> Result<Accep
 }
 
 pub(super) fn read_note(path: &Path) -> Result<Option<Note>, StoreError> {
-    let file = match crate::regular::open(path) {
+    let file = match crate::disk::regular::open(path) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(failed("open", path)(error)),

@@ -78,7 +78,7 @@ pub(super) fn open_all(layout: &Layout, cluster: &ClusterName) -> Result<Vec<Dir
 }
 
 fn open_existing(path: &Path) -> Result<File, StoreError> {
-    crate::regular::open_as(path, OpenOptions::new().read(true).write(true)).map_err(failed("open", path))
+    crate::disk::regular::open_as(path, OpenOptions::new().read(true).write(true)).map_err(failed("open", path))
 }
 
 /// Whether the process that created the journal is alive. The check briefly takes a shared lock, which does not disturb
@@ -159,7 +159,7 @@ impl Lines {
     }
 
     fn text(&self) -> Result<Vec<u8>, StoreError> {
-        crate::regular::read(&self.path, LONGEST).map_err(failed("read", &self.path))
+        crate::disk::regular::read(&self.path, LONGEST).map_err(failed("read", &self.path))
     }
 
     fn read<T: DeserializeOwned>(&self) -> Result<Vec<T>, StoreError> {
@@ -212,7 +212,7 @@ fn is_torn(line: &[u8]) -> bool {
 /// The length up to the end of the last complete line.
 fn whole_length(file: &File) -> io::Result<u64> {
     let length = file.metadata()?.len();
-    crate::regular::check_length(length, LONGEST)?;
+    crate::disk::regular::check_length(length, LONGEST)?;
     let mut text = vec![0; usize::try_from(length).map_err(io::Error::other)?];
     file.read_exact_at(&mut text, 0)?;
     let last = text.split_inclusive(|c| *c == b'\n').next_back().unwrap_or_default();
@@ -222,7 +222,7 @@ fn whole_length(file: &File) -> io::Result<u64> {
 /// Returns what is wrong with a journal. The last line may be incomplete, since the run may still be writing it or may
 /// have died.
 pub(super) fn finding(path: &Path) -> Option<String> {
-    match crate::regular::read(path, LONGEST) {
+    match crate::disk::regular::read(path, LONGEST) {
         // The run has ended since the folder was read.
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         Err(error) => Some(error.to_string()),

@@ -30,7 +30,7 @@ impl DirStore {
 /// Reads the last runs; empty if none has been recorded.
 pub(super) fn read(layout: &Layout, cluster: &ClusterName, kind: &str) -> Result<LastRuns, StoreError> {
     let path = layout.last_runs(cluster, kind);
-    let file = match crate::regular::open(&path) {
+    let file = match crate::disk::regular::open(&path) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(LastRuns::default()),
         Err(error) => return Err(failed("open", &path)(error)),
@@ -44,7 +44,7 @@ pub(super) fn read(layout: &Layout, cluster: &ClusterName, kind: &str) -> Result
 
 /// Returns what is wrong with a file of last runs.
 pub(super) fn finding(path: &Path) -> Option<String> {
-    let read = crate::regular::read_to_string(path, LONGEST).map_err(|error| error.to_string());
+    let read = crate::disk::regular::read_to_string(path, LONGEST).map_err(|error| error.to_string());
     read.and_then(|text| sealed::unseal::<LastRuns>(text.as_bytes())).err()
 }
 

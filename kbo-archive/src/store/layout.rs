@@ -195,7 +195,7 @@ impl Layout {
 
     /// Returns what is wrong with `kbo-store.json`, checking every byte.
     pub(super) fn record_finding(&self) -> Option<String> {
-        let text = match crate::regular::read_to_string(&self.root.join(STORE_FILE), LONGEST_RECORD) {
+        let text = match crate::disk::regular::read_to_string(&self.root.join(STORE_FILE), LONGEST_RECORD) {
             Ok(text) => text,
             Err(error) => return Some(format!("{STORE_FILE} cannot be read: {error}")),
         };
@@ -205,7 +205,7 @@ impl Layout {
 
     fn record(&self) -> Result<Option<StoreRecord>, StoreError> {
         let path = self.root.join(STORE_FILE);
-        let text = match crate::regular::read_to_string(&path, LONGEST_RECORD) {
+        let text = match crate::disk::regular::read_to_string(&path, LONGEST_RECORD) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(io("read", &path)(error)),
@@ -273,7 +273,7 @@ impl Layout {
     /// written yet.
     pub(super) fn id(&self) -> Result<Option<String>, StoreError> {
         let path = self.root.join(STORE_FILE);
-        let text = match crate::regular::read_to_string(&path, LONGEST_RECORD) {
+        let text = match crate::disk::regular::read_to_string(&path, LONGEST_RECORD) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(io("read", &path)(error)),

@@ -7,7 +7,7 @@ use kbo_core::manifest::{ArchiveRecord, Manifest};
 use kbo_core::ports::store::{Listed, Pin, Place, StoreError};
 
 use super::layout::{BackupFolder, Layout};
-use super::{document, health, keep};
+use super::{document, health, pins};
 
 /// All committed backups, oldest first. A backup with a damaged manifest is listed with the reason.
 pub(super) fn list(layout: &Layout) -> Result<Vec<Listed>, StoreError> {
@@ -75,7 +75,7 @@ fn missing(found: &BackupFolder, manifest: &Manifest) -> Option<String> {
 
 /// In `rotated/` a reason is ignored: it stayed behind when somebody moved the folder by hand.
 fn pin_of(found: &BackupFolder) -> Option<Pin> {
-    found.pinned.then(|| keep::read_pin(&found.dir)).flatten()
+    found.pinned.then(|| pins::read_pin(&found.dir)).flatten()
 }
 
 /// The error with its cause, since a listing has one line for it.

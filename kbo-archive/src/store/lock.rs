@@ -43,7 +43,7 @@ const LONGEST: u64 = 1 << 16;
 pub(super) fn take(layout: &Layout, cluster: &ClusterName, us: &LockOwner) -> Result<DirLock, StoreError> {
     let path = layout.cluster_lock(cluster);
     // Check an existing lock before creating anything. On a frozen disk, even creating what already exists would block.
-    if let Ok(file) = crate::regular::open_as(&path, OpenOptions::new().read(true).write(true)) {
+    if let Ok(file) = crate::disk::regular::open_as(&path, OpenOptions::new().read(true).write(true)) {
         try_lock(&file, &path, cluster)?;
     }
     layout.ensure()?;
@@ -209,7 +209,7 @@ fn write_record(file: &File, path: &Path, owner: &LockOwner) -> Result<(), Store
 /// Reads the owner's record; `None` if the file is empty, truncated or damaged. The record itself locks nobody out.
 fn read_record(path: &Path) -> Result<Option<LockOwner>, StoreError> {
     let mut text = vec![];
-    crate::regular::open(path)
+    crate::disk::regular::open(path)
         .and_then(|file| file.take(LONGEST).read_to_end(&mut text))
         .map_err(io("read", path))?;
     Ok(serde_json::from_slice(&text).ok())
@@ -218,7 +218,7 @@ fn read_record(path: &Path) -> Result<Option<LockOwner>, StoreError> {
 /// Returns what is wrong with a lock's record. One that is being written gets another look.
 pub(super) fn finding(path: &Path) -> Option<String> {
     for _ in 0..CHANGES_HANDS {
-        let text = match crate::regular::read_to_string(path, LONGEST) {
+        let text = match crate::disk::regular::read_to_string(path, LONGEST) {
             Ok(text) => text,
             Err(error) if error.kind() == ErrorKind::NotFound => return None,
             Err(error) => return Some(error.to_string()),

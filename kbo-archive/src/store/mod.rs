@@ -21,21 +21,22 @@
 mod archive;
 mod archives;
 mod control;
+mod deep;
 mod document;
 mod durable;
 mod health;
 mod identity;
 mod journal;
-mod keep;
 mod last;
 mod layout;
 mod list;
 mod lock;
 mod opened;
+mod pins;
 mod private;
 mod process;
 mod read;
-mod reading;
+mod read_lock;
 mod restores;
 mod sealed;
 mod select;
@@ -63,7 +64,7 @@ pub use process::{ProcessStore, Services, StoreProgram, serve};
 pub use select::{PassedOver, SelectError, Selected, Selector, Wanted, Why, mentions, select};
 pub use served::{Pruned, Served, ServedWriter};
 pub use transfer::{Receiver, Transfer, export, export_to_file, import, recode_into, recode_with_list, unpack};
-pub use verify::{Held, verify_backup, verify_deep, verify_held};
+pub use verify::{ArchiveSource, ArchiveSource as Held, verify_backup, verify_deep, verify_held};
 pub use verify_store::verify_store;
 
 use durable::{blocking, io};
@@ -179,17 +180,17 @@ impl BackupStore for DirStore {
 
     async fn pin(&self, id: &BackupId, pin: &Pin) -> Result<bool, StoreError> {
         let (layout, id, pin) = (self.layout.clone(), id.clone(), pin.clone());
-        blocking(move || keep::pin(&layout, &id, &pin)).await
+        blocking(move || pins::pin(&layout, &id, &pin)).await
     }
 
     async fn unpin(&self, id: &BackupId) -> Result<bool, StoreError> {
         let (layout, id) = (self.layout.clone(), id.clone());
-        blocking(move || keep::unpin(&layout, &id)).await
+        blocking(move || pins::unpin(&layout, &id)).await
     }
 
     async fn remove(&self, id: &BackupId) -> Result<(), StoreError> {
         let (layout, id) = (self.layout.clone(), id.clone());
-        blocking(move || keep::remove(&layout, &id)).await
+        blocking(move || pins::remove(&layout, &id)).await
     }
 
     async fn sweep(&self) -> Result<Vec<BackupId>, StoreError> {

@@ -5,17 +5,17 @@ use kbo_core::manifest::{ArchiveRecord, Manifest};
 use kbo_core::ports::store::StoreError;
 
 use super::archives::Archives;
-use super::reading::Reading;
-use super::{DirStore, document, reading};
+use super::read_lock::ReadLock;
+use super::{DirStore, document, read_lock};
 use crate::error::Error;
-use crate::seekable::Decoder;
+use crate::format::seekable::Decoder;
 use crate::topics::{Files, Opened, Watch, pass, pick, read_index};
 
 struct OpenBackup {
     manifest: Manifest,
     archives: Archives,
     /// Protects the backup from removal.
-    _reading: Reading,
+    _lock: ReadLock,
 }
 
 impl DirStore {
@@ -24,12 +24,12 @@ impl DirStore {
     /// # Errors
     /// Fails if there is no such backup, or its manifest cannot be used.
     pub fn look_into(&self, id: &BackupId) -> Result<Box<dyn Opened>, StoreError> {
-        let reading = reading::hold(&self.layout, id)?;
+        let reading = read_lock::hold(&self.layout, id)?;
         let manifest = document::read(&reading.found.dir, id)?;
         Ok(Box::new(OpenBackup {
             archives: Archives::open(&reading.found.dir, &manifest)?,
             manifest,
-            _reading: reading,
+            _lock: reading,
         }))
     }
 }

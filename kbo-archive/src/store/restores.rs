@@ -20,7 +20,7 @@ pub(super) fn path(layout: &Layout, cluster: &ClusterName) -> PathBuf {
 
 /// Empty if no restore has left anything.
 pub(super) fn read(path: &Path) -> Result<Restores, StoreError> {
-    let text = match crate::regular::read_to_string(path, LONGEST) {
+    let text = match crate::disk::regular::read_to_string(path, LONGEST) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Restores::default()),
         text => text.map_err(failed("read", path))?,
     };

@@ -110,7 +110,7 @@ pub(super) const CLAIMED: &[u8] = b"no backup until this file is gone: see docs/
 
 /// Returns what is wrong with a claim.
 pub(super) fn claim_finding(claim: &Path) -> Option<String> {
-    match crate::regular::read_to_string(claim, 1 << 10) {
+    match crate::disk::regular::read_to_string(claim, 1 << 10) {
         Ok(text) if [CLAIMED, CLAIM_OF_PINNED, b""].contains(&text.as_bytes()) => None,
         Ok(_) => {
             Some("the claim of an unfinished backup is damaged: remove it while no kbo command is running".to_owned())
@@ -121,7 +121,7 @@ pub(super) fn claim_finding(claim: &Path) -> Option<String> {
 }
 
 fn is_of_pinned(claim: &Path) -> bool {
-    crate::regular::read_to_string(claim, 1 << 10).is_ok_and(|text| text.as_bytes() == CLAIM_OF_PINNED)
+    crate::disk::regular::read_to_string(claim, 1 << 10).is_ok_and(|text| text.as_bytes() == CLAIM_OF_PINNED)
 }
 
 /// The state of a claim.
@@ -137,7 +137,7 @@ enum Claim {
 
 fn claim_of(claim: &Path) -> Result<Claim, StoreError> {
     // Opened for writing, since some network filesystems require that for an exclusive lock.
-    let file = match crate::regular::open_as(claim, OpenOptions::new().read(true).write(true)) {
+    let file = match crate::disk::regular::open_as(claim, OpenOptions::new().read(true).write(true)) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Claim::None),
         Err(error) => return Err(durable::io("open", claim)(error)),

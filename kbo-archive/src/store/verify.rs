@@ -22,10 +22,10 @@ use super::document::{self, MANIFEST, PIN, PIN_TEMP, SUMS};
 use super::durable::{blocking, io as failed};
 use super::health::{HEALTH, HEALTH_TEMP};
 use super::layout::BackupFolder;
-use super::{keep, reading};
+use super::{pins, read_lock};
 use crate::error::Error;
-use crate::reader::Entries;
-use crate::{deep, reader};
+use crate::format::reader::{self, Entries};
+use crate::store::deep;
 
 /// Findings per folder or archive that are reported. Further ones are only counted.
 const MOST_FINDINGS: usize = 100;
@@ -35,7 +35,7 @@ const LONGEST_FINDING: usize = 400;
 pub(super) const MAX_SUMS: u64 = 1 << 22;
 
 /// The source of the archives to verify. An error says why an archive is not available.
-pub trait Held: Sync {
+pub trait ArchiveSource: Sync {
     /// An archive's bytes.
     ///
     /// # Errors
@@ -49,7 +49,7 @@ pub trait Held: Sync {
     fn entries<'a>(&'a self, archive: &'a ArchiveRecord) -> Result<Box<Entries<'a>>, String>;
 }
 
-impl Held for Archives {
+impl ArchiveSource for Archives {
     fn archive<'a>(&'a self, archive: &'a ArchiveRecord) -> Result<Box<dyn Read + 'a>, String> {
         Ok(Box::new(self.file(archive)?))
     }
@@ -61,7 +61,7 @@ impl Held for Archives {
 
 /// Verifies the archives of a backup that is not in a folder. It blocks, and ends early once `cancelled` is true.
 pub fn verify_held(
-    held: &dyn Held,
+    held: &dyn ArchiveSource,
     manifest: &Manifest,
     depth: Depth,
     progress: &VerifyProgress,
@@ -107,7 +107,7 @@ async fn verify(
     let (layout, id, cancelled) = (store.layout.clone(), id.clone(), Arc::clone(&cancel.0));
     blocking(move || {
         // Protects the backup from removal while it is read.
-        let reading = reading::hold(&layout, &id)?;
+        let reading = read_lock::hold(&layout, &id)?;
         let mut report = VerifyReport {
             id: id.clone(),
             findings: vec![],
@@ -185,7 +185,7 @@ fn folder_findings(found: &BackupFolder, manifest: &Manifest) -> Result<Vec<Stri
         }
     }
     findings.sort();
-    if let Err(why) = keep::open_pin(dir) {
+    if let Err(why) = pins::open_pin(dir) {
         findings.push(format!("{PIN} is damaged: {why}; `kbo pin --reason TEXT` replaces it"));
     }
     if manifest.kind != found.kind {
@@ -200,7 +200,8 @@ fn folder_findings(found: &BackupFolder, manifest: &Manifest) -> Result<Vec<Stri
 /// Compares `SHA256SUMS` with the manifest. `sha256` is the hash of the manifest file.
 pub(super) fn sums_findings(dir: &Path, manifest: &Manifest, sha256: Sha256) -> Vec<String> {
     let mut text = String::new();
-    let read = crate::regular::open(&dir.join(SUMS)).and_then(|file| file.take(MAX_SUMS + 1).read_to_string(&mut text));
+    let read =
+        crate::disk::regular::open(&dir.join(SUMS)).and_then(|file| file.take(MAX_SUMS + 1).read_to_string(&mut text));
     match read {
         Ok(length) if length as u64 > MAX_SUMS => vec![format!("{SUMS} is larger than {MAX_SUMS} bytes")],
         Ok(_) => compare_sums(&text, manifest, sha256),
@@ -252,7 +253,7 @@ pub(super) fn compare_sums(text: &str, manifest: &Manifest, sha256: Sha256) -> V
 /// Verifies as many archives at once as there are processors, since the work is all decompressing and hashing. The
 /// report's own findings are the differences between replicas.
 fn verify_archives(
-    files: &dyn Held,
+    files: &dyn ArchiveSource,
     manifest: &Manifest,
     depth: Depth,
     progress: &VerifyProgress,
@@ -320,7 +321,7 @@ fn judged(read: &[(ArchiveVerdict, bool)], differences: &[String], depth: Depth)
 }
 
 fn verify_archive(
-    files: &dyn Held,
+    files: &dyn ArchiveSource,
     archive: &ArchiveRecord,
     walk: Option<&mut deep::Walk<'_>>,
     progress: &VerifyProgress,

@@ -20,8 +20,8 @@ use super::document::{self, MANIFEST, MANIFEST_TEMP, PIN, PIN_TEMP, SUMS, archiv
 use super::durable::{
     blocking, create_new, ensure_dir, format, io as failed, make_dir, open_or_create, remove_file, sync_dir, write_new,
 };
-use super::keep;
 use super::layout::Layout;
+use super::pins;
 use super::sweep::{CLAIM_OF_PINNED, CLAIMED, discard};
 
 /// A backup being written.
@@ -284,7 +284,7 @@ impl DirWriter {
 fn write_sums(shared: &Shared, sums: &str) -> Result<(), StoreError> {
     nothing_else(shared)?;
     if let Some(pin) = &shared.pin {
-        keep::write(&shared.dir, pin)?;
+        pins::write(&shared.dir, pin)?;
     }
     let path = shared.dir.join(SUMS);
     remove_file(&path)?;

@@ -7,10 +7,10 @@ use kbo_core::topics::{Held, Picture, Replica};
 
 use super::look::within;
 use super::opened::{Files, Opened, Watch};
-use super::records::{Entry, Record, records};
 use crate::error::Error;
-use crate::rules::segment_file;
-use crate::segment::{CONTROL, HEADER, Header, Keep, Passed, TRANSACTIONAL, Verifier};
+use crate::kafka::records::{Entry, Record, records};
+use crate::kafka::rules::segment_file;
+use crate::kafka::segment::{CONTROL, HEADER, Header, Keep, RecordBatch, TRANSACTIONAL, Verifier};
 
 /// Which records of a topic to read.
 #[derive(Debug, Clone)]
@@ -54,7 +54,7 @@ pub fn cat(
             by_archive.entry(source).or_default().push(replica);
         }
     }
-    let mut reading = Reading {
+    let mut reader = RecordReader {
         chosen,
         replicas: BTreeMap::new(),
         segment: None,
@@ -66,12 +66,12 @@ pub fn cat(
             continue;
         };
         let folders: Vec<String> = replicas.iter().map(|replica| replica.folder.clone()).collect();
-        reading.replicas = replicas
+        reader.replicas = replicas
             .into_iter()
             .map(|replica| (replica.folder.as_str(), Visible::of(replica, chosen)))
             .collect();
-        match backup.read(archive, Some(&folders), &mut reading, watch) {
-            Err(Error::Interrupted) if reading.is_over => return Ok(()),
+        match backup.read(archive, Some(&folders), &mut reader, watch) {
+            Err(Error::Interrupted) if reader.is_over => return Ok(()),
             read => read.map_err(|error| within(archive, error))?,
         }
     }
@@ -115,7 +115,7 @@ impl<'a> Visible<'a> {
     }
 
     /// Whether a batch contains records that consumers see.
-    fn shows(&self, batch: &Passed<'_>) -> bool {
+    fn shows(&self, batch: &RecordBatch<'_>) -> bool {
         let is_in_range = batch.last >= self.offsets.start;
         let Ok(header) = <&[u8; HEADER]>::try_from(batch.header) else {
             return is_in_range;
@@ -130,7 +130,7 @@ impl<'a> Visible<'a> {
     }
 }
 
-struct Reading<'a, 't> {
+struct RecordReader<'a, 't> {
     chosen: &'a Chosen,
     /// The replicas of the current archive, by folder.
     replicas: BTreeMap<&'a str, Visible<'a>>,
@@ -141,7 +141,7 @@ struct Reading<'a, 't> {
     is_over: bool,
 }
 
-impl Files for Reading<'_, '_> {
+impl Files for RecordReader<'_, '_> {
     fn begin(&mut self, path: &str, _: u64) -> Result<bool, Error> {
         let (folder, file) = path.rsplit_once('/').unwrap_or(("", path));
         let (Some(visible), Some((base, "log"))) = (self.replicas.get(folder), segment_file(file)) else {

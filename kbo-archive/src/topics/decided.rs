@@ -12,7 +12,7 @@ use kbo_core::topics::{COMMITS, Committed, Picture, Replica};
 use super::cat::{Chosen, cat};
 use super::opened::{Opened, Watch};
 use crate::error::Error;
-use crate::metadata::{Malformed, Reader};
+use crate::kafka::metadata::{Malformed, Reader};
 
 const STATES: &str = "__transaction_state";
 /// Kafka's `TransactionState.PREPARE_COMMIT`.

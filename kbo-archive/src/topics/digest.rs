@@ -12,10 +12,10 @@ use sha2::Digest as _;
 
 use super::look::within;
 use super::opened::{Files, Opened, Watch};
-use super::records::{Entry, records};
 use crate::error::Error;
-use crate::rules::segment_file;
-use crate::segment::{CONTROL, HEADER, Header, Keep, Passed, Verifier};
+use crate::kafka::records::{Entry, records};
+use crate::kafka::rules::segment_file;
+use crate::kafka::segment::{CONTROL, HEADER, Header, Keep, RecordBatch, Verifier};
 
 /// A replica, and some of its offsets.
 pub type Excerpt = (Held, Range<i64>);
@@ -70,7 +70,7 @@ impl Digest {
         verifier.finish().map_or(Ok(()), |damage| Err(Error::Damaged(damage)))
     }
 
-    fn add(&mut self, batch: &Passed<'_>) -> Result<(), Error> {
+    fn add(&mut self, batch: &RecordBatch<'_>) -> Result<(), Error> {
         let header = <&[u8; HEADER]>::try_from(batch.header).ok().map(Header::parse);
         // A compressed message of the old formats does not tell its first offset.
         if batch.last < self.offsets.start || header.is_some() && batch.first >= self.offsets.end {

@@ -8,13 +8,14 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use kbo_core::topics::Holdings;
 
-use super::gather::Gatherer;
-use super::index;
+use crate::disk::regular;
 use crate::error::{At, Error};
-use crate::rules::segment_file;
-use crate::segment::{self, Header, Keep, Verifier};
-use crate::work::DirSpec;
-use crate::{metadata, records, regular};
+use crate::format::paths;
+use crate::kafka::indexer::Indexer;
+use crate::kafka::rules::segment_file;
+use crate::kafka::segment::{self, Header, Keep, Verifier};
+use crate::kafka::{index, metadata};
+use crate::node::work::DirSpec;
 
 /// Gathers what a node's log dirs hold: topics, ACLs, users, committed offsets, and the first and last offset of each replica. Returns an
 /// index in Base64. Replicas are not read, so it has no numbers of records, and only the time of each oldest segment.
@@ -22,33 +23,33 @@ use crate::{metadata, records, regular};
 /// # Errors
 /// Fails if a log dir cannot be read.
 pub fn gather(log_dirs: &[DirSpec]) -> Result<String, Error> {
-    let mut gatherer = Gatherer::default();
+    let mut indexer = Indexer::default();
     let mut metadata = None;
     for (number, spec) in log_dirs.iter().enumerate() {
         if metadata.is_none() {
             let image = metadata::read_in(&spec.path).map_err(Error::Damaged)?;
             metadata = image.map(|image| image.metadata());
         }
-        let prefix = records::prefix(number, log_dirs.len());
+        let prefix = paths::prefix(number, log_dirs.len());
         for name in names(&spec.path)? {
             let (path, place) = (spec.path.join(&name), format!("{prefix}{name}"));
             if !path.is_dir() {
-                note(&mut gatherer, &place, &path)?;
+                note(&mut indexer, &place, &path)?;
                 continue;
             }
             let files = names(&path)?;
             for file in &files {
-                note(&mut gatherer, &format!("{place}/{file}"), &path.join(file))?;
+                note(&mut indexer, &format!("{place}/{file}"), &path.join(file))?;
             }
             if let Some(header) = last_batch(&path, files.iter().rev()) {
-                gatherer.tail(&header);
+                indexer.tail(&header);
             }
             if let Some(header) = last_batch(&path, files.iter()) {
-                gatherer.oldest(&header);
+                indexer.oldest(&header);
             }
         }
     }
-    Ok(STANDARD.encode(gatherer.finish(metadata)))
+    Ok(STANDARD.encode(indexer.finish(metadata)))
 }
 
 /// Parses what [`gather`] has returned.
@@ -97,18 +98,18 @@ fn names(dir: &Path) -> Result<Vec<String>, Error> {
     Ok(names)
 }
 
-/// Passes a file to the gatherer. Of segments, only committed offsets are read.
-fn note(gatherer: &mut Gatherer, place: &str, path: &Path) -> Result<(), Error> {
+/// Passes a file to the indexer. Of segments, only committed offsets are read.
+fn note(indexer: &mut Indexer, place: &str, path: &Path) -> Result<(), Error> {
     let is_gone = |error: &io::Error| error.kind() == io::ErrorKind::NotFound;
     let size = match fs::metadata(path) {
         Err(error) if is_gone(&error) => return Ok(()),
         meta => meta.at("access", path)?.len(),
     };
-    gatherer.begin(place, size);
+    indexer.begin(place, size);
     let is_segment = place.ends_with(".log");
     let is_wanted = match is_segment {
-        true => gatherer.keep() == Keep::All,
-        false => gatherer.wants_text(),
+        true => indexer.keep() == Keep::All,
+        false => indexer.wants_text(),
     };
     if is_wanted {
         let mut file = match regular::open(path) {
@@ -120,11 +121,11 @@ fn note(gatherer: &mut Gatherer, place: &str, path: &Path) -> Result<(), Error> 
         loop {
             match file.read(&mut buffer).at("read", path)? {
                 0 => break,
-                count if is_segment => verifier.feed_each(&buffer[..count], &mut |batch| gatherer.batch(&batch)),
-                count => gatherer.text(&buffer[..count]),
+                count if is_segment => verifier.feed_each(&buffer[..count], &mut |batch| indexer.batch(&batch)),
+                count => indexer.text(&buffer[..count]),
             }
         }
     }
-    gatherer.end();
+    indexer.end();
     Ok(())
 }

@@ -7,12 +7,12 @@ use kbo_core::inventory::Dataset;
 use kbo_core::manifest::ArchiveRecord;
 use kbo_core::topics::{Holdings, Metadata, Picture};
 
-use super::gather::Gatherer;
-use super::index;
 use super::opened::{Files, Opened, Watch};
 use crate::error::Error;
-use crate::metadata::{self, Part};
-use crate::segment::Verifier;
+use crate::kafka::index;
+use crate::kafka::indexer::Indexer;
+use crate::kafka::metadata::{self, Part};
+use crate::kafka::segment::Verifier;
 
 /// The folder of the metadata log in a log dir.
 pub(super) const METADATA: &str = "__cluster_metadata-0";
@@ -90,7 +90,7 @@ fn scan(backup: &dyn Opened, archive: &ArchiveRecord, watch: &Watch<'_>) -> Resu
         .read(archive, None, &mut scan, watch)
         .map_err(|error| within(archive, error))?;
     let metadata = scan.read_metadata();
-    match scan.gatherer.finish(metadata) {
+    match scan.indexer.finish(metadata) {
         empty if empty.is_empty() => Ok(Holdings::default()),
         index => index::parse(&index),
     }
@@ -98,7 +98,7 @@ fn scan(backup: &dyn Opened, archive: &ArchiveRecord, watch: &Watch<'_>) -> Resu
 
 #[derive(Default)]
 struct Scan {
-    gatherer: Gatherer,
+    indexer: Indexer,
     verifier: Option<Verifier>,
     /// The files of the metadata log, by name.
     metadata: BTreeMap<String, Vec<u8>>,
@@ -137,7 +137,7 @@ impl Files for Scan {
     fn begin(&mut self, path: &str, size: u64) -> Result<bool, Error> {
         let (folder, file) = path.rsplit_once('/').unwrap_or(("", path));
         let is_metadata = folder.rsplit('/').next() == Some(METADATA);
-        self.gatherer.begin(path, size);
+        self.indexer.begin(path, size);
         self.passing = None;
         self.verifier = None;
         if is_metadata {
@@ -146,25 +146,25 @@ impl Files for Scan {
                 self.passing = Some(file.to_owned());
             }
         } else if file.ends_with(".log") {
-            self.verifier = Some(Verifier::default().keeping(self.gatherer.keep()));
+            self.verifier = Some(Verifier::default().keeping(self.indexer.keep()));
         }
         Ok(true)
     }
 
     fn content(&mut self, bytes: &[u8]) -> Result<(), Error> {
-        let gatherer = &mut self.gatherer;
+        let indexer = &mut self.indexer;
         if let Some(file) = &self.passing {
             self.metadata.entry(file.clone()).or_default().extend_from_slice(bytes);
         } else if let Some(verifier) = &mut self.verifier {
-            verifier.feed_each(bytes, &mut |batch| gatherer.batch(&batch));
+            verifier.feed_each(bytes, &mut |batch| indexer.batch(&batch));
         } else {
-            gatherer.text(bytes);
+            indexer.text(bytes);
         }
         Ok(())
     }
 
     fn end(&mut self) -> Result<(), Error> {
-        self.gatherer.end();
+        self.indexer.end();
         Ok(())
     }
 }

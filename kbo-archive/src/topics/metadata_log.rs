@@ -9,8 +9,8 @@ use kbo_core::manifest::ArchiveRecord;
 use super::look::{METADATA, count_metadata, within};
 use super::opened::{Files, Opened, Watch};
 use crate::error::Error;
-use crate::metadata::{self, Image, Part};
-use crate::records;
+use crate::format::paths;
+use crate::kafka::metadata::{self, Image, Part};
 
 /// The state at the end of the metadata log in an archive of data; `None` if it has no such log.
 ///
@@ -18,7 +18,7 @@ use crate::records;
 /// Fails if the archive cannot be read, or if it or the log is damaged.
 pub fn metadata_log(backup: &dyn Opened, archive: &ArchiveRecord, watch: &Watch<'_>) -> Result<Option<Image>, Error> {
     let dirs = archive.dirs.iter();
-    let folders: Vec<String> = dirs.map(|dir| records::archive_path(&dir.prefix, METADATA)).collect();
+    let folders: Vec<String> = dirs.map(|dir| paths::archive_path(&dir.prefix, METADATA)).collect();
     let mut log = Log::default();
     let read = backup.read(archive, Some(&folders), &mut log, watch);
     read.map_err(|error| within(archive, error))?;

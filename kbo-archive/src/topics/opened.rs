@@ -5,8 +5,8 @@ use std::io::Read;
 use kbo_core::manifest::{ArchiveRecord, Manifest};
 
 use crate::error::Error;
-use crate::reader::{Handler, unpack};
-use crate::tarfmt::{Item, ItemKind};
+use crate::format::reader::{Handler, unpack};
+use crate::format::tar::{Item, ItemKind};
 
 /// A committed backup, open for reading. It is not removed as long as this value exists. All methods block.
 pub trait Opened: Send + Sync {
@@ -72,7 +72,7 @@ pub fn pass(
     files: &mut dyn Files,
     watch: &Watch<'_>,
 ) -> Result<(), Error> {
-    let mut passing = Passing {
+    let mut passing = FolderFilter {
         left: folders.map(<[String]>::to_vec),
         folder: None,
         is_wanted: false,
@@ -87,7 +87,7 @@ pub fn pass(
 }
 
 /// Picks the wanted files out of an archive.
-struct Passing<'a> {
+struct FolderFilter<'a> {
     /// Folders that have not been found yet; `None` if all files are wanted.
     left: Option<Vec<String>>,
     /// The wanted folder whose files are passing.
@@ -98,7 +98,7 @@ struct Passing<'a> {
     files: &'a mut dyn Files,
 }
 
-impl Passing<'_> {
+impl FolderFilter<'_> {
     /// Whether a file is in one of the folders. Files of a folder follow each other.
     fn is_in_folder(&mut self, path: &str) -> Result<bool, Error> {
         let Some(left) = &mut self.left else { return Ok(true) };
@@ -118,7 +118,7 @@ impl Passing<'_> {
     }
 }
 
-impl Handler for Passing<'_> {
+impl Handler for FolderFilter<'_> {
     fn begin(&mut self, item: &Item) -> Result<(), Error> {
         self.is_wanted = match item.kind {
             ItemKind::File { size } => self.is_in_folder(&item.path)? && self.files.begin(&item.path, size)?,

@@ -11,9 +11,9 @@ use sha2::Digest;
 
 use super::opened::{Files, Watch};
 use crate::error::Error;
-use crate::reader::Entries;
-use crate::seekable::Decoder;
-use crate::tarfmt::{Item, padding};
+use crate::format::reader::Entries;
+use crate::format::seekable::Decoder;
+use crate::format::tar::{Item, padding};
 
 const PIECE: usize = 256 << 10;
 

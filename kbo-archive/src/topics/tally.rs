@@ -9,11 +9,11 @@ use std::path::Path;
 
 use sha2::Digest;
 
-use super::records::records;
+use crate::disk::regular;
 use crate::error::{At, Error};
-use crate::regular;
-use crate::rules::segment_file;
-use crate::segment::{CONTROL, HEADER, Header, Keep, Passed, Verifier};
+use crate::kafka::records::records;
+use crate::kafka::rules::segment_file;
+use crate::kafka::segment::{CONTROL, HEADER, Header, Keep, RecordBatch, Verifier};
 
 /// Sums up the batches that have offsets in a range.
 #[derive(Debug, Clone)]
@@ -89,7 +89,7 @@ impl Tally {
     }
 
     /// Returns false for a batch that is outside the range, or was taken before.
-    fn take(&mut self, batch: &Passed<'_>) -> bool {
+    fn take(&mut self, batch: &RecordBatch<'_>) -> bool {
         if batch.last < self.next || batch.first >= self.range.end {
             return false;
         }
@@ -102,7 +102,7 @@ impl Tally {
     }
 }
 
-fn header(batch: &Passed<'_>) -> Option<Header> {
+fn header(batch: &RecordBatch<'_>) -> Option<Header> {
     <&[u8; HEADER]>::try_from(batch.header).ok().map(Header::parse)
 }
 
@@ -162,7 +162,7 @@ pub fn tally(dir: &Path, tallies: &mut [Tally], whole: bool, progress: &dyn Fn(u
 }
 
 impl Counted {
-    fn add(&mut self, batch: &Passed<'_>) {
+    fn add(&mut self, batch: &RecordBatch<'_>) {
         let end = batch.last.saturating_add(1);
         let count = match header(batch) {
             Some(header) if header.attributes & CONTROL != 0 => 0,

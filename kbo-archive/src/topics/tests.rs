@@ -7,10 +7,11 @@ use std::ops::Range;
 use kbo_core::manifest::{ArchiveRecord, Manifest};
 use kbo_core::topics::{Codec, Transaction};
 
-use super::gather::Gatherer;
 use super::*;
 use crate::error::Error;
-use crate::segment::Verifier;
+use crate::format::index_frame::frame;
+use crate::kafka::indexer::Indexer;
+use crate::kafka::segment::Verifier;
 
 const SEGMENT: &[u8] = include_bytes!("../../testdata/records/00000000000000000000.log");
 /// What the library itself reads from the segment.
@@ -29,14 +30,14 @@ fn line(record: &Record<'_>) -> String {
 
 /// The index of a replica with this segment.
 fn gathered(segment: &[u8], portion: usize) -> Vec<u8> {
-    let mut gatherer = Gatherer::default();
-    gatherer.begin("1/orders-3/00000000000000000000.log", segment.len() as u64);
-    let mut verifier = Verifier::default().keeping(gatherer.keep());
+    let mut indexer = Indexer::default();
+    indexer.begin("1/orders-3/00000000000000000000.log", segment.len() as u64);
+    let mut verifier = Verifier::default().keeping(indexer.keep());
     for bytes in segment.chunks(portion) {
-        verifier.feed_each(bytes, &mut |batch| gatherer.batch(&batch));
+        verifier.feed_each(bytes, &mut |batch| indexer.batch(&batch));
     }
     assert_eq!(verifier.finish(), None);
-    gatherer.end();
+    indexer.end();
     for (path, text) in [
         (
             "1/orders-3/partition.metadata",
@@ -48,11 +49,11 @@ fn gathered(segment: &[u8], portion: usize) -> Vec<u8> {
         ("0/log-start-offset-checkpoint", "0\n1\norders 3 9\n"),
         ("1/cleaner-offset-checkpoint", "0\n0\n"),
     ] {
-        gatherer.begin(path, text.len() as u64);
-        gatherer.text(text.as_bytes());
-        gatherer.end();
+        indexer.begin(path, text.len() as u64);
+        indexer.text(text.as_bytes());
+        indexer.end();
     }
-    gatherer.finish(None)
+    indexer.finish(None)
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 
-use kbo_archive::regular;
+use kbo_archive::disk::regular;
 use rustix::fs::{Advice, fadvise};
 
 use super::{Backend, Entry, Kind, LONGEST};
@@ -114,7 +114,7 @@ impl Backend for Directory {
             self.hand_to_owner(file);
             file.write_all(bytes)
         };
-        let write = || kbo_archive::atomic::write(&path, &temp, 0o400, fill);
+        let write = || kbo_archive::disk::atomic::write(&path, &temp, 0o400, fill);
         let file = match write() {
             // Whoever else has made the repository need not have made all folders.
             Err(error) if error.kind() == io::ErrorKind::NotFound && self.root.is_dir() => {

@@ -23,7 +23,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::{OnceCell, Semaphore, oneshot};
 use tokio::task::AbortHandle;
 
-use super::failed::Failed;
+use super::error::Failed;
 use super::handles::{ProcessSource, ProcessWriter};
 use super::patience::expired;
 use super::program::StoreProgram;

@@ -12,7 +12,7 @@
 mod bucket;
 mod client;
 mod control;
-mod failed;
+mod error;
 mod handles;
 mod patience;
 mod program;

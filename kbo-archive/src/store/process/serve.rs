@@ -18,7 +18,7 @@ use kbo_core::ports::stream::{ByteSource, CutKey, Query};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-use super::failed::Failed;
+use super::error::Failed;
 use super::wire::{Call, Frame, Kind};
 use crate::store::DirStore;
 use crate::store::durable::{blocking, format, io as failed};
@@ -91,7 +91,7 @@ pub async fn serve(
     let writer = std::thread::Builder::new().name("kbo-store-output".to_owned());
     writer.spawn(move || write_all(output, answers))?;
     let mut server = Server {
-        held: Arc::new(Held::default()),
+        handles: Arc::new(Handles::default()),
         control: None,
         store: None,
         services,
@@ -121,7 +121,7 @@ type Source = Arc<tokio::sync::Mutex<Box<dyn ByteSource>>>;
 
 /// The objects for which the client has handles.
 #[derive(Default)]
-struct Held {
+struct Handles {
     last: AtomicU64,
     locks: Mutex<HashMap<u64, Box<dyn StoreLock>>>,
     writers: Mutex<HashMap<u64, Arc<dyn ServedWriter>>>,
@@ -130,8 +130,8 @@ struct Held {
     archives: Mutex<HashMap<u64, UnboundedSender<Part>>>,
 }
 
-fn keep<T>(held: &Held, map: &Mutex<HashMap<u64, T>>, what: T) -> u64 {
-    let handle = held.last.fetch_add(1, Ordering::Relaxed) + 1;
+fn keep<T>(handles: &Handles, map: &Mutex<HashMap<u64, T>>, what: T) -> u64 {
+    let handle = handles.last.fetch_add(1, Ordering::Relaxed) + 1;
     map.lock().unwrap_or_else(PoisonError::into_inner).insert(handle, what);
     handle
 }
@@ -154,7 +154,7 @@ fn unknown() -> StoreError {
 }
 
 struct Server {
-    held: Arc<Held>,
+    handles: Arc<Handles>,
     /// The locks and journals; a repository has none.
     control: Option<DirStore>,
     store: Option<Arc<dyn Served>>,
@@ -167,7 +167,7 @@ impl Server {
         match frame.kind {
             // In order of arrival: each archive has its own queue.
             Kind::Data => {
-                if let Ok(archive) = get(&self.held.archives, frame.number) {
+                if let Ok(archive) = get(&self.handles.archives, frame.number) {
                     let _ = archive.send(Part::Piece(frame.body));
                 }
             }
@@ -198,11 +198,11 @@ impl Server {
             Call::Ask { archive, query } => self.ask(archive, number, Part::Query(number, query)),
             Call::Finish { archive } => self.ask(archive, number, Part::Finish(number)),
             Call::Drop { handle } => {
-                take(&self.held.archives, handle);
-                take(&self.held.sources, handle);
-                take(&self.held.journals, handle);
-                take(&self.held.writers, handle);
-                if let Some(lock) = take(&self.held.locks, handle) {
+                take(&self.handles.archives, handle);
+                take(&self.handles.sources, handle);
+                take(&self.handles.journals, handle);
+                take(&self.handles.writers, handle);
+                if let Some(lock) = take(&self.handles.locks, handle) {
                     // Dropping the lock clears its record on disk.
                     tokio::task::spawn_blocking(move || drop(lock));
                 }
@@ -215,7 +215,7 @@ impl Server {
                 let doing = PendingCall {
                     control: self.control.clone(),
                     store,
-                    held: Arc::clone(&self.held),
+                    handles: Arc::clone(&self.handles),
                     services: self.services,
                     out: self.out.clone(),
                     number,
@@ -227,7 +227,7 @@ impl Server {
 
     /// Puts a question about an archive behind the data that have arrived for it.
     fn ask(&self, archive: u64, number: u64, question: Part) {
-        let asked = get(&self.held.archives, archive);
+        let asked = get(&self.handles.archives, archive);
         if asked.is_err() || asked.is_ok_and(|archive| archive.send(question).is_err()) {
             answer::<()>(&self.out, number, &Err(unknown()));
         }
@@ -249,7 +249,7 @@ fn answer<T: Serialize>(out: &UnboundedSender<Frame>, number: u64, result: &Resu
 struct PendingCall {
     control: Option<DirStore>,
     store: Arc<dyn Served>,
-    held: Arc<Held>,
+    handles: Arc<Handles>,
     services: Services,
     out: UnboundedSender<Frame>,
     number: u64,
@@ -351,36 +351,36 @@ impl PendingCall {
         }?;
         Ok(Taken {
             took_over: lock.took_over().cloned(),
-            lock: keep(&self.held, &self.held.locks, lock),
+            lock: keep(&self.handles, &self.handles.locks, lock),
         })
     }
 
     async fn share(&self, lock: u64) -> Result<(), StoreError> {
-        let taken = take(&self.held.locks, lock).ok_or_else(unknown)?;
+        let taken = take(&self.handles.locks, lock).ok_or_else(unknown)?;
         let shared = taken.share().await;
-        put_back(&self.held.locks, lock, taken);
+        put_back(&self.handles.locks, lock, taken);
         shared
     }
 
     async fn release(&self, lock: u64) -> Result<(), StoreError> {
-        take(&self.held.locks, lock).ok_or_else(unknown)?.release().await
+        take(&self.handles.locks, lock).ok_or_else(unknown)?.release().await
     }
 
     async fn begin(&self, id: &BackupId, kind: BackupKind) -> Result<u64, StoreError> {
         let writer = self.store.begin_served(id, kind).await?;
-        Ok(keep(&self.held, &self.held.writers, writer))
+        Ok(keep(&self.handles, &self.handles.writers, writer))
     }
 
     async fn publish(&self, writer: u64, manifest: &Manifest) -> Result<(), StoreError> {
-        get(&self.held.writers, writer)?.publish(manifest).await
+        get(&self.handles.writers, writer)?.publish(manifest).await
     }
 
     async fn confirm(&self, writer: u64) -> Result<(), StoreError> {
-        get(&self.held.writers, writer)?.confirm().await
+        get(&self.handles.writers, writer)?.confirm().await
     }
 
     async fn abandon(&self, writer: u64) -> Result<(), StoreError> {
-        get(&self.held.writers, writer)?.abandon().await
+        get(&self.handles.writers, writer)?.abandon().await
     }
 
     async fn open(&self, id: &BackupId, archive: &str, for_node: bool) -> Result<u64, StoreError> {
@@ -389,30 +389,30 @@ impl PendingCall {
             false => self.store.open(id, archive).await,
         }?;
         Ok(keep(
-            &self.held,
-            &self.held.sources,
+            &self.handles,
+            &self.handles.sources,
             Arc::new(tokio::sync::Mutex::new(source)),
         ))
     }
 
     async fn append(&self, journal: u64, entry: &Entry) -> Result<(), StoreError> {
-        get(&self.held.journals, journal)?.append(entry).await
+        get(&self.handles.journals, journal)?.append(entry).await
     }
 
     async fn entries(&self, journal: u64) -> Result<Vec<Entry>, StoreError> {
-        get(&self.held.journals, journal)?.entries().await
+        get(&self.handles.journals, journal)?.entries().await
     }
 
     async fn readable_entries(&self, journal: u64) -> Result<Vec<Entry>, StoreError> {
-        get(&self.held.journals, journal)?.readable_entries().await
+        get(&self.handles.journals, journal)?.readable_entries().await
     }
 
     async fn set_aside(&self, journal: u64) -> Result<String, StoreError> {
-        get(&self.held.journals, journal)?.set_aside().await
+        get(&self.handles.journals, journal)?.set_aside().await
     }
 
     async fn close(&self, journal: u64) -> Result<(), StoreError> {
-        get(&self.held.journals, journal)?.close().await
+        get(&self.handles.journals, journal)?.close().await
     }
 
     fn answer<T: Serialize>(&self, result: &Result<T, StoreError>) {
@@ -423,22 +423,22 @@ impl PendingCall {
         Opened {
             run: journal.run().clone(),
             is_alive: journal.is_alive(),
-            journal: keep(&self.held, &self.held.journals, journal.into()),
+            journal: keep(&self.handles, &self.handles.journals, journal.into()),
         }
     }
 
     async fn create(&self, writer: u64, archive: &str) -> Result<Created, StoreError> {
-        let writer = get(&self.held.writers, writer)?;
+        let writer = get(&self.handles.writers, writer)?;
         let file = writer.create(archive).await?;
         let cut = file.cut();
         let (parts, arriving) = unbounded_channel();
-        let archive = keep(&self.held, &self.held.archives, parts);
+        let archive = keep(&self.handles, &self.handles.archives, parts);
         tokio::spawn(write_archive(archive, file, arriving, self.out.clone()));
         Ok(Created { archive, cut })
     }
 
     async fn next(&self, source: u64) {
-        let next = match get(&self.held.sources, source) {
+        let next = match get(&self.handles.sources, source) {
             Ok(source) => source.lock().await.next().await.map_err(StoreError::from),
             Err(error) => Err(error),
         };

@@ -48,7 +48,7 @@ pub(super) enum Kind {
     /// From the process: this many bytes (u32) of the archive with this handle have been written, and as many more may be
     /// sent.
     Credit = 4,
-    /// From the process: the archive with this handle cannot be written ([`super::failed::Failed`] as JSON).
+    /// From the process: the archive with this handle cannot be written ([`super::error::Failed`] as JSON).
     Broken = 5,
 }
 

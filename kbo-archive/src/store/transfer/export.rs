@@ -15,8 +15,8 @@ use kbo_core::ports::whole::ExportSink;
 
 use super::recode::hand_out_compressed;
 use super::{Transfer, fits};
+use crate::format::tar::{BLOCK, Item, ItemKind, padding};
 use crate::store::durable::{blocking, create_new, io as failed, remove_file, sync_dir};
-use crate::tarfmt::{BLOCK, Item, ItemKind, padding};
 
 /// Writes a backup as a tar. Every byte is compared with the manifest on the way.
 ///

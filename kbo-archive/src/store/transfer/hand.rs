@@ -16,7 +16,7 @@ use crate::store::document::{self, MANIFEST, SUMS};
 use crate::store::durable::{blocking, format, io as failed};
 use crate::store::layout::Layout;
 use crate::store::read::FileSource;
-use crate::store::reading::{self, Reading};
+use crate::store::read_lock::{self, ReadLock};
 
 /// Exports a backup, and checks every archive against the manifest while it is read.
 pub(in crate::store) async fn hand_out(
@@ -25,11 +25,7 @@ pub(in crate::store) async fn hand_out(
     to: &mut dyn ExportSink,
 ) -> Result<Manifest, StoreError> {
     let (layout, id) = (layout.clone(), id.clone());
-    let Source {
-        manifest,
-        files,
-        _reading,
-    } = blocking(move || Source::open(&layout, &id)).await?;
+    let Source { manifest, files, _lock } = blocking(move || Source::open(&layout, &id)).await?;
     to.begin(&manifest, files.iter().map(|file| file.size).sum()).await?;
     for file in files {
         to.file(&file.name, file.size).await?;
@@ -50,7 +46,7 @@ pub(in crate::store) async fn hand_out(
 struct Source {
     manifest: Manifest,
     files: Vec<Opened>,
-    _reading: Reading,
+    _lock: ReadLock,
 }
 
 struct Opened {
@@ -82,14 +78,14 @@ fn importable(dir: &Path, id: &BackupId) -> Result<Manifest, StoreError> {
 impl Source {
     /// Opens all files before anything is written, so that missing files and wrong sizes are found early.
     fn open(layout: &Layout, id: &BackupId) -> Result<Self, StoreError> {
-        let reading = reading::hold(layout, id)?;
+        let reading = read_lock::hold(layout, id)?;
         let dir = &reading.found.dir;
         let manifest = importable(dir, id)?;
         let names = [MANIFEST, SUMS].into_iter();
         let names = names.chain(manifest.archives.iter().map(|archive| archive.name.as_str()));
         let open = |name: &str| {
             let path = dir.join(name);
-            let file = crate::regular::open(&path).map_err(|error| match error.kind() {
+            let file = crate::disk::regular::open(&path).map_err(|error| match error.kind() {
                 io::ErrorKind::NotFound => format(&path, "the backup is damaged: the file is missing"),
                 _ => failed("open", &path)(error),
             })?;
@@ -115,7 +111,7 @@ impl Source {
         Ok(Self {
             manifest,
             files,
-            _reading: reading,
+            _lock: reading,
         })
     }
 }

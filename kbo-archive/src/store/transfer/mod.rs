@@ -18,7 +18,7 @@ use kbo_core::manifest::ArchiveRecord;
 use kbo_core::ports::store::StoreError;
 use kbo_core::ports::stream::StreamError;
 
-use crate::writer::Options;
+use crate::format::encoder::Options;
 
 pub use export::{export, export_to_file};
 pub(super) use hand::hand_out;

@@ -17,10 +17,10 @@ use tokio::sync::mpsc;
 use super::Transfer;
 use super::aside::Aside;
 use crate::error::Error;
-use crate::file_list;
-use crate::repack::recode;
+use crate::format::encoder::Options;
+use crate::format::file_list;
+use crate::format::repack::recode;
 use crate::store::durable::{blocking, format};
-use crate::writer::Options;
 
 /// Bytes that are passed on at once.
 const PIECE: usize = 512 << 10;
@@ -38,7 +38,7 @@ pub async fn recode_into(
     transfer: &Transfer,
     to: Box<dyn ArchiveWriter>,
 ) -> Result<ArchiveRecord, StoreError> {
-    let from = Reading::new(source, archive, archive.name.clone(), transfer);
+    let from = Input::new(source, archive, archive.name.clone(), transfer);
     into(from, options, vec![], to).await
 }
 
@@ -54,7 +54,7 @@ pub async fn recode_with_list(
     to: Box<dyn ArchiveWriter>,
 ) -> Result<ArchiveRecord, StoreError> {
     let (list, end) = file_list::of(files).map_err(|source| unwritten(archive, source))?;
-    let from = Reading::new(source, archive, archive.name.clone(), transfer);
+    let from = Input::new(source, archive, archive.name.clone(), transfer);
     let copy = into(from, options, end, to).await?;
     Ok(ArchiveRecord {
         list: Some(list),
@@ -64,16 +64,16 @@ pub async fn recode_with_list(
 
 /// Rewrites an archive, followed by `end`.
 async fn into(
-    from: Reading,
+    from: Input,
     options: Options,
     end: Vec<u8>,
     to: Box<dyn ArchiveWriter>,
 ) -> Result<ArchiveRecord, StoreError> {
     let (runtime, archive) = (Handle::current(), from.archive.clone());
     blocking(move || {
-        let mut to = BufWriter::with_capacity(PIECE, Writing { sink: to, runtime });
+        let mut to = BufWriter::with_capacity(PIECE, Output { sink: to, runtime });
         let list = from.recode(options, &mut to)?;
-        let (Writing { mut sink, runtime }, _) = to.into_parts();
+        let (Output { mut sink, runtime }, _) = to.into_parts();
         runtime.block_on(async {
             if !end.is_empty() {
                 sink.write(end.into()).await?;
@@ -112,7 +112,7 @@ pub(super) async fn hand_out_compressed(
     let mut manifest = stored.clone();
     for archive in &mut manifest.archives {
         let told = format!("{}, measured", archive.name);
-        let from = Reading::new(store.open(id, &archive.name).await?, archive, told, transfer);
+        let from = Input::new(store.open(id, &archive.name).await?, archive, told, transfer);
         let (stored, list) = packed(from, options, aside.as_mut().map(|aside| aside as _)).await?;
         *archive = rewritten(archive.clone(), stored, list);
     }
@@ -124,7 +124,7 @@ pub(super) async fn hand_out_compressed(
             None => {
                 // The receiver reports the progress.
                 let source = store.open(id, &archive.name).await?;
-                let from = Reading::new(source, stored, String::new(), &transfer.silent());
+                let from = Input::new(source, stored, String::new(), &transfer.silent());
                 packed(from, options, Some(&mut *to)).await?.0
             }
         };
@@ -138,7 +138,7 @@ pub(super) async fn hand_out_compressed(
 
 /// Compresses an archive in a thread of its own, and passes it on where it goes somewhere. Also returns its list.
 async fn packed(
-    from: Reading,
+    from: Input,
     options: Options,
     mut to: Option<&mut dyn ByteSink>,
 ) -> Result<(Stored, Option<FileList>), StoreError> {
@@ -163,7 +163,7 @@ async fn packed(
 }
 
 /// An archive being read where that may block.
-struct Reading {
+struct Input {
     source: Box<dyn ByteSource>,
     runtime: Handle,
     piece: Bytes,
@@ -177,7 +177,7 @@ struct Reading {
     transfer: Transfer,
 }
 
-impl Reading {
+impl Input {
     fn new(source: Box<dyn ByteSource>, archive: &ArchiveRecord, told: String, transfer: &Transfer) -> Self {
         Self {
             source,
@@ -219,7 +219,7 @@ impl Reading {
     }
 }
 
-impl Read for Reading {
+impl Read for Input {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.piece.is_empty() {
             if self.transfer.unless_interrupted().is_err() {
@@ -244,12 +244,12 @@ impl Read for Reading {
 }
 
 /// An archive being written where that may block.
-struct Writing {
+struct Output {
     sink: Box<dyn ArchiveWriter>,
     runtime: Handle,
 }
 
-impl Write for Writing {
+impl Write for Output {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.runtime.block_on(self.sink.write(Bytes::copy_from_slice(bytes)));
         written.map(|()| bytes.len()).map_err(of_stream)

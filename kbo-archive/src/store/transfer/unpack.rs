@@ -12,11 +12,11 @@ use kbo_core::ports::store::{StoreError, Stored};
 use sha2::Digest;
 
 use super::Transfer;
-use crate::pipe::{Filler, pipe};
+use crate::disk::pipe::{Filler, pipe};
+use crate::format::tar::{HeaderError, Item, ItemKind, Reader, padding};
 use crate::store::document::{self, MANIFEST, SUMS};
 use crate::store::durable::{format, io as failed};
 use crate::store::verify::{MAX_SUMS, compare_sums};
-use crate::tarfmt::{HeaderError, Item, ItemKind, Reader, padding};
 
 /// Upper limit for a manifest. Several million files take a gigabyte.
 pub(super) const MAX_MANIFEST: u64 = 1 << 30;

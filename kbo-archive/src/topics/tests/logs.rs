@@ -3,8 +3,8 @@
 use kbo_core::topics::{Picture, Replica};
 
 use super::*;
-use crate::segment::testing::batch;
-use crate::segment::{CONTROL, TRANSACTIONAL};
+use crate::kafka::segment::testing::batch;
+use crate::kafka::segment::{CONTROL, TRANSACTIONAL};
 
 const WATCH: Watch<'_> = Watch {
     progress: &|_, _| {},
@@ -38,19 +38,19 @@ impl LogDir {
     }
 
     fn gathered(&self) -> Vec<u8> {
-        let mut gatherer = Gatherer::default();
+        let mut indexer = Indexer::default();
         for (path, bytes, time) in &self.files {
-            gatherer.begin(path, bytes.len() as u64);
-            gatherer.modified(*time);
+            indexer.begin(path, bytes.len() as u64);
+            indexer.modified(*time);
             if path.ends_with(".log") {
-                let mut verifier = Verifier::default().keeping(gatherer.keep());
-                verifier.feed_each(bytes, &mut |batch| gatherer.batch(&batch));
+                let mut verifier = Verifier::default().keeping(indexer.keep());
+                verifier.feed_each(bytes, &mut |batch| indexer.batch(&batch));
             } else {
-                gatherer.text(bytes);
+                indexer.text(bytes);
             }
-            gatherer.end();
+            indexer.end();
         }
-        gatherer.finish(None)
+        indexer.finish(None)
     }
 
     fn picture(&self) -> Picture {
@@ -336,7 +336,7 @@ fn the_end_of_a_live_partition_is_that_of_its_log_and_not_of_the_checkpoint() {
     let torn = [&log.concat()[..], &values(6, 0, "g")[..63]].concat();
     std::fs::write(dir.path().join("t-0/00000000000000000000.log"), torn).unwrap();
     std::fs::write(dir.path().join("replication-offset-checkpoint"), "0\n1\nt 0 4\n").unwrap();
-    let spec = crate::work::DirSpec {
+    let spec = crate::node::work::DirSpec {
         dataset: kbo_core::inventory::Dataset::Data,
         label: "data".to_owned(),
         path: dir.path().to_owned(),

@@ -124,7 +124,7 @@ impl Wire {
             // The signature of a request is for one server.
             .redirect(redirect::Policy::none());
         if let Some(ca) = &settings.ca {
-            let pem = kbo_archive::regular::read(ca, 16 << 20)
+            let pem = kbo_archive::disk::regular::read(ca, 16 << 20)
                 .map_err(|error| io::Error::other(format!("s3.ca = {}: {error}", ca.display())))?;
             let known = Certificate::from_pem_bundle(&pem).map_err(of_key("s3.ca"))?;
             if known.is_empty() {

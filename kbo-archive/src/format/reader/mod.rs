@@ -1,0 +1,390 @@
+//! Reads archives: to verify every hash and header against the file list, or to unpack them ([`crate::node::stage`]).
+//!
+//! The caller's thread reads, hashes and decompresses the source. A second thread parses the tar and hashes the files.
+
+mod checker;
+mod tar;
+
+use std::fmt;
+use std::io::{self, Read, Write};
+
+use kbo_core::manifest::{ArchiveRecord, FileRecord, Sha256};
+use kbo_core::ports::node::StageRequest;
+use sha2::Digest;
+
+use self::checker::Checker;
+use self::tar::Tar;
+use crate::disk::pipe::{Drain, Feed, Filler, pipe};
+use crate::error::{Error, failed_to_write};
+use crate::format::chunked::{self, MAGIC};
+use crate::format::tar::{HeaderError, Item};
+
+/// Yields the entries of an archive, one after the other, for a [`Handler`]. It mirrors the writer's
+/// [`EntrySink`](crate::node::writer::EntrySink).
+trait EntrySource {
+    /// Begins the next entry; `None` after the last one.
+    fn begin(&mut self) -> Result<Option<Item>, HeaderError>;
+
+    /// After [`HeaderError::Bad`], goes on as if `item` had begun. Returns false if its content cannot be located.
+    fn resume(&mut self, item: &Item) -> io::Result<bool>;
+
+    /// At least one and up to `most` bytes of the entry. They stay until they are consumed.
+    fn content(&mut self, most: u64) -> io::Result<&[u8]>;
+
+    /// Drops so many bytes of those that `content` has returned.
+    fn consume(&mut self, count: usize);
+
+    /// Ends an entry whose bytes have all been consumed.
+    fn end(&mut self, item: &Item) -> io::Result<()>;
+
+    /// Ends an entry of which no byte has been consumed.
+    fn skip(&mut self, item: &Item) -> io::Result<()>;
+
+    /// Reads what follows the last entry. Returns false if there are unexpected data.
+    fn finish(&mut self) -> io::Result<bool>;
+}
+
+/// Refuse frames that need a window larger than 2^n bytes to decompress. zstd level 19 uses 23.
+pub(crate) const MAX_WINDOW_LOG: u32 = 25;
+
+/// Bytes decompressed per step. The output of a failed step is lost, so small steps locate damage more precisely.
+const STEP: usize = 32 << 10;
+
+/// A difference between an archive and its records.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Finding {
+    /// The path within the archive; `None` for the archive as a whole.
+    pub file: Option<String>,
+    /// What is wrong.
+    pub what: String,
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.file.as_deref() {
+            Some("") => write!(f, ".: {}", self.what),
+            Some(file) => write!(f, "{file}: {}", self.what),
+            None => f.write_str(&self.what),
+        }
+    }
+}
+
+/// Reads an archive to its end and reports every difference from its records; nothing for a sound archive. Damage does
+/// not stop the check: the rest is checked too, as far as it can be decompressed.
+///
+/// `entries` come from the archive's file list, or from a manifest of format 1, in the same order. `progress` receives
+/// the number of bytes decompressed so far. `cancel` is polled regularly.
+///
+/// # Errors
+/// Fails if the source cannot be read, with [`Error::Interrupted`] after `cancel`, and with [`Error::Damaged`] if the
+/// file list itself is damaged.
+pub fn verify_archive(
+    archive: &ArchiveRecord,
+    entries: &mut Entries<'_>,
+    source: &mut dyn Read,
+    progress: &dyn Fn(u64),
+    cancel: &dyn Fn() -> bool,
+) -> Result<Vec<Finding>, Error> {
+    verify_archive_with(&mut Forget, archive, entries, source, progress, cancel)
+}
+
+/// Entries of a file list, read one by one.
+pub type Entries<'a> = dyn Iterator<Item = Result<FileRecord, Error>> + Send + 'a;
+
+/// Like [`verify_archive`], and passes the files to `handler`.
+pub(crate) fn verify_archive_with(
+    handler: &mut dyn Handler,
+    archive: &ArchiveRecord,
+    entries: &mut Entries<'_>,
+    source: &mut dyn Read,
+    progress: &dyn Fn(u64),
+    cancel: &dyn Fn() -> bool,
+) -> Result<Vec<Finding>, Error> {
+    let fill = |filler| decompress(source, Damage::ReadOn, &filler, progress, cancel);
+    let (checked, (size, sha256)) = piped(fill, |drain| {
+        let mut checker = Checker::new(Tar::new(drain), archive, entries, handler)?;
+        checker.run().map(|()| checker.into_findings())
+    })?;
+    let of_all = if size != archive.size {
+        Some(format!(
+            "the archive has {size} bytes, but the manifest records {}",
+            archive.size
+        ))
+    } else if archive.sha256_of_bytes().is_some_and(|wanted| wanted != sha256) {
+        Some(format!(
+            "the archive's SHA-256 is {sha256}, but the manifest records {}",
+            archive.sha256
+        ))
+    } else {
+        None
+    };
+    let of_all = of_all.map(|what| Finding { file: None, what });
+    Ok(of_all.into_iter().chain(checked).collect())
+}
+
+/// Verifies an archive without its file list, by its own hash. Returns the first fault.
+///
+/// # Errors
+/// As for [`unpack`].
+pub(crate) fn verify_alone(
+    archive: &ArchiveRecord,
+    source: &mut dyn Read,
+    cancel: &dyn Fn() -> bool,
+) -> Result<(), Error> {
+    unpack(archive.sha256_of_bytes(), &mut Forget, source, &|_| {}, cancel)
+}
+
+/// Reads an archive to its end and passes its entries to `handler`. The archive is verified by its own hash, which covers
+/// every byte. Without one, the source has to verify it: see [`ArchiveRecord::sha256_of_bytes`].
+///
+/// # Errors
+/// Fails if the source or the handler fails, with [`Error::Interrupted`] after `cancel`, and with [`Error::Damaged`] if
+/// the archive does not match `wanted`.
+pub(crate) fn unpack(
+    wanted: Option<Sha256>,
+    handler: &mut dyn Handler,
+    source: &mut dyn Read,
+    progress: &dyn Fn(u64),
+    cancel: &dyn Fn() -> bool,
+) -> Result<(), Error> {
+    unpack_by(wanted, handler, |filler| {
+        decompress(source, Damage::Ends, &filler, progress, cancel)
+    })
+}
+
+/// Like [`unpack`], for an archive as a node receives it: whole, or in chunks.
+pub(crate) fn unpack_received(
+    request: &StageRequest,
+    handler: &mut dyn Handler,
+    source: &mut dyn Read,
+    progress: &dyn Fn(u64),
+    cancel: &dyn Fn() -> bool,
+) -> Result<(), Error> {
+    let wanted = Some(request.sha256);
+    let mut head = Vec::with_capacity(MAGIC.len());
+    let mut first = (&mut *source).take(MAGIC.len() as u64);
+    first.read_to_end(&mut head).map_err(Error::unread)?;
+    if head != MAGIC {
+        return unpack(wanted, handler, &mut head.as_slice().chain(source), progress, cancel);
+    }
+    unpack_by(wanted, handler, |filler| {
+        let mut tar = Feed::new(filler);
+        match chunked::join(source, request.hashed, &mut tar, progress, cancel) {
+            Ok(sum) => Ok(tar.flush().ok().map(|()| sum)),
+            Err(Error::Stream { doing: "write", .. }) => Ok(None),
+            Err(error) => Err(error),
+        }
+    })
+}
+
+fn unpack_by(
+    wanted: Option<Sha256>,
+    handler: &mut dyn Handler,
+    fill: impl FnOnce(Filler) -> FillResult,
+) -> Result<(), Error> {
+    let ((), (_, sha256)) = piped(fill, |drain| hand_over(&mut Tar::new(drain), handler))?;
+    match wanted.filter(|wanted| *wanted != sha256) {
+        None => Ok(()),
+        Some(wanted) => Err(Error::Damaged(format!(
+            "the archive is damaged: its SHA-256 is {sha256} instead of {wanted}"
+        ))),
+    }
+}
+
+/// Copies a tar, and passes its entries to `handler` on the way.
+pub(crate) fn copy_tar(tar: &mut dyn Read, out: &mut dyn Write, handler: &mut dyn Handler) -> Result<(), Error> {
+    let fill = |filler: Filler| loop {
+        let mut buffer = filler.buffer();
+        let count = tar.read(buffer.room()).map_err(Error::unread)?;
+        if count == 0 {
+            return Ok(Some(()));
+        }
+        out.write_all(buffer.fill(count)).map_err(failed_to_write)?;
+        if filler.send(Ok(buffer)).is_err() {
+            return Ok(None);
+        }
+    };
+    piped(fill, |drain| hand_over(&mut Tar::new(drain), handler)).map(drop)
+}
+
+/// Passes on the entries of an archive without comparing them with records.
+fn hand_over(input: &mut impl EntrySource, handler: &mut dyn Handler) -> Result<(), Error> {
+    let mut last = "its beginning".to_owned();
+    let damaged =
+        |last: &str, why: &dyn fmt::Display| Err(Error::Damaged(format!("the archive is damaged at {last}: {why}")));
+    loop {
+        let item = match input.begin() {
+            Ok(Some(item)) => item,
+            Ok(None) => break,
+            Err(HeaderError::Stream(error)) => return damaged(&last, &error),
+            Err(HeaderError::Bad(what)) => return damaged(&last, &what),
+        };
+        handler.begin(&item)?;
+        last.clone_from(&item.path);
+        let mut left = item.size();
+        while left > 0 {
+            let bytes = match input.content(left) {
+                Ok(bytes) => bytes,
+                Err(error) => return damaged(&last, &error),
+            };
+            handler.content(bytes)?;
+            let count = bytes.len();
+            input.consume(count);
+            left -= count as u64;
+        }
+        handler.end(&item)?;
+        if let Err(error) = input.end(&item) {
+            return damaged(&last, &error);
+        }
+    }
+    match input.finish() {
+        Ok(true) => Ok(()),
+        Ok(false) => damaged("its end", &"unexpected data follow"),
+        Err(error) => damaged("its end", &error),
+    }
+}
+
+/// Receives the entries of an archive.
+pub(crate) trait Handler: Send {
+    fn begin(&mut self, item: &Item) -> Result<(), Error>;
+    fn content(&mut self, bytes: &[u8]) -> Result<(), Error>;
+    fn end(&mut self, item: &Item) -> Result<(), Error>;
+}
+
+struct Forget;
+
+impl Handler for Forget {
+    fn begin(&mut self, _: &Item) -> Result<(), Error> {
+        Ok(())
+    }
+    fn content(&mut self, _: &[u8]) -> Result<(), Error> {
+        Ok(())
+    }
+    fn end(&mut self, _: &Item) -> Result<(), Error> {
+        Ok(())
+    }
+}
+
+/// What to do after bytes that cannot be decompressed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Damage {
+    /// Read on: the archive's own hash covers all of it.
+    ReadOn,
+    /// Stop reading.
+    Ends,
+}
+
+/// The size and hash of an archive whose tar has gone into a pipe, or `None` if the other end of the pipe is gone.
+type FillResult = Result<Option<(u64, Sha256)>, Error>;
+
+/// Feeds the tar of an archive to `take`, which runs on a thread of its own. Returns the results of both. `fill` has none if it finds
+/// the pipe closed.
+fn piped<T: Send, F>(
+    fill: impl FnOnce(Filler) -> Result<Option<F>, Error>,
+    take: impl FnOnce(Drain) -> Result<T, Error> + Send,
+) -> Result<(T, F), Error> {
+    let (filler, drain) = pipe();
+    let (unpacked, taken) = std::thread::scope(|scope| {
+        let taker = scope.spawn(move || take(drain));
+        let unpacked = fill(filler);
+        (
+            unpacked,
+            taker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
+        )
+    });
+    // If the source failed or was interrupted, that is the cause, whatever `take` reports. If `take` failed, `fill`
+    // found the pipe closed and returned `Ok(None)`.
+    match (unpacked, taken) {
+        (Ok(Some(filled)), taken) => Ok((taken?, filled)),
+        (Ok(None), Ok(_)) => Err(Error::Interrupted),
+        (Ok(None), Err(error)) | (Err(error), _) => Err(error),
+    }
+}
+
+/// Decompresses the source into the pipe.
+fn decompress(
+    source: &mut dyn Read,
+    damage: Damage,
+    filler: &Filler,
+    progress: &dyn Fn(u64),
+    cancel: &dyn Fn() -> bool,
+) -> FillResult {
+    let hashing = Input {
+        source,
+        hasher: sha2::Sha256::new(),
+        size: 0,
+        failed: None,
+    };
+    let mut decoder = zstd::Decoder::new(hashing).map_err(Error::unread)?;
+    decoder.window_log_max(MAX_WINDOW_LOG).map_err(Error::unread)?;
+    let mut done = 0;
+    let mut more = true;
+    while more {
+        if cancel() {
+            return Err(Error::Interrupted);
+        }
+        let mut buffer = filler.buffer();
+        let mut error = None;
+        while !buffer.is_full() && more {
+            let room = buffer.room();
+            let step = room.len().min(STEP);
+            match decoder.read(&mut room[..step]) {
+                Ok(count) => {
+                    buffer.fill(count);
+                    done += count as u64;
+                    more = count > 0;
+                }
+                Err(why) => {
+                    error = Some(why);
+                    more = false;
+                }
+            }
+        }
+        if let Some(source) = decoder.get_mut().get_mut().failed.take() {
+            return Err(Error::unread(source));
+        }
+        let error =
+            error.map(|why| io::Error::new(io::ErrorKind::InvalidData, format!("it cannot be decompressed: {why}")));
+        let is_over = error.is_some() && damage == Damage::Ends;
+        if filler.send(Ok(buffer)).is_err() || error.is_some_and(|error| filler.send(Err(error)).is_err()) || is_over {
+            return Ok(None);
+        }
+        progress(done);
+    }
+    let mut hashing = decoder.finish().into_inner();
+    let mut rest = vec![0; 1 << 18];
+    while hashing.read(&mut rest).map_err(Error::unread)? > 0 {
+        if cancel() {
+            return Err(Error::Interrupted);
+        }
+    }
+    Ok(Some((hashing.size, Sha256(hashing.hasher.finalize().into()))))
+}
+
+/// Hashes and counts the bytes read from the source. It also keeps the source's errors apart from the decoder's.
+struct Input<'a> {
+    source: &'a mut dyn Read,
+    hasher: sha2::Sha256,
+    size: u64,
+    failed: Option<io::Error>,
+}
+
+impl Read for Input<'_> {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        loop {
+            match self.source.read(bytes) {
+                Ok(count) => {
+                    self.hasher.update(&bytes[..count]);
+                    self.size += count as u64;
+                    return Ok(count);
+                }
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => {
+                    let same = io::Error::new(error.kind(), error.to_string());
+                    self.failed = Some(error);
+                    return Err(same);
+                }
+            }
+        }
+    }
+}

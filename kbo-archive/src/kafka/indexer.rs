@@ -1,0 +1,342 @@
+//! Notes what an archive holds while its files pass.
+
+use std::collections::BTreeMap;
+
+use kbo_core::topics::{COMMITS, Codec, Deletion, Metadata, Replica, Segment, Transaction};
+
+use super::commits::Commits;
+use super::index::{Lines, Offsets};
+use super::records::records;
+use crate::kafka::epochs::Epochs;
+use crate::kafka::meta_properties;
+use crate::kafka::metadata::{Malformed, Reader};
+use crate::kafka::rules::{DirClass, dir_class, segment_file};
+use crate::kafka::segment::{CODEC, CONTROL, DELETE_HORIZON, HEADER, Header, Keep, RecordBatch, TRANSACTIONAL};
+
+/// Longest text that is noted. The checkpoint of a hundred thousand partitions takes a few megabytes.
+const LONGEST_TEXT: usize = 32 << 20;
+
+/// Commits that are noted for each replica. The markers of a transaction reach its partitions within moments of each other.
+const LATEST_COMMITS: usize = 32;
+
+/// Takes notes of the files of an archive, in its order. Only the current replica is in memory; the others are in the index, compressed.
+#[derive(Default)]
+pub(crate) struct Indexer {
+    index: Lines,
+    replica: Option<ReplicaScan>,
+    text: Option<(Text, Vec<u8>)>,
+    /// When the current file was written, in milliseconds since 1970.
+    modified: Option<i64>,
+}
+
+/// A small file that is noted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Text {
+    /// The id of the current replica's topic.
+    TopicId,
+    /// The current replica's leader epochs.
+    Epochs,
+    /// The `node.id` in `meta.properties`.
+    Node,
+    /// Offsets of all replicas in a log dir.
+    Offsets(Offsets),
+}
+
+impl Indexer {
+    /// A file begins.
+    pub(crate) fn begin(&mut self, path: &str, size: u64) {
+        let (folder, file) = path.rsplit_once('/').unwrap_or(("", path));
+        if self
+            .replica
+            .as_ref()
+            .is_none_or(|replica| replica.found.folder != folder)
+        {
+            self.leave();
+            self.replica = ReplicaScan::new(folder);
+        }
+        let text = match (&mut self.replica, segment_file(file)) {
+            (Some(replica), Some((base, "log"))) => {
+                replica.segment(base, size);
+                None
+            }
+            (Some(_), _) if file == "leader-epoch-checkpoint" => Some(Text::Epochs),
+            (Some(_), _) => (file == "partition.metadata").then_some(Text::TopicId),
+            (None, _) if file == "meta.properties" => Some(Text::Node),
+            (None, _) => Offsets::of(folder, file).map(Text::Offsets),
+        };
+        self.text = text.map(|text| (text, vec![]));
+        self.modified = None;
+    }
+
+    /// Tells when the file was written, in milliseconds since 1970.
+    pub(crate) fn modified(&mut self, time: i64) {
+        self.modified = Some(time);
+    }
+
+    /// The header of the last batch of a replica whose segments do not pass.
+    pub(crate) fn tail(&mut self, header: &Header) {
+        if let Some(replica) = &mut self.replica {
+            replica.found.end = replica.found.end.max(header.last_offset.saturating_add(1));
+            replica.found.last_batch = checksum(header);
+        }
+    }
+
+    /// Notes the last batch of the oldest segment, which is not read. Retention counts from its time, or from a later one.
+    pub(crate) fn oldest(&mut self, header: &Header) {
+        if let Some(segment) = self
+            .replica
+            .as_mut()
+            .and_then(|replica| replica.found.segments.first_mut())
+        {
+            segment.latest = segment.latest.or(Some(header.max_timestamp).filter(|time| *time >= 0));
+        }
+    }
+
+    /// What a verifier has to keep of the file's batches.
+    pub(crate) fn keep(&self) -> Keep {
+        match &self.replica {
+            None => Keep::Nothing,
+            Some(replica) if replica.commits.is_some() => Keep::All,
+            Some(_) => Keep::Heads,
+        }
+    }
+
+    /// Whether the file is a text that is noted.
+    pub(crate) fn wants_text(&self) -> bool {
+        self.text.is_some()
+    }
+
+    /// The next bytes of a file without batches.
+    pub(crate) fn text(&mut self, bytes: &[u8]) {
+        if let Some((_, text)) = &mut self.text {
+            let room = LONGEST_TEXT - text.len();
+            text.extend_from_slice(&bytes[..bytes.len().min(room)]);
+        }
+    }
+
+    /// The next batch of a segment.
+    pub(crate) fn batch(&mut self, batch: &RecordBatch<'_>) {
+        if let Some(replica) = &mut self.replica {
+            replica.batch(batch);
+        }
+    }
+
+    /// The file is complete.
+    pub(crate) fn end(&mut self) {
+        let Some((kind, text)) = self.text.take() else { return };
+        let text = String::from_utf8(text).unwrap_or_default();
+        match (kind, &mut self.replica) {
+            (Text::TopicId, Some(replica)) => {
+                let id = text.lines().find_map(|line| line.strip_prefix("topic_id:"));
+                replica.found.topic_id = id.map(|id| id.trim().to_owned());
+            }
+            (Text::Epochs, Some(replica)) => {
+                let first = Epochs::parse(&text).ok().and_then(|epochs| epochs.first());
+                replica.first_epoch = first.zip(self.modified);
+            }
+            (Text::Node, _) => self.index.node(meta_properties::parse(&text).node_id),
+            (Text::Offsets(of), _) => self.index.offsets(of, text, self.modified),
+            (Text::TopicId | Text::Epochs, None) => {}
+        }
+    }
+
+    fn leave(&mut self) {
+        if let Some(replica) = self.replica.take() {
+            self.index.replica(replica.finish());
+        }
+    }
+
+    /// The compressed index of the archive; empty if it holds nothing of Kafka's data.
+    pub(crate) fn finish(mut self, metadata: Option<Metadata>) -> Vec<u8> {
+        self.leave();
+        if let Some(metadata) = metadata {
+            self.index.metadata(metadata);
+        }
+        self.index.finish()
+    }
+}
+
+/// A replica whose files are passing.
+#[derive(Debug)]
+struct ReplicaScan {
+    found: Replica,
+    /// First offset of each producer's open transaction.
+    open: BTreeMap<i64, i64>,
+    /// Only for partitions of [`COMMITS`].
+    commits: Option<Commits>,
+    /// The first offset of each leader epoch, by the batches.
+    epochs: BTreeMap<i32, i64>,
+    /// The first entry of its checkpoint of epochs, and when that was written.
+    first_epoch: Option<((i32, i64), i64)>,
+}
+
+impl ReplicaScan {
+    /// For a directory in an archive; `None` if it is not a replica, or one that is being moved or was left behind.
+    fn new(folder: &str) -> Option<Self> {
+        let name = folder.rsplit('/').next().unwrap_or(folder);
+        let DirClass::Partition { topic, partition } = dir_class(name) else {
+            return None;
+        };
+        if name != format!("{topic}-{partition}") {
+            return None;
+        }
+        Some(Self {
+            open: BTreeMap::new(),
+            epochs: BTreeMap::new(),
+            first_epoch: None,
+            commits: (topic == COMMITS).then(Commits::default),
+            found: Replica {
+                topic,
+                partition,
+                folder: folder.to_owned(),
+                epoch: -1,
+                ..Replica::default()
+            },
+        })
+    }
+
+    fn segment(&mut self, base: i64, bytes: u64) {
+        if self.found.segments.is_empty() {
+            self.found.start = base;
+        }
+        self.found.end = self.found.end.max(base);
+        self.found.bytes += bytes;
+        self.found.segments.push(Segment {
+            base,
+            bytes,
+            ..Segment::default()
+        });
+    }
+
+    fn batch(&mut self, batch: &RecordBatch<'_>) {
+        if batch.epoch > self.found.epoch {
+            self.epochs.entry(batch.epoch).or_insert(batch.first);
+        }
+        if batch.epoch >= 0 {
+            self.found.epoch = batch.epoch;
+        }
+        match <&[u8; HEADER]>::try_from(batch.header) {
+            Ok(header) => self.records(&Header::parse(header), batch),
+            Err(_) => self.message(batch),
+        }
+        self.found.end = self.found.end.max(batch.last.saturating_add(1));
+    }
+
+    fn records(&mut self, header: &Header, batch: &RecordBatch<'_>) {
+        let producer = (header.attributes & TRANSACTIONAL != 0).then_some(header.producer);
+        self.found.last_batch = checksum(header);
+        if header.attributes & CONTROL != 0 {
+            if let (Some(_), Ok(Some(is_committed))) = (producer, is_committed(batch.content)) {
+                self.end_transaction(header, is_committed);
+            }
+            return;
+        }
+        if let Some(producer) = producer {
+            self.open.entry(producer).or_insert(batch.first);
+            self.found.endings.epochs.insert(producer, header.producer_epoch);
+        }
+        self.found.producer = self.found.producer.max(Some(header.producer));
+        let count = u64::try_from(header.count).unwrap_or(0);
+        // Compaction puts another time into the field of the first one.
+        let earliest = (header.attributes & DELETE_HORIZON == 0).then_some(header.base_timestamp);
+        self.count(count, header.attributes, earliest, Some(header.max_timestamp));
+        if let Some(commits) = &mut self.commits {
+            // A damaged batch is reported by whoever verifies it.
+            let _ = records(batch, &mut |entry| {
+                commits.add(&entry.record, producer);
+                Ok(())
+            });
+        }
+    }
+
+    /// A message of magic 0 or 1.
+    fn message(&mut self, batch: &RecordBatch<'_>) {
+        let mut r = Reader(batch.content);
+        let Ok(attributes) = r.i8() else { return };
+        let timestamp = match batch.header.last() {
+            Some(1) => r.i64().ok(),
+            _ => None,
+        };
+        // A compressed one contains all messages since the one before it.
+        let count = u64::try_from(batch.last.saturating_add(1).saturating_sub(self.found.end)).unwrap_or(0);
+        self.count(count, i16::from(attributes), timestamp, timestamp);
+    }
+
+    /// Counts records that are not control records.
+    fn count(&mut self, records: u64, attributes: i16, earliest: Option<i64>, latest: Option<i64>) {
+        let known = |time: Option<i64>| time.filter(|time| *time >= 0);
+        let (earliest, latest) = (known(earliest), known(latest));
+        let found = &mut self.found;
+        if records == 0 {
+            return;
+        }
+        found.records += records;
+        found.codecs.extend(Codec::of(attributes & CODEC));
+        found.earliest = found.earliest.into_iter().chain(earliest).min();
+        found.latest = found.latest.max(latest);
+        if let Some(segment) = found.segments.last_mut() {
+            segment.latest = segment.latest.max(latest);
+        }
+    }
+
+    fn end_transaction(&mut self, marker: &Header, is_committed: bool) {
+        let (producer, last) = (marker.producer, marker.last_offset);
+        if let Some(commits) = &mut self.commits {
+            commits.end(producer, is_committed);
+        }
+        let Some(first) = self.open.remove(&producer) else {
+            return;
+        };
+        let endings = &mut self.found.endings;
+        let epoch = endings.epochs.remove(&producer);
+        if !is_committed {
+            self.found.aborted.push(Transaction { producer, first, last });
+        } else if let Some(epoch) = epoch.filter(|epoch| *epoch < marker.producer_epoch) {
+            endings.commits.retain(|(other, _)| *other != producer);
+            if endings.commits.len() == LATEST_COMMITS {
+                endings.commits.remove(0);
+            }
+            endings.commits.push((producer, epoch));
+        }
+    }
+
+    fn finish(mut self) -> Replica {
+        let last = self.found.end.saturating_sub(1);
+        let open = self.open.into_iter();
+        self.found.open = open
+            .map(|(producer, first)| Transaction { producer, first, last })
+            .collect();
+        if let Some(((epoch, before), time)) = self.first_epoch
+            && self.found.start < before
+            && before <= self.found.end
+        {
+            let deletion = self.found.deletion.insert(Deletion::default());
+            (deletion.before, deletion.time) = (before, time);
+            deletion.is_certain = self.epochs.get(&epoch).is_some_and(|first| *first < before);
+        }
+        self.found.endings.offsets = self.commits.as_ref().map(Commits::pending).unwrap_or_default();
+        self.found.committed = self.commits.map(Commits::finish).unwrap_or_default();
+        self.found
+    }
+}
+
+fn checksum(header: &Header) -> Option<u32> {
+    (!header.is_compacted()).then_some(header.crc)
+}
+
+/// How the transaction ended that a control batch ends; `None` for control batches of other kinds. The batch is never compressed.
+pub(crate) fn is_committed(content: &[u8]) -> Result<Option<bool>, Malformed> {
+    let mut r = Reader(content);
+    r.signed()?;
+    r.i8()?;
+    // Time, offset, and the length of the key.
+    for _ in 0..3 {
+        r.signed()?;
+    }
+    let _version = r.i16()?;
+    Ok(match r.i16()? {
+        0 => Some(false),
+        1 => Some(true),
+        _ => None,
+    })
+}

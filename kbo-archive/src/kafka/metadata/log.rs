@@ -1,0 +1,176 @@
+//! Reads the files of the metadata log: a snapshot and the segments after it, batch by batch.
+
+use std::io::{self, Read};
+
+use super::records::{self, Malformed, Mark, Reader};
+use super::{Image, voters};
+use crate::kafka::segment::{CODEC, CONTROL, HEADER};
+
+/// Upper limit for a metadata batch. Kafka's own limit is 8 MiB.
+const MAX_BATCH: usize = 64 << 20;
+
+/// A file of `__cluster_metadata-0`.
+pub struct Part<'a> {
+    /// Without the directory, such as `<end offset>-<epoch>.checkpoint` for a snapshot.
+    pub name: &'a str,
+    /// Returns a reader from the file's first byte. Only called if the file is needed.
+    pub open: &'a dyn Fn() -> io::Result<Box<dyn Read>>,
+}
+
+/// Reads the newest snapshot among the files and the segments after it.
+///
+/// # Errors
+/// Fails if a file cannot be read or is not part of a metadata log. The text names the file. A truncated batch at the end
+/// of the last segment is not an error: an unclean stop leaves one.
+pub fn read(parts: &[Part<'_>]) -> Result<Image, String> {
+    let mut image = Image {
+        end: -1,
+        ..Image::default()
+    };
+    let snapshot = parts
+        .iter()
+        .filter_map(|part| Some((end_of_snapshot(part.name)?, part)))
+        .max_by_key(|(at, _)| *at);
+    if let Some(((_, epoch), part)) = snapshot {
+        image.epoch = epoch;
+        file(&mut image, part, None)?;
+    }
+    // Offsets in a snapshot are independent of the log.
+    let from = snapshot.map_or(0, |((end, _), _)| end);
+    image.end = from - 1;
+    let mut segments: Vec<(i64, &Part<'_>)> = parts
+        .iter()
+        .filter_map(|part| Some((base_of(part.name)?, part)))
+        .collect();
+    segments.sort_by_key(|(base, _)| *base);
+    if let Some((base, part)) = segments.first().filter(|(base, _)| *base > from) {
+        return Err(format!(
+            "{}: the segment begins at offset {base}, and no snapshot covers the offsets before it",
+            part.name
+        ));
+    }
+    // Segments that the snapshot covers completely are skipped.
+    let first = segments.partition_point(|(base, _)| *base <= from).saturating_sub(1);
+    for (_, part) in &segments[first..] {
+        file(&mut image, part, Some(from))?;
+    }
+    Ok(image)
+}
+
+/// Parses `<end offset>-<epoch>.checkpoint`.
+fn end_of_snapshot(name: &str) -> Option<(i64, i32)> {
+    let (end, epoch) = name.strip_suffix(".checkpoint")?.split_once('-')?;
+    Some((end.parse().ok()?, epoch.parse().ok()?))
+}
+
+fn base_of(name: &str) -> Option<i64> {
+    name.strip_suffix(".log")?.parse().ok()
+}
+
+/// Applies all batches of a file. In a segment, `from` is the first offset that counts.
+fn file(image: &mut Image, part: &Part<'_>, from: Option<i64>) -> Result<(), String> {
+    let said = |why: &dyn std::fmt::Display| format!("{}: {why}", part.name);
+    let mut input = io::BufReader::with_capacity(1 << 16, (part.open)().map_err(|error| said(&error))?);
+    // The image before the current transaction, in case it is aborted.
+    let mut before: Option<Image> = None;
+    loop {
+        let mut batch = vec![0; HEADER];
+        match fill(&mut input, &mut batch).map_err(|error| said(&error))? {
+            Filled::Whole => {}
+            Filled::Short => return Ok(()),
+        }
+        let field = |at: usize| i32::from_be_bytes([batch[at], batch[at + 1], batch[at + 2], batch[at + 3]]);
+        let length = usize::try_from(field(8)).unwrap_or(0);
+        // An unclean stop leaves preallocated space as a tail of zeros.
+        if length == 0 && batch.iter().all(|byte| *byte == 0) {
+            return Ok(());
+        }
+        let total = length.saturating_add(12);
+        if batch[16] != 2 || !(HEADER..=MAX_BATCH).contains(&total) {
+            return Err(said(&"it contains data that are not a record batch"));
+        }
+        batch.resize(total, 0);
+        match fill(&mut input, &mut batch[HEADER..]).map_err(|error| said(&error))? {
+            Filled::Whole => {}
+            Filled::Short => return Ok(()),
+        }
+        if crc32c::crc32c(&batch[21..]) != u32::from_be_bytes([batch[17], batch[18], batch[19], batch[20]]) {
+            return Err(said(&"the checksum of a record batch is wrong"));
+        }
+        self::batch(image, &batch, from, &mut before).map_err(|error| said(&error))?;
+    }
+}
+
+enum Filled {
+    Whole,
+    Short,
+}
+
+fn fill(input: &mut impl Read, buffer: &mut [u8]) -> io::Result<Filled> {
+    match input.read_exact(buffer) {
+        Ok(()) => Ok(Filled::Whole),
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(Filled::Short),
+        Err(error) => Err(error),
+    }
+}
+
+fn batch(image: &mut Image, batch: &[u8], from: Option<i64>, before: &mut Option<Image>) -> Result<(), Malformed> {
+    let long = |at: usize| {
+        let mut bytes = [0; 8];
+        bytes.copy_from_slice(&batch[at..at + 8]);
+        i64::from_be_bytes(bytes)
+    };
+    let attributes = i16::from_be_bytes([batch[21], batch[22]]);
+    let (base, time, count) = (
+        long(0),
+        long(35),
+        i32::from_be_bytes([batch[57], batch[58], batch[59], batch[60]]),
+    );
+    if attributes & CODEC != 0 {
+        return Err(Malformed(
+            "its batches are compressed, which is never the case in a metadata log",
+        ));
+    }
+    image.time = image.time.max(time);
+    let epoch = i32::from_be_bytes([batch[12], batch[13], batch[14], batch[15]]);
+    image.epoch = image.epoch.max(epoch);
+    // Control records are of the quorum itself: leaders, voters, the ends of a snapshot.
+    let is_control = attributes & CONTROL != 0;
+    let mut rest = Reader(&batch[HEADER..]);
+    for _ in 0..count {
+        let length = usize::try_from(rest.signed()?).map_err(|_| Malformed("a record has no length"))?;
+        let mut record = Reader(rest.take(length)?);
+        record.i8()?;
+        record.signed()?;
+        let offset = base.saturating_add(record.signed()?);
+        let key = record.signed()?;
+        let key = record.take(usize::try_from(key).unwrap_or(0))?;
+        let value = usize::try_from(record.signed()?).map_err(|_| Malformed("a record has no value"))?;
+        let value = record.take(value)?;
+        if from.is_some_and(|from| offset < from) {
+            continue;
+        }
+        if is_control {
+            voters::apply(image, key, value)?;
+            continue;
+        }
+        match records::apply(image, value, time)? {
+            Mark::None => {}
+            Mark::Begin => *before = Some(image.clone()),
+            Mark::End => *before = None,
+            Mark::Abort => {
+                if let Some(before) = before.take() {
+                    *image = Image {
+                        time: image.time,
+                        epoch: image.epoch,
+                        ..before
+                    };
+                }
+            }
+        }
+        if from.is_some() {
+            image.end = image.end.max(offset);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,160 @@
+//! The end of a run on a node: proof that Kafka stopped cleanly, and removal of kbo's files.
+
+use std::fs;
+use std::io::{self, Read};
+use std::path::Path;
+
+use kbo_core::ids::RunId;
+use kbo_core::inventory::Role;
+use kbo_core::ports::node::{CleanDir, CleanReport, CleanRequest, CleanStopProof};
+
+use crate::disk::tree::is_gone;
+use crate::error::{At, Error};
+use crate::kafka::lock;
+use crate::kafka::rules::{CLEAN_SHUTDOWN, DirClass, broker_epoch, dir_class};
+use crate::node::previous_name::Why;
+use crate::node::work::{DirSpec, Place};
+use crate::node::{previous_data, swap};
+
+/// Checks the log dirs for a clean stop. A broker must have left a marker in each, all with the same broker epoch.
+/// Whatever the role, no lock may be held. The container must be stopped.
+///
+/// A separate `metadata.log.dir` has no marker: `LogManager` marks only the directories in `log.dirs` (tested with
+/// 4.1.1).
+///
+/// # Errors
+/// Fails if a directory cannot be read. A missing marker or lock file is not an error.
+pub fn prove(log_dirs: &[DirSpec], role: Role) -> Result<CleanStopProof, Error> {
+    let dirs = log_dirs.iter().map(look).collect::<Result<Vec<_>, _>>()?;
+    let unlocked = dirs.iter().all(|dir| !dir.locked);
+    let mut of_partitions = vec![];
+    for (spec, dir) in log_dirs.iter().zip(&dirs) {
+        if dir.marker || !holds_the_metadata_log_alone(&Place::of(spec)?.live)? {
+            of_partitions.push(dir);
+        }
+    }
+    let marked = of_partitions.iter().all(|dir| dir.marker);
+    let same_epoch = of_partitions
+        .windows(2)
+        .all(|pair| pair[0].broker_epoch == pair[1].broker_epoch);
+    let clean = unlocked && (!role.is_broker() || (marked && same_epoch && !of_partitions.is_empty()));
+    Ok(CleanStopProof { clean, dirs })
+}
+
+fn look(spec: &DirSpec) -> Result<CleanDir, Error> {
+    let live = Place::of(spec)?.live;
+    let marker = read_marker(&live)?;
+    Ok(CleanDir {
+        path: spec.label.clone(),
+        broker_epoch: marker.as_deref().and_then(broker_epoch),
+        marker: marker.is_some(),
+        locked: lock::is_held(&live)?,
+    })
+}
+
+fn holds_the_metadata_log_alone(live: &Path) -> Result<bool, Error> {
+    let mut holds_it = false;
+    for entry in fs::read_dir(live).at("read", live)? {
+        let entry = entry.at("read", live)?;
+        if !entry.file_type().at("access", live)?.is_dir() {
+            continue;
+        }
+        match dir_class(&entry.file_name().to_string_lossy()) {
+            DirClass::Metadata => holds_it = true,
+            // A broker refuses to start with an unknown directory in its log.dirs.
+            DirClass::PassedOver | DirClass::Unknown => {}
+            DirClass::Partition { .. } | DirClass::Skipped => return Ok(false),
+        }
+    }
+    Ok(holds_it)
+}
+
+fn read_marker(live: &Path) -> Result<Option<String>, Error> {
+    let path = live.join(CLEAN_SHUTDOWN);
+    let mut bytes = Vec::new();
+    match crate::disk::regular::open(&path).and_then(|file| file.take(4096).read_to_end(&mut bytes)) {
+        Ok(_) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
+        Err(error) if is_gone(&error) => Ok(None),
+        Err(error) => Err(error).at("read", &path),
+    }
+}
+
+/// Removes work folders. For a named run, this includes data that a swap replaced: the caller vouches that they are no
+/// longer needed. A sweep of orphans keeps such data.
+///
+/// # Errors
+/// Returns the first failure to rename or remove, after removing everything that can be removed.
+pub fn remove(dirs: &[DirSpec], request: &CleanRequest) -> Result<CleanReport, Error> {
+    let mut report = CleanReport {
+        removed: Vec::new(),
+        kept: Vec::new(),
+    };
+    let mut first_error = None;
+    for spec in dirs {
+        if let Err(error) = remove_one(spec, request, &mut report) {
+            first_error.get_or_insert(error);
+        }
+    }
+    report.removed.sort();
+    report.removed.dedup();
+    first_error.map_or(Ok(report), Err)
+}
+
+fn remove_one(spec: &DirSpec, request: &CleanRequest, report: &mut CleanReport) -> Result<(), Error> {
+    let place = Place::of(spec)?;
+    crate::node::facts::remove_probes(&place);
+    let named: Vec<RunId> = match request {
+        CleanRequest::Run(run)
+        | CleanRequest::RunKeepingPrevious(run)
+        | CleanRequest::RunKeepingUntilReady(run)
+        | CleanRequest::Kept(run) => vec![run.clone()],
+        CleanRequest::Orphans { keep } => place.runs()?.into_iter().filter(|run| !keep.contains(run)).collect(),
+    };
+    for run in &named {
+        // An interrupted swap has part of the live data in this folder: finish or revert it first.
+        swap::mend(run, spec)?;
+    }
+    let runs: Vec<RunId> = match request {
+        CleanRequest::Run(run) => {
+            // Data that replaced a kept directory are beside the live one: remove them too.
+            if let Some(replaced) = swap::replaced(run, &place)?.filter(|path| path.parent() == Some(&place.beside)) {
+                previous_data::take_in(&place, run, &replaced)?;
+            }
+            vec![run.clone()]
+        }
+        CleanRequest::RunKeepingPrevious(run) => {
+            let to = previous_data::keep(&place, run, Why::Asked)?;
+            report.kept.extend(to.map(|to| to.display().to_string()));
+            vec![run.clone()]
+        }
+        CleanRequest::RunKeepingUntilReady(run) => {
+            let to = previous_data::keep(&place, run, Why::NotReady)?;
+            report.kept.extend(to.map(|to| to.display().to_string()));
+            vec![run.clone()]
+        }
+        CleanRequest::Kept(run) => match previous_data::remove(&place, run)? {
+            Some(_) => vec![run.clone()],
+            None => vec![],
+        },
+        CleanRequest::Orphans { .. } => {
+            for run in &named {
+                // A sweep must not delete what a swap replaced. The run was asked to keep it, or never saw this node
+                // ready and could not clean up here.
+                let to = previous_data::keep(&place, run, Why::NotReady)?;
+                report.kept.extend(to.map(|to| to.display().to_string()));
+            }
+            named
+        }
+    };
+    for run in runs {
+        crate::node::partitions::keep_written(&place, &run)?;
+        if place.remove(&run)? {
+            report.removed.push(run);
+        }
+    }
+    match place.sync_beside() {
+        // The directory never existed: nothing to clean.
+        Err(Error::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => Ok(()),
+        synced => synced,
+    }
+}

@@ -1,0 +1,373 @@
+//! Inspects a directory before a run. Kafka may be running: a file that vanishes in the meantime counts as absent.
+
+use std::fs::{self, Metadata};
+use std::io::{self, Read};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use kbo_core::inventory::Dataset;
+use kbo_core::manifest::Sha256;
+use kbo_core::ports::node::{
+    DirFacts, DirSpace, FileId, LinkProbe, LogDirFacts, LogDirLock, MetaProperties, NodeError, Presence,
+};
+use sha2::Digest;
+
+use crate::disk::tree::{self, DirEntry, is_gone};
+use crate::error::Error;
+use crate::kafka::checkpoint::Offsets;
+use crate::kafka::rules::{self, DirClass, HIGH_WATERMARKS, Rule};
+use crate::kafka::{lock, meta_properties};
+use crate::node::work::{self, DirSpec, FOLDER, Place};
+
+/// Maximum number of names listed for each kind of problem.
+const MAX_LISTED: usize = 100;
+
+/// Collects what preflight needs to know about a directory. It changes nothing, except that it creates and removes a
+/// hardlink beside the directory. It never fails: [`DirFacts::error`] says what could not be determined.
+pub fn dir_facts(spec: &DirSpec) -> DirFacts {
+    let mut facts = DirFacts {
+        dataset: spec.dataset,
+        path: spec.label.clone(),
+        presence: Presence::Missing,
+        is_mount_point: false,
+        files: 0,
+        bytes: 0,
+        copied_bytes: 0,
+        device: 0,
+        free: 0,
+        size: 0,
+        link: LinkProbe::Untried,
+        meta: None,
+        unknown_dirs: Vec::new(),
+        unsupported: Vec::new(),
+        with_attributes: Vec::new(),
+        orphans: Vec::new(),
+        error: None,
+        file: None,
+        resolved: None,
+        read_only: false,
+        has_meta: false,
+        clean_marker: false,
+        has_metadata_log: false,
+        has_partitions: false,
+        has_records: false,
+        locked: false,
+    };
+    if let Err(error) = Place::of(spec).and_then(|place| look(spec, &place, &mut facts)) {
+        let NodeError { message, hint, .. } = NodeError::from(error);
+        facts.error = Some(hint.map_or_else(|| message.clone(), |hint| format!("{message} ({hint})")));
+    }
+    facts
+}
+
+/// The identity of a log dir and the state of its lock. It reads one small file, and changes nothing.
+pub fn log_dir_facts(spec: &DirSpec) -> LogDirFacts {
+    let path = spec.path.join("meta.properties");
+    let mut facts = identified(&spec.label, read_small(&path).as_deref());
+    facts.formatted = fs::metadata(&path).ok().map(|meta| tree::mtime(&meta));
+    facts.file = fs::metadata(&spec.path).ok().map(|meta| FileId {
+        device: meta.dev(),
+        inode: meta.ino(),
+    });
+    facts.lock = match lock::is_held(&spec.path) {
+        Ok(true) => LogDirLock::Held,
+        Ok(false) => LogDirLock::Free,
+        Err(_) => LogDirLock::Unknown,
+    };
+    facts
+}
+
+/// What the text of its `meta.properties` tells about the log dir that kbo.toml names by `path`.
+pub fn identified(path: &str, meta_properties: Option<&str>) -> LogDirFacts {
+    let mut facts = LogDirFacts::new(path);
+    facts.meta = meta_properties.map(meta_properties::parse);
+    facts.meta_sha256 = meta_properties.map(|text| Sha256(sha2::Sha256::digest(text).into()));
+    facts
+}
+
+/// Free and total space of the filesystem that a directory is on, or will be created on.
+///
+/// # Errors
+/// Fails if the path cannot be resolved or the filesystem cannot be queried.
+pub fn dir_space(spec: &DirSpec) -> Result<DirSpace, Error> {
+    use crate::error::At;
+    let place = Place::of(spec)?;
+    let beside = nearest_existing(&place.beside);
+    let filesystem = rustix::fs::statvfs(beside).at("query the filesystem of", beside)?;
+    Ok(DirSpace {
+        path: spec.label.clone(),
+        free: filesystem.f_bavail.saturating_mul(filesystem.f_frsize),
+        size: filesystem.f_blocks.saturating_mul(filesystem.f_frsize),
+    })
+}
+
+fn look(spec: &DirSpec, place: &Place, facts: &mut DirFacts) -> Result<(), Error> {
+    use crate::error::At;
+    let beside = nearest_existing(&place.beside);
+    let beside_meta = fs::metadata(beside).at("access", beside)?;
+    facts.device = beside_meta.dev();
+    let filesystem = rustix::fs::statvfs(beside).at("query the filesystem of", beside)?;
+    facts.free = filesystem.f_bavail.saturating_mul(filesystem.f_frsize);
+    facts.resolved = (place.live != spec.path).then(|| place.live.display().to_string());
+    facts.size = filesystem.f_blocks.saturating_mul(filesystem.f_frsize);
+    let meta = match fs::symlink_metadata(&place.live) {
+        Ok(meta) => meta,
+        Err(error) if is_gone(&error) => return Ok(()),
+        Err(error) => return Err(error).at("access", &place.live),
+    };
+    facts.orphans = place.runs()?;
+    if !meta.is_dir() {
+        facts.presence = Presence::NotADirectory;
+        return Ok(());
+    }
+    facts.file = Some(FileId {
+        device: meta.dev(),
+        inode: meta.ino(),
+    });
+    let own = rustix::fs::statvfs(&place.live).at("query the filesystem of", &place.live)?;
+    facts.read_only = own.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY);
+    facts.is_mount_point = place.is_mount_point;
+    let found = tree::list(&place.live).at("read", &place.live)?;
+    facts.presence = if place.is_filled()? {
+        Presence::Filled
+    } else {
+        Presence::Empty
+    };
+    let mut look = Look {
+        live: &place.live,
+        dataset: spec.dataset,
+        facts,
+        sample: None,
+    };
+    look.attributes(Path::new("."));
+    look.top_level(&found).at("read", &place.live)?;
+    let sample = look.sample.take();
+    facts.link = probe_link(place, sample.as_ref().map(|(path, _)| path.as_path()));
+    if spec.dataset == Dataset::Data {
+        let holds = |name: &str| found.iter().any(|found| found.text() == Some(name));
+        facts.has_meta = holds("meta.properties");
+        facts.clean_marker = holds(rules::CLEAN_SHUTDOWN);
+        let classes = || {
+            found
+                .iter()
+                .filter(|found| found.meta.is_dir())
+                .filter_map(|found| Some(rules::dir_class(found.text()?)))
+        };
+        facts.has_metadata_log = classes().any(|class| class == DirClass::Metadata);
+        facts.has_partitions = classes().any(|class| matches!(class, DirClass::Partition { .. }));
+        facts.locked = lock::is_held(&place.live).unwrap_or(false);
+        facts.meta = read_small(&place.live.join("meta.properties")).map(|text| meta_properties::parse(&text));
+    }
+    Ok(())
+}
+
+/// Reads `meta.properties` of a log dir; `None` if it is missing or unreadable.
+pub fn meta_properties(spec: &DirSpec) -> Option<MetaProperties> {
+    let place = Place::of(spec).ok()?;
+    read_small(&place.live.join("meta.properties")).map(|text| meta_properties::parse(&text))
+}
+
+struct Look<'a> {
+    live: &'a Path,
+    dataset: Dataset,
+    facts: &'a mut DirFacts,
+    /// The file for the hardlink test: the largest one found, with its size.
+    sample: Option<(PathBuf, u64)>,
+}
+
+impl Look<'_> {
+    fn top_level(&mut self, found: &[DirEntry]) -> io::Result<()> {
+        let high_watermarks = match self.dataset {
+            Dataset::Data => read_small(&self.live.join(HIGH_WATERMARKS)).and_then(|text| Offsets::parse(&text).ok()),
+            Dataset::Config => None,
+        };
+        for found in found {
+            let path = PathBuf::from(&found.name);
+            let Some(name) = found.text().filter(|_| self.dataset == Dataset::Data) else {
+                self.any(&path, found)?;
+                continue;
+            };
+            if found.meta.is_file() {
+                self.file(&path, &found.meta, rules::top_level(name));
+            } else if found.meta.is_dir() {
+                match rules::dir_class(name) {
+                    DirClass::Unknown => add(&mut self.facts.unknown_dirs, name.to_owned()),
+                    DirClass::Skipped | DirClass::PassedOver => {}
+                    class => {
+                        let high_watermark = match &class {
+                            DirClass::Partition { topic, partition } => high_watermarks
+                                .as_ref()
+                                .and_then(|offsets| offsets.get(topic, *partition)),
+                            _ => None,
+                        };
+                        self.partition(&path, &class, high_watermark)?;
+                    }
+                }
+            } else {
+                self.any(&path, found)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn partition(&mut self, path: &Path, class: &DirClass, high_watermark: Option<i64>) -> io::Result<()> {
+        self.attributes(path);
+        let inside = self.list(path)?;
+        let files: Vec<&DirEntry> = inside.iter().filter(|found| found.meta.is_file()).collect();
+        if matches!(class, DirClass::Partition { topic, .. } if !rules::is_internal(topic)) {
+            let is_segment = |found: &DirEntry| found.text().is_some_and(|name| name.ends_with(".log"));
+            self.facts.has_records |= files.iter().any(|found| is_segment(found) && found.meta.len() > 0);
+        }
+        let names: Vec<&str> = files.iter().map(|found| found.text().unwrap_or("")).collect();
+        for (found, rule) in files.iter().zip(rules::partition_rules(&names, class, high_watermark)) {
+            match found.text() {
+                Some(_) => self.file(&path.join(&found.name), &found.meta, rule),
+                None => self.any(&path.join(&found.name), found)?,
+            }
+        }
+        for found in inside.iter().filter(|found| !found.meta.is_file()) {
+            self.any(&path.join(&found.name), found)?;
+        }
+        Ok(())
+    }
+
+    fn any(&mut self, path: &Path, found: &DirEntry) -> io::Result<()> {
+        let kind = found.meta.file_type();
+        let supported = found.text().is_some()
+            && if kind.is_symlink() {
+                let depth = path.components().count() - 1;
+                let target = fs::read_link(self.live.join(path));
+                target.is_ok_and(|target| {
+                    target
+                        .to_str()
+                        .is_some_and(|target| tree::link_stays_inside(target, depth))
+                })
+            } else {
+                kind.is_file() || kind.is_dir()
+            };
+        if !supported {
+            add(&mut self.facts.unsupported, path.to_string_lossy().into_owned());
+        } else if kind.is_file() {
+            self.file(path, &found.meta, Rule::Copy);
+        } else if kind.is_dir() && found.name != FOLDER {
+            self.attributes(path);
+            for found in self.list(path)? {
+                self.any(&path.join(&found.name), &found)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn file(&mut self, path: &Path, meta: &Metadata, rule: Rule) {
+        if rule == Rule::Skip {
+            return;
+        }
+        self.attributes(path);
+        // A running Kafka preallocates 10 MiB for each index and releases the rest when it stops.
+        let is_index = path
+            .extension()
+            .is_some_and(|extension| extension == "index" || extension == "timeindex");
+        let bytes = if is_index {
+            meta.len().min(meta.blocks().saturating_mul(512))
+        } else {
+            meta.len()
+        };
+        self.facts.files += 1;
+        self.facts.bytes += bytes;
+        if matches!(rule, Rule::Copy | Rule::CopyAndWarn) {
+            self.facts.copied_bytes += bytes;
+        }
+        if self.sample.as_ref().is_none_or(|(_, best)| meta.len() > *best) {
+            self.sample = Some((self.live.join(path), meta.len()));
+        }
+    }
+
+    /// Only what somebody has set counts. Under SELinux every file has a label, which new files get by the policy.
+    fn attributes(&mut self, path: &Path) {
+        let mut names = [0u8; 1024];
+        let is_set = |name: &[u8]| {
+            (name.starts_with(b"user.") && !name.starts_with(b"user.overlay."))
+                || name.starts_with(b"system.posix_acl_")
+        };
+        let has_some = match rustix::fs::llistxattr(self.live.join(path), &mut names[..]) {
+            Ok(length) => names[..length].split(|byte| *byte == 0).any(is_set),
+            Err(error) => error == rustix::io::Errno::RANGE,
+        };
+        if has_some {
+            add(&mut self.facts.with_attributes, path.to_string_lossy().into_owned());
+        }
+    }
+
+    fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
+        match tree::list(&self.live.join(path)) {
+            Err(error) if is_gone(&error) => Ok(Vec::new()),
+            listed => listed,
+        }
+    }
+}
+
+fn add(list: &mut Vec<String>, name: String) {
+    if list.len() < MAX_LISTED {
+        list.push(name);
+    }
+}
+
+fn nearest_existing(path: &Path) -> &Path {
+    path.ancestors().find(|path| path.exists()).unwrap_or(Path::new("/"))
+}
+
+fn read_small(path: &Path) -> Option<String> {
+    let mut text = String::new();
+    crate::disk::regular::open(path)
+        .ok()?
+        .take(64 << 20)
+        .read_to_string(&mut text)
+        .ok()?;
+    Some(text)
+}
+
+fn probe_name(place: &Place) -> String {
+    format!("probe-{}", place.slug)
+}
+
+/// Creates the work folder and a hardlink in it, then removes both.
+fn probe_link(place: &Place, file: Option<&Path>) -> LinkProbe {
+    let root = place.root();
+    let probe = root.join(probe_name(place));
+    if let Err(error) = work::create_all(&root) {
+        return LinkProbe::NoFolder(kbo_core::report::chain(&error));
+    }
+    let Some(file) = file else {
+        remove_probes(place);
+        return LinkProbe::Untried;
+    };
+    let result = (|| {
+        for _ in 0..8 {
+            if let Err(Error::Io { source, .. }) = work::create_all(&root) {
+                return Err(source);
+            }
+            match fs::hard_link(file, &probe) {
+                // A concurrent probe removed the folder, or an earlier probe was killed: try again.
+                Err(error) if error.kind() == io::ErrorKind::NotFound && file.exists() => {}
+                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => fs::remove_file(&probe)?,
+                done => return done,
+            }
+        }
+        Err(io::Error::other(
+            "the work folder is repeatedly removed by something else",
+        ))
+    })();
+    remove_probes(place);
+    match result {
+        Ok(()) => LinkProbe::Works,
+        // Kafka removed the file in the meantime: no result.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => LinkProbe::Untried,
+        Err(error) => LinkProbe::Fails(error.to_string()),
+    }
+}
+
+/// Removes what a killed probe left behind.
+pub(crate) fn remove_probes(place: &Place) {
+    fs::remove_file(place.root().join(probe_name(place))).ok();
+    place.prune(None);
+}

@@ -1,0 +1,27 @@
+//! The directories of a node, and what a run does with them in its [`work`] folders.
+//!
+//! In a backup, [`facts`] inspects the directories, [`clean`] checks that Kafka stopped cleanly, [`snapshot`] captures the
+//! files, and [`writer`] streams them as an archive.
+//!
+//! In a restore, [`stage`] unpacks and verifies the archive, [`swap`] renames the directories (`mount_point` exchanges single
+//! entries), and [`previous_data`] manages what they replaced. [`partitions`] does the same for single topics. [`recovery`]
+//! tells how far a starting Kafka is.
+//!
+//! [`files`] replaces small files in a directory, such as certificates, all or none.
+
+mod changes;
+pub mod clean;
+mod copy;
+pub mod facts;
+pub mod files;
+mod mount_point;
+pub mod partitions;
+pub mod previous_data;
+mod previous_name;
+pub mod recovery;
+pub mod snapshot;
+pub mod stage;
+mod stage_marker;
+pub mod swap;
+pub mod work;
+pub mod writer;

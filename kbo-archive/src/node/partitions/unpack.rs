@@ -1,0 +1,150 @@
+//! Picks partitions out of an archive, which may be that of another node.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Read;
+use std::path::PathBuf;
+
+use kbo_core::manifest::DirRecord;
+use kbo_core::ports::node::{StageReport, StageRequest};
+use kbo_core::ports::topics::StagedPartition;
+use kbo_core::text::human;
+
+use super::fit::Adjustment;
+use super::{LogDir, Ready, log_size, refuse_moving};
+use crate::disk::output::{Output, times};
+use crate::error::{At, Error};
+use crate::format::paths;
+use crate::format::reader::{self, Handler};
+use crate::format::tar::{Item, ItemKind};
+use crate::node::work::DirSpec;
+
+/// Stages the partitions of a request. The whole archive is read, because its hash is what verifies them.
+pub(crate) fn unpack(
+    request: &StageRequest,
+    dirs: &[DirSpec],
+    source: &mut dyn Read,
+    progress: &dyn Fn(u64),
+    cancel: &dyn Fn() -> bool,
+) -> Result<StageReport, Error> {
+    let dirs = LogDir::create(&request.run, dirs)?;
+    refuse_moving(&dirs, |name| {
+        request.partitions.iter().any(|partition| partition.name == *name)
+    })?;
+    let mut targets = vec![];
+    for (partition, at) in request.partitions.iter().zip(place(&request.partitions, &dirs)?) {
+        targets.push((partition, at, dirs[at].begin(&partition.name)?));
+    }
+    let mut picker = Picker {
+        dirs: &request.dirs,
+        targets: targets
+            .iter()
+            .map(|(partition, _, path)| (partition.folder.as_str(), path))
+            .collect(),
+        output: Output::default(),
+    };
+    reader::unpack_received(request, &mut picker, source, progress, cancel)?;
+
+    let mut ready = vec![vec![]; dirs.len()];
+    for (partition, at, path) in &targets {
+        let adjustment = Adjustment {
+            start: partition.start,
+            resets_epochs: partition.resets_epochs,
+            is_clean: partition.is_clean,
+            commits: Some(&partition.commits),
+        };
+        let (name, found, wanted) = (
+            partition.name.clone(),
+            adjustment.apply(path)?,
+            partition.start..partition.end,
+        );
+        if found != wanted {
+            return Err(Error::Damaged(format!(
+                "{name} has the offsets {found:?} in the archive, but {wanted:?} in its index"
+            )));
+        }
+        ready[*at].push(Ready {
+            name,
+            start: found.start,
+            end: found.end,
+            is_sole: partition.is_sole,
+        });
+    }
+    for (dir, ready) in dirs.iter().zip(ready) {
+        dir.finish(ready)?;
+    }
+    Ok(picker.output.report)
+}
+
+/// Chooses a log dir for each partition: the one that has it now if there is room, else the one with the most room. A
+/// broker that finds a replica in another of its log dirs tells the controller.
+fn place(partitions: &[StagedPartition], dirs: &[LogDir]) -> Result<Vec<usize>, Error> {
+    let (mut devices, mut free) = (vec![], BTreeMap::new());
+    for dir in dirs {
+        let (device, path) = (dir.live.stat()?.st_dev, dir.live.label());
+        let space = rustix::fs::statvfs(path).at("access", path)?;
+        free.insert(device, space.f_bavail.saturating_mul(space.f_frsize));
+        devices.push(device);
+    }
+    // An undo copies the replicas that it brings back.
+    for StagedPartition { name, .. } in partitions.iter().filter(|partition| !partition.is_sole) {
+        for (dir, device) in dirs.iter().zip(&devices) {
+            let bytes = log_size(&dir.live, &name.to_string())?;
+            let left = free[device].checked_sub(bytes).ok_or_else(|| Error::State {
+                what: format!(
+                    "{} has no room for the copy of {name} that an undo needs ({})",
+                    dir.live.label().display(),
+                    human(bytes)
+                ),
+                hint: Some("make room there"),
+            })?;
+            free.insert(*device, left);
+        }
+    }
+    let mut chosen = vec![];
+    for StagedPartition { name, bytes, .. } in partitions {
+        let room = |at: &usize| free[&devices[*at]];
+        let has_it = |at: &usize| dirs[*at].live.path(name.to_string()).is_dir();
+        let best = (0..dirs.len())
+            .filter(|at| room(at) > *bytes)
+            .max_by_key(|at| (has_it(at), room(at)));
+        let at = best.ok_or_else(|| Error::State {
+            what: format!("no log dir has room for {name} ({})", human(*bytes)),
+            hint: Some("make room there"),
+        })?;
+        free.entry(devices[at]).and_modify(|free| *free -= bytes);
+        chosen.push(at);
+    }
+    Ok(chosen)
+}
+
+/// Writes the regular files of some folders of an archive, and skips everything else.
+struct Picker<'a> {
+    dirs: &'a [DirRecord],
+    /// Where each wanted folder goes.
+    targets: BTreeMap<&'a str, &'a PathBuf>,
+    output: Output,
+}
+
+impl Handler for Picker<'_> {
+    fn begin(&mut self, item: &Item) -> Result<(), Error> {
+        paths::placed(self.dirs, item)?;
+        if let ItemKind::File { .. } = item.kind
+            && let Some((folder, file)) = item.path.rsplit_once('/')
+            && let Some(target) = self.targets.get(folder)
+        {
+            let path = target.join(file);
+            self.output.current = Some((File::create_new(&path).at("create", &path)?, path));
+        }
+        Ok(())
+    }
+
+    fn content(&mut self, bytes: &[u8]) -> Result<(), Error> {
+        self.output.write(bytes)
+    }
+
+    fn end(&mut self, item: &Item) -> Result<(), Error> {
+        self.output
+            .end(|file, path| rustix::fs::futimens(file, &times(item.mtime)).at("set the time of", path))
+    }
+}

@@ -1,0 +1,347 @@
+//! Unpacks an archive beside the live directories and verifies every byte, ready for the swap.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::Read;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use kbo_core::ids::RunId;
+use kbo_core::manifest::{DirRecord, pair};
+use kbo_core::ports::node::{StageReport, StageRequest};
+use rustix::fs::{AtFlags, Gid, Mode, OFlags, Uid};
+use rustix::io::Errno;
+
+use crate::disk::output::{Output, set_attributes, times};
+use crate::disk::tree::is_gone;
+use crate::disk::write_behind::WriteBehind;
+use crate::error::{At, Error};
+use crate::format::paths::{self, damaged_entry};
+use crate::format::reader::{self, Handler};
+use crate::format::tar::{Item, ItemKind};
+use crate::node::changes::ChangeFilter;
+use crate::node::mount_point::Set;
+use crate::node::stage_marker::Marker;
+use crate::node::work::{self, DirSpec, Place};
+use crate::node::{copy, partitions, swap};
+
+/// Unpacks an archive into the run's work folders beside `dirs`, the directories of the node's dataset, and verifies it
+/// by its hash. The archive may arrive whole or in chunks ([`crate::format::chunked`]). It does not touch the live directories. An earlier
+/// staging of the same run is replaced.
+///
+/// If the backup lacks a configuration directory, a copy of the live one is staged. So a restore always replaces, keeps
+/// and reverts a whole dataset, unless the request chooses directories.
+///
+/// `progress` receives the number of bytes decompressed so far. `cancel` is polled regularly.
+///
+/// # Errors
+/// [`Error::Damaged`] if the archive is damaged or has entries that leave their directory. [`Error::State`] if the
+/// targets do not match or the run has already swapped. Otherwise I/O errors. After an error, nothing is staged.
+pub fn unpack(
+    request: &StageRequest,
+    dirs: &[DirSpec],
+    source: &mut dyn Read,
+    progress: &dyn Fn(u64),
+    cancel: &dyn Fn() -> bool,
+) -> Result<StageReport, Error> {
+    paths::check_dirs(&request.dirs)?;
+    if !request.partitions.is_empty() {
+        return partitions::unpack(request, dirs, source, progress, cancel);
+    }
+    let names: Vec<Option<String>> = dirs.iter().map(|dir| dir.name.clone()).collect();
+    let chosen = request.changes.only.clone();
+    let held = chosen
+        .map_or_else(|| pair(&request.dirs, &names), Ok)
+        .map_err(|mismatch| Error::State {
+            what: mismatch.to_string(),
+            hint: Some(mismatch.hint()),
+        })?;
+    work::check_apart(dirs)?;
+    let places = dirs.iter().map(Place::of).collect::<Result<Vec<_>, _>>()?;
+    for place in &places {
+        refuse_swapped(place, &request.run)?;
+        swap::refuse_irreplaceable(place)?;
+    }
+    let staged = stage_unheld(request, dirs, &places, &held).and_then(|()| {
+        // In archive order.
+        let target = |at| places.get(held.iter().position(|held| *held == Some(at))?);
+        let targets: Vec<Option<&Place>> = (0..request.dirs.len()).map(target).collect();
+        stage_all(request, &targets, source, progress, cancel)
+    });
+    if staged.is_err() {
+        for place in &places {
+            if let Err(error) = unstage(place, &request.run) {
+                tracing::warn!(%error, "cannot remove the remains of a failed staging");
+            }
+        }
+    }
+    staged
+}
+
+/// Creates empty directories beside the live ones, for another program to fill; then call [`seal`]. Owner and mode are
+/// those of the live directory if it is not empty, otherwise the owner is `owner` (user, group).
+///
+/// # Errors
+/// As for [`unpack`].
+pub fn fresh(run: &RunId, dirs: &[DirSpec], owner: (u32, u32)) -> Result<Vec<PathBuf>, Error> {
+    work::check_apart(dirs)?;
+    let places = dirs.iter().map(Place::of).collect::<Result<Vec<_>, _>>()?;
+    let mut made = Vec::new();
+    for place in &places {
+        refuse_swapped(place, run)?;
+        swap::refuse_irreplaceable(place)?;
+        unstage(place, run)?;
+        create_parents(place)?;
+        swap::probe(&place.create(run)?)?;
+        let path = Marker::dir(place, run);
+        work::create_all(&path)?;
+        let (uid, gid, mode) = match fs::symlink_metadata(&place.live) {
+            Ok(live) if place.is_filled()? => (live.uid(), live.gid(), live.mode() & 0o7777),
+            _ => (owner.0, owner.1, 0o755),
+        };
+        std::os::unix::fs::chown(&path, Some(uid), Some(gid)).at("set the owner of", &path)?;
+        fs::set_permissions(&path, fs::Permissions::from_mode(mode)).at("set the mode of", &path)?;
+        made.push(path);
+    }
+    Ok(made)
+}
+
+/// Marks the directories created by [`fresh`] as staged, ready for the swap.
+///
+/// # Errors
+/// Fails if a directory cannot be read or its marker cannot be written.
+pub fn seal(run: &RunId, dirs: &[DirSpec]) -> Result<(), Error> {
+    for spec in dirs {
+        let place = Place::of(spec)?;
+        let path = Marker::dir(&place, run);
+        let root = File::open(&path).at("open", &path)?;
+        rustix::fs::syncfs(&root).at("sync", &path)?;
+        Marker::declare(&place, run, &spec.label, None)?;
+    }
+    Ok(())
+}
+
+/// After a swap, the work folder contains the replaced data: staging again would delete them.
+fn refuse_swapped(place: &Place, run: &RunId) -> Result<(), Error> {
+    match swap::live_set(run, place)? {
+        Some(Set::Former) => Ok(()),
+        _ => Err(Error::state(format!(
+            "run {run} has already replaced {}",
+            place.live.display()
+        ))),
+    }
+}
+
+/// Stages copies of the live directories that the backup lacks.
+fn stage_unheld(
+    request: &StageRequest,
+    dirs: &[DirSpec],
+    places: &[Place],
+    held: &[Option<usize>],
+) -> Result<(), Error> {
+    for ((spec, place), _) in dirs.iter().zip(places).zip(held).filter(|(_, at)| at.is_none()) {
+        if request.changes.only.is_some() {
+            Marker::spare(place, &request.run)?;
+            continue;
+        }
+        unstage(place, &request.run)?;
+        create_parents(place)?;
+        let folder = place.create(&request.run)?;
+        swap::probe(&folder)?;
+        copy::tree(&place.live, &Marker::dir(place, &request.run))?;
+        Marker::declare(place, &request.run, &spec.label, None)?;
+    }
+    Ok(())
+}
+
+fn stage_all(
+    request: &StageRequest,
+    places: &[Option<&Place>],
+    source: &mut dyn Read,
+    progress: &dyn Fn(u64),
+    cancel: &dyn Fn() -> bool,
+) -> Result<StageReport, Error> {
+    let mut roots = BTreeMap::new();
+    for (at, place) in places.iter().enumerate() {
+        let Some(place) = place else { continue };
+        unstage(place, &request.run)?;
+        create_parents(place)?;
+        swap::probe(&place.create(&request.run)?)?;
+        let path = Marker::dir(place, &request.run);
+        work::create_all(&path)?;
+        let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let fd = rustix::fs::open(&path, flags, Mode::empty()).at("open", &path)?;
+        roots.insert(at, Root { path, fd });
+    }
+    let mut unpacker = Unpacker {
+        dirs: &request.dirs,
+        roots,
+        skips: false,
+        folders: BTreeMap::new(),
+        links: Vec::new(),
+        output: Output {
+            behind: Some(WriteBehind::default()),
+            ..Output::default()
+        },
+    };
+    let mut changing = ChangeFilter::new(request, &mut unpacker);
+    reader::unpack_received(request, &mut changing, source, progress, cancel)?;
+    changing.finish()?;
+
+    // Everything is unpacked and verified. Links come last, so that nothing can be written through one. Directory times
+    // are set after everything that changes them.
+    unpacker.finish()?;
+    for root in unpacker.roots.values() {
+        // One flush for the whole filesystem instead of one per file.
+        rustix::fs::syncfs(&root.fd).at("sync", &root.path)?;
+    }
+    for (place, dir) in places.iter().zip(&request.dirs) {
+        let Some(place) = place else { continue };
+        Marker::declare(place, &request.run, &dir.path, None)?;
+    }
+    Ok(unpacker.output.report)
+}
+
+/// Removes the result of an earlier staging, the marker first.
+fn unstage(place: &Place, run: &RunId) -> Result<(), Error> {
+    let (marker, dir) = (Marker::marker(place, run), Marker::dir(place, run));
+    for (path, removed) in [(&marker, fs::remove_file(&marker)), (&dir, fs::remove_dir_all(&dir))] {
+        match removed {
+            Err(error) if !is_gone(&error) => return Err(error).at("remove", path),
+            _ => {}
+        }
+    }
+    fs::remove_dir(place.folder(run)).ok();
+    place.prune(Some(run));
+    Ok(())
+}
+
+/// On a new machine, the parent of the target may be missing. Unlike the work folder, it stays.
+fn create_parents(place: &Place) -> Result<(), Error> {
+    match place.is_mount_point {
+        true => Ok(()),
+        false => fs::create_dir_all(&place.beside).at("create", &place.beside),
+    }
+}
+
+struct Root {
+    path: PathBuf,
+    fd: OwnedFd,
+}
+
+/// Writes entries below the roots, using descriptors. It never overwrites anything and never follows a link: links are
+/// created last, and only this user can access the folder.
+struct Unpacker<'a> {
+    dirs: &'a [DirRecord],
+    /// By index in `dirs`. Directories that are not restored have none.
+    roots: BTreeMap<usize, Root>,
+    /// Whether the current entry is in such a directory.
+    skips: bool,
+    /// The directories unpacked so far, by their paths in the archive.
+    folders: BTreeMap<String, Item>,
+    links: Vec<Item>,
+    output: Output,
+}
+
+impl Unpacker<'_> {
+    fn target<'i>(&self, item: &'i Item) -> Result<(&Root, &'i str), Error> {
+        let (index, path) = paths::placed(self.dirs, item)?;
+        let root = self.roots.get(&index);
+        root.map(|root| (root, path))
+            .ok_or_else(|| damaged_entry(&item.path, "does not belong to any directory"))
+    }
+
+    fn finish(&self) -> Result<(), Error> {
+        let is_held = |dir: &&DirRecord| self.folders.contains_key(dir.prefix.trim_end_matches('/'));
+        let mut restored = self.roots.keys().filter_map(|at| self.dirs.get(*at));
+        if let Some(lacking) = restored.find(|dir| !is_held(dir)) {
+            let what = format!("the archive has no entry for {} itself", lacking.path);
+            return Err(Error::Damaged(what));
+        }
+        for item in &self.links {
+            let ItemKind::Symlink { target } = &item.kind else {
+                continue;
+            };
+            let (root, path) = self.target(item)?;
+            let full = root.path.join(path);
+            made(
+                rustix::fs::symlinkat(target.as_str(), &root.fd, path),
+                "link",
+                item,
+                &full,
+            )?;
+            let owner = (Uid::from_raw(item.uid), Gid::from_raw(item.gid));
+            let flags = AtFlags::SYMLINK_NOFOLLOW;
+            rustix::fs::chownat(&root.fd, path, Some(owner.0), Some(owner.1), flags).at("set the owner of", &full)?;
+            rustix::fs::utimensat(&root.fd, path, &times(item.mtime), flags).at("set the time of", &full)?;
+        }
+        // Children before parents: with its final mode, a directory may no longer be writable.
+        for item in self.folders.values().rev() {
+            let (root, path) = self.target(item)?;
+            let full = root.path.join(path);
+            let path = if path.is_empty() { "." } else { path };
+            let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+            let dir = rustix::fs::openat(&root.fd, path, flags, Mode::empty()).at("open", &full)?;
+            set_attributes(&dir, (item.uid, item.gid), item.mode, item.mtime, &full)?;
+        }
+        Ok(())
+    }
+}
+
+impl Handler for Unpacker<'_> {
+    fn begin(&mut self, item: &Item) -> Result<(), Error> {
+        self.skips = !self.roots.contains_key(&paths::placed(self.dirs, item)?.0);
+        if self.skips {
+            return Ok(());
+        }
+        let (root, path) = self.target(item)?;
+        let full = root.path.join(path);
+        if !path.is_empty() {
+            let parent = item.path.rsplit_once('/').map_or("", |(parent, _)| parent);
+            if !self.folders.contains_key(parent) {
+                return Err(damaged_entry(&item.path, "precedes its directory"));
+            }
+        }
+        match &item.kind {
+            ItemKind::Dir => {
+                if !path.is_empty() {
+                    made(rustix::fs::mkdirat(&root.fd, path, Mode::RWXU), "create", item, &full)?;
+                }
+                match self.folders.insert(item.path.clone(), item.clone()) {
+                    None => Ok(()),
+                    Some(_) => Err(damaged_entry(&item.path, TWICE)),
+                }
+            }
+            ItemKind::Symlink { .. } => {
+                self.links.push(item.clone());
+                Ok(())
+            }
+            ItemKind::File { .. } => {
+                let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+                let file = rustix::fs::openat(&root.fd, path, flags, Mode::RUSR | Mode::WUSR);
+                self.output.current = Some((File::from(made(file, "create", item, &full)?), full));
+                Ok(())
+            }
+        }
+    }
+
+    fn content(&mut self, bytes: &[u8]) -> Result<(), Error> {
+        if self.skips { Ok(()) } else { self.output.write(bytes) }
+    }
+
+    fn end(&mut self, item: &Item) -> Result<(), Error> {
+        self.output
+            .end(|file, path| set_attributes(file, (item.uid, item.gid), item.mode, item.mtime, path))
+    }
+}
+
+const TWICE: &str = "occurs twice";
+
+/// If something already exists below a new directory, the archive contains it twice.
+fn made<T>(made: rustix::io::Result<T>, doing: &'static str, item: &Item, full: &Path) -> Result<T, Error> {
+    match made {
+        Err(Errno::EXIST) => Err(damaged_entry(&item.path, TWICE)),
+        made => made.at(doing, full),
+    }
+}

@@ -1,0 +1,494 @@
+//! Kbo's own files on a node: work folders beside the directories they belong to.
+//!
+//! For a directory `/data/kafka`, the work folder is `/data/.kbo/<run>/d-kafka/`, with `snapshot/` or `stage/` in it. It
+//! must be on the same filesystem, for link() and rename() to work. And it must be outside the log dir, since Kafka
+//! refuses to start with an unknown directory in it.
+//!
+//! A mount point has no place beside it on the same filesystem. There, the work folder is in a subfolder whose name Kafka
+//! ignores: `/data/kafka/__cluster_metadata-0.kbo-stray/.kbo/<run>/d-kafka/`.
+
+use std::ffi::OsString;
+use std::fs::{self, Metadata};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::{Component, Path, PathBuf};
+
+use kbo_core::ids::RunId;
+use kbo_core::inventory::Dataset;
+use sha2::{Digest, Sha256};
+
+use crate::disk::tree::is_gone;
+use crate::error::{At, Error};
+
+pub use crate::kafka::rules::WITHIN_LOG_DIR;
+
+/// The folder beside a directory that contains the work folders of all runs.
+pub const FOLDER: &str = ".kbo";
+
+/// The name of that subfolder in a directory of this dataset.
+pub(crate) fn within(dataset: Dataset) -> &'static str {
+    match dataset {
+        Dataset::Data => WITHIN_LOG_DIR,
+        Dataset::Config => FOLDER,
+    }
+}
+
+/// A directory of a dataset: as configured, and as reached from this process.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DirSpec {
+    /// The dataset it belongs to.
+    pub dataset: Dataset,
+    /// The configured path, used in manifests and reports.
+    pub label: String,
+    /// The path for this process. It differs from `label` if the node's files are mounted elsewhere.
+    pub path: PathBuf,
+    /// Its name in kbo.toml, for an additional configuration directory without Kafka's properties file.
+    pub name: Option<String>,
+}
+
+/// A directory after resolving symbolic links, and the place beside it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Place {
+    /// The directory itself, which need not exist.
+    pub live: PathBuf,
+    /// The directory that contains the work folders and kept data: the parent, or a subfolder of a mount point.
+    pub beside: PathBuf,
+    /// Whether a filesystem, or part of one, is mounted there. Then the directory cannot be renamed, but its contents
+    /// can.
+    pub is_mount_point: bool,
+    /// The dataset that it belongs to.
+    pub dataset: Dataset,
+    /// The directory's name within a run's folder.
+    pub slug: String,
+}
+
+impl Place {
+    /// Resolves a directory. Neither it nor its parents need exist.
+    ///
+    /// # Errors
+    /// Fails if the path is relative, is the root, or contains a link that is dangling or that other users can change.
+    /// Also fails if other users can access the work folder.
+    pub fn of(spec: &DirSpec) -> Result<Self, Error> {
+        let live = resolve(&spec.path)?;
+        let (Some(parent), Some(name)) = (live.parent(), live.file_name()) else {
+            return Err(Error::state(format!(
+                "{} is the root directory, not a Kafka directory",
+                spec.label
+            )));
+        };
+        let slug = match name.to_str() {
+            Some(name) if name.len() <= 100 => format!("d-{name}"),
+            _ => format!("h-{}", hex::encode(&Sha256::digest(name.as_encoded_bytes())[..12])),
+        };
+        let is_mount_point = is_mount_point(&live, parent);
+        let beside = match is_mount_point {
+            true => live.join(within(spec.dataset)),
+            false => parent.to_owned(),
+        };
+        let place = Self {
+            beside,
+            is_mount_point,
+            dataset: spec.dataset,
+            slug,
+            live,
+        };
+        place.check()?;
+        Ok(place)
+    }
+
+    /// Refuses work folders that other users can access.
+    fn check(&self) -> Result<(), Error> {
+        if self.is_mount_point {
+            check_folder(&self.beside)?;
+        }
+        check_folder(&self.root())
+    }
+
+    /// The folder of all runs, shared by all directories at this place.
+    pub fn root(&self) -> PathBuf {
+        self.beside.join(FOLDER)
+    }
+
+    /// The directory's work folder for a run.
+    pub fn folder(&self, run: &RunId) -> PathBuf {
+        self.root().join(run.as_str()).join(&self.slug)
+    }
+
+    /// Creates the work folder of a run with mode 0700, if it does not exist.
+    ///
+    /// # Errors
+    /// Fails if the folder cannot be created or is not private.
+    pub fn create(&self, run: &RunId) -> Result<PathBuf, Error> {
+        let folder = self.folder(run);
+        create_all(&folder)?;
+        // Another user may have created it first.
+        self.check()?;
+        check_folder(&folder)?;
+        Ok(folder)
+    }
+
+    /// Syncs the folders that lead to the work folder.
+    pub(crate) fn sync(&self, run: &RunId) -> Result<(), Error> {
+        let folder = self.folder(run);
+        for path in [folder.as_path(), &self.root().join(run.as_str()), &self.root()] {
+            sync_dir(path)?;
+        }
+        self.sync_beside()
+    }
+
+    /// Syncs the folder beside the directory, which makes renames in it durable.
+    pub(crate) fn sync_beside(&self) -> Result<(), Error> {
+        if !self.is_mount_point {
+            return sync_dir(&self.beside);
+        }
+        match sync_dir(&self.beside) {
+            Err(Error::Io { source, .. }) if is_gone(&source) => {}
+            synced => synced?,
+        }
+        sync_dir(&self.live)
+    }
+
+    /// Whether the directory contains anything besides kbo's own files and `lost+found`.
+    ///
+    /// # Errors
+    /// Fails if the directory cannot be read. A missing one is not an error.
+    pub(crate) fn is_filled(&self) -> Result<bool, Error> {
+        let entries = match fs::read_dir(&self.live) {
+            Ok(entries) => entries,
+            Err(error) if is_gone(&error) => return Ok(false),
+            Err(error) => return Err(error).at("read", &self.live),
+        };
+        for entry in entries {
+            let name = entry.at("read", &self.live)?.file_name();
+            if name != within(self.dataset) && name != LOST_AND_FOUND {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// The runs that have a work folder for this directory, oldest first.
+    ///
+    /// # Errors
+    /// Fails if the folder cannot be read. A missing one is not an error.
+    pub fn runs(&self) -> Result<Vec<RunId>, Error> {
+        let root = self.root();
+        let entries = match fs::read_dir(&root) {
+            Ok(entries) => entries,
+            Err(error) if is_gone(&error) => return Ok(Vec::new()),
+            Err(error) => return Err(error).at("read", &root),
+        };
+        let mut runs = Vec::new();
+        for entry in entries {
+            let entry = entry.at("read", &root)?;
+            let run = entry.file_name().to_str().and_then(|name| name.parse::<RunId>().ok());
+            if let Some(run) = run
+                && fs::symlink_metadata(self.folder(&run)).is_ok()
+            {
+                runs.push(run);
+            }
+        }
+        runs.sort();
+        Ok(runs)
+    }
+
+    /// Removes the work folder of a run, and its parents if they are empty. Returns whether it existed.
+    ///
+    /// # Errors
+    /// Fails if a file cannot be removed.
+    pub fn remove(&self, run: &RunId) -> Result<bool, Error> {
+        let folder = self.folder(run);
+        let removed = match fs::remove_dir_all(&folder) {
+            Ok(()) => true,
+            Err(error) if is_gone(&error) => false,
+            Err(error) => return Err(error).at("remove", &folder),
+        };
+        self.prune(Some(run));
+        Ok(removed)
+    }
+
+    /// Removes the shared folders if they are empty, that is, if no other directory or run uses them.
+    pub(crate) fn prune(&self, run: Option<&RunId>) {
+        let root = self.root();
+        if let Some(run) = run {
+            fs::remove_dir(root.join(run.as_str())).ok();
+        }
+        tidy(&root);
+    }
+}
+
+/// Created by mkfs in the root of an ext filesystem.
+pub(crate) const LOST_AND_FOUND: &str = "lost+found";
+
+/// Whether the folder of all runs can be created. Its parent must exist, or be a folder that kbo creates along with it.
+pub fn has_room_for(root: &Path) -> bool {
+    let Some(beside) = root.parent() else { return false };
+    beside.is_dir() || (is_within(beside) && beside.parent().is_some_and(Path::is_dir))
+}
+
+/// Removes the folder of all runs if it is empty, and the subfolder of a mount point that contains it.
+pub fn tidy(root: &Path) {
+    fs::remove_dir(root).ok();
+    if let Some(beside) = root.parent().filter(|beside| is_within(beside)) {
+        fs::remove_dir(beside).ok();
+    }
+}
+
+fn is_within(folder: &Path) -> bool {
+    [Dataset::Data, Dataset::Config]
+        .iter()
+        .any(|dataset| folder.file_name() == Some(within(*dataset).as_ref()))
+}
+
+/// The directory that kbo must be able to write to for `dir`: the parent, or `dir` itself if it is a mount point.
+pub fn written_for(dir: &Path) -> Option<&Path> {
+    let above = dir.parent()?;
+    Some(if is_mount_point(dir, above) { dir } else { above })
+}
+
+/// Whether something is mounted on the directory: another filesystem, or part of the same one, which only mountinfo
+/// shows. link() and rename() do not work across it.
+fn is_mount_point(live: &Path, parent: &Path) -> bool {
+    let (live_meta, parent_meta) = match (fs::symlink_metadata(live), fs::metadata(parent)) {
+        (Ok(live), Ok(parent)) if live.is_dir() => (live, parent),
+        // If the directory is unusable, a later step reports it.
+        _ => return false,
+    };
+    if live_meta.dev() != parent_meta.dev() {
+        return true;
+    }
+    let Ok(mounts) = fs::read("/proc/self/mountinfo") else {
+        return false;
+    };
+    let wanted = live.as_os_str().as_encoded_bytes();
+    mounts
+        .split(|byte| *byte == b'\n')
+        .filter_map(|line| line.split(|byte| *byte == b' ').nth(4))
+        .any(|point| unescape(point) == wanted)
+}
+
+/// Decodes the escapes of mountinfo: space, tab, newline and backslash are `\` and three octal digits.
+fn unescape(field: &[u8]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(field.len());
+    let mut rest = field;
+    while let Some((byte, tail)) = rest.split_first() {
+        rest = tail;
+        match (*byte, tail) {
+            (b'\\', [a @ b'0'..=b'3', b @ b'0'..=b'7', c @ b'0'..=b'7', after @ ..]) => {
+                out.push((a - b'0') << 6 | (b - b'0') << 3 | (c - b'0'));
+                rest = after;
+            }
+            (byte, _) => out.push(byte),
+        }
+    }
+    out
+}
+
+/// Refuses nested directories, since the work folder of the inner one would be inside the outer one.
+///
+/// # Errors
+/// [`Error::State`], which names both directories.
+pub fn check_apart(dirs: &[DirSpec]) -> Result<(), Error> {
+    let places = dirs.iter().map(Place::of).collect::<Result<Vec<_>, _>>()?;
+    for (outer, outer_spec) in places.iter().zip(dirs) {
+        for (inner, inner_spec) in places.iter().zip(dirs) {
+            if !std::ptr::eq(outer, inner) && inner.live.starts_with(&outer.live) {
+                return Err(Error::State {
+                    what: format!("{} is inside {}", inner_spec.label, outer_spec.label),
+                    hint: Some("configure directories that are not nested"),
+                });
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Like `mkdir -p` with mode 0700. It retries, since another run may remove an empty folder between two steps.
+pub(crate) fn create_all(folder: &Path) -> Result<(), Error> {
+    let mut tries = 0;
+    loop {
+        match fs::DirBuilder::new().recursive(true).mode(0o700).create(folder) {
+            Ok(()) => return Ok(()),
+            // "Already exists" counts too: the folder existed for mkdir, but was gone at the next check.
+            Err(error)
+                if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::AlreadyExists) && tries < 64 =>
+            {
+                tries += 1;
+            }
+            Err(error) => return Err(error).at("create", folder),
+        }
+    }
+}
+
+/// Syncs a directory, which makes its entries durable.
+pub(crate) fn sync_dir(path: &Path) -> Result<(), Error> {
+    fs::File::open(path).and_then(|dir| dir.sync_all()).at("sync", path)
+}
+
+/// Maximum number of links in a path, as in the kernel.
+const MAX_LINKS: usize = 40;
+
+/// Resolves the symbolic links in a path. Parts that do not exist are appended unchanged.
+///
+/// Only follows links that nobody but root and this user can change. kbo works here with root's rights, and other links
+/// could lead it anywhere.
+fn resolve(path: &Path) -> Result<PathBuf, Error> {
+    let normal = path.is_absolute() && !path.components().any(|part| matches!(part, Component::ParentDir));
+    if !normal {
+        return Err(Error::state(format!(
+            "{} is not an absolute path without `..`",
+            path.display()
+        )));
+    }
+    let mut resolved = PathBuf::from("/");
+    let mut left: Vec<OsString> = parts(path);
+    let mut links = 0;
+    // The last link, and the number of path components that were left after it.
+    let mut last_link: Option<(PathBuf, usize)> = None;
+    while let Some(part) = left.pop() {
+        if part == ".." {
+            resolved.pop();
+            continue;
+        }
+        let next = resolved.join(&part);
+        let meta = match fs::symlink_metadata(&next) {
+            Ok(meta) => meta,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                // The missing part belongs to a link's target.
+                if let Some((link, _)) = last_link.filter(|(_, rest)| left.len() >= *rest) {
+                    return Err(Error::state(format!("{} is a dangling symbolic link", link.display())));
+                }
+                resolved = next;
+                resolved.extend(left.iter().rev());
+                return Ok(resolved);
+            }
+            Err(error) => return Err(error).at("resolve", path),
+        };
+        // The root of another process only looks like a link. Its text does not lead there.
+        let is_root = part == "root" && resolved.parent() == Some(Path::new("/proc"));
+        if !meta.is_symlink() || is_root {
+            resolved = next;
+            continue;
+        }
+        links += 1;
+        if links > MAX_LINKS {
+            return Err(Error::state(format!("{} has too many symbolic links", path.display())));
+        }
+        let target = fs::read_link(&next).at("read the link", &next)?;
+        check_link(path, &next, &meta, &resolved)?;
+        last_link = Some((next, left.len()));
+        if target.is_absolute() {
+            resolved = PathBuf::from("/");
+        }
+        left.extend(parts(&target));
+    }
+    Ok(resolved)
+}
+
+/// The components of a path, last one first.
+fn parts(path: &Path) -> Vec<OsString> {
+    let named = path.components().rev().filter_map(|part| match part {
+        Component::Normal(name) => Some(name.to_owned()),
+        Component::ParentDir => Some("..".into()),
+        _ => None,
+    });
+    named.collect()
+}
+
+/// Refuses a link that other users can change: they own it, or can write to its directory.
+fn check_link(path: &Path, link: &Path, meta: &Metadata, parent: &Path) -> Result<(), Error> {
+    let holder = fs::metadata(parent).at("access", parent)?;
+    let is_sticky = holder.mode() & 0o1000 != 0;
+    let is_safe = is_trusted(meta.uid()) && is_trusted(holder.uid()) && (holder.mode() & 0o022 == 0 || is_sticky);
+    if is_safe {
+        return Ok(());
+    }
+    let whose = if is_trusted(meta.uid()) {
+        holder.uid()
+    } else {
+        meta.uid()
+    };
+    let whose = match is_trusted(whose) {
+        true => "others".to_owned(),
+        false => format!("user {whose}"),
+    };
+    Err(Error::State {
+        what: format!(
+            "{} contains the symbolic link {}, which {whose} can change",
+            path.display(),
+            link.display()
+        ),
+        hint: Some("use the resolved path in kbo.toml, or make root the owner of the link and its directory"),
+    })
+}
+
+/// Whether the user is root or the current one.
+fn is_trusted(uid: u32) -> bool {
+    uid == 0 || uid == rustix::process::geteuid().as_raw()
+}
+
+/// Refuses a work folder that another user owns or can write to, or that is a symbolic link.
+pub(crate) fn check_folder(folder: &Path) -> Result<(), Error> {
+    let meta = match fs::symlink_metadata(folder) {
+        Ok(meta) => meta,
+        Err(error) if is_gone(&error) => return Ok(()),
+        Err(error) => return Err(error).at("access", folder),
+    };
+    let wrong = if meta.is_symlink() {
+        "is a symbolic link".to_owned()
+    } else if !meta.is_dir() {
+        "is not a directory".to_owned()
+    } else if !is_trusted(meta.uid()) {
+        format!("belongs to user {}", meta.uid())
+    } else if meta.mode() & 0o022 != 0 {
+        format!("is writable by other users (mode {:o})", meta.mode() & 0o7777)
+    } else {
+        return Ok(());
+    };
+    Err(Error::State {
+        what: format!(
+            "the work folder {} {wrong}: other users could change its contents",
+            folder.display()
+        ),
+        hint: Some(
+            "check its contents and remove it (kbo creates a new one), or make root its owner and set mode 0700",
+        ),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    #[test]
+    fn mountinfo_is_unescaped() {
+        assert_eq!(unescape(br"/data/my\040disk\134x\q"), br"/data/my disk\x\q");
+    }
+
+    #[test]
+    #[cfg_attr(not(feature = "thorough"), ignore = "thousands of folders")]
+    fn a_folder_is_made_while_neighbours_remove_it() {
+        let place = tempfile::tempdir().unwrap();
+        let root = place.path().join(".kbo");
+        std::thread::scope(|scope| {
+            for _ in 0..4 {
+                scope.spawn(|| {
+                    for _ in 0..2_000 {
+                        create_all(&root).unwrap();
+                        tidy(&root);
+                    }
+                });
+            }
+        });
+        fs::write(&root, "").unwrap();
+        assert!(create_all(&root).is_err(), "there is a file of that name");
+    }
+
+    proptest! {
+        #[test]
+        fn no_field_makes_it_panic(field in prop::collection::vec(any::<u8>(), 0..50)) {
+            let _ = unescape(&field);
+        }
+    }
+}

@@ -1,0 +1,216 @@
+//! Cuts and hashes the files of a snapshot in the buffer into which they are read.
+
+use std::collections::VecDeque;
+use std::io::{self, Write};
+use std::ops::Range;
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+
+use kbo_core::manifest::Sha256;
+use kbo_core::ports::stream::HINTED_FILES;
+use sha2::Digest;
+
+use crate::error::Error;
+use crate::format::chunk::{CutKey, Cutter, UNCUT, has_batches};
+use crate::format::chunked::{Chunk, Outline};
+use crate::format::tar::Item;
+use crate::node::writer::EntrySink;
+
+/// Bytes of a batch, not counting its last chunk. One is being cut while another is being sent, and an agent should use little memory.
+const BATCH: usize = 8 << 20;
+/// Every part of a batch counts for at least so many bytes, which limits the number of small ones.
+const PART: usize = 1 << 10;
+/// Bytes that are read at once. They are still in the processor's cache when their checksums are computed.
+const READ: usize = 256 << 10;
+
+/// Part of an archive.
+pub(super) enum Part {
+    Entry(Item),
+    /// A chunk, and where its content is in the batch.
+    Chunk(Chunk, Range<usize>),
+    List(u32),
+}
+
+/// Parts that are offered and sent together.
+pub(super) struct Batch {
+    pub(super) parts: Vec<Part>,
+    pub(super) bytes: Vec<u8>,
+    /// Bytes of files up to its end.
+    pub(super) done: u64,
+}
+
+/// What the thread that sends has to do.
+pub(super) enum Job {
+    Send(Batch),
+    /// Asks for the hints of these segments.
+    Hints(Vec<String>, SyncSender<Vec<Vec<u32>>>),
+}
+
+/// Chunks as what carries entries. The list of files is written to it.
+pub(super) struct ChunkSink<F> {
+    key: CutKey,
+    jobs: SyncSender<Job>,
+    /// The bytes of batches that have been sent.
+    spare: Receiver<Vec<u8>>,
+    /// The files that no hints have been asked for yet.
+    ahead: F,
+    /// The hints for the next segments.
+    hints: VecDeque<Vec<u32>>,
+    batch: Batch,
+    /// What the parts of the batch count for.
+    weight: usize,
+    /// What has been read into the batch, and is in no chunk yet.
+    uncut: Range<usize>,
+    cutter: Cutter,
+    /// Hashes the current file, unless it is a segment: those are nearly all bytes, and their chunks have hashes.
+    file: Option<sha2::Sha256>,
+    /// The last chunk of the current file.
+    last: Option<Chunk>,
+    outline: Outline,
+}
+
+fn buffer() -> Vec<u8> {
+    vec![0; BATCH + UNCUT + READ]
+}
+
+impl<F: Iterator<Item = String>> ChunkSink<F> {
+    /// `ahead` are the paths of the files with content that will come.
+    pub(super) fn new(key: CutKey, ahead: F, jobs: SyncSender<Job>, spare: Receiver<Vec<u8>>) -> Self {
+        Self {
+            key,
+            jobs,
+            spare,
+            ahead,
+            hints: VecDeque::new(),
+            batch: Batch {
+                parts: vec![],
+                bytes: buffer(),
+                done: 0,
+            },
+            weight: 0,
+            uncut: 0..0,
+            cutter: Cutter::new(key, ""),
+            file: None,
+            last: None,
+            outline: Outline::default(),
+        }
+    }
+
+    /// The list of files begins, with so many bytes.
+    pub(super) fn list(&mut self, length: u32) {
+        self.outline.list(length);
+        self.cutter = Cutter::new(self.key, "");
+        self.add(Part::List(length), 0);
+    }
+
+    /// Passes on the rest. Returns the size and hash of the archive.
+    pub(super) fn close(mut self) -> io::Result<(u64, Sha256)> {
+        self.cut(true).and_then(|()| self.pass()).map_err(io::Error::other)?;
+        Ok((self.outline.size(), self.outline.sha256()))
+    }
+
+    /// The hints for the next segment. One question covers many segments, because each waits for the network.
+    fn next_hints(&mut self) -> Result<Vec<u32>, Error> {
+        if self.hints.is_empty() {
+            let segments = self.ahead.by_ref().filter(|path| has_batches(path));
+            let segments: Vec<String> = segments.take(HINTED_FILES).collect();
+            let (count, (answer, answered)) = (segments.len(), sync_channel(1));
+            let asked = self.jobs.send(Job::Hints(segments, answer));
+            asked.map_err(|_| Error::Interrupted)?;
+            self.hints = answered.recv().map_err(|_| Error::Interrupted)?.into();
+            self.hints.resize(count, vec![]);
+        }
+        Ok(self.hints.pop_front().unwrap_or_default())
+    }
+
+    fn add(&mut self, part: Part, bytes: usize) {
+        self.batch.parts.push(part);
+        self.weight += bytes.max(PART);
+    }
+
+    /// Makes chunks of what has been read, and passes the batch on once it is full.
+    fn cut(&mut self, is_all: bool) -> Result<(), Error> {
+        while let Some(length) = self.cutter.cut(&self.batch.bytes[self.uncut.clone()], is_all) {
+            let at = self.uncut.start..self.uncut.start + length;
+            self.uncut.start = at.end;
+            let content = &self.batch.bytes[at.clone()];
+            self.file.iter_mut().for_each(|file| file.update(content));
+            let chunk = Chunk {
+                id: Sha256(sha2::Sha256::digest(content).into()),
+                length: u32::try_from(length).map_err(|_| Error::state("a chunk is too long"))?,
+            };
+            self.outline.chunk(chunk);
+            self.last = Some(chunk);
+            self.add(Part::Chunk(chunk, at), length);
+        }
+        match self.weight {
+            ..BATCH => Ok(()),
+            _ => self.pass(),
+        }
+    }
+
+    fn pass(&mut self) -> Result<(), Error> {
+        let uncut = self.batch.bytes[self.uncut.clone()].to_vec();
+        let full = Batch {
+            parts: std::mem::take(&mut self.batch.parts),
+            bytes: std::mem::take(&mut self.batch.bytes),
+            done: self.batch.done,
+        };
+        self.jobs.send(Job::Send(full)).map_err(|_| Error::Interrupted)?;
+        // The sender takes a batch when it is done with the one before, so there are only two buffers.
+        self.batch.bytes = self.spare.try_recv().unwrap_or_else(|_| buffer());
+        (self.weight, self.uncut) = (0, 0..uncut.len());
+        self.batch.bytes[self.uncut.clone()].copy_from_slice(&uncut);
+        Ok(())
+    }
+}
+
+impl<F: Iterator<Item = String>> EntrySink for ChunkSink<F> {
+    fn begin(&mut self, item: &Item) -> Result<(), Error> {
+        let is_segment = item.size() > 0 && has_batches(&item.path);
+        self.file = (!is_segment).then(sha2::Sha256::new);
+        self.cutter = match is_segment {
+            true => Cutter::new(self.key, &item.path).hinted(self.next_hints()?),
+            false => Cutter::new(self.key, &item.path),
+        };
+        self.outline.entry(item);
+        self.add(Part::Entry(item.clone()), 0);
+        Ok(())
+    }
+
+    fn room(&mut self) -> Result<&mut [u8], Error> {
+        self.cut(false)?;
+        Ok(&mut self.batch.bytes[self.uncut.end..][..READ])
+    }
+
+    fn fill(&mut self, count: usize) -> &[u8] {
+        self.batch.done += count as u64;
+        self.uncut.end += count;
+        &self.batch.bytes[self.uncut.end - count..self.uncut.end]
+    }
+
+    fn end(&mut self, item: &Item) -> Result<Option<Sha256>, Error> {
+        self.cut(true)?;
+        let only = self.last.take().filter(|chunk| u64::from(chunk.length) == item.size());
+        let hashed = self.file.take().map(|file| Sha256(file.finalize().into()));
+        Ok(hashed.or(only.map(|chunk| chunk.id)))
+    }
+
+    fn finish(&mut self, _is_whole: bool) -> Result<(), Error> {
+        // Only a record of its own ends the stream.
+        Ok(())
+    }
+}
+
+impl<F: Iterator<Item = String>> Write for ChunkSink<F> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let room = self.room().map_err(io::Error::other)?;
+        let count = room.len().min(bytes.len());
+        room[..count].copy_from_slice(&bytes[..count]);
+        self.uncut.end += count;
+        Ok(count)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
