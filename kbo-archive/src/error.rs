@@ -23,7 +23,7 @@ pub enum Error {
     /// Reading from or writing to the caller's stream failed.
     #[error("cannot {doing} the archive stream")]
     Stream {
-        /// `read` or `write`.
+        /// [`Error::READ`] or [`Error::WRITE`].
         doing: &'static str,
         /// What the stream reported.
         #[source]
@@ -54,6 +54,23 @@ pub enum Error {
 }
 
 impl Error {
+    /// `doing` of an [`Error::Stream`] whose source has failed.
+    pub const READ: &'static str = "read";
+    /// `doing` of an [`Error::Stream`] whose sink has failed.
+    pub const WRITE: &'static str = "write";
+
+    /// The source of an archive has failed.
+    pub fn failed_to_read(source: io::Error) -> Self {
+        let doing = Self::READ;
+        Self::Stream { doing, source }
+    }
+
+    /// The sink of an archive has failed.
+    pub fn failed_to_write(source: io::Error) -> Self {
+        let doing = Self::WRITE;
+        Self::Stream { doing, source }
+    }
+
     /// A state error without a hint.
     pub(crate) fn state(what: impl Into<String>) -> Self {
         Self::State {
@@ -66,7 +83,7 @@ impl Error {
     pub(crate) fn unread(source: io::Error) -> Self {
         match source.kind() {
             io::ErrorKind::InvalidData => Self::Damaged(source.to_string()),
-            _ => Self::Stream { doing: "read", source },
+            _ => Self::failed_to_read(source),
         }
     }
 
@@ -144,8 +161,33 @@ impl<T, E: Into<io::Error>> At<T> for Result<T, E> {
     }
 }
 
-pub(crate) fn failed_to_write(source: io::Error) -> Error {
-    Error::Stream { doing: "write", source }
+/// The first hundred findings, and the number of further ones. A failing disk may have damaged a million files.
+#[derive(Debug)]
+pub(crate) struct Findings<T = String> {
+    first: Vec<T>,
+    more: usize,
+}
+
+impl<T> Findings<T> {
+    const MOST: usize = 100;
+
+    pub(crate) fn new() -> Self {
+        Self { first: vec![], more: 0 }
+    }
+
+    pub(crate) fn add(&mut self, finding: T) {
+        if self.first.len() < Self::MOST {
+            self.first.push(finding);
+        } else {
+            self.more += 1;
+        }
+    }
+
+    /// The findings. If there were further ones, `rest` makes a last one of their number.
+    pub(crate) fn finish(mut self, rest: impl FnOnce(usize) -> T) -> Vec<T> {
+        self.first.extend((self.more > 0).then(|| rest(self.more)));
+        self.first
+    }
 }
 
 #[cfg(test)]

@@ -5,6 +5,8 @@ use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+use crate::disk::tree::optional;
+
 /// Creates `temp` with `mode` (less the umask), has `fill` write it, syncs it, and renames it to `path`. Returns the
 /// open file. The new name is durable once the caller has synced the directory.
 ///
@@ -13,10 +15,7 @@ use std::path::Path;
 /// # Errors
 /// Fails if any step does. Then `path` is unchanged, and `temp` is removed.
 pub fn write(path: &Path, temp: &Path, mode: u32, fill: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<File> {
-    match fs::remove_file(temp) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
+    optional(fs::remove_file(temp))?;
     let mut file = OpenOptions::new()
         .read(true)
         .write(true)

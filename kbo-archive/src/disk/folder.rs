@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 
 use rustix::fs::{self, AtFlags, CWD, Dir, FileType, FlockOperation, Gid, Mode, OFlags, RenameFlags, Stat, Uid};
 use rustix::io::Errno;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::error::{At, Error};
 
@@ -302,6 +304,22 @@ impl Folder {
             return Err(Error::Damaged(format!("{} is too large", self.path(name).display())));
         }
         Ok(Some(bytes))
+    }
+
+    /// Reads a small JSON document; `None` if there is none.
+    pub(crate) fn read_json<T: DeserializeOwned>(&self, name: &str, limit: u64) -> Result<Option<T>, Error> {
+        let damaged = |error| Error::Damaged(format!("{} is damaged: {error}", self.path(name).display()));
+        let parse = |bytes: Vec<u8>| serde_json::from_slice(&bytes).map_err(damaged);
+        self.read_small(name, limit)?.map(parse).transpose()
+    }
+
+    /// Replaces a private JSON document durably. It is first written as `temp`.
+    pub(crate) fn write_json(&self, name: &str, temp: &str, document: &impl Serialize) -> Result<(), Error> {
+        let json = serde_json::to_vec(document).map_err(|error| Error::state(error.to_string()))?;
+        self.remove(temp)?;
+        self.write(temp, &json, None, 0o600)?;
+        self.replace(temp, self, name)?;
+        self.sync()
     }
 
     /// Renames an entry into another folder. Fails if the new name is taken.

@@ -117,6 +117,24 @@ impl Filler {
         }
     }
 
+    /// Sends a source to its end, or until the other end is closed. What was read before an error is sent too.
+    pub(crate) fn copy_from(&self, source: &mut dyn Read) -> io::Result<()> {
+        let mut buffer = self.buffer();
+        let end = loop {
+            match source.read(buffer.room()) {
+                Ok(count @ 1..) => _ = buffer.fill(count),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                end => break end.map(drop),
+            }
+            if buffer.is_full() {
+                let Ok(()) = self.send(Ok(buffer)) else { return Ok(()) };
+                buffer = self.buffer();
+            }
+        };
+        self.send(Ok(buffer)).ok();
+        end
+    }
+
     /// Sends a buffer, or the error that ends the stream.
     pub(crate) fn send(&self, buffer: io::Result<Buffer>) -> Result<(), Closed> {
         self.full.send(buffer).map_err(|_| Closed)

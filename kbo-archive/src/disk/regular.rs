@@ -76,7 +76,11 @@ pub fn open_given(path: &Path) -> io::Result<File> {
 /// # Errors
 /// As for [`open`]; `InvalidData` if the file is longer.
 pub fn read(path: &Path, longest: u64) -> io::Result<Vec<u8>> {
-    let (file, mut bytes) = (open(path)?, vec![]);
+    bytes_of(open(path)?, longest)
+}
+
+fn bytes_of(file: File, longest: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![];
     check_length(file.metadata()?.len(), longest)?;
     file.take(longest.saturating_add(1)).read_to_end(&mut bytes)?;
     check_length(bytes.len() as u64, longest).map(|()| bytes)
@@ -103,10 +107,7 @@ pub fn read_to_string(path: &Path, longest: u64) -> io::Result<String> {
 /// # Errors
 /// As for [`open_given`]; `InvalidData` if the text is longer, or neither UTF-8 nor marked as UTF-16.
 pub fn read_given(path: &Path, longest: u64) -> io::Result<String> {
-    let (file, mut bytes) = (open_given(path)?, vec![]);
-    check_length(file.metadata()?.len(), longest)?;
-    file.take(longest.saturating_add(1)).read_to_end(&mut bytes)?;
-    check_length(bytes.len() as u64, longest)?;
+    let bytes = bytes_of(open_given(path)?, longest)?;
     let wide = |units: &[[u8; 2]], order: fn([u8; 2]) -> u16| {
         char::decode_utf16(units.iter().copied().map(order))
             .map(Result::ok)

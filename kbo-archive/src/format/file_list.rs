@@ -12,6 +12,8 @@ use std::path::{Path, PathBuf};
 use kbo_core::manifest::{ArchiveRecord, FileList, FileRecord, Sha256};
 use sha2::Digest;
 
+use crate::disk::hash::{HashStream, measure};
+use crate::disk::tree::optional;
 use crate::error::{At, Error};
 use crate::format::index_frame::frame;
 
@@ -83,10 +85,7 @@ impl OnDisk {
     pub(crate) fn new(folder: &Path) -> Result<Self, Error> {
         let path = folder.join("files.zst");
         // Another process may be archiving the same directory: each needs a file of its own.
-        let unnamed = || match fs::remove_file(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => Ok(()),
-        };
+        let unnamed = || optional(fs::remove_file(&path));
         unnamed().at("remove", &path)?;
         let mut options = File::options();
         options.read(true).write(true).create_new(true);
@@ -137,23 +136,14 @@ impl OnDisk {
             )));
         };
         file.rewind().at("read", path)?;
-        let failed = |source| Error::Stream { doing: "write", source };
+        let failed = Error::failed_to_write;
         begin(archive, length).map_err(failed)?;
-        let mut hasher = sha2::Sha256::new();
-        let mut buffer = vec![0; BUFFER];
-        loop {
-            match file.read(&mut buffer).at("read", path)? {
-                0 => break,
-                count => {
-                    hasher.update(&buffer[..count]);
-                    archive.write_all(&buffer[..count]).map_err(failed)?;
-                }
-            }
+        let (mut file, mut buffer) = (HashStream::new(file), vec![0; BUFFER]);
+        while let count @ 1.. = file.read(&mut buffer).at("read", path)? {
+            archive.write_all(&buffer[..count]).map_err(failed)?;
         }
-        Ok(FileList {
-            size,
-            sha256: Sha256(hasher.finalize().into()),
-        })
+        let sha256 = file.sha256();
+        Ok(FileList { size, sha256 })
     }
 }
 
@@ -163,7 +153,7 @@ impl OnDisk {
 /// [`Error::Damaged`] if the manifest has no list for the archive or the list does not match its hash; [`Error::Stream`]
 /// if reading fails.
 pub fn read<R: Read + Seek>(mut file: R, archive: &ArchiveRecord) -> Result<Entries<R>, Error> {
-    let failed = |source| Error::Stream { doing: "read", source };
+    let failed = Error::failed_to_read;
     let Some(list) = archive.list else {
         return Err(Error::Damaged(
             "the manifest has no file list for the archive".to_owned(),
@@ -171,16 +161,8 @@ pub fn read<R: Read + Seek>(mut file: R, archive: &ArchiveRecord) -> Result<Entr
     };
     let begin = SeekFrom::Start(archive.size.saturating_sub(list.size));
     file.seek(begin).map_err(failed)?;
-    let mut hasher = sha2::Sha256::new();
-    let mut buffer = vec![0; BUFFER];
-    let mut bytes = (&mut file).take(list.size);
-    loop {
-        match bytes.read(&mut buffer).map_err(failed)? {
-            0 => break,
-            count => hasher.update(&buffer[..count]),
-        }
-    }
-    if Sha256(hasher.finalize().into()) != list.sha256 {
+    let (_, sha256) = measure((&mut file).take(list.size)).map_err(failed)?;
+    if sha256 != list.sha256 {
         return Err(Error::Damaged("the file list is damaged or truncated".to_owned()));
     }
     file.seek(begin).map_err(failed)?;

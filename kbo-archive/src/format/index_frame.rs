@@ -37,7 +37,7 @@ pub(crate) fn frame(index: &[u8]) -> Vec<u8> {
 /// # Errors
 /// [`Error::Stream`] if the file cannot be read.
 pub fn read<R: Read + Seek>(mut file: R, archive: &ArchiveRecord) -> Result<Option<Vec<u8>>, Error> {
-    let failed = |source| Error::Stream { doing: "read", source };
+    let failed = Error::failed_to_read;
     let Some(list) = archive.list.filter(|list| list.size > FOOT as u64) else {
         return Ok(None);
     };

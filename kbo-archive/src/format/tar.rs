@@ -2,7 +2,7 @@
 //! long or non-ASCII names, sub-second times, big numbers. Nothing else is accepted: no hard links, devices, sparse files
 //! or GNU extensions.
 
-use std::io;
+use std::io::{self, Write};
 
 use jiff::Timestamp;
 use kbo_core::manifest::{FileKind, FileRecord, Sha256};
@@ -206,18 +206,14 @@ fn parse_decimal(text: &str) -> Option<Timestamp> {
 }
 
 /// Why a header could not be read.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(crate) enum HeaderError {
     /// Reading failed, or the stream has ended.
-    Stream(io::Error),
+    #[error(transparent)]
+    Stream(#[from] io::Error),
     /// The bytes are not a header that kbo writes.
+    #[error("{0}")]
     Bad(String),
-}
-
-impl From<io::Error> for HeaderError {
-    fn from(error: io::Error) -> Self {
-        Self::Stream(error)
-    }
 }
 
 /// Reads a tar stream.
@@ -286,14 +282,8 @@ impl Reader {
 
     fn block(&mut self) -> io::Result<[u8; BLOCK]> {
         let mut block = [0; BLOCK];
-        let mut at = 0;
-        while at < BLOCK {
-            let bytes = self.content((BLOCK - at) as u64)?;
-            let count = bytes.len();
-            block[at..at + count].copy_from_slice(bytes);
-            self.consume(count);
-            at += count;
-        }
+        let mut room = &mut block[..];
+        self.pieces(BLOCK as u64, |bytes| room.write_all(bytes))??;
         self.raw.extend(block);
         Ok(block)
     }
@@ -325,13 +315,30 @@ impl Reader {
         self.position += count as u64;
     }
 
-    pub(crate) fn skip(&mut self, mut count: u64) -> io::Result<()> {
-        while count > 0 {
-            let now = self.content(count)?.len();
-            self.consume(now);
-            count -= now as u64;
+    pub(crate) fn skip(&mut self, count: u64) -> io::Result<()> {
+        self.pieces(count, |_| io::Result::Ok(()))?
+    }
+
+    /// Passes the next `left` bytes to `take`. The inner result is that of reading them.
+    pub(crate) fn pieces<E>(
+        &mut self,
+        mut left: u64,
+        mut take: impl FnMut(&[u8]) -> Result<(), E>,
+    ) -> Result<io::Result<()>, E> {
+        while left > 0 {
+            let count = match self.content(left) {
+                Ok(bytes) => take(bytes).map(|()| bytes.len())?,
+                Err(error) => return Ok(Err(error)),
+            };
+            self.consume(count);
+            left -= count as u64;
         }
-        Ok(())
+        Ok(Ok(()))
+    }
+
+    /// Skips the padding of an entry whose content has been read.
+    pub(crate) fn end(&mut self, item: &Item) -> io::Result<()> {
+        self.skip(padding(item.size()) as u64)
     }
 
     /// Whether only zeros follow, up to the end of the stream.

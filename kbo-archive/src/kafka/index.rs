@@ -20,7 +20,7 @@ const CHECKPOINTING: i64 = 1000;
 /// A line of the index.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Line {
+pub(super) enum Line {
     /// The `node.id`.
     Node(Option<i32>),
     Replica(Box<Replica>),
@@ -63,23 +63,7 @@ pub(super) struct Lines {
 }
 
 impl Lines {
-    pub(super) fn node(&mut self, id: Option<i32>) {
-        self.add(&Line::Node(id));
-    }
-
-    pub(super) fn replica(&mut self, replica: Replica) {
-        self.add(&Line::Replica(Box::new(replica)));
-    }
-
-    pub(super) fn offsets(&mut self, of: Offsets, text: String, modified: Option<i64>) {
-        self.add(&Line::Offsets { of, text, modified });
-    }
-
-    pub(super) fn metadata(&mut self, metadata: Metadata) {
-        self.add(&Line::Metadata(metadata));
-    }
-
-    fn add(&mut self, line: &Line) {
+    pub(super) fn add(&mut self, line: &Line) {
         if self.has_failed {
             return;
         }

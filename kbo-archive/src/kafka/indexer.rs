@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use kbo_core::topics::{COMMITS, Codec, Deletion, Metadata, Replica, Segment, Transaction};
 
 use super::commits::Commits;
-use super::index::{Lines, Offsets};
+use super::index::{Line, Lines, Offsets};
 use super::records::records;
 use crate::kafka::epochs::Epochs;
 use crate::kafka::meta_properties;
@@ -124,7 +124,7 @@ impl Indexer {
     /// The file is complete.
     pub(crate) fn end(&mut self) {
         let Some((kind, text)) = self.text.take() else { return };
-        let text = String::from_utf8(text).unwrap_or_default();
+        let (text, modified) = (String::from_utf8(text).unwrap_or_default(), self.modified);
         match (kind, &mut self.replica) {
             (Text::TopicId, Some(replica)) => {
                 let id = text.lines().find_map(|line| line.strip_prefix("topic_id:"));
@@ -132,17 +132,17 @@ impl Indexer {
             }
             (Text::Epochs, Some(replica)) => {
                 let first = Epochs::parse(&text).ok().and_then(|epochs| epochs.first());
-                replica.first_epoch = first.zip(self.modified);
+                replica.first_epoch = first.zip(modified);
             }
-            (Text::Node, _) => self.index.node(meta_properties::parse(&text).node_id),
-            (Text::Offsets(of), _) => self.index.offsets(of, text, self.modified),
+            (Text::Node, _) => self.index.add(&Line::Node(meta_properties::parse(&text).node_id)),
+            (Text::Offsets(of), _) => self.index.add(&Line::Offsets { of, text, modified }),
             (Text::TopicId | Text::Epochs, None) => {}
         }
     }
 
     fn leave(&mut self) {
         if let Some(replica) = self.replica.take() {
-            self.index.replica(replica.finish());
+            self.index.add(&Line::Replica(Box::new(replica.finish())));
         }
     }
 
@@ -150,7 +150,7 @@ impl Indexer {
     pub(crate) fn finish(mut self, metadata: Option<Metadata>) -> Vec<u8> {
         self.leave();
         if let Some(metadata) = metadata {
-            self.index.metadata(metadata);
+            self.index.add(&Line::Metadata(metadata));
         }
         self.index.finish()
     }

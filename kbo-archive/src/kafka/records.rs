@@ -115,16 +115,9 @@ pub(crate) fn records(batch: &RecordBatch<'_>, each: &mut Each<'_>) -> Result<()
 /// [`Error::Damaged`] at the first batch that cannot be read; [`Error::State`] at a record with more than 100,000 headers.
 pub fn records_of(segment: &[u8], each: &mut dyn FnMut(&Record<'_>)) -> Result<(), Error> {
     let mut verifier = Verifier::default().keeping(Keep::All);
-    let mut read = Ok(());
-    verifier.feed_each(segment, &mut |batch| {
-        if read.is_ok() {
-            read = records(&batch, &mut |entry| {
-                each(&entry.decode()?);
-                Ok(())
-            });
-        }
-    });
-    read?;
+    verifier.try_feed(segment, |batch| {
+        records(batch, &mut |entry| entry.decode().map(|record| each(&record)))
+    })?;
     verifier.finish().map_or(Ok(()), |damage| Err(Error::Damaged(damage)))
 }
 

@@ -127,19 +127,14 @@ fn remove_one(spec: &DirSpec, request: &CleanRequest, report: &mut CleanReport) 
             report.kept.extend(to.map(|to| to.display().to_string()));
             vec![run.clone()]
         }
-        CleanRequest::RunKeepingUntilReady(run) => {
-            let to = previous_data::keep(&place, run, Why::NotReady)?;
-            report.kept.extend(to.map(|to| to.display().to_string()));
-            vec![run.clone()]
-        }
         CleanRequest::Kept(run) => match previous_data::remove(&place, run)? {
             Some(_) => vec![run.clone()],
             None => vec![],
         },
-        CleanRequest::Orphans { .. } => {
+        CleanRequest::RunKeepingUntilReady(_) | CleanRequest::Orphans { .. } => {
             for run in &named {
-                // A sweep must not delete what a swap replaced. The run was asked to keep it, or never saw this node
-                // ready and could not clean up here.
+                // A sweep must not delete what a swap replaced either. That run was asked to keep it, or never saw this
+                // node ready and could not clean up here.
                 let to = previous_data::keep(&place, run, Why::NotReady)?;
                 report.kept.extend(to.map(|to| to.display().to_string()));
             }

@@ -2,7 +2,6 @@
 //! a mount point.
 
 use std::fs;
-use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
@@ -11,7 +10,7 @@ use kbo_core::inventory::Dataset;
 use kbo_core::kept::PARTITIONS_OF;
 use kbo_core::ports::node::KeptDir;
 
-use crate::disk::tree::is_gone;
+use crate::disk::tree::{is_gone, optional};
 use crate::error::{At, Error};
 use crate::node::previous_name::{Why, parse, path};
 use crate::node::stage_marker::Marker;
@@ -173,10 +172,7 @@ pub(crate) fn remove(place: &Place, run: &RunId) -> Result<Option<PathBuf>, Erro
 /// Moves a directory into the run's work folder, to be removed with it.
 pub(crate) fn take_in(place: &Place, run: &RunId, dir: &Path) -> Result<(), Error> {
     let doomed = place.create(run)?.join("discarded");
-    match fs::remove_dir_all(&doomed) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error).at("remove", &doomed),
-        _ => {}
-    }
+    optional(fs::remove_dir_all(&doomed)).at("remove", &doomed)?;
     fs::rename(dir, &doomed).at("rename", dir)?;
     place.sync_beside()
 }

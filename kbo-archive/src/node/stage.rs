@@ -91,10 +91,7 @@ pub fn fresh(run: &RunId, dirs: &[DirSpec], owner: (u32, u32)) -> Result<Vec<Pat
     for place in &places {
         refuse_swapped(place, run)?;
         swap::refuse_irreplaceable(place)?;
-        unstage(place, run)?;
-        create_parents(place)?;
-        swap::probe(&place.create(run)?)?;
-        let path = Marker::dir(place, run);
+        let path = prepare(place, run)?;
         work::create_all(&path)?;
         let (uid, gid, mode) = match fs::symlink_metadata(&place.live) {
             Ok(live) if place.is_filled()? => (live.uid(), live.gid(), live.mode() & 0o7777),
@@ -145,11 +142,7 @@ fn stage_unheld(
             Marker::spare(place, &request.run)?;
             continue;
         }
-        unstage(place, &request.run)?;
-        create_parents(place)?;
-        let folder = place.create(&request.run)?;
-        swap::probe(&folder)?;
-        copy::tree(&place.live, &Marker::dir(place, &request.run))?;
+        copy::tree(&place.live, &prepare(place, &request.run)?)?;
         Marker::declare(place, &request.run, &spec.label, None)?;
     }
     Ok(())
@@ -165,10 +158,7 @@ fn stage_all(
     let mut roots = BTreeMap::new();
     for (at, place) in places.iter().enumerate() {
         let Some(place) = place else { continue };
-        unstage(place, &request.run)?;
-        create_parents(place)?;
-        swap::probe(&place.create(&request.run)?)?;
-        let path = Marker::dir(place, &request.run);
+        let path = prepare(place, &request.run)?;
         work::create_all(&path)?;
         let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let fd = rustix::fs::open(&path, flags, Mode::empty()).at("open", &path)?;
@@ -217,12 +207,15 @@ fn unstage(place: &Place, run: &RunId) -> Result<(), Error> {
     Ok(())
 }
 
-/// On a new machine, the parent of the target may be missing. Unlike the work folder, it stays.
-fn create_parents(place: &Place) -> Result<(), Error> {
-    match place.is_mount_point {
-        true => Ok(()),
-        false => fs::create_dir_all(&place.beside).at("create", &place.beside),
+/// Makes the work folder ready for a staging. Returns the path to stage at, which does not exist yet.
+fn prepare(place: &Place, run: &RunId) -> Result<PathBuf, Error> {
+    unstage(place, run)?;
+    // On a new machine, the parent of the target may be missing. Unlike the work folder, it stays.
+    if !place.is_mount_point {
+        fs::create_dir_all(&place.beside).at("create", &place.beside)?;
     }
+    swap::probe(&place.create(run)?)?;
+    Ok(Marker::dir(place, run))
 }
 
 struct Root {

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, Metadata};
-use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -13,7 +12,7 @@ use kbo_core::ports::node::{NodeErrorKind, SwapOutcome};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
 
-use crate::disk::tree;
+use crate::disk::tree::{self, optional};
 use crate::error::{At, Error};
 use crate::kafka::lock::DirLock;
 use crate::node::mount_point::{Contents, Set};
@@ -317,9 +316,5 @@ fn contents<'a>(place: &'a Place, staged: &Marker) -> Result<Contents<'a>, Error
 }
 
 fn look(path: &Path) -> Result<Option<Metadata>, Error> {
-    match fs::symlink_metadata(path) {
-        Ok(meta) => Ok(Some(meta)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error).at("access", path),
-    }
+    optional(fs::symlink_metadata(path)).at("access", path)
 }

@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread;
 
@@ -137,11 +137,4 @@ fn write_all(mut file: File, mut arriving: mpsc::UnboundedReceiver<Message>) -> 
         size,
         sha256: Sha256(hasher.finalize().into()),
     })
-}
-
-/// Creates an archive file in the backup's folder.
-pub(super) fn create(dir: &Path, name: &str) -> Result<(PathBuf, File), StoreError> {
-    let path = dir.join(name);
-    let file = super::durable::create_new(&path)?;
-    Ok((path, file))
 }

@@ -1,7 +1,7 @@
 //! Reads and writes `manifest.json`. It is formatted for people too, and every name read from it is checked.
 
 use std::collections::{HashMap, HashSet};
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, BufReader, Read, Write};
 use std::path::Path;
 
@@ -15,6 +15,7 @@ use sha2::Digest;
 
 use super::durable::{format, io};
 use super::verify::sums_findings;
+use crate::disk::hash::HashStream;
 use crate::disk::regular;
 use crate::format::paths;
 
@@ -201,32 +202,15 @@ fn from_file<T: DeserializeOwned>(path: &Path) -> Result<Result<Hashed<T>, serde
         let sha256 = Sha256(sha2::Sha256::digest(&text).into());
         return Ok(serde_json::from_slice(&text).map(|document| Hashed { document, sha256 }));
     }
-    let mut hashing = Hashing {
-        file: BufReader::with_capacity(256 * 1024, file),
-        hasher: sha2::Sha256::new(),
-    };
+    let mut hashing = HashStream::new(BufReader::with_capacity(256 * 1024, file));
     match serde_json::from_reader(&mut hashing) {
         Err(error) if error.is_io() => Err(io("read", path)(error.into())),
         Err(error) => Ok(Err(error)),
         Ok(document) => {
             // The parser has checked that only whitespace follows.
-            let sha256 = Sha256(hashing.hasher.finalize().into());
+            let sha256 = hashing.sha256();
             Ok(Ok(Hashed { document, sha256 }))
         }
-    }
-}
-
-/// Hashes the bytes that are read through it.
-struct Hashing {
-    file: BufReader<File>,
-    hasher: sha2::Sha256,
-}
-
-impl Read for Hashing {
-    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
-        let read = self.file.read(bytes)?;
-        self.hasher.update(&bytes[..read]);
-        Ok(read)
     }
 }
 

@@ -7,6 +7,8 @@ use std::path::Path;
 
 use kbo_core::ports::store::StoreError;
 
+use crate::disk::tree::optional;
+
 /// Converts an I/O error, adding the action and the path.
 pub(super) fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StoreError {
     let path = path.display().to_string();
@@ -101,8 +103,6 @@ pub(super) fn replace(path: &Path, temp: &Path, content: &[u8]) -> Result<(), St
 
 /// Removes a file if it exists.
 pub(super) fn remove_file(path: &Path) -> Result<(), StoreError> {
-    match std::fs::remove_file(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        result => result.map_err(io("remove", path)),
-    }
+    let removed = optional(std::fs::remove_file(path));
+    removed.map(drop).map_err(io("remove", path))
 }

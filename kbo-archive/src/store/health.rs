@@ -11,7 +11,7 @@ use kbo_core::ids::BackupId;
 use kbo_core::ports::clock::now;
 use kbo_core::ports::store::StoreError;
 
-use super::durable::{format, remove_file, replace, sync_dir};
+use super::durable::{remove_file, sync_dir};
 use super::layout::Layout;
 use super::{document, pins, sealed};
 use crate::disk::regular;
@@ -51,8 +51,7 @@ pub(super) fn note(layout: &Layout, id: &BackupId, verdict: &Verdict) -> Result<
             None => {}
             Some(health) if health.faults().is_empty() => remove_file(&path).and_then(|()| sync_dir(&found.dir))?,
             Some(health) => {
-                let text = sealed::seal(&health).map_err(|why| format(&path, why))?;
-                replace(&path, &found.dir.join(HEALTH_TEMP), text.as_bytes())?;
+                sealed::write(&path, &found.dir.join(HEALTH_TEMP), &health)?;
                 // After `sudo kbo verify`, the owner of the backup must be able to read it. Nobody but root can give it away.
                 let _ = fs::metadata(&found.dir).and_then(|dir| lchown(&path, Some(dir.uid()), Some(dir.gid())));
             }

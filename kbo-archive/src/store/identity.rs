@@ -1,7 +1,7 @@
 //! The cluster id that belongs to a cluster name, in a small file per cluster. Without the file, the newest backup
 //! decides.
 
-use std::io::{self, Read};
+use std::io::Read;
 use std::path::Path;
 
 use jiff::Timestamp;
@@ -10,9 +10,11 @@ use kbo_core::lineage::Acceptance;
 use kbo_core::ports::store::StoreError;
 use serde::{Deserialize, Serialize};
 
-use super::durable::{ensure_dir, format, io as failed, replace};
+use super::durable::{ensure_dir, format, io as failed};
 use super::layout::Layout;
 use super::sealed;
+use crate::disk::regular;
+use crate::disk::tree::optional;
 
 /// Upper limit for the file. An id and a time take a few hundred bytes.
 const LONGEST: u64 = 1 << 16;
@@ -37,10 +39,8 @@ pub(super) fn acceptance(layout: &Layout, cluster: &ClusterName) -> Result<Accep
 }
 
 pub(super) fn read_note(path: &Path) -> Result<Option<Note>, StoreError> {
-    let file = match crate::disk::regular::open(path) {
-        Ok(file) => file,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(failed("open", path)(error)),
+    let Some(file) = optional(regular::open(path)).map_err(failed("open", path))? else {
+        return Ok(None);
     };
     let mut text = Vec::new();
     file.take(LONGEST)
@@ -70,8 +70,7 @@ pub(super) fn write(
         since: kbo_core::ports::clock::now(),
         reformats: reformats.unwrap_or_else(|| acceptance(layout, cluster).unwrap_or_default()),
     };
-    let text = sealed::seal(&note).map_err(|why| format(&path, why))?;
-    replace(&path, &path.with_extension("json.tmp"), text.as_bytes())
+    sealed::write(&path, &path.with_extension("json.tmp"), &note)
 }
 
 #[cfg(test)]

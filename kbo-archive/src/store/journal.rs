@@ -17,6 +17,7 @@ use serde::de::DeserializeOwned;
 use super::durable::{blocking, create_new, ensure_dir, format, io as failed, remove_file, sync_dir};
 use super::layout::Layout;
 use super::sealed::{self, Seal};
+use crate::disk::tree::optional;
 
 /// Number of finished journals kept per cluster, for later investigation.
 const KEPT: usize = 20;
@@ -272,10 +273,8 @@ fn close(path: &Path) -> Result<(), StoreError> {
 
 /// The journals in a folder, oldest first.
 fn journals_in(folder: &Path) -> Result<Vec<(RunId, PathBuf)>, StoreError> {
-    let entries = match fs::read_dir(folder) {
-        Ok(entries) => entries,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        Err(error) => return Err(failed("read", folder)(error)),
+    let Some(entries) = optional(fs::read_dir(folder)).map_err(failed("read", folder))? else {
+        return Ok(Vec::new());
     };
     let mut found = Vec::new();
     for entry in entries {

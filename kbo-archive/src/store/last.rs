@@ -1,7 +1,7 @@
 //! The results of the last runs, in a small file per cluster and kind of backup. The file belongs to no backup. Without
 //! it, only the record of runs that made no backup is lost.
 
-use std::io::{self, Read};
+use std::io::Read;
 use std::path::Path;
 
 use kbo_core::ids::ClusterName;
@@ -9,9 +9,11 @@ use kbo_core::last_run::{LastRuns, RunRecord, from_the_future};
 use kbo_core::ports::store::StoreError;
 
 use super::DirStore;
-use super::durable::{ensure_dir, format, io as failed, replace};
+use super::durable::{ensure_dir, format, io as failed};
 use super::layout::Layout;
 use super::sealed;
+use crate::disk::regular;
+use crate::disk::tree::optional;
 
 /// Upper limit for the file. Most runs take a few hundred bytes, one with many findings some kilobytes.
 const LONGEST: u64 = 8 << 20;
@@ -30,10 +32,8 @@ impl DirStore {
 /// Reads the last runs; empty if none has been recorded.
 pub(super) fn read(layout: &Layout, cluster: &ClusterName, kind: &str) -> Result<LastRuns, StoreError> {
     let path = layout.last_runs(cluster, kind);
-    let file = match crate::disk::regular::open(&path) {
-        Ok(file) => file,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(LastRuns::default()),
-        Err(error) => return Err(failed("open", &path)(error)),
+    let Some(file) = optional(regular::open(&path)).map_err(failed("open", &path))? else {
+        return Ok(LastRuns::default());
     };
     let mut text = String::new();
     file.take(LONGEST)
@@ -44,7 +44,7 @@ pub(super) fn read(layout: &Layout, cluster: &ClusterName, kind: &str) -> Result
 
 /// Returns what is wrong with a file of last runs.
 pub(super) fn finding(path: &Path) -> Option<String> {
-    let read = crate::disk::regular::read_to_string(path, LONGEST).map_err(|error| error.to_string());
+    let read = regular::read_to_string(path, LONGEST).map_err(|error| error.to_string());
     read.and_then(|text| sealed::unseal::<LastRuns>(text.as_bytes())).err()
 }
 
@@ -62,7 +62,6 @@ pub(super) fn note(layout: &Layout, kind: &str, run: &RunRecord) -> Result<LastR
     }
     runs.take(run);
     ensure_dir(path.parent().unwrap_or(Path::new(".")))?;
-    let text = sealed::seal(&runs).map_err(|why| format(&path, why))?;
-    replace(&path, &path.with_extension("json.tmp"), text.as_bytes())?;
+    sealed::write(&path, &path.with_extension("json.tmp"), &runs)?;
     Ok(runs)
 }

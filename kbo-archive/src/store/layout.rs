@@ -12,8 +12,10 @@ use kbo_core::ports::store::StoreError;
 use serde::{Deserialize, Serialize};
 
 use super::document::{MANIFEST, SUMS, archive_name_problem};
-use super::durable::{ensure_dir, format, io, open_or_create, replace};
+use super::durable::{ensure_dir, format, io, open_or_create};
 use super::sealed;
+use crate::disk::regular;
+use crate::disk::tree::optional;
 
 /// The format that this version writes. It also reads the older ones.
 /// It is 2 because journals, manifests and leases contain entries that version 0.1.0 does not know. So that version
@@ -86,11 +88,8 @@ impl BackupFolder {
     /// Whether the writer has not confirmed the backup: it is about to, was abandoned, or died. The claims of kbo 0.1.0
     /// are empty and do not count.
     fn is_unconfirmed(&self) -> Result<bool, StoreError> {
-        match fs::symlink_metadata(&self.claim) {
-            Ok(meta) => Ok(meta.len() > 0),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-            Err(error) => Err(io("access", &self.claim)(error)),
-        }
+        let claim = optional(fs::symlink_metadata(&self.claim)).map_err(io("access", &self.claim))?;
+        Ok(claim.is_some_and(|meta| meta.len() > 0))
     }
 
     /// The path of an archive in the backup.
@@ -195,7 +194,7 @@ impl Layout {
 
     /// Returns what is wrong with `kbo-store.json`, checking every byte.
     pub(super) fn record_finding(&self) -> Option<String> {
-        let text = match crate::disk::regular::read_to_string(&self.root.join(STORE_FILE), LONGEST_RECORD) {
+        let text = match regular::read_to_string(&self.root.join(STORE_FILE), LONGEST_RECORD) {
             Ok(text) => text,
             Err(error) => return Some(format!("{STORE_FILE} cannot be read: {error}")),
         };
@@ -205,10 +204,8 @@ impl Layout {
 
     fn record(&self) -> Result<Option<StoreRecord>, StoreError> {
         let path = self.root.join(STORE_FILE);
-        let text = match crate::disk::regular::read_to_string(&path, LONGEST_RECORD) {
-            Ok(text) => text,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(io("read", &path)(error)),
+        let Some(text) = optional(regular::read_to_string(&path, LONGEST_RECORD)).map_err(io("read", &path))? else {
+            return Ok(None);
         };
         // Parse the format number on its own first: another format may have nothing else in common.
         #[derive(Deserialize)]
@@ -257,9 +254,8 @@ impl Layout {
             created,
         };
         let path = self.root.join(STORE_FILE);
-        let text = sealed::seal(&record).map_err(|why| format(&path, why))?;
         let temp = self.root.join(CONTROL).join("kbo-store.json.tmp");
-        replace(&path, &temp, text.as_bytes())?;
+        sealed::write(&path, &temp, &record)?;
         match earlier {
             Some(earlier) => {
                 tracing::info!(store = %self.root.display(), earlier, now = STORE_FORMAT, "upgraded the store's format")
@@ -273,10 +269,8 @@ impl Layout {
     /// written yet.
     pub(super) fn id(&self) -> Result<Option<String>, StoreError> {
         let path = self.root.join(STORE_FILE);
-        let text = match crate::disk::regular::read_to_string(&path, LONGEST_RECORD) {
-            Ok(text) => text,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(io("read", &path)(error)),
+        let Some(text) = optional(regular::read_to_string(&path, LONGEST_RECORD)).map_err(io("read", &path))? else {
+            return Ok(None);
         };
         let record: StoreRecord = serde_json::from_str(&text).map_err(|error| format(&path, error.to_string()))?;
         let folder = fs::metadata(&self.root).map_err(io("access", &self.root))?;
@@ -302,10 +296,8 @@ impl Layout {
         let mut found = Vec::new();
         for kind in BackupKind::ALL {
             for pinned in [false, true] {
-                let folder = self
-                    .root
-                    .join(kind.as_str())
-                    .join(if pinned { "pinned" } else { "rotated" });
+                let branch = if pinned { "pinned" } else { "rotated" };
+                let folder = self.root.join(kind.as_str()).join(branch);
                 scan_folder(&folder, 0, &mut |id, dir, trash| {
                     found.push(BackupFolder {
                         claim: self.claim(&id),
@@ -343,10 +335,8 @@ pub(super) fn trash_beside(dir: &Path, id: &BackupId) -> PathBuf {
 
 /// Searches year, month and day folders. Also finds backups that somebody moved to a higher level.
 fn scan_folder(folder: &Path, depth: usize, visit: &mut dyn FnMut(BackupId, PathBuf, bool)) -> Result<(), StoreError> {
-    let entries = match fs::read_dir(folder) {
-        Ok(entries) => entries,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(io("read", folder)(error)),
+    let Some(entries) = optional(fs::read_dir(folder)).map_err(io("read", folder))? else {
+        return Ok(());
     };
     for entry in entries {
         let entry = entry.map_err(io("read", folder))?;

@@ -71,15 +71,9 @@ pub(super) fn take(layout: &Layout, cluster: &ClusterName, us: &LockOwner) -> Re
 /// Takes the lock of `cluster` if it is free, else the place beside a run that only makes archives.
 pub(super) fn take_beside(layout: &Layout, cluster: &ClusterName, us: &LockOwner) -> Result<DirLock, StoreError> {
     let held = match take(layout, cluster, us) {
-        Err(error @ StoreError::Locked { .. }) => error,
+        Err(error) if matches!(&error, StoreError::Locked { owner, .. } if owner.archiving) => error,
         taken => return taken,
     };
-    let StoreError::Locked { owner, .. } = &held else {
-        return Err(held);
-    };
-    if !owner.archiving {
-        return Err(held);
-    }
     let path = layout.changes_lock(cluster);
     let file = open_or_create(&path)?;
     match try_lock(&file, &path, cluster) {

@@ -199,11 +199,7 @@ impl BackupStore for DirStore {
     }
 
     async fn verify(&self, id: &BackupId, depth: Depth, progress: &VerifyProgress) -> Result<VerifyReport, StoreError> {
-        let progress = Arc::clone(progress);
-        match depth {
-            Depth::Bytes => verify_backup(self, id, progress).await,
-            Depth::Records => verify_deep(self, id, progress).await,
-        }
+        verify::verify(self, id, depth, Arc::clone(progress)).await
     }
 
     async fn export(&self, id: &BackupId, to: &mut dyn ExportSink) -> Result<Manifest, StoreError> {

@@ -10,7 +10,7 @@ use kbo_core::ports::store::{Pin, StoreError};
 use kbo_core::text::one_line;
 
 use super::document::{PIN, PIN_TEMP};
-use super::durable::{ensure_dir, format, io as failed, remove_file, replace, sync_dir};
+use super::durable::{ensure_dir, format, io as failed, remove_file, sync_dir};
 use super::layout::{BackupFolder, Layout};
 use super::read_lock;
 use super::sealed;
@@ -124,8 +124,7 @@ pub(super) fn open_pin(dir: &Path) -> Result<Option<Pin>, String> {
 /// Writes and syncs a pin.
 pub(super) fn write(dir: &Path, pin: &Pin) -> Result<(), StoreError> {
     let path = dir.join(PIN);
-    let text = sealed::seal(pin).map_err(|why| format(&path, why))?;
-    replace(&path, &dir.join(PIN_TEMP), text.as_bytes())
+    sealed::write(&path, &dir.join(PIN_TEMP), pin)
 }
 
 /// Moves a backup's folder and syncs both parents. Removes date folders that become empty.

@@ -7,7 +7,7 @@ use kbo_core::hold::Restores;
 use kbo_core::ids::ClusterName;
 use kbo_core::ports::store::StoreError;
 
-use super::durable::{ensure_dir, format, io as failed, replace};
+use super::durable::{ensure_dir, format, io as failed};
 use super::layout::Layout;
 use super::sealed;
 
@@ -37,6 +37,5 @@ pub(super) fn write(layout: &Layout, cluster: &ClusterName, restores: &Restores)
     let _alone = layout.hold()?;
     let path = path(layout, cluster);
     ensure_dir(path.parent().unwrap_or(Path::new(".")))?;
-    let text = sealed::seal(restores).map_err(|why| format(&path, why))?;
-    replace(&path, &path.with_extension("json.tmp"), text.as_bytes())
+    sealed::write(&path, &path.with_extension("json.tmp"), restores)
 }

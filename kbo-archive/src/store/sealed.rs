@@ -4,11 +4,16 @@
 //! The checksum is the last field and covers every byte before it, as written. So it does not depend on fields that a
 //! later kbo adds, or on how numbers are parsed.
 
+use std::path::Path;
+
 use kbo_core::manifest::Sha256;
+use kbo_core::ports::store::StoreError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use sha2::Digest;
+
+use super::durable::{format, replace};
 
 /// The bytes before and after the checksum.
 struct Form {
@@ -78,6 +83,12 @@ impl Form {
         };
         read.map_err(|error| error.to_string())
     }
+}
+
+/// Creates or replaces a document. It is first written as `temp`.
+pub(super) fn write(path: &Path, temp: &Path, document: &impl Serialize) -> Result<(), StoreError> {
+    let text = seal(document).map_err(|why| format(path, why))?;
+    replace(path, temp, text.as_bytes())
 }
 
 /// Serialises a document with its checksum.

@@ -11,7 +11,6 @@ use kbo_core::report::Requests;
 use serde::{Deserialize, Serialize};
 
 use super::DirStore;
-use super::writer::DirWriter;
 
 /// A store with a two-step commit.
 #[async_trait]
@@ -67,16 +66,5 @@ impl Served for DirStore {
 
     async fn files(&self, id: &BackupId, archive: &str) -> Result<Vec<FileRecord>, StoreError> {
         DirStore::files(self, id, archive).await
-    }
-}
-
-#[async_trait]
-impl ServedWriter for DirWriter {
-    async fn publish(&self, manifest: &Manifest) -> Result<(), StoreError> {
-        DirWriter::publish(self, manifest).await
-    }
-
-    async fn confirm(&self) -> Result<(), StoreError> {
-        DirWriter::confirm(self).await
     }
 }

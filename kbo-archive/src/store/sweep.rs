@@ -9,6 +9,8 @@ use kbo_core::ports::store::StoreError;
 
 use super::durable::{self, remove_file, sync_dir};
 use super::layout::{BackupFolder, Layout, trash_beside};
+use crate::disk::regular;
+use crate::disk::tree::optional;
 
 /// Removes unfinished backups whose writers are dead, and completes interrupted removals.
 ///
@@ -110,7 +112,7 @@ pub(super) const CLAIMED: &[u8] = b"no backup until this file is gone: see docs/
 
 /// Returns what is wrong with a claim.
 pub(super) fn claim_finding(claim: &Path) -> Option<String> {
-    match crate::disk::regular::read_to_string(claim, 1 << 10) {
+    match regular::read_to_string(claim, 1 << 10) {
         Ok(text) if [CLAIMED, CLAIM_OF_PINNED, b""].contains(&text.as_bytes()) => None,
         Ok(_) => {
             Some("the claim of an unfinished backup is damaged: remove it while no kbo command is running".to_owned())
@@ -121,7 +123,7 @@ pub(super) fn claim_finding(claim: &Path) -> Option<String> {
 }
 
 fn is_of_pinned(claim: &Path) -> bool {
-    crate::disk::regular::read_to_string(claim, 1 << 10).is_ok_and(|text| text.as_bytes() == CLAIM_OF_PINNED)
+    regular::read_to_string(claim, 1 << 10).is_ok_and(|text| text.as_bytes() == CLAIM_OF_PINNED)
 }
 
 /// The state of a claim.
@@ -137,10 +139,10 @@ enum Claim {
 
 fn claim_of(claim: &Path) -> Result<Claim, StoreError> {
     // Opened for writing, since some network filesystems require that for an exclusive lock.
-    let file = match crate::disk::regular::open_as(claim, OpenOptions::new().read(true).write(true)) {
-        Ok(file) => file,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Claim::None),
-        Err(error) => return Err(durable::io("open", claim)(error)),
+    let Some(file) = optional(regular::open_as(claim, OpenOptions::new().read(true).write(true)))
+        .map_err(durable::io("open", claim))?
+    else {
+        return Ok(Claim::None);
     };
     match file.try_lock() {
         Ok(()) => Ok(Claim::Dead),
@@ -165,8 +167,6 @@ fn forget_dead_claims(layout: &Layout) -> Result<(), StoreError> {
 
 /// Removes a folder and its content. Symbolic links are removed, never followed.
 fn remove_tree(dir: &Path) -> Result<(), StoreError> {
-    match fs::remove_dir_all(dir) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        result => result.map_err(durable::io("remove", dir)),
-    }
+    let removed = optional(fs::remove_dir_all(dir));
+    removed.map(drop).map_err(durable::io("remove", dir))
 }

@@ -97,7 +97,7 @@ pub async fn verify_deep(
     verify(store, id, Depth::Records, progress).await
 }
 
-async fn verify(
+pub(super) async fn verify(
     store: &DirStore,
     id: &BackupId,
     depth: Depth,

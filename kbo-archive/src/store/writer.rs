@@ -13,16 +13,17 @@ use kbo_core::ids::BackupId;
 use kbo_core::manifest::{BackupKind, Manifest, Sha256};
 use kbo_core::ports::store::{ArchiveWriter, BackupWriter, Pin, StoreError, Stored};
 use kbo_core::ports::whole::checksums;
-use sha2::Digest;
 
-use super::archive::{self, FileWriter};
+use super::archive::FileWriter;
 use super::document::{self, MANIFEST, MANIFEST_TEMP, PIN, PIN_TEMP, SUMS, archive_name_problem};
 use super::durable::{
     blocking, create_new, ensure_dir, format, io as failed, make_dir, open_or_create, remove_file, sync_dir, write_new,
 };
 use super::layout::Layout;
 use super::pins;
+use super::served::ServedWriter;
 use super::sweep::{CLAIM_OF_PINNED, CLAIMED, discard};
+use crate::disk::hash::HashStream;
 
 /// A backup being written.
 pub(super) struct DirWriter {
@@ -159,8 +160,8 @@ impl BackupWriter for DirWriter {
                 ));
             }
         };
-        let name = archive.to_owned();
-        let (path, file) = blocking(move || archive::create(&dir, &name)).await?;
+        let path = dir.join(archive);
+        let (file, path) = blocking(move || Ok((create_new(&path)?, path))).await?;
         let writer = FileWriter::start(archive.to_owned(), path, file, Arc::clone(&self.shared))?;
         Ok(Box::new(writer))
     }
@@ -196,16 +197,10 @@ impl BackupWriter for DirWriter {
     }
 }
 
-impl DirWriter {
-    /// Commits a manifest that has already been checked, byte for byte as received.
-    pub(super) async fn commit_as(&self, manifest: &Manifest, text: Vec<u8>) -> Result<(), StoreError> {
-        self.shared.still_writing()?;
-        self.publish_written(manifest, |to| to.write_all(&text)).await?;
-        self.confirm().await
-    }
-
+#[async_trait]
+impl ServedWriter for DirWriter {
     /// Puts the manifest in place. It counts once it is confirmed.
-    pub(super) async fn publish(&self, manifest: &Manifest) -> Result<(), StoreError> {
+    async fn publish(&self, manifest: &Manifest) -> Result<(), StoreError> {
         self.shared.still_writing()?;
         let path = self.shared.dir.join(MANIFEST);
         let checked = document::check(manifest, &self.shared.id).and_then(|()| document::of_files(manifest));
@@ -216,7 +211,7 @@ impl DirWriter {
     }
 
     /// Confirms the manifest that is in place: from now on the backup exists.
-    pub(super) async fn confirm(&self) -> Result<(), StoreError> {
+    async fn confirm(&self) -> Result<(), StoreError> {
         let shared = Arc::clone(&self.shared);
         blocking(move || {
             if shared.state().phase != Phase::Published {
@@ -231,6 +226,15 @@ impl DirWriter {
             confirmed
         })
         .await
+    }
+}
+
+impl DirWriter {
+    /// Commits a manifest that has already been checked, byte for byte as received.
+    pub(super) async fn commit_as(&self, manifest: &Manifest, text: Vec<u8>) -> Result<(), StoreError> {
+        self.shared.still_writing()?;
+        self.publish_written(manifest, |to| to.write_all(&text)).await?;
+        self.confirm().await
     }
 
     async fn publish_written(
@@ -318,36 +322,11 @@ fn nothing_else(shared: &Shared) -> Result<(), StoreError> {
 
 fn write_temp(write: impl FnOnce(&mut dyn Write) -> io::Result<()>, temp: &Path) -> Result<(File, Sha256), StoreError> {
     remove_file(temp)?;
-    let hashed = Hashed {
-        file: create_new(temp)?,
-        hasher: sha2::Sha256::new(),
-    };
-    let mut buffer = BufWriter::with_capacity(256 * 1024, hashed);
-    write(&mut buffer)
-        .and_then(|()| buffer.flush())
-        .map_err(failed("write", temp))?;
-    let Hashed { file, hasher } = buffer
-        .into_inner()
-        .map_err(|error| failed("write", temp)(error.into_error()))?;
-    Ok((file, Sha256(hasher.finalize().into())))
-}
-
-/// A file with the hash of what has been written to it.
-struct Hashed {
-    file: File,
-    hasher: sha2::Sha256,
-}
-
-impl Write for Hashed {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let written = self.file.write(bytes)?;
-        self.hasher.update(&bytes[..written]);
-        Ok(written)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.file.flush()
-    }
+    let mut out = BufWriter::with_capacity(256 * 1024, HashStream::new(create_new(temp)?));
+    let written = write(&mut out).and_then(|()| Ok(out.into_inner()?));
+    let file = written.map_err(failed("write", temp))?;
+    let sha256 = file.sha256();
+    Ok((file.inner, sha256))
 }
 
 fn write_claim(claim: &File, path: &Path, is_pinned: bool) -> Result<(), StoreError> {

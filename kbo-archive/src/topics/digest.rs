@@ -60,13 +60,8 @@ impl Digest {
     /// # Errors
     /// [`Error::Damaged`] for a batch that no client could read.
     pub fn add_batches(&mut self, bytes: &[u8]) -> Result<(), Error> {
-        let (mut verifier, mut read) = (Verifier::default().keeping(Keep::All), Ok(()));
-        verifier.feed_each(bytes, &mut |batch| {
-            if read.is_ok() {
-                read = self.add(&batch);
-            }
-        });
-        read?;
+        let mut verifier = Verifier::default().keeping(Keep::All);
+        verifier.try_feed(bytes, |batch| self.add(batch))?;
         verifier.finish().map_or(Ok(()), |damage| Err(Error::Damaged(damage)))
     }
 
@@ -166,15 +161,12 @@ impl Files for Segments<'_> {
     }
 
     fn content(&mut self, bytes: &[u8]) -> Result<(), Error> {
-        let mut read = Ok(());
-        if let Some((_, numbers, verifier)) = &mut self.segment {
-            verifier.feed_each(bytes, &mut |batch| {
-                if read.is_ok() {
-                    read = numbers.iter().try_for_each(|at| self.digests[*at].add(&batch));
-                }
-            });
-        }
-        read
+        let Some((_, numbers, verifier)) = &mut self.segment else {
+            return Ok(());
+        };
+        verifier.try_feed(bytes, |batch| {
+            numbers.iter().try_for_each(|at| self.digests[*at].add(batch))
+        })
     }
 
     fn end(&mut self) -> Result<(), Error> {

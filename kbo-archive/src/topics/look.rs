@@ -1,7 +1,7 @@
 //! Puts together what a backup holds.
 
 use std::collections::BTreeMap;
-use std::io::{self, Cursor, Read};
+use std::io::Cursor;
 
 use kbo_core::inventory::Dataset;
 use kbo_core::manifest::ArchiveRecord;
@@ -9,10 +9,9 @@ use kbo_core::topics::{Holdings, Metadata, Picture};
 
 use super::opened::{Files, Opened, Watch};
 use crate::error::Error;
-use crate::kafka::index;
 use crate::kafka::indexer::Indexer;
-use crate::kafka::metadata::{self, Part};
 use crate::kafka::segment::Verifier;
+use crate::kafka::{index, metadata};
 
 /// The folder of the metadata log in a log dir.
 pub(super) const METADATA: &str = "__cluster_metadata-0";
@@ -111,19 +110,10 @@ struct Scan {
 impl Scan {
     /// Reads the metadata log. If that fails, the replicas still tell which topics there are.
     fn read_metadata(&self) -> Option<Metadata> {
-        let opens: Vec<_> = self
-            .metadata
-            .iter()
-            .map(|(name, bytes)| {
-                let open = move || -> io::Result<Box<dyn Read>> { Ok(Box::new(Cursor::new(bytes.clone()))) };
-                (name, open)
-            })
-            .collect();
-        let parts: Vec<Part<'_>> = opens.iter().map(|(name, open)| Part { name, open }).collect();
-        if parts.is_empty() {
+        if self.metadata.is_empty() {
             return None;
         }
-        match metadata::read(&parts) {
+        match metadata::read_files(&self.metadata, |bytes| Ok(Cursor::new(bytes.clone()))) {
             Ok(image) => Some(image.metadata()),
             Err(why) => {
                 tracing::warn!("the metadata log cannot be read: {why}");

@@ -1,7 +1,7 @@
 //! Reads a node's metadata log out of a backup.
 
 use std::collections::BTreeMap;
-use std::io::{self, Cursor, Read};
+use std::io::Cursor;
 use std::sync::Arc;
 
 use kbo_core::manifest::ArchiveRecord;
@@ -10,7 +10,7 @@ use super::look::{METADATA, count_metadata, within};
 use super::opened::{Files, Opened, Watch};
 use crate::error::Error;
 use crate::format::paths;
-use crate::kafka::metadata::{self, Image, Part};
+use crate::kafka::metadata::{self, Image};
 
 /// The state at the end of the metadata log in an archive of data; `None` if it has no such log.
 ///
@@ -22,20 +22,11 @@ pub fn metadata_log(backup: &dyn Opened, archive: &ArchiveRecord, watch: &Watch<
     let mut log = Log::default();
     let read = backup.read(archive, Some(&folders), &mut log, watch);
     read.map_err(|error| within(archive, error))?;
-    let opens: Vec<_> = log
-        .files
-        .iter()
-        .map(|(name, bytes)| {
-            let open = move || -> io::Result<Box<dyn Read>> { Ok(Box::new(Cursor::new(Arc::clone(bytes)))) };
-            (name, open)
-        })
-        .collect();
-    let parts: Vec<Part<'_>> = opens.iter().map(|(name, open)| Part { name, open }).collect();
-    if parts.is_empty() {
+    if log.files.is_empty() {
         return Ok(None);
     }
-    let image = metadata::read(&parts).map_err(|why| within(archive, Error::Damaged(why)))?;
-    Ok(Some(image))
+    let image = metadata::read_files(&log.files, |bytes| Ok(Cursor::new(Arc::clone(bytes))));
+    image.map(Some).map_err(|why| within(archive, Error::Damaged(why)))
 }
 
 /// The segments and snapshots of the log, by name.

@@ -7,7 +7,7 @@ use kbo_core::manifest::{Hashed, Sha256};
 use super::decompress;
 use super::records::{Record, Records};
 use super::sum::Sum;
-use crate::error::{Error, failed_to_write};
+use crate::error::Error;
 use crate::format::tar::{BLOCK, padding};
 
 /// Writes the tar of an archive whose [`MAGIC`](super::MAGIC) has been read, and checks every chunk on the way. Returns the size of the
@@ -60,7 +60,7 @@ pub fn join(
             Record::Chunk(_, frame) => records.reuse(frame),
             _ => {}
         }
-        tar.write_all(&bytes).map_err(failed_to_write)?;
+        tar.write_all(&bytes).map_err(Error::failed_to_write)?;
         done += bytes.len() as u64;
         progress(done);
     }

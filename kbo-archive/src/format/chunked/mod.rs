@@ -27,6 +27,7 @@ use zstd::zstd_safe::find_frame_compressed_size;
 pub use self::join::join;
 pub use self::outline::Outline;
 pub use self::records::{Chunk, Record, Records, Writer};
+use crate::disk::hash::measure;
 use crate::error::Error;
 
 /// The first bytes of such a stream. No archive begins with them.
@@ -55,7 +56,8 @@ pub fn decompress(chunk: Chunk, frame: &[u8], content: &mut Vec<u8>) -> Result<(
     content.reserve_exact(chunk.length as usize);
     let read = zstd::bulk::Decompressor::new().and_then(|mut zstd| zstd.decompress_to_buffer(frame, content));
     read.map_err(|error| damaged(chunk, &error))?;
-    compare(chunk, content.len() as u64, sha2::Sha256::new_with_prefix(content))
+    let hash = Sha256(sha2::Sha256::digest(&*content).into());
+    compare(chunk, content.len() as u64, hash)
 }
 
 /// Checks a frame like [`decompress`], without having its whole content in memory.
@@ -65,21 +67,11 @@ pub fn decompress(chunk: Chunk, frame: &[u8], content: &mut Vec<u8>) -> Result<(
 pub fn check(chunk: Chunk, frame: &[u8]) -> Result<(), Error> {
     let damaged = |error: io::Error| damaged(chunk, &error);
     let content = zstd::Decoder::with_buffer(frame).map_err(damaged)?;
-    let mut content = content.take(u64::from(chunk.length) + 1);
-    let (mut hasher, mut length, mut piece) = (sha2::Sha256::new(), 0, vec![0; 64 << 10]);
-    loop {
-        match content.read(&mut piece).map_err(damaged)? {
-            0 => return compare(chunk, length, hasher),
-            count => {
-                hasher.update(&piece[..count]);
-                length += count as u64;
-            }
-        }
-    }
+    let (length, hash) = measure(content.take(u64::from(chunk.length) + 1)).map_err(damaged)?;
+    compare(chunk, length, hash)
 }
 
-fn compare(chunk: Chunk, length: u64, hasher: sha2::Sha256) -> Result<(), Error> {
-    let hash = Sha256(hasher.finalize().into());
+fn compare(chunk: Chunk, length: u64, hash: Sha256) -> Result<(), Error> {
     let why = match length.cmp(&u64::from(chunk.length)) {
         Ordering::Equal if hash == chunk.id => return Ok(()),
         Ordering::Equal => format!("its SHA-256 is {hash}"),

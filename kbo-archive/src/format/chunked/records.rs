@@ -225,7 +225,7 @@ impl<R: Read> Records<R> {
         match self.source.read(&mut [0]) {
             Ok(0) => Ok(Record::End { size, sha256 }),
             Ok(_) => Err(damaged("it continues after its end")),
-            Err(source) => Err(Error::Stream { doing: "read", source }),
+            Err(source) => Err(Error::failed_to_read(source)),
         }
     }
 
@@ -245,7 +245,7 @@ impl<R: Read> Records<R> {
     fn fill(&mut self, bytes: &mut [u8]) -> Result<(), Error> {
         self.source.read_exact(bytes).map_err(|source| match source.kind() {
             io::ErrorKind::UnexpectedEof => damaged("it ends early"),
-            _ => Error::Stream { doing: "read", source },
+            _ => Error::failed_to_read(source),
         })
     }
 }

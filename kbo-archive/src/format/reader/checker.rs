@@ -7,13 +7,10 @@ use std::io;
 use kbo_core::manifest::{ArchiveRecord, FileKind, FileRecord, Sha256};
 use sha2::Digest;
 
-use super::{Entries, EntrySource, Finding, Handler};
-use crate::error::Error;
+use super::{Entries, Finding, Handler};
+use crate::error::{Error, Findings};
 use crate::format::paths;
-use crate::format::tar::{HeaderError, Item};
-
-/// Findings per archive that are reported. Further ones are only counted.
-const MOST_FINDINGS: usize = 100;
+use crate::format::tar::{HeaderError, Item, Reader};
 
 /// The recorded entries, one ahead of the archive. The order is by directory, then by path.
 struct ListCursor<'a, 'e> {
@@ -77,18 +74,16 @@ impl<'a, 'e> ListCursor<'a, 'e> {
 }
 
 /// Compares the entries of an archive with their records.
-pub(super) struct Checker<'a, 'e, S> {
-    input: S,
+pub(super) struct Checker<'a, 'e> {
+    input: Reader,
     recorded: ListCursor<'a, 'e>,
     handler: &'a mut dyn Handler,
-    findings: Vec<Finding>,
-    /// Number of findings beyond the limit.
-    uncounted: usize,
+    findings: Findings<Finding>,
 }
 
-impl<'a, 'e, S: EntrySource> Checker<'a, 'e, S> {
+impl<'a, 'e> Checker<'a, 'e> {
     pub(super) fn new(
-        input: S,
+        input: Reader,
         archive: &'a ArchiveRecord,
         entries: &'a mut Entries<'e>,
         handler: &'a mut dyn Handler,
@@ -97,38 +92,35 @@ impl<'a, 'e, S: EntrySource> Checker<'a, 'e, S> {
             input,
             recorded: ListCursor::new(archive, entries)?,
             handler,
-            findings: Vec::new(),
-            uncounted: 0,
+            findings: Findings::new(),
         })
     }
 
-    pub(super) fn into_findings(mut self) -> Vec<Finding> {
-        if self.uncounted > 0 {
-            self.findings.push(Finding {
-                file: None,
-                what: format!("and {} more findings", self.uncounted),
-            });
-        }
-        self.findings
+    pub(super) fn into_findings(self) -> Vec<Finding> {
+        self.findings.finish(|more| Finding {
+            file: None,
+            what: format!("and {more} more findings"),
+        })
     }
 
     /// Reads the archive to its end, or as far as possible.
     pub(super) fn run(&mut self) -> Result<(), Error> {
         loop {
-            let item = match self.input.begin() {
+            let start = self.input.position;
+            let item = match self.input.header() {
                 Ok(Some(item)) => item,
                 Ok(None) => break,
                 Err(HeaderError::Stream(error)) => {
                     self.unreadable(&error);
                     return Ok(());
                 }
-                Err(HeaderError::Bad(what)) => match self.guess(&what)? {
+                Err(HeaderError::Bad(what)) => match self.guess(start, &what)? {
                     Some(item) => item,
                     None => return Ok(()),
                 },
             };
             let Some(record) = self.expect(&item)? else {
-                if let Err(error) = self.input.skip(&item) {
+                if let Err(error) = self.input.skip(item.size()).and_then(|()| self.input.end(&item)) {
                     self.unreadable(&error);
                     return Ok(());
                 }
@@ -144,7 +136,7 @@ impl<'a, 'e, S: EntrySource> Checker<'a, 'e, S> {
         while let Some(missing) = self.recorded.take()? {
             self.find(Some(&missing.path), "is missing from the archive");
         }
-        match self.input.finish() {
+        match self.input.only_zeros_follow() {
             Ok(true) => {}
             Ok(false) => self.find(None, "unexpected data follow the archive's end"),
             Err(error) => self.find(None, &format!("the archive is damaged after its last file: {error}")),
@@ -153,14 +145,8 @@ impl<'a, 'e, S: EntrySource> Checker<'a, 'e, S> {
     }
 
     fn find(&mut self, file: Option<&str>, what: &str) {
-        match self.findings.len() {
-            // If a million files are missing, the first hundred are enough.
-            MOST_FINDINGS.. => self.uncounted += 1,
-            _ => self.findings.push(Finding {
-                file: file.map(str::to_owned),
-                what: what.to_owned(),
-            }),
-        }
+        let (file, what) = (file.map(str::to_owned), what.to_owned());
+        self.findings.add(Finding { file, what });
     }
 
     /// Reports that the readable data end before the recorded entries do.
@@ -180,21 +166,22 @@ impl<'a, 'e, S: EntrySource> Checker<'a, 'e, S> {
         self.find(Some(path), &what);
     }
 
-    /// Replaces a damaged header with the recorded one, if reading can continue after it.
-    fn guess(&mut self, what: &str) -> Result<Option<Item>, Error> {
+    /// Replaces the damaged header at `start` with the recorded one, if reading can continue after it.
+    fn guess(&mut self, start: u64, what: &str) -> Result<Option<Item>, Error> {
         let Some(record) = self.recorded.peek() else {
             self.find(None, &format!("the end of the archive is damaged: {what}"));
             return Ok(None);
         };
         let item = Item::of(record);
         self.find(Some(&item.path), &format!("has {what}"));
-        match self.input.resume(&item) {
-            Ok(true) => Ok(Some(item)),
-            Err(error) => {
+        let rest = (item.header().len() as u64).checked_sub(self.input.position - start);
+        match rest.map(|rest| self.input.skip(rest)) {
+            Some(Ok(())) => Ok(Some(item)),
+            Some(Err(error)) => {
                 self.unreadable(&error);
                 Ok(None)
             }
-            Ok(false) => {
+            None => {
                 self.recorded.take()?;
                 while let Some(behind) = self.recorded.take()? {
                     self.find(Some(&behind.path), "cannot be located after the damage");
@@ -255,17 +242,12 @@ impl<'a, 'e, S: EntrySource> Checker<'a, 'e, S> {
             FileKind::File { sha256, .. } if comparable => sha256.map(|wanted| (sha2::Sha256::new(), wanted)),
             _ => None,
         };
-        let mut left = item.size();
-        while left > 0 {
-            let bytes = match self.input.content(left) {
-                Ok(bytes) => bytes,
-                Err(error) => return Ok(Err(error)),
-            };
+        let read = self.input.pieces(item.size(), |bytes| {
             hashing.iter_mut().for_each(|(hasher, _)| hasher.update(bytes));
-            self.handler.content(bytes)?;
-            let count = bytes.len();
-            self.input.consume(count);
-            left -= count as u64;
+            self.handler.content(bytes)
+        })?;
+        if read.is_err() {
+            return Ok(read);
         }
         if let Some((hasher, sha256)) = hashing {
             let found = Sha256(hasher.finalize().into());

@@ -3,46 +3,19 @@
 //! The caller's thread reads, hashes and decompresses the source. A second thread parses the tar and hashes the files.
 
 mod checker;
-mod tar;
 
 use std::fmt;
 use std::io::{self, Read, Write};
 
 use kbo_core::manifest::{ArchiveRecord, FileRecord, Sha256};
 use kbo_core::ports::node::StageRequest;
-use sha2::Digest;
 
 use self::checker::Checker;
-use self::tar::Tar;
+use crate::disk::hash::HashStream;
 use crate::disk::pipe::{Drain, Feed, Filler, pipe};
-use crate::error::{Error, failed_to_write};
+use crate::error::Error;
 use crate::format::chunked::{self, MAGIC};
-use crate::format::tar::{HeaderError, Item};
-
-/// Yields the entries of an archive, one after the other, for a [`Handler`]. It mirrors the writer's
-/// [`EntrySink`](crate::node::writer::EntrySink).
-trait EntrySource {
-    /// Begins the next entry; `None` after the last one.
-    fn begin(&mut self) -> Result<Option<Item>, HeaderError>;
-
-    /// After [`HeaderError::Bad`], goes on as if `item` had begun. Returns false if its content cannot be located.
-    fn resume(&mut self, item: &Item) -> io::Result<bool>;
-
-    /// At least one and up to `most` bytes of the entry. They stay until they are consumed.
-    fn content(&mut self, most: u64) -> io::Result<&[u8]>;
-
-    /// Drops so many bytes of those that `content` has returned.
-    fn consume(&mut self, count: usize);
-
-    /// Ends an entry whose bytes have all been consumed.
-    fn end(&mut self, item: &Item) -> io::Result<()>;
-
-    /// Ends an entry of which no byte has been consumed.
-    fn skip(&mut self, item: &Item) -> io::Result<()>;
-
-    /// Reads what follows the last entry. Returns false if there are unexpected data.
-    fn finish(&mut self) -> io::Result<bool>;
-}
+use crate::format::tar::{Item, Reader};
 
 /// Refuse frames that need a window larger than 2^n bytes to decompress. zstd level 19 uses 23.
 pub(crate) const MAX_WINDOW_LOG: u32 = 25;
@@ -102,7 +75,7 @@ pub(crate) fn verify_archive_with(
 ) -> Result<Vec<Finding>, Error> {
     let fill = |filler| decompress(source, Damage::ReadOn, &filler, progress, cancel);
     let (checked, (size, sha256)) = piped(fill, |drain| {
-        let mut checker = Checker::new(Tar::new(drain), archive, entries, handler)?;
+        let mut checker = Checker::new(Reader::new(drain), archive, entries, handler)?;
         checker.run().map(|()| checker.into_findings())
     })?;
     let of_all = if size != archive.size {
@@ -171,7 +144,9 @@ pub(crate) fn unpack_received(
         let mut tar = Feed::new(filler);
         match chunked::join(source, request.hashed, &mut tar, progress, cancel) {
             Ok(sum) => Ok(tar.flush().ok().map(|()| sum)),
-            Err(Error::Stream { doing: "write", .. }) => Ok(None),
+            Err(Error::Stream {
+                doing: Error::WRITE, ..
+            }) => Ok(None),
             Err(error) => Err(error),
         }
     })
@@ -182,7 +157,7 @@ fn unpack_by(
     handler: &mut dyn Handler,
     fill: impl FnOnce(Filler) -> FillResult,
 ) -> Result<(), Error> {
-    let ((), (_, sha256)) = piped(fill, |drain| hand_over(&mut Tar::new(drain), handler))?;
+    let ((), (_, sha256)) = piped(fill, |drain| hand_over(&mut Reader::new(drain), handler))?;
     match wanted.filter(|wanted| *wanted != sha256) {
         None => Ok(()),
         Some(wanted) => Err(Error::Damaged(format!(
@@ -199,71 +174,49 @@ pub(crate) fn copy_tar(tar: &mut dyn Read, out: &mut dyn Write, handler: &mut dy
         if count == 0 {
             return Ok(Some(()));
         }
-        out.write_all(buffer.fill(count)).map_err(failed_to_write)?;
+        out.write_all(buffer.fill(count)).map_err(Error::failed_to_write)?;
         if filler.send(Ok(buffer)).is_err() {
             return Ok(None);
         }
     };
-    piped(fill, |drain| hand_over(&mut Tar::new(drain), handler)).map(drop)
+    piped(fill, |drain| hand_over(&mut Reader::new(drain), handler)).map(drop)
 }
 
 /// Passes on the entries of an archive without comparing them with records.
-fn hand_over(input: &mut impl EntrySource, handler: &mut dyn Handler) -> Result<(), Error> {
+fn hand_over(input: &mut Reader, handler: &mut dyn Handler) -> Result<(), Error> {
     let mut last = "its beginning".to_owned();
-    let damaged =
-        |last: &str, why: &dyn fmt::Display| Err(Error::Damaged(format!("the archive is damaged at {last}: {why}")));
-    loop {
-        let item = match input.begin() {
-            Ok(Some(item)) => item,
-            Ok(None) => break,
-            Err(HeaderError::Stream(error)) => return damaged(&last, &error),
-            Err(HeaderError::Bad(what)) => return damaged(&last, &what),
-        };
+    let damaged = |at: &str, why: &dyn fmt::Display| Error::Damaged(format!("the archive is damaged at {at}: {why}"));
+    while let Some(item) = input.header().map_err(|error| damaged(&last, &error))? {
         handler.begin(&item)?;
         last.clone_from(&item.path);
-        let mut left = item.size();
-        while left > 0 {
-            let bytes = match input.content(left) {
-                Ok(bytes) => bytes,
-                Err(error) => return damaged(&last, &error),
-            };
-            handler.content(bytes)?;
-            let count = bytes.len();
-            input.consume(count);
-            left -= count as u64;
-        }
+        let read = input.pieces(item.size(), |bytes| handler.content(bytes))?;
+        read.map_err(|error| damaged(&last, &error))?;
         handler.end(&item)?;
-        if let Err(error) = input.end(&item) {
-            return damaged(&last, &error);
-        }
+        input.end(&item).map_err(|error| damaged(&last, &error))?;
     }
-    match input.finish() {
+    match input.only_zeros_follow() {
         Ok(true) => Ok(()),
-        Ok(false) => damaged("its end", &"unexpected data follow"),
-        Err(error) => damaged("its end", &error),
+        Ok(false) => Err(damaged("its end", &"unexpected data follow")),
+        Err(error) => Err(damaged("its end", &error)),
     }
 }
 
 /// Receives the entries of an archive.
 pub(crate) trait Handler: Send {
-    fn begin(&mut self, item: &Item) -> Result<(), Error>;
-    fn content(&mut self, bytes: &[u8]) -> Result<(), Error>;
-    fn end(&mut self, item: &Item) -> Result<(), Error>;
+    fn begin(&mut self, _item: &Item) -> Result<(), Error> {
+        Ok(())
+    }
+    fn content(&mut self, _bytes: &[u8]) -> Result<(), Error> {
+        Ok(())
+    }
+    fn end(&mut self, _item: &Item) -> Result<(), Error> {
+        Ok(())
+    }
 }
 
 struct Forget;
 
-impl Handler for Forget {
-    fn begin(&mut self, _: &Item) -> Result<(), Error> {
-        Ok(())
-    }
-    fn content(&mut self, _: &[u8]) -> Result<(), Error> {
-        Ok(())
-    }
-    fn end(&mut self, _: &Item) -> Result<(), Error> {
-        Ok(())
-    }
-}
+impl Handler for Forget {}
 
 /// What to do after bytes that cannot be decompressed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -310,9 +263,7 @@ fn decompress(
     cancel: &dyn Fn() -> bool,
 ) -> FillResult {
     let hashing = Input {
-        source,
-        hasher: sha2::Sha256::new(),
-        size: 0,
+        source: HashStream::new(source),
         failed: None,
     };
     let mut decoder = zstd::Decoder::new(hashing).map_err(Error::unread)?;
@@ -358,14 +309,12 @@ fn decompress(
             return Err(Error::Interrupted);
         }
     }
-    Ok(Some((hashing.size, Sha256(hashing.hasher.finalize().into()))))
+    Ok(Some((hashing.source.size, hashing.source.sha256())))
 }
 
 /// Hashes and counts the bytes read from the source. It also keeps the source's errors apart from the decoder's.
 struct Input<'a> {
-    source: &'a mut dyn Read,
-    hasher: sha2::Sha256,
-    size: u64,
+    source: HashStream<&'a mut dyn Read>,
     failed: Option<io::Error>,
 }
 
@@ -373,11 +322,7 @@ impl Read for Input<'_> {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
         loop {
             match self.source.read(bytes) {
-                Ok(count) => {
-                    self.hasher.update(&bytes[..count]);
-                    self.size += count as u64;
-                    return Ok(count);
-                }
+                Ok(count) => return Ok(count),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => {
                     let same = io::Error::new(error.kind(), error.to_string());

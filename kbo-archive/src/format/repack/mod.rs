@@ -9,11 +9,11 @@ use std::io::{self, Read, Write};
 use kbo_core::manifest::{ArchiveRecord, FileList, Hashed};
 
 use self::relist::ListBuilder;
-use crate::disk::pipe::{Drain, Filler, pipe};
-use crate::error::{Error, failed_to_write};
+use crate::disk::pipe::{Drain, pipe};
+use crate::error::Error;
 use crate::format::chunk::{CutKey, Cutter};
 use crate::format::encoder::{Encoder, Options};
-use crate::format::tar::{BLOCK, HeaderError, Reader, padding};
+use crate::format::tar::{BLOCK, Reader, padding};
 pub use crate::format::tar::{Item, ItemKind};
 use crate::format::{file_list, plain};
 
@@ -54,7 +54,7 @@ pub fn take_apart(source: &mut (dyn Read + Send), key: CutKey, parts: &mut dyn P
     let parted = &mut *parts;
     let (filled, taken) = std::thread::scope(|scope| {
         let taker = scope.spawn(move || split(drain, key, parted));
-        let filled = fill(&mut frame, &filler);
+        let filled = filler.copy_from(&mut frame);
         drop(filler);
         let taken = taker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         (filled, taken)
@@ -95,29 +95,6 @@ pub fn take_apart(source: &mut (dyn Read + Send), key: CutKey, parts: &mut dyn P
     }
 }
 
-/// Passes the tar on. If it ends early, the other thread reports that.
-fn fill(frame: &mut plain::Decoder<'_>, filler: &Filler) -> io::Result<()> {
-    loop {
-        let mut buffer = filler.buffer();
-        while !buffer.is_full() {
-            match frame.read(buffer.room()) {
-                Ok(0) => break,
-                Ok(count) => {
-                    buffer.fill(count);
-                }
-                Err(error) => {
-                    filler.send(Err(io::Error::other("the archive ends early"))).ok();
-                    return Err(error);
-                }
-            }
-        }
-        let is_last = !buffer.is_full();
-        if filler.send(Ok(buffer)).is_err() || is_last {
-            return Ok(());
-        }
-    }
-}
-
 fn split(drain: Drain, key: CutKey, parts: &mut dyn Parts) -> Result<(), Error> {
     let damaged = |path: &str, why: &dyn std::fmt::Display| {
         let path = if path.is_empty() { "." } else { path };
@@ -126,13 +103,7 @@ fn split(drain: Drain, key: CutKey, parts: &mut dyn Parts) -> Result<(), Error> 
     let mut tar = Reader::new(drain);
     let mut last = String::new();
     let mut uncut = vec![];
-    loop {
-        let item = match tar.header() {
-            Ok(Some(item)) => item,
-            Ok(None) => break,
-            Err(HeaderError::Stream(error)) => return Err(damaged(&last, &error)),
-            Err(HeaderError::Bad(what)) => return Err(damaged(&last, &what)),
-        };
+    while let Some(item) = tar.header().map_err(|error| damaged(&last, &error))? {
         if tar.raw != item.header() {
             return Err(damaged(&item.path, &"its header is not one that kbo writes"));
         }
@@ -249,14 +220,14 @@ pub fn recode(
     // An archive of kbo 0.1.0 has no list.
     let listed = archive.list.map_or(0, |list| list.size + file_list::HEAD as u64);
     let content = archive.size.saturating_sub(listed);
-    let mut encoder = Encoder::new(&mut *out, options).map_err(failed_to_write)?;
+    let mut encoder = Encoder::new(&mut *out, options).map_err(Error::failed_to_write)?;
     let mut decoder = zstd::Decoder::new((&mut *source).take(content)).map_err(Error::unread)?;
     let builder = match archive.hashed {
         Hashed::Bytes => copy(&mut decoder, &mut encoder).map(|()| None)?,
         Hashed::Chunks => Some(ListBuilder::of(&mut decoder, &mut encoder)?),
     };
     drop(decoder);
-    encoder.finish().map_err(failed_to_write)?;
+    encoder.finish().map_err(Error::failed_to_write)?;
     match builder {
         None => copy(source, out).map(|()| archive.list),
         Some(builder) => builder.finish(archive, source, out).map(Some),
@@ -269,7 +240,7 @@ fn copy(source: &mut dyn Read, out: &mut dyn Write) -> Result<(), Error> {
     loop {
         match source.read(&mut buffer).map_err(Error::unread)? {
             0 => return Ok(()),
-            count => out.write_all(&buffer[..count]).map_err(failed_to_write)?,
+            count => out.write_all(&buffer[..count]).map_err(Error::failed_to_write)?,
         }
     }
 }

@@ -5,7 +5,7 @@ use std::io::{Cursor, Read, Write};
 use kbo_core::manifest::{ArchiveRecord, FileList, Sha256};
 use sha2::Digest;
 
-use crate::error::{Error, failed_to_write};
+use crate::error::Error;
 use crate::format::file_list::InMemory;
 use crate::format::index_frame;
 use crate::format::reader::{Handler, copy_tar};
@@ -21,7 +21,7 @@ impl ListBuilder {
     /// Copies a tar, and notes its entries.
     pub(super) fn of(tar: &mut dyn Read, out: &mut dyn Write) -> Result<Self, Error> {
         let mut builder = Self {
-            lines: InMemory::new().map_err(failed_to_write)?,
+            lines: InMemory::new().map_err(Error::failed_to_write)?,
             file: sha2::Sha256::new(),
         };
         copy_tar(tar, out, &mut builder).map(|()| builder)
@@ -37,16 +37,12 @@ impl ListBuilder {
         let mut listed = vec![];
         rest.read_to_end(&mut listed).map_err(Error::unread)?;
         let index = index_frame::read(Cursor::new(listed), old)?.unwrap_or_default();
-        let (list, end) = self.lines.finish(&index).map_err(failed_to_write)?;
-        out.write_all(&end).map(|()| list).map_err(failed_to_write)
+        let (list, end) = self.lines.finish(&index).map_err(Error::failed_to_write)?;
+        out.write_all(&end).map(|()| list).map_err(Error::failed_to_write)
     }
 }
 
 impl Handler for ListBuilder {
-    fn begin(&mut self, _: &Item) -> Result<(), Error> {
-        Ok(())
-    }
-
     fn content(&mut self, bytes: &[u8]) -> Result<(), Error> {
         self.file.update(bytes);
         Ok(())
@@ -55,6 +51,6 @@ impl Handler for ListBuilder {
     fn end(&mut self, item: &Item) -> Result<(), Error> {
         let sha256 = Sha256(self.file.finalize_reset().into());
         let record = item.clone().into_record(Some(sha256));
-        self.lines.add(&record).map_err(failed_to_write)
+        self.lines.add(&record).map_err(Error::failed_to_write)
     }
 }

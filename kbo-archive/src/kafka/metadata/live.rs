@@ -1,10 +1,10 @@
 //! Reads the metadata log in place, while Kafka may be writing to it.
 
 use std::fs;
-use std::io::{self, Read};
+use std::io;
 use std::path::Path;
 
-use super::{Image, Part, read};
+use super::{Image, read_files};
 use crate::disk::regular;
 
 /// Attempts. Kafka may remove a snapshot or a segment after the directory was listed.
@@ -36,13 +36,5 @@ fn attempt(dir: &Path) -> Result<Option<Image>, String> {
     for entry in entries {
         names.extend(entry.map_err(said)?.file_name().into_string().ok());
     }
-    let opens: Vec<_> = names
-        .iter()
-        .map(|name| {
-            let open = move || -> io::Result<Box<dyn Read>> { Ok(Box::new(regular::open(&dir.join(name))?)) };
-            (name, open)
-        })
-        .collect();
-    let parts: Vec<Part<'_>> = opens.iter().map(|(name, open)| Part { name, open }).collect();
-    read(&parts).map(Some)
+    read_files(names.iter().zip(&names), |name| regular::open(&dir.join(name))).map(Some)
 }

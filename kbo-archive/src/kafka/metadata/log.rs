@@ -4,7 +4,7 @@ use std::io::{self, Read};
 
 use super::records::{self, Malformed, Mark, Reader};
 use super::{Image, voters};
-use crate::kafka::segment::{CODEC, CONTROL, HEADER};
+use crate::kafka::segment::{CODEC, CONTROL, HEADER, Header};
 
 /// Upper limit for a metadata batch. Kafka's own limit is 8 MiB.
 const MAX_BATCH: usize = 64 << 20;
@@ -57,6 +57,17 @@ pub fn read(parts: &[Part<'_>]) -> Result<Image, String> {
     Ok(image)
 }
 
+/// Like [`read`], for files by name, each with what `open` needs to open it.
+pub(crate) fn read_files<N: AsRef<str>, F: Copy, R: Read + 'static>(
+    files: impl IntoIterator<Item = (N, F)>,
+    open: impl Fn(F) -> io::Result<R> + Copy,
+) -> Result<Image, String> {
+    let opener = |(name, file)| (name, move || Ok(Box::new(open(file)?) as Box<dyn Read>));
+    let files: Vec<(N, _)> = files.into_iter().map(opener).collect();
+    let parts = files.iter().map(|(name, open)| (name.as_ref(), open));
+    read(&Vec::from_iter(parts.map(|(name, open)| Part { name, open })))
+}
+
 /// Parses `<end offset>-<epoch>.checkpoint`.
 fn end_of_snapshot(name: &str) -> Option<(i64, i32)> {
     let (end, epoch) = name.strip_suffix(".checkpoint")?.split_once('-')?;
@@ -74,70 +85,54 @@ fn file(image: &mut Image, part: &Part<'_>, from: Option<i64>) -> Result<(), Str
     // The image before the current transaction, in case it is aborted.
     let mut before: Option<Image> = None;
     loop {
-        let mut batch = vec![0; HEADER];
-        match fill(&mut input, &mut batch).map_err(|error| said(&error))? {
-            Filled::Whole => {}
-            Filled::Short => return Ok(()),
-        }
-        let field = |at: usize| i32::from_be_bytes([batch[at], batch[at + 1], batch[at + 2], batch[at + 3]]);
-        let length = usize::try_from(field(8)).unwrap_or(0);
+        let mut head = [0; HEADER];
         // An unclean stop leaves preallocated space as a tail of zeros.
-        if length == 0 && batch.iter().all(|byte| *byte == 0) {
+        if !fill(&mut input, &mut head).map_err(|error| said(&error))? || head == [0; HEADER] {
             return Ok(());
         }
-        let total = length.saturating_add(12);
-        if batch[16] != 2 || !(HEADER..=MAX_BATCH).contains(&total) {
+        let (header, mut batch) = (Header::parse(&head), head.to_vec());
+        let total = usize::try_from(header.total).unwrap_or(usize::MAX);
+        if header.magic != 2 || !(HEADER..=MAX_BATCH).contains(&total) {
             return Err(said(&"it contains data that are not a record batch"));
         }
         batch.resize(total, 0);
-        match fill(&mut input, &mut batch[HEADER..]).map_err(|error| said(&error))? {
-            Filled::Whole => {}
-            Filled::Short => return Ok(()),
+        if !fill(&mut input, &mut batch[HEADER..]).map_err(|error| said(&error))? {
+            return Ok(());
         }
-        if crc32c::crc32c(&batch[21..]) != u32::from_be_bytes([batch[17], batch[18], batch[19], batch[20]]) {
+        if crc32c::crc32c(&batch[21..]) != header.crc {
             return Err(said(&"the checksum of a record batch is wrong"));
         }
-        self::batch(image, &batch, from, &mut before).map_err(|error| said(&error))?;
+        self::batch(image, &header, &batch, from, &mut before).map_err(|error| said(&error))?;
     }
 }
 
-enum Filled {
-    Whole,
-    Short,
-}
-
-fn fill(input: &mut impl Read, buffer: &mut [u8]) -> io::Result<Filled> {
+/// Returns false if the input ends first.
+fn fill(input: &mut impl Read, buffer: &mut [u8]) -> io::Result<bool> {
     match input.read_exact(buffer) {
-        Ok(()) => Ok(Filled::Whole),
-        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(Filled::Short),
-        Err(error) => Err(error),
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(false),
+        read => read.map(|()| true),
     }
 }
 
-fn batch(image: &mut Image, batch: &[u8], from: Option<i64>, before: &mut Option<Image>) -> Result<(), Malformed> {
-    let long = |at: usize| {
-        let mut bytes = [0; 8];
-        bytes.copy_from_slice(&batch[at..at + 8]);
-        i64::from_be_bytes(bytes)
-    };
-    let attributes = i16::from_be_bytes([batch[21], batch[22]]);
-    let (base, time, count) = (
-        long(0),
-        long(35),
-        i32::from_be_bytes([batch[57], batch[58], batch[59], batch[60]]),
-    );
-    if attributes & CODEC != 0 {
+fn batch(
+    image: &mut Image,
+    header: &Header,
+    batch: &[u8],
+    from: Option<i64>,
+    before: &mut Option<Image>,
+) -> Result<(), Malformed> {
+    let (base, time) = (header.base_offset, header.max_timestamp);
+    if header.attributes & CODEC != 0 {
         return Err(Malformed(
             "its batches are compressed, which is never the case in a metadata log",
         ));
     }
     image.time = image.time.max(time);
-    let epoch = i32::from_be_bytes([batch[12], batch[13], batch[14], batch[15]]);
-    image.epoch = image.epoch.max(epoch);
+    image.epoch = image.epoch.max(header.epoch);
     // Control records are of the quorum itself: leaders, voters, the ends of a snapshot.
-    let is_control = attributes & CONTROL != 0;
+    let is_control = header.attributes & CONTROL != 0;
     let mut rest = Reader(&batch[HEADER..]);
-    for _ in 0..count {
+    for _ in 0..header.count {
         let length = usize::try_from(rest.signed()?).map_err(|_| Malformed("a record has no length"))?;
         let mut record = Reader(rest.take(length)?);
         record.i8()?;

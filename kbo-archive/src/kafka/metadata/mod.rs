@@ -18,6 +18,7 @@ use kbo_core::ports::node::{Holders, PartitionState, Replication, TopicSettings,
 use kbo_core::topics::{Acl, Assigned, Metadata, TopicMetadata};
 
 pub use live::read_in;
+pub(crate) use log::read_files;
 pub use log::{Part, read};
 pub use records::Malformed;
 pub(crate) use records::Reader;

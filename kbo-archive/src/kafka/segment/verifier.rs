@@ -196,6 +196,17 @@ impl Verifier {
         }
     }
 
+    /// Like [`Verifier::feed_each`], but calls `each` only until it fails.
+    pub(crate) fn try_feed<E>(
+        &mut self,
+        bytes: &[u8],
+        mut each: impl FnMut(&RecordBatch<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut error = None;
+        self.feed_each(bytes, &mut |batch| error = error.take().or_else(|| each(&batch).err()));
+        error.map_or(Ok(()), Err)
+    }
+
     fn feed_header<'a>(&mut self, bytes: &'a [u8], each: &mut dyn FnMut(RecordBatch<'_>)) -> &'a [u8] {
         if self.header.len == 0 {
             self.batch_at = self.position;

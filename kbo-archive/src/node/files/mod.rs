@@ -22,6 +22,7 @@ use rustix::fs::Stat;
 use sha2::Digest;
 
 use crate::disk::folder::{Folder, LOCK, is_dir, is_regular};
+use crate::disk::hash::HashStream;
 use crate::error::{At, Error};
 use exchange::{finish_undo, forward, mend, restore_earlier, take_back};
 use record::{ChangeKind, New, Record};
@@ -412,28 +413,21 @@ fn kept_of(dir: &Folder) -> Option<RollbackOrigin> {
     })
 }
 
-fn placed_file(dir: &Folder, name: &str, mut file: File, stat: &Stat) -> Result<PlacedFile, Error> {
+fn placed_file(dir: &Folder, name: &str, file: File, stat: &Stat) -> Result<PlacedFile, Error> {
     let path = dir.path(name);
-    let mut hash = sha2::Sha256::new();
+    let mut file = HashStream::new(file);
     let mut buffer = zeroize::Zeroizing::new(vec![0; 64 << 10]);
-    let mut length = 0;
-    loop {
-        let read = file.read(&mut buffer).at("read", &path)?;
-        if read == 0 {
-            break;
-        }
-        length += read as u64;
-        if length > MAX_LOOKED_AT {
+    while file.read(&mut buffer).at("read", &path)? > 0 {
+        if file.size > MAX_LOOKED_AT {
             return Err(Error::state(format!(
                 "{} is too large for a certificate or key file",
                 path.display()
             )));
         }
-        hash.update(&buffer[..read]);
     }
     Ok(PlacedFile {
         name: name.to_owned(),
-        sha256: Sha256(hash.finalize().into()),
+        sha256: file.sha256(),
         mode: stat.st_mode & 0o7777,
         uid: stat.st_uid,
         gid: stat.st_gid,

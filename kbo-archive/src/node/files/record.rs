@@ -74,11 +74,10 @@ impl Record {
 
     /// Reads the record of a folder; `None` if there is none.
     pub(super) fn read(folder: &Folder) -> Result<Option<Self>, Error> {
-        let Some(bytes) = folder.read_small(NAME, MAX_SIZE)? else {
+        let Some(record) = folder.read_json::<Self>(NAME, MAX_SIZE)? else {
             return Ok(None);
         };
         let damaged = |why: String| Error::Damaged(format!("{} is damaged: {why}", folder.path(NAME).display()));
-        let record: Self = serde_json::from_slice(&bytes).map_err(|error| damaged(error.to_string()))?;
         if record.version != VERSION {
             return Err(damaged(format!("version {} is not supported", record.version)));
         }
@@ -103,11 +102,7 @@ impl Record {
     }
 
     pub(super) fn write(&self, folder: &Folder) -> Result<(), Error> {
-        let json = serde_json::to_vec(self).map_err(|error| Error::state(error.to_string()))?;
-        folder.remove(TEMPORARY)?;
-        folder.write(TEMPORARY, &json, None, 0o600)?;
-        folder.replace(TEMPORARY, folder, NAME)?;
-        folder.sync()
+        folder.write_json(NAME, TEMPORARY, self)
     }
 
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {

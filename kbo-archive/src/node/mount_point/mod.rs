@@ -280,22 +280,14 @@ impl<'a> Contents<'a> {
     }
 
     fn read(&self) -> Result<Record, Error> {
-        let Some(bytes) = self.work.read_small(RECORD, MAX_SIZE)? else {
-            return Ok(Record {
-                live: Set::Former,
-                under_way: None,
-            });
-        };
-        serde_json::from_slice(&bytes)
-            .map_err(|error| Error::Damaged(format!("{} is damaged: {error}", self.work.path(RECORD).display())))
+        Ok(self.work.read_json(RECORD, MAX_SIZE)?.unwrap_or(Record {
+            live: Set::Former,
+            under_way: None,
+        }))
     }
 
     fn write(&self, record: &Record) -> Result<(), Error> {
-        let json = serde_json::to_vec(record).map_err(|error| Error::state(error.to_string()))?;
-        self.work.remove(TEMPORARY)?;
-        self.work.write(TEMPORARY, &json, None, 0o600)?;
-        self.work.replace(TEMPORARY, &self.work, RECORD)?;
-        self.work.sync()
+        self.work.write_json(RECORD, TEMPORARY, record)
     }
 }
 

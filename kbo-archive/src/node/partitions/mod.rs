@@ -173,13 +173,7 @@ impl LogDir {
     }
 
     fn noted<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, Error> {
-        let parsed = self
-            .work
-            .read_small(name, LONGEST)?
-            .map(|bytes| serde_json::from_slice(&bytes));
-        parsed
-            .transpose()
-            .map_err(|error| Error::Damaged(format!("{} is damaged: {error}", self.work.path(name).display())))
+        self.work.read_json(name, LONGEST)
     }
 
     fn note(&self, name: &str, value: &impl Serialize) -> Result<(), Error> {

@@ -144,13 +144,8 @@ impl<'a> Collector<'a> {
         let depth = path.matches('/').count();
         match target.to_str() {
             Some(target) if tree::link_stays_inside(target, depth) => {
-                self.entries.push(entry(
-                    path,
-                    meta,
-                    Kind::Symlink {
-                        target: target.to_owned(),
-                    },
-                ));
+                let target = target.to_owned();
+                self.entries.push(entry(path, meta, Kind::Symlink { target }));
                 Ok(())
             }
             _ => Err(unsupported(
@@ -263,13 +258,7 @@ impl<'a> Collector<'a> {
                 live.display()
             )));
         }
-        Ok(Some(LinkPart {
-            name,
-            dev: meta.dev(),
-            ino: meta.ino(),
-            len,
-            check,
-        }))
+        Ok(Some(LinkPart::new(name, meta, len, check)))
     }
 
     fn clone_file(&mut self, live: &Path, file: &File, len: u64) -> Result<Option<LinkPart>, Error> {
@@ -287,13 +276,7 @@ impl<'a> Collector<'a> {
         }
         clone.sync_all().at("sync", &path)?;
         let meta = clone.metadata().at("access", &path)?;
-        Ok(Some(LinkPart {
-            name,
-            dev: meta.dev(),
-            ino: meta.ino(),
-            len,
-            check: Check::Private,
-        }))
+        Ok(Some(LinkPart::new(name, &meta, len, Check::Private)))
     }
 
     /// Copies the length that the file had when it was opened: one that is being appended to might never end.

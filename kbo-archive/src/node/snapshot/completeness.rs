@@ -11,7 +11,7 @@ use kbo_core::topics::Metadata;
 use super::index::{self, Entry, Kind, Layout};
 use crate::error::Error;
 use crate::kafka::meta_properties;
-use crate::kafka::metadata::{self, Image, LogDirContents, Part};
+use crate::kafka::metadata::{self, Image, LogDirContents};
 use crate::node::work::{DirSpec, Place};
 
 /// The path prefix of the metadata log.
@@ -144,12 +144,7 @@ fn shots(run: &RunId, dirs: &[DirSpec]) -> Result<Vec<DirSnapshot>, Error> {
 impl DirSnapshot {
     /// The state at the end of the metadata log.
     fn image(&self) -> Result<Image, String> {
-        let opens: Vec<_> = self
-            .parts()
-            .map(|(name, entry)| (name, move || self.open(entry)))
-            .collect();
-        let parts: Vec<Part<'_>> = opens.iter().map(|(name, open)| Part { name, open }).collect();
-        metadata::read(&parts)
+        metadata::read_files(self.parts(), |entry| self.open(entry))
     }
 
     /// The files of the metadata log, by name.

@@ -13,7 +13,6 @@ mod tail;
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, Metadata};
-use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -152,18 +151,8 @@ struct Replica {
 
 impl LogDir {
     fn new(run: &RunId, spec: &DirSpec) -> Result<Self, Error> {
-        let place = Place::of(spec)?;
-        if !place.live.is_dir() {
-            return Err(Error::state(format!(
-                "{} does not exist or is not a directory",
-                spec.label
-            )));
-        }
-        let layout = Layout::new(&place.create(run)?);
-        match fs::remove_dir_all(&layout.folder) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error).at("remove", &layout.folder),
-            _ => work::create_all(&layout.links())?,
-        }
+        let place = super::existing_place(spec)?;
+        let layout = Layout::create(&place.create(run)?)?;
         Ok(Self {
             spec: spec.clone(),
             pack: Pack::new(&layout.folder, "pack-0".to_owned()),
@@ -367,15 +356,8 @@ impl LogDir {
                 name
             }
         };
-        Ok(Some(LinkPart {
-            name,
-            dev: file.0,
-            ino: file.1,
-            len: meta.len(),
-            check: Check::Unmodified {
-                mtime: tree::mtime(meta),
-            },
-        }))
+        let mtime = tree::mtime(meta);
+        Ok(Some(LinkPart::new(name, meta, meta.len(), Check::Unmodified { mtime })))
     }
 
     fn keep(mut self, run: &RunId) -> Result<SnapshotReport, Error> {

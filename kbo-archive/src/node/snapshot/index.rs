@@ -3,8 +3,9 @@
 //!
 //! Format: JSON lines, first the head, then the entries sorted by path.
 
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::io::{BufRead, BufReader, BufWriter, Lines, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
@@ -14,6 +15,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::sorter::Sorter;
+use crate::disk::tree::optional;
 use crate::error::{At, Error};
 
 const FORMAT: u32 = 1;
@@ -75,6 +77,18 @@ pub(crate) struct LinkPart {
     pub(crate) check: Check,
 }
 
+impl LinkPart {
+    pub(super) fn new(name: String, meta: &Metadata, len: u64, check: Check) -> Self {
+        Self {
+            name,
+            dev: meta.dev(),
+            ino: meta.ino(),
+            len,
+            check,
+        }
+    }
+}
+
 /// How to check that a linked part has not changed since.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -120,6 +134,13 @@ impl Layout {
         Self {
             folder: work.join("snapshot"),
         }
+    }
+
+    /// Creates the empty folders, in place of an earlier snapshot.
+    pub(super) fn create(work: &Path) -> Result<Self, Error> {
+        let layout = Self::new(work);
+        optional(std::fs::remove_dir_all(&layout.folder)).at("remove", &layout.folder)?;
+        crate::node::work::create_all(&layout.links()).map(|()| layout)
     }
 
     pub(crate) fn links(&self) -> PathBuf {

@@ -50,13 +50,7 @@ pub fn take(run: &RunId, dirs: &[DirSpec]) -> Result<SnapshotReport, Error> {
     let mut locks = Vec::new();
     let mut places = Vec::new();
     for spec in dirs {
-        let place = Place::of(spec)?;
-        if !place.live.is_dir() {
-            return Err(Error::state(format!(
-                "{} does not exist or is not a directory",
-                spec.label
-            )));
-        }
+        let place = existing_place(spec)?;
         if spec.dataset == Dataset::Data {
             match DirLock::take(&place.live)? {
                 Some(lock) => locks.push(lock),
@@ -74,12 +68,13 @@ pub fn take(run: &RunId, dirs: &[DirSpec]) -> Result<SnapshotReport, Error> {
     Ok(total)
 }
 
+fn existing_place(spec: &DirSpec) -> Result<Place, Error> {
+    let place = Some(Place::of(spec)?).filter(|place| place.live.is_dir());
+    place.ok_or_else(|| Error::state(format!("{} does not exist or is not a directory", spec.label)))
+}
+
 fn take_one(run: &RunId, spec: &DirSpec, place: &Place) -> Result<SnapshotReport, Error> {
-    let layout = Layout::new(&place.create(run)?);
-    match fs::remove_dir_all(&layout.folder) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error).at("remove", &layout.folder),
-        _ => work::create_all(&layout.links())?,
-    }
+    let layout = Layout::create(&place.create(run)?)?;
     let (entries, mut report) = capture_all(spec, &place.live, &layout)?;
     report.bytes = vec![(spec.dataset, entries.bytes)];
     work::sync_dir(&layout.links())?;

@@ -14,7 +14,7 @@ use zstd::bulk::Compressor;
 use zstd::zstd_safe::compress_bound;
 
 use super::chunk_sink::{Batch, ChunkSink, Job, Part};
-use crate::error::{Error, failed_to_write};
+use crate::error::Error;
 use crate::format::chunk::CutKey;
 use crate::format::chunked::{LEVEL, Writer};
 use crate::format::encoder::Options;
@@ -47,8 +47,8 @@ pub fn write(
     let (snapshots, files) = (Snapshots::open(run, dirs)?, writer::files(run, dirs)?);
     let compressors = (0..Options { level: LEVEL, threads }.workers()).map(|_| Compressor::new(LEVEL));
     let mut sender = ChunkSender {
-        writer: Writer::new(to).map_err(failed_to_write)?,
-        compressors: compressors.collect::<Result<_, _>>().map_err(failed_to_write)?,
+        writer: Writer::new(to).map_err(Error::failed_to_write)?,
+        compressors: compressors.collect::<Result<_, _>>().map_err(Error::failed_to_write)?,
         frames: vec![],
     };
     let ((jobs, due), (sent, spare)) = (sync_channel(0), channel());
@@ -66,7 +66,7 @@ pub fn write(
         sender.all(due, &sent, progress, cancel).and(result_of(cutter))
     })?;
     let finished = sender.writer.finish(report.size, report.sha256);
-    finished.map(|()| report).map_err(failed_to_write)
+    finished.map(|()| report).map_err(Error::failed_to_write)
 }
 
 fn result_of<T>(thread: std::thread::ScopedJoinHandle<'_, T>) -> T {
@@ -99,9 +99,11 @@ impl ChunkSender<'_> {
             }
             // A cutter that has ended needs neither an answer nor a buffer.
             match job {
-                Job::Hints(segments, answer) => drop(answer.send(self.hints(segments).map_err(failed_to_write)?)),
+                Job::Hints(segments, answer) => {
+                    drop(answer.send(self.hints(segments).map_err(Error::failed_to_write)?))
+                }
                 Job::Send(batch) => {
-                    self.send(&batch).map_err(failed_to_write)?;
+                    self.send(&batch).map_err(Error::failed_to_write)?;
                     progress(batch.done);
                     drop(sent.send(batch.bytes));
                 }

@@ -1,7 +1,8 @@
 //! Streams a snapshot as a tar.zst archive.
 //!
 //! One thread reads and hashes the files into buffers. The caller's thread compresses them, hashes the output and passes
-//! it on.
+//! it on. `packer` turns a snapshot into entries for a sink, which writes them as a tar or, for a repository, cuts them
+//! into [`chunks`].
 
 mod chunk_sink;
 pub mod chunks;
@@ -16,12 +17,12 @@ use kbo_core::ids::RunId;
 use kbo_core::manifest::{DirRecord, Hashed, Sha256};
 use kbo_core::ports::node::ArchiveReport;
 use kbo_core::topics::Metadata;
-use sha2::Digest;
 
 use self::packer::{PackSummary, Packer, Source};
 use self::tar::Tar;
+use crate::disk::hash::HashStream;
 use crate::disk::pipe::pipe;
-use crate::error::{Error, failed_to_write};
+use crate::error::Error;
 use crate::format::encoder::Encoder;
 use crate::format::file_list::{self, OnDisk};
 use crate::format::paths;
@@ -153,35 +154,29 @@ fn compress<'s>(
     cancel: &dyn Fn() -> bool,
 ) -> Result<Output<'s>, Error> {
     let out = Output {
-        sink,
-        hasher: sha2::Sha256::new(),
-        size: 0,
+        sink: HashStream::new(sink),
         pending: Vec::with_capacity(2 * PORTION),
     };
-    let mut encoder = Encoder::new(out, options).map_err(failed_to_write)?;
-    while let Some(buffer) = drain.next().map_err(failed_to_write)? {
+    let mut encoder = Encoder::new(out, options).map_err(Error::failed_to_write)?;
+    while let Some(buffer) = drain.next().map_err(Error::failed_to_write)? {
         if cancel() {
             return Err(Error::Interrupted);
         }
-        encoder.write_all(buffer.filled()).map_err(failed_to_write)?;
+        encoder.write_all(buffer.filled()).map_err(Error::failed_to_write)?;
         progress(buffer.done);
         drain.recycle(buffer);
     }
-    encoder.finish().map_err(failed_to_write)
+    encoder.finish().map_err(Error::failed_to_write)
 }
 
 /// Hashes and counts what is written to the sink.
 struct Output<'a> {
-    sink: &'a mut dyn Write,
-    hasher: sha2::Sha256,
-    size: u64,
+    sink: HashStream<&'a mut dyn Write>,
     pending: Vec<u8>,
 }
 
 impl Output<'_> {
     fn pass(&mut self) -> io::Result<()> {
-        self.hasher.update(&self.pending);
-        self.size += self.pending.len() as u64;
         self.sink.write_all(&self.pending)?;
         self.pending.clear();
         Ok(())
@@ -191,7 +186,7 @@ impl Output<'_> {
     fn finish(mut self) -> io::Result<(u64, Sha256)> {
         self.pass()?;
         self.sink.flush()?;
-        Ok((self.size, Sha256(self.hasher.finalize().into())))
+        Ok((self.sink.size, self.sink.sha256()))
     }
 }
 

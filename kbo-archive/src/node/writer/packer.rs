@@ -10,7 +10,7 @@ use kbo_core::ports::node::ArchiveReport;
 use kbo_core::topics::Metadata;
 
 use super::EntrySink;
-use crate::error::{At, Error, failed_to_write};
+use crate::error::{At, Error, Findings};
 use crate::format::file_list::OnDisk;
 use crate::format::paths;
 use crate::format::tar::{Item, ItemKind};
@@ -32,7 +32,7 @@ pub(crate) struct PackSummary {
     dirs: Vec<DirRecord>,
     dir_sizes: Vec<u64>,
     list: OnDisk,
-    damage: Damage,
+    damage: Findings,
 }
 
 impl PackSummary {
@@ -46,7 +46,7 @@ impl PackSummary {
     ) -> Result<ArchiveReport, Error> {
         let entries = self.list.entries;
         let list = self.list.append_to(&mut archive, begin)?;
-        let (size, sha256) = finish(archive).map_err(failed_to_write)?;
+        let (size, sha256) = finish(archive).map_err(Error::failed_to_write)?;
         Ok(ArchiveReport {
             size,
             sha256,
@@ -56,37 +56,10 @@ impl PackSummary {
             dir_sizes: self.dir_sizes,
             entries,
             list,
-            damage: self.damage.into_all(),
+            damage: self.damage.finish(|more| format!("and {more} more damaged segments")),
             caveats: Vec::new(),
             holders: None,
         })
-    }
-}
-
-#[derive(Default)]
-struct Damage {
-    named: Vec<String>,
-    /// Number of damaged segments beyond the limit.
-    more: usize,
-}
-
-/// Number of damaged segments that are named in the manifest. Further ones are only counted, since a failing disk may
-/// have damaged all of them.
-const MOST_DAMAGE: usize = 100;
-
-impl Damage {
-    fn add(&mut self, what: String) {
-        match self.named.len() {
-            MOST_DAMAGE.. => self.more += 1,
-            _ => self.named.push(what),
-        }
-    }
-
-    fn into_all(mut self) -> Vec<String> {
-        if self.more > 0 {
-            self.named.push(format!("and {} more damaged segments", self.more));
-        }
-        self.named
     }
 }
 
@@ -111,7 +84,7 @@ impl<'a, C: EntrySink> Packer<'a, C> {
                 dirs: Vec::new(),
                 dir_sizes: Vec::new(),
                 list,
-                damage: Damage::default(),
+                damage: Findings::new(),
             },
             pack: None,
             segment: None,

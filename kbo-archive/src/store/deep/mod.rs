@@ -3,7 +3,9 @@
 //!
 //! Each file is streamed once, in archive order. That is by name: a segment's `.index` precedes its `.log`, its
 //! `.timeindex` follows, and a log dir's checkpoints lie somewhere among its partitions. Memory use does not grow with
-//! the data: it is one segment's index and about a hundred numbers per partition.
+//! the data: it is one segment's index and about a hundred numbers per partition. For a `.timeindex`, it keeps how the latest
+//! timestamp grew along the log, at 4,096 points at most. Compacted parts of replicas are not compared, because each broker
+//! compacts on its own.
 //!
 //! docs/kafka-files.md lists what is not a fault: gaps left by compaction, messages older than the record batch format,
 //! empty files. After an unclean stop, truncated ends are not faults either.
@@ -19,7 +21,7 @@ use std::collections::BTreeMap;
 use kbo_core::ids::NodeName;
 use kbo_core::manifest::{ArchiveRecord, Manifest};
 
-use crate::error::Error;
+use crate::error::{Error, Findings};
 use crate::format::paths;
 use crate::format::reader::Handler;
 use crate::format::tar::{Item, ItemKind};
@@ -28,9 +30,6 @@ use log_dir::LogDir;
 use partition::Partition;
 
 use replica::{Replica, difference};
-
-/// Findings of an archive beyond this number are only counted.
-const MOST: usize = 100;
 
 /// Longest checkpoint that is read. A hundred thousand partitions take a few megabytes.
 const LONGEST_TEXT: usize = 32 << 20;
@@ -119,7 +118,7 @@ impl<'a> Walk<'a> {
             dirs: archive.dirs.iter().map(|record| dir(&record.path)).collect(),
             partition: None,
             passing: Consumer::Nobody,
-            findings: Findings::default(),
+            findings: Findings::new(),
             replicas: vec![],
         }
     }
@@ -140,7 +139,9 @@ impl<'a> Walk<'a> {
         });
         WalkReport {
             replicas: bounded.collect(),
-            findings: self.findings.into_all(),
+            findings: self
+                .findings
+                .finish(|more| format!("and {more} more findings in Kafka's files")),
         }
     }
 
@@ -202,30 +203,6 @@ impl Handler for Walk<'_> {
             _ => {}
         }
         Ok(())
-    }
-}
-
-/// Findings up to a limit, and the number of further ones.
-#[derive(Debug, Default)]
-struct Findings {
-    found: Vec<String>,
-    more: usize,
-}
-
-impl Findings {
-    fn add(&mut self, what: impl Into<String>) {
-        match self.found.len() {
-            MOST.. => self.more += 1,
-            _ => self.found.push(what.into()),
-        }
-    }
-
-    fn into_all(mut self) -> Vec<String> {
-        if self.more > 0 {
-            self.found
-                .push(format!("and {} more findings in Kafka's files", self.more));
-        }
-        self.found
     }
 }
 

@@ -23,8 +23,8 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::{OnceCell, Semaphore, oneshot};
 use tokio::task::AbortHandle;
 
-use super::error::Failed;
-use super::handles::{ProcessSource, ProcessWriter};
+use super::error::WireError;
+use super::handles::{Handle, ProcessSource, ProcessWriter};
 use super::patience::expired;
 use super::program::StoreProgram;
 use super::wire::{Call, Frame, Kind, WINDOW};
@@ -195,7 +195,7 @@ impl BackupStore for ProcessStore {
         let id = id.clone();
         let connection = self.connection().await?;
         let writer = connection.call(Call::Begin { id, kind }).await?;
-        Ok(Box::new(ProcessWriter::new(connection, writer)))
+        Ok(Box::new(ProcessWriter(Handle::new(connection, writer))))
     }
 
     async fn list(&self) -> Result<Vec<Listed>, StoreError> {
@@ -250,13 +250,13 @@ enum Gone {
 pub(super) struct Window {
     /// Number of bytes that may still be sent. Closed when no more will be accepted.
     pub(super) room: Arc<Semaphore>,
-    failed: Mutex<Option<Failed>>,
+    failed: Mutex<Option<WireError>>,
 }
 
 impl Window {
     /// Returns why the archive cannot be written. Only the first call returns it.
     pub(super) fn failure(&self) -> Option<StoreError> {
-        locked(&self.failed).take().map(StoreError::from)
+        locked(&self.failed).take().map(|failure| failure.0)
     }
 }
 
@@ -280,7 +280,7 @@ struct State {
     tasks: Mutex<Vec<AbortHandle>>,
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -315,28 +315,19 @@ impl Connection {
                 tracing::warn!("{line}");
             }
         });
-        Ok(Self::over(shared, input, output, Some(child)))
-    }
-
-    fn over(
-        shared: &Shared,
-        input: impl AsyncWrite + Send + Unpin + 'static,
-        output: impl AsyncRead + Send + Unpin + 'static,
-        child: Option<Child>,
-    ) -> Arc<Self> {
         let state = Arc::new(State {
             root: shared.root.clone(),
             waiting: Mutex::default(),
             windows: Mutex::default(),
             gone: Mutex::default(),
-            child: Mutex::new(child),
+            child: Mutex::new(Some(child)),
             tasks: Mutex::default(),
         });
         let (out, frames) = unbounded_channel();
         let sending = tokio::spawn(send_all(frames, input)).abort_handle();
         let receiving = tokio::spawn(Arc::clone(&state).receive_all(output)).abort_handle();
         *locked(&state.tasks) = vec![sending, receiving];
-        Arc::new(Self {
+        Ok(Arc::new(Self {
             out,
             last: AtomicU64::new(0),
             patience: shared.patience,
@@ -346,7 +337,7 @@ impl Connection {
                 .map_or(Duration::ZERO, |(repository, _)| repository.lock_wait),
             cancel: shared.cancel.clone(),
             state,
-        })
+        }))
     }
 
     /// Sends a call and waits for the answer until the deadline.
@@ -357,12 +348,11 @@ impl Connection {
 
     /// Like [`Connection::call`], but returns the raw answer.
     pub(super) async fn ask(&self, call: Call) -> Result<Frame, StoreError> {
-        let (action, mut patience) = (call.action(), call.deadline(self.patience));
-        if call.locks_a_repository() {
-            patience += self.lock_wait;
-        }
+        let (deadline, action) = call.terms();
+        let patience = deadline.duration(self.patience, self.lock_wait);
         let number = self.last.fetch_add(1, Ordering::Relaxed) + 1;
-        let frame = Frame::json(Kind::Call, number, &call).map_err(|error| self.unspoken(&error))?;
+        let frame = Frame::json(Kind::Call, number, &call);
+        let frame = frame.map_err(|error| format(&self.state.root, error.to_string()))?;
         let (tell, answer) = oneshot::channel();
         {
             // Closing the connection drops all waiting calls. The check under this lock keeps later calls from waiting
@@ -374,10 +364,7 @@ impl Connection {
             locked(&self.state.waiting).insert(number, tell);
         }
         let _ = self.out.send(frame);
-        match self.within(patience, action, answer).await? {
-            Ok(frame) => Ok(frame),
-            Err(_) => Err(self.gone()),
-        }
+        self.within(patience, action, answer).await?.map_err(|_| self.gone())
     }
 
     /// Waits for the process to do something, and abandons the process after the deadline.
@@ -437,17 +424,13 @@ impl Connection {
         self.state
             .error(&gone.unwrap_or_else(|| Gone::Ended("it does not respond".to_owned())))
     }
-
-    fn unspoken(&self, error: &io::Error) -> StoreError {
-        format(&self.state.root, error.to_string())
-    }
 }
 
 /// Decodes the answer to a call.
 pub(super) fn answered<T: DeserializeOwned>(frame: &Frame) -> Result<T, StoreError> {
-    let result: Result<T, Failed> = serde_json::from_slice(&frame.body)
+    let result: Result<T, WireError> = serde_json::from_slice(&frame.body)
         .map_err(|error| format(Path::new("answer of the store process"), error.to_string()))?;
-    result.map_err(StoreError::from)
+    result.map_err(|failure| failure.0)
 }
 
 async fn send_all(mut frames: UnboundedReceiver<Frame>, input: impl AsyncWrite + Unpin) {

@@ -11,8 +11,7 @@ use kbo_core::ports::store::StoreError;
 
 use super::client::ProcessStore;
 use super::handles::{ProcessJournal, ProcessLock};
-use super::serve::{Opened, Taken};
-use super::wire::Call;
+use super::wire::{Call, JournalReply, LockReply};
 
 impl ProcessStore {
     /// The results of the last restores. The kind of each is that of what it restored.
@@ -45,7 +44,7 @@ impl ProcessStore {
             may_be_beside,
         };
         let connection = self.connection().await?;
-        let taken: Taken = connection.call(call).await?;
+        let taken: LockReply = connection.call(call).await?;
         Ok(Box::new(ProcessLock::new(connection, taken)))
     }
 }
@@ -107,7 +106,7 @@ impl Control for ProcessStore {
     async fn open_journals(&self, cluster: &ClusterName) -> Result<Vec<Box<dyn Journal>>, StoreError> {
         let cluster = cluster.clone();
         let connection = self.connection().await?;
-        let open: Vec<Opened> = connection.call(Call::OpenJournals { cluster }).await?;
+        let open: Vec<JournalReply> = connection.call(Call::OpenJournals { cluster }).await?;
         let journal = |opened| Box::new(ProcessJournal::new(connection, opened)) as Box<dyn Journal>;
         Ok(open.into_iter().map(journal).collect())
     }
@@ -115,7 +114,7 @@ impl Control for ProcessStore {
     async fn begin_journal(&self, cluster: &ClusterName, run: &RunId) -> Result<Box<dyn Journal>, StoreError> {
         let (cluster, run) = (cluster.clone(), run.clone());
         let connection = self.connection().await?;
-        let begun: Opened = connection.call(Call::BeginJournal { cluster, run }).await?;
+        let begun: JournalReply = connection.call(Call::BeginJournal { cluster, run }).await?;
         Ok(Box::new(ProcessJournal::new(connection, begun)))
     }
 

@@ -8,11 +8,19 @@ use jiff::Timestamp;
 use kbo_core::ids::{BackupId, ClusterName};
 use kbo_core::ports::store::{LockOwner, StoreError};
 use kbo_core::ports::stream::StreamError;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// A [`StoreError`] in serialised form.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Failed {
+pub(super) struct WireError(#[serde(with = "StoreErrorForm")] pub(super) StoreError);
+
+/// Behind this name, serde does not try to borrow the text from its input.
+type Action = &'static str;
+
+/// The compiler checks that it has the variants of its original.
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "StoreError")]
+enum StoreErrorForm {
     Locked {
         cluster: ClusterName,
         owner: Box<LockOwner>,
@@ -48,34 +56,45 @@ pub(super) enum Failed {
         free: u64,
     },
     Io {
-        action: String,
+        #[serde(deserialize_with = "one_of_few")]
+        action: Action,
         path: String,
-        source: Cause,
+        #[serde(serialize_with = "to_cause", deserialize_with = "from_cause")]
+        source: io::Error,
     },
     Unresponsive {
         store: String,
         action: String,
         seconds: u64,
     },
+    #[serde(untagged)]
+    Stream(#[serde(with = "StreamErrorForm")] StreamError),
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "StreamError")]
+enum StreamErrorForm {
     Interrupted,
-    StreamIo {
+    #[serde(rename = "StreamIo")]
+    Io {
         context: String,
-        source: Cause,
+        #[serde(serialize_with = "to_cause", deserialize_with = "from_cause")]
+        source: io::Error,
     },
     Other(String),
 }
 
 /// An operating system error.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Cause {
+struct Cause {
     code: Option<i32>,
-    kind: Option<Named>,
+    kind: Option<CauseKind>,
     text: String,
 }
 
 /// The error kinds without a system error code that callers distinguish.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-enum Named {
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+enum CauseKind {
     AlreadyExists,
     Interrupted,
     InvalidData,
@@ -85,167 +104,64 @@ enum Named {
     UnexpectedEof,
 }
 
-const KINDS: [(Named, io::ErrorKind); 7] = [
-    (Named::AlreadyExists, io::ErrorKind::AlreadyExists),
-    (Named::Interrupted, io::ErrorKind::Interrupted),
-    (Named::InvalidData, io::ErrorKind::InvalidData),
-    (Named::NotFound, io::ErrorKind::NotFound),
-    (Named::PermissionDenied, io::ErrorKind::PermissionDenied),
-    (Named::StorageFull, io::ErrorKind::StorageFull),
-    (Named::UnexpectedEof, io::ErrorKind::UnexpectedEof),
+const KINDS: [(CauseKind, io::ErrorKind); 7] = [
+    (CauseKind::AlreadyExists, io::ErrorKind::AlreadyExists),
+    (CauseKind::Interrupted, io::ErrorKind::Interrupted),
+    (CauseKind::InvalidData, io::ErrorKind::InvalidData),
+    (CauseKind::NotFound, io::ErrorKind::NotFound),
+    (CauseKind::PermissionDenied, io::ErrorKind::PermissionDenied),
+    (CauseKind::StorageFull, io::ErrorKind::StorageFull),
+    (CauseKind::UnexpectedEof, io::ErrorKind::UnexpectedEof),
 ];
 
-impl From<&io::Error> for Cause {
-    fn from(error: &io::Error) -> Self {
-        let named = KINDS.iter().find(|(_, kind)| *kind == error.kind());
-        Self {
-            code: error.raw_os_error(),
-            kind: named.map(|(named, _)| *named),
-            text: error.to_string(),
-        }
-    }
+fn to_cause<S: Serializer>(error: &io::Error, to: S) -> Result<S::Ok, S::Error> {
+    let named = KINDS.iter().find(|(_, kind)| *kind == error.kind());
+    let (code, kind, text) = (error.raw_os_error(), named.map(|(named, _)| *named), error.to_string());
+    Cause { code, kind, text }.serialize(to)
 }
 
-impl From<Cause> for io::Error {
-    fn from(cause: Cause) -> Self {
-        if let Some(code) = cause.code {
-            return io::Error::from_raw_os_error(code);
-        }
-        let kind = cause.kind.and_then(|named| {
-            let known = KINDS.iter().find(|(known, _)| *known as u8 == named as u8);
-            known.map(|(_, kind)| *kind)
-        });
-        io::Error::new(kind.unwrap_or(io::ErrorKind::Other), cause.text)
-    }
-}
-
-impl From<&StoreError> for Failed {
-    fn from(error: &StoreError) -> Self {
-        match error {
-            StoreError::Locked { cluster, owner } => Failed::Locked {
-                cluster: cluster.clone(),
-                owner: owner.clone(),
-            },
-            StoreError::Waits { cluster, owner, pid } => Failed::Waits {
-                cluster: cluster.clone(),
-                owner: owner.clone(),
-                pid: *pid,
-            },
-            StoreError::RepositoryLocked {
-                path,
-                exclusive,
-                by,
-                since,
-            } => Failed::RepositoryLocked {
-                path: path.clone(),
-                exclusive: *exclusive,
-                by: by.clone(),
-                since: *since,
-            },
-            StoreError::NoSuchBackup(id) => Failed::NoSuchBackup(id.clone()),
-            StoreError::InUse(id) => Failed::InUse(id.clone()),
-            StoreError::Taken(what) => Failed::Taken(what.clone()),
-            StoreError::Unsupported { path, why } => Failed::Unsupported {
-                path: path.clone(),
-                why: why.clone(),
-            },
-            StoreError::Format { path, why } => Failed::Format {
-                path: path.clone(),
-                why: why.clone(),
-            },
-            StoreError::NoSpace { path } => Failed::NoSpace { path: path.clone() },
-            StoreError::DoesNotFit { path, need, free } => Failed::DoesNotFit {
-                path: path.clone(),
-                need: *need,
-                free: *free,
-            },
-            StoreError::Io { action, path, source } => Failed::Io {
-                action: (*action).to_owned(),
-                path: path.clone(),
-                source: source.into(),
-            },
-            StoreError::Unresponsive { store, action, seconds } => Failed::Unresponsive {
-                store: store.clone(),
-                action: action.clone(),
-                seconds: *seconds,
-            },
-            StoreError::Stream(error) => error.into(),
-        }
-    }
-}
-
-impl From<&StreamError> for Failed {
-    fn from(error: &StreamError) -> Self {
-        match error {
-            StreamError::Interrupted => Failed::Interrupted,
-            StreamError::Io { context, source } => Failed::StreamIo {
-                context: context.clone(),
-                source: source.into(),
-            },
-            StreamError::Other(text) => Failed::Other(text.clone()),
-        }
-    }
-}
-
-impl From<Failed> for StoreError {
-    fn from(failed: Failed) -> Self {
-        match failed {
-            Failed::Locked { cluster, owner } => StoreError::Locked { cluster, owner },
-            Failed::Waits { cluster, owner, pid } => StoreError::Waits { cluster, owner, pid },
-            Failed::RepositoryLocked {
-                path,
-                exclusive,
-                by,
-                since,
-            } => StoreError::RepositoryLocked {
-                path,
-                exclusive,
-                by,
-                since,
-            },
-            Failed::NoSuchBackup(id) => StoreError::NoSuchBackup(id),
-            Failed::InUse(id) => StoreError::InUse(id),
-            Failed::Taken(what) => StoreError::Taken(what),
-            Failed::Unsupported { path, why } => StoreError::Unsupported { path, why },
-            Failed::Format { path, why } => StoreError::Format { path, why },
-            Failed::NoSpace { path } => StoreError::NoSpace { path },
-            Failed::DoesNotFit { path, need, free } => StoreError::DoesNotFit { path, need, free },
-            Failed::Io { action, path, source } => StoreError::Io {
-                action: one_of_few(&action),
-                path,
-                source: source.into(),
-            },
-            Failed::Unresponsive { store, action, seconds } => StoreError::Unresponsive { store, action, seconds },
-            Failed::Interrupted => StreamError::Interrupted.into(),
-            Failed::StreamIo { context, source } => StreamError::Io {
-                context,
-                source: source.into(),
-            }
-            .into(),
-            Failed::Other(text) => StreamError::Other(text).into(),
-        }
-    }
+fn from_cause<'de, D: Deserializer<'de>>(from: D) -> Result<io::Error, D::Error> {
+    let Cause { code, kind, text } = Cause::deserialize(from)?;
+    let known = KINDS.iter().find(|(named, _)| Some(*named) == kind);
+    let kind = known.map_or(io::ErrorKind::Other, |(_, kind)| *kind);
+    Ok(code.map_or_else(|| io::Error::new(kind, text), io::Error::from_raw_os_error))
 }
 
 /// An error's action is a literal of this program, so there are only a few. Each is leaked once.
-fn one_of_few(action: &str) -> &'static str {
+fn one_of_few<'de, D: Deserializer<'de>>(from: D) -> Result<Action, D::Error> {
     static KNOWN: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
+    let action = String::deserialize(from)?;
     let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some(known) = known.get(action) {
-        return known;
+    if let Some(known) = known.get(action.as_str()) {
+        return Ok(known);
     }
-    let kept: &'static str = Box::leak(action.to_owned().into_boxed_str());
+    let kept: &'static str = Box::leak(action.into_boxed_str());
     known.insert(kept);
-    kept
+    Ok(kept)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn travelled(error: &StoreError) -> StoreError {
-        let text = serde_json::to_string(&Failed::from(error)).unwrap();
-        serde_json::from_str::<Failed>(&text).unwrap().into()
+    fn travelled(error: StoreError) -> StoreError {
+        let text = serde_json::to_string(&WireError(error)).unwrap();
+        serde_json::from_str::<WireError>(&text).unwrap().0
+    }
+
+    #[test]
+    fn errors_of_store_and_stream_share_one_level_on_the_wire() {
+        for text in [
+            r#""Interrupted""#,
+            r#"{"Other":"why"}"#,
+            r#"{"StreamIo":{"context":"x","source":{"code":null,"kind":"NotFound","text":"why"}}}"#,
+            r#"{"InUse":"20261122T030000Z"}"#,
+            r#"{"DoesNotFit":{"path":"x","need":2,"free":1}}"#,
+            r#"{"RepositoryLocked":{"path":"x","exclusive":true,"by":"y","since":"2026-11-22T03:00:00Z"}}"#,
+        ] {
+            let error: WireError = serde_json::from_str(text).unwrap();
+            assert_eq!(serde_json::to_string(&error).unwrap(), text);
+        }
     }
 
     #[test]
@@ -255,7 +171,7 @@ mod tests {
             path: "/store/x".to_owned(),
             source: io::Error::from_raw_os_error(28),
         };
-        let StoreError::Io { action, path, source } = travelled(&full) else {
+        let StoreError::Io { action, path, source } = travelled(full) else {
             panic!("another error arrived");
         };
         assert_eq!((action, path.as_str()), ("write", "/store/x"));
@@ -273,7 +189,7 @@ mod tests {
                 path: "x".to_owned(),
                 source: io::Error::new(kind, "why"),
             };
-            let StoreError::Io { source, .. } = travelled(&error) else {
+            let StoreError::Io { source, .. } = travelled(error) else {
                 panic!("another error arrived");
             };
             assert_eq!((source.kind(), source.to_string().as_str()), (kind, "why"));

@@ -12,23 +12,26 @@ use kbo_core::manifest::Manifest;
 use kbo_core::ports::journal::Journal;
 use kbo_core::ports::store::{ArchiveWriter, BackupWriter, LockOwner, StoreError, StoreLock, Stored};
 use kbo_core::ports::stream::{ByteSink, ByteSource, CutKey, Query, Response, StreamError};
+use serde::de::DeserializeOwned;
 
 use super::client::{Connection, Window, answered};
-use super::serve::{Arrived, Created, Opened, Taken};
-use super::wire::{Call, Frame, Kind, PIECE, slow};
+use super::wire::{Call, CreateReply, FinishReply, Frame, JournalReply, Kind, LockReply, PIECE, slow};
 
 /// A handle, released when it is dropped.
-struct Handle {
+pub(super) struct Handle {
     connection: Arc<Connection>,
     number: u64,
 }
 
 impl Handle {
-    fn new(connection: &Arc<Connection>, number: u64) -> Self {
-        Self {
-            connection: Arc::clone(connection),
-            number,
-        }
+    pub(super) fn new(connection: &Arc<Connection>, number: u64) -> Self {
+        let connection = Arc::clone(connection);
+        Self { connection, number }
+    }
+
+    /// Sends the call that `call` makes of the handle's number.
+    async fn call<T: DeserializeOwned>(&self, call: impl FnOnce(u64) -> Call) -> Result<T, StoreError> {
+        self.connection.call(call(self.number)).await
     }
 }
 
@@ -44,7 +47,7 @@ pub(super) struct ProcessLock {
 }
 
 impl ProcessLock {
-    pub(super) fn new(connection: &Arc<Connection>, taken: Taken) -> Self {
+    pub(super) fn new(connection: &Arc<Connection>, taken: LockReply) -> Self {
         Self {
             handle: Handle::new(connection, taken.lock),
             took_over: taken.took_over,
@@ -59,30 +62,22 @@ impl StoreLock for ProcessLock {
     }
 
     async fn share(&self) -> Result<(), StoreError> {
-        let lock = self.handle.number;
-        self.handle.connection.call(Call::Share { lock }).await
+        self.handle.call(|lock| Call::Share { lock }).await
     }
 
     async fn release(self: Box<Self>) -> Result<(), StoreError> {
-        let lock = self.handle.number;
-        self.handle.connection.call(Call::Release { lock }).await
+        self.handle.call(|lock| Call::Release { lock }).await
     }
 }
 
-pub(super) struct ProcessWriter(Handle);
-
-impl ProcessWriter {
-    pub(super) fn new(connection: &Arc<Connection>, writer: u64) -> Self {
-        Self(Handle::new(connection, writer))
-    }
-}
+pub(super) struct ProcessWriter(pub(super) Handle);
 
 #[async_trait]
 impl BackupWriter for ProcessWriter {
     async fn create(&self, archive: &str) -> Result<Box<dyn ArchiveWriter>, StoreError> {
         let (writer, connection) = (self.0.number, &self.0.connection);
         let name = archive.to_owned();
-        let Created { archive, cut } = connection.call(Call::Create { writer, archive: name }).await?;
+        let CreateReply { archive, cut } = connection.call(Call::Create { writer, archive: name }).await?;
         Ok(Box::new(ProcessArchive {
             window: connection.window(archive),
             handle: Handle::new(connection, archive),
@@ -99,8 +94,7 @@ impl BackupWriter for ProcessWriter {
     }
 
     async fn abandon(&self) -> Result<(), StoreError> {
-        let writer = self.0.number;
-        self.0.connection.call(Call::Abandon { writer }).await
+        self.0.call(|writer| Call::Abandon { writer }).await
     }
 }
 
@@ -123,11 +117,7 @@ impl ProcessArchive {
             Ok(permit) => permit.forget(),
             Err(_) => return Err(self.window.failure().unwrap_or_else(|| connection.gone())),
         }
-        connection.send(Frame {
-            kind: Kind::Data,
-            number: self.handle.number,
-            body,
-        });
+        connection.send(Frame::new(Kind::Data, self.handle.number, body));
         Ok(())
     }
 }
@@ -147,8 +137,7 @@ impl ByteSink for ProcessArchive {
     }
 
     async fn ask(&mut self, query: Query) -> Result<Response, StreamError> {
-        let archive = self.handle.number;
-        let response = self.handle.connection.call(Call::Ask { archive, query }).await;
+        let response = self.handle.call(|archive| Call::Ask { archive, query }).await;
         // If the archive could not be written, that is the cause.
         response.map_err(|error| streamed(self.window.failure().unwrap_or(error)))
     }
@@ -157,8 +146,7 @@ impl ByteSink for ProcessArchive {
 #[async_trait]
 impl ArchiveWriter for ProcessArchive {
     async fn finish(self: Box<Self>) -> Result<Stored, StoreError> {
-        let archive = self.handle.number;
-        let Arrived { size, sha256 } = self.handle.connection.call(Call::Finish { archive }).await?;
+        let FinishReply { size, sha256 } = self.handle.call(|archive| Call::Finish { archive }).await?;
         Ok(Stored { size, sha256 })
     }
 }
@@ -208,13 +196,8 @@ impl ByteSource for ProcessSource {
         if self.is_at_end {
             return Ok(None);
         }
-        let source = self.handle.number;
-        let frame = self
-            .handle
-            .connection
-            .ask(Call::Next { source })
-            .await
-            .map_err(streamed)?;
+        let (source, connection) = (self.handle.number, &self.handle.connection);
+        let frame = connection.ask(Call::Next { source }).await.map_err(streamed)?;
         if frame.kind == Kind::Data {
             return Ok(Some(frame.body));
         }
@@ -231,7 +214,7 @@ pub(super) struct ProcessJournal {
 }
 
 impl ProcessJournal {
-    pub(super) fn new(connection: &Arc<Connection>, opened: Opened) -> Self {
+    pub(super) fn new(connection: &Arc<Connection>, opened: JournalReply) -> Self {
         Self {
             handle: Handle::new(connection, opened.journal),
             run: opened.run,
@@ -256,22 +239,18 @@ impl Journal for ProcessJournal {
     }
 
     async fn entries(&self) -> Result<Vec<Entry>, StoreError> {
-        let journal = self.handle.number;
-        self.handle.connection.call(Call::Entries { journal }).await
+        self.handle.call(|journal| Call::Entries { journal }).await
     }
 
     async fn readable_entries(&self) -> Result<Vec<Entry>, StoreError> {
-        let journal = self.handle.number;
-        self.handle.connection.call(Call::ReadableEntries { journal }).await
+        self.handle.call(|journal| Call::ReadableEntries { journal }).await
     }
 
     async fn close(&self) -> Result<(), StoreError> {
-        let journal = self.handle.number;
-        self.handle.connection.call(Call::Close { journal }).await
+        self.handle.call(|journal| Call::Close { journal }).await
     }
 
     async fn set_aside(&self) -> Result<String, StoreError> {
-        let journal = self.handle.number;
-        self.handle.connection.call(Call::SetAside { journal }).await
+        self.handle.call(|journal| Call::SetAside { journal }).await
     }
 }

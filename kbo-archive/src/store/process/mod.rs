@@ -8,6 +8,21 @@
 //! ends it. That one call cannot commit a backup. A backup exists when its manifest is in place *and* its claim is gone.
 //! The claim is removed only on request of the other process, which must be alive and in time, after the manifest is in
 //! place.
+//!
+//! | The child hangs in | The run | After the thaw |
+//! |---|---|---|
+//! | anything up to the manifest's rename | reports that there is no backup | the claim is still there: no command lists the backup, and the next sweep removes it |
+//! | the removal of the claim | reports that the commit was not answered | the backup exists or is swept; it is complete either way |
+//!
+//! The second case is unavoidable between two parties that can lose each other. Other calls that complete late (a journal's
+//! line, a pin, a deletion that the rotation had decided on) record what is true. One would not: that a restore is kept. It
+//! is written only after another line was answered, and a later swap back revokes it. A repository has a child of its own,
+//! and there the snapshot's file takes the place of both the manifest and the removal of the claim.
+//!
+//! Every call has a deadline (the table in `wire`): `limits.store_timeout_seconds`, or twenty times that if it may take a
+//! healthy disk minutes. A prune has six hours, so a run prunes only after it has released the cluster's lock. A missed
+//! deadline ends the connection for good, and the run is undone without a record. The child holds the cluster's lock. As
+//! long as it waits for the disk nobody else gets that, and the next run reports which process holds it.
 
 mod bucket;
 mod client;

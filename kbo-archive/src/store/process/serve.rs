@@ -4,22 +4,21 @@ use std::collections::HashMap;
 use std::io::{self, BufWriter, Read, Write};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use kbo_core::config::repository::Repository;
-use kbo_core::ids::{BackupId, ClusterName, RunId};
-use kbo_core::journal::Entry;
-use kbo_core::manifest::{BackupKind, Manifest, Sha256};
-use kbo_core::ports::control::{Control, LockOwner};
+use kbo_core::ids::ClusterName;
+use kbo_core::ports::control::Control;
 use kbo_core::ports::journal::Journal;
 use kbo_core::ports::store::{ArchiveWriter, StoreError, StoreLock, Stored};
-use kbo_core::ports::stream::{ByteSource, CutKey, Query};
-use serde::{Deserialize, Serialize};
+use kbo_core::ports::stream::{ByteSource, Query, StreamError};
+use serde::Serialize;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-use super::error::Failed;
-use super::wire::{Call, Frame, Kind};
+use super::client::locked;
+use super::error::WireError;
+use super::wire::{Call, CreateReply, FinishReply, Frame, JournalReply, Kind, LockReply};
 use crate::store::DirStore;
 use crate::store::durable::{blocking, format, io as failed};
 use crate::store::served::{Served, ServedWriter};
@@ -31,34 +30,6 @@ pub struct Services {
     pub replace: fn(&Path, &str) -> io::Result<()>,
     /// Makes a store of a repository, for a cluster. Nothing is touched yet.
     pub repository: fn(Repository, ClusterName) -> Arc<dyn Served>,
-}
-
-/// A lock that was taken, as reported to the client.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Taken {
-    pub(super) lock: u64,
-    pub(super) took_over: Option<LockOwner>,
-}
-
-/// An archive that is about to be written.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Created {
-    pub(super) archive: u64,
-    pub(super) cut: Option<CutKey>,
-}
-
-/// A completed archive, as received.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Arrived {
-    pub(super) size: u64,
-    pub(super) sha256: Sha256,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Opened {
-    pub(super) journal: u64,
-    pub(super) run: RunId,
-    pub(super) is_alive: bool,
 }
 
 enum Part {
@@ -132,27 +103,23 @@ struct Handles {
 
 fn keep<T>(handles: &Handles, map: &Mutex<HashMap<u64, T>>, what: T) -> u64 {
     let handle = handles.last.fetch_add(1, Ordering::Relaxed) + 1;
-    map.lock().unwrap_or_else(PoisonError::into_inner).insert(handle, what);
+    locked(map).insert(handle, what);
     handle
 }
 
-fn put_back<T>(map: &Mutex<HashMap<u64, T>>, handle: u64, what: T) {
-    map.lock().unwrap_or_else(PoisonError::into_inner).insert(handle, what);
-}
-
 fn take<T>(map: &Mutex<HashMap<u64, T>>, handle: u64) -> Option<T> {
-    map.lock().unwrap_or_else(PoisonError::into_inner).remove(&handle)
+    locked(map).remove(&handle)
 }
 
 fn get<T: Clone>(map: &Mutex<HashMap<u64, T>>, handle: u64) -> Result<T, StoreError> {
-    let map = map.lock().unwrap_or_else(PoisonError::into_inner);
-    map.get(&handle).cloned().ok_or_else(unknown)
+    locked(map).get(&handle).cloned().ok_or_else(unknown)
 }
 
 fn unknown() -> StoreError {
     format(Path::new("store process"), "unknown handle")
 }
 
+#[derive(Clone)]
 struct Server {
     handles: Arc<Handles>,
     /// The locks and journals; a repository has none.
@@ -175,7 +142,7 @@ impl Server {
                 Ok(call) => self.call(frame.number, call),
                 Err(error) => {
                     let unread = format(Path::new("store process"), error.to_string());
-                    answer::<()>(&self.out, frame.number, &Err(unread));
+                    answer(&self.out, frame.number, Err(unread));
                 }
             },
             Kind::Answer | Kind::Credit | Kind::Broken => {}
@@ -188,12 +155,12 @@ impl Server {
                 let store = DirStore::new(root).on_behalf_of(pid);
                 self.store = Some(Arc::new(store.clone()));
                 self.control = Some(store);
-                answer(&self.out, number, &Ok(()));
+                answer(&self.out, number, json(()));
             }
             Call::Repository { repository, cluster } => {
                 self.store = Some((self.services.repository)(repository, cluster));
                 self.control = None;
-                answer(&self.out, number, &Ok(()));
+                answer(&self.out, number, json(()));
             }
             Call::Ask { archive, query } => self.ask(archive, number, Part::Query(number, query)),
             Call::Finish { archive } => self.ask(archive, number, Part::Finish(number)),
@@ -208,19 +175,8 @@ impl Server {
                 }
             }
             call => {
-                let Some(store) = self.store.clone() else {
-                    answer::<()>(&self.out, number, &Err(unknown()));
-                    return;
-                };
-                let doing = PendingCall {
-                    control: self.control.clone(),
-                    store,
-                    handles: Arc::clone(&self.handles),
-                    services: self.services,
-                    out: self.out.clone(),
-                    number,
-                };
-                tokio::spawn(doing.call(call));
+                let server = self.clone();
+                tokio::spawn(async move { answer(&server.out, number, server.reply(call).await) });
             }
         }
     }
@@ -229,230 +185,153 @@ impl Server {
     fn ask(&self, archive: u64, number: u64, question: Part) {
         let asked = get(&self.handles.archives, archive);
         if asked.is_err() || asked.is_ok_and(|archive| archive.send(question).is_err()) {
-            answer::<()>(&self.out, number, &Err(unknown()));
+            answer(&self.out, number, Err(unknown()));
         }
     }
 }
 
-fn answer<T: Serialize>(out: &UnboundedSender<Frame>, number: u64, result: &Result<T, StoreError>) {
-    let result = result.as_ref().map_err(Failed::from);
-    let frame = Frame::json(Kind::Answer, number, &result).or_else(|error| {
-        let unsaid: Result<(), Failed> = Err(Failed::Other(error.to_string()));
-        Frame::json(Kind::Answer, number, &unsaid)
-    });
+/// The body of a successful answer.
+enum Reply {
+    Json(Vec<u8>),
+    Data(Bytes),
+}
+
+fn json(value: impl Serialize) -> Result<Reply, StoreError> {
+    let body = serde_json::to_vec(&Ok::<_, WireError>(value)).map_err(|error| StreamError::Other(error.to_string()))?;
+    Ok(Reply::Json(body))
+}
+
+fn answer(out: &UnboundedSender<Frame>, number: u64, reply: Result<Reply, StoreError>) {
+    let frame = match reply {
+        Ok(Reply::Json(body)) => Ok(Frame::new(Kind::Answer, number, body)),
+        Ok(Reply::Data(body)) => Ok(Frame::new(Kind::Data, number, body)),
+        Err(error) => Frame::json(Kind::Answer, number, &Err::<(), _>(WireError(error))),
+    };
     if let Ok(frame) = frame {
         let _ = out.send(frame);
     }
 }
 
-/// A call being answered.
-struct PendingCall {
-    control: Option<DirStore>,
-    store: Arc<dyn Served>,
-    handles: Arc<Handles>,
-    services: Services,
-    out: UnboundedSender<Frame>,
-    number: u64,
-}
-
-impl PendingCall {
-    async fn call(self, call: Call) {
-        let store = &self.store;
+impl Server {
+    /// Calls that any kind of store answers.
+    async fn reply(&self, call: Call) -> Result<Reply, StoreError> {
+        let (store, handles) = (self.store.as_ref().ok_or_else(unknown)?, &*self.handles);
         match call {
-            Call::Space => self.answer(&store.space().await),
-            Call::Begin { id, kind } => self.answer(&self.begin(&id, kind).await),
-            Call::Create { writer, archive } => self.answer(&self.create(writer, &archive).await),
-            Call::Publish { writer, manifest } => self.answer(&self.publish(writer, &manifest).await),
-            Call::Confirm { writer } => self.answer(&self.confirm(writer).await),
-            Call::Abandon { writer } => self.answer(&self.abandon(writer).await),
-            Call::List => self.answer(&store.list().await),
-            Call::Manifest { id } => self.answer(&store.manifest(&id).await),
-            Call::Open { id, archive, for_node } => self.answer(&self.open(&id, &archive, for_node).await),
-            Call::Next { source } => self.next(source).await,
-            Call::Pin { id, pin } => self.answer(&store.pin(&id, &pin).await),
-            Call::Unpin { id } => self.answer(&store.unpin(&id).await),
-            Call::Remove { id } => self.answer(&store.remove(&id).await),
-            Call::Note { id, verdict } => self.answer(&store.note(&id, &verdict).await),
-            Call::Sweep => self.answer(&store.sweep().await),
-            Call::Prune => self.answer(&store.prune().await),
-            Call::Requests => self.answer(&Ok(store.requests())),
-            Call::Folder { id } => self.answer(&store.folder(&id).await),
-            Call::Files { id, archive } => self.answer(&store.files(&id, &archive).await),
+            Call::Space => json(store.space().await?),
+            Call::Begin { id, kind } => json(keep(handles, &handles.writers, store.begin_served(&id, kind).await?)),
+            Call::Create { writer, archive } => json(self.create(writer, &archive).await?),
+            Call::Publish { writer, manifest } => json(get(&handles.writers, writer)?.publish(&manifest).await?),
+            Call::Confirm { writer } => json(get(&handles.writers, writer)?.confirm().await?),
+            Call::Abandon { writer } => json(get(&handles.writers, writer)?.abandon().await?),
+            Call::List => json(store.list().await?),
+            Call::Manifest { id } => json(store.manifest(&id).await?),
+            Call::Open { id, archive, for_node } => {
+                let source = if for_node {
+                    store.open_for_node(&id, &archive)
+                } else {
+                    store.open(&id, &archive)
+                };
+                json(keep(handles, &handles.sources, Arc::new(source.await?.into())))
+            }
+            Call::Next { source } => match get(&handles.sources, source)?.lock().await.next().await? {
+                Some(body) => Ok(Reply::Data(body)),
+                None => json(()),
+            },
+            Call::Pin { id, pin } => json(store.pin(&id, &pin).await?),
+            Call::Unpin { id } => json(store.unpin(&id).await?),
+            Call::Remove { id } => json(store.remove(&id).await?),
+            Call::Note { id, verdict } => json(store.note(&id, &verdict).await?),
+            Call::Sweep => json(store.sweep().await?),
+            Call::Prune => json(store.prune().await?),
+            Call::Requests => json(store.requests()),
+            Call::Folder { id } => json(store.folder(&id).await?),
+            Call::Files { id, archive } => json(store.files(&id, &archive).await?),
             Call::Replace { path, text } => {
                 let replace = self.services.replace;
-                self.answer(&blocking(move || replace(&path, &text).map_err(failed("write", &path))).await);
+                json(blocking(move || replace(&path, &text).map_err(failed("write", &path))).await?)
             }
-            call => match &self.control {
-                Some(control) => self.control(control, call).await,
-                None => self.answer::<()>(&Err(unknown())),
-            },
+            call => self.control(call).await,
         }
     }
 
     /// Calls to the locks, the journals and the notes.
-    async fn control(&self, control: &DirStore, call: Call) {
+    async fn control(&self, call: Call) -> Result<Reply, StoreError> {
+        let (control, handles) = (self.control.as_ref().ok_or_else(unknown)?, &*self.handles);
         match call {
             Call::Lock {
                 cluster,
                 purpose,
                 may_be_beside,
-            } => self.answer(&self.lock(control, &cluster, &purpose, may_be_beside).await),
-            Call::Share { lock } => self.answer(&self.share(lock).await),
-            Call::Release { lock } => self.answer(&self.release(lock).await),
-            Call::Id => self.answer(&control.id().await),
-            Call::Restores { cluster } => self.answer(&control.restores(&cluster).await),
-            Call::NoteRestores { cluster, restores } => self.answer(&control.note_restores(&cluster, &restores).await),
-            Call::AdoptedId { cluster } => self.answer(&control.adopted_id(&cluster).await),
-            Call::Adopt { cluster, id } => self.answer(&control.adopt(&cluster, &id).await),
-            Call::Acceptance { cluster } => self.answer(&control.acceptance(&cluster).await),
+            } => {
+                let lock = if may_be_beside {
+                    control.lock_beside(&cluster, &purpose).await?
+                } else {
+                    control.lock(&cluster, &purpose).await?
+                };
+                json(LockReply {
+                    took_over: lock.took_over().cloned(),
+                    lock: keep(handles, &handles.locks, lock),
+                })
+            }
+            Call::Share { lock } => {
+                let taken = take(&handles.locks, lock).ok_or_else(unknown)?;
+                let shared = taken.share().await;
+                locked(&handles.locks).insert(lock, taken);
+                json(shared?)
+            }
+            Call::Release { lock } => json(take(&handles.locks, lock).ok_or_else(unknown)?.release().await?),
+            Call::Id => json(control.id().await?),
+            Call::Restores { cluster } => json(control.restores(&cluster).await?),
+            Call::NoteRestores { cluster, restores } => json(control.note_restores(&cluster, &restores).await?),
+            Call::AdoptedId { cluster } => json(control.adopted_id(&cluster).await?),
+            Call::Adopt { cluster, id } => json(control.adopt(&cluster, &id).await?),
+            Call::Acceptance { cluster } => json(control.acceptance(&cluster).await?),
             Call::Accept {
                 cluster,
                 id,
                 acceptance,
-            } => self.answer(&control.accept(&cluster, &id, acceptance).await),
+            } => json(control.accept(&cluster, &id, acceptance).await?),
             Call::OpenJournals { cluster } => {
-                let open = control.open_journals(&cluster).await;
-                self.answer(&open.map(|open| open.into_iter().map(|journal| self.opened(journal)).collect::<Vec<_>>()));
+                let open = control.open_journals(&cluster).await?;
+                json(Vec::from_iter(open.into_iter().map(|journal| self.opened(journal))))
             }
-            Call::BeginJournal { cluster, run } => {
-                let begun = control.begin_journal(&cluster, &run).await;
-                self.answer(&begun.map(|journal| self.opened(journal)));
-            }
-            Call::Append { journal, entry } => self.answer(&self.append(journal, &entry).await),
-            Call::Entries { journal } => self.answer(&self.entries(journal).await),
-            Call::ReadableEntries { journal } => self.answer(&self.readable_entries(journal).await),
-            Call::SetAside { journal } => self.answer(&self.set_aside(journal).await),
-            Call::Close { journal } => self.answer(&self.close(journal).await),
+            Call::BeginJournal { cluster, run } => json(self.opened(control.begin_journal(&cluster, &run).await?)),
+            Call::Append { journal, entry } => json(get(&handles.journals, journal)?.append(&entry).await?),
+            Call::Entries { journal } => json(get(&handles.journals, journal)?.entries().await?),
+            Call::ReadableEntries { journal } => json(get(&handles.journals, journal)?.readable_entries().await?),
+            Call::SetAside { journal } => json(get(&handles.journals, journal)?.set_aside().await?),
+            Call::Close { journal } => json(get(&handles.journals, journal)?.close().await?),
             Call::IsThere => {
                 let control = control.clone();
-                self.answer(&blocking(move || Ok(control.is_there())).await);
+                json(blocking(move || Ok(control.is_there())).await?)
             }
-            Call::IsOpenToOthers => self.answer(&control.is_open_to_others().await),
-            Call::Holder { cluster } => self.answer(&control.holder(&cluster).await),
-            Call::NoteRun { run } => self.answer(&control.note_run(&run).await),
-            Call::LastRuns { cluster, kind } => self.answer(&control.last_runs(&cluster, kind).await),
-            Call::NoteRestore { run } => self.answer(&control.note_restore(*run).await),
-            Call::LastRestores { cluster } => self.answer(&control.last_restores(cluster).await),
+            Call::IsOpenToOthers => json(control.is_open_to_others().await?),
+            Call::Holder { cluster } => json(control.holder(&cluster).await?),
+            Call::NoteRun { run } => json(control.note_run(&run).await?),
+            Call::LastRuns { cluster, kind } => json(control.last_runs(&cluster, kind).await?),
+            Call::NoteRestore { run } => json(control.note_restore(*run).await?),
+            Call::LastRestores { cluster } => json(control.last_restores(cluster).await?),
             // Answered before, all of them.
-            _ => self.answer::<()>(&Err(unknown())),
+            _ => Err(unknown()),
         }
     }
 
-    async fn lock(
-        &self,
-        control: &DirStore,
-        cluster: &ClusterName,
-        purpose: &str,
-        may_be_beside: bool,
-    ) -> Result<Taken, StoreError> {
-        let lock = match may_be_beside {
-            true => control.lock_beside(cluster, purpose).await,
-            false => control.lock(cluster, purpose).await,
-        }?;
-        Ok(Taken {
-            took_over: lock.took_over().cloned(),
-            lock: keep(&self.handles, &self.handles.locks, lock),
-        })
-    }
-
-    async fn share(&self, lock: u64) -> Result<(), StoreError> {
-        let taken = take(&self.handles.locks, lock).ok_or_else(unknown)?;
-        let shared = taken.share().await;
-        put_back(&self.handles.locks, lock, taken);
-        shared
-    }
-
-    async fn release(&self, lock: u64) -> Result<(), StoreError> {
-        take(&self.handles.locks, lock).ok_or_else(unknown)?.release().await
-    }
-
-    async fn begin(&self, id: &BackupId, kind: BackupKind) -> Result<u64, StoreError> {
-        let writer = self.store.begin_served(id, kind).await?;
-        Ok(keep(&self.handles, &self.handles.writers, writer))
-    }
-
-    async fn publish(&self, writer: u64, manifest: &Manifest) -> Result<(), StoreError> {
-        get(&self.handles.writers, writer)?.publish(manifest).await
-    }
-
-    async fn confirm(&self, writer: u64) -> Result<(), StoreError> {
-        get(&self.handles.writers, writer)?.confirm().await
-    }
-
-    async fn abandon(&self, writer: u64) -> Result<(), StoreError> {
-        get(&self.handles.writers, writer)?.abandon().await
-    }
-
-    async fn open(&self, id: &BackupId, archive: &str, for_node: bool) -> Result<u64, StoreError> {
-        let source = match for_node {
-            true => self.store.open_for_node(id, archive).await,
-            false => self.store.open(id, archive).await,
-        }?;
-        Ok(keep(
-            &self.handles,
-            &self.handles.sources,
-            Arc::new(tokio::sync::Mutex::new(source)),
-        ))
-    }
-
-    async fn append(&self, journal: u64, entry: &Entry) -> Result<(), StoreError> {
-        get(&self.handles.journals, journal)?.append(entry).await
-    }
-
-    async fn entries(&self, journal: u64) -> Result<Vec<Entry>, StoreError> {
-        get(&self.handles.journals, journal)?.entries().await
-    }
-
-    async fn readable_entries(&self, journal: u64) -> Result<Vec<Entry>, StoreError> {
-        get(&self.handles.journals, journal)?.readable_entries().await
-    }
-
-    async fn set_aside(&self, journal: u64) -> Result<String, StoreError> {
-        get(&self.handles.journals, journal)?.set_aside().await
-    }
-
-    async fn close(&self, journal: u64) -> Result<(), StoreError> {
-        get(&self.handles.journals, journal)?.close().await
-    }
-
-    fn answer<T: Serialize>(&self, result: &Result<T, StoreError>) {
-        answer(&self.out, self.number, result);
-    }
-
-    fn opened(&self, journal: Box<dyn Journal>) -> Opened {
-        Opened {
+    fn opened(&self, journal: Box<dyn Journal>) -> JournalReply {
+        JournalReply {
             run: journal.run().clone(),
             is_alive: journal.is_alive(),
             journal: keep(&self.handles, &self.handles.journals, journal.into()),
         }
     }
 
-    async fn create(&self, writer: u64, archive: &str) -> Result<Created, StoreError> {
+    async fn create(&self, writer: u64, archive: &str) -> Result<CreateReply, StoreError> {
         let writer = get(&self.handles.writers, writer)?;
         let file = writer.create(archive).await?;
         let cut = file.cut();
         let (parts, arriving) = unbounded_channel();
         let archive = keep(&self.handles, &self.handles.archives, parts);
         tokio::spawn(write_archive(archive, file, arriving, self.out.clone()));
-        Ok(Created { archive, cut })
-    }
-
-    async fn next(&self, source: u64) {
-        let next = match get(&self.handles.sources, source) {
-            Ok(source) => source.lock().await.next().await.map_err(StoreError::from),
-            Err(error) => Err(error),
-        };
-        match next {
-            Ok(Some(body)) => {
-                let _ = self.out.send(Frame {
-                    kind: Kind::Data,
-                    number: self.number,
-                    body,
-                });
-            }
-            Ok(None) => self.answer(&Ok(())),
-            Err(error) => self.answer::<()>(&Err(error)),
-        }
+        Ok(CreateReply { archive, cut })
     }
 }
 
@@ -469,32 +348,24 @@ async fn write_archive(
             Part::Piece(_) if broken => {}
             Part::Piece(piece) => {
                 let length = u32::try_from(piece.len()).unwrap_or(u32::MAX);
-                let frame = match file.write(piece).await {
-                    Ok(()) => Frame {
-                        kind: Kind::Credit,
-                        number: handle,
-                        body: Bytes::copy_from_slice(&length.to_be_bytes()),
-                    },
-                    Err(error) => {
-                        broken = true;
-                        match Frame::json(Kind::Broken, handle, &Failed::from(&error)) {
-                            Ok(frame) => frame,
-                            Err(_) => return,
-                        }
-                    }
+                let written = file.write(piece).await;
+                broken = written.is_err();
+                let frame = match written {
+                    Ok(()) => Ok(Frame::new(Kind::Credit, handle, length.to_be_bytes().to_vec())),
+                    Err(error) => Frame::json(Kind::Broken, handle, &WireError(error.into())),
                 };
-                if out.send(frame).is_err() {
+                if !frame.is_ok_and(|frame| out.send(frame).is_ok()) {
                     return;
                 }
             }
             Part::Query(number, query) => {
                 let response = file.ask(query).await.map_err(StoreError::from);
-                answer(&out, number, &response);
+                answer(&out, number, response.and_then(json));
             }
             Part::Finish(number) => {
                 let stored = file.finish().await;
-                let stored = stored.map(|Stored { size, sha256 }| Arrived { size, sha256 });
-                answer(&out, number, &stored);
+                let stored = stored.map(|Stored { size, sha256 }| FinishReply { size, sha256 });
+                answer(&out, number, stored.and_then(json));
                 return;
             }
         }

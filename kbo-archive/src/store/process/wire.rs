@@ -16,9 +16,9 @@ use kbo_core::ids::{BackupId, ClusterId, ClusterName, RunId};
 use kbo_core::journal::Entry;
 use kbo_core::last_run::{RunKind, RunRecord};
 use kbo_core::lineage::Acceptance;
-use kbo_core::manifest::{BackupKind, Manifest};
-use kbo_core::ports::store::Pin;
-use kbo_core::ports::stream::Query;
+use kbo_core::manifest::{BackupKind, Manifest, Sha256};
+use kbo_core::ports::store::{LockOwner, Pin};
+use kbo_core::ports::stream::{CutKey, Query};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
@@ -41,15 +41,19 @@ const HEADER: usize = 4 + 1 + 8;
 pub(super) enum Kind {
     /// To the process: a [`Call`]. The answer has the same number.
     Call = 1,
-    /// From the process: `Result<_, Failed>` as JSON.
+    /// From the process: `Result<_, WireError>` as JSON.
     Answer = 2,
     /// To the process: a piece of the archive with this handle. From the process: the piece requested from a source.
     Data = 3,
     /// From the process: this many bytes (u32) of the archive with this handle have been written, and as many more may be
     /// sent.
     Credit = 4,
-    /// From the process: the archive with this handle cannot be written ([`super::error::Failed`] as JSON).
+    /// From the process: the archive with this handle cannot be written ([`super::error::WireError`] as JSON).
     Broken = 5,
+}
+
+fn invalid(why: impl Into<String>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, why.into())
 }
 
 impl Kind {
@@ -60,10 +64,7 @@ impl Kind {
             3 => Ok(Kind::Data),
             4 => Ok(Kind::Credit),
             5 => Ok(Kind::Broken),
-            other => Err(io::Error::new(
-                io::ErrorKind::InvalidData,
-                format!("unknown frame kind {other}"),
-            )),
+            other => Err(invalid(format!("unknown frame kind {other}"))),
         }
     }
 }
@@ -76,16 +77,20 @@ pub(super) struct Frame {
 }
 
 impl Frame {
+    pub(super) fn new(kind: Kind, number: u64, body: impl Into<Bytes>) -> Self {
+        let body = body.into();
+        Self { kind, number, body }
+    }
+
     pub(super) fn json(kind: Kind, number: u64, body: &impl Serialize) -> io::Result<Self> {
-        let body = serde_json::to_vec(body)?.into();
-        Ok(Self { kind, number, body })
+        Ok(Self::new(kind, number, serde_json::to_vec(body)?))
     }
 
     fn header(&self) -> io::Result<[u8; HEADER]> {
         let length = u32::try_from(self.body.len()).ok();
         let length = length
             .filter(|_| self.body.len() <= LARGEST)
-            .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "the message is larger than 1 GiB"))?;
+            .ok_or_else(|| invalid("the message is larger than 1 GiB"))?;
         let mut header = [0; HEADER];
         header[..4].copy_from_slice(&length.to_be_bytes());
         header[4] = self.kind as u8;
@@ -97,10 +102,7 @@ impl Frame {
         let [a, b, c, d, kind, number @ ..] = header;
         let length = u32::from_be_bytes([a, b, c, d]) as usize;
         if length > LARGEST {
-            return Err(io::Error::new(
-                io::ErrorKind::InvalidData,
-                "the frame is larger than 1 GiB",
-            ));
+            return Err(invalid("the frame is larger than 1 GiB"));
         }
         Ok((length, Kind::from(kind)?, u64::from_be_bytes(number)))
     }
@@ -112,11 +114,7 @@ impl Frame {
         let (length, kind, number) = Self::parse(header)?;
         let mut body = vec![0; length];
         from.read_exact(&mut body)?;
-        Ok(Self {
-            kind,
-            number,
-            body: body.into(),
-        })
+        Ok(Self::new(kind, number, body))
     }
 
     pub(super) fn write(&self, to: &mut dyn Write) -> io::Result<()> {
@@ -135,11 +133,7 @@ impl Frame {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
         }
-        Ok(Self {
-            kind,
-            number,
-            body: body.into(),
-        })
+        Ok(Self::new(kind, number, body))
     }
 
     pub(super) async fn send(&self, to: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
@@ -153,290 +147,134 @@ pub(super) fn slow(patience: Duration) -> Duration {
     patience * SLOW
 }
 
-/// A request to the process. A `u64` is a handle that the process has returned earlier.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Call {
-    /// The store's path, and the process on whose behalf it is used. This is always the first call.
-    Store {
-        root: PathBuf,
-        pid: u32,
-    },
-    /// As above, for a repository.
-    Repository {
-        repository: Repository,
-        cluster: ClusterName,
-    },
-    Lock {
-        cluster: ClusterName,
-        purpose: String,
-        may_be_beside: bool,
-    },
-    Share {
-        lock: u64,
-    },
-    Release {
-        lock: u64,
-    },
-    Id,
-    Space,
-    Begin {
-        id: BackupId,
-        kind: BackupKind,
-    },
-    Create {
-        writer: u64,
-        archive: String,
-    },
-    /// A question about the chunks of an archive. Answered after the data that were sent before.
-    Ask {
-        archive: u64,
-        query: Query,
-    },
-    Finish {
-        archive: u64,
-    },
-    Publish {
-        writer: u64,
-        manifest: Box<Manifest>,
-    },
-    Confirm {
-        writer: u64,
-    },
-    Abandon {
-        writer: u64,
-    },
-    List,
-    Manifest {
-        id: BackupId,
-    },
-    Open {
-        id: BackupId,
-        archive: String,
-        /// As a node takes it, which may be in chunks.
-        for_node: bool,
-    },
-    Next {
-        source: u64,
-    },
-    Pin {
-        id: BackupId,
-        pin: Pin,
-    },
-    Unpin {
-        id: BackupId,
-    },
-    Remove {
-        id: BackupId,
-    },
-    Note {
-        id: BackupId,
-        verdict: Verdict,
-    },
-    Sweep,
+/// How long a call may take.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Deadline {
+    Quick,
+    /// Minutes on a healthy disk: it syncs gigabytes, removes or searches whole trees, or waits for another process that does.
+    Slow,
+    /// Slow, and it locks a repository, so it may have to wait for others who work on that.
+    AfterLock,
     Prune,
-    /// The requests that a bucket has got from the process.
-    Requests,
-    AdoptedId {
-        cluster: ClusterName,
-    },
-    Adopt {
-        cluster: ClusterName,
-        id: ClusterId,
-    },
-    Restores {
-        cluster: ClusterName,
-    },
-    NoteRestores {
-        cluster: ClusterName,
-        restores: Box<Restores>,
-    },
-    Acceptance {
-        cluster: ClusterName,
-    },
-    Accept {
-        cluster: ClusterName,
-        id: ClusterId,
-        acceptance: Acceptance,
-    },
-    OpenJournals {
-        cluster: ClusterName,
-    },
-    BeginJournal {
-        cluster: ClusterName,
-        run: RunId,
-    },
-    Append {
-        journal: u64,
-        entry: Box<Entry>,
-    },
-    Entries {
-        journal: u64,
-    },
-    ReadableEntries {
-        journal: u64,
-    },
-    Close {
-        journal: u64,
-    },
-    SetAside {
-        journal: u64,
-    },
-    IsThere,
-    IsOpenToOthers,
-    Folder {
-        id: BackupId,
-    },
-    Files {
-        id: BackupId,
-        archive: String,
-    },
-    Holder {
-        cluster: ClusterName,
-    },
-    NoteRun {
-        run: Box<RunRecord>,
-    },
-    LastRuns {
-        cluster: ClusterName,
-        kind: RunKind,
-    },
-    NoteRestore {
-        run: Box<RunRecord>,
-    },
-    LastRestores {
-        cluster: ClusterName,
-    },
-    Replace {
-        path: PathBuf,
-        text: String,
-    },
-    /// Releases a handle.
-    Drop {
-        handle: u64,
-    },
 }
 
-impl Call {
-    /// What the call does, for messages: "no answer within 30 s to: CALL".
-    pub(super) fn action(&self) -> &'static str {
+impl Deadline {
+    /// The time, if a quick call has `patience` and others are given `lock_wait` to unlock a repository.
+    pub(super) fn duration(self, patience: Duration, lock_wait: Duration) -> Duration {
         match self {
-            Call::Store { .. } | Call::Repository { .. } => "open the store",
-            Call::Lock { .. } => "take the lock",
-            Call::Share { .. } => "share the lock",
-            Call::Release { .. } => "release the lock",
-            Call::Id => "read the store's id",
-            Call::Space => "query the free space",
-            Call::Begin { .. } => "begin the backup",
-            Call::Create { .. } => "create an archive",
-            Call::Ask { .. } => "look for chunks",
-            Call::Finish { .. } => "sync an archive",
-            Call::Publish { .. } => "commit the backup",
-            // This one may still take effect when the disk answers, after the run has failed.
-            Call::Confirm { .. } => "commit the backup, which may still exist (if `kbo list` shows it, it is complete)",
-            Call::Abandon { .. } => "remove the unfinished backup",
-            Call::List => "list the backups",
-            Call::Manifest { .. } => "read a manifest",
-            Call::Open { .. } | Call::Next { .. } => "read an archive",
-            Call::Pin { .. } => "pin a backup",
-            Call::Unpin { .. } => "unpin a backup",
-            Call::Remove { .. } => "remove a backup",
-            Call::Note { .. } => "record a backup's health",
-            Call::Sweep => "remove unfinished backups",
-            Call::Prune => "remove what no backup needs",
-            Call::Requests => "count the requests",
-            Call::AdoptedId { .. } | Call::Acceptance { .. } => "read the adopted cluster id",
-            Call::Adopt { .. } | Call::Accept { .. } => "adopt a cluster id",
-            Call::Restores { .. } => "read the holds of restores",
-            Call::NoteRestores { .. } => "record the holds of restores",
-            Call::OpenJournals { .. } | Call::Entries { .. } | Call::ReadableEntries { .. } => "read the journals",
-            Call::BeginJournal { .. } => "begin the journal",
-            Call::Append { .. } => "write the journal",
-            Call::Close { .. } => "close the journal",
-            Call::SetAside { .. } => "set a journal aside",
-            Call::IsThere => "check for a store",
-            Call::IsOpenToOthers => "check the store's permissions",
-            Call::Folder { .. } => "find a backup's folder",
-            Call::Files { .. } => "read an archive's file list",
-            Call::Holder { .. } => "read the lock's owner",
-            Call::NoteRun { .. } | Call::NoteRestore { .. } => "record the result of the run",
-            Call::LastRuns { .. } | Call::LastRestores { .. } => "read the results of the last runs",
-            Call::Replace { .. } => "write a file",
-            Call::Drop { .. } => "close a file",
+            Self::Quick => patience,
+            Self::Slow => slow(patience),
+            Self::AfterLock => slow(patience) + lock_wait,
+            Self::Prune => PRUNE.max(slow(patience)),
         }
     }
+}
 
-    /// Deadline for the call, if a quick one has `patience`.
-    pub(super) fn deadline(&self, patience: Duration) -> Duration {
-        match self {
-            Call::Prune => PRUNE.max(slow(patience)),
-            _ if self.is_slow() => slow(patience),
-            _ => patience,
+/// Declares each call once: its fields, its [`Deadline`], and what it does.
+macro_rules! calls {
+    ($($(#[$doc:meta])* $name:ident $({ $($field:ident: $type:ty),* })? => $deadline:ident, $action:literal;)*) => {
+        /// A request to the process. A `u64` is a handle that the process has returned earlier.
+        #[derive(Debug, Serialize, Deserialize)]
+        pub(super) enum Call {
+            $($(#[$doc])* $name $({ $($field: $type),* })?,)*
         }
-    }
 
-    /// Whether the call locks a repository, and so may have to wait for others who work on it.
-    pub(super) fn locks_a_repository(&self) -> bool {
-        matches!(
-            self,
-            Call::Begin { .. } | Call::Open { .. } | Call::Pin { .. } | Call::Unpin { .. } | Call::Note { .. }
-        )
-    }
-
-    /// Whether the call may take minutes on a healthy disk: it syncs gigabytes, removes or searches whole trees, or waits
-    /// for another process that does.
-    fn is_slow(&self) -> bool {
-        match self {
-            Call::Begin { .. }
-            | Call::Ask { .. }
-            | Call::Finish { .. }
-            | Call::Publish { .. }
-            | Call::Confirm { .. }
-            | Call::Abandon { .. }
-            | Call::List
-            | Call::Manifest { .. }
-            | Call::Folder { .. }
-            | Call::Files { .. }
-            | Call::Open { .. }
-            | Call::Next { .. }
-            | Call::Pin { .. }
-            | Call::Unpin { .. }
-            | Call::Remove { .. }
-            | Call::Sweep
-            | Call::Prune
-            | Call::Adopt { .. }
-            | Call::Note { .. }
-            | Call::NoteRestore { .. }
-            | Call::Accept { .. }
-            | Call::NoteRun { .. } => true,
-            Call::Store { .. }
-            | Call::Repository { .. }
-            | Call::Lock { .. }
-            | Call::Share { .. }
-            | Call::Release { .. }
-            | Call::Id
-            | Call::Space
-            | Call::Requests
-            | Call::AdoptedId { .. }
-            | Call::Acceptance { .. }
-            | Call::Create { .. }
-            | Call::Restores { .. }
-            | Call::NoteRestores { .. }
-            | Call::OpenJournals { .. }
-            | Call::BeginJournal { .. }
-            | Call::Append { .. }
-            | Call::Entries { .. }
-            | Call::ReadableEntries { .. }
-            | Call::Close { .. }
-            | Call::SetAside { .. }
-            | Call::IsThere
-            | Call::IsOpenToOthers
-            | Call::Holder { .. }
-            | Call::LastRuns { .. }
-            | Call::LastRestores { .. }
-            | Call::Replace { .. }
-            | Call::Drop { .. } => false,
+        impl Call {
+            /// Its deadline, and its action for the message "no answer within 30 s to: ACTION".
+            pub(super) fn terms(&self) -> (Deadline, &'static str) {
+                match self {
+                    $(Self::$name { .. } => (Deadline::$deadline, $action),)*
+                }
+            }
         }
-    }
+    };
+}
+
+calls! {
+    /// The store's path, and the process on whose behalf it is used. This is always the first call.
+    Store { root: PathBuf, pid: u32 } => Quick, "open the store";
+    /// As above, for a repository.
+    Repository { repository: Repository, cluster: ClusterName } => Quick, "open the store";
+    Lock { cluster: ClusterName, purpose: String, may_be_beside: bool } => Quick, "take the lock";
+    Share { lock: u64 } => Quick, "share the lock";
+    Release { lock: u64 } => Quick, "release the lock";
+    Id => Quick, "read the store's id";
+    Space => Quick, "query the free space";
+    Begin { id: BackupId, kind: BackupKind } => AfterLock, "begin the backup";
+    Create { writer: u64, archive: String } => Quick, "create an archive";
+    /// A question about the chunks of an archive. Answered after the data that were sent before.
+    Ask { archive: u64, query: Query } => Slow, "look for chunks";
+    Finish { archive: u64 } => Slow, "sync an archive";
+    Publish { writer: u64, manifest: Box<Manifest> } => Slow, "commit the backup";
+    /// This one may still take effect when the disk answers, after the run has failed.
+    Confirm { writer: u64 } => Slow, "commit the backup, which may still exist (if `kbo list` shows it, it is complete)";
+    Abandon { writer: u64 } => Slow, "remove the unfinished backup";
+    List => Slow, "list the backups";
+    Manifest { id: BackupId } => Slow, "read a manifest";
+    /// With `for_node` as a node takes it, which may be in chunks.
+    Open { id: BackupId, archive: String, for_node: bool } => AfterLock, "read an archive";
+    Next { source: u64 } => Slow, "read an archive";
+    Pin { id: BackupId, pin: Pin } => AfterLock, "pin a backup";
+    Unpin { id: BackupId } => AfterLock, "unpin a backup";
+    Remove { id: BackupId } => Slow, "remove a backup";
+    Note { id: BackupId, verdict: Verdict } => AfterLock, "record a backup's health";
+    Sweep => Slow, "remove unfinished backups";
+    Prune => Prune, "remove what no backup needs";
+    /// The requests that a bucket has got from the process.
+    Requests => Quick, "count the requests";
+    AdoptedId { cluster: ClusterName } => Quick, "read the adopted cluster id";
+    Adopt { cluster: ClusterName, id: ClusterId } => Slow, "adopt a cluster id";
+    Restores { cluster: ClusterName } => Quick, "read the holds of restores";
+    NoteRestores { cluster: ClusterName, restores: Box<Restores> } => Quick, "record the holds of restores";
+    Acceptance { cluster: ClusterName } => Quick, "read the adopted cluster id";
+    Accept { cluster: ClusterName, id: ClusterId, acceptance: Acceptance } => Slow, "adopt a cluster id";
+    OpenJournals { cluster: ClusterName } => Quick, "read the journals";
+    BeginJournal { cluster: ClusterName, run: RunId } => Quick, "begin the journal";
+    Append { journal: u64, entry: Box<Entry> } => Quick, "write the journal";
+    Entries { journal: u64 } => Quick, "read the journals";
+    ReadableEntries { journal: u64 } => Quick, "read the journals";
+    Close { journal: u64 } => Quick, "close the journal";
+    SetAside { journal: u64 } => Quick, "set a journal aside";
+    IsThere => Quick, "check for a store";
+    IsOpenToOthers => Quick, "check the store's permissions";
+    Folder { id: BackupId } => Slow, "find a backup's folder";
+    Files { id: BackupId, archive: String } => Slow, "read an archive's file list";
+    Holder { cluster: ClusterName } => Quick, "read the lock's owner";
+    NoteRun { run: Box<RunRecord> } => Slow, "record the result of the run";
+    LastRuns { cluster: ClusterName, kind: RunKind } => Quick, "read the results of the last runs";
+    NoteRestore { run: Box<RunRecord> } => Slow, "record the result of the run";
+    LastRestores { cluster: ClusterName } => Quick, "read the results of the last runs";
+    Replace { path: PathBuf, text: String } => Quick, "write a file";
+    /// Releases a handle.
+    Drop { handle: u64 } => Quick, "close a file";
+}
+
+/// A lock that was taken, as reported to the client.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct LockReply {
+    pub(super) lock: u64,
+    pub(super) took_over: Option<LockOwner>,
+}
+
+/// An archive that is about to be written.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct CreateReply {
+    pub(super) archive: u64,
+    pub(super) cut: Option<CutKey>,
+}
+
+/// A completed archive, as received.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct FinishReply {
+    pub(super) size: u64,
+    pub(super) sha256: Sha256,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct JournalReply {
+    pub(super) journal: u64,
+    pub(super) run: RunId,
+    pub(super) is_alive: bool,
 }
 
 #[cfg(test)]
@@ -446,8 +284,9 @@ mod tests {
     #[test]
     fn a_prune_may_take_hours_and_a_short_call_no_longer_than_it_was_given() {
         let patience = Duration::from_secs(30);
-        assert_eq!(Call::Id.deadline(patience), patience);
-        assert_eq!(Call::List.deadline(patience), Duration::from_secs(600));
-        assert!(Call::Prune.deadline(patience) >= Duration::from_secs(3600));
+        let deadline = |call: Call| call.terms().0.duration(patience, Duration::ZERO);
+        assert_eq!(deadline(Call::Id), patience);
+        assert_eq!(deadline(Call::List), Duration::from_secs(600));
+        assert!(deadline(Call::Prune) >= Duration::from_secs(3600));
     }
 }

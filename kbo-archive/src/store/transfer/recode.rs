@@ -199,9 +199,10 @@ impl Input {
     fn recode(mut self, options: Options, to: &mut dyn Write) -> Result<Option<FileList>, StoreError> {
         let archive = self.archive.clone();
         let recoded = recode(&archive, &mut self, options, to).map_err(|error| match error {
-            Error::Stream { doing: "read", source } if !self.has_failed => {
-                format(Path::new(&archive.name), format!("the archive is damaged: {source}"))
-            }
+            Error::Stream {
+                doing: Error::READ,
+                source,
+            } if !self.has_failed => format(Path::new(&archive.name), format!("the archive is damaged: {source}")),
             error => failed(&archive, error),
         });
         // The error of an interrupted stream is only a consequence.
@@ -296,7 +297,10 @@ fn unwritten(archive: &ArchiveRecord, source: io::Error) -> StoreError {
 
 fn failed(archive: &ArchiveRecord, error: Error) -> StoreError {
     match error {
-        Error::Stream { doing: "write", source } => unwritten(archive, source),
+        Error::Stream {
+            doing: Error::WRITE,
+            source,
+        } => unwritten(archive, source),
         Error::Stream { doing, source } => StoreError::Io {
             action: doing,
             path: archive.name.clone(),

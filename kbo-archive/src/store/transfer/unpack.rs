@@ -87,28 +87,9 @@ fn unreadable(error: io::Error) -> StoreError {
 }
 
 fn fill(mut from: Box<dyn Read + Send>, filler: &Filler) {
-    loop {
-        let mut buffer = filler.buffer();
-        let mut error = None;
-        let mut ended = false;
-        while !buffer.is_full() && !ended && error.is_none() {
-            match from.read(buffer.room()) {
-                Ok(0) => ended = true,
-                Ok(read) => drop(buffer.fill(read)),
-                Err(interrupted) if interrupted.kind() == io::ErrorKind::Interrupted => {}
-                Err(failed) => error = Some(failed),
-            }
-        }
-        let filled = !buffer.filled().is_empty();
-        let is_closed = (filled && filler.send(Ok(buffer)).is_err())
-            || error.is_some_and(|error| {
-                // The receiver may be gone.
-                let _ = filler.send(Err(error));
-                true
-            });
-        if ended || is_closed {
-            return;
-        }
+    if let Err(error) = filler.copy_from(&mut from) {
+        // The receiver may be gone.
+        let _ = filler.send(Err(error));
     }
 }
 
