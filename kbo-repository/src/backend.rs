@@ -1,5 +1,6 @@
 //! Where the files of a repository are: in a directory, or in a bucket.
 
+#[cfg_attr(not(feature = "s3"), path = "backend/no_bucket.rs")]
 mod bucket;
 mod directory;
 

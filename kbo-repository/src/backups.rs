@@ -12,7 +12,7 @@ use kbo_core::report::chain;
 use serde_json::json;
 
 use crate::backend::Kind;
-use crate::dataset::{Chunks, load_tree, save_tree};
+use crate::dataset::{ArchiveTree, Chunks, load_tree, save_tree};
 use crate::error::Error;
 use crate::format::{BlobKind, Snapshot};
 use crate::health::Record;
@@ -111,7 +111,7 @@ impl Backup {
         }
         self.snapshots
             .iter()
-            .try_for_each(|(name, _)| remove(repository, *name))
+            .try_for_each(|(name, _)| repository.remove(Kind::Snapshot, *name))
     }
 
     /// Its snapshot for another repository, to which it has added so many bytes. Damage here does not hold there.
@@ -306,11 +306,7 @@ fn tail(repository: &Repository, node: &Node, length: u64) -> Result<Vec<u8>, Er
 )]
 pub(crate) enum StoredAs {
     /// As separate files, with their list.
-    Apart {
-        directory: Node,
-        is_several: bool,
-        list: Node,
-    },
+    Apart(ArchiveTree),
     /// As a single file.
     Whole(Node),
 }
@@ -334,11 +330,11 @@ pub(crate) fn find(repository: &Repository, backup: &Backup, archive: &ArchiveRe
     let nodes = within(&top, NODES)?.ok_or_else(missing)?;
     let node = within(&nodes, archive.node.as_str())?.ok_or_else(missing)?;
     let lists = within(&top, LISTS)?.ok_or_else(missing)?;
-    Ok(StoredAs::Apart {
+    Ok(StoredAs::Apart(ArchiveTree {
         directory: node.get(&archive.dataset.to_string()).cloned().ok_or_else(missing)?,
         is_several: archive.dirs.len() > 1,
         list: lists.get(&list_name(archive)).cloned().ok_or_else(missing)?,
-    })
+    }))
 }
 
 fn list_name(archive: &ArchiveRecord) -> String {
@@ -349,7 +345,7 @@ fn list_name(archive: &ArchiveRecord) -> String {
 pub(crate) fn file_list(repository: &Repository, found: &StoredAs, archive: &ArchiveRecord) -> Result<Vec<u8>, Error> {
     let length = archive.list.map_or(0, |list| list.size);
     let text = match found {
-        StoredAs::Apart { list, .. } => whole(repository, list)?,
+        StoredAs::Apart(parts) => whole(repository, &parts.list)?,
         StoredAs::Whole(node) => tail(repository, node, length)?,
     };
     let from = text.len().saturating_sub(usize::try_from(length).unwrap_or(usize::MAX));
@@ -455,10 +451,4 @@ fn path(cluster: &ClusterName, kind: BackupKind) -> String {
 /// Writes the snapshot, which makes the backup exist.
 pub(crate) fn put(repository: &Repository, snapshot: &Snapshot) -> Result<Sha256, Error> {
     repository.save(Kind::Snapshot, snapshot)
-}
-
-/// Removes a snapshot.
-pub(crate) fn remove(repository: &Repository, name: Sha256) -> Result<(), Error> {
-    let removed = repository.backend().remove(Kind::Snapshot, &name.to_string());
-    removed.map_err(Error::io("remove", repository.shown(Kind::Snapshot, name)))
 }

@@ -62,14 +62,18 @@ fn absent(repository: &Repository, kind: BlobKind, id: Sha256, lost: &Lost) -> O
 pub(crate) struct Damage {
     /// A line for each file or directory.
     pub(crate) lines: Vec<String>,
+    /// The path in the snapshot that a line is about, by line.
+    paths: HashMap<String, String>,
     /// Whether some of it is lost, and not only out of reach.
     pub(crate) is_certain: bool,
 }
 
 impl Damage {
-    fn add(&mut self, what: &str, absence: Option<(String, bool)>) {
+    fn add(&mut self, path: Option<&str>, absence: Option<(String, bool)>) {
         if let Some((why, is_certain)) = absence {
-            self.lines.push(format!("{what}: {why}"));
+            let line = format!("{}: {why}", path.unwrap_or("a directory"));
+            self.paths.extend(path.map(|path| (line.clone(), path.to_owned())));
+            self.lines.push(line);
             self.is_certain |= is_certain;
         }
     }
@@ -87,24 +91,23 @@ impl Damage {
 /// Finds what is wrong below a directory. Intact directories are added to `whole`. Those already in it are skipped, because they are
 /// intact in every backup.
 pub(crate) fn damage(repository: &Repository, tree: Sha256, lost: &Lost, whole: &mut HashSet<Sha256>) -> Damage {
-    let (mut damage, mut read) = (Damage::default(), vec![]);
-    let walked = walk(repository, tree, whole, &mut |found| {
-        match found {
-            Visited::Tree(id) => {
-                read.push(id);
-                damage.add("a directory", absent(repository, BlobKind::Tree, id, lost));
-            }
-            Visited::File(path, content) => {
-                let mut chunks = content.iter();
-                damage.add(
-                    path,
-                    chunks.find_map(|id| absent(repository, BlobKind::Data, *id, lost)),
-                );
-            }
+    let (mut damage, mut read, mut last) = (Damage::default(), vec![], String::new());
+    let walked = walk(repository, tree, whole, &mut |found| match found {
+        Visited::Tree(path, id) => {
+            path.clone_into(&mut last);
+            read.push(id);
+            damage.add(None, absent(repository, BlobKind::Tree, id, lost));
         }
-        Ok(())
+        Visited::File(path, content) => {
+            let mut chunks = content.iter();
+            damage.add(
+                Some(path),
+                chunks.find_map(|id| absent(repository, BlobKind::Data, *id, lost)),
+            );
+        }
     });
     if let Err(error) = walked {
+        damage.paths.extend(error.is_damage().then(|| (chain(&error), last)));
         damage.lines.push(chain(&error));
         damage.is_certain |= !error.may_pass();
     }
@@ -135,6 +138,8 @@ pub struct Checked {
     pub files: Vec<String>,
     /// All snapshots that can be read, with what each has lost.
     pub snapshots: Vec<CheckedSnapshot>,
+    /// The path in a snapshot that a finding is about, by finding.
+    pub(crate) paths: HashMap<String, String>,
     /// Packs that are to leave the index, because the next backup does not notice by itself that they are damaged.
     pub(crate) damaged: Vec<Sha256>,
     /// Whether files of the index are damaged.
@@ -273,7 +278,9 @@ impl Repository {
                     continue;
                 }
             };
-            let mut findings = damage(self, snapshot.tree, lost, &mut whole).lines;
+            let found = damage(self, snapshot.tree, lost, &mut whole);
+            checked.paths.extend(found.paths);
+            let mut findings = found.lines;
             if let Some(backup) = Backup::of(name, &snapshot).filter(|_| findings.is_empty()) {
                 match backups::manifest(self, &backup).map(|manifest| totals.difference(self, &backup, &manifest)) {
                     Ok(None) => {}
@@ -301,8 +308,7 @@ impl Repository {
         if config.is_none() {
             findings.push(damaged(Kind::Config, ""));
         }
-        let listed = backend.list(Kind::Key);
-        for key in listed.map_err(Error::io("list the keys of", backend.root().display()))? {
+        for key in self.list(Kind::Key)? {
             let content = backend.read(Kind::Key, &key.name).ok();
             if content.is_none_or(|content| hash(&content).to_string() != key.name) {
                 findings.push(damaged(Kind::Key, &key.name));

@@ -133,12 +133,9 @@ fn copy(from: &Repository, to: &Arc<Repository>, backup: &Backup, progress: OnPr
 /// A directory that the target has is searched as well: a prune may have removed what is in it.
 fn lacking(from: &Repository, to: &Saver, top: Sha256) -> Result<(Vec<Sha256>, Vec<Sha256>), Error> {
     let (mut chunks, mut trees) = (HashSet::new(), HashSet::new());
-    walk(from, top, &mut HashSet::new(), &mut |found| {
-        match found {
-            Visited::Tree(id) => trees.extend(Some(id).filter(|id| !to.has(BlobKind::Tree, *id))),
-            Visited::File(_, content) => chunks.extend(content.iter().filter(|id| !to.has(BlobKind::Data, **id))),
-        }
-        Ok(())
+    walk(from, top, &mut HashSet::new(), &mut |found| match found {
+        Visited::Tree(_, id) => trees.extend(Some(id).filter(|id| !to.has(BlobKind::Tree, *id))),
+        Visited::File(_, content) => chunks.extend(content.iter().filter(|id| !to.has(BlobKind::Data, **id))),
     })?;
     let index = from.index();
     // Packs follow each other as the index names them. That keeps the chunks of a file together.

@@ -186,10 +186,7 @@ pub(crate) fn save_tree(saver: &Saver, mut nodes: Vec<Node>) -> Result<Sha256, E
 pub(crate) fn passed(error: Error) -> ArchiveError {
     match error {
         Error::Damaged { what, why } => ArchiveError::Damaged(format!("{what} {why}")),
-        error => ArchiveError::Stream {
-            doing: "write",
-            source: error.into(),
-        },
+        error => ArchiveError::failed_to_write(error.into()),
     }
 }
 
@@ -213,6 +210,15 @@ impl Parts for Saving<'_> {
 pub(crate) fn load_tree(repository: &Repository, id: Sha256) -> Result<Tree, Error> {
     let bytes = repository.blob(BlobKind::Tree, id)?;
     serde_json::from_slice(&bytes).map_err(|error| Error::damaged(format!("directory {id}"), error))
+}
+
+/// An archive that is stored as separate files.
+#[derive(Debug, Clone)]
+pub(crate) struct ArchiveTree {
+    pub(crate) directory: Node,
+    /// Whether `directory` only holds the archive's directories, by their numbers.
+    pub(crate) is_several: bool,
+    pub(crate) list: Node,
 }
 
 /// An entry that is not due yet.
@@ -244,29 +250,21 @@ impl Ord for Waiting {
 
 /// Writes the archive of a directory saved by [`Saving`], with its file list. The result is identical to the original.
 /// Returns its hash by its chunks, each of which has been compared with its name.
-pub(crate) fn assemble(
-    repository: &Repository,
-    directory: &Node,
-    is_several: bool,
-    list: &Node,
-    out: impl Write,
-) -> Result<Sha256, Error> {
+pub(crate) fn assemble(repository: &Repository, parts: &ArchiveTree, out: impl Write) -> Result<Sha256, Error> {
     let mut bytes = InBytes::new(repository, out)?;
-    let outline = read(repository, directory, is_several, list, &mut bytes)?;
+    let outline = read(repository, parts, &mut bytes)?;
     bytes.finish().map(|()| outline.sha256())
 }
 
 /// Writes the same archive in chunks as they are stored. It has this size and hash.
 pub(crate) fn assemble_in_chunks(
     repository: &Repository,
-    directory: &Node,
-    is_several: bool,
-    list: &Node,
+    parts: &ArchiveTree,
     (size, sha256): (u64, Sha256),
     out: impl Write,
 ) -> Result<(), Error> {
     let mut chunks = InChunks::new(repository, out)?;
-    read(repository, directory, is_several, list, &mut chunks)?;
+    read(repository, parts, &mut chunks)?;
     chunks.finish(size, sha256)
 }
 
@@ -274,13 +272,8 @@ pub(crate) fn assemble_in_chunks(
 ///
 /// Archives are sorted by path, which differs from the order of a directory walk: `a-b` comes between `a` and `a/b`. So each
 /// entry waits until no earlier one can appear.
-fn read(
-    repository: &Repository,
-    directory: &Node,
-    is_several: bool,
-    list: &Node,
-    out: &mut dyn Output,
-) -> Result<Outline, Error> {
+fn read(repository: &Repository, parts: &ArchiveTree, out: &mut dyn Output) -> Result<Outline, Error> {
+    let (directory, is_several, list) = (&parts.directory, parts.is_several, &parts.list);
     let (mut waiting, mut outline) = (BinaryHeap::new(), Outline::default());
     let first = Waiting {
         place: (0, String::new()),
@@ -302,7 +295,7 @@ fn read(
         let content = next.node.content.as_deref().unwrap_or_default();
         for (at, id) in content.iter().enumerate() {
             out.expect(&content[at..]);
-            let length = out.chunk(*id).map_err(|error| within(&shown, error))?;
+            let length = out.chunk(*id).map_err(|error| error.within(&shown))?;
             outline.chunk(Chunk { id: *id, length });
             left = left
                 .checked_sub(u64::from(length))
@@ -312,7 +305,7 @@ fn read(
             return Err(Error::damaged(&shown, "its chunks add up to less than its size"));
         }
         if item.kind == ItemKind::Dir {
-            enter(repository, &next, is_several, &mut waiting).map_err(|error| within(&shown, error))?;
+            enter(repository, &next, is_several, &mut waiting).map_err(|error| error.within(&shown))?;
         }
     }
     let length =
@@ -324,17 +317,6 @@ fn read(
         outline.chunk(Chunk { id, length });
     }
     Ok(outline)
-}
-
-/// Adds the file that the damage affects.
-fn within(file: &str, error: Error) -> Error {
-    match error {
-        Error::Damaged { what, why } => Error::Damaged {
-            what: format!("{file}: {what}"),
-            why,
-        },
-        error => error,
-    }
 }
 
 fn enter(

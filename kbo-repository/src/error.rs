@@ -67,6 +67,14 @@ impl Error {
         }
     }
 
+    /// Adds the file that the damage affects.
+    pub(crate) fn within(self, file: &str) -> Self {
+        match self {
+            Self::Damaged { what, why } => Self::damaged(format!("{file}: {what}"), why),
+            error => error,
+        }
+    }
+
     /// Whether something is not what was written.
     pub(crate) fn is_damage(&self) -> bool {
         matches!(self, Self::Damaged { .. })
@@ -147,4 +155,13 @@ impl From<Error> for io::Error {
             error => io::Error::other(error),
         }
     }
+}
+
+/// Runs `work` on a thread that may block. If that panics, the error says "cannot ACTION the repository".
+pub(crate) async fn blocking<T: Send + 'static>(
+    action: &'static str,
+    work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
+) -> Result<T, StoreError> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.map_err(|join| Error::io(action, "the repository")(io::Error::other(join)))?
 }

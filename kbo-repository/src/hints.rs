@@ -72,16 +72,13 @@ impl Parent {
 
     /// What is directly in the log dirs of an archive.
     fn in_log_dirs(&self, backup: &Backup, record: &ArchiveRecord) -> Result<Vec<Node>, Error> {
-        let StoredAs::Apart {
-            directory, is_several, ..
-        } = backups::find(&self.repository, backup, record)?
-        else {
+        let StoredAs::Apart(parts) = backups::find(&self.repository, backup, record)? else {
             return Ok(vec![]);
         };
         let inside = |node: &Node| node.subtree.map(|tree| self.entries(tree)).unwrap_or_default();
-        Ok(match is_several {
-            true => inside(&directory).iter().flat_map(inside).collect(),
-            false => inside(&directory),
+        Ok(match parts.is_several {
+            true => inside(&parts.directory).iter().flat_map(inside).collect(),
+            false => inside(&parts.directory),
         })
     }
 

@@ -16,7 +16,9 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
+use crate::error::{Error, blocking};
 use crate::store::Store;
+use crate::writer::Writer;
 
 /// Pieces under way.
 const DEPTH: usize = 16;
@@ -47,25 +49,21 @@ impl Store {
             archive: None,
             stored: BTreeMap::new(),
         };
-        let imported = tokio::task::spawn_blocking(move || {
+        blocking(ACTION, move || {
             let imported = unpack(from, &mut importing, &transfer).and_then(|(manifest, _)| importing.commit(manifest));
             if imported.is_err() {
                 importing.abandon();
             }
             imported
-        });
-        imported
-            .await
-            .unwrap_or_else(|join| Err(failed(io::Error::other(join))))
+        })
+        .await
     }
 }
 
+const ACTION: &str = "import a backup into";
+
 fn failed(source: io::Error) -> StoreError {
-    StoreError::Io {
-        action: "import a backup into",
-        path: "the repository".to_owned(),
-        source,
-    }
+    Error::io(ACTION, "the repository")(source).into()
 }
 
 fn unexpected() -> StoreError {
@@ -78,7 +76,7 @@ struct Importing {
     runtime: Handle,
     transfer: Transfer,
     pin: Option<Pin>,
-    backup: Option<Box<dyn BackupWriter>>,
+    backup: Option<Writer>,
     archive: Option<Archive>,
     /// The archives as they are stored.
     stored: BTreeMap<String, ArchiveRecord>,
@@ -130,7 +128,7 @@ impl Receiver for Importing {
             });
         }
         let store = self.store.of_cluster(manifest.cluster.clone());
-        let begun = store.begin_pinned(&manifest.id, manifest.kind, self.pin.take());
+        let begun = store.writer(&manifest.id, manifest.kind, self.pin.take());
         self.backup = Some(self.runtime.block_on(begun)?);
         Ok(())
     }
@@ -169,17 +167,10 @@ impl Receiver for Importing {
     }
 
     fn finish(&mut self) -> Result<Stored, StoreError> {
-        let Archive {
-            name,
-            pieces,
-            storing,
-            size,
-            hasher,
-        } = self.archive.take().ok_or_else(unexpected)?;
-        drop(pieces);
-        let sha256 = Sha256(hasher.finalize().into());
-        let stored = self.stored(storing)?;
-        self.stored.insert(name, stored);
+        let archive = self.archive.take().ok_or_else(unexpected)?;
+        drop(archive.pieces);
+        let (size, sha256) = (archive.size, Sha256(archive.hasher.finalize().into()));
+        self.stored.insert(archive.name, self.stored(archive.storing)?);
         Ok(Stored { size, sha256 })
     }
 }

@@ -10,6 +10,8 @@
 //!
 //! [`Store`] keeps one cluster's backups in it. Archives are split into files (`dataset`) and these into chunks that replicas
 //! share (`kbo_archive::format::chunk`), and are reassembled byte for byte. A backup exists once its snapshot does.
+//!
+//! The feature `s3`, on by default, brings the client for a [`Bucket`]. Without it the type remains, and refuses every access.
 
 mod append_only;
 mod backend;

@@ -384,8 +384,7 @@ type Named = Vec<(Sha256, Lock)>;
 /// Returns the locks of running processes and removes those of dead ones.
 pub(crate) fn living(repository: &Repository) -> Result<(Named, Vec<Lock>), Error> {
     let (mut living, mut dead) = (vec![], vec![]);
-    let listed = repository.backend().list(Kind::Lock);
-    let listed = listed.map_err(Error::io("list the locks of", repository.backend().root().display()))?;
+    let listed = repository.list(Kind::Lock)?;
     for entry in listed {
         let Ok(id) = entry.name.parse::<Sha256>() else { continue };
         let lock: Lock = match repository.load(Kind::Lock, id) {

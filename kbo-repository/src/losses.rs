@@ -61,8 +61,7 @@ pub(crate) fn listed(repository: &Repository) -> Result<Lost, Error> {
     // A pack that joins the index during the listing may not be in it.
     let packs: Vec<Known> = repository.index().packs().to_vec();
     let backend = repository.backend();
-    let listed = backend.list(Kind::Pack);
-    let listed = listed.map_err(Error::io("list the packs of", backend.root().display()))?;
+    let listed = repository.list(Kind::Pack)?;
     let sizes: HashMap<Sha256, u64> = listed
         .iter()
         .filter_map(|entry| Some((entry.name.parse().ok()?, entry.size)))

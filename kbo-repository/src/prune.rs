@@ -59,8 +59,7 @@ fn pruned(repository: &Repository, lock: &Guard) -> Result<Pruned, Error> {
     // Rewriting has the old index and the new one in memory.
     drop(used);
     let mut goes = rewrite_index(repository, lock, &|pack| needed.contains(&pack))?;
-    let listed = repository.backend().list(Kind::Pack);
-    let listed = listed.map_err(Error::io("list the packs of", repository.backend().root().display()))?;
+    let listed = repository.list(Kind::Pack)?;
     let named: HashSet<Sha256> = repository.index().packs().iter().map(|pack| pack.id).collect();
     // A pack that is not in the index may have what a backup lacks, as long as nobody has stored it again.
     let may_help = |pack: &Entry| {
@@ -126,12 +125,9 @@ fn used(repository: &Repository) -> Result<Blobs, Error> {
                 "if this persists, its backup is lost: delete this file, because nothing is pruned until then";
             blocked(error, meaning)
         })?;
-        let walked = walk(repository, snapshot.tree, &mut seen, &mut |found| {
-            match found {
-                Visited::Tree(id) => used.extend([(BlobKind::Tree, id)]),
-                Visited::File(_, content) => used.extend(content.iter().map(|id| (BlobKind::Data, *id))),
-            }
-            Ok(())
+        let walked = walk(repository, snapshot.tree, &mut seen, &mut |found| match found {
+            Visited::Tree(_, id) => used.extend([(BlobKind::Tree, id)]),
+            Visited::File(_, content) => used.extend(content.iter().map(|id| (BlobKind::Data, *id))),
         });
         walked.map_err(|error| {
             let of = CheckedSnapshot::of(name, &snapshot, vec![]).name;
@@ -165,8 +161,7 @@ pub(crate) fn rewrite_index(
         if !packs.is_empty() {
             repository.save(Kind::Index, &IndexFile { packs })?;
         }
-        let removed = repository.backend().remove(Kind::Index, &name.to_string());
-        removed.map_err(Error::io("remove", repository.shown(Kind::Index, name)))?;
+        repository.remove(Kind::Index, name)?;
     }
     repository.refresh()?;
     Ok(goes)

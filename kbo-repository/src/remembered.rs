@@ -95,8 +95,7 @@ impl Repository {
 
     /// The same, with the time of each file.
     pub(crate) fn dated_snapshots(&self) -> Result<Vec<(Named, SystemTime)>, Error> {
-        let listed = self.backend().list(Kind::Snapshot);
-        let listed = listed.map_err(Error::io("list the files of", self.backend().root().display()))?;
+        let listed = self.list(Kind::Snapshot)?;
         let named = |entry: Entry| Some((entry.name.parse::<Sha256>().ok()?, entry));
         let listed: Vec<_> = listed.into_iter().filter_map(named).collect();
         let read = self.each(&listed, |(id, entry)| {

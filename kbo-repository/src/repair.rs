@@ -111,8 +111,7 @@ pub(crate) fn repair_index(repository: &Repository) -> Result<usize, Error> {
         repository.save(Kind::Index, &IndexFile { packs })?;
     }
     for name in &damaged {
-        let removed = repository.backend().remove(Kind::Index, &name.to_string());
-        removed.map_err(Error::io("remove", repository.shown(Kind::Index, *name)))?;
+        repository.remove(Kind::Index, *name)?;
     }
     Ok(damaged.len())
 }
@@ -121,8 +120,7 @@ impl Repository {
     /// The packs that no file of the index names, with what they say of themselves. Damaged ones are left out. So is one that cannot be
     /// read at the moment, unless `all` are needed: then it is an error.
     pub(crate) fn unindexed(&self, is_named: &dyn Fn(Sha256) -> bool, all: bool) -> Result<Vec<Pack>, Error> {
-        let listed = self.backend().list(Kind::Pack);
-        let listed = listed.map_err(Error::io("list the packs of", self.backend().root().display()))?;
+        let listed = self.list(Kind::Pack)?;
         let mut packs = vec![];
         for entry in listed {
             let Ok(id) = entry.name.parse::<Sha256>() else { continue };

@@ -11,7 +11,7 @@ use kbo_core::secret::Secret;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::backend::{Backend, Kind};
+use crate::backend::{Backend, Entry, Kind};
 use crate::crypto::{Key, OVERHEAD, hash};
 use crate::downloads::Downloads;
 use crate::error::Error;
@@ -25,9 +25,6 @@ pub(crate) type Named = (Sha256, Result<Snapshot, Error>);
 
 /// Limit for a decompressed document or blob, in bytes. Chunks have at most 8 MiB, a directory with a million files some hundred.
 const LONGEST: usize = 512 << 20;
-
-/// zstd's fastest level. Data that Kafka has not compressed shrinks enough, and the rest costs almost nothing.
-const LEVEL: i32 = 1;
 
 /// First byte of a compressed document.
 const COMPRESSED: u8 = 2;
@@ -56,7 +53,7 @@ pub struct Repository {
 
 /// Compresses into a single frame, even if that saves nothing, because restic expects every blob compressed.
 pub(crate) fn compressed(bytes: &[u8]) -> Result<Vec<u8>, Error> {
-    zstd::bulk::compress(bytes, LEVEL).map_err(Error::io("compress", "a chunk"))
+    kbo_archive::format::chunked::compress(bytes).map_err(Error::io("compress", "a chunk"))
 }
 
 impl Repository {
@@ -287,6 +284,22 @@ impl Repository {
 
     pub(crate) fn shown(&self, kind: Kind, id: Sha256) -> String {
         self.backend.path(kind, &id.to_string()).display().to_string()
+    }
+
+    pub(crate) fn remove(&self, kind: Kind, id: Sha256) -> Result<(), Error> {
+        let removed = self.backend.remove(kind, &id.to_string());
+        removed.map_err(Error::io("remove", self.shown(kind, id)))
+    }
+
+    pub(crate) fn list(&self, kind: Kind) -> Result<Vec<Entry>, Error> {
+        let doing = match kind {
+            Kind::Pack => "list the packs of",
+            Kind::Key => "list the keys of",
+            Kind::Lock => "list the locks of",
+            _ => "list the files of",
+        };
+        let listed = self.backend.list(kind);
+        listed.map_err(Error::io(doing, self.backend.root().display()))
     }
 
     /// The ids of all documents of a kind.

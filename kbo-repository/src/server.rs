@@ -122,7 +122,7 @@ impl Repository {
         for backup in backups {
             let walked = walk(self, backup.snapshot().tree, &mut seen, &mut |found| {
                 let (kind, ids): (BlobKind, &[Sha256]) = match &found {
-                    Visited::Tree(id) => (BlobKind::Tree, std::slice::from_ref(id)),
+                    Visited::Tree(_, id) => (BlobKind::Tree, std::slice::from_ref(id)),
                     Visited::File(_, content) => (BlobKind::Data, *content),
                 };
                 let index = self.index();
@@ -132,7 +132,6 @@ impl Repository {
                         None => needed.is_more = true,
                     }
                 }
-                Ok(())
             });
             match walked {
                 Ok(()) => {}

@@ -55,8 +55,7 @@ impl Repository {
             stats.chunks += 1;
             stats.chunk_bytes += u64::from(blob.uncompressed_length.unwrap_or(blob.length));
         }
-        let packs = self.backend().list(Kind::Pack);
-        for pack in packs.map_err(Error::io("list the packs of", self.backend().root().display()))? {
+        for pack in self.list(Kind::Pack)? {
             stats.packs += 1;
             stats.stored_bytes += pack.size;
         }

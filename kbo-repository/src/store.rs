@@ -22,10 +22,10 @@ use kbo_core::report::Requests;
 use kbo_core::secret::Secret;
 
 use crate::append_only::{AppendOnly, refused};
-use crate::backend::{self, Backend};
+use crate::backend::{self, Backend, Kind};
 use crate::backups::{self, Backup, StoredAs};
 use crate::dataset::{assemble, assemble_in_chunks};
-use crate::error::Error;
+use crate::error::{Error, blocking};
 use crate::listing::listing;
 use crate::locks::{self, Guard};
 use crate::password::password_for;
@@ -90,13 +90,7 @@ impl Store {
     #[must_use]
     pub fn append_only(self) -> Self {
         let backend = Arc::new(AppendOnly(Arc::clone(&self.shared.backend)));
-        let made = Self::of(
-            backend,
-            self.shared.password.clone(),
-            self.shared.cluster.clone(),
-            self.shared.definition.clone(),
-        );
-        made.waits(self.wait)
+        self.sibling(backend, self.shared.cluster.clone())
     }
 
     /// Waits up to `limit` for others to unlock the repository. Without this, it waits up to 1,900 s.
@@ -107,16 +101,15 @@ impl Store {
 
     /// The backups of another cluster in the same repository.
     pub(crate) fn of_cluster(&self, cluster: ClusterName) -> Self {
+        self.sibling(Arc::clone(&self.shared.backend), cluster)
+    }
+
+    /// A store with the same password and patience, not opened yet.
+    fn sibling(&self, backend: Arc<dyn Backend>, cluster: ClusterName) -> Self {
         let shared = &self.shared;
         // It defines only its own cluster.
         let definition = shared.definition.clone().filter(|_| cluster == shared.cluster);
-        let store = Self::of(
-            Arc::clone(&shared.backend),
-            shared.password.clone(),
-            cluster,
-            definition,
-        );
-        store.waits(self.wait)
+        Self::of(backend, shared.password.clone(), cluster, definition).waits(self.wait)
     }
 
     pub(crate) fn wait(&self) -> Duration {
@@ -128,16 +121,7 @@ impl Store {
     }
 
     /// Begins a backup that is pinned from its first moment on, if there is a `pin`.
-    pub(crate) async fn begin_pinned(
-        &self,
-        id: &BackupId,
-        kind: BackupKind,
-        pin: Option<Pin>,
-    ) -> Result<Box<dyn BackupWriter>, StoreError> {
-        Ok(Box::new(self.writer(id, kind, pin).await?))
-    }
-
-    async fn writer(&self, id: &BackupId, kind: BackupKind, pin: Option<Pin>) -> Result<Writer, StoreError> {
+    pub(crate) async fn writer(&self, id: &BackupId, kind: BackupKind, pin: Option<Pin>) -> Result<Writer, StoreError> {
         let (id, wait) = (id.clone(), self.wait);
         self.with(move |repository, cluster| Writer::begin(repository, cluster, &id, kind, pin, wait))
             .await
@@ -173,17 +157,8 @@ impl Store {
         work: impl FnOnce(&Arc<Repository>, &ClusterName) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
         let store = self.clone();
-        let done = tokio::task::spawn_blocking(move || {
-            let cluster = &store.shared.cluster;
-            work(&store.opened()?, cluster)
-        });
-        done.await.unwrap_or_else(|join| {
-            Err(StoreError::Io {
-                action: "finish an operation on",
-                path: "the repository".to_owned(),
-                source: std::io::Error::other(join),
-            })
-        })
+        let work = move || work(&store.opened()?, store.cluster());
+        blocking("finish an operation on", work).await
     }
 
     /// An archive of a backup, opened by `open`.
@@ -265,11 +240,7 @@ fn outgoing(
     let (repository, record) = (Arc::clone(repository), archive.clone());
     assembling(archive, lock, move |out| {
         let by_chunks = match &found {
-            StoredAs::Apart {
-                directory,
-                is_several,
-                list,
-            } => Some(assemble(&repository, directory, *is_several, list, out)?),
+            StoredAs::Apart(parts) => Some(assemble(&repository, parts, out)?),
             StoredAs::Whole(node) => {
                 for id in node.content.iter().flatten() {
                     let chunk = repository.blob(crate::format::BlobKind::Data, *id)?;
@@ -294,17 +265,12 @@ fn outgoing_for_node(
     archive: &ArchiveRecord,
     lock: Option<Guard>,
 ) -> Result<Outgoing, Error> {
-    let StoredAs::Apart {
-        directory,
-        is_several,
-        list,
-    } = backups::find(repository, backup, archive)?
-    else {
+    let StoredAs::Apart(parts) = backups::find(repository, backup, archive)? else {
         return outgoing(repository, backup, archive, lock);
     };
     let (repository, whole) = (Arc::clone(repository), (archive.size, archive.sha256));
     assembling(archive, lock, move |out| {
-        assemble_in_chunks(&repository, &directory, is_several, &list, whole, out)
+        assemble_in_chunks(&repository, &parts, whole, out)
     })
 }
 
@@ -363,18 +329,11 @@ impl BackupStore for Store {
             return Ok(None);
         }
         let root = self.shared.backend.root().to_owned();
-        let space = tokio::task::spawn_blocking(move || space_at(&root).map(Some)).await;
-        space.unwrap_or_else(|join| {
-            Err(StoreError::Io {
-                action: "read the free space of",
-                path: "the repository".to_owned(),
-                source: std::io::Error::other(join),
-            })
-        })
+        blocking("read the free space of", move || space_at(&root).map(Some)).await
     }
 
     async fn begin(&self, id: &BackupId, kind: BackupKind) -> Result<Box<dyn BackupWriter>, StoreError> {
-        self.begin_pinned(id, kind, None).await
+        Ok(Box::new(self.writer(id, kind, None).await?))
     }
 
     async fn list(&self) -> Result<Vec<Listed>, StoreError> {
@@ -477,7 +436,7 @@ impl BackupStore for Store {
             }
             // The chunks stay until the next prune, so readers are not disturbed.
             let mut names = backup.snapshots.iter().map(|(name, _)| *name);
-            Ok(names.try_for_each(|name| backups::remove(repository, name))?)
+            Ok(names.try_for_each(|name| repository.remove(Kind::Snapshot, name))?)
         })
         .await
     }

@@ -208,11 +208,8 @@ fn take(saver: &Saver, name: &Arc<str>, pieces: mpsc::Receiver<Option<Bytes>>) -
         hasher: Some(sha2::Sha256::new()),
         size: 0,
     };
-    let unread = |source| ArchiveError::Stream { doing: "read", source };
-    let unwritten = |error: Error| ArchiveError::Stream {
-        doing: "write",
-        source: error.into(),
-    };
+    let unread = ArchiveError::failed_to_read;
+    let unwritten = |error: Error| ArchiveError::failed_to_write(error.into());
     let mut head = vec![];
     (&mut arriving)
         .take(HEAD.len() as u64)

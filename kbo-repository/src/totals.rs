@@ -41,15 +41,13 @@ impl Totals {
                 damaged(format!("it has {} bytes of {}", file.size(), archive.size))
             }
             StoredAs::Whole(_) => Ok(()),
-            StoredAs::Apart { list, .. } if archive.list.is_some_and(|whole| list.size() < whole.size) => {
+            StoredAs::Apart(parts) if archive.list.is_some_and(|whole| parts.list.size() < whole.size) => {
                 damaged("the list of its files is cut short".to_owned())
             }
-            StoredAs::Apart {
-                directory, is_several, ..
-            } => {
-                let (below, bytes) = self.below(repository, directory.subtree, 0)?;
+            StoredAs::Apart(parts) => {
+                let (below, bytes) = self.below(repository, parts.directory.subtree, 0)?;
                 // A single directory is itself an entry of its archive.
-                let entries = below.saturating_add(u64::from(!is_several));
+                let entries = below.saturating_add(u64::from(!parts.is_several));
                 if (entries, bytes) == (archive.entries, archive.raw_size) {
                     return Ok(());
                 }

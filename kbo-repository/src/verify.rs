@@ -58,7 +58,9 @@ impl Store {
         };
         if matches!(repaired, Some(Ok(Repaired { packs: 1.., .. }))) {
             // Backups that were written since the check began have built on those packs.
-            let mut since = self.marked(&repository, &Reading::Nothing, &mut |_, _| true)?.snapshots;
+            let again = self.marked(&repository, &Reading::Nothing, &mut |_, _| true)?;
+            found.paths.extend(again.paths);
+            let mut since = again.snapshots;
             since.retain(|new| found.snapshots.iter().all(|old| old.name != new.name));
             found.snapshots.extend(since);
         }
@@ -127,20 +129,22 @@ impl Store {
                 None if backup.manifest.is_err() => vec![],
                 None => return None,
             };
-            Some(report(backup, findings))
+            Some(report(backup, findings, found))
         };
         Ok(listed.filter_map(of_backup).collect())
     }
 }
 
 /// Sorts what was found in a backup by its archives.
-fn report(backup: Listed, mut findings: Vec<String>) -> VerifyReport {
+fn report(backup: Listed, mut findings: Vec<String>, found: &Checked) -> VerifyReport {
     let mut archives = vec![];
     match backup.manifest {
         Ok(manifest) => {
             for archive in manifest.archives {
                 let place = format!("/nodes/{}/{}", archive.node, archive.dataset);
-                let hit: Vec<String> = findings.extract_if(.., |finding| finding.starts_with(&place)).collect();
+                let is_in_it =
+                    |finding: &mut String| found.paths.get(finding).is_some_and(|path| path.starts_with(&place));
+                let hit: Vec<String> = findings.extract_if(.., is_in_it).collect();
                 archives.push(ArchiveVerdict {
                     name: archive.name,
                     ok: hit.is_empty(),

@@ -12,7 +12,7 @@ use crate::tree::Followed;
 /// An entry found on the way.
 pub(crate) enum Visited<'a> {
     /// A directory that is about to be read.
-    Tree(Sha256),
+    Tree(&'a str, Sha256),
     /// A file with its chunks.
     File(&'a str, &'a [Sha256]),
 }
@@ -25,26 +25,23 @@ pub(crate) fn walk(
     repository: &Repository,
     top: Sha256,
     seen: &mut HashSet<Sha256>,
-    each: &mut dyn FnMut(Visited<'_>) -> Result<(), Error>,
+    each: &mut dyn FnMut(Visited<'_>),
 ) -> Result<(), Error> {
     let mut ahead = vec![(String::new(), top)];
     while let Some((path, tree)) = ahead.pop() {
         if !seen.insert(tree) {
             continue;
         }
-        each(Visited::Tree(tree))?;
+        each(Visited::Tree(&path, tree));
         let shown = if path.is_empty() { "/" } else { &path };
         let followed = repository.blob(BlobKind::Tree, tree).and_then(|bytes| {
             serde_json::from_slice::<Followed>(&bytes)
                 .map_err(|error| Error::damaged(format!("directory {tree}"), error))
         });
-        let followed = followed.map_err(|error| match error {
-            Error::Damaged { what, why } => Error::damaged(format!("{shown}: {what}"), why),
-            error => error,
-        })?;
+        let followed = followed.map_err(|error| error.within(shown))?;
         for node in followed.nodes {
             let path = format!("{path}/{}", node.name);
-            each(Visited::File(&path, node.content.as_deref().unwrap_or_default()))?;
+            each(Visited::File(&path, node.content.as_deref().unwrap_or_default()));
             ahead.extend(node.subtree.map(|subtree| (path, subtree)));
         }
     }

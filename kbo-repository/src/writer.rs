@@ -12,6 +12,7 @@ use kbo_core::ports::store::{ArchiveWriter, BackupWriter, Pin, StoreError, Store
 
 use crate::backups::{self, compose};
 use crate::check;
+use crate::error::blocking;
 use crate::format::Snapshot;
 use crate::hints::{Hints, Parent};
 use crate::locks::{self, Claim, Guard};
@@ -114,16 +115,7 @@ impl Writer {
         work: impl FnOnce(&Shared) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
         let shared = Arc::clone(&self.shared);
-        let done = tokio::task::spawn_blocking(move || work(&shared)).await;
-        done.unwrap_or_else(|join| Err(shared_error(std::io::Error::other(join))))
-    }
-}
-
-fn shared_error(source: std::io::Error) -> StoreError {
-    StoreError::Io {
-        action: "finish an operation on",
-        path: "the repository".to_owned(),
-        source,
+        blocking("finish an operation on", move || work(&shared)).await
     }
 }
 

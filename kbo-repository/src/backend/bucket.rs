@@ -276,17 +276,11 @@ impl Bucket {
                     ..GetOptions::default()
                 };
                 let found = s3.get_opts(&object, options).await?;
-                let expected = found.range.end - found.range.start;
+                let of = found.range.end - found.range.start;
                 let bytes = found.bytes().await?;
-                match bytes.len() as u64 == expected {
-                    true => Ok(bytes),
-                    false => Err(object_store::Error::Generic {
-                        store: "S3",
-                        source: Box::new(Problem::Short {
-                            sent: bytes.len() as u64,
-                            of: expected,
-                        }),
-                    }),
+                match bytes.len() as u64 {
+                    sent if sent == of => Ok(bytes),
+                    sent => Err(Problem::Short { sent, of }.into()),
                 }
             }
         })

@@ -133,7 +133,10 @@ impl Backend for Directory {
     }
 
     fn remove(&self, kind: Kind, name: &str) -> io::Result<()> {
-        self.remove_at(&self.path(kind, name))
+        match fs::remove_file(self.path(kind, name)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        }
     }
 
     fn tidy(&self) {
@@ -161,13 +164,6 @@ impl Directory {
             && owner.uid() != 0
         {
             let _ = fchown(file, Some(owner.uid()), Some(owner.gid()));
-        }
-    }
-
-    fn remove_at(&self, path: &Path) -> io::Result<()> {
-        match fs::remove_file(path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            removed => removed,
         }
     }
 }

@@ -25,7 +25,12 @@ fn assembled(saver: &Saver, nodes: Vec<Node>) -> Result<Vec<u8>, Error> {
     let directory = Node::folder("data", at, save_tree(saver, nodes).unwrap());
     saver.flush().unwrap();
     let (list, mut out) = (Node::file("list", at, 0, vec![]), vec![]);
-    assemble(&saver.repository, &directory, false, &list, &mut out).map(|_| out)
+    let parts = ArchiveTree {
+        directory,
+        is_several: false,
+        list,
+    };
+    assemble(&saver.repository, &parts, &mut out).map(|_| out)
 }
 
 #[test]

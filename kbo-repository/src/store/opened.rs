@@ -56,10 +56,7 @@ impl Store {
 fn archive_error(error: Error) -> ArchiveError {
     match error {
         error @ Error::Damaged { .. } => ArchiveError::Damaged(error.to_string()),
-        error => ArchiveError::Stream {
-            doing: "read",
-            source: error.into(),
-        },
+        error => ArchiveError::failed_to_read(error.into()),
     }
 }
 
@@ -115,7 +112,7 @@ impl Opened for OpenBackup {
         watch: &Watch<'_>,
     ) -> Result<(), ArchiveError> {
         let found = backups::find(&self.repository, &self.backup, archive).map_err(archive_error)?;
-        let (StoredAs::Apart { directory, .. }, Some(folders)) = (&found, folders) else {
+        let (StoredAs::Apart(parts), Some(folders)) = (&found, folders) else {
             let mut source = outgoing(&self.repository, &self.backup, archive, None).map_err(archive_error)?;
             return pass(archive, &mut source, folders, files, watch);
         };
@@ -129,6 +126,6 @@ impl Opened for OpenBackup {
             }
         };
         let mut folders = folders.iter();
-        folders.try_for_each(|folder| self.folder(directory, folder, files, &mut read))
+        folders.try_for_each(|folder| self.folder(&parts.directory, folder, files, &mut read))
     }
 }

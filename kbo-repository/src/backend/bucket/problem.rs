@@ -27,6 +27,8 @@ pub(super) enum Problem {
         /// The first cause.
         why: String,
     },
+    /// TLS has refused the server's certificate.
+    Certificate { server: String, why: String },
     /// The response is shorter than it says itself. That tells nothing about the object.
     Short {
         /// Bytes that have arrived.
@@ -64,10 +66,12 @@ impl Problem {
         while let Some(cause) = first.source() {
             first = cause;
         }
-        Self::Lost {
-            server: server.to_owned(),
-            why: one_line(&first.to_string()).into_owned(),
+        let (server, why) = (server.to_owned(), one_line(&first.to_string()).into_owned());
+        // The text is OpenSSL's. The HTTP client has no kind for it.
+        if why.contains("certificate") {
+            return Self::Certificate { server, why };
         }
+        Self::Lost { server, why }
     }
 
     /// The problem behind an error of the library.
@@ -95,11 +99,10 @@ impl Problem {
                 matches!(status, 408 | 409 | 429 | 500 | 502 | 503 | 504)
                     || ["RequestTimeout", "SlowDown", "ExpiredToken"].contains(&code.as_str())
             }
-            Self::Lost { why, .. } => !why.contains("certificate"),
-            Self::Short { .. } => true,
+            Self::Lost { .. } | Self::Short { .. } => true,
             // If it is garbled each time, it is so on the server's disk.
             Self::Garbled(_) => garbled < GARBLED,
-            Self::Keyless(_) | Self::Other(_) => false,
+            Self::Certificate { .. } | Self::Keyless(_) | Self::Other(_) => false,
         }
     }
 
@@ -158,7 +161,7 @@ impl std::fmt::Display for Problem {
                 }
                 f.write_str(")")
             }
-            Self::Lost { server, why } if why.contains("certificate") => {
+            Self::Certificate { server, why } => {
                 write!(
                     f,
                     "the certificate of {server} is not trusted: {why}; set ca under [s3]"
@@ -223,10 +226,7 @@ mod tests {
         ] {
             assert_eq!(Problem::refused(status, b"").passes(1), passes, "{status}");
         }
-        let lost = |why: &str| Problem::Lost {
-            server: "https://s3.example.org".to_owned(),
-            why: why.to_owned(),
-        };
+        let lost = |why: &str| Problem::lost("https://s3.example.org", &io::Error::other(why));
         assert!(lost("Connection refused").passes(1));
         let garbled = Problem::Garbled("half of it".to_owned());
         assert!(garbled.passes(1) && !garbled.passes(GARBLED));
