@@ -6,8 +6,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use kbo_archive::Error as ArchiveError;
-use kbo_archive::chunked::{MAGIC, Record, Records};
-use kbo_archive::repack::{HEAD, Parts, take_apart};
+use kbo_archive::format::chunked::{MAGIC, Record, Records};
+use kbo_archive::format::repack::{HEAD, Parts, take_apart};
 use kbo_core::manifest::{Hashed, Sha256};
 use kbo_core::ports::store::{ArchiveWriter, StoreError, Stored};
 use kbo_core::ports::stream::{ByteSink, ByteSource, CutKey, Query, Response, StreamError};
@@ -208,11 +208,8 @@ fn take(saver: &Saver, name: &Arc<str>, pieces: mpsc::Receiver<Option<Bytes>>) -
         hasher: Some(sha2::Sha256::new()),
         size: 0,
     };
-    let unread = |source| ArchiveError::Stream { doing: "read", source };
-    let unwritten = |error: Error| ArchiveError::Stream {
-        doing: "write",
-        source: error.into(),
-    };
+    let unread = ArchiveError::failed_to_read;
+    let unwritten = |error: Error| ArchiveError::failed_to_write(error.into());
     let mut head = vec![];
     (&mut arriving)
         .take(HEAD.len() as u64)

@@ -1,7 +1,7 @@
 //! Reads and writes `manifest.json`. It is formatted for people too, and every name read from it is checked.
 
 use std::collections::{HashMap, HashSet};
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, BufReader, Read, Write};
 use std::path::Path;
 
@@ -15,7 +15,9 @@ use sha2::Digest;
 
 use super::durable::{format, io};
 use super::verify::sums_findings;
-use crate::{records, regular};
+use crate::disk::hash::HashStream;
+use crate::disk::regular;
+use crate::format::paths;
 
 /// The commit record's file name, and that of the checksums.
 pub(super) use kbo_core::ports::whole::{MANIFEST, SUMS};
@@ -137,7 +139,7 @@ pub(super) fn check(manifest: &Manifest, id: &BackupId) -> Result<(), String> {
         if !owners.insert((&archive.node, archive.dataset)) {
             return Err(format!("two archives hold the {} of {}", archive.dataset, archive.node));
         }
-        records::check_dirs(&archive.dirs).map_err(|error| format!("archive `{name}`: {error}"))?;
+        paths::check_dirs(&archive.dirs).map_err(|error| format!("archive `{name}`: {error}"))?;
         let is_listed = archive.list.is_some_and(|list| list.size <= archive.size);
         if archive.dir_sizes.len() != archive.dirs.len() || (manifest.format > OLDEST_FORMAT && !is_listed) {
             return Err(format!(
@@ -200,32 +202,15 @@ fn from_file<T: DeserializeOwned>(path: &Path) -> Result<Result<Hashed<T>, serde
         let sha256 = Sha256(sha2::Sha256::digest(&text).into());
         return Ok(serde_json::from_slice(&text).map(|document| Hashed { document, sha256 }));
     }
-    let mut hashing = Hashing {
-        file: BufReader::with_capacity(256 * 1024, file),
-        hasher: sha2::Sha256::new(),
-    };
+    let mut hashing = HashStream::new(BufReader::with_capacity(256 * 1024, file));
     match serde_json::from_reader(&mut hashing) {
         Err(error) if error.is_io() => Err(io("read", path)(error.into())),
         Err(error) => Ok(Err(error)),
         Ok(document) => {
             // The parser has checked that only whitespace follows.
-            let sha256 = Sha256(hashing.hasher.finalize().into());
+            let sha256 = hashing.sha256();
             Ok(Ok(Hashed { document, sha256 }))
         }
-    }
-}
-
-/// Hashes the bytes that are read through it.
-struct Hashing {
-    file: BufReader<File>,
-    hasher: sha2::Sha256,
-}
-
-impl Read for Hashing {
-    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
-        let read = self.file.read(bytes)?;
-        self.hasher.update(&bytes[..read]);
-        Ok(read)
     }
 }
 

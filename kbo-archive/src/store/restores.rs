@@ -7,7 +7,7 @@ use kbo_core::hold::Restores;
 use kbo_core::ids::ClusterName;
 use kbo_core::ports::store::StoreError;
 
-use super::durable::{ensure_dir, format, io as failed, replace};
+use super::durable::{ensure_dir, format, io as failed};
 use super::layout::Layout;
 use super::sealed;
 
@@ -20,7 +20,7 @@ pub(super) fn path(layout: &Layout, cluster: &ClusterName) -> PathBuf {
 
 /// Empty if no restore has left anything.
 pub(super) fn read(path: &Path) -> Result<Restores, StoreError> {
-    let text = match crate::regular::read_to_string(path, LONGEST) {
+    let text = match crate::disk::regular::read_to_string(path, LONGEST) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Restores::default()),
         text => text.map_err(failed("read", path))?,
     };
@@ -37,6 +37,5 @@ pub(super) fn write(layout: &Layout, cluster: &ClusterName, restores: &Restores)
     let _alone = layout.hold()?;
     let path = path(layout, cluster);
     ensure_dir(path.parent().unwrap_or(Path::new(".")))?;
-    let text = sealed::seal(restores).map_err(|why| format(&path, why))?;
-    replace(&path, &path.with_extension("json.tmp"), text.as_bytes())
+    sealed::write(&path, &path.with_extension("json.tmp"), restores)
 }

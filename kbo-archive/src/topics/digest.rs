@@ -12,10 +12,10 @@ use sha2::Digest as _;
 
 use super::look::within;
 use super::opened::{Files, Opened, Watch};
-use super::records::{Entry, records};
 use crate::error::Error;
-use crate::rules::segment_file;
-use crate::segment::{CONTROL, HEADER, Header, Keep, Passed, Verifier};
+use crate::kafka::records::{Entry, records};
+use crate::kafka::rules::segment_file;
+use crate::kafka::segment::{CONTROL, HEADER, Header, Keep, RecordBatch, Verifier};
 
 /// A replica, and some of its offsets.
 pub type Excerpt = (Held, Range<i64>);
@@ -60,17 +60,12 @@ impl Digest {
     /// # Errors
     /// [`Error::Damaged`] for a batch that no client could read.
     pub fn add_batches(&mut self, bytes: &[u8]) -> Result<(), Error> {
-        let (mut verifier, mut read) = (Verifier::default().keeping(Keep::All), Ok(()));
-        verifier.feed_each(bytes, &mut |batch| {
-            if read.is_ok() {
-                read = self.add(&batch);
-            }
-        });
-        read?;
+        let mut verifier = Verifier::default().keeping(Keep::All);
+        verifier.try_feed(bytes, |batch| self.add(batch))?;
         verifier.finish().map_or(Ok(()), |damage| Err(Error::Damaged(damage)))
     }
 
-    fn add(&mut self, batch: &Passed<'_>) -> Result<(), Error> {
+    fn add(&mut self, batch: &RecordBatch<'_>) -> Result<(), Error> {
         let header = <&[u8; HEADER]>::try_from(batch.header).ok().map(Header::parse);
         // A compressed message of the old formats does not tell its first offset.
         if batch.last < self.offsets.start || header.is_some() && batch.first >= self.offsets.end {
@@ -166,15 +161,12 @@ impl Files for Segments<'_> {
     }
 
     fn content(&mut self, bytes: &[u8]) -> Result<(), Error> {
-        let mut read = Ok(());
-        if let Some((_, numbers, verifier)) = &mut self.segment {
-            verifier.feed_each(bytes, &mut |batch| {
-                if read.is_ok() {
-                    read = numbers.iter().try_for_each(|at| self.digests[*at].add(&batch));
-                }
-            });
-        }
-        read
+        let Some((_, numbers, verifier)) = &mut self.segment else {
+            return Ok(());
+        };
+        verifier.try_feed(bytes, |batch| {
+            numbers.iter().try_for_each(|at| self.digests[*at].add(batch))
+        })
     }
 
     fn end(&mut self) -> Result<(), Error> {
