@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
-use kbo_core::ports::monitor::{Monitor, MonitorEvent};
+use kbo_core::ports::monitor::{LISTENER_DETAILS, Monitor, MonitorEvent, Waiting};
 use kbo_core::text::one_line;
 
 use crate::paint::{self, Span, Tone, fitted, painted};
@@ -202,7 +202,7 @@ impl Monitor for Progress {
             }
             MonitorEvent::Waiting(waiting) => {
                 tracing::info!(text = %waiting, "waiting");
-                self.says(Tone::Faint, format!("   waiting for {}", briefly(&waiting.to_string())));
+                self.says(Tone::Faint, format!("   waiting for {}", briefly(&waiting)));
             }
             MonitorEvent::Answering { node } => {
                 tracing::info!(%node, "answers again");
@@ -225,18 +225,23 @@ impl Monitor for Progress {
 }
 
 /// What is awaited, without the addresses that were tried. With -v the log shows those.
-fn briefly(waiting: &str) -> &str {
-    let details = if waiting.starts_with("the controllers ") {
-        ":"
-    } else {
-        "Kafka's listener "
-    };
-    let before = waiting.split_once(details).map(|(before, _)| before);
-    before.map_or(waiting, |before| before.trim_end_matches([' ', ':', '(']))
+fn briefly(waiting: &Waiting) -> String {
+    if matches!(waiting, Waiting::Quorum { .. }) {
+        return "the controllers to be operational".to_owned();
+    }
+    let text = waiting.to_string();
+    match text.split_once(LISTENER_DETAILS) {
+        Some((before, _)) => before.trim_end_matches([' ', ':', '(']).to_owned(),
+        None => text,
+    }
 }
 
 #[test]
 fn a_waiting_line_has_no_addresses() {
-    let line = "b1 to be ready: it has loaded 3 partitions (Kafka's listener IN at a:1: connection refused; b:1: connection refused)";
-    assert_eq!(briefly(line), "b1 to be ready: it has loaded 3 partitions");
+    let why = "it has loaded 3 partitions (Kafka's listener IN at a:1: connection refused; b:1: connection refused)";
+    let (node, why) = ("b1".parse().unwrap(), why.to_owned());
+    assert_eq!(
+        briefly(&Waiting::Broker { node, why }),
+        "b1 to be ready: it has loaded 3 partitions"
+    );
 }

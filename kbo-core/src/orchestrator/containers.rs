@@ -340,13 +340,7 @@ fn compared_with(
 ) -> (Option<Creation>, Option<Finding>) {
     let report = match compared {
         Ok(report) => report,
-        Err(error) => {
-            let refusal = Finding {
-                hint: error.hint.clone(),
-                ..Finding::refusal(&error.message).on(name)
-            };
-            return (None, Some(refusal));
-        }
+        Err(error) => return (None, Some(Finding::of_error(name, error))),
     };
     match report {
         ContainerReport::Missing { has_image: true } => (Some(Creation::New), None),

@@ -114,10 +114,7 @@ impl Orchestrator {
         for (name, setup) in self.setups(&recipes).await {
             match setup {
                 Ok(setup) => drop(setups.insert(name, setup)),
-                Err(error) if is_chosen(&name) => look.findings.push(Finding {
-                    hint: error.hint,
-                    ..Finding::refusal(error.message).on(&name)
-                }),
+                Err(error) if is_chosen(&name) => look.findings.push(Finding::of_error(&name, &error)),
                 Err(_) => {}
             }
         }

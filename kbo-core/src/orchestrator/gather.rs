@@ -27,7 +27,7 @@ use crate::ports::node::{
     NodeTransport, PartitionState,
 };
 use crate::ports::store::{Listed, StoreError};
-use crate::preflight::{Degraded, Finding, Input, Purpose, broken_partitions, judge};
+use crate::preflight::{Degraded, Finding, FindingKind, Input, Purpose, broken_partitions, judge};
 use crate::report::chain;
 
 /// State of the cluster.
@@ -108,13 +108,8 @@ pub(super) struct Look {
 impl Look {
     /// Replaces the hint of the refusals that a node's container, or its network, does not exist.
     pub(super) fn hint_if_gone(&mut self, node: &NodeName, hint: &str) {
-        for finding in self
-            .findings
-            .iter_mut()
-            .filter(|finding| finding.node.as_ref() == Some(node))
-        {
-            let says = |words: &str| finding.message.contains(words);
-            if says("no container") || (says("network") && says("not found")) {
+        for finding in &mut self.findings {
+            if finding.kind == FindingKind::NoContainer && finding.node.as_ref() == Some(node) {
                 finding.hint = Some(hint.to_owned());
             }
         }

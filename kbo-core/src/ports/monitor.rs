@@ -133,6 +133,9 @@ pub enum Waiting {
     },
 }
 
+/// Begins the addresses in a node's reason why its Kafka does not answer. The wire format has one text for reason and addresses.
+pub const LISTENER_DETAILS: &str = "Kafka's listener ";
+
 impl fmt::Display for Waiting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

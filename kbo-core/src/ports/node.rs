@@ -59,6 +59,19 @@ pub struct NodeError {
     pub message: String,
     /// What to do next.
     pub hint: Option<String>,
+    /// The exact cause, if a caller reacts to it. An agent does not send it, so only errors of this process have one.
+    #[serde(skip)]
+    pub cause: Option<Cause>,
+}
+
+/// Causes of a [`NodeError`] that its kind does not tell apart.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Cause {
+    /// The passphrase does not decrypt the SSH key. Another one may.
+    WrongPassphrase,
+    /// The node is reached through its container, which does not exist.
+    NoContainer,
 }
 
 /// Kinds of failure on a node.
@@ -112,6 +125,7 @@ impl NodeError {
             kind,
             message: message.into(),
             hint: None,
+            cause: None,
         }
     }
 
@@ -128,6 +142,13 @@ impl NodeError {
     pub fn taken(node: &NodeName, run: &RunId, owner: Option<&Owner>) -> Self {
         let text = format!("{node} belongs to a living {}", crate::ports::owner::holder(run, owner));
         Self::new(NodeErrorKind::Taken, text).hint("wait until that run ends, or stop it on the machine where it runs")
+    }
+
+    /// Sets the exact cause.
+    #[must_use]
+    pub fn caused_by(mut self, cause: Cause) -> Self {
+        self.cause = Some(cause);
+        self
     }
 
     /// Sets what to do next, replacing any earlier hint.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Judge, Purpose, Severity};
+use super::{Finding, FindingKind, Judge, Purpose, Severity};
 use crate::ids::{ClusterId, NodeName};
 use crate::inventory::{Dataset, Node};
 use crate::text::quoted;
@@ -102,20 +102,21 @@ impl Judge<'_> {
             } => Severity::Warning,
             _ => Severity::Refusal,
         };
+        let foreign = |severity, but: String| {
+            let finding = Finding::new(severity, format!("belongs to the cluster {id}, but {but}"));
+            finding.on(&node.name).of_kind(FindingKind::OtherCluster)
+        };
         if let Some((other, earlier)) = first
             && other != id
         {
-            let text = format!("belongs to the cluster {id}, but {} to {other}", earlier.name);
-            self.find(severity, Some(node), text, None);
+            self.findings
+                .push(foreign(severity, format!("{} to {other}", earlier.name)));
         } else if let Some(configured) = self.input.cluster_id
             && configured != id
         {
-            self.find(
-                severity,
-                Some(node),
-                format!("belongs to the cluster {id}, but kbo.toml names {configured}"),
-                Some("correct cluster.id in kbo.toml, or the node's host".to_owned()),
-            );
+            let finding = foreign(severity, format!("kbo.toml names {configured}"));
+            self.findings
+                .push(finding.hint("correct cluster.id in kbo.toml, or the node's host"));
         }
         if let Purpose::Restore {
             cluster_id: Some(backup),
@@ -124,11 +125,8 @@ impl Judge<'_> {
         } = self.input.purpose
             && backup != id
         {
-            self.refuse(
-                Some(node),
-                format!("belongs to the cluster {id}, but the backup is of {backup}"),
-                Some("--other-cluster restores it anyway".to_owned()),
-            );
+            let finding = foreign(Severity::Refusal, format!("the backup is of {backup}"));
+            self.findings.push(finding.hint("--other-cluster restores it anyway"));
         }
     }
 

@@ -241,6 +241,7 @@ fn removed_when_stopped(node: &Node, facts: &NodeFacts) -> Option<Finding> {
             Severity::Warning
         },
         is_of_clients: false,
+        kind: super::FindingKind::Other,
         node: Some(node.name.clone()),
         message: match lost {
             Some(dir) => format!("{message}, and the volume with {dir} in it"),

@@ -35,7 +35,7 @@ use crate::ids::{ClusterId, NodeName, RunId};
 use crate::inventory::{Cluster, Dataset, Node};
 use crate::machine::Mode;
 use crate::manifest::NodeRecord;
-use crate::ports::node::{BrokerState, DirFacts, NodeError, NodeFacts, Owner, PartitionState};
+use crate::ports::node::{BrokerState, Cause, DirFacts, NodeError, NodeFacts, Owner, PartitionState};
 use crate::ports::store::Space;
 
 /// Whether a finding refuses the run. Ordered from the least to the most severe.
@@ -48,6 +48,20 @@ pub enum Severity {
     Warning,
     /// The run is refused.
     Refusal,
+}
+
+/// What a finding is about, for callers that react to it. Its message may change between versions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum FindingKind {
+    /// The node's container, or a network of it, does not exist.
+    NoContainer,
+    /// The node's container is stopped, and the run does not start it.
+    StaysDown,
+    /// The node has another cluster id than its peers, kbo.toml or the backup.
+    OtherCluster,
+    /// Nothing but people reacts to it.
+    Other,
 }
 
 /// A result of preflight.
@@ -67,6 +81,9 @@ pub struct Finding {
     /// Whether it ends when the clients of a topic stop.
     #[serde(skip)]
     pub is_of_clients: bool,
+    /// What it is about. `--json` does not show it.
+    #[serde(skip)]
+    pub kind: FindingKind,
 }
 
 impl Finding {
@@ -77,6 +94,7 @@ impl Finding {
             message: message.into(),
             hint: None,
             is_of_clients: false,
+            kind: FindingKind::Other,
         }
     }
 
@@ -107,6 +125,22 @@ impl Finding {
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
+    }
+
+    pub(crate) fn of_kind(self, kind: FindingKind) -> Self {
+        Self { kind, ..self }
+    }
+
+    /// The refusal because a request to a node has failed.
+    pub(crate) fn of_error(node: &NodeName, error: &NodeError) -> Self {
+        // These are the engine's words. It has no code for a missing network.
+        let lacks_network = error.message.contains("network") && error.message.contains("not found");
+        let mut finding = Self::refusal(&error.message).on(node);
+        finding.hint.clone_from(&error.hint);
+        if lacks_network || error.cause == Some(Cause::NoContainer) {
+            finding.kind = FindingKind::NoContainer;
+        }
+        finding
     }
 
     /// Marks it as one that ends when the clients of a topic stop.
@@ -230,7 +264,7 @@ pub fn judge(input: &Input<'_>) -> Vec<Finding> {
     for node in input.cluster.start_order() {
         match input.facts.get(&node.name) {
             Some(Ok(facts)) => judge.node(node, facts),
-            Some(Err(error)) => judge.refuse(Some(node), error.message.clone(), error.hint.clone()),
+            Some(Err(error)) => judge.findings.push(Finding::of_error(&node.name, error)),
             None => judge.refuse(Some(node), "was not examined".to_owned(), None),
         }
     }
@@ -265,11 +299,9 @@ struct Judge<'a> {
 impl Judge<'_> {
     fn find(&mut self, severity: Severity, node: Option<&Node>, message: String, hint: Option<String>) {
         self.findings.push(Finding {
-            severity,
             node: node.map(|node| node.name.clone()),
-            message,
             hint,
-            is_of_clients: false,
+            ..Finding::new(severity, message)
         });
     }
 

@@ -3,7 +3,7 @@
 use jiff::SignedDuration;
 
 use super::log_dirs::is_same;
-use super::{Judge, Purpose};
+use super::{Finding, FindingKind, Judge, Purpose};
 use crate::container::copied_once;
 use crate::ids::RunId;
 use crate::inventory::{Dataset, Node};
@@ -21,19 +21,20 @@ impl Judge<'_> {
     pub(super) fn node(&mut self, node: &Node, facts: &NodeFacts) {
         self.owners(node, facts);
         if let Err(error) = &facts.engine {
-            self.refuse(Some(node), error.message.clone(), error.hint.clone());
+            self.findings.push(Finding::of_error(&node.name, error));
             return;
         }
         match &facts.container {
-            Err(error) => self.refuse(Some(node), error.message.clone(), error.hint.clone()),
+            Err(error) => self.findings.push(Finding::of_error(&node.name, error)),
             Ok(None) if matches!(self.input.purpose, Purpose::Containers | Purpose::Format) => {}
             // Its unit creates it again.
             Ok(None) if node.unit.is_some() && !self.backs_up_data() => {}
-            Ok(None) => self.refuse(
-                Some(node),
-                format!("the engine has no container named {}", node.container),
-                Some("create it with `kbo run`, or correct `container` of this node in kbo.toml".to_owned()),
-            ),
+            Ok(None) => {
+                let finding = Finding::refusal(format!("the engine has no container named {}", node.container))
+                    .hint("create it with `kbo run`, or correct `container` of this node in kbo.toml");
+                self.findings
+                    .push(finding.on(&node.name).of_kind(FindingKind::NoContainer));
+            }
             Ok(Some(container)) => self.container(node, container, facts),
         }
         self.keepers(node, facts);
@@ -91,11 +92,9 @@ impl Judge<'_> {
                     Purpose::Power | Purpose::Containers | Purpose::Format
                 ) =>
             {
-                self.warn(
-                    Some(node),
-                    format!("the container {} is stopped and stays down", node.container),
-                    None,
-                );
+                let finding = Finding::warning(format!("the container {} is stopped and stays down", node.container));
+                self.findings
+                    .push(finding.on(&node.name).of_kind(FindingKind::StaysDown));
             }
             // The checks for an instant backup report this.
             ContainerState::Restarting if self.mode() == Some(Mode::Instant) => {}
