@@ -236,6 +236,36 @@ impl Cluster {
     pub fn node(&self, name: &NodeName) -> Option<&Node> {
         self.nodes.iter().find(|node| &node.name == name)
     }
+
+    /// The nodes that are controllers, in start order.
+    pub(crate) fn controllers(&self) -> Vec<&Node> {
+        self.select(|node| node.role.is_controller())
+    }
+
+    /// The nodes that are brokers, in start order.
+    pub(crate) fn brokers(&self) -> Vec<&Node> {
+        self.select(|node| node.role.is_broker())
+    }
+
+    /// The nodes with these names, or all if there are no names, in start order.
+    pub(crate) fn chosen(&self, names: &[NodeName]) -> Vec<&Node> {
+        self.select(|node| names.is_empty() || names.contains(&node.name))
+    }
+
+    /// The nodes that match, in start order.
+    pub(crate) fn select(&self, matches: impl Fn(&Node) -> bool) -> Vec<&Node> {
+        self.start_order().iter().filter(|node| matches(node)).collect()
+    }
+
+    /// The number of controllers that a quorum needs.
+    pub(crate) fn majority(&self) -> usize {
+        self.controllers().len() / 2 + 1
+    }
+
+    /// Whether the controllers that match suffice for a quorum.
+    pub(crate) fn has_majority(&self, matches: impl Fn(&Node) -> bool) -> bool {
+        self.select(|node| node.role.is_controller() && matches(node)).len() >= self.majority()
+    }
 }
 
 fn ordered(mut nodes: Vec<Node>, order: &[String]) -> Result<Vec<Node>, InvalidCluster> {

@@ -10,8 +10,8 @@ use crate::belonging::Identity;
 use crate::ids::BackupId;
 use crate::inventory::Dataset;
 use crate::manifest::{BackupKind, Manifest};
-use crate::orchestrator::condition;
 use crate::ports::store::{Listed, Place};
+use crate::retention::condition;
 
 /// The ids by which a cluster's data are recognised later. They are the controllers', whose metadata log defines what the
 /// cluster holds.

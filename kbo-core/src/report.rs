@@ -5,12 +5,12 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::finding::Finding;
 use crate::hold::Hold;
 use crate::ids::{BackupId, NodeName, RunId};
-use crate::kept::Kept;
 use crate::machine::{Operation, Phase};
 use crate::manifest::BackupKind;
-use crate::preflight::Finding;
+use crate::replaced::Kept;
 use crate::rotation::Rotation;
 use crate::served::Served;
 use crate::text::human;
@@ -108,6 +108,17 @@ impl Report {
         let told = |bytes| format!("{} stored of", human(bytes));
         self.verdict = self.verdict.replacen(&told(self.stored_bytes), &told(bytes), 1);
         self.stored_bytes = bytes;
+    }
+}
+
+impl Failure {
+    pub(crate) fn new(step: &str, node: Option<&NodeName>, message: String, hint: Option<String>) -> Self {
+        Self {
+            step: step.to_owned(),
+            node: node.cloned(),
+            message,
+            hint,
+        }
     }
 }
 

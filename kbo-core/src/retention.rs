@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::BackupId;
 use crate::manifest::BackupKind;
-use crate::ports::store::Place;
+use crate::ports::store::{Listed, Place};
 
 /// Retention of one kind of backup. A backup stays if any of these rules keeps it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -438,6 +438,20 @@ fn by_number(
 /// Whole days from `from` to `to`; negative if `to` is earlier.
 fn days_between(from: Timestamp, to: Timestamp) -> i64 {
     to.duration_since(from).as_secs().div_euclid(24 * 3600)
+}
+
+/// Condition of a backup according to its manifest, the presence of its archives, and the record of its health.
+pub fn condition(listed: &Listed) -> Condition {
+    let Ok(manifest) = &listed.manifest else {
+        return Condition::Incomplete;
+    };
+    match listed.missing {
+        Some(_) => Condition::Incomplete,
+        None if listed.health.of_bytes().is_some() => Condition::Incomplete,
+        None if !manifest.source_damage().is_empty() || !listed.health.faults().is_empty() => Condition::Damaged,
+        None if manifest.is_unclean() => Condition::Unclean,
+        None => Condition::Good,
+    }
 }
 
 #[cfg(test)]

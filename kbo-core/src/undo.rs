@@ -201,9 +201,7 @@ pub fn undo_steps(entries: &[Entry], cluster: &Cluster) -> Vec<Step> {
             let is_before = stops_controller && !node.role.is_controller() && history.stopped.contains(&node.name);
             is_on_new(node) || is_before && may_be_up(node)
         });
-        steps.extend(started.map(|node| Step::Stop {
-            node: node.name.clone(),
-        }));
+        steps.extend(started.map(|node| Step::stop(&node.name)));
         let swapped = history
             .swapped
             .iter()

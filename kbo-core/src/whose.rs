@@ -3,6 +3,21 @@
 //! The answer comes from the run's journal and the container's current state. If somebody else started the container
 //! after this run had stopped it, and it is down again, that was not this run's doing. The same holds if it ended after
 //! the run had seen it ready. A start by the node's agent, under the run's lease, counts as a start by the run.
+//!
+//! The container's id and the engine's `StartedAt` tell one run of a container from the next ([`Incarnation`]). The journal records
+//! them for each stop, start and new container.
+//!
+//! An agent that has started a container waits until its Kafka serves, ten minutes at most, and leaves a note. Whoever undoes the run
+//! journals that note ([`Entry::StartedAlone`]), so the undo still depends on the journal alone. If the container is down again:
+//!
+//! | Its `StartedAt` | Seen ready by the agent | Counts as |
+//! |---|---|---|
+//! | as in the note | no | down because of kbo: it is started |
+//! | as in the note | yes | stopped by somebody else: left down and reported |
+//! | different | either | started and stopped by somebody else: left down and reported |
+//!
+//! An engine that dies after its node was ready cannot be told from an operator's `docker stop`. A stop between the agent's start and
+//! the first answer of Kafka counts as a failed start.
 
 use jiff::{SignedDuration, Timestamp};
 
@@ -37,23 +52,39 @@ pub enum Whose {
     Theirs(String),
 }
 
-/// What the journal says about one container.
+/// How far the run has got with stopping a container.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum StopState {
+    #[default]
+    NotRequested,
+    /// The request is in the journal, but not its result.
+    InDoubt,
+    /// The stop has a result, or a start has followed it.
+    Over,
+}
+
+/// What has come of the run's latest start of a container. The request for a stop resets it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum StartState {
+    #[default]
+    NotStarted,
+    /// It was started, and no wait for it has ended yet.
+    Booting,
+    /// It failed to become ready.
+    Failed,
+    /// It was seen ready. A wait that fails later does not change that.
+    Ready,
+}
+
+/// What the journal says about one container. The flags hold in any state of its stop and its start.
 #[derive(Debug, Clone, Default)]
 struct Trail {
     /// The container as the run last saw it.
     mark: Option<ContainerNow>,
-    /// The run has stopped it, or was about to.
-    stopped: bool,
-    /// A stop was requested, but its result is not in the journal.
-    stopping: bool,
-    /// The run has started it again after stopping it.
-    started: bool,
+    stop: StopState,
+    start: StartState,
     /// A start was requested, but its result is not in the journal.
     starting: bool,
-    /// It was seen ready since that start.
-    ready: bool,
-    /// It failed to become ready after that start.
-    stayed_down: bool,
     /// The run has replaced the node's data and has not passed its point of no return.
     on_trial: bool,
     /// Another process has taken over to undo the run.
@@ -78,7 +109,7 @@ impl Trail {
             }
             match entry {
                 Entry::Intent { step, container, .. } if step.node() == Some(&node.name) => {
-                    if matches!(step, Step::Stop { .. }) && !trail.stopping {
+                    if matches!(step, Step::Stop { .. }) && trail.stop != StopState::InDoubt {
                         before_stop.clone_from(&trail);
                     }
                     trail.intend(step, container.as_ref());
@@ -89,8 +120,8 @@ impl Trail {
                     outcome,
                     container,
                 } => trail.done(*at, step, *outcome, container.as_ref(), node),
-                Entry::Failed { step, .. } if is_wait_or_start(step, node) => {
-                    trail.stayed_down = trail.started && !trail.ready;
+                Entry::Failed { step, .. } if is_wait_or_start(step, node) && trail.start == StartState::Booting => {
+                    trail.start = StartState::Failed;
                 }
                 Entry::StartedAlone {
                     node: name,
@@ -100,10 +131,11 @@ impl Trail {
                     ..
                 } if *name == node.name => {
                     trail.mark = Some(container.clone());
-                    (trail.started, trail.starting, trail.stopping) = (true, false, false);
+                    trail.end_stop();
+                    trail.starting = false;
                     // The agent waits for the outcome: either it has seen the node ready, or the node failed to become
                     // so.
-                    (trail.ready, trail.stayed_down) = (*ready, !ready);
+                    trail.start = if *ready { StartState::Ready } else { StartState::Failed };
                     trail.on_trial &= on_trial;
                 }
                 Entry::Kept { .. } => trail.on_trial = false,
@@ -137,8 +169,7 @@ impl Trail {
                 if let Some(container) = container {
                     self.mark = Some(container.clone());
                 }
-                (self.stopped, self.stopping) = (true, true);
-                (self.started, self.starting, self.ready, self.stayed_down) = (false, false, false, false);
+                (self.stop, self.start, self.starting) = (StopState::InDoubt, StartState::NotStarted, false);
             }
             Step::Start { .. } => self.starting = true,
             Step::Swap { .. } => self.on_trial = true,
@@ -160,14 +191,14 @@ impl Trail {
         container: Option<&ContainerNow>,
         node: &Node,
     ) {
-        if is_wait_for(step, node) {
-            self.ready = self.started;
+        if is_wait_for(step, node) && self.start != StartState::NotStarted {
+            self.start = StartState::Ready;
         }
         if step.node() != Some(&node.name) {
             return;
         }
         if matches!(step, Step::Stop { .. } | Step::Start { .. }) {
-            self.stopping = false;
+            self.end_stop();
         }
         match (step, outcome) {
             // The container was already down: left that way, or ended since the run last saw it.
@@ -178,18 +209,26 @@ impl Trail {
             }
             // The container was still running when a start was requested, so it is as ready as before.
             (Step::Start { .. }, StepOutcome::Start(StartOutcome::AlreadyRunning))
-                if self.ready && self.is_same_run(container) && !planted::is(Planted::ReadyForgotten) =>
+                if self.start == StartState::Ready
+                    && self.is_same_run(container)
+                    && !planted::is(Planted::ReadyForgotten) =>
             {
                 self.starting = false;
             }
             (Step::Start { .. }, _) => {
-                (self.started, self.starting, self.ready, self.stayed_down) = (true, false, false, false);
+                (self.start, self.starting) = (StartState::Booting, false);
                 self.mark = container.cloned().or(self.mark.take());
                 self.taken_back = false;
             }
             (Step::Create { .. } | Step::TakeBack { .. }, _) => (self.mark, self.replaced) = (container.cloned(), None),
             (Step::SwapBack { .. }, _) => self.on_trial = false,
             _ => {}
+        }
+    }
+
+    fn end_stop(&mut self) {
+        if self.stop == StopState::InDoubt {
+            self.stop = StopState::Over;
         }
     }
 
@@ -203,7 +242,11 @@ impl Trail {
     /// For a container that is down and that nobody else has started: whether it is down because of this run. Until it
     /// has been ready, its end counts as a failed start.
     fn is_failed_start(&self) -> bool {
-        !self.started || self.on_trial || (!self.ready && (!self.taken_over || self.stayed_down))
+        match self.start {
+            StartState::NotStarted | StartState::Failed => true,
+            StartState::Booting => self.on_trial || !self.taken_over,
+            StartState::Ready => self.on_trial,
+        }
     }
 
     /// Decides for a container that is down.
@@ -223,7 +266,7 @@ impl Trail {
             return match (&self.replaced, &now.incarnation) {
                 // Whether it is the old container or the new one, this run has not started it.
                 (Some(old), Some(now)) if !self.taken_back && now.has_run() && !now.is_unstarted_since(old) => {
-                    started_by_another(now)
+                    Whose::Theirs(unrecorded_start(now))
                 }
                 _ => self.by_the_clock(now),
             };
@@ -241,14 +284,15 @@ impl Trail {
             (Some(_), None) => return Whose::Theirs("was removed".to_owned()),
             (_, Some(_)) => return Whose::Theirs("was recreated and not started".to_owned()),
         };
-        let tried = self.started || self.starting;
+        let is_ready = self.start == StartState::Ready;
+        let tried = self.start != StartState::NotStarted || self.starting;
         let is_ours = if now.is_unstarted_since(before) {
             self.is_failed_start()
         } else {
             // The engine may have restarted what this process started.
-            tried && !self.taken_over && (!self.ready || self.on_trial)
+            tried && !self.taken_over && (!is_ready || self.on_trial)
         };
-        let is_unproven = self.taken_over && self.stayed_down && !self.on_trial;
+        let is_unproven = self.taken_over && self.start == StartState::Failed && !self.on_trial;
         match is_ours {
             // It may have been well and waiting for others, and then somebody has stopped it.
             true if is_unproven && lifetime(now).is_some_and(|ran| ran >= COMES_UP) => {
@@ -261,9 +305,7 @@ impl Trail {
             true => Whose::Ours,
             // kbo died before it saw the outcome of the start. A container that ended this soon has most likely failed
             // to start.
-            false
-                if now.is_unstarted_since(before) && !self.ready && lifetime(now).is_some_and(|ran| ran < COMES_UP) =>
-            {
+            false if now.is_unstarted_since(before) && !is_ready && lifetime(now).is_some_and(|ran| ran < COMES_UP) => {
                 Whose::OursPerhaps(format!(
                     "ended at {}, within a minute of being started by this run",
                     now.finished
@@ -272,7 +314,7 @@ impl Trail {
             false if now.is_unstarted_since(before) => {
                 Whose::Theirs(format!("ended at {}, after this run had started it", now.finished))
             }
-            false => started_by_another(now),
+            false => Whose::Theirs(unrecorded_start(now)),
         }
     }
 
@@ -288,10 +330,6 @@ impl Trail {
             _ => Whose::Ours,
         }
     }
-}
-
-fn started_by_another(now: &Incarnation) -> Whose {
-    Whose::Theirs(unrecorded_start(now))
 }
 
 /// Blames nobody: it may have been a restart policy, an undo without a journal, or an agent that died before it could record it.
@@ -336,14 +374,14 @@ pub(crate) fn whose_before_start(entries: &[Entry], node: &Node, now: &Container
 /// Whether the run has stopped the node, or may have, and has not seen it ready since.
 pub(crate) fn is_not_back(entries: &[Entry], node: &Node) -> bool {
     let trail = Trail::of(entries, node);
-    trail.stopped && !trail.ready
+    trail.stop != StopState::NotRequested && trail.start != StartState::Ready
 }
 
 /// Whether the journal lacks the result of a stop of this very container. If the container still runs, the engine may be
 /// stopping it; if it is down, only the node's lease tells whether the stop was this run's.
 pub(crate) fn is_stop_in_doubt(entries: &[Entry], node: &Node, now: &ContainerNow) -> bool {
     let trail = Trail::of(entries, node);
-    trail.stopping && !trail.mark.is_some_and(|mark| is_started_since(&mark, now))
+    trail.stop == StopState::InDoubt && !trail.mark.is_some_and(|mark| is_started_since(&mark, now))
 }
 
 /// The container as the run last saw it.

@@ -4,9 +4,9 @@ use std::path::Path;
 
 use serde_json::Value;
 
+use crate::finding::Finding;
 use crate::inventory::Node;
 use crate::ports::node::ContainerFacts;
-use crate::preflight::Finding;
 use crate::text::quoted;
 
 /// Where Bitnami's image looks for mounted configuration and certificates.

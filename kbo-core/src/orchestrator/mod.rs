@@ -5,41 +5,33 @@
 //! 1. [`Orchestrator::prepare_backup`] and its siblings collect the facts and make the plan.
 //! 2. [`Orchestrator::execute`] carries it out under the cluster's lock, journals every step, and undoes a failed run.
 //!
+//! | Where | What |
+//! |---|---|
+//! | `facts.rs`, `prepare.rs`, `requests.rs` | the look at the cluster, what all plans share, and how nodes are asked |
+//! | `run/` | the execution of any plan; `run/steps.rs` leads from a step to its code |
+//! | `backup/`, `restore/`, `containers/` | the plans and steps of these operations |
+//! | `replaced/` | the point of no return, and the data that a restore has replaced |
+//! | `undo/` | the undo of a failed run, and the recovery of dead ones |
+//! | `window/` | containers that others start or stop during a run |
+//! | `readiness/` | the waits for Kafka |
+//! | `rotation/`, `reformats.rs`, `mounts.rs` | which backups expire, which history they belong to, and which mounts they hold |
+//!
 //! The large entry points return boxed futures. The body of an `async fn` is compiled in each crate that awaits it, so
 //! every test program would compile the whole orchestrator again after each change.
 
-mod aftermath;
+mod backup;
 mod containers;
-mod coordinators;
-mod dead;
-mod execute;
-mod exits;
-mod fence;
-mod formatting;
-mod gated;
-mod gather;
-mod history;
-mod keeping;
-mod kept;
-mod log_dirs;
-mod looks;
+mod facts;
 mod mounts;
-mod others;
-mod outcome;
-mod phases;
 mod prepare;
-mod proof;
 mod readiness;
-mod record;
-mod recover;
-mod refused;
+mod reformats;
+mod replaced;
+mod requests;
+mod restore;
 mod rotation;
 mod run;
-mod serving;
-mod space;
-mod steps;
-mod topics;
-mod undoing;
+mod undo;
 mod window;
 
 use std::collections::BTreeMap;
@@ -57,19 +49,19 @@ use crate::ports::node::{NodeTransport, Owner};
 use crate::ports::store::BackupStore;
 use crate::preflight::Finding;
 
+pub use crate::retention::condition;
 pub use crate::rotation::{Rotation, RotationRequest};
 pub use crate::settings::Settings;
 pub use containers::CreateRequest;
-pub use dead::LeftOnNode;
-pub use formatting::{Formatting, Quorum};
-pub use gather::Facts;
-pub use kept::KeptData;
-pub use proof::note;
-pub use recover::Recovered;
-pub use refused::RefusedJournal;
-pub use rotation::condition;
-pub use serving::{IndexReader, ServingOptions};
-pub use topics::TopicRestoreRequest;
+pub use containers::format::{Formatting, Quorum};
+pub use facts::Facts;
+pub use replaced::KeptData;
+pub use restore::topics::TopicRestoreRequest;
+pub use restore::{IndexReader, ServingOptions};
+pub use rotation::verification::note;
+pub use undo::bad_journals::RefusedJournal;
+pub use undo::dead_runs::LeftOnNode;
+pub use undo::recovery::Recovered;
 
 /// A cluster with its store, and everything needed to work on them.
 pub struct Orchestrator {

@@ -2,24 +2,24 @@
 
 use std::path::{Path, PathBuf};
 
-use super::gather::Look;
+use super::facts::Look;
 use super::{Facts, Orchestrator};
 use crate::container::{copied_once, mounted_at};
 use crate::inventory::{Dataset, Node};
 use crate::manifest::{DirRecord, Manifest};
-use crate::ports::node::{ContainerFacts, NodeFacts, Presence};
+use crate::ports::node::{ContainerFacts, Presence};
 use crate::preflight::Finding;
 
 impl Orchestrator {
     /// The paths in the node's container that Kafka may need, and that no directory of kbo.toml contains.
     pub(super) fn left_out(&self, node: &Node, facts: &Facts) -> Vec<String> {
-        let Some((own, container)) = seen(node, facts) else {
+        let Some((own, container)) = facts.node(&node.name).zip(facts.container(&node.name)) else {
             return vec![];
         };
         let dirs = node.all_dirs();
         // Nodes whose directories are paths in the container are on one engine. One of them backs up what they share.
         let shared = self.cluster.start_order().iter().filter_map(|other| {
-            let (_, container) = seen(other, facts)?;
+            let container = facts.container(&other.name)?;
             let inner = other
                 .dirs(Dataset::Config)
                 .into_iter()
@@ -54,7 +54,7 @@ impl Orchestrator {
             let Some(archive) = backup.archive(name, Dataset::Config) else {
                 continue;
             };
-            let Some(Ok(facts)) = look.facts.nodes.get(name) else {
+            let Some(facts) = look.facts.node(name) else {
                 continue;
             };
             let dirs = node.dirs(Dataset::Config);
@@ -89,7 +89,8 @@ impl Orchestrator {
                         "{name}: {dir} is not empty and stays as it is; --replace-config restores it"
                     ));
                 }
-                let moot = seen(node, &look.facts).and_then(|(_, container)| copied_once(node, container, dir));
+                let container = look.facts.container(name);
+                let moot = container.and_then(|container| copied_once(node, container, dir));
                 look.findings.retain(|finding| Some(finding) != moot.as_ref());
             }
             if only.iter().any(Option::is_some) {
@@ -115,11 +116,6 @@ fn counterpart(held: &DirRecord, all: &[DirRecord], node: &Node) -> Option<usize
     let by_path = node.dirs(Dataset::Config).iter().position(|dir| *dir == held.path);
     let by_path = by_path.filter(|at| all.iter().all(|other| other.name != names[*at]));
     names.iter().position(|name| *name == held.name).or(by_path)
-}
-
-fn seen<'a>(node: &Node, facts: &'a Facts) -> Option<(&'a NodeFacts, &'a ContainerFacts)> {
-    let facts = facts.nodes.get(&node.name)?.as_ref().ok()?;
-    Some((facts, facts.container.as_ref().ok()?.as_ref()?))
 }
 
 /// Where a path of the container is on its machine.

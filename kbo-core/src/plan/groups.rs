@@ -156,7 +156,7 @@ impl Plan {
         }
         let combined = cluster.stop_order().filter(|node| node.role == Role::Combined);
         let (up, down): (Vec<&Node>, Vec<&Node>) = combined.partition(|node| was_up(prior, node));
-        let stopping = up.into_iter().filter(|node| self.stops(node));
+        let stopping = up.into_iter().filter(|node| self.stops(&node.name));
         let last = stopping.skip(spare_voters(cluster, prior)).chain(down);
         let last: BTreeSet<NodeName> = last.map(|node| node.name.clone()).collect();
         match last.len() {
@@ -165,25 +165,14 @@ impl Plan {
         }
     }
 
-    fn stops(&self, node: &Node) -> bool {
-        self.steps()
-            .any(|step| matches!(step, Step::Stop { node: name } if *name == node.name))
-    }
-
-    fn starts(&self, node: &Node) -> bool {
-        self.steps()
-            .any(|step| matches!(step, Step::Start { node: name } if *name == node.name))
-    }
-
     /// Puts the nodes that stop and start into groups.
     fn group(&mut self, overlap: &Overlap, cluster: &Cluster, prior: &Prior) {
-        let nodes = cluster.start_order().iter();
-        let nodes: Vec<&Node> = nodes.filter(|node| self.stops(node) || self.starts(node)).collect();
+        let nodes = cluster.select(|node| self.stops(&node.name) || self.starts(&node.name));
         let spare = spare_voters(cluster, prior);
         let (mut groups, mut is_held_up) = (vec![], false);
         for alike in nodes.chunk_by(|one, next| one.role == next.role) {
             // Alone, one of the last voters would look for a quorum for minutes.
-            let stopping = alike.iter().enumerate().filter(|(_, node)| self.stops(node));
+            let stopping = alike.iter().enumerate().filter(|(_, node)| self.stops(&node.name));
             let last: Vec<usize> = match alike[0].role {
                 Role::Combined => stopping.rev().skip(spare).map(|(at, _)| at).collect(),
                 Role::Controller | Role::Broker => vec![],

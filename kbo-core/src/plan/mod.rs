@@ -2,6 +2,9 @@
 //!
 //! `runbook.rs` has the phases of every operation in order. The other modules select the nodes and make the other
 //! decisions.
+//!
+//! A run may do less than its plan: before it removes something it checks again, and keeps whatever has changed since. It never does
+//! more to nodes or backups, except for its undo. The plan does not list the upkeep of the store: its creation, upgrade and permissions.
 
 mod containers;
 mod groups;
@@ -23,10 +26,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{BackupId, NodeName, RunId};
 use crate::inventory::{Cluster, Dataset, Node};
-use crate::kept::Kept;
 use crate::machine::{Operation, Phase};
 use crate::manifest::BackupKind;
 use crate::ports::node::{ContainerState, NodeFacts};
+use crate::replaced::Kept;
 use crate::rotation::PlannedRotation;
 use runbook::Work;
 
@@ -237,15 +240,8 @@ impl Plan {
 
     /// Whether the data that a restore replaces are kept beside the new ones.
     pub fn keeps_previous(&self) -> bool {
-        self.steps().any(|step| {
-            matches!(
-                step,
-                Step::Clean {
-                    keep_previous: true,
-                    ..
-                }
-            )
-        })
+        let keeps = |step: &Step| matches!(step, Step::Clean { keep_previous, .. } if *keep_previous);
+        self.steps().any(keeps)
     }
 
     /// The run whose replaced data this plan restores.
@@ -254,6 +250,27 @@ impl Plan {
             Step::Swap { previous_of, .. } => previous_of.as_ref(),
             _ => None,
         })
+    }
+
+    pub(crate) fn has(&self, step: &Step) -> bool {
+        self.steps().any(|planned| planned == step)
+    }
+
+    pub(crate) fn starts(&self, node: &NodeName) -> bool {
+        self.has(&Step::start(node))
+    }
+
+    pub(crate) fn stops(&self, node: &NodeName) -> bool {
+        self.has(&Step::stop(node))
+    }
+
+    /// The datasets that the plan replaces on a node.
+    pub(crate) fn swapped_datasets(&self, name: &NodeName) -> Vec<Dataset> {
+        let of_node = |step: &Step| match step {
+            Step::Swap { node, datasets, .. } if node == name => Some(datasets.clone()),
+            _ => None,
+        };
+        self.steps().filter_map(of_node).flatten().collect()
     }
 
     /// Whether the plan stops any node.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Plan, PlannedPhase, Step};
+use super::{Plan, PlannedPhase, PlannedTopics, Step, TopicTask};
 use crate::ids::{NodeName, RunId};
 use crate::inventory::{Cluster, Dataset, Node};
 use crate::machine::{Operation, Phase};
@@ -22,7 +22,7 @@ impl Plan {
             // Freeze all nodes at one instant, take what has changed since, and thaw them.
             (Phase::Freezing, vec![Step::Fence]),
             // Stop the brokers, last to first, then the controllers. The cluster is down from here on.
-            (Phase::Stopping, work.stop()),
+            (Phase::Stopping, [work.prepare_topics(), work.stop()].concat()),
             // Make sure that every node has stopped cleanly.
             (Phase::Proving, work.prove()),
             // Take the snapshots: hardlinks, in milliseconds.
@@ -73,6 +73,8 @@ pub(super) struct Work<'a> {
     pub(super) formatted: BTreeSet<NodeName>,
     /// Work folders that are removed in the end, and what becomes of replaced data there.
     pub(super) cleaned: BTreeMap<NodeName, Replaced>,
+    /// For a restore of single topics: the nodes stage their partitions, and tasks around the window change Kafka's metadata.
+    pub(super) topics: Option<&'a PlannedTopics>,
 }
 
 /// What happens to the replaced data of a node.
@@ -112,6 +114,7 @@ impl<'a> Work<'a> {
             removed: BTreeSet::new(),
             formatted: BTreeSet::new(),
             cleaned: BTreeMap::new(),
+            topics: None,
         }
     }
 
@@ -131,15 +134,30 @@ impl<'a> Work<'a> {
     }
 
     fn stage(&self) -> Vec<Step> {
-        let staged = self.each_filled(&self.staged);
-        let of_node = |(node, datasets): (NodeName, Vec<Dataset>)| {
-            let datasets = datasets.into_iter();
-            datasets.map(move |dataset| Step::Stage {
-                node: node.clone(),
-                dataset,
-            })
-        };
-        staged.flat_map(of_node).collect()
+        let mut steps = vec![];
+        for (name, datasets) in self.each(&self.staged) {
+            for &dataset in datasets {
+                let node = name.clone();
+                steps.push(Step::Stage { node, dataset });
+            }
+        }
+        for name in self.swapped.keys() {
+            let partitions = self.topics.iter().flat_map(|topics| topics.staged_on(name));
+            for from in BTreeSet::from_iter(partitions.map(|(from, _)| from.clone())) {
+                let node = name.clone();
+                steps.push(Step::StagePartitions { node, from });
+            }
+        }
+        steps
+    }
+
+    /// Kafka creates a topic only while its brokers run, and knows a partition only by the id that it gave it.
+    fn prepare_topics(&self) -> Vec<Step> {
+        let Some(topics) = self.topics else { return vec![] };
+        let mut steps = vec![TopicTask::Check.into()];
+        steps.extend(topics.setting_aside().into_iter().map(|node| Step::SetAside { node }));
+        steps.push(TopicTask::Prepare.into());
+        steps
     }
 
     fn format(&self) -> Vec<Step> {
@@ -163,10 +181,7 @@ impl<'a> Work<'a> {
             false => self.cluster.stop_order().collect(),
         };
         let stopped = order.into_iter().filter(|node| self.stopped.contains(&node.name));
-        let stop = |node: &Node| Step::Stop {
-            node: node.name.clone(),
-        };
-        stopped.map(stop).collect()
+        stopped.map(|node| Step::stop(&node.name)).collect()
     }
 
     fn prove(&self) -> Vec<Step> {
@@ -209,25 +224,28 @@ impl<'a> Work<'a> {
     }
 
     fn roll(&self) -> Vec<Step> {
-        let nodes = self.cluster.start_order().iter();
-        nodes
-            .filter(|node| self.rolled.contains(&node.name))
-            .flat_map(roll)
-            .collect()
+        let rolled = self.cluster.select(|node| self.rolled.contains(&node.name));
+        rolled.into_iter().flat_map(roll).collect()
     }
 
     fn start(&self) -> Vec<Step> {
-        starts(self.cluster, |node| self.started.contains(&node.name))
+        let mut steps = starts(self.cluster, |node| self.started.contains(&node.name));
+        // The last step before the point of no return.
+        steps.extend(self.topics.map(|_| Step::from(TopicTask::Verify)));
+        steps
     }
 
     fn settle(&self) -> Vec<Step> {
         let waits = |step: &Step| matches!(step, Step::AwaitBroker { .. });
-        self.start()
-            .iter()
-            .any(waits)
-            .then_some(Step::AwaitIsr)
-            .into_iter()
-            .collect()
+        let task =
+            |task: TopicTask, is_due: fn(&PlannedTopics) -> bool| self.topics.is_some_and(is_due).then(|| task.into());
+        let steps = [
+            task(TopicTask::Configure, |_| true),
+            self.start().iter().any(waits).then_some(Step::AwaitIsr),
+            task(TopicTask::Commit, |topics| !topics.groups.is_empty()),
+            task(TopicTask::DropAside, |topics| !topics.setting_aside().is_empty()),
+        ];
+        steps.into_iter().flatten().collect()
     }
 
     fn archive(&self) -> Vec<Step> {
@@ -262,17 +280,12 @@ fn clean(node: NodeName, replaced: Replaced) -> Step {
 
 /// Steps that start nodes in order. Each start is followed by the necessary wait.
 pub(crate) fn starts(cluster: &Cluster, wanted: impl Fn(&Node) -> bool) -> Vec<Step> {
-    let start = |node: &&Node| Step::Start {
-        node: node.name.clone(),
-    };
+    let start = |node: &&Node| Step::start(&node.name);
     let wait = |node: &&Node| Step::AwaitBroker {
         node: node.name.clone(),
     };
-    let (controllers, brokers): (Vec<&Node>, Vec<&Node>) = cluster
-        .start_order()
-        .iter()
-        .filter(|node| wanted(node))
-        .partition(|node| node.role.is_controller());
+    let wanted = cluster.select(wanted).into_iter();
+    let (controllers, brokers): (Vec<&Node>, Vec<&Node>) = wanted.partition(|node| node.role.is_controller());
     let mut steps: Vec<Step> = controllers.iter().map(start).collect();
     if planted::is(Planted::BrokersFirst) {
         steps.splice(0..0, brokers.iter().map(start));

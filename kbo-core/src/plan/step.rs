@@ -88,6 +88,14 @@ pub enum Step {
 }
 
 impl Step {
+    pub(crate) fn start(node: &NodeName) -> Self {
+        Self::Start { node: node.clone() }
+    }
+
+    pub(crate) fn stop(node: &NodeName) -> Self {
+        Self::Stop { node: node.clone() }
+    }
+
     /// The node that the step acts on; `None` if it concerns the whole cluster.
     pub fn node(&self) -> Option<&NodeName> {
         match self {

@@ -16,7 +16,7 @@ use super::runbook::{self, Replaced, Work};
 use super::{Plan, Prior, Step, was_up};
 use crate::ids::{NodeName, RunId};
 use crate::inventory::{Cluster, Dataset};
-use crate::machine::{Operation, Phase};
+use crate::machine::Operation;
 use crate::ports::topics::{PartitionName, Shape, StagedPartition};
 use crate::text::human;
 use crate::topics::Committed;
@@ -156,6 +156,11 @@ impl PlannedTopics {
         held.map(|(partition, _)| partition).collect()
     }
 
+    /// The size of the partitions that a node gets.
+    pub(crate) fn bytes_on(&self, node: &NodeName) -> u64 {
+        self.staged_on(node).iter().map(|(_, partition)| partition.bytes).sum()
+    }
+
     /// The nodes that hold a replica of a topic that the run deletes.
     pub(crate) fn setting_aside(&self) -> BTreeSet<NodeName> {
         let deleted = self
@@ -205,57 +210,36 @@ impl Plan {
     /// Plans a restore of single topics.
     pub(crate) fn restore_topics(run: RunId, topics: PlannedTopics, cluster: &Cluster, prior: &Prior) -> Self {
         let holders = runbook::nodes(cluster, |node| !topics.staged_on(&node.name).is_empty());
-        let aside = topics.setting_aside();
-        let stage = |node: &NodeName| {
-            let sources: BTreeSet<&NodeName> = topics.staged_on(node).into_iter().map(|(from, _)| from).collect();
-            let step = |from: &NodeName| Step::StagePartitions {
-                node: node.clone(),
-                from: from.clone(),
-            };
-            sources.into_iter().map(step).collect::<Vec<_>>()
-        };
-        let mut plan = Self::swap_partitions(run, &holders, cluster, prior);
-        for planned in plan.phases.iter_mut().filter(|_| !holders.is_empty()) {
-            let steps = &mut planned.steps;
-            match planned.phase {
-                Phase::Staging => steps.extend(holders.iter().flat_map(stage)),
-                // Kafka creates a topic only while its brokers run, and knows a partition only by the id that it gave it.
-                Phase::Stopping => {
-                    let mut before = vec![TopicTask::Check.into()];
-                    before.extend(aside.iter().cloned().map(|node| Step::SetAside { node }));
-                    before.push(TopicTask::Prepare.into());
-                    steps.splice(0..0, before);
-                }
-                // The last step before the point of no return.
-                Phase::Starting => steps.push(TopicTask::Verify.into()),
-                Phase::Settling => {
-                    steps.insert(0, TopicTask::Configure.into());
-                    steps.extend((!topics.groups.is_empty()).then_some(Step::from(TopicTask::Commit)));
-                    steps.extend((!aside.is_empty()).then_some(Step::from(TopicTask::DropAside)));
-                }
-                _ => {}
-            }
+        let mut work = Work::swap_partitions(&holders, cluster, prior);
+        work.topics = Some(&topics).filter(|_| !holders.is_empty());
+        let phases = Self::phases(&work);
+        Self {
+            topics: Some(topics),
+            ..Self::new(run, Operation::Restore, phases)
         }
-        plan.topics = Some(topics);
-        plan
     }
 
-    /// Plans the window in which `holders` swap their staged partitions. They are all down together: a running replica
-    /// would make the others follow it. If they take the quorum with them, all brokers stop.
+    /// Plans the window in which an undo swaps what was set aside into topics that it has created again.
     pub(crate) fn swap_partitions(run: RunId, holders: &BTreeSet<NodeName>, cluster: &Cluster, prior: &Prior) -> Self {
-        let voters = || cluster.start_order().iter().filter(|node| node.role.is_controller());
-        let staying = voters().filter(|node| was_up(prior, node) && !holders.contains(&node.name));
-        let keeps_quorum = staying.count() * 2 > voters().count();
+        let work = Work::swap_partitions(holders, cluster, prior);
+        Self::new(run, Operation::Restore, Self::phases(&work))
+    }
+}
+
+impl<'a> Work<'a> {
+    /// The window in which `holders` swap their staged partitions. They are all down together: a running replica
+    /// would make the others follow it. If they take the quorum with them, all brokers stop.
+    fn swap_partitions(holders: &BTreeSet<NodeName>, cluster: &'a Cluster, prior: &Prior) -> Self {
+        let keeps_quorum = cluster.has_majority(|node| was_up(prior, node) && !holders.contains(&node.name));
         let stopped = runbook::nodes(cluster, |node| {
             holders.contains(&node.name) || !keeps_quorum && node.role.is_broker() && was_up(prior, node)
         });
-        let work = Work {
+        Self {
             swapped: holders.iter().map(|node| (node.clone(), vec![Dataset::Data])).collect(),
             cleaned: holders.iter().map(|node| (node.clone(), Replaced::Deleted)).collect(),
             started: stopped.clone(),
             stopped,
-            ..Work::new(Operation::Restore, cluster)
-        };
-        Self::new(run, Operation::Restore, Self::phases(&work))
+            ..Self::new(Operation::Restore, cluster)
+        }
     }
 }

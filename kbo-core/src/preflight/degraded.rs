@@ -59,8 +59,8 @@ impl Judge<'_> {
                 let mend = format!("start it and let it recover: kbo start {}", node.name);
                 match self.mode() == Some(Mode::Instant) {
                     // Its files are like those of the frozen brokers, and there is no outage to be had for nothing.
-                    true => self.warn(Some(node), message, Some(mend)),
-                    false => self.find(severity, Some(node), message, hint(&mend)),
+                    true => self.warn(Some(node), message).advise(mend),
+                    false => self.find(severity, Some(node), message).hint = hint(&mend),
                 }
             }
             if broken.fenced.contains(&node.name) {
@@ -72,13 +72,13 @@ impl Judge<'_> {
                     "see `docker logs {0}`; wait until it has joined, repair it, or stop it: docker stop {0}",
                     node.container
                 );
-                self.find(severity, Some(node), message, hint(&mend));
+                self.find(severity, Some(node), message).hint = hint(&mend);
             }
             if broken.offline.contains(&node.name) {
                 let message = "its Kafka runs with a log dir offline".to_owned();
                 let mend =
                     "see the broker's log for the directory and the error, repair the disk, and restart the broker";
-                self.find(severity, Some(node), message, hint(mend));
+                self.find(severity, Some(node), message).hint = hint(mend);
             }
         }
         let partitions = self.input.partitions.unwrap_or_default();
@@ -93,7 +93,7 @@ impl Judge<'_> {
                 leaderless.len(),
                 some_of(&leaderless)
             );
-            self.find(severity, None, message, hint("bring back the brokers that hold them"));
+            self.find(severity, None, message).hint = hint("bring back the brokers that hold them");
         }
     }
 }
@@ -103,7 +103,7 @@ pub(crate) fn broken_partitions(input: &Input<'_>) -> Degraded {
     let mut broken = Degraded::default();
     let partitions = input.partitions.unwrap_or_default();
     let mut names = BTreeSet::new();
-    for node in input.cluster.start_order().iter().filter(|node| node.role.is_broker()) {
+    for node in input.cluster.brokers() {
         let Some(Ok(facts)) = input.facts.get(&node.name) else {
             continue;
         };

@@ -29,14 +29,13 @@ impl Judge<'_> {
                 }
                 if let Some(id) = meta.node_id {
                     match seen.get(&id) {
-                        Some((other, its)) if *other != &node.name && container.is_some() && *its == container => self
-                            .refuse(
-                                Some(node),
-                                format!(
-                                    "is the same container as {other}: two nodes in kbo.toml lead to the same container"
-                                ),
-                                Some("correct `host` or `container` of one of them".to_owned()),
-                            ),
+                        Some((other, its)) if *other != &node.name && container.is_some() && *its == container => {
+                            let text = format!(
+                                "is the same container as {other}: two nodes in kbo.toml lead to the same container"
+                            );
+                            let hint = "correct `host` or `container` of one of them";
+                            self.refuse(Some(node), text).advise(hint);
+                        }
                         Some((other, _)) if *other != &node.name => {
                             self.wrong_node(node, format!("has node.id {id}, as {other} has"));
                         }
@@ -55,11 +54,9 @@ impl Judge<'_> {
             && let Some(configured) = self.input.cluster_id
             && backup != configured
         {
-            self.refuse(
-                None,
-                format!("the backup is of the cluster {backup}, kbo.toml names {configured}"),
-                Some("--other-cluster restores it anyway".to_owned()),
-            );
+            let text = format!("the backup is of the cluster {backup}, kbo.toml names {configured}");
+            let hint = "--other-cluster restores it anyway";
+            self.refuse(None, text).advise(hint);
         }
     }
 
@@ -80,17 +77,15 @@ impl Judge<'_> {
         if let [id] = ids.into_iter().collect::<Vec<_>>()[..]
             && id != adopted
         {
-            self.refuse(
-                None,
-                format!(
-                    "the cluster's id is {id}, but the store's backups of this name are of {adopted}: the cluster was reformatted, or these are not its nodes"
-                ),
-                Some(format!(
-                    "if this is intended, `kbo adopt {}` switches to the new id; the backups of {adopted} are kept, and `kbo rotate --cluster-id {}` expires them",
-                    quoted(id.as_str()),
-                    quoted(adopted.as_str())
-                )),
+            let text = format!(
+                "the cluster's id is {id}, but the store's backups of this name are of {adopted}: the cluster was reformatted, or these are not its nodes"
             );
+            let hint = format!(
+                "if this is intended, `kbo adopt {}` switches to the new id; the backups of {adopted} are kept, and `kbo rotate --cluster-id {}` expires them",
+                quoted(id.as_str()),
+                quoted(adopted.as_str())
+            );
+            self.refuse(None, text).advise(hint);
         }
     }
 
@@ -163,6 +158,6 @@ impl Judge<'_> {
             },
             _ => (Severity::Refusal, Some("check the hosts in kbo.toml")),
         };
-        self.find(severity, Some(node), message, hint.map(str::to_owned));
+        self.find(severity, Some(node), message).hint = hint.map(str::to_owned);
     }
 }

@@ -36,7 +36,7 @@ impl Judge<'_> {
                 "cannot tell whether topics allow unclean elections, preallocate segments or use remote storage: {}",
                 error.message
             );
-            self.warn(None, message, error.hint.clone());
+            self.warn(None, message).hint = error.hint.clone();
         }
         let topics = Topics::of(facts);
         self.topics_on_disk(&topics);
@@ -62,7 +62,7 @@ impl Judge<'_> {
             "repair it first (docker logs {0}), or stop it: docker stop {0}",
             node.container
         );
-        self.refuse(Some(node), message, Some(hint));
+        self.refuse(Some(node), message).advise(hint);
     }
 
     fn freezable(&mut self, node: &Node, facts: &NodeFacts) {
@@ -71,7 +71,7 @@ impl Judge<'_> {
                 .hint
                 .as_ref()
                 .map_or_else(|| COLD.to_owned(), |hint| format!("{hint}; {COLD}"));
-            self.refuse(Some(node), error.message.clone(), Some(hint));
+            self.refuse(Some(node), error.message.clone()).advise(hint);
         }
         for dir in data(facts) {
             if let LinkProbe::Fails(why) = &dir.link {
@@ -79,7 +79,7 @@ impl Judge<'_> {
                     "files of {} cannot be hardlinked ({why}), and copying them would take longer than a node can be frozen",
                     dir.path
                 );
-                self.refuse(Some(node), message, Some(COLD.to_owned()));
+                self.refuse(Some(node), message).advise(COLD);
             }
         }
     }
@@ -89,11 +89,11 @@ impl Judge<'_> {
         if setup.preallocates {
             let message =
                 "its Kafka preallocates segments (log.preallocate): their length does not show where the records end";
-            self.refuse(Some(node), message.to_owned(), Some(COLD.to_owned()));
+            self.refuse(Some(node), message).advise(COLD);
         }
         if setup.remote_storage {
             let message = "its Kafka keeps closed segments in remote storage (remote.log.storage.system.enable), which cannot be captured at an instant";
-            self.refuse(Some(node), message.to_owned(), Some(COLD.to_owned()));
+            self.refuse(Some(node), message).advise(COLD);
         }
     }
 
@@ -105,7 +105,7 @@ impl Judge<'_> {
                 "segments are preallocated (preallocate), and their length does not show where the records end: {}",
                 some_of(&preallocated)
             );
-            self.refuse(None, message, Some(COLD.to_owned()));
+            self.refuse(None, message).advise(COLD);
         }
         let remote = topics.with(|setup| setup.remote_storage);
         if !remote.is_empty() {
@@ -113,7 +113,7 @@ impl Judge<'_> {
                 "closed segments are kept in remote storage (remote.storage.enable), which cannot be captured at an instant: {}",
                 some_of(&remote)
             );
-            self.refuse(None, message, Some(COLD.to_owned()));
+            self.refuse(None, message).advise(COLD);
         }
     }
 
@@ -131,19 +131,18 @@ impl Judge<'_> {
         let short: Vec<String> = allowing.iter().filter(is_short).map(ToString::to_string).collect();
         let allowed = format!("unclean.leader.election.enable is on for {}", some_of(&names));
         match short.is_empty() {
-            true => self.warn(
-                None,
-                format!("{allowed}; this does no harm while every replica is in sync"),
-                None,
-            ),
-            false => self.refuse(
-                None,
-                format!(
+            true => {
+                let text = format!("{allowed}; this does no harm while every replica is in sync");
+                self.warn(None, text);
+            }
+            false => {
+                let text = format!(
                     "{allowed}, and replicas are out of sync: after a restore one of them might become leader and lose records ({})",
                     some_of(&short)
-                ),
-                Some(format!("wait until all are in sync, or {COLD}")),
-            ),
+                );
+                let hint = format!("wait until all are in sync, or {COLD}");
+                self.refuse(None, text).advise(hint);
+            }
         }
     }
 
@@ -162,10 +161,10 @@ impl Judge<'_> {
             some_of(&under)
         );
         match self.input.allow_degraded {
-            true => self.find(Severity::Warning, None, message, None),
+            true => _ = self.find(Severity::Warning, None, message),
             false => {
                 let hint = "wait until they are in sync; --allow-degraded backs up the cluster as it is";
-                self.refuse(None, message, Some(hint.to_owned()));
+                self.refuse(None, message).advise(hint);
             }
         }
     }
@@ -177,6 +176,6 @@ impl Judge<'_> {
             "run {run} has frozen the container {} and not thawed it",
             node.container
         );
-        self.refuse(Some(node), message, Some("thaw it: kbo recover".to_owned()));
+        self.refuse(Some(node), message).advise("thaw it: kbo recover");
     }
 }

@@ -8,22 +8,16 @@ use crate::text::some_of;
 impl Judge<'_> {
     pub(super) fn kafka(&mut self) {
         if let (true, Some(Err(why))) = (self.backs_up_data(), self.input.quorum) {
-            self.refuse(
-                None,
-                format!("the controllers are not operational: {why}"),
-                Some(
-                    "a cluster that is stopped in this state may not come up again; repair the quorum first".to_owned(),
-                ),
-            );
+            let text = format!("the controllers are not operational: {why}");
+            let hint = "a cluster that is stopped in this state may not come up again; repair the quorum first";
+            self.refuse(None, text).advise(hint);
         }
         let needs_majority =
             self.backs_up_data() || matches!(self.input.purpose, Purpose::Restore { starts: true, .. });
         if needs_majority && self.runs_without_majority() {
-            self.refuse(
-                None,
-                "it is running, but with too few controllers to become operational again".to_owned(),
-                Some("start the controllers first, or stop everything: kbo start, kbo stop".to_owned()),
-            );
+            let text = "it is running, but with too few controllers to become operational again";
+            let hint = "start the controllers first, or stop everything: kbo start, kbo stop";
+            self.refuse(None, text).advise(hint);
         }
         self.unasked();
         let Some(partitions) = self.input.partitions else {
@@ -40,7 +34,7 @@ impl Judge<'_> {
                 short.len(),
                 some_of(&short)
             );
-            self.warn(None, message, None);
+            self.warn(None, message);
         }
     }
 
@@ -57,22 +51,20 @@ impl Judge<'_> {
                 false => format!("its Kafka cannot be asked whether it is ready: {error}"),
             };
             match is_backup && (!may_answer || self.input.partitions.is_none()) {
-                true => self.refuse(node, message, error.hint.clone()),
-                false => self.warn(node, message, error.hint.clone()),
+                true => self.refuse(node, message).hint = error.hint.clone(),
+                false => self.warn(node, message).hint = error.hint.clone(),
             }
         }
     }
 
     fn runs_without_majority(&self) -> bool {
-        let is_up = |node: &&Node| match self.input.facts.get(&node.name) {
+        let is_up = |node: &Node| match self.input.facts.get(&node.name) {
             Some(Ok(facts)) => {
                 matches!(&facts.container, Ok(Some(container)) if container.state.is_up())
             }
             _ => false,
         };
-        let nodes = self.input.cluster.start_order();
-        let controllers = nodes.iter().filter(|node| node.role.is_controller());
-        let up = controllers.clone().filter(is_up).count();
-        nodes.iter().any(|node| is_up(&node)) && up * 2 <= controllers.count()
+        let cluster = self.input.cluster;
+        cluster.start_order().iter().any(is_up) && !cluster.has_majority(is_up)
     }
 }

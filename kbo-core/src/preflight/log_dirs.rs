@@ -40,11 +40,9 @@ impl Judge<'_> {
             Some(Ok(setup)) => format!("{} does not name log.dirs", setup.source),
             Some(Err(error)) => error.message.clone(),
         };
-        self.warn(
-            Some(node),
-            format!("its Kafka's log.dirs are unknown, so `data` in kbo.toml could not be checked: {unknown}"),
-            Some("set `config` of this node to the directory with Kafka's properties file".to_owned()),
-        );
+        let text = format!("its Kafka's log.dirs are unknown, so `data` in kbo.toml could not be checked: {unknown}");
+        let hint = "set `config` of this node to the directory with Kafka's properties file";
+        self.warn(Some(node), text).advise(hint);
     }
 
     fn compare(&mut self, node: &Node, facts: &NodeFacts, setup: &KafkaSetup) {
@@ -67,36 +65,30 @@ impl Judge<'_> {
         let held = !surplus.is_empty() && surplus.iter().all(|dir| dir.locked);
         if !lacking.is_empty() && held && surplus.len() >= lacking.len() {
             let names: Vec<String> = lacking.iter().map(|(_, dir)| dir.path.clone()).collect();
-            self.warn(
-                Some(node),
-                format!(
-                    "{} names {} as log dirs, but kbo.toml names other directories, on which a running Kafka holds the lock",
-                    setup.source,
-                    some_of(&names)
-                ),
-                Some("compare log.dirs with `data` of this node".to_owned()),
+            let text = format!(
+                "{} names {} as log dirs, but kbo.toml names other directories, on which a running Kafka holds the lock",
+                setup.source,
+                some_of(&names)
             );
+            let hint = "compare log.dirs with `data` of this node";
+            self.warn(Some(node), text).advise(hint);
             return;
         }
         if !lacking.is_empty() {
             self.lacking(node, &lacking);
         }
         for dir in surplus.iter().filter(|_| lacking.is_empty()) {
-            self.warn(
-                Some(node),
-                format!(
-                    "{} is in `data`, but not in log.dirs of its Kafka ({})",
-                    dir.path, setup.source
-                ),
-                Some("remove it from `data` of this node if Kafka no longer uses it".to_owned()),
+            let text = format!(
+                "{} is in `data`, but not in log.dirs of its Kafka ({})",
+                dir.path, setup.source
             );
+            let hint = "remove it from `data` of this node if Kafka no longer uses it";
+            self.warn(Some(node), text).advise(hint);
         }
         let order: Vec<usize> = found[..setup.log_dirs.len()].iter().filter_map(|at| *at).collect();
         if lacking.is_empty() && !order.is_sorted() {
-            self.note(
-                Some(node),
-                "`data` in kbo.toml lists its log dirs in a different order than log.dirs".to_owned(),
-            );
+            let text = "`data` in kbo.toml lists its log dirs in a different order than log.dirs";
+            self.note(Some(node), text);
         }
     }
 
@@ -112,13 +104,10 @@ impl Judge<'_> {
             } else {
                 format!(" ({} in the container)", dir.path)
             };
-            self.refuse(
-                Some(node),
-                format!(
-                    "{key} of its Kafka names {path}{inside}, which is missing from `data` in kbo.toml and would not be backed up"
-                ),
-                None,
+            let text = format!(
+                "{key} of its Kafka names {path}{inside}, which is missing from `data` in kbo.toml and would not be backed up"
             );
+            self.refuse(Some(node), text);
         }
         // One line with all directories.
         let line = format!("set this for the node in kbo.toml: data = {all:?}");
@@ -144,34 +133,27 @@ impl Judge<'_> {
                 if let Some(directory) = directory
                     && let Some((other, earlier)) = seen.insert(directory, (node, dir))
                 {
-                    self.refuse(
-                        Some(node),
-                        format!(
-                            "{} has directory.id {directory}, and so has {} of {}: Kafka does not start with a duplicate id",
-                            dir.path, earlier.path, other.name
-                        ),
-                        Some("one of them is a copy: remove it from log.dirs and `data`".to_owned()),
+                    let text = format!(
+                        "{} has directory.id {directory}, and so has {} of {}: Kafka does not start with a duplicate id",
+                        dir.path, earlier.path, other.name
                     );
+                    let hint = "one of them is a copy: remove it from log.dirs and `data`";
+                    self.refuse(Some(node), text).advise(hint);
                 }
                 if dir.read_only {
-                    self.refuse(
-                        Some(node),
-                        format!(
-                            "the filesystem of {} is mounted read-only: Kafka could not start again",
-                            dir.path
-                        ),
-                        Some("find the reason with dmesg on the node, and mount it read-write".to_owned()),
+                    let text = format!(
+                        "the filesystem of {} is mounted read-only: Kafka could not start again",
+                        dir.path
                     );
+                    let hint = "find the reason with dmesg on the node, and mount it read-write";
+                    self.refuse(Some(node), text).advise(hint);
                 } else if is_up && dir.free < FULL {
-                    self.refuse(
-                        Some(node),
-                        format!(
-                            "the filesystem of {} is full ({} free): Kafka could not start again",
-                            dir.path,
-                            human(dir.free)
-                        ),
-                        Some("make room there".to_owned()),
+                    let text = format!(
+                        "the filesystem of {} is full ({} free): Kafka could not start again",
+                        dir.path,
+                        human(dir.free)
                     );
+                    self.refuse(Some(node), text).advise("make room there");
                 }
             }
         }
@@ -185,11 +167,10 @@ impl Judge<'_> {
             Some(meta) if meta.node_id.is_none() => "has a meta.properties without a readable node.id",
             Some(_) => return,
         };
-        self.refuse(
-            Some(node),
-            format!("{} {what}: Kafka would not accept it on its next start", dir.path),
-            Some("restore the file (cluster.id and node.id as in the other log dirs), or remove the directory from log.dirs".to_owned()),
-        );
+        let text = format!("{} {what}: Kafka would not accept it on its next start", dir.path);
+        let hint =
+            "restore the file (cluster.id and node.id as in the other log dirs), or remove the directory from log.dirs";
+        self.refuse(Some(node), text).advise(hint);
     }
 }
 

@@ -40,7 +40,7 @@ impl Judge<'_> {
                 let hint = format!(
                     "add a [[node]] with node_id = {id} to kbo.toml; if it is gone for good, set retired = [{id}] under [cluster]"
                 );
-                self.find(severity, None, text, Some(hint));
+                self.find(severity, None, text).advise(hint);
             }
         };
         for &id in voters.into_iter().filter(|_| input.voters.is_none()) {
@@ -88,32 +88,30 @@ impl Judge<'_> {
             let holds = held.get(&id).map(Vec::as_slice).unwrap_or_default();
             if is_alive {
                 let retired = if is_retired { ", though retired names it" } else { "" };
-                self.refuse(
-                    None,
-                    format!("the broker {id}{at} is registered and alive{retired}, but not in kbo.toml: its data would not be backed up"),
-                    Some(format!("add a [[node]] with role = \"broker\" and node_id = {id} to kbo.toml")),
+                let text = format!(
+                    "the broker {id}{at} is registered and alive{retired}, but not in kbo.toml: its data would not be backed up"
                 );
+                let hint = format!("add a [[node]] with role = \"broker\" and node_id = {id} to kbo.toml");
+                self.refuse(None, text).advise(hint);
             } else if holds.is_empty() && broker.is_some() {
-                self.warn(
-                    None,
-                    format!("the broker {id}{at} is registered but fenced, holds no replica and is not in kbo.toml"),
-                    Some(format!(
-                        "if it is gone for good: kafka-cluster.sh unregister --bootstrap-server {server} --id {id}"
-                    )),
+                let text =
+                    format!("the broker {id}{at} is registered but fenced, holds no replica and is not in kbo.toml");
+                let hint = format!(
+                    "if it is gone for good: kafka-cluster.sh unregister --bootstrap-server {server} --id {id}"
                 );
+                self.warn(None, text).advise(hint);
             } else if is_retired {
-                self.note(
-                    None,
-                    format!("the retired broker {id} still holds replicas of {}", some_of(holds)),
-                );
+                let text = format!("the retired broker {id} still holds replicas of {}", some_of(holds));
+                self.note(None, text);
             } else {
-                self.refuse(
-                    None,
-                    format!("the broker {id}{at} is not alive and not in kbo.toml, but holds replicas of {}", some_of(holds)),
-                    Some(format!(
-                        "add it to kbo.toml; if it is gone for good, move its replicas away (kafka-reassign-partitions.sh), or set retired = [{id}] under [cluster]"
-                    )),
+                let text = format!(
+                    "the broker {id}{at} is not alive and not in kbo.toml, but holds replicas of {}",
+                    some_of(holds)
                 );
+                let hint = format!(
+                    "add it to kbo.toml; if it is gone for good, move its replicas away (kafka-reassign-partitions.sh), or set retired = [{id}] under [cluster]"
+                );
+                self.refuse(None, text).advise(hint);
             }
         }
     }
@@ -137,7 +135,8 @@ impl Judge<'_> {
                 )
             };
             let hint = (severity != Severity::Note).then_some(hint);
-            self.find(severity, None, format!("the voter {id} of the quorum {state}"), hint);
+            self.find(severity, None, format!("the voter {id} of the quorum {state}"))
+                .hint = hint;
         }
     }
 }

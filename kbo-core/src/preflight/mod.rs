@@ -4,31 +4,31 @@ mod degraded;
 mod identity;
 mod instant;
 mod kafka;
-mod keepers;
-mod kept;
 mod locks;
 mod log_dirs;
 mod members;
 mod nodes;
 mod owners;
+mod replaced;
 mod space;
 mod start_ids;
+mod supervisors;
 mod topics;
 
+pub use crate::finding::{Finding, FindingKind, Severity};
 pub use degraded::Degraded;
 pub(crate) use degraded::{broken_partitions, is_leaderless};
-pub(crate) use keepers::{kept_by_another, lost_with_container};
 pub(crate) use locks::{Unlocked, other_directory};
 pub(crate) use log_dirs::{in_anonymous_volumes, in_tmpfs_volumes};
 pub(crate) use members::retired_partitions;
 pub(crate) use nodes::{CLOCK_SKEW, COPY_RATE};
 pub(crate) use start_ids::replacement_cannot_start;
+pub(crate) use supervisors::{lost_with_container, supervised_by_another};
 pub(crate) use topics::Topics;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
-use serde::Serialize;
 
 use crate::floor::FreeFloor;
 use crate::ids::{ClusterId, NodeName, RunId};
@@ -37,142 +37,6 @@ use crate::machine::Mode;
 use crate::manifest::NodeRecord;
 use crate::ports::node::{BrokerState, Cause, DirFacts, NodeError, NodeFacts, Owner, PartitionState};
 use crate::ports::store::Space;
-
-/// Whether a finding refuses the run. Ordered from the least to the most severe.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Severity {
-    /// For information.
-    Note,
-    /// Worth a look, but the run continues.
-    Warning,
-    /// The run is refused.
-    Refusal,
-}
-
-/// What a finding is about, for callers that react to it. Its message may change between versions.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum FindingKind {
-    /// The node's container, or a network of it, does not exist.
-    NoContainer,
-    /// The node's container is stopped, and the run does not start it.
-    StaysDown,
-    /// The node has another cluster id than its peers, kbo.toml or the backup.
-    OtherCluster,
-    /// Nothing but people reacts to it.
-    Other,
-}
-
-/// A result of preflight.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
-pub struct Finding {
-    /// Whether it refuses the run.
-    pub severity: Severity,
-    /// The node concerned; `None` for the cluster or the store.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub node: Option<NodeName>,
-    /// The problem.
-    pub message: String,
-    /// How to solve it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub hint: Option<String>,
-    /// Whether it ends when the clients of a topic stop.
-    #[serde(skip)]
-    pub is_of_clients: bool,
-    /// What it is about. `--json` does not show it.
-    #[serde(skip)]
-    pub kind: FindingKind,
-}
-
-impl Finding {
-    fn new(severity: Severity, message: impl Into<String>) -> Self {
-        Self {
-            severity,
-            node: None,
-            message: message.into(),
-            hint: None,
-            is_of_clients: false,
-            kind: FindingKind::Other,
-        }
-    }
-
-    /// A reason to refuse the run.
-    pub fn refusal(message: impl Into<String>) -> Self {
-        Self::new(Severity::Refusal, message)
-    }
-
-    /// A problem that does not prevent the run.
-    pub fn warning(message: impl Into<String>) -> Self {
-        Self::new(Severity::Warning, message)
-    }
-
-    /// Something worth knowing before the run.
-    pub fn note(message: impl Into<String>) -> Self {
-        Self::new(Severity::Note, message)
-    }
-
-    /// Names the node concerned.
-    #[must_use]
-    pub fn on(mut self, node: &NodeName) -> Self {
-        self.node = Some(node.clone());
-        self
-    }
-
-    /// Adds what to do about it.
-    #[must_use]
-    pub fn hint(mut self, hint: impl Into<String>) -> Self {
-        self.hint = Some(hint.into());
-        self
-    }
-
-    pub(crate) fn of_kind(self, kind: FindingKind) -> Self {
-        Self { kind, ..self }
-    }
-
-    /// The refusal because a request to a node has failed.
-    pub(crate) fn of_error(node: &NodeName, error: &NodeError) -> Self {
-        // These are the engine's words. It has no code for a missing network.
-        let lacks_network = error.message.contains("network") && error.message.contains("not found");
-        let mut finding = Self::refusal(&error.message).on(node);
-        finding.hint.clone_from(&error.hint);
-        if lacks_network || error.cause == Some(Cause::NoContainer) {
-            finding.kind = FindingKind::NoContainer;
-        }
-        finding
-    }
-
-    /// Marks it as one that ends when the clients of a topic stop.
-    #[must_use]
-    pub(crate) fn of_clients(mut self) -> Self {
-        self.is_of_clients = true;
-        self
-    }
-
-    /// The finding with its severity: `refused: b1: its disk is full`.
-    pub fn weighed(&self) -> String {
-        let weight = match self.severity {
-            Severity::Note => "note",
-            Severity::Warning => "warning",
-            Severity::Refusal => "refused",
-        };
-        format!("{weight}: {self}")
-    }
-}
-
-impl std::fmt::Display for Finding {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        if let Some(node) = &self.node {
-            write!(f, "{node}: ")?;
-        }
-        f.write_str(&self.message)?;
-        match &self.hint {
-            Some(hint) => write!(f, " ({hint})"),
-            None => Ok(()),
-        }
-    }
-}
 
 /// The purpose of the run, on which the checks depend.
 #[derive(Debug, Clone, PartialEq)]
@@ -265,7 +129,7 @@ pub fn judge(input: &Input<'_>) -> Vec<Finding> {
         match input.facts.get(&node.name) {
             Some(Ok(facts)) => judge.node(node, facts),
             Some(Err(error)) => judge.findings.push(Finding::of_error(&node.name, error)),
-            None => judge.refuse(Some(node), "was not examined".to_owned(), None),
+            None => _ = judge.refuse(Some(node), "was not examined"),
         }
     }
     // Log dirs that will be formatted have no identity yet, or lose it.
@@ -277,7 +141,7 @@ pub fn judge(input: &Input<'_>) -> Vec<Finding> {
     judge.degraded();
     judge.kafka();
     judge.instant();
-    judge.kept();
+    judge.replaced();
     judge.node_space();
     judge.store_space();
     judge
@@ -296,25 +160,43 @@ struct Judge<'a> {
     findings: Vec<Finding>,
 }
 
+impl Finding {
+    /// The refusal because a request to a node has failed.
+    pub(crate) fn of_error(node: &NodeName, error: &NodeError) -> Self {
+        // These are the engine's words. It has no code for a missing network.
+        let lacks_network = error.message.contains("network") && error.message.contains("not found");
+        let mut finding = Self::refusal(&error.message).on(node);
+        finding.hint.clone_from(&error.hint);
+        if lacks_network || error.cause == Some(Cause::NoContainer) {
+            finding.kind = FindingKind::NoContainer;
+        }
+        finding
+    }
+
+    /// [`Finding::hint`] for a finding that is in the list already.
+    fn advise(&mut self, hint: impl Into<String>) {
+        self.hint = Some(hint.into());
+    }
+}
+
 impl Judge<'_> {
-    fn find(&mut self, severity: Severity, node: Option<&Node>, message: String, hint: Option<String>) {
-        self.findings.push(Finding {
-            node: node.map(|node| node.name.clone()),
-            hint,
-            ..Finding::new(severity, message)
-        });
+    fn find(&mut self, severity: Severity, node: Option<&Node>, message: impl Into<String>) -> &mut Finding {
+        let at = self.findings.len();
+        self.findings.push(Finding::new(severity, message));
+        self.findings[at].node = node.map(|node| node.name.clone());
+        &mut self.findings[at]
     }
 
-    fn refuse(&mut self, node: Option<&Node>, message: String, hint: Option<String>) {
-        self.find(Severity::Refusal, node, message, hint);
+    fn refuse(&mut self, node: Option<&Node>, message: impl Into<String>) -> &mut Finding {
+        self.find(Severity::Refusal, node, message)
     }
 
-    fn warn(&mut self, node: Option<&Node>, message: String, hint: Option<String>) {
-        self.find(Severity::Warning, node, message, hint);
+    fn warn(&mut self, node: Option<&Node>, message: impl Into<String>) -> &mut Finding {
+        self.find(Severity::Warning, node, message)
     }
 
-    fn note(&mut self, node: Option<&Node>, message: String) {
-        self.find(Severity::Note, node, message, None);
+    fn note(&mut self, node: Option<&Node>, message: impl Into<String>) {
+        self.find(Severity::Note, node, message);
     }
 
     /// Whether the run backs up data. Such a backup must include all data of the cluster.
@@ -336,5 +218,27 @@ impl Judge<'_> {
             Purpose::Backup { datasets, .. } | Purpose::Restore { datasets, .. } => datasets.contains(&dir.dataset),
             Purpose::Power | Purpose::Containers | Purpose::Format | Purpose::Look => true,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ports::node::NodeErrorKind;
+
+    #[test]
+    fn a_missing_container_is_known_by_its_cause_which_is_not_serialised() {
+        let node = "b1".parse().unwrap();
+        let plain = NodeError::new(NodeErrorKind::State, "there is no container b1");
+        let missing = plain.clone().caused_by(Cause::NoContainer);
+        let findings = [&plain, &missing].map(|error| Finding::of_error(&node, error));
+        assert_eq!(
+            [findings[0].kind, findings[1].kind],
+            [FindingKind::Other, FindingKind::NoContainer]
+        );
+        assert_eq!(
+            serde_json::json!([plain, findings[0]]),
+            serde_json::json!([missing, findings[1]])
+        );
     }
 }

@@ -37,18 +37,15 @@ impl Judge<'_> {
             }
             Ok(Some(container)) => self.container(node, container, facts),
         }
-        self.keepers(node, facts);
+        self.supervisors(node, facts);
         self.log_dirs(node, facts);
         self.kafka_version(node, facts);
         self.starts_on_the_backup(node, facts);
         let skew = facts.clock.duration_since(self.input.now).abs();
         if skew > CLOCK_SKEW {
             let message = format!("its clock differs from this machine's by {} s", skew.as_secs());
-            self.warn(
-                Some(node),
-                message,
-                Some("set up time synchronisation there".to_owned()),
-            );
+            let hint = "set up time synchronisation there";
+            self.warn(Some(node), message).advise(hint);
         }
         for dir in &facts.dirs {
             self.dir(node, dir, facts);
@@ -62,14 +59,9 @@ impl Judge<'_> {
             && let Some(record) = nodes.iter().find(|record| record.name == node.name)
             && let Some(backup) = record.kafka_version.as_ref().filter(|backup| *backup != runs)
         {
-            self.warn(
-                Some(node),
-                format!("runs Kafka {runs}, but its backup was made with {backup}"),
-                Some(
-                    "an older Kafka may be unable to start on newer data; if so, kbo puts the previous data back"
-                        .to_owned(),
-                ),
-            );
+            let text = format!("runs Kafka {runs}, but its backup was made with {backup}");
+            let hint = "an older Kafka may be unable to start on newer data; if so, kbo puts the previous data back";
+            self.warn(Some(node), text).advise(hint);
         }
     }
 
@@ -81,11 +73,11 @@ impl Judge<'_> {
                 .extend(dirs.iter().filter_map(|dir| copied_once(node, container, dir)));
         }
         match container.state {
-            ContainerState::Paused => self.refuse(
-                Some(node),
-                format!("the container {} is paused", node.container),
-                Some(format!("unpause it: docker unpause {}", node.container)),
-            ),
+            ContainerState::Paused => {
+                let text = format!("the container {} is paused", node.container);
+                let hint = format!("unpause it: docker unpause {}", node.container);
+                self.refuse(Some(node), text).advise(hint);
+            }
             ContainerState::Stopped
                 if !matches!(
                     self.input.purpose,
@@ -102,24 +94,20 @@ impl Judge<'_> {
             ContainerState::Restarting
                 if self.backs_up_data() && (node.role.is_controller() || !self.input.allow_degraded) =>
             {
-                self.refuse(
-                    Some(node),
-                    format!(
-                        "the container {} keeps restarting: once stopped, it would not come back",
-                        node.container
-                    ),
-                    Some(format!(
-                        "repair it first (docker logs {0}), or stop it: docker stop {0}",
-                        node.container
-                    )),
+                let text = format!(
+                    "the container {} keeps restarting: once stopped, it would not come back",
+                    node.container
                 );
+                let hint = format!(
+                    "repair it first (docker logs {0}), or stop it: docker stop {0}",
+                    node.container
+                );
+                self.refuse(Some(node), text).advise(hint);
             }
             ContainerState::Restarting => {
-                self.warn(
-                    Some(node),
-                    format!("the container {} keeps restarting", node.container),
-                    Some(format!("see: docker logs {}", node.container)),
-                );
+                let text = format!("the container {} keeps restarting", node.container);
+                let hint = format!("see: docker logs {}", node.container);
+                self.warn(Some(node), text).advise(hint);
             }
             _ => {}
         }
@@ -137,14 +125,12 @@ impl Judge<'_> {
             .filter(|dir| dir.dataset == Dataset::Data && !is_mounted(dir))
             .filter(|dir| facts.unmounted().all(|found| found.path != dir.path))
         {
-            self.refuse(
-                Some(node),
-                format!(
-                    "{} is not mounted in container {}: Kafka does not use it",
-                    dir.path, node.container
-                ),
-                Some("set `data` of this node to Kafka's log.dirs".to_owned()),
+            let text = format!(
+                "{} is not mounted in container {}: Kafka does not use it",
+                dir.path, node.container
             );
+            let hint = "set `data` of this node to Kafka's log.dirs";
+            self.refuse(Some(node), text).advise(hint);
         }
     }
 
@@ -153,43 +139,39 @@ impl Judge<'_> {
             return;
         }
         if let Some(resolved) = &dir.resolved {
-            self.note(
-                Some(node),
-                format!("{} leads to {resolved} through symbolic links", dir.path),
-            );
+            let text = format!("{} leads to {resolved} through symbolic links", dir.path);
+            self.note(Some(node), text);
         }
         let is_replaced = matches!(self.input.purpose, Purpose::Restore { .. } | Purpose::Format);
         self.presence(node, dir, is_replaced);
         self.links(node, dir, is_replaced);
         if !dir.with_attributes.is_empty() && (is_replaced || matches!(self.input.purpose, Purpose::Backup { .. })) {
-            self.warn(
-                Some(node),
-                format!("{} has ACLs or extended attributes, which kbo neither backs up nor restores: on {}", dir.path, some_of(&dir.with_attributes)),
-                Some("give Kafka access by owner and mode; `getfattr -R -d -m -` saves them, and `setfattr --restore` sets them again".to_owned()),
+            let text = format!(
+                "{} has ACLs or extended attributes, which kbo neither backs up nor restores: on {}",
+                dir.path,
+                some_of(&dir.with_attributes)
             );
+            let hint = "give Kafka access by owner and mode; `getfattr -R -d -m -` saves them, and `setfattr --restore` sets them again";
+            self.warn(Some(node), text).advise(hint);
         }
         if !is_replaced {
             for unknown in &dir.unknown_dirs {
                 self.unknown_dir(node, dir, unknown, facts);
             }
             for entry in &dir.unsupported {
-                self.refuse(
-                    Some(node),
-                    format!("{}: {entry} cannot be archived", dir.path),
-                    Some("remove it or replace it with a regular file".to_owned()),
-                );
+                let text = format!("{}: {entry} cannot be archived", dir.path);
+                let hint = "remove it or replace it with a regular file";
+                self.refuse(Some(node), text).advise(hint);
             }
         }
         let is_dead = |run: &&RunId| !facts.leases.iter().any(|lease| lease.is_alive && lease.run == **run);
         let orphans = dir.orphans.iter().filter(is_dead).count();
         if orphans > 0 {
-            self.note(
-                Some(node),
-                format!(
-                    "{orphans} work folders of earlier runs beside {} will be removed",
-                    dir.path
-                ),
+            let text = format!(
+                "{orphans} work folders of earlier runs beside {} will be removed",
+                dir.path
             );
+            self.note(Some(node), text);
         }
     }
 
@@ -197,16 +179,15 @@ impl Judge<'_> {
     fn presence(&mut self, node: &Node, dir: &DirFacts, is_replaced: bool) {
         match &dir.error {
             // The directory exists and will be moved away, whatever it contains.
-            Some(error) if is_replaced && dir.file.is_some() => self.warn(
-                Some(node),
-                format!("{} cannot be read, and will be replaced: {error}", dir.path),
-                None,
-            ),
-            Some(error) => self.refuse(Some(node), format!("{}: {error}", dir.path), None),
+            Some(error) if is_replaced && dir.file.is_some() => {
+                let text = format!("{} cannot be read, and will be replaced: {error}", dir.path);
+                self.warn(Some(node), text);
+            }
+            Some(error) => _ = self.refuse(Some(node), format!("{}: {error}", dir.path)),
             None => {}
         }
         match (self.input.purpose, dir.presence) {
-            (_, Presence::NotADirectory) => self.refuse(Some(node), format!("{} is not a directory", dir.path), None),
+            (_, Presence::NotADirectory) => _ = self.refuse(Some(node), format!("{} is not a directory", dir.path)),
             // A directory for plugins may be empty.
             (Purpose::Backup { .. }, Presence::Empty) if node.other_config.values().any(|other| *other == dir.path) => {
             }
@@ -216,23 +197,16 @@ impl Judge<'_> {
                 } else {
                     "is empty"
                 };
-                self.refuse(
-                    Some(node),
-                    format!("{} {what}: a backup would hold nothing of this node", dir.path),
-                    Some(format!(
-                        "check `{}` in kbo.toml, or restore the node first",
-                        dir.dataset
-                    )),
-                );
+                let text = format!("{} {what}: a backup would hold nothing of this node", dir.path);
+                let hint = format!("check `{}` in kbo.toml, or restore the node first", dir.dataset);
+                self.refuse(Some(node), text).advise(hint);
             }
             (Purpose::Restore { .. } | Purpose::Format, Presence::Filled | Presence::Empty) if dir.is_mount_point => {
-                self.note(
-                    Some(node),
-                    format!(
-                        "{} is a mount point: its contents are replaced entry by entry",
-                        dir.path
-                    ),
+                let text = format!(
+                    "{} is a mount point: its contents are replaced entry by entry",
+                    dir.path
                 );
+                self.note(Some(node), text);
             }
             _ => {}
         }
@@ -244,26 +218,18 @@ impl Judge<'_> {
             is_replaced || matches!(self.input.purpose, Purpose::Backup { .. }),
             &dir.link,
         ) {
-            self.refuse(
-                Some(node),
-                format!("{}: there is no place for kbo's work folder: {why}", dir.path),
-                Some(
-                    "the agent must be able to write beside the directory: as root (`become = true`), or with a rootless engine as that engine's user"
-                        .to_owned(),
-                ),
-            );
+            let text = format!("{}: there is no place for kbo's work folder: {why}", dir.path);
+            let hint = "the agent must be able to write beside the directory: as root (`become = true`), or with a rootless engine as that engine's user";
+            self.refuse(Some(node), text).advise(hint);
         }
         if let (Some(Mode::Cold), LinkProbe::Fails(why)) = (self.mode(), &dir.link) {
             let seconds = dir.bytes.div_ceil(COPY_RATE);
-            self.warn(
-                Some(node),
-                format!(
-                    "files of {} cannot be hardlinked ({why}): its snapshot has to copy {}, which makes the window about {seconds} s longer",
-                    dir.path,
-                    human(dir.bytes)
-                ),
-                None,
+            let text = format!(
+                "files of {} cannot be hardlinked ({why}): its snapshot has to copy {}, which makes the window about {seconds} s longer",
+                dir.path,
+                human(dir.bytes)
             );
+            self.warn(Some(node), text);
         }
     }
 }
@@ -283,16 +249,14 @@ impl Judge<'_> {
                 Some(EngineMount::Device(device)) => Some(device),
                 _ => None,
             }) {
-                self.refuse(
-                    Some(node),
-                    format!(
-                        "{} is in a volume ({device}) that the engine mounts only while the container runs: once it is stopped, nothing is there",
-                        dir.path
-                    ),
-                    Some(format!(
-                        "mount {device} on the node itself (/etc/fstab) and give the container that directory, or use transport = \"docker\""
-                    )),
+                let text = format!(
+                    "{} is in a volume ({device}) that the engine mounts only while the container runs: once it is stopped, nothing is there",
+                    dir.path
                 );
+                let hint = format!(
+                    "mount {device} on the node itself (/etc/fstab) and give the container that directory, or use transport = \"docker\""
+                );
+                self.refuse(Some(node), text).advise(hint);
             }
         }
     }
@@ -305,13 +269,11 @@ impl Judge<'_> {
             _ => false,
         };
         if !node.role.is_broker() || (holds_metadata_alone && dir.has_metadata_log) {
-            return self.note(
-                Some(node),
-                format!(
-                    "{} contains the directory {unknown}, which is not Kafka's and will be left out",
-                    dir.path
-                ),
+            let text = format!(
+                "{} contains the directory {unknown}, which is not Kafka's and will be left out",
+                dir.path
             );
+            return self.note(Some(node), text);
         }
         let hint = match unknown {
             "lost+found" => format!(
@@ -320,14 +282,11 @@ impl Judge<'_> {
             ),
             _ => "move it out of the log dir".to_owned(),
         };
-        self.refuse(
-            Some(node),
-            format!(
-                "the log dir {} holds the directory {unknown}, on which Kafka refuses to start",
-                dir.path
-            ),
-            Some(hint),
+        let text = format!(
+            "the log dir {} holds the directory {unknown}, on which Kafka refuses to start",
+            dir.path
         );
+        self.refuse(Some(node), text).advise(hint);
     }
 }
 

@@ -13,17 +13,13 @@ impl Judge<'_> {
                     true => "the node is down for it, or runs on data that may be swapped back",
                     false => "it is working on the node",
                 };
-                self.refuse(
-                    Some(node),
-                    format!("belongs to a living run of another kbo: {}; {what}", lease.holder()),
-                    Some("wait until that run ends, or stop it on the machine where it runs; it uses a different store than this kbo.toml".to_owned()),
-                );
+                let text = format!("belongs to a living run of another kbo: {}; {what}", lease.holder());
+                let hint = "wait until that run ends, or stop it on the machine where it runs; it uses a different store than this kbo.toml";
+                self.refuse(Some(node), text).advise(hint);
             } else if !lease.is_alive && lease.window_open && !ours {
-                self.warn(
-                    Some(node),
-                    format!("a dead run has to be undone on it: {}", lease.holder()),
-                    Some("`kbo recover` or the next run does this first".to_owned()),
-                );
+                let text = format!("a dead run has to be undone on it: {}", lease.holder());
+                let hint = "`kbo recover` or the next run does this first";
+                self.warn(Some(node), text).advise(hint);
             }
         }
     }

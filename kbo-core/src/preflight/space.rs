@@ -80,17 +80,15 @@ impl Judge<'_> {
             0 => String::new(),
             need => format!(", of which the snapshot needs {}", human(need)),
         };
-        self.refuse(
-            Some(node),
-            format!(
-                "{}: {} free of {}{needs}; {} must stay free while archives are made, because files that Kafka deletes stay on the disk as long as the snapshot",
-                dir.path,
-                human(dir.free),
-                human(dir.size),
-                human(least)
-            ),
-            Some(format!("make room there, or lower limits.node_free_floor (now {floor})")),
+        let text = format!(
+            "{}: {} free of {}{needs}; {} must stay free while archives are made, because files that Kafka deletes stay on the disk as long as the snapshot",
+            dir.path,
+            human(dir.free),
+            human(dir.size),
+            human(least)
         );
+        let hint = format!("make room there, or lower limits.node_free_floor (now {floor})");
+        self.refuse(Some(node), text).advise(hint);
         true
     }
 
@@ -124,42 +122,34 @@ impl Judge<'_> {
             let (free, known) = (human(space.free), human(known));
             let text =
                 format!("the repository has {free} free, and this backup may add {known} if it is like the last one");
-            return self.warn(None, text, Some(MAKE_ROOM.to_owned()));
+            return self.warn(None, text).advise(MAKE_ROOM);
         }
         if known > space.free || all <= space.free {
             return self.space(None, "the store", all.min(known.max(space.free)), space, MAKE_ROOM);
         }
-        self.warn(
-            None,
-            format!(
-                "the store has {} free for {} of data, and there is no earlier backup of this kind to estimate the compression: it may not fit",
-                human(space.free),
-                human(all)
-            ),
-            Some("if it does not fit, the backup fails after the cluster is up again".to_owned()),
+        let text = format!(
+            "the store has {} free for {} of data, and there is no earlier backup of this kind to estimate the compression: it may not fit",
+            human(space.free),
+            human(all)
         );
+        let hint = "if it does not fit, the backup fails after the cluster is up again";
+        self.warn(None, text).advise(hint);
     }
 
     fn space(&mut self, node: Option<&Node>, path: &str, need: u64, space: Space, remedy: &str) {
         if need > space.free {
-            self.refuse(
-                node,
-                format!("{path}: needs {}, has {} free", human(need), human(space.free)),
-                Some(remedy.to_owned()),
-            );
+            let text = format!("{path}: needs {}, has {} free", human(need), human(space.free));
+            self.refuse(node, text).advise(remedy);
         } else if (space.free - need).saturating_mul(100)
             < space.size.saturating_mul(u64::from(self.input.warn_free_percent))
         {
-            self.warn(
-                node,
-                format!(
-                    "{path}: {} free of {}, {} % will be left",
-                    human(space.free),
-                    human(space.size),
-                    (space.free - need).saturating_mul(100) / space.size.max(1)
-                ),
-                None,
+            let text = format!(
+                "{path}: {} free of {}, {} % will be left",
+                human(space.free),
+                human(space.size),
+                (space.free - need).saturating_mul(100) / space.size.max(1)
             );
+            self.warn(node, text);
         }
     }
 }

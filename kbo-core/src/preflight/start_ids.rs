@@ -48,7 +48,7 @@ impl Judge<'_> {
         let hint = format!(
             "back up what it holds now, since a new container may not have it; run `kbo stop`, set {needs}, recreate the container without starting it (`docker compose up --no-start`, or `kbo run --recreate --no-start`), restore, and run `kbo start`"
         );
-        self.find(severity, Some(node), text, Some(hint));
+        self.find(severity, Some(node), text).advise(hint);
     }
 }
 

@@ -340,7 +340,7 @@ fn a_plan_stops_only_nodes_that_are_chosen_and_running() {
     prior.insert(chosen[1].clone(), ContainerState::Missing);
     let stopped = |plan: &Plan| {
         assert!(plan.stops_anything());
-        let nodes = cluster.start_order().iter().filter(|node| plan.stops(node));
+        let nodes = cluster.start_order().iter().filter(|node| plan.stops(&node.name));
         nodes.map(|node| node.name.as_str()).collect::<Vec<_>>()
     };
     assert_eq!(stopped(&Plan::rolling(run(), &chosen, &cluster, &prior)), ["b1"]);

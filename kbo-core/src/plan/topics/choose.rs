@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::{FormerTopic, PlannedTopic, PlannedTopics};
+use crate::finding::Finding;
 use crate::ids::NodeName;
 use crate::ports::topics::{PartitionName, Shape, StagedPartition};
-use crate::preflight::Finding;
 use crate::text::some_of;
 use crate::topics::{Committed, Picture, Topic, is_internal};
 

@@ -1,0 +1,119 @@
+//! The manifest of a backup, built from the results of the run.
+
+use std::collections::BTreeMap;
+
+use super::Backup;
+use crate::ids::{ClusterId, NodeName};
+use crate::inventory::Node;
+use crate::journal::StepOutcome;
+use crate::manifest::{BackupKind, CleanStopProof, Consistency, FORMAT, Manifest, NodeRecord};
+use crate::orchestrator::run::{StepError, wrong};
+use crate::plan::Step;
+use crate::preflight::retired_partitions;
+use crate::text::some_of;
+
+impl Backup<'_> {
+    pub(crate) async fn commit(&self) -> Result<StepOutcome, StepError> {
+        let writer = self.writer()?;
+        self.holds_every_broker()?;
+        let manifest = self.manifest()?;
+        writer.commit(&manifest).await?;
+        self.state().committed = true;
+        self.state().archives = manifest.archives;
+        Ok(StepOutcome::Done)
+    }
+
+    /// Checks that the backup includes every broker with data. Preflight has looked earlier, and may not have been able to read
+    /// the metadata log.
+    fn holds_every_broker(&self) -> Result<(), StepError> {
+        let Some(holders) = self.state().holders.clone() else {
+            return Ok(());
+        };
+        let mut known = self.run.node_ids(&self.o.cluster.brokers());
+        known.extend(&self.o.settings.retired);
+        let lacking: Vec<String> = holders.brokers.difference(&known).map(ToString::to_string).collect();
+        let Some(first) = lacking.first() else { return Ok(()) };
+        let text = format!(
+            "the metadata log places partitions on brokers that are not in kbo.toml: {}; their data would not be backed up",
+            some_of(&lacking)
+        );
+        let hint = format!(
+            "add a [[node]] with role = \"broker\" and node_id = {first} to kbo.toml; if it is gone for good, set retired = [{first}] under [cluster]"
+        );
+        Err(wrong(text, hint))
+    }
+
+    fn manifest(&self) -> Result<Manifest, StepError> {
+        let Some((id, kind)) = self.plan.backup.clone() else {
+            return Err(StepError::Other("the plan makes no backup".to_owned()));
+        };
+        let mut state = self.state();
+        // Archives finish in any order. The manifest lists them in the order of the plan.
+        let mut archives = std::mem::take(&mut state.archives);
+        let order: Vec<&Step> = self.plan.steps().collect();
+        archives.sort_by_key(|archive| {
+            order.iter().position(
+                |step| matches!(step, Step::Archive { node, dataset } if *node == archive.node && *dataset == archive.dataset),
+            )
+        });
+        let mut caveats = std::mem::take(&mut state.caveats);
+        let down = self.facts.prior.iter().filter(|(_, state)| !state.is_up());
+        if kind != BackupKind::Config {
+            caveats
+                .extend(down.map(|(name, _)| format!("{name} was stopped before the backup: its data may be older")));
+        }
+        let retired = &self.o.settings.retired;
+        if let (Some(partitions), true) = (&self.facts.partitions, kind != BackupKind::Config) {
+            caveats.extend(retired_partitions(partitions, retired));
+        }
+        let degraded = match kind {
+            BackupKind::Config => vec![],
+            BackupKind::Cluster | BackupKind::Data => [&self.facts.degraded.partitions[..], &state.degraded].concat(),
+        };
+        let nodes = self.o.cluster.start_order().iter();
+        Ok(Manifest {
+            format: FORMAT,
+            id,
+            kind,
+            cluster: self.o.name.clone(),
+            cluster_id: self.seen_cluster_id(),
+            lineage: self.facts.lineage.clone(),
+            kbo_version: self.o.kbo_version.clone(),
+            created: self.plan.run.time(),
+            committed: self.o.clock.now(),
+            window: self.run.results().window,
+            consistency: match &state.fence {
+                Some(proof) => Consistency::Instant(proof.clone()),
+                None => Consistency::Cold,
+            },
+            caveats,
+            damage: Some(state.damage.clone()),
+            degraded,
+            holds: self.facts.serving.holds.clone(),
+            nodes: nodes.map(|node| self.node_record(node, &state.proofs)).collect(),
+            archives,
+        })
+    }
+
+    /// The cluster id reported by the nodes, else the one in kbo.toml.
+    pub(super) fn seen_cluster_id(&self) -> Option<ClusterId> {
+        self.facts.cluster_id().or_else(|| self.o.cluster_id.clone())
+    }
+
+    fn node_record(&self, node: &Node, proofs: &BTreeMap<NodeName, CleanStopProof>) -> NodeRecord {
+        let facts = self.facts.node(&node.name);
+        let container = self.facts.container(&node.name);
+        NodeRecord {
+            name: node.name.clone(),
+            role: node.role,
+            node_id: self.facts.node_id(&node.name),
+            container: container.map(|container| container.definition.clone()),
+            kafka_version: facts.and_then(|facts| facts.kafka_version.clone()),
+            clean_stop: proofs.get(&node.name).cloned(),
+            left_out: self.o.left_out(node, self.facts),
+            degraded: proofs
+                .get(&node.name)
+                .is_some_and(|proof| self.is_degraded(&node.name, proof)),
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! The preflight and the plan of a backup.
+
+use crate::belonging::Identity;
+use crate::ids::{BackupId, RunId};
+use crate::inventory::Dataset;
+use crate::manifest::BackupKind;
+use crate::orchestrator::facts::Journals;
+use crate::orchestrator::{BackupRequest, Facts, Orchestrator, Prepared};
+use crate::plan::{Mode, Plan};
+use crate::ports::node::{DirFacts, LinkProbe};
+use crate::ports::store::{Listed, Place};
+use crate::preflight::{COPY_RATE, Purpose};
+use crate::retention::{Candidate, Condition};
+use crate::rotation::{PlannedRotation, RotationRequest};
+use crate::text::some_of;
+
+impl Orchestrator {
+    /// Runs the preflight of a backup and plans it. No node is stopped yet.
+    pub async fn prepare_backup(&self, request: BackupRequest) -> Prepared {
+        let datasets = request.kind.datasets().to_vec();
+        let mode = (request.kind != BackupKind::Config).then_some(self.settings.mode);
+        // The cluster's identity is in `meta.properties`, so data directories are examined even for a backup of
+        // configuration alone.
+        let looked_at = [Dataset::Config, Dataset::Data];
+        let looked_at: &[Dataset] = if mode.is_some() { &datasets } else { &looked_at };
+        let purpose = Purpose::Backup {
+            datasets: datasets.clone(),
+            mode,
+        };
+        let mut look = self.look(&purpose, looked_at).await;
+        look.findings.extend(self.not_backed_up(&look.facts));
+        let now = self.clock.now();
+        let (run, id) = (RunId::at(now), BackupId::at(now));
+        let mut plan = match mode {
+            Some(Mode::Instant) => Plan::instant(run, id, request.kind, &self.cluster),
+            Some(Mode::Cold) | None => Plan::backup(run, id, request.kind, &self.cluster, &look.facts.prior),
+        };
+        if mode == Some(Mode::Cold) {
+            plan.notes.extend(copied_window(&look.facts));
+        }
+        self.prepared(plan, look)
+    }
+
+    /// What the rotation at the end of a backup would delete now; `None` if the store could not be read.
+    pub(crate) fn rotation_after(
+        &self,
+        plan: &Plan,
+        facts: &Facts,
+        backups: Option<&(Vec<Listed>, Identity)>,
+        journals: &Journals,
+    ) -> Option<PlannedRotation> {
+        let policies = self.settings.retention.as_ref()?;
+        let (id, kind) = plan.backup.clone()?;
+        let ((listed, identity), used) = (backups?, journals.backups.as_ref()?);
+        let request = RotationRequest {
+            of_this_run: Some(id.clone()),
+            spared: facts.spared.clone(),
+            ..RotationRequest::default()
+        };
+        let mut candidates = self.candidates(listed, identity.clone(), used, &request);
+        candidates.push(Candidate {
+            created: Some(id.time()),
+            id,
+            kind,
+            pinned: false,
+            condition: Condition::Good,
+            in_use: false,
+            place: match self.settings.has_repository {
+                true => Place::Repository { added: None },
+                false => Place::Store,
+            },
+            undeletable: false,
+            unreadable: false,
+        });
+        Some(self.judged(policies, &candidates, identity, &request).into())
+    }
+}
+
+/// Additional downtime if files have to be copied because they cannot be hardlinked. Nodes copy at the same time, so
+/// the slowest counts.
+fn copied_window(facts: &Facts) -> Option<String> {
+    let copied = |dirs: &[DirFacts]| -> u64 {
+        let copied = dirs.iter().filter(|dir| matches!(dir.link, LinkProbe::Fails(_)));
+        copied.map(|dir| dir.bytes).sum()
+    };
+    let by_node = facts.reached().map(|(name, facts)| (name, copied(&facts.dirs)));
+    let (names, bytes): (Vec<String>, Vec<u64>) = by_node
+        .filter(|(_, bytes)| *bytes > 0)
+        .map(|(name, bytes)| (name.to_string(), bytes))
+        .unzip();
+    let most = bytes.into_iter().max()?;
+    Some(format!(
+        "snapshots on {} are copied instead of linked: the cluster is down about {} s longer",
+        some_of(&names),
+        most.div_ceil(COPY_RATE)
+    ))
+}

@@ -1,0 +1,205 @@
+//! The steps of a backup on a node: proof of the stop, snapshot, archives, and the removal of the snapshot.
+
+use std::collections::BTreeSet;
+
+use futures_util::future::join_all;
+
+use super::Backup;
+use crate::ids::NodeName;
+use crate::inventory::Dataset;
+use crate::journal::StepOutcome;
+use crate::machine::{Operation, Phase};
+use crate::manifest::ArchiveRecord;
+use crate::orchestrator::run::{Halt, StepError, wrong};
+use crate::plan::{PlannedPhase, Step};
+use crate::planted::{self, Planted};
+use crate::ports::node::{ArchiveRequest, CleanStopProof, NodeError, NodeErrorKind, SnapshotRequest};
+use crate::ports::store::BackupWriter;
+use crate::report::chain;
+use crate::text::some_of;
+
+impl Backup<'_> {
+    pub(crate) async fn prove_clean(&self, name: &NodeName) -> Result<StepOutcome, StepError> {
+        let proof = self.o.transport(name)?.prove_clean().await?;
+        if let Some(dir) = proof.dirs.iter().find(|dir| dir.locked) {
+            let message = format!(
+                "a process still holds Kafka's lock on {}: the container is not Kafka's only one",
+                dir.path
+            );
+            return Err(wrong(message, "find it with `fuser -v` on the .lock file"));
+        }
+        if !proof.clean {
+            let dirs: Vec<String> = proof
+                .dirs
+                .iter()
+                .filter(|dir| !dir.marker)
+                .map(|dir| dir.path.clone())
+                .collect();
+            let what = if dirs.is_empty() {
+                "its log dirs have different broker epochs".to_owned()
+            } else {
+                some_of(&dirs)
+            };
+            let message = format!("{name} did not stop cleanly: no proof of a clean shutdown for {what}");
+            if self.is_degraded(name, &proof) {
+                let known = format!("{message}; it was degraded before the backup");
+                self.run.warn(known.clone());
+                let mut state = self.state();
+                state.caveats.push(known);
+                state.accepted.insert(name.clone());
+                state.proofs.insert(name.clone(), proof);
+                return Ok(StepOutcome::Done);
+            }
+            if !self.o.settings.allow_unclean {
+                let container = self.o.cluster.node(name).map_or(name.as_str(), |node| &node.container);
+                let hint = format!(
+                    "`docker logs {container}` shows why: after an error of a disk, make room or repair it; if the shutdown was cut short, raise engine.stop_timeout_seconds; or accept it with --allow-unclean"
+                );
+                return Err(wrong(message, hint));
+            }
+            self.run.warn(message.clone());
+            self.state().caveats.push(message);
+        }
+        self.state().proofs.insert(name.clone(), proof);
+        Ok(StepOutcome::Done)
+    }
+
+    /// Whether the lack of proof was known before the stop and accepted. Either the broker was dead, or one of its log
+    /// dirs was offline while the others prove a clean stop.
+    pub(super) fn is_degraded(&self, name: &NodeName, proof: &CleanStopProof) -> bool {
+        let degraded = &self.facts.degraded;
+        let epochs: BTreeSet<i64> = proof.dirs.iter().filter_map(|dir| dir.broker_epoch).collect();
+        let others_are_clean = proof.dirs.iter().any(|dir| dir.marker) && epochs.len() <= 1;
+        self.o.settings.allow_degraded
+            && !proof.clean
+            && (degraded.dead.contains(name)
+                || degraded.fenced.contains(name)
+                || (degraded.offline.contains(name) && others_are_clean))
+    }
+
+    pub(crate) async fn snapshot(&self, node: &NodeName, datasets: &[Dataset]) -> Result<(), StepError> {
+        let request = SnapshotRequest {
+            run: self.run.id().clone(),
+            datasets: datasets.to_vec(),
+        };
+        let taken = self.o.transport(node)?.snapshot(&request).await;
+        let taken = taken.map_err(StepError::from);
+        let report = self.run.window().unless_started_by_another(node, taken).await?;
+        for warning in &report.warnings {
+            self.run.warn(format!("{node}: {warning}"));
+        }
+        self.state().snapshots.insert(node.clone(), report);
+        Ok(())
+    }
+
+    /// Makes the archives, unless a node's disk becomes too full to keep its snapshot. In that case all snapshots are
+    /// removed at once, starting with that node's, and the undo does the rest.
+    pub(crate) async fn archive_watched(&self, planned: &PlannedPhase) -> Result<(), Halt> {
+        self.share_lock().await;
+        self.run.watched(planned).await
+    }
+
+    /// The cluster is running, and nothing more will be stopped or replaced. Backups of configuration need not wait for
+    /// hours of archiving.
+    async fn share_lock(&self) {
+        if let (Some(lock), Operation::ColdBackup | Operation::InstantBackup) = (self.run.lock, self.plan.operation)
+            && let Err(error) = lock.share().await
+        {
+            tracing::warn!(
+                "backups of configuration have to wait until this run ends: {}",
+                chain(&error)
+            );
+        }
+    }
+
+    pub(crate) async fn archive(&self, node: &NodeName, dataset: Dataset) -> Result<StepOutcome, StepError> {
+        let name = ArchiveRecord::file_name(node, dataset);
+        let file = self.writer()?.create(&name).await?;
+        let mut sink = self.run.gate(file);
+        let settings = &self.o.settings;
+        let request = ArchiveRequest {
+            run: self.plan.run.clone(),
+            dataset,
+            level: settings.level,
+            threads: settings.threads,
+        };
+        let sent = self.o.transport(node)?.archive(&request, &mut sink).await;
+        let report = sink.blame(sent)?;
+        let stored = sink.file.finish().await?;
+        if (stored.size, stored.sha256) != (report.size, report.sha256) {
+            let message = format!(
+                "{name}: {node} sent {} bytes with SHA-256 {}, the store received {} with {}",
+                report.size, report.sha256, stored.size, stored.sha256
+            );
+            return Err(NodeError::new(NodeErrorKind::Damaged, message)
+                .hint("run the backup again")
+                .into());
+        }
+        self.state().add_archive(node, dataset, report);
+        Ok(StepOutcome::Done)
+    }
+
+    pub(super) fn writer(&self) -> Result<&dyn BackupWriter, StepError> {
+        self.run
+            .writer
+            .as_deref()
+            .ok_or_else(|| StepError::Other("the plan makes no backup".to_owned()))
+    }
+
+    /// Removes the snapshot of a node whose archives are durable. If this fails, it is tried again after the commit,
+    /// and only then reported.
+    pub(crate) async fn unpin_archived(&self, step: &Step) {
+        if self.run.step(step).await.is_err()
+            && let Some(failure) = self.run.withdrawn(step)
+        {
+            tracing::warn!("{failure}");
+        }
+    }
+
+    /// The cleaning steps that remain after a backup is committed.
+    pub(crate) fn still_pinned(&self) -> PlannedPhase {
+        let unpinned = &self.state().unpinned;
+        let is_left = |step: &&Step| {
+            matches!(step, Step::Clean { .. }) && step.node().is_some_and(|node| !unpinned.contains(node))
+        };
+        PlannedPhase {
+            phase: Phase::Cleaning,
+            steps: self.plan.steps().filter(is_left).cloned().collect(),
+        }
+    }
+
+    /// Removes the snapshots, first on the node without space, then on all others at once. Failures are reported, and
+    /// the undo tries again.
+    pub(crate) async fn unpin(&self, first: &NodeName) {
+        let steps = self.plan.steps();
+        let cleans: Vec<&Step> = steps.filter(|step| matches!(step, Step::Clean { .. })).collect();
+        for step in cleans.iter().filter(|step| step.node() == Some(first)) {
+            let _ = self.run.step(step).await;
+        }
+        let others = cleans.iter().filter(|step| step.node() != Some(first));
+        join_all(others.map(|step| self.run.step(step))).await;
+    }
+
+    /// Removes the unfinished backup.
+    pub(crate) async fn abandon(&self) -> Result<(), StepError> {
+        match &self.run.writer {
+            _ if planted::is(Planted::UnfinishedStay) => {}
+            Some(writer) => writer.abandon().await?,
+            None => drop(self.o.store.sweep().await?),
+        }
+        Ok(())
+    }
+
+    /// Removes a backup without archives, which the undo does not know about.
+    pub(crate) async fn abandon_unfinished(&self) {
+        let committed = self.state().committed;
+        if let (Some(writer), false) = (&self.run.writer, committed || planted::is(Planted::UnfinishedStay))
+            && let Err(error) = writer.abandon().await
+        {
+            tracing::warn!(
+                "the unfinished backup stays until the next run removes it: {}",
+                chain(&error)
+            );
+        }
+    }
+}

@@ -1,0 +1,452 @@
+//! Examines the whole cluster: facts of every node, the quorum and the partitions. Changes nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::BoxFuture;
+use futures_util::{StreamExt, stream};
+use jiff::{SignedDuration, Timestamp};
+
+use super::Orchestrator;
+use super::backup::fence::REST;
+use super::readiness::is_near;
+use super::restore::ServingFacts;
+use super::rotation::backups_of;
+use crate::belonging::Identity;
+use crate::ids::{BackupId, ClusterId, NodeName, RunId};
+use crate::inventory::{Dataset, Node, Role};
+use crate::lineage::Lineage;
+use crate::machine::Phase;
+use crate::manifest::Manifest;
+use crate::plan::{Mode, Prior};
+use crate::ports::changes::Changes;
+use crate::ports::journal::Journal;
+use crate::ports::monitor::MonitorEvent;
+use crate::ports::node::{
+    BrokerState, ContainerFacts, ContainerReport, FactsRequest, KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind,
+    NodeFacts, PartitionState,
+};
+use crate::ports::store::{Listed, StoreError};
+use crate::preflight::{Degraded, Finding, FindingKind, Input, Purpose, broken_partitions, judge};
+use crate::report::chain;
+
+/// State of the cluster.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Facts {
+    /// Facts of each node, or the error that prevented them.
+    pub nodes: BTreeMap<NodeName, Result<NodeFacts, NodeError>>,
+    /// Time by the centre's clock when the facts were collected.
+    pub looked_at: Timestamp,
+    /// State of every container.
+    pub prior: Prior,
+    /// Whether the metadata quorum is operational, with the reason if not; `None` if no controller runs.
+    pub quorum: Option<Result<(), String>>,
+    /// All partitions, if a running broker reported them.
+    pub partitions: Option<Vec<PartitionState>>,
+    /// Parts of the cluster that are already degraded.
+    pub degraded: Degraded,
+    /// For a run that creates containers: how the existing ones differ from kbo.toml.
+    pub comparisons: BTreeMap<NodeName, ContainerReport>,
+    /// The manifest of the backup that is restored.
+    pub source: Option<Manifest>,
+    /// How the restored files differ from that backup, if they are for a copy of its cluster.
+    pub changes: BTreeMap<(NodeName, Dataset), Changes>,
+    pub(crate) serving: ServingFacts,
+    /// Whether the run starts nodes on data that an earlier run has just restored. It then fails like a restore if Kafka does
+    /// not use them.
+    pub starts_restored: bool,
+    /// For a backup of data: the history that they belong to.
+    pub(super) lineage: Option<Lineage>,
+    /// For a backup: the backups that its rotation keeps because of a reformat.
+    pub(super) spared: BTreeSet<BackupId>,
+}
+
+impl Facts {
+    /// Facts with only the container states that a dead run had found. No node is asked.
+    pub(super) fn of_dead_run(prior: Prior, now: Timestamp) -> Self {
+        Self {
+            nodes: BTreeMap::new(),
+            looked_at: now,
+            prior,
+            quorum: None,
+            partitions: None,
+            degraded: Degraded::default(),
+            comparisons: BTreeMap::new(),
+            source: None,
+            changes: BTreeMap::new(),
+            serving: ServingFacts::default(),
+            starts_restored: false,
+            lineage: None,
+            spared: BTreeSet::new(),
+        }
+    }
+
+    /// The cluster id in the nodes' `meta.properties`; `None` if no node has reported one.
+    pub fn cluster_id(&self) -> Option<ClusterId> {
+        let dirs = self.reached().flat_map(|(_, facts)| &facts.dirs);
+        let mut metas = dirs.filter_map(|dir| dir.meta.as_ref());
+        metas.find_map(|meta| meta.cluster_id.clone())
+    }
+
+    /// The facts of a node; `None` if it was not reached.
+    pub(super) fn node(&self, name: &NodeName) -> Option<&NodeFacts> {
+        self.nodes.get(name)?.as_ref().ok()
+    }
+
+    /// The container of a node; `None` if it is missing, or could not be inspected.
+    pub(super) fn container(&self, name: &NodeName) -> Option<&ContainerFacts> {
+        self.node(name)?.container.as_ref().ok()?.as_ref()
+    }
+
+    /// The `node.id` in a node's `meta.properties`.
+    pub(super) fn node_id(&self, name: &NodeName) -> Option<i32> {
+        self.node(name)?.dirs.iter().find_map(|dir| dir.meta.as_ref()?.node_id)
+    }
+
+    /// Whether the node's container was up before the run.
+    pub(super) fn was_up(&self, name: &NodeName) -> bool {
+        self.prior.get(name).is_some_and(|state| state.is_up())
+    }
+
+    /// The facts of the nodes that were reached.
+    pub(super) fn reached(&self) -> impl Iterator<Item = (&NodeName, &NodeFacts)> {
+        let nodes = self.nodes.iter();
+        nodes.filter_map(|(name, facts)| Some((name, facts.as_ref().ok()?)))
+    }
+}
+
+/// The input of a plan: facts, the findings against the run, and what else the plan needs.
+pub(crate) struct Look {
+    pub(super) facts: Facts,
+    pub(super) findings: Vec<Finding>,
+    pub(super) journals: Journals,
+    /// The store's backups; listed only for a new backup.
+    pub(super) backups: Option<(Vec<Listed>, Identity)>,
+}
+
+impl Look {
+    /// Replaces the hint of the refusals that a node's container, or its network, does not exist.
+    pub(super) fn hint_if_gone(&mut self, node: &NodeName, hint: &str) {
+        for finding in &mut self.findings {
+            if finding.kind == FindingKind::NoContainer && finding.node.as_ref() == Some(node) {
+                finding.hint = Some(hint.to_owned());
+            }
+        }
+    }
+}
+
+/// Runs whose journals are open.
+#[derive(Default)]
+pub(crate) struct Journals {
+    /// Dead runs, oldest first.
+    pub(super) dead: Vec<RunId>,
+    pub(super) alive: Vec<RunId>,
+    /// The backups that they make or restore; `None` if that cannot be read.
+    pub(super) backups: Option<BTreeSet<BackupId>>,
+}
+
+/// The state of Kafka, as its running nodes report it.
+struct Kafka<'a> {
+    quorum: Option<Result<(), String>>,
+    partitions: Option<Vec<PartitionState>>,
+    /// Brokers that cannot be asked, and why.
+    unasked: BTreeMap<NodeName, NodeError>,
+    controllers: Vec<&'a Node>,
+    brokers: Vec<&'a Node>,
+}
+
+impl Orchestrator {
+    /// Collects the facts that `purpose` needs, and runs preflight on them.
+    pub(super) fn look<'a>(&'a self, purpose: &'a Purpose, datasets: &'a [Dataset]) -> BoxFuture<'a, Look> {
+        Box::pin(async move {
+            self.monitor.event(MonitorEvent::Phase(Phase::Preflight));
+            // Brokers that start at once are a risk for some topics, whose settings only come with a look at the data.
+            let for_topics = self.settings.overlap.nodes > 1 && matches!(purpose, Purpose::Power | Purpose::Containers);
+            let (mut nodes, now) = self
+                .nodes_now(if for_topics { &[Dataset::Data] } else { datasets })
+                .await;
+            if for_topics {
+                nodes.values_mut().flatten().for_each(|facts| facts.dirs.clear());
+            }
+            let known: BTreeMap<NodeName, NodeFacts> = nodes
+                .iter()
+                .filter_map(|(name, facts)| Some((name.clone(), facts.as_ref().ok()?.clone())))
+                .collect();
+            let prior = crate::plan::prior_of(&known);
+            let kafka = self.kafka_now(&prior).await;
+            let store = self.store.space().await.ok().flatten();
+            let past = match purpose {
+                Purpose::Backup { datasets, .. } => self.past(datasets).await,
+                _ => Past::default(),
+            };
+            // Membership of the cluster only matters for a backup of data.
+            let (registered, voters) = match purpose {
+                Purpose::Backup { mode: Some(_), .. } => (
+                    self.registered(&kafka.brokers).await,
+                    self.voters(&kafka.controllers).await,
+                ),
+                _ => (None, None),
+            };
+            let asker = self.owner_for(String::new()).await;
+            let journals = self.journals_now(past.backups.is_some()).await;
+            let input = Input {
+                cluster: &self.cluster,
+                cluster_id: self.cluster_id.as_ref(),
+                purpose,
+                facts: &nodes,
+                now,
+                quorum: kafka.quorum.as_ref(),
+                partitions: kafka.partitions.as_deref(),
+                brokers: registered.as_deref(),
+                voters: voters.as_deref(),
+                retired: &self.settings.retired,
+                allow_degraded: self.settings.allow_degraded,
+                unasked: &kafka.unasked,
+                store,
+                deduplicates: self.settings.has_repository,
+                ratios: &past.ratios,
+                adopted_id: past.adopted_id.as_ref(),
+                warn_free_percent: self.settings.warn_free_percent,
+                node_free_floor: self.settings.node_free_floor,
+                asker: &asker,
+                known: &journals.dead,
+            };
+            let (mut findings, degraded) = (judge(&input), broken_partitions(&input));
+            findings.extend(past.speaks_against(purpose, now));
+            findings.extend(self.unused_for(purpose, &nodes).await);
+            let mut facts = Facts {
+                nodes,
+                quorum: kafka.quorum,
+                partitions: kafka.partitions,
+                degraded,
+                ..Facts::of_dead_run(prior, now)
+            };
+            if let Some((listed, identity)) = &past.backups {
+                facts.spared = self.history(listed, identity).await.spared();
+                if matches!(purpose, Purpose::Backup { mode: Some(_), .. }) {
+                    findings.extend(self.trace_lineage(&mut facts, listed, identity).await);
+                }
+            }
+            Look {
+                facts,
+                findings,
+                journals,
+                backups: past.backups,
+            }
+        })
+    }
+
+    /// Every node's facts, and the time at which all had told theirs.
+    async fn nodes_now(&self, datasets: &[Dataset]) -> (BTreeMap<NodeName, Result<NodeFacts, NodeError>>, Timestamp) {
+        let datasets = datasets.to_vec();
+        let request = &FactsRequest { datasets };
+        let answers =
+            self.on_all(|_, transport| async move { Ok((transport.facts(request).await?, self.clock.now())) });
+        let answers = answers.await;
+        let now = self.clock.now();
+        // Each node reports its time when its own examination ends. Adjust it as if all had answered at the end of the
+        // slowest.
+        let as_of_now = |(mut facts, answered): (NodeFacts, Timestamp)| {
+            let since = now.duration_since(answered);
+            facts.clock = facts.clock.checked_add(since).unwrap_or(facts.clock);
+            facts
+        };
+        let answers = answers.into_iter();
+        (
+            answers.map(|(name, answer)| (name, answer.map(as_of_now))).collect(),
+            now,
+        )
+    }
+
+    /// The quorum and the partitions, asked of the nodes whose containers are up.
+    async fn kafka_now(&self, prior: &Prior) -> Kafka<'_> {
+        let is_up = |node: &Node| prior.get(&node.name).is_some_and(|state| state.is_up());
+        let up = |has_role: fn(Role) -> bool| self.cluster.select(|node| has_role(node.role) && is_up(node));
+        let (controllers, brokers) = (up(Role::is_controller), up(Role::is_broker));
+        let quorum = match controllers.is_empty() {
+            true => None,
+            false => {
+                let looked = self.quorum_now(&controllers, controllers.len()).await;
+                Some(looked.map_err(|unready| unready.why))
+            }
+        };
+        let (partitions, unasked) = self.brokers_now(&brokers).await;
+        Kafka {
+            quorum,
+            partitions,
+            unasked,
+            controllers,
+            brokers,
+        }
+    }
+
+    /// The journals that are open in the store; empty if they cannot be listed.
+    async fn open_journals(&self) -> Vec<Box<dyn Journal>> {
+        let open = self.control.open_journals(&self.name).await;
+        open.unwrap_or_else(|error| {
+            tracing::warn!("cannot read the journals: {}", chain(&error));
+            vec![]
+        })
+    }
+
+    /// Dead runs with an open journal in this store, which this run has to undo. Live runs keep their leases.
+    pub(super) async fn known_runs(&self) -> Vec<RunId> {
+        let open = self.open_journals().await;
+        let dead = open.iter().filter(|journal| !journal.is_alive());
+        dead.map(|journal| journal.run().clone()).collect()
+    }
+
+    async fn journals_now(&self, with_backups: bool) -> Journals {
+        let open = self.open_journals().await;
+        let runs = |is_alive: bool| {
+            let runs = open.iter().filter(|journal| journal.is_alive() == is_alive);
+            runs.map(|journal| journal.run().clone()).collect()
+        };
+        Journals {
+            dead: runs(false),
+            alive: runs(true),
+            backups: match with_backups {
+                true => backups_of(&open).await.ok(),
+                false => None,
+            },
+        }
+    }
+
+    /// The partitions, from the first broker that answers.
+    pub(super) async fn partitions_now(&self, brokers: &[&Node]) -> Option<Vec<PartitionState>> {
+        for node in brokers {
+            if let Ok(KafkaAnswer::Partitions(partitions)) = self.kafka(node, KafkaQuestion::Partitions).await {
+                return Some(partitions);
+            }
+        }
+        None
+    }
+
+    /// The registered brokers, from the first broker that answers.
+    async fn registered(&self, brokers: &[&Node]) -> Option<Vec<BrokerState>> {
+        for node in brokers {
+            if let Ok(KafkaAnswer::Brokers(registered)) = self.kafka(node, KafkaQuestion::Brokers).await {
+                return Some(registered);
+            }
+        }
+        None
+    }
+
+    /// The voters of the quorum according to its leader, and whether each one keeps up.
+    async fn voters(&self, controllers: &[&Node]) -> Option<Vec<(i32, bool)>> {
+        for node in controllers {
+            if let Ok(KafkaAnswer::Quorum(quorum)) = self.kafka(node, KafkaQuestion::Quorum).await {
+                let voters = quorum.voters.iter();
+                return Some(voters.map(|(id, end)| (*id, is_near(&quorum, *end))).collect());
+            }
+        }
+        None
+    }
+
+    /// Asks every broker, since one that rejects kbo now could not be checked after its start either. Returns the
+    /// partitions, and the error of each broker that cannot be asked. If the broker may answer later, the error is
+    /// `Unreachable`. Nodes that were not reached are reported elsewhere.
+    async fn brokers_now(&self, brokers: &[&Node]) -> (Option<Vec<PartitionState>>, BTreeMap<NodeName, NodeError>) {
+        let asked = brokers
+            .iter()
+            .map(|node| async move { (node.name.clone(), self.kafka(node, KafkaQuestion::Partitions).await) });
+        let asked: Vec<_> = asked.collect();
+        let answers: Vec<_> = stream::iter(asked).buffered(64).collect().await;
+        let (mut partitions, mut unasked) = (None, BTreeMap::new());
+        for (name, answer) in answers {
+            match answer {
+                Ok(KafkaAnswer::Partitions(all)) => partitions = partitions.or(Some(all)),
+                Ok(KafkaAnswer::NotYet(why)) => {
+                    unasked.insert(name, NodeError::new(NodeErrorKind::Unreachable, why));
+                }
+                Ok(_) => {}
+                Err(error) if matches!(error.kind, NodeErrorKind::Unreachable | NodeErrorKind::Interrupted) => {}
+                Err(error) => drop(unasked.insert(name, error)),
+            }
+        }
+        (partitions, unasked)
+    }
+
+    /// Information from earlier backups that matters for a new one of these datasets.
+    async fn past(&self, datasets: &[Dataset]) -> Past {
+        let read = async {
+            let listed = self.store.list().await?;
+            let identity = self.identity(&listed).await?;
+            Ok::<_, StoreError>((listed, identity))
+        };
+        let (listed, identity) = match read.await {
+            Ok(read) => read,
+            Err(error) => {
+                tracing::warn!("cannot read earlier backups: {}", chain(&error));
+                // Other errors may be temporary, and the run itself reports them.
+                let is_final = matches!(error, StoreError::Unsupported { .. } | StoreError::Format { .. });
+                return Past {
+                    unusable: is_final.then(|| chain(&error)),
+                    ..Past::default()
+                };
+            }
+        };
+        let like_it =
+            |backup: &&Listed| identity.owns(backup) && backup.kind.datasets() == datasets && backup.missing.is_none();
+        let like_it: Vec<&Listed> = listed.iter().rev().filter(like_it).collect();
+        let manifests = listed.iter().filter(|backup| identity.owns(backup));
+        let manifests = manifests.filter_map(|backup| backup.manifest.as_ref().ok());
+        let ratio = |dataset: &Dataset| {
+            let mut ratios = like_it.iter().filter_map(|backup| backup.ratio(*dataset));
+            Some((*dataset, ratios.next()?))
+        };
+        Past {
+            ratios: datasets.iter().filter_map(ratio).collect(),
+            adopted_id: identity.id.clone(),
+            unusable: None,
+            barriers: manifests
+                .filter_map(|manifest| Some(manifest.consistency.fence()?.barrier))
+                .collect(),
+            backups: Some((listed, identity)),
+        }
+    }
+}
+
+/// The cluster needs a pause between two fences, even if they belong to different runs.
+fn just_frozen(barrier: Timestamp, now: Timestamp) -> Option<Finding> {
+    let since = now.duration_since(barrier);
+    let rest = SignedDuration::try_from(REST).unwrap_or_default();
+    // A time in the future comes from a wrong clock and is ignored.
+    (!since.is_negative() && since < rest).then(|| {
+        Finding::refusal(format!("the cluster was frozen for a backup {} s ago", since.as_secs()))
+            .hint(format!("wait until {} s have passed", REST.as_secs()))
+    })
+}
+
+/// Information from earlier backups that matters for a new one.
+#[derive(Default)]
+struct Past {
+    /// Stored bytes per raw byte, from the newest backup of the same kind.
+    ratios: BTreeMap<Dataset, f64>,
+    /// Cluster id that the backups belong to.
+    adopted_id: Option<ClusterId>,
+    /// Why the store cannot take a backup: it is damaged, or was written by a newer kbo.
+    unusable: Option<String>,
+    /// Times of their fences. The latest may be from a wrong clock, so all count.
+    barriers: Vec<Timestamp>,
+    /// All backups, and the identity that selects this cluster's own.
+    backups: Option<(Vec<Listed>, Identity)>,
+}
+
+impl Past {
+    /// Reasons to refuse a new backup.
+    fn speaks_against(&self, purpose: &Purpose, now: Timestamp) -> Vec<Finding> {
+        let unusable = self.unusable.as_ref();
+        let unusable = unusable.map(|why| Finding::refusal(format!("the store cannot be used: {why}")));
+        let is_instant = matches!(
+            purpose,
+            Purpose::Backup {
+                mode: Some(Mode::Instant),
+                ..
+            }
+        );
+        let mut barriers = self.barriers.iter().filter(|_| is_instant);
+        let frozen = barriers.find_map(|barrier| just_frozen(*barrier, now));
+        unusable.into_iter().chain(frozen).collect()
+    }
+}

@@ -1,0 +1,65 @@
+//! Notices that a container has ended while a run waits for its Kafka, and asks the node why.
+
+use std::time::Duration;
+
+use crate::inventory::Node;
+use crate::orchestrator::Orchestrator;
+use crate::ports::node::{ContainerState, NodeError, NodeErrorKind, NodeFacts};
+
+/// A container that is down for longer has ended. `docker restart` takes less.
+pub(super) const MOMENT: Duration = Duration::from_secs(2);
+
+/// How long systemd or the engine may take to start a container, if there is a reason to wait for them.
+const KEEPER_STARTS: Duration = Duration::from_secs(15);
+
+/// An undo has nothing else to try, so it lets a restart policy have so many attempts.
+const RESTARTS_IN_UNDO: u32 = 3;
+
+/// What a wait has seen of one container.
+#[derive(Default)]
+pub(super) struct ExitWatch {
+    /// The start of the process that was last seen running.
+    started: Option<String>,
+    down_since: Option<Duration>,
+    /// How often a restart policy has replaced the process.
+    restarts: u32,
+}
+
+impl ExitWatch {
+    /// Looks at the container. Returns the error if it has ended, even if a restart policy has started it again.
+    pub(super) async fn exit(&mut self, o: &Orchestrator, node: &Node, is_undoing: bool) -> Option<NodeError> {
+        let now = o.transport(&node.name).ok()?.look().await.ok()?;
+        if matches!(now.state, ContainerState::Running | ContainerState::Paused) {
+            self.down_since = None;
+            let started = now.incarnation?.started;
+            if self.started.replace(started.clone())? == started {
+                return None;
+            }
+            // An operator or an engine that restarts has not seen Kafka fail, and leaves the count at zero.
+            let facts = o.log_dirs_now(&node.name).await.ok()?;
+            let by_policy = matches!(&facts.container, Ok(Some(container)) if container.restarts > 0);
+            self.restarts += u32::from(by_policy || node.unit.is_some());
+            let allowed = if is_undoing { RESTARTS_IN_UNDO } else { 0 };
+            return (self.restarts > allowed).then(|| exited(node, Some(facts)));
+        }
+        // `systemctl start` may return before the unit has started the container.
+        let is_awaited = node.unit.is_some() && self.started.is_none();
+        let patience = if now.state == ContainerState::Restarting && (is_undoing || is_awaited) {
+            KEEPER_STARTS
+        } else {
+            MOMENT
+        };
+        let since = *self.down_since.get_or_insert_with(|| o.clock.monotonic());
+        if o.elapsed(since) <= patience {
+            return None;
+        }
+        Some(exited(node, o.log_dirs_now(&node.name).await.ok()))
+    }
+}
+
+fn exited(node: &Node, facts: Option<NodeFacts>) -> NodeError {
+    let cause = facts.and_then(|facts| facts.exit_cause);
+    let cause = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
+    NodeError::new(NodeErrorKind::State, format!("its container has exited{cause}"))
+        .hint(format!("see `docker logs {}`", node.container))
+}

@@ -1,0 +1,120 @@
+//! How the orchestrator asks nodes: one or all, with a deadline or with retries.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+
+use super::Orchestrator;
+use crate::cancel::Urgency;
+use crate::ids::NodeName;
+use crate::inventory::Node;
+use crate::plan::Prior;
+use crate::ports::node::{
+    FactsRequest, KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind, NodeFacts, NodeTransport,
+};
+
+/// First pause before a node is asked again. It grows up to [`LONGEST_PAUSE`].
+pub(super) const FIRST_PAUSE: Duration = Duration::from_secs(1);
+
+const LONGEST_PAUSE: Duration = Duration::from_secs(15);
+
+impl Orchestrator {
+    /// The transport of a node.
+    pub(super) fn transport(&self, name: &NodeName) -> Result<Arc<dyn NodeTransport>, NodeError> {
+        let missing = || NodeError::new(NodeErrorKind::State, format!("{name} has no transport"));
+        self.nodes.get(name).cloned().ok_or_else(missing)
+    }
+
+    /// Runs an operation on every node, with limited concurrency, and collects the results.
+    pub(super) async fn on_all<T, F, Fut>(&self, operation: F) -> Vec<(NodeName, Result<T, NodeError>)>
+    where
+        F: Fn(Node, Arc<dyn NodeTransport>) -> Fut,
+        Fut: Future<Output = Result<T, NodeError>>,
+    {
+        let operation = &operation;
+        let work = self.cluster.start_order().iter().map(|node| async move {
+            let answer = async { operation(node.clone(), self.transport(&node.name)?).await };
+            (node.name.clone(), answer.await)
+        });
+        // Requests cost the centre little. Send them to all nodes at once, so that a slow node does not delay the
+        // others.
+        // A closure over references that is held across an await keeps the compiler from proving `Send`.
+        let work: Vec<_> = work.collect();
+        stream::iter(work).buffer_unordered(64).collect().await
+    }
+
+    /// Repeats `attempt` until it succeeds, fails permanently, or `within` has passed.
+    pub(super) async fn persistently<T, Fut>(&self, within: Duration, attempt: impl Fn() -> Fut) -> Result<T, NodeError>
+    where
+        Fut: Future<Output = Result<T, NodeError>>,
+    {
+        let from = self.clock.monotonic();
+        let mut pause = FIRST_PAUSE;
+        loop {
+            let error = match attempt().await {
+                Ok(value) => return Ok(value),
+                Err(error) => error,
+            };
+            let is_final = matches!(error.kind, NodeErrorKind::LeaseLost | NodeErrorKind::Taken);
+            let hurry = self.cancel.urgency() >= Urgency::Hurry;
+            let spent = self.elapsed(from) + pause;
+            if is_final || hurry || spent > within {
+                return Err(error);
+            }
+            tracing::warn!("trying again in {} s: {error}", pause.as_secs());
+            self.clock.sleep(pause).await;
+            pause = (pause * 2).min(LONGEST_PAUSE);
+        }
+    }
+
+    /// Facts without a look at the files in the directories.
+    pub(super) async fn log_dirs_now(&self, name: &NodeName) -> Result<NodeFacts, NodeError> {
+        self.transport(name)?.facts(&FactsRequest { datasets: vec![] }).await
+    }
+
+    /// Current state of all containers.
+    pub async fn states(&self) -> (Prior, Vec<(NodeName, NodeError)>) {
+        let mut states = Prior::new();
+        let mut errors = vec![];
+        for (name, state) in self.on_all(|_, transport| async move { transport.state().await }).await {
+            match state {
+                Ok(state) => drop(states.insert(name, state)),
+                Err(error) => errors.push((name, error)),
+            }
+        }
+        (states, errors)
+    }
+
+    /// [`Self::log_dirs_now`] of every node.
+    pub(super) async fn brief_facts(&self) -> Vec<(NodeName, Result<NodeFacts, NodeError>)> {
+        self.on_all(|node, _| async move { self.log_dirs_now(&node.name).await })
+            .await
+    }
+
+    pub(super) async fn kafka(&self, node: &Node, question: KafkaQuestion) -> Result<KafkaAnswer, NodeError> {
+        self.transport(&node.name)?.kafka(question).await
+    }
+
+    /// The result of `work`; `None` if it is abandoned after `limit`.
+    pub(super) async fn within<T>(&self, limit: Duration, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            result = work => Some(result),
+            () = self.clock.expire(limit) => None,
+        }
+    }
+
+    /// The time that has passed since a reading of the monotonic clock.
+    pub(super) fn elapsed(&self, since: Duration) -> Duration {
+        self.clock.monotonic().saturating_sub(since)
+    }
+}
+
+impl NodeError {
+    /// The same with the node in its message, for a step that names none.
+    pub(super) fn on(mut self, node: &NodeName) -> Self {
+        self.message = format!("{node}: {self}");
+        self
+    }
+}

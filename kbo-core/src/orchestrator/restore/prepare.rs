@@ -1,0 +1,147 @@
+//! The preflight and the plan of a restore of a whole cluster.
+
+use crate::container::compose_up;
+use crate::ids::{NodeName, RunId};
+use crate::inventory::Dataset;
+use crate::manifest::{ArchiveRecord, Manifest, pair};
+use crate::orchestrator::replaced::stays;
+use crate::orchestrator::{Facts, Orchestrator, Prepared, RestoreRequest};
+use crate::plan::Plan;
+use crate::preflight::{Finding, Purpose};
+
+impl Orchestrator {
+    /// Runs the preflight of a restore and plans it. No node is stopped yet.
+    pub async fn prepare_restore(&self, request: RestoreRequest) -> Prepared {
+        self.prepare_restore_with(request, false).await
+    }
+
+    /// The same. `replaces_config` overrides `restore.keep_config`, as a restore of the configuration alone does.
+    pub async fn prepare_restore_with(&self, request: RestoreRequest, replaces_config: bool) -> Prepared {
+        let RestoreRequest {
+            manifest,
+            datasets,
+            other_cluster,
+            previous,
+        } = request;
+        let restored = |archive: &&ArchiveRecord| datasets.contains(&archive.dataset);
+        let need = manifest.archives.iter().filter(restored).map(|archive| {
+            let node = self.cluster.node(&archive.node);
+            let names = node.map(|node| node.dir_names(archive.dataset)).unwrap_or_default();
+            // A mismatch is refused elsewhere.
+            let held = pair(&archive.dirs, &names).unwrap_or_default();
+            let sizes = held.into_iter().map(|at| archive.dir_sizes.get(at?).copied());
+            ((archive.node.clone(), archive.dataset), sizes.collect())
+        });
+        let need = need.collect();
+        let purpose = Purpose::Restore {
+            datasets: datasets.clone(),
+            need,
+            cluster_id: manifest.cluster_id.clone(),
+            other_cluster,
+            nodes: manifest.nodes.clone(),
+            starts: true,
+        };
+        let mut look = self.look(&purpose, &[Dataset::Config, Dataset::Data]).await;
+        let (mut whole, mut used, mut about) = (datasets.clone(), manifest.clone(), vec![]);
+        if self.cluster.keeps_config && datasets.contains(&Dataset::Config) {
+            whole.retain(|dataset| *dataset != Dataset::Config);
+            about = self.choose_config(&mut used, replaces_config || whole.is_empty(), &mut look);
+        }
+        look.findings.splice(0..0, self.fit(&manifest, &whole));
+        for record in &manifest.nodes {
+            if let Some(hint) = record.container.as_ref().and_then(compose_up) {
+                look.hint_if_gone(&record.name, &hint);
+            }
+        }
+        if datasets.contains(&Dataset::Data) {
+            look.findings
+                .extend(self.reformats_around(&manifest, &look.facts).await);
+        }
+        let run = RunId::at(self.clock.now());
+        let mut plan = Plan::restore(run, &used, &datasets, previous, &self.cluster, &look.facts.prior);
+        plan.about = about;
+        plan.notes
+            .extend(previous.note(&plan).or_else(|| stays(&plan, &look.facts)));
+        if let Some(note) = recovery(&manifest, &datasets) {
+            plan.notes.push(note);
+            look.findings.extend(self.lacking_leaders(&look.facts));
+        }
+        look.facts.source = Some(manifest);
+        self.prepared(plan, look)
+    }
+
+    /// Findings if the backup lacks something that the cluster needs, or contains nodes that are not in kbo.toml.
+    fn fit(&self, manifest: &Manifest, datasets: &[Dataset]) -> Vec<Finding> {
+        let mut findings = vec![];
+        for node in self.cluster.start_order() {
+            for dataset in datasets {
+                let names = node.dir_names(*dataset);
+                let Some(archive) = manifest.archive(&node.name, *dataset) else {
+                    if !names.is_empty() {
+                        let text = format!("the backup {} holds no {dataset} of this node", manifest.id);
+                        let hint = "choose a backup of this cluster, or restrict the restore with --only config|data";
+                        findings.push(Finding::refusal(text).on(&node.name).hint(hint));
+                    }
+                    continue;
+                };
+                match pair(&archive.dirs, &names) {
+                    Err(mismatch) => {
+                        let finding = Finding::refusal(mismatch.to_string()).on(&node.name);
+                        findings.push(finding.hint(mismatch.hint()));
+                    }
+                    Ok(held) => {
+                        let dirs = node.dirs(*dataset).into_iter().zip(held);
+                        findings.extend(dirs.filter(|(_, at)| at.is_none()).map(|(dir, _)| {
+                            let id = &manifest.id;
+                            let text = format!("the backup {id} does not contain {dir}, which stays unchanged");
+                            Finding::note(text).on(&node.name)
+                        }));
+                    }
+                }
+            }
+        }
+        for archive in &manifest.archives {
+            if self.cluster.node(&archive.node).is_none() {
+                let (id, node) = (&manifest.id, &archive.node);
+                let text = format!("the backup {id} holds the node {node}, which kbo.toml does not name");
+                findings.push(Finding::refusal(text).hint("restore with the kbo.toml of that cluster"));
+            }
+        }
+        findings.extend(caveats_of(manifest));
+        findings.dedup();
+        findings
+    }
+
+    /// After restoring an instant backup, only the broker that last led a partition can lead it. So all brokers have to
+    /// start.
+    fn lacking_leaders(&self, facts: &Facts) -> Vec<Finding> {
+        let brokers = || self.cluster.start_order().iter().filter(|node| node.role.is_broker());
+        let is_up = |name: &NodeName| facts.was_up(name);
+        if !brokers().any(|node| is_up(&node.name)) {
+            return vec![];
+        }
+        let down = brokers().filter(|node| !is_up(&node.name)).map(|node| {
+            let text =
+                "it is down and would stay down: partitions of an instant backup that it led last would have no leader";
+            let name = &node.name;
+            let hint = format!("kbo start {name}, or kbo stop before the restore and kbo start after it");
+            Finding::refusal(text).on(name).hint(hint)
+        });
+        down.collect()
+    }
+}
+
+/// A note about the first start on the data of an instant backup.
+fn recovery(manifest: &Manifest, datasets: &[Dataset]) -> Option<String> {
+    let is_instant = manifest.consistency.fence().is_some() && datasets.contains(&Dataset::Data);
+    is_instant.then(|| {
+        "this is an instant backup: each broker first recovers its last segments, as after a crash, and registers when its old session has \
+         ended (about 10 s). DUPLICATE_BROKER_REGISTRATION and UNCLEAN elections in its log are expected"
+            .to_owned()
+    })
+}
+
+pub(super) fn caveats_of(backup: &Manifest) -> impl Iterator<Item = Finding> {
+    let caveats = backup.caveats.iter();
+    caveats.map(|caveat| Finding::warning(format!("caveat of this backup: {caveat}")))
+}

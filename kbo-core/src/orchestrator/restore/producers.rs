@@ -1,0 +1,143 @@
+//! Keeps Kafka from issuing a producer id twice. A partition that knows the id takes the new producer's records for repetitions: it
+//! acknowledges them, and drops them.
+
+use futures_util::future::join_all;
+
+use super::{Restore, having};
+use crate::inventory::Node;
+use crate::orchestrator::run::{StepError, wrong};
+use crate::orchestrator::{Orchestrator, Prepared};
+use crate::plan::{Plan, PlannedServing};
+use crate::ports::serving::{Recipient, ServingAnswer, ServingRequest};
+use crate::preflight::Finding;
+
+/// How far the counter is moved past the highest id that is known. A cluster that was wiped has issued ids that nobody knows any more: a
+/// block of 1,000 for every start of a broker.
+const MARGIN: i64 = 50_000;
+
+const REPLAY: &str = "`kbo replay` writes the records with new producer ids; or give kbo's principal CLUSTER_ACTION or IDEMPOTENT_WRITE on the cluster";
+
+fn collision(why: &str) -> String {
+    format!(
+        "the restored records have producer ids that this cluster will issue again, and Kafka would drop the records of those producers; kbo cannot skip these ids ({why})"
+    )
+}
+
+impl Orchestrator {
+    /// Single topics bring their producers into a cluster whose counter may be lower than the backup's.
+    pub(super) async fn plan_producer_ids(&self, prepared: &mut Prepared, planned: &mut PlannedServing) {
+        let facts = &prepared.facts.serving;
+        let today = facts.settings.next_producer_id;
+        let topics = facts.options.expectation.iter().flat_map(|known| known.topics.values());
+        let then = facts.options.next_producer_id;
+        let highest = topics
+            .filter_map(|topic| topic.producer.or(then.map(|next| next - 1)))
+            .max();
+        let highest = highest.unwrap_or(-1);
+        let floor = then.unwrap_or(0).max(highest.saturating_add(1));
+        if floor == 0 || facts.is_same_history && today >= floor {
+            return;
+        }
+        let up = self.running(prepared);
+        let brokers = having(&up, Recipient::Broker);
+        planned.producer_floor = Some(floor.max(today));
+        planned.ids_collide = highest >= 0 && (today <= highest || !restarts_all(&prepared.plan, &brokers));
+        if today > 0 && highest >= 0 {
+            let text = "the cluster has issued producer ids that the restored records may have too, and Kafka would drop what such a producer writes to them";
+            let hint = "restart the producers after the restore, and give transactional ones a new transactional.id";
+            prepared.findings.push(Finding::warning(text).hint(hint));
+        }
+        let check = |at| ServingRequest::SkipProducerIds { at, floor: 0 };
+        let controllers = having(&up, Recipient::Controller);
+        if planned.ids_collide
+            && self
+                .refusal_of(&controllers, &check(Recipient::Controller))
+                .await
+                .is_some()
+            && let Some(why) = self.refusal_of(&brokers, &check(Recipient::Broker)).await
+        {
+            prepared.findings.push(Finding::refusal(collision(&why)).hint(REPLAY));
+        }
+    }
+}
+
+impl Restore<'_> {
+    /// The lowest id that neither the restored data nor the replaced cluster have seen.
+    pub(super) fn producer_floor(&self) -> i64 {
+        let planned = self.plan.serving.as_ref();
+        let planned = planned.and_then(|planned| planned.producer_floor).unwrap_or(0);
+        let serving = self.state();
+        let restored = if self.run.is_restore() {
+            serving.settings.next_producer_id
+        } else {
+            0
+        };
+        planned.max(serving.replaced_producer_id).max(restored)
+    }
+
+    pub(super) fn producer_ids_moved_to(&self) -> Option<i64> {
+        let has_moved = self.state().skipped == Some(Ok(()));
+        has_moved.then(|| self.producer_floor().saturating_add(MARGIN))
+    }
+
+    /// Moves the cluster's counter at the active controller.
+    pub(super) async fn skip_producer_ids(&self) {
+        let floor = self.producer_floor();
+        if floor == 0 || (self.plan.serving.as_ref()).is_none_or(|planned| planned.producer_floor.is_none()) {
+            return;
+        }
+        let (at, floor) = (Recipient::Controller, floor.saturating_add(MARGIN));
+        let request = ServingRequest::SkipProducerIds { at, floor };
+        let skipped = self.o.ask_any(&having(&self.run.up(), at), &request).await;
+        self.state().skipped = Some(skipped.map(drop).map_err(|error| error.to_string()));
+    }
+
+    /// Makes every broker use up the ids below the floor. That also moves the counter, slowly, if no controller did.
+    pub(super) async fn drain_producer_ids(&self) -> Result<(), StepError> {
+        let (floor, is_whole) = (self.producer_floor(), self.planned_serving().is_some());
+        let (skipped, next) = {
+            let serving = self.state();
+            (serving.skipped.clone(), serving.settings.next_producer_id)
+        };
+        // Brokers that have just started get their ids from the counter, so there are no others to fear.
+        let Some(skipped) = skipped.filter(|skipped| !is_whole || next < floor || skipped.is_err()) else {
+            return Ok(());
+        };
+        let at = Recipient::Broker;
+        let (brokers, request) = (
+            having(&self.run.up(), at),
+            ServingRequest::SkipProducerIds { at, floor },
+        );
+        let drained = brokers.iter().map(async |node| self.o.ask_any(&[node], &request).await);
+        let drained = join_all(drained).await;
+        let was_late = |answer: &Result<_, _>| matches!(answer, Ok(ServingAnswer::Skipped(first)) if *first < floor);
+        let failure = drained.iter().find_map(|answer| answer.as_ref().err());
+        let collides = (self.plan.serving.as_ref()).is_some_and(|planned| planned.ids_collide);
+        let why = match (failure, skipped) {
+            (Some(error), Err(_)) if collides => {
+                let text = collision(&error.to_string());
+                return Err(wrong(text, REPLAY));
+            }
+            (Some(error), Err(_)) if is_whole => format!("kbo cannot move them on ({error})"),
+            (None, Err(error)) if is_whole => {
+                format!("kbo cannot move them well past those that it knows of ({error})")
+            }
+            (Some(error), Ok(())) if !is_whole && collides && !restarts_all(self.plan, &brokers) => {
+                format!("a broker keeps issuing them until it is restarted ({error})")
+            }
+            _ if is_whole && drained.iter().any(was_late) => {
+                "a broker may have begun before kbo moved them on".to_owned()
+            }
+            _ => return Ok(()),
+        };
+        self.run.warn(format!(
+            "producer ids may be issued twice, because {why}: restart the producers, or Kafka may drop their records"
+        ));
+        Ok(())
+    }
+}
+
+/// Whether the plan restarts all these brokers. One that keeps running keeps its block of ids.
+fn restarts_all(plan: &Plan, brokers: &[&Node]) -> bool {
+    brokers.iter().all(|broker| plan.stops(&broker.name))
+}

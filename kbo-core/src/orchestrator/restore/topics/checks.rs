@@ -1,0 +1,167 @@
+//! What the running brokers have to confirm, before topics are replaced and after.
+
+use std::time::Duration;
+
+use super::brokers::{Brokers, ends};
+use crate::orchestrator::run::{StepError, wrong};
+use crate::plan::{PlannedTopic, PlannedTopics};
+use crate::ports::topics::Admin;
+use crate::preflight::Finding;
+use crate::text::some_of;
+
+/// How long the topics must stay without new records.
+const QUIET: Duration = Duration::from_secs(2);
+
+impl Brokers<'_> {
+    /// Finds the obstacles, and lets Kafka check the changes. Returns the plan with exact first offsets of the topics to
+    /// delete: the brokers' files, of which it was made, may be a minute behind.
+    pub(super) async fn preflight(&self) -> Result<(Vec<Finding>, PlannedTopics), StepError> {
+        let (findings, mut plan) = (self.obstacles().await?, self.plan.clone());
+        if !findings.is_empty() {
+            return Ok((findings, plan));
+        }
+        for (name, planned) in &mut plan.topics {
+            let (shape, dry_run) = (&planned.shape, true);
+            if planned.is_created {
+                let (topic, shape) = (name.clone(), shape.clone());
+                self.change(Admin::Create {
+                    topic,
+                    shape,
+                    replacing: None,
+                    dry_run,
+                })
+                .await?;
+            }
+            let Some(former) = &mut planned.former else { continue };
+            former.told = Some(self.config(Admin::Config(name.clone())).await?);
+            for config in [
+                shape.suspended().config,
+                shape.config.clone(),
+                former.shape.config.clone(),
+            ] {
+                let topic = name.clone();
+                self.change(Admin::Configure { topic, config, dry_run }).await?;
+            }
+            if planned.is_created {
+                let extents = self.extents(name, &former.shape.replicas).await?;
+                for (number, start) in (0..).zip(&mut former.starts) {
+                    let replicas = extents.iter().filter(|(_, extent)| extent.name.number == number);
+                    *start = replicas.fold(*start, |start, (_, extent)| start.max(extent.start));
+                }
+            }
+        }
+        Ok((findings, plan))
+    }
+
+    /// Fails if an undo would bring back stale settings, or replicas that have stopped at different offsets. Returns the name, the id and the end
+    /// offsets of each topic that exists.
+    pub(super) async fn check_unchanged(&self) -> Result<Vec<(&String, &String, Vec<i64>)>, StepError> {
+        let (mut before, mut found) = (vec![], vec![]);
+        for (name, topic) in &self.plan.topics {
+            let Some(former) = &topic.former else { continue };
+            let config = self.config(Admin::Config(name.clone())).await?;
+            if former.told.as_ref().is_some_and(|told| *told != config) {
+                let text = format!("the configuration of {name} has changed since kbo looked at it");
+                return Err(wrong(text, "run the command again"));
+            }
+            before.push((name, former, self.extents(name, &former.shape.replicas).await?));
+        }
+        if !before.is_empty() {
+            self.o.clock.sleep(QUIET).await;
+        }
+        for (name, former, then) in before {
+            let now = self.extents(name, &former.shape.replicas).await?;
+            if then.iter().zip(&now).any(|((_, then), (_, now))| then.end != now.end) {
+                let text = format!("clients are writing to {name}, so an undo could lose their records");
+                return Err(wrong(text, "stop its producers, and run the command again"));
+            }
+            found.push((name, &former.id, ends(now)));
+        }
+        Ok(found)
+    }
+
+    /// Reasons not to replace the topics now.
+    pub(super) async fn obstacles(&self) -> Result<Vec<Finding>, StepError> {
+        let (mut findings, mut of_clients) = (vec![], vec![]);
+        let mut refuse = |text: String, hint: &str| findings.push(Finding::refusal(text).hint(hint));
+        let mut in_use = |text: String, hint: &str| of_clients.push(Finding::refusal(text).hint(hint).of_clients());
+        let described = self.described(None).await?;
+        for (name, topic) in &self.plan.topics {
+            let now = described.get(name);
+            let planned = topic.former.as_ref().map(|former| (&former.id, &former.shape.replicas));
+            if now.map(|now| (&now.id, &now.replicas)) != planned {
+                let text = format!("{name} was created, deleted or reassigned since kbo looked at it");
+                refuse(text, "stop the clients of the topic, and run the command again");
+                continue;
+            }
+            let Some(now) = now else { continue };
+            // The restored replica would join the ISR. After an undo it could then lead with the records that it lacks.
+            if !now.is_whole {
+                let text = format!("{name} has replicas that are not in sync, so a failed restore could not be undone");
+                refuse(text, "wait until they are, or delete the topic first");
+                continue;
+            }
+            let extents = self.extents(name, &now.replicas).await?;
+            let open = extents.iter().filter_map(|(_, extent)| {
+                let (high_watermark, stable) = extent.readable?;
+                (stable < high_watermark).then(|| format!("{} from offset {stable}", extent.name))
+            });
+            let open: Vec<String> = open.collect();
+            if !open.is_empty() {
+                in_use(
+                    format!(
+                        "a transaction is open in {}: it would lose a part of its records",
+                        some_of(&open)
+                    ),
+                    "stop its producer and wait for transaction.timeout.ms, or end it with kafka-transactions.sh",
+                );
+            }
+        }
+        for group in self.groups().await? {
+            let name = &group.name;
+            if group.has_members && self.plan.groups.contains_key(name) {
+                let text = format!("the group {name} has members, so its offsets cannot be restored");
+                in_use(text, "stop its consumers, or leave out --groups");
+            }
+            if let Some(topic) = group.shares.iter().find(|topic| self.plan.topics.contains_key(*topic)) {
+                refuse(
+                    format!(
+                        "the share group {name} keeps the state of records in {topic}, which would not fit the restored ones"
+                    ),
+                    "stop its consumers, and remove that state with kafka-share-groups.sh --delete-offsets",
+                );
+            }
+        }
+        findings.append(&mut of_clients);
+        Ok(findings)
+    }
+
+    /// Compares every replica of a restored topic with the backup. Returns whether clients have appended to it already, and
+    /// a partition whose first records they have deleted.
+    pub(super) async fn verify(&self, name: &str, topic: &PlannedTopic) -> Result<(bool, Option<String>), StepError> {
+        let (mut has_grown, mut trimmed) = (false, None);
+        let extents = self.extents(name, &topic.shape.replicas).await?;
+        for (_, wanted) in &topic.partitions {
+            for (node, found) in extents.iter().filter(|(_, found)| found.name == wanted.name) {
+                let (partition, hint) = (&wanted.name, "look for the partition in that broker's log: docker logs");
+                if !(wanted.start..=wanted.end).contains(&found.start) || found.end < wanted.end {
+                    let (found, wanted) = (found.start..found.end, wanted.start..wanted.end);
+                    let text = format!("{node} has the offsets {found:?} of {partition} instead of {wanted:?}");
+                    return Err(wrong(text, hint));
+                }
+                if let Some((_, stable)) = found.readable.filter(|(_, stable)| *stable < wanted.end) {
+                    let text = format!("{node} has a hanging transaction in {partition} at offset {stable}");
+                    return Err(wrong(text, hint));
+                }
+                if found.start > wanted.start {
+                    trimmed = Some(format!(
+                        "{partition} begins at offset {} instead of {}",
+                        found.start, wanted.start
+                    ));
+                }
+                has_grown |= found.end > wanted.end;
+            }
+        }
+        Ok((has_grown, trimmed))
+    }
+}

@@ -1,0 +1,77 @@
+//! What a run has done so far, by the entries of its journal.
+
+use std::sync::MutexGuard;
+
+use super::Shared;
+use crate::ids::NodeName;
+use crate::journal::{Entry, StepOutcome};
+use crate::plan::{Step, TopicTask};
+use crate::ports::node::StopOutcome;
+
+/// The journal in memory. It also has entries that could not be written.
+#[derive(Default)]
+pub(crate) struct Entries(Shared<Vec<Entry>>);
+
+impl Entries {
+    pub(crate) fn all(&self) -> MutexGuard<'_, Vec<Entry>> {
+        self.0.lock()
+    }
+
+    /// Whether the run has passed its point of no return, and was not swapped back since. After that it only checks and cleans up.
+    pub(crate) fn is_kept(&self) -> bool {
+        self.all().iter().fold(false, |kept, entry| match entry {
+            Entry::Kept { .. } => true,
+            Entry::Intent { step, .. } => kept && !matches!(step, Step::SwapBack { .. }),
+            _ => kept,
+        })
+    }
+
+    /// Whether this run found the container running and stopped it.
+    pub(crate) fn has_stopped(&self, node: &NodeName) -> bool {
+        let is_stop = |entry: &Entry| {
+            matches!(entry, Entry::Done {
+                step: Step::Stop { node: stopped },
+                outcome: StepOutcome::Stop(StopOutcome::Stopped),
+                ..
+            } if stopped == node)
+        };
+        self.all().iter().any(is_stop)
+    }
+
+    pub(crate) fn has_begun(&self, is_it: impl Fn(&Step) -> bool) -> bool {
+        let is_intent = |entry: &Entry| matches!(entry, Entry::Intent { step, .. } if is_it(step));
+        self.all().iter().any(is_intent)
+    }
+
+    pub(crate) fn has_done(&self, task: TopicTask) -> bool {
+        let is_done = |entry: &Entry| matches!(entry, Entry::Done { step, .. } if *step == task.into());
+        self.all().iter().any(is_done)
+    }
+
+    /// Removes the intent of a step that was not begun, so that later changes on the node are attributed to others. The
+    /// journal on disk may still contain it, for a recovery that knows less.
+    pub(crate) fn withdraw_intent(&self, step: &Step) {
+        let is_it = |entry: &Entry| matches!(entry, Entry::Intent { step: intended, .. } if intended == step);
+        let mut entries = self.all();
+        if let Some(at) = entries.iter().rposition(is_it) {
+            entries.remove(at);
+        }
+    }
+
+    /// The end offsets that were noted for a topic; `None` if the run has neither found nor created the one with this id.
+    pub(crate) fn ends_of(&self, topic_id: &str) -> Option<Vec<i64>> {
+        self.all().iter().find_map(|entry| match entry {
+            Entry::Topic { id: Some(id), ends, .. } if id == topic_id => Some(ends.clone()),
+            _ => None,
+        })
+    }
+
+    /// Whether the run has requested a topic of this name, and has not learnt its id.
+    pub(crate) fn is_awaited(&self, topic: &str) -> bool {
+        let last = self.all().iter().rev().find_map(|entry| match entry {
+            Entry::Topic { name, id, .. } if name == topic => Some(id.is_none()),
+            _ => None,
+        });
+        last.unwrap_or(false)
+    }
+}

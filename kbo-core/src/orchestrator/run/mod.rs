@@ -1,0 +1,384 @@
+//! A run in progress: what all operations share.
+//!
+//! [`Run`] drives the phases, journals the steps and collects warnings and failures. What only one subject needs is a [`Part`] with a state
+//! of its own, in that subject's folder.
+
+pub(super) mod claim;
+mod entries;
+pub(super) mod execute;
+mod gate;
+mod outcome;
+mod phases;
+mod space;
+mod steps;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use jiff::Timestamp;
+
+use super::backup::{Backup, BackupState};
+use super::replaced::{ReplacedData, ReplacedState};
+use super::restore::{Restore, RestoreState};
+use super::undo::{Undo, UndoState};
+use super::window::{WindowState, WindowWatch};
+use super::{Facts, Orchestrator, Prepared};
+use crate::ids::{NodeName, RunId};
+use crate::inventory::Node;
+use crate::journal::Entry;
+use crate::machine::Operation;
+use crate::manifest::Window;
+use crate::plan::{Plan, Step};
+use crate::planted::{self, Planted};
+use crate::ports::journal::Journal;
+use crate::ports::monitor::MonitorEvent;
+use crate::ports::node::{Claim, ContainerNow, ContainerState, NodeError, NodeErrorKind};
+use crate::ports::store::{BackupWriter, StoreError, StoreLock};
+use crate::ports::stream::StreamError;
+use crate::preflight::Finding;
+use crate::report::{Failure, PhaseTime, chain};
+pub(super) use entries::Entries;
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum StepError {
+    #[error(transparent)]
+    Node(#[from] NodeError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("{0}")]
+    Other(String),
+    #[error("{0}")]
+    Interrupted(String),
+}
+
+impl StepError {
+    pub(super) fn hint(&self) -> Option<String> {
+        match self {
+            StepError::Node(error) => error.hint.clone(),
+            StepError::Store(StoreError::Unresponsive { .. }) => Some(
+                "this run's end could not be recorded; check the store's disk (findmnt, dmesg, fsfreeze --unfreeze), then run `kbo recover`"
+                    .to_owned(),
+            ),
+            StepError::Store(error) if is_full(error) => Some("make room in the store (storage.cold)".to_owned()),
+            _ => None,
+        }
+    }
+
+    fn is_interruption(&self) -> bool {
+        match self {
+            StepError::Node(error) => error.kind == NodeErrorKind::Interrupted,
+            StepError::Interrupted(_) => true,
+            _ => false,
+        }
+    }
+}
+
+fn is_full(error: &StoreError) -> bool {
+    match error {
+        StoreError::NoSpace { .. } => true,
+        StoreError::Io { source, .. } | StoreError::Stream(StreamError::Io { source, .. }) => {
+            source.kind() == std::io::ErrorKind::StorageFull
+        }
+        _ => false,
+    }
+}
+
+/// A failure that waiting does not mend.
+pub(super) fn wrong(text: String, hint: impl Into<String>) -> StepError {
+    NodeError::new(NodeErrorKind::State, text).hint(hint).into()
+}
+
+/// State that the concurrent steps of a run share. It is never locked across an await, nor twice in one statement.
+#[derive(Default)]
+pub(crate) struct Shared<T>(Mutex<T>);
+
+impl<T: Default> Shared<T> {
+    pub(super) fn lock(&self) -> MutexGuard<'_, T> {
+        // What was collected so far remains valid if another task has panicked.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn take(&self) -> T {
+        std::mem::take(&mut self.lock())
+    }
+}
+
+/// What changes during a run, by subject.
+#[derive(Default)]
+struct States {
+    entries: Entries,
+    results: Shared<Results>,
+    backup: Shared<BackupState>,
+    restore: Shared<RestoreState>,
+    undo: Shared<UndoState>,
+    replaced: Shared<ReplacedState>,
+    window: Shared<WindowState>,
+}
+
+/// A run as one subject sees it: with that subject's state `S`, and its methods.
+pub(crate) struct Part<'a, S> {
+    pub(crate) run: &'a Run<'a>,
+    pub(crate) o: &'a Orchestrator,
+    pub(crate) plan: &'a Plan,
+    pub(crate) facts: &'a Facts,
+    pub(crate) entries: &'a Entries,
+    state: &'a Shared<S>,
+}
+
+impl<'a, S: Default> Part<'a, S> {
+    pub(super) fn state(&self) -> MutexGuard<'a, S> {
+        self.state.lock()
+    }
+}
+
+/// What the report of any run has.
+#[derive(Default)]
+pub(super) struct Results {
+    pub(super) warnings: Vec<String>,
+    pub(super) attention: Vec<String>,
+    pub(super) failures: Vec<Failure>,
+    pub(super) window: Option<Window>,
+    pub(super) phases: Vec<PhaseTime>,
+    pub(super) first_stop: Option<(Timestamp, Duration)>,
+    pub(super) interrupted: bool,
+    /// See [`Report::not_back`](crate::report::Report::not_back). It is known at the end of the run.
+    pub(super) not_back: Vec<NodeName>,
+}
+
+/// State of a run in progress.
+pub(crate) struct Run<'a> {
+    pub(super) o: &'a Orchestrator,
+    pub(super) plan: Plan,
+    pub(super) facts: Facts,
+    findings: Vec<Finding>,
+    states: States,
+    pub(super) journal: Box<dyn Journal>,
+    /// The lock of the cluster's runs, to be shared once the run only makes archives; none where a dead run is undone.
+    pub(super) lock: Option<&'a dyn StoreLock>,
+    /// Set by the first failure among parallel steps, so that the streams of the others end early.
+    pub(super) failed: Arc<AtomicBool>,
+    pub(super) undoing: AtomicBool,
+    /// Whether the journal has failed during the undo and this has been reported.
+    pub(super) unwritten: AtomicBool,
+    /// The claim that the run makes to its nodes.
+    pub(super) claimed: OnceLock<Claim>,
+    /// The backup that is being written.
+    pub(super) writer: Option<Arc<dyn BackupWriter>>,
+    /// Start of the run, by the wall clock and by the monotonic clock.
+    pub(super) begun: (Timestamp, Duration),
+    /// State of each container when this run last inspected it.
+    seen: Shared<BTreeMap<NodeName, ContainerNow>>,
+}
+
+/// Why a run does not continue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Halt {
+    /// A step failed.
+    Failed,
+    /// The operator interrupted the run.
+    Interrupted,
+}
+
+impl<'a> Run<'a> {
+    pub(super) fn new(
+        o: &'a Orchestrator,
+        prepared: Prepared,
+        journal: Box<dyn Journal>,
+        entries: Vec<Entry>,
+        writer: Option<Arc<dyn BackupWriter>>,
+    ) -> Self {
+        let Prepared { plan, findings, facts } = prepared;
+        let seen = facts.reached().filter_map(|(name, facts)| {
+            let container = facts.container.as_ref().ok()?;
+            let now = match container {
+                Some(container) => ContainerNow {
+                    state: container.state,
+                    // Without this there would be nothing to compare with later.
+                    incarnation: Some(container.incarnation.clone()?),
+                },
+                None => ContainerNow {
+                    state: ContainerState::Missing,
+                    incarnation: None,
+                },
+            };
+            Some((name.clone(), now))
+        });
+        let seen = Shared(Mutex::new(seen.collect()));
+        let states = States::default();
+        *states.entries.all() = entries;
+        Self {
+            o,
+            plan,
+            facts,
+            findings,
+            states,
+            journal,
+            lock: None,
+            failed: Arc::new(AtomicBool::new(false)),
+            undoing: AtomicBool::new(false),
+            unwritten: AtomicBool::new(false),
+            claimed: OnceLock::new(),
+            writer,
+            begun: (o.clock.now(), o.clock.monotonic()),
+            seen,
+        }
+    }
+
+    /// State of each container when this run last inspected it.
+    pub(super) fn seen(&self) -> MutexGuard<'_, BTreeMap<NodeName, ContainerNow>> {
+        self.seen.lock()
+    }
+
+    pub(super) fn backup(&self) -> Backup<'_> {
+        self.part(&self.states.backup)
+    }
+
+    pub(super) fn restore(&self) -> Restore<'_> {
+        self.part(&self.states.restore)
+    }
+
+    pub(super) fn undo(&self) -> Undo<'_> {
+        self.part(&self.states.undo)
+    }
+
+    pub(super) fn replaced(&self) -> ReplacedData<'_> {
+        self.part(&self.states.replaced)
+    }
+
+    pub(super) fn window(&self) -> WindowWatch<'_> {
+        self.part(&self.states.window)
+    }
+
+    fn part<'r, S>(&'r self, state: &'r Shared<S>) -> Part<'r, S> {
+        Part {
+            run: self,
+            o: self.o,
+            plan: &self.plan,
+            facts: &self.facts,
+            entries: self.entries(),
+            state,
+        }
+    }
+
+    pub(super) fn entries(&self) -> &Entries {
+        &self.states.entries
+    }
+
+    pub(super) fn results(&self) -> MutexGuard<'_, Results> {
+        self.states.results.lock()
+    }
+
+    pub(super) fn is_restore(&self) -> bool {
+        self.plan.operation == Operation::Restore
+    }
+
+    pub(super) fn id(&self) -> &RunId {
+        &self.plan.run
+    }
+
+    pub(super) fn is_undoing(&self) -> bool {
+        self.undoing.load(Ordering::Relaxed)
+    }
+
+    /// Nodes that should be running at the end, without those that the undo skips for now.
+    pub(super) fn up(&self) -> Vec<&'a Node> {
+        let away = self.undo().state().away.clone();
+        let mut up = self.up_with_away();
+        up.retain(|node| !away.contains(&node.name));
+        up
+    }
+
+    /// Nodes that should be running at the end, without those that somebody else has stopped.
+    pub(super) fn up_with_away(&self) -> Vec<&'a Node> {
+        let left_alone = self.undo().state().left_alone.clone();
+        let is_due =
+            |name: &NodeName| (self.facts.was_up(name) || self.plan.starts(name)) && !left_alone.contains(name);
+        self.o.cluster.select(|node| is_due(&node.name))
+    }
+
+    pub(super) async fn journal(&self, entry: Entry) -> Result<(), StoreError> {
+        // An intent counts even if it could not be written. The entry that makes the run irreversible counts only if it
+        // was.
+        if !matches!(entry, Entry::Kept { .. }) {
+            self.entries().all().push(entry.clone());
+        }
+        if let Err(error) = self.journal.append(&entry).await {
+            // The undo follows from the entries that exist, and its steps are repeatable. An undo without a record is
+            // better than none.
+            if !self.is_undoing() {
+                return Err(error);
+            }
+            if !self.unwritten.swap(true, Ordering::Relaxed) {
+                self.warn(format!("the journal cannot be written: {}", chain(&error)));
+            }
+        }
+        if matches!(entry, Entry::Kept { .. }) {
+            self.entries().all().push(entry);
+        }
+        Ok(())
+    }
+
+    /// For an entry without which the run can go on.
+    pub(super) async fn journal_or_log(&self, entry: Entry) {
+        if let Err(error) = self.journal(entry).await {
+            tracing::warn!("the journal cannot be written: {}", chain(&error));
+        }
+    }
+
+    /// Records the failure of a step, and what it tells the undo of the node.
+    pub(super) fn fail(&self, step: &str, node: Option<&NodeName>, error: &StepError) -> Halt {
+        if let StepError::Node(error) = error {
+            self.undo().state().note_error(node, error);
+        }
+        self.add_failure(step, node, chain(error), error.hint());
+        Halt::Failed
+    }
+
+    pub(super) fn add_failure(&self, step: &str, node: Option<&NodeName>, message: String, hint: Option<String>) {
+        self.results().failures.push(Failure::new(step, node, message, hint));
+    }
+
+    pub(super) fn warn(&self, text: String) {
+        self.o.monitor.event(MonitorEvent::Warning {
+            message: text.clone(),
+            attention: false,
+        });
+        self.results().warnings.push(text);
+    }
+
+    /// Records something that needs attention at the end; the run continues.
+    pub(super) fn attend(&self, text: String) {
+        self.o.monitor.event(MonitorEvent::Warning {
+            message: text.clone(),
+            attention: true,
+        });
+        if !planted::is(Planted::AttentionUntold) {
+            self.results().attention.push(text);
+        }
+    }
+
+    /// Removes the latest failure of a step, because it does not count as a failure of the run. Other steps may have
+    /// failed since.
+    pub(super) fn withdrawn(&self, step: &Step) -> Option<Failure> {
+        let text = step.to_string();
+        let failures = &mut self.results().failures;
+        let at = failures
+            .iter()
+            .rposition(|failure| failure.node.as_ref() == step.node() && failure.step == text)?;
+        Some(failures.remove(at))
+    }
+
+    pub(super) fn close_window(&self) {
+        let mut results = self.results();
+        if let Some((from, since)) = results.first_stop {
+            let seconds = self.o.elapsed(since).as_secs_f64();
+            results.window = Some(Window {
+                from,
+                to: self.o.clock.now(),
+                seconds,
+            });
+        }
+    }
+}

@@ -1,0 +1,247 @@
+//! Executes the phases of a run. Steps run in order or side by side, and each is journalled before and after.
+
+use std::sync::atomic::Ordering;
+
+use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
+
+use super::{Halt, Run};
+use crate::ids::NodeName;
+use crate::journal::Entry;
+use crate::machine::{Event, Operation, Phase};
+use crate::plan::{PlannedPhase, Step};
+use crate::planted::{self, Planted};
+use crate::ports::monitor::MonitorEvent;
+use crate::report::chain;
+
+impl Run<'_> {
+    /// Performs all steps of a phase.
+    pub(crate) async fn phase(&self, phase: Phase) -> Event {
+        Box::pin(self.restore().look_before(phase)).await;
+        self.window().before(phase).await;
+        let mut result = match self.plan.phase(phase) {
+            None => Ok(()),
+            Some(planned) if phase == Phase::Archiving => self.backup().archive_watched(planned).await,
+            Some(planned) if phase == Phase::Staging => self.watched(planned).await,
+            Some(_) if phase == Phase::Cleaning && self.plan.operation.makes_backup() => {
+                self.side_by_side(&self.backup().still_pinned()).await
+            }
+            Some(planned) if planned.is_parallel() => self.side_by_side(planned).await,
+            Some(planned) => self.one_by_one(planned).await,
+        };
+        if result.is_ok() {
+            result = self.window().after(phase).await;
+        }
+        if result.is_ok() {
+            Box::pin(self.restore().note_unproven(phase)).await;
+        }
+        if result.is_ok() && self.replaced().is_at_return(phase) {
+            result = self.replaced().pass_point_of_no_return().await;
+        }
+        match result {
+            Ok(()) => Event::PhaseDone,
+            Err(Halt::Interrupted) => Event::Interrupted,
+            Err(Halt::Failed) => Event::StepFailed,
+        }
+    }
+
+    /// Runs the steps in the plan's order, one at a time except within a group.
+    async fn one_by_one(&self, planned: &PlannedPhase) -> Result<(), Halt> {
+        for part in self.plan.parts(&planned.steps).collect::<Vec<_>>() {
+            self.unless_interrupted(planned.phase)?;
+            if planned.phase == Phase::Stopping && part.iter().any(|step| self.stops_controller(step)) {
+                self.window().all_stay_down().await?;
+                self.window().no_broker_has_come_up().await?;
+            }
+            self.together(part).await?;
+        }
+        self.unless_interrupted(planned.phase)
+    }
+
+    pub(crate) fn stops_controller(&self, step: &Step) -> bool {
+        let node = step.node().and_then(|name| self.o.cluster.node(name));
+        matches!(step, Step::Stop { .. }) && node.is_some_and(|node| node.role.is_controller())
+    }
+
+    /// Performs steps that start at the same moment. All intents are in the journal before the first action.
+    pub(crate) async fn together(&self, steps: &[Step]) -> Result<(), Halt> {
+        for (number, step) in steps.iter().enumerate() {
+            if let Err(halt) = self.intend(step).await {
+                // None of these steps has begun.
+                steps[..number]
+                    .iter()
+                    .for_each(|step| self.entries().withdraw_intent(step));
+                return Err(halt);
+            }
+        }
+        let ended = join_all(steps.iter().map(|step| self.carry_out(step))).await;
+        worst(ended)
+    }
+
+    /// Works on several nodes at the same time, up to a limit. Each node's own steps run in order.
+    pub(super) async fn side_by_side(&self, planned: &PlannedPhase) -> Result<(), Halt> {
+        let mut by_node: Vec<(Option<&NodeName>, Vec<&Step>)> = vec![];
+        for step in &planned.steps {
+            match by_node.iter_mut().find(|(node, _)| *node == step.node()) {
+                Some((_, steps)) => steps.push(step),
+                None => by_node.push((step.node(), vec![step])),
+            }
+        }
+        let sequences = by_node.into_iter().map(|(_, steps)| async move {
+            for step in steps {
+                self.unless_interrupted(planned.phase)?;
+                if self.failed.load(Ordering::Relaxed) {
+                    return Ok(());
+                }
+                if planned.phase == Phase::Archiving && matches!(step, Step::Clean { .. }) {
+                    self.backup().unpin_archived(step).await;
+                    continue;
+                }
+                if planned.phase == Phase::Cleaning {
+                    self.sweep_step(&self.replaced().as_it_turned_out(step)).await;
+                    continue;
+                }
+                let result = self.step(step).await;
+                if result.is_err() {
+                    self.failed.store(true, Ordering::Relaxed);
+                    return result;
+                }
+            }
+            Ok(())
+        });
+        let limit = self.o.settings.parallel_nodes.max(1);
+        let sequences: Vec<_> = sequences.collect();
+        worst(stream::iter(sequences).buffer_unordered(limit).collect().await)
+    }
+
+    /// An interruption does not undo a committed backup, nor a restored cluster that serves clients again: anything
+    /// written since would be lost.
+    fn unless_interrupted(&self, phase: Phase) -> Result<(), Halt> {
+        let is_past_return = match phase {
+            Phase::Cleaning => true,
+            Phase::Committing => self.backup().state().committed,
+            Phase::Settling => self.is_restore() || self.plan.operation == Operation::Create,
+            _ => false,
+        };
+        if self.o.cancel.is_asked() && !is_past_return {
+            self.results().interrupted = true;
+            return Err(Halt::Interrupted);
+        }
+        Ok(())
+    }
+
+    /// A cleaning step at the end of a run. It is tried twice. If it still fails, a warning is enough, since the next
+    /// run cleans up.
+    async fn sweep_step(&self, step: &Step) {
+        let mark = self.results().failures.len();
+        if self.step(step).await.is_ok() || self.step(step).await.is_ok() {
+            self.results().failures.truncate(mark);
+            return;
+        }
+        let failures = self.results().failures.split_off(mark);
+        if let Some(failure) = failures.last() {
+            self.warn(failure.to_string());
+        }
+    }
+
+    /// Performs one step: records the intent, acts, records the result.
+    pub(crate) async fn step(&self, step: &Step) -> Result<(), Halt> {
+        self.intend(step).await?;
+        self.carry_out(step).await
+    }
+
+    /// Whether the step must not run if the journal cannot be written. Cleaning is repeatable, so it is better to do it
+    /// without a record, for example when the store is full. The same goes for an undo, see `journal`.
+    fn needs_record(&self, step: &Step) -> bool {
+        !matches!(step, Step::Clean { .. }) && !self.entries().is_kept()
+    }
+
+    async fn intend(&self, step: &Step) -> Result<(), Halt> {
+        if planted::is(Planted::NoIntents) {
+            return Ok(());
+        }
+        let intent = Entry::Intent {
+            at: self.o.clock.now(),
+            step: step.clone(),
+            container: self.window().to_be_stopped(step).await,
+        };
+        if let Err(error) = self.journal(intent).await {
+            if self.needs_record(step) {
+                self.entries().withdraw_intent(step);
+                return Err(self.fail(&step.to_string(), step.node(), &error.into()));
+            }
+            tracing::warn!("the journal cannot be written: {}", chain(&error));
+        }
+        if matches!(step, Step::Stop { .. }) {
+            let now = (self.o.clock.now(), self.o.clock.monotonic());
+            self.results().first_stop.get_or_insert(now);
+        }
+        Ok(())
+    }
+
+    async fn carry_out(&self, step: &Step) -> Result<(), Halt> {
+        let text = step.to_string();
+        let from = self.o.clock.monotonic();
+        let needs_record = self.needs_record(step);
+        self.o.monitor.event(MonitorEvent::StepStarted { step: step.clone() });
+        let result = self.perform(step).await;
+        let seconds = self.o.elapsed(from).as_secs_f64();
+        self.o.monitor.event(MonitorEvent::StepFinished {
+            step: step.clone(),
+            seconds,
+            error: result.as_ref().err().map(ToString::to_string),
+        });
+        let at = self.o.clock.now();
+        match result {
+            Ok(outcome) => {
+                let done = self
+                    .journal(Entry::Done {
+                        at,
+                        step: step.clone(),
+                        outcome,
+                        container: self.window().left_by(step).await,
+                    })
+                    .await;
+                if let Some(error) = self.window().was_stopped_before(step, outcome) {
+                    return Err(self.fail(&text, step.node(), &error));
+                }
+                match done {
+                    // The backup is committed, even if the journal cannot record it.
+                    Err(error) if matches!(step, Step::Commit) => {
+                        self.warn(format!("the journal cannot be written: {}", chain(&error)));
+                        Ok(())
+                    }
+                    Err(error) if needs_record => Err(self.fail(&text, step.node(), &error.into())),
+                    Err(_) | Ok(()) => Ok(()),
+                }
+            }
+            Err(error) => {
+                // The step's own error matters more than a journal that cannot be written.
+                let entry = Entry::Failed {
+                    at,
+                    step: step.clone(),
+                    error: chain(&error),
+                };
+                self.journal_or_log(entry).await;
+                let interrupted = error.is_interruption() && self.o.cancel.is_asked();
+                if interrupted {
+                    self.results().interrupted = true;
+                    return Err(Halt::Interrupted);
+                }
+                // The step was cut short because another node failed. That is not a failure of this one.
+                if !(error.is_interruption() && self.failed.load(Ordering::Relaxed)) {
+                    self.fail(&text, step.node(), &error);
+                }
+                Err(Halt::Failed)
+            }
+        }
+    }
+}
+
+/// A failure takes precedence over the interruptions that it caused on other nodes.
+fn worst(results: Vec<Result<(), Halt>>) -> Result<(), Halt> {
+    if results.contains(&Err(Halt::Failed)) {
+        return Err(Halt::Failed);
+    }
+    results.into_iter().collect()
+}

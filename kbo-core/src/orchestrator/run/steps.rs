@@ -1,0 +1,207 @@
+//! Performs the steps of a plan through the ports.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::{Run, StepError};
+use crate::cancel::Urgency;
+use crate::ids::NodeName;
+use crate::inventory::Node;
+use crate::journal::StepOutcome;
+use crate::machine::Operation;
+use crate::orchestrator::readiness::Expected;
+use crate::plan::Step;
+use crate::planted::{self, Planted};
+use crate::ports::monitor::{MonitorEvent, Waiting};
+use crate::ports::node::{CleanRequest, ContainerRequest, Lease, StartOutcome, StopRequest};
+use crate::text::some_of;
+
+/// How long a failing start is retried before the run is undone.
+const START_AGAIN: Duration = Duration::from_secs(30);
+/// Pause between these attempts.
+const PAUSE: Duration = Duration::from_secs(2);
+
+impl Run<'_> {
+    pub(crate) async fn perform(&self, step: &Step) -> Result<StepOutcome, StepError> {
+        match step {
+            Step::Stop { node } => self.stop(node).await,
+            Step::Start { node } => Ok(StepOutcome::Start(self.start(node).await?)),
+            Step::AwaitQuorum => self.await_quorum().await.map(done),
+            Step::AwaitBroker { node } => self.await_broker(node).await.map(done),
+            Step::AwaitIsr => self.await_isr().await,
+            Step::ProveClean { node } => {
+                let proven = self.backup().prove_clean(node).await;
+                self.window().unless_started_by_another(node, proven).await
+            }
+            Step::Snapshot { node, datasets } => self.backup().snapshot(node, datasets).await.map(done),
+            Step::Link { .. } => self.backup().link(step).await,
+            Step::Fence => self.backup().fence().await,
+            Step::Archive { node, dataset } => self.backup().archive(node, *dataset).await,
+            Step::Commit => self.backup().commit().await,
+            Step::Stage { node, dataset } => self.restore().stage(node, node, *dataset, vec![]).await,
+            Step::StagePartitions { node, from } => self.topics()?.stage_partitions(node, from).await,
+            Step::SetAside { node } => self.topics()?.set_aside(node).await.map(done),
+            Step::Topics { task } if self.plan.topics.is_none() => {
+                Box::pin(self.restore().serving_task(*task)).await.map(done)
+            }
+            Step::Topics { task } => Box::pin(self.topics()?.topic_task(*task)).await.map(done),
+            Step::Swap { .. } | Step::SwapBack { .. } => self.restore().swap(step).await,
+            Step::Clean {
+                node,
+                keep_previous,
+                until_ready,
+            } => self.clean(node, *keep_previous, *until_ready).await.map(done),
+            Step::Create { node, replace } => self.create(node, *replace).await.map(done),
+            Step::TakeBack { node } => {
+                let request = ContainerRequest::TakeBack(self.id().clone());
+                self.ask_container(node, &request).await.map(done)
+            }
+            Step::DropReplaced { node } => {
+                let request = ContainerRequest::DropReplaced(self.id().clone());
+                self.ask_container(node, &request).await.map(done)
+            }
+            Step::Remove { node } => self.ask_container(node, &ContainerRequest::Remove).await.map(done),
+            Step::Format { node } => self.format(node).await.map(done),
+            Step::Abandon => self.backup().abandon().await.map(done),
+        }
+    }
+
+    async fn stop(&self, node: &NodeName) -> Result<StepOutcome, StepError> {
+        let request = StopRequest {
+            run: self.id().clone(),
+            timeout: self.o.settings.stop_timeout,
+            lease: self.lease(),
+        };
+        Ok(StepOutcome::Stop(self.o.transport(node)?.stop(&request).await?))
+    }
+
+    async fn await_quorum(&self) -> Result<(), StepError> {
+        if planted::is(Planted::NoWaitForQuorum) {
+            return Ok(());
+        }
+        let away = self.undo().state().away.clone();
+        let up = self.up_with_away();
+        self.o.await_quorum(&up, &away, self.is_undoing()).await?;
+        Box::pin(self.prove_controllers_dirs()).await
+    }
+
+    async fn await_broker(&self, node: &NodeName) -> Result<(), StepError> {
+        if self.plan.fenced.contains(node) {
+            tracing::warn!("not waiting for {node}: it was not part of the cluster before either");
+            return Ok(());
+        }
+        self.o.await_broker(node, self.is_undoing()).await?;
+        Box::pin(self.prove_dirs(node)).await
+    }
+
+    async fn clean(&self, node: &NodeName, keep_previous: bool, until_ready: bool) -> Result<(), StepError> {
+        let run = self.id().clone();
+        let request = match (keep_previous, until_ready) {
+            _ if planted::is(Planted::ReplacedGoAtOnce) => CleanRequest::Run(run),
+            (true, _) => CleanRequest::RunKeepingPrevious(run),
+            (false, true) => CleanRequest::RunKeepingUntilReady(run),
+            (false, false) => CleanRequest::Run(run),
+        };
+        self.o.transport(node)?.clean(&request).await?;
+        self.backup().state().unpinned.insert(node.clone());
+        Ok(())
+    }
+
+    /// Starts a container. The start is retried for a while: an engine that is restarting is no reason to undo a run
+    /// whose data are in place. An undo has its own retries.
+    async fn start(&self, name: &NodeName) -> Result<StartOutcome, StepError> {
+        let transport = self.o.transport(name)?;
+        let from = self.o.clock.monotonic();
+        self.window().is_ours_to_start(name).await?;
+        loop {
+            let error = match transport.start().await {
+                Ok(outcome) => return Ok(outcome),
+                Err(error) => error,
+            };
+            let is_over = self.o.elapsed(from) >= START_AGAIN;
+            if self.is_undoing() || is_over || !error.kind.may_pass() || self.o.cancel.is_asked() {
+                return Err(error.into());
+            }
+            self.o.monitor.event(MonitorEvent::Waiting(Waiting::Start {
+                node: name.clone(),
+                why: error.to_string(),
+            }));
+            self.o.clock.sleep(PAUSE).await;
+        }
+    }
+
+    /// A stop that is meant to last takes no lease.
+    pub(crate) fn lease(&self) -> Option<Lease> {
+        let lasting = matches!(self.plan.operation, Operation::Stop | Operation::Remove);
+        (!lasting).then_some(Lease {
+            grace: self.o.settings.lease_grace,
+        })
+    }
+
+    async fn await_isr(&self) -> Result<StepOutcome, StepError> {
+        let up = self.up();
+        let expected = match (&self.facts.partitions, self.plan.operation) {
+            (Some(before), Operation::ColdBackup | Operation::Restart | Operation::RollingRestart) => {
+                Expected::AsBefore(before)
+            }
+            _ => Expected::On(self.node_ids(&up)),
+        };
+        let short = self.o.await_isr(&up, expected).await;
+        Box::pin(self.restore().wake_coordinators()).await;
+        if !short.is_empty() && !self.is_undoing() && self.o.cancel.urgency() >= Urgency::Hurry {
+            // Nobody waited for the result, so it says nothing about the state that the run left behind.
+            let text = format!(
+                "interrupted while waiting for {} partitions: {}",
+                short.len(),
+                some_of(&short)
+            );
+            // It is unknown whether the restore has made this worse, so the replaced data stay.
+            match self.plan.operation {
+                Operation::Restore => self.attend(text),
+                _ => self.warn(text),
+            }
+        } else if !short.is_empty() {
+            let limit = self.o.settings.isr_timeout.as_secs();
+            let text = format!(
+                "after {limit} s {} partitions are degraded: {}",
+                short.len(),
+                some_of(&short)
+            );
+            // The next node of a rolling restart may hold the last replica in sync.
+            if self.plan.operation == Operation::RollingRestart && !self.is_undoing() {
+                return Err(StepError::Other(text));
+            }
+            // After an undo this is part of the failure. Otherwise the cluster is worse than before the run.
+            if self.is_undoing() {
+                self.warn(text);
+            } else {
+                self.attend(text);
+            }
+        }
+        Ok(StepOutcome::Done)
+    }
+
+    /// Expected `node.id` of these nodes after the run: from the restored backup if there is one, else from kbo.toml or
+    /// `meta.properties`.
+    pub(crate) fn node_ids(&self, nodes: &[&Node]) -> BTreeSet<i32> {
+        let from_backup = |name: &NodeName| {
+            if let Some(topics) = &self.plan.topics {
+                return topics.brokers.get(name).copied();
+            }
+            let source = self.facts.source.as_ref()?;
+            source.nodes.iter().find(|node| &node.name == name)?.node_id
+        };
+        nodes
+            .iter()
+            .filter_map(|node| {
+                from_backup(&node.name)
+                    .or(node.node_id)
+                    .or_else(|| self.facts.node_id(&node.name))
+            })
+            .collect()
+    }
+}
+
+fn done((): ()) -> StepOutcome {
+    StepOutcome::Done
+}

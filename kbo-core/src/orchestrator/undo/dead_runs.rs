@@ -1,0 +1,196 @@
+//! Dead runs that have no journal here. Only the nodes know what is left of them, and each undoes its own part.
+//!
+//! A controller that still runs on data of such a run has to stop for that, and all brokers have to stop before it. So the
+//! nodes first only report what is left. If brokers are in the way, a recovery restarts them, and the nodes undo the dead
+//! runs in between.
+
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+
+use super::Undo;
+use crate::ids::{NodeName, RunId};
+use crate::machine::Operation;
+use crate::orchestrator::run::Run;
+use crate::orchestrator::run::claim::Unanswered;
+use crate::orchestrator::{Orchestrator, Prepared};
+use crate::plan::{Plan, Prior};
+use crate::planted::{self, Planted};
+use crate::ports::monitor::MonitorEvent;
+use crate::ports::node::{Claim, LeftUndone};
+use crate::ports::store::StoreError;
+use crate::report::{Outcome, Report};
+
+/// A dead run that had to be undone on a node.
+pub type LeftOnNode = (NodeName, LeftUndone);
+
+impl Orchestrator {
+    /// Makes the nodes undo dead runs that have no journal in this store. An example is a run of another store that is
+    /// gone, on a node that lost power during it. The caller must hold the lock and have recovered the runs with
+    /// journals.
+    ///
+    /// Nodes that are unreachable or in use by somebody else are skipped. Preflight reports them to whoever needs them.
+    /// If a controller would have to stop while brokers run, nothing is undone. The result then has nodes
+    /// [on trial](LeftUndone::on_trial), and needs a [recovery](Self::recover).
+    pub fn settle(&self) -> BoxFuture<'_, Vec<LeftOnNode>> {
+        Box::pin(async move { self.settle_but(&[]).await })
+    }
+
+    /// The same, also for `unsound` runs: their journals are damaged, so only the nodes know what is left to undo.
+    async fn settle_but(&self, unsound: &[RunId]) -> Vec<LeftOnNode> {
+        let claim = self.asks_of_the_dead(unsound).await;
+        let mut left = self.claim_of_the_dead(&claim).await;
+        if left.is_empty() {
+            return left;
+        }
+        let is_controller = |name: &NodeName| self.cluster.node(name).is_some_and(|node| node.role.is_controller());
+        let stops_controller = left.iter().any(|(name, left)| left.on_trial && is_controller(name))
+            && !planted::is(Planted::ControllersStopForTheDead);
+        let states = match stops_controller {
+            true => Some(self.states().await.0),
+            false => None,
+        };
+        if let Some(states) = states.filter(|states| self.running_brokers(states) != Some(vec![])) {
+            let brokers = self.cluster.select(|node| !node.role.is_controller()).into_iter();
+            let silent: Vec<&str> = brokers
+                .filter(|node| !states.contains_key(&node.name))
+                .map(|node| node.name.as_str())
+                .collect();
+            let mut text =
+                "a controller runs on the data of that run, and all brokers have to stop before it".to_owned();
+            if !silent.is_empty() {
+                text += &format!(
+                    "; no answer from {}: bring it back, or remove it from kbo.toml",
+                    silent.join(", ")
+                );
+            }
+            for (_, left) in &mut left {
+                left.error = Some(text.clone());
+            }
+            return left;
+        }
+        let claim = Claim {
+            leaves_dead: false,
+            ..claim
+        };
+        self.claim_of_the_dead(&claim).await
+    }
+
+    /// The same for a recovery, which restarts brokers that are in the way. Returns the report of that restart unless all
+    /// went well.
+    ///
+    /// With `others`, runs of this store still need their leases on the nodes. A restart would end them, so there is none.
+    pub(super) async fn settle_in_order(
+        &self,
+        unsound: &[RunId],
+        others: bool,
+    ) -> Result<(Vec<LeftOnNode>, Option<Report>), StoreError> {
+        let left = self.settle_but(unsound).await;
+        if others || !left.iter().any(|(_, left)| left.on_trial) {
+            return Ok((left, None));
+        }
+        let (prior, _) = self.states().await;
+        let brokers = self.running_brokers(&prior).unwrap_or_default();
+        if brokers.is_empty() {
+            return Ok((left, None));
+        }
+        let report = self.settle_without(&brokers, prior, unsound).await?;
+        let still = self.settle_but(unsound).await;
+        let is_left =
+            |(name, left): &LeftOnNode| still.iter().any(|(node, still)| node == name && still.run == left.run);
+        let undone = left.into_iter().filter(|left| !is_left(left)).map(|(name, left)| {
+            let undone = LeftUndone {
+                error: None,
+                on_trial: false,
+                ..left
+            };
+            (name, undone)
+        });
+        let all = undone.chain(still.iter().cloned()).collect();
+        Ok((all, Some(report).filter(|report| report.outcome != Outcome::Done)))
+    }
+
+    /// Restarts the brokers. Before they start again, the nodes undo the dead runs.
+    async fn settle_without(
+        &self,
+        brokers: &[NodeName],
+        prior: Prior,
+        unsound: &[RunId],
+    ) -> Result<Report, StoreError> {
+        self.monitor.event(MonitorEvent::Warning {
+            message: "the brokers are restarted: a controller runs on data of a dead run and has to stop".to_owned(),
+            attention: false,
+        });
+        let now = self.clock.now();
+        let mut plan = Plan::power(RunId::at(now), Operation::Restart, brokers, &self.cluster, &prior);
+        let (journal, _) = self.begin(&mut plan).await?;
+        let claim = Claim {
+            run: Some(plan.run.clone()),
+            grace: self.settings.lease_grace,
+            ..self.asks_of_the_dead(unsound).await
+        };
+        let run = Run::new(self, Prepared::of_dead_run(plan, prior, now), journal, vec![], None);
+        run.claimed.get_or_init(|| claim);
+        Ok(run.drive().await)
+    }
+
+    /// The brokers that are running; `None` if one of them did not answer.
+    fn running_brokers(&self, states: &Prior) -> Option<Vec<NodeName>> {
+        let brokers = self.cluster.select(|node| !node.role.is_controller()).into_iter();
+        let known: Option<Vec<_>> = brokers
+            .map(|node| Some((&node.name, states.get(&node.name)?)))
+            .collect();
+        let running = known?.into_iter().filter(|(_, state)| state.is_up());
+        Some(running.map(|(name, _)| name.clone()).collect())
+    }
+
+    /// The claim of a process that asks what dead runs have left.
+    async fn asks_of_the_dead(&self, unsound: &[RunId]) -> Claim {
+        let owner = self.owner_for("recover".to_owned()).await;
+        let mut known = self.known_runs().await;
+        known.retain(|run| !unsound.contains(run));
+        Claim {
+            run: None,
+            owner,
+            known,
+            undoing: false,
+            grace: Duration::ZERO,
+            leaves_dead: true,
+        }
+    }
+
+    /// Claims all nodes. Returns what dead runs have left there, or had left.
+    async fn claim_of_the_dead(&self, claim: &Claim) -> Vec<LeftOnNode> {
+        let waiting = Unanswered::default();
+        let reports =
+            self.on_all(|node, transport| waiting.during(node.name, async move { transport.claim(claim).await }));
+        let mut left = vec![];
+        for (name, report) in self.telling(&waiting, reports).await {
+            match report {
+                Ok(report) => left.extend(report.undone.into_iter().map(|undone| (name.clone(), undone))),
+                Err(error) => tracing::warn!("{name}: {error}"),
+            }
+        }
+        left
+    }
+}
+
+impl Undo<'_> {
+    /// If the run has left dead runs alone so far: makes the nodes undo them. Called when all nodes of this run are
+    /// stopped.
+    pub(crate) async fn undo_the_dead(&self) {
+        let Some(claim) = self.run.claimed.get().filter(|claim| claim.leaves_dead) else {
+            return;
+        };
+        let claim = Claim {
+            leaves_dead: false,
+            ..claim.clone()
+        };
+        for (name, undone) in self.o.claim_of_the_dead(&claim).await {
+            match &undone.left_down {
+                Some(_) => self.run.attend(format!("{name}: {undone}")),
+                None => self.run.tell_undone(&name, &undone),
+            }
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! The undo of a run that has failed, and the recovery of runs whose process has died. [`crate::undo`] derives the steps from the journal.
+//!
+//! What somebody else has stopped stays down. It is reported, and no quorum waits for it. Brokers are not started if their controllers are
+//! left down: the run then needs a person, and names them.
+
+pub(super) mod bad_journals;
+pub(super) mod dead_runs;
+pub(super) mod recovery;
+mod rounds;
+pub(super) mod takeover;
+
+use std::collections::BTreeSet;
+
+use super::run::Part;
+use crate::ids::NodeName;
+use crate::plan::Step;
+use crate::ports::node::{ContainerNow, NodeError, NodeErrorKind};
+use crate::whose::{Whose, called, is_stop_in_doubt, whose};
+use takeover::Looks;
+
+/// The part of a run that undoes it.
+pub(crate) type Undo<'a> = Part<'a, UndoState>;
+
+/// What an undo knows of the nodes beside the journal. Some of it is learnt before the undo begins.
+#[derive(Default)]
+pub(crate) struct UndoState {
+    /// Brokers that this run has stopped stay down because somebody else has stopped their controllers. Or topics
+    /// cannot be put back. No recovery would mend either.
+    pub(super) beyond_recovery: bool,
+    /// Nodes that had no lease of the run when its undo began.
+    unleased: BTreeSet<NodeName>,
+    /// Nodes have undone their part of the run on their own while the run went on.
+    pub(super) lost: bool,
+    /// Nodes where a step failed for a reason that may resolve itself.
+    pub(super) silent: BTreeSet<NodeName>,
+    /// Nodes that the undo skips for now.
+    pub(super) away: BTreeSet<NodeName>,
+    /// Nodes that somebody else has stopped. They stay down.
+    pub(super) left_alone: BTreeSet<NodeName>,
+}
+
+impl UndoState {
+    /// Learns from a failed request whether the lease is lost, or the node may answer later.
+    pub(super) fn note_error(&mut self, node: Option<&NodeName>, error: &NodeError) {
+        self.lost |= error.kind == NodeErrorKind::LeaseLost;
+        self.silent.extend(node.filter(|_| error.kind.may_pass()).cloned());
+    }
+}
+
+impl Undo<'_> {
+    /// Who stopped the container. One that is running counts as ours.
+    async fn whose(&self, name: &NodeName) -> Result<Whose, NodeError> {
+        let now = self.look_once(name).await?;
+        let Some(node) = self.o.cluster.node(name).filter(|_| !now.state.is_up()) else {
+            return Ok(Whose::Ours);
+        };
+        let whose = whose(&self.entries.all(), node, &now);
+        // An agent that stops a container keeps the lease until it has started it again.
+        let is_unleased = self.state().unleased.contains(name) && self.run.lease().is_some();
+        if whose == Whose::Ours && is_unleased && self.is_stop_in_doubt(name, &now) {
+            let doubt = "is down, and neither the journal nor the node has a record of who stopped it";
+            return Ok(Whose::OursPerhaps(doubt.to_owned()));
+        }
+        Ok(whose)
+    }
+
+    /// See [`is_stop_in_doubt`].
+    fn is_stop_in_doubt(&self, name: &NodeName, now: &ContainerNow) -> bool {
+        let node = self.o.cluster.node(name);
+        node.is_some_and(|node| is_stop_in_doubt(&self.entries.all(), node, now))
+    }
+
+    /// Checked before a start in an undo. If somebody else has stopped the container, this is reported once.
+    ///
+    /// # Errors
+    /// Fails if the container cannot be inspected.
+    async fn is_stopped_by_another(&self, name: &NodeName) -> Result<bool, NodeError> {
+        if self.state().left_alone.contains(name) {
+            return Ok(true);
+        }
+        Ok(match self.whose(name).await? {
+            Whose::Theirs(what) => {
+                self.state().left_alone.insert(name.clone());
+                self.run.attend(format!(
+                    "{} {what} since run {} stopped it: it stays down; `kbo start {name}` starts it",
+                    called(name),
+                    self.run.id()
+                ));
+                true
+            }
+            Whose::OursPerhaps(what) => {
+                let text = format!("{} {what}; kbo starts it anyway", called(name));
+                self.run.attend(text);
+                false
+            }
+            Whose::Ours => false,
+        })
+    }
+
+    /// Finds the nodes that are down, or that the undo stops, although it does not have to start them: something else has
+    /// stopped them, during the run or before it. They do not count towards a quorum.
+    fn leave_what_others_stopped(&self, steps: &[Step], looks: &Looks) {
+        for node in self.run.up_with_away() {
+            if steps.is_empty() || steps.contains(&Step::start(&node.name)) {
+                continue;
+            }
+            if looks.of(&node.name).is_some_and(|now| !now.state.is_up()) {
+                self.state().left_alone.insert(node.name.clone());
+                let text = format!(
+                    "{} is down, but this run has not stopped it: it stays down",
+                    called(&node.name)
+                );
+                self.run.attend(text);
+            } else if !self.facts.was_up(&node.name) && steps.contains(&Step::stop(&node.name)) {
+                self.state().left_alone.insert(node.name.clone());
+            }
+        }
+    }
+}

@@ -1,0 +1,503 @@
+//! Undoes a run according to its journal.
+//!
+//! Steps are tried in rounds. If a node is out of reach, its steps are postponed, and the other nodes continue as far
+//! as order and quorum allow. Postponed steps are retried with growing pauses, for as long as a node may take to become
+//! ready.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::Undo;
+use super::takeover::Looks;
+use crate::cancel::Urgency;
+use crate::ids::NodeName;
+use crate::inventory::Node;
+use crate::journal::Entry;
+use crate::machine::Event;
+use crate::orchestrator::Orchestrator;
+use crate::orchestrator::run::Halt;
+use crate::plan::{Failing, Step};
+use crate::planted::{self, Planted};
+use crate::ports::monitor::{MonitorEvent, Waiting};
+use crate::ports::node::NodeError;
+use crate::report::Failure;
+use crate::text::some_of;
+use crate::undo::undo_steps;
+use crate::whose::Whose;
+
+/// Longest pause before postponed steps are retried.
+const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+
+/// How often an undo may start over because it was suspended for longer than the nodes' grace period. After that the
+/// operator is called.
+const RESTARTS: usize = 5;
+
+#[derive(Default)]
+struct UndoProgress {
+    /// Remaining steps, in order.
+    pending: Vec<Step>,
+    /// Nodes that are out of reach, with their last failure.
+    away: BTreeMap<NodeName, Failure>,
+    /// Nodes whose data or container could not be restored. Nothing more is done to them.
+    given_up: BTreeSet<NodeName>,
+    /// Nodes that did not start. They are not waited for.
+    not_started: BTreeSet<NodeName>,
+    /// Nodes that this undo has started.
+    started: BTreeSet<NodeName>,
+    /// Something could not be restored to its previous state.
+    failed: bool,
+    /// The controllers do not come up, so waiting for brokers is pointless.
+    no_quorum: bool,
+}
+
+/// Result of an attempt.
+enum Attempt {
+    Done,
+    /// Postponed, with the failure if there was one.
+    Postponed(Option<Failure>),
+    /// Somebody else has stopped the container since. It stays down, and this is reported.
+    LeftAlone,
+    /// Failed for good.
+    Failed,
+}
+
+impl Undo<'_> {
+    /// Undoes the run according to its journal.
+    pub(crate) async fn execute(&self) -> Event {
+        match self.undo_nodes().await {
+            Event::UndoDone => match self.run.topics() {
+                Ok(topics) => Box::pin(topics.undo_topics()).await,
+                Err(_) => Event::UndoDone,
+            },
+            event => event,
+        }
+    }
+
+    /// Undoes what the run did to the nodes.
+    ///
+    /// Nodes that do not hear from this process during their grace period undo the run on their own, even while it is
+    /// being undone. This process's knowledge is then outdated, and it starts over from the state that the nodes have
+    /// reached.
+    pub(crate) async fn undo_nodes(&self) -> Event {
+        self.run.undoing.store(true, Ordering::Relaxed);
+        let failures = self.run.results().failures.len();
+        let mut tries = 1;
+        loop {
+            let event = self.undo_once().await;
+            if event == Event::UndoDone || !self.state().lost || tries == RESTARTS {
+                return event;
+            }
+            tries += 1;
+            self.run.results().failures.truncate(failures);
+            self.run.warn(
+                "some nodes have undone the run on their own while kbo was suspended; checking them again".to_owned(),
+            );
+        }
+    }
+
+    async fn undo_once(&self) -> Event {
+        self.claim_for_undo().await;
+        let mut course = UndoProgress::default();
+        let has_lost = std::mem::take(&mut self.state().lost);
+        if self.entries.is_kept() {
+            course.failed = !self.run.replaced().end_leases(self.o.settings.lease_grace).await
+                && !self.run.replaced().is_known_to_all().await;
+        } else if has_lost {
+            // Some nodes are running on their old data again. The remaining ones must not run beside them.
+            self.take_over(true).await;
+        }
+        let steps = undo_steps(&self.entries.all(), &self.o.cluster);
+        self.run
+            .journal_or_log(Entry::UndoStarted { at: self.o.clock.now() })
+            .await;
+        let concerned = steps.iter().filter_map(Step::node);
+        let concerned: BTreeSet<&NodeName> = concerned
+            .chain(self.run.up_with_away().iter().map(|node| &node.name))
+            .collect();
+        let looks = match steps.is_empty() {
+            true => Looks::default(),
+            false => self.look_at(concerned).await,
+        };
+        self.leave_what_others_stopped(&steps, &looks);
+        course.pending = self.run.window().stop_what_is_on_trial(steps, &looks).await;
+        self.run.window().put_in_order(&course.pending, Some(looks)).await;
+        // Nodes on which the run failed because they do not answer come last, so that the others need not wait for
+        // them.
+        let mut last = std::mem::take(&mut self.state().silent);
+        let mut pauses = Pauses::new(self.o);
+        while !course.pending.is_empty() {
+            let left = course.pending.len();
+            if self.round(&mut course, &last).await.is_err() {
+                self.give_up(&mut course);
+                return Event::UndoFailed;
+            }
+            let had_last = !std::mem::take(&mut last).is_empty();
+            if course.pending.len() < left {
+                // Progress restarts the time limit.
+                pauses = Pauses::new(self.o);
+            }
+            if !course.pending.is_empty() && !had_last && !pauses.pause(&course).await {
+                break;
+            }
+        }
+        self.give_up(&mut course);
+        self.have_stayed_up(&mut course).await;
+        if self.run.results().first_stop.is_some() && self.run.results().window.is_none() {
+            self.run.close_window();
+        }
+        if course.failed {
+            Event::UndoFailed
+        } else {
+            Event::UndoDone
+        }
+    }
+
+    /// Tries each step once, unless an earlier step stands in its way. Returns an error if the undo cannot continue.
+    async fn round(&self, course: &mut UndoProgress, last: &BTreeSet<NodeName>) -> Result<(), ()> {
+        let steps = std::mem::take(&mut course.pending);
+        let mut held = last.clone();
+        for part in self.plan.parts(&steps).collect::<Vec<_>>() {
+            if part.iter().any(|step| self.run.stops_controller(step)) {
+                self.run.window().all_stay_down().await.map_err(drop)?;
+            }
+            // Stops begin at the same moment. Those that fail are retried individually, since a stop is repeatable.
+            let is_stop = |step: &Step| matches!(step, Step::Stop { .. });
+            let are_free = part
+                .iter()
+                .all(|step| is_stop(step) && self.is_free(step, course, &held));
+            if part.len() > 1 && are_free && self.try_together(part).await {
+                continue;
+            }
+            let steps = part.iter().filter(|step| !course.is_vain(step));
+            let (due, later): (Vec<&Step>, Vec<&Step>) = steps.partition(|step| self.is_free(step, course, &held));
+            course.pending.extend(later.into_iter().cloned());
+            self.state().away.clone_from(&held);
+            let tried = join_all(due.iter().map(|step| self.undo_step(step))).await;
+            let mut may_go_on = Ok(());
+            for (step, tried) in due.into_iter().zip(tried) {
+                may_go_on = may_go_on.and(self.conclude(step, tried, course, &mut held).await);
+            }
+            may_go_on?;
+        }
+        self.state().away.clear();
+        Ok(())
+    }
+
+    /// Draws the consequences of a result for the following steps. Returns an error if the undo cannot continue.
+    async fn conclude(
+        &self,
+        step: &Step,
+        tried: Attempt,
+        course: &mut UndoProgress,
+        held: &mut BTreeSet<NodeName>,
+    ) -> Result<(), ()> {
+        match tried {
+            Attempt::Done => {
+                if let Some(node) = step.node().filter(|node| course.away.remove(*node).is_some()) {
+                    self.o.monitor.event(MonitorEvent::Answering { node: node.clone() });
+                }
+                if let Step::Start { node } = step {
+                    course.started.insert(node.clone());
+                }
+            }
+            Attempt::LeftAlone => self.leave_alone(step, course).await,
+            Attempt::Postponed(failure) => {
+                let node = step.node().cloned();
+                course.away.extend(node.clone().zip(failure));
+                held.extend(node);
+                course.pending.push(step.clone());
+            }
+            Attempt::Failed if self.state().lost => return Err(()),
+            Attempt::Failed => self.note(step, course).await?,
+        }
+        Ok(())
+    }
+
+    /// Whether no remaining step has to come before this one.
+    fn is_free(&self, step: &Step, course: &UndoProgress, held: &BTreeSet<NodeName>) -> bool {
+        let is_stop = |step: &Step| matches!(step, Step::Stop { .. });
+        // While a node may be running on restored data, all others stay as they are. Old and restored nodes must not
+        // run together, and all brokers stop before the first controller.
+        if course.pending.iter().any(is_stop) && !planted::is(Planted::OldBesideNew) {
+            return false;
+        }
+        if is_stop(step) {
+            return true;
+        }
+        if step.node().is_some_and(|node| held.contains(node)) {
+            return false;
+        }
+        let is_broker = |name: &NodeName| {
+            let node = self.o.cluster.node(name);
+            node.is_some_and(|node| !node.role.is_controller())
+        };
+        match step {
+            Step::AwaitQuorum => self.may_have_quorum(held),
+            Step::Start { node } | Step::AwaitBroker { node } if is_broker(node) => {
+                !course.pending.contains(&Step::AwaitQuorum)
+            }
+            Step::AwaitBroker { .. } => !course.pending.contains(&Step::AwaitQuorum),
+            _ => true,
+        }
+    }
+
+    /// Whether the reachable controllers form a majority of those that should be running.
+    fn may_have_quorum(&self, held: &BTreeSet<NodeName>) -> bool {
+        let controllers: Vec<&Node> = self.run.up_with_away();
+        let controllers = controllers.iter().filter(|node| node.role.is_controller());
+        let (away, there): (Vec<&Node>, Vec<&Node>) = controllers.partition(|node| held.contains(&node.name));
+        away.is_empty() || there.len() >= self.o.cluster.majority()
+    }
+
+    async fn try_together(&self, steps: &[Step]) -> bool {
+        let mark = self.run.results().failures.len();
+        let done = self.run.together(steps).await.is_ok();
+        if !done {
+            self.run.results().failures.truncate(mark);
+        }
+        done
+    }
+
+    /// Performs a step of the undo. If the node may come back, the step is postponed. Otherwise it is tried twice,
+    /// since the connection may have caused the failure.
+    async fn undo_step(&self, step: &Step) -> Attempt {
+        match self.is_somebody_elses(step).await {
+            Ok(true) => return Attempt::LeftAlone,
+            Ok(false) => {}
+            // The step would only wait for the same node again.
+            Err(error) => {
+                if let Some(node) = step.node().filter(|_| error.kind.may_pass()) {
+                    let failure = Failure::new(&step.to_string(), Some(node), error.message, error.hint);
+                    return Attempt::Postponed(Some(failure));
+                }
+            }
+        }
+        let mut failures = vec![];
+        for is_second in [false, true] {
+            self.state().silent.clear();
+            match self.run.step(step).await {
+                Ok(()) => return Attempt::Done,
+                Err(Halt::Failed | Halt::Interrupted) => {}
+            }
+            let is_silent = step.node().is_some_and(|node| self.state().silent.contains(node));
+            // Other steps of the same part may have failed in the meantime.
+            failures.extend(self.run.withdrawn(step));
+            if is_silent {
+                return Attempt::Postponed(failures.pop());
+            }
+            if is_second || matches!(step, Step::AwaitBroker { .. } | Step::AwaitQuorum) {
+                break;
+            }
+        }
+        self.run.results().failures.extend(failures);
+        Attempt::Failed
+    }
+
+    /// Draws the consequences of a step that failed for good. Returns an error if the undo cannot continue.
+    async fn note(&self, step: &Step, course: &mut UndoProgress) -> Result<(), ()> {
+        let is_broker = matches!(step, Step::AwaitBroker { .. });
+        match step.reversal().1 {
+            Failing::Leftover => {}
+            Failing::EndsUndo => return Err(()),
+            Failing::LeavesNode => {
+                course.given_up.extend(step.node().cloned());
+                course.failed = true;
+            }
+            Failing::NotStarted => {
+                course.not_started.extend(step.node().cloned());
+                course.failed = true;
+            }
+            // After a second Ctrl-C the cluster is started without waiting until it is ready.
+            Failing::Unready if is_broker && self.o.cancel.urgency() == Urgency::Hurry => {}
+            // A controller that does not come up is for a person; the brokers run without it, if the others suffice.
+            Failing::Unready => {
+                course.failed = true;
+                let is_lost = !self.o.majority_now(&self.run.up()).await;
+                course.no_quorum = is_lost || is_broker && course.no_quorum;
+            }
+            Failing::Never => course.failed = true,
+        }
+        Ok(())
+    }
+
+    /// Reports containers that ended again after this undo had started them. Nobody may have waited for them, if there
+    /// was no quorum or it formed without them.
+    async fn have_stayed_up(&self, course: &mut UndoProgress) {
+        let started = std::mem::take(&mut course.started);
+        if planted::is(Planted::EndedAgainUntold) {
+            return;
+        }
+        let looks = self.look_at(&started).await;
+        let ended = started
+            .iter()
+            .filter(|name| looks.of(name).is_some_and(|now| !now.state.is_up()));
+        for name in ended.collect::<Vec<_>>() {
+            if self.plan.fenced.contains(name) {
+                continue;
+            }
+            // If an operator has stopped a node that was ready, this is reported as such.
+            let is_theirs = matches!(self.whose(name).await, Ok(Whose::Theirs(_)));
+            if is_theirs && self.is_stopped_by_another(name).await.unwrap_or(false) {
+                continue;
+            }
+            course.failed = true;
+            let step = Step::start(name);
+            let message = "its container has exited again".to_owned();
+            // For later undos of this run: the container was not stopped by an operator.
+            let entry = Entry::Failed {
+                at: self.o.clock.now(),
+                step: step.clone(),
+                error: message.clone(),
+            };
+            self.run.journal_or_log(entry).await;
+            let hint = format!("see `docker logs` for the reason, then run `kbo start {name}`");
+            self.run.add_failure(&step.to_string(), Some(name), message, Some(hint));
+        }
+    }
+
+    /// Reports the steps that could not be completed in time, with their node and what will happen to them.
+    fn give_up(&self, course: &mut UndoProgress) {
+        let left = std::mem::take(&mut course.pending);
+        let is_sweeping = |step: &Step| step.reversal().1 == Failing::Leftover;
+        course.failed |= left.iter().any(|step| !is_sweeping(step));
+        for (node, mut failure) in std::mem::take(&mut course.away) {
+            let others: Vec<String> = left
+                .iter()
+                .filter(|step| step.node() == Some(&node) && !is_sweeping(step))
+                .map(ToString::to_string)
+                .collect();
+            if !others.is_empty() {
+                let next = format!(
+                    "{node} still has to: {}; run `kbo recover` once it answers (its agent may do this earlier)",
+                    others.join(", ")
+                );
+                failure.hint = Some(match failure.hint {
+                    Some(hint) => format!("{hint}; {next}"),
+                    None => next,
+                });
+            }
+            self.run.results().failures.push(failure);
+        }
+    }
+
+    /// Whether somebody else has stopped the container that the step would start, or too many controllers for the
+    /// quorum that it would wait for.
+    async fn is_somebody_elses(&self, step: &Step) -> Result<bool, NodeError> {
+        Ok(match step {
+            Step::Start { node } => self.is_stopped_by_another(node).await?,
+            Step::AwaitQuorum => {
+                let all = self.o.cluster.controllers().len();
+                let up = self.run.up_with_away();
+                let up = up.iter().filter(|node| node.role.is_controller()).count();
+                let down = self.controllers_left_down().await.len();
+                // A quorum that did not exist before the run never comes, and the run could never be closed.
+                down > 0 && (all - down <= all / 2) || !self.state().left_alone.is_empty() && up <= all / 2
+            }
+            _ => false,
+        })
+    }
+
+    /// The controllers that somebody else has stopped, before the run or since, and has not started again.
+    async fn controllers_left_down(&self) -> Vec<String> {
+        let up = self.run.up_with_away();
+        let is_down =
+            |node: &&Node| self.facts.prior.contains_key(&node.name) && !up.iter().any(|up| up.name == node.name);
+        let controllers = self.o.cluster.controllers().into_iter();
+        let down: Vec<&NodeName> = controllers.filter(is_down).map(|node| &node.name).collect();
+        let mut unseen = down.clone();
+        unseen.retain(|name| !self.state().left_alone.contains(*name));
+        let looks = self.look_at(unseen).await;
+        down.into_iter()
+            .filter(|name| !looks.is_up(name))
+            .map(ToString::to_string)
+            .collect()
+    }
+
+    /// Draws the consequences for the other nodes.
+    async fn leave_alone(&self, step: &Step, course: &mut UndoProgress) {
+        if let Some(node) = step.node() {
+            course.not_started.insert(node.clone());
+            return;
+        }
+        // Brokers cannot run without controllers. Those that this run has stopped still have to be started, which is up
+        // to the operator.
+        course.no_quorum = true;
+        let is_broker = |node: &&NodeName| self.o.cluster.node(node).is_some_and(|node| !node.role.is_controller());
+        let steps = undo_steps(&self.entries.all(), &self.o.cluster);
+        let starts = steps.iter().filter(|step| matches!(step, Step::Start { .. }));
+        let brokers: Vec<&NodeName> = starts.filter_map(Step::node).filter(is_broker).collect();
+        let looks = self.look_at(brokers.iter().copied()).await;
+        let mut stranded = vec![];
+        for node in brokers {
+            // A broker is left out only if that is known to be right. Without a quorum its stop takes minutes, during which it
+            // looks as if it ran.
+            let needs_start = match looks.of(node) {
+                None => !self.state().left_alone.contains(node),
+                Some(now) if now.state.is_up() => self.is_stop_in_doubt(node, now),
+                Some(_) => !self.is_stopped_by_another(node).await.unwrap_or(false),
+            };
+            if needs_start {
+                stranded.push(node.to_string());
+            }
+        }
+        if stranded.is_empty() {
+            return;
+        }
+        let controllers = some_of(&self.controllers_left_down().await);
+        let message = format!("too few controllers are running, and kbo has no record of stopping {controllers}");
+        let hint = "`kbo start` starts the controllers and then the brokers".to_owned();
+        self.state().beyond_recovery = true;
+        self.run
+            .add_failure(&format!("start {}", some_of(&stranded)), None, message, Some(hint));
+    }
+}
+
+impl UndoProgress {
+    /// Whether the step has become pointless.
+    fn is_vain(&self, step: &Step) -> bool {
+        let Some(node) = step.node() else { return false };
+        self.given_up.contains(node)
+            || matches!(step, Step::AwaitBroker { .. }) && self.not_started.contains(node)
+            || self.no_quorum && matches!(step, Step::Start { .. } | Step::AwaitBroker { .. })
+    }
+}
+
+/// The pauses between rounds.
+struct Pauses<'a> {
+    o: &'a Orchestrator,
+    from: Duration,
+    next: Duration,
+}
+
+impl<'a> Pauses<'a> {
+    fn new(o: &'a Orchestrator) -> Self {
+        let (from, next) = (o.clock.monotonic(), Duration::from_secs(1));
+        Self { o, from, next }
+    }
+
+    /// Waits before the next round. Returns false if the time limit has passed or the operator does not want to wait.
+    async fn pause(&mut self, course: &UndoProgress) -> bool {
+        let o = self.o;
+        let limit = o.settings.ready_timeout;
+        if o.cancel.urgency() == Urgency::Hurry || o.elapsed(self.from) >= limit {
+            return false;
+        }
+        for (node, failure) in &course.away {
+            o.monitor.event(MonitorEvent::Waiting(Waiting::NextTry {
+                node: node.clone(),
+                why: failure.message.clone(),
+                seconds: self.next.as_secs(),
+            }));
+        }
+        tokio::select! {
+            biased;
+            () = o.cancel.reached(Urgency::Hurry) => return false,
+            () = o.clock.sleep(self.next) => {}
+        }
+        self.next = (self.next * 2).min(LONGEST_PAUSE);
+        true
+    }
+}

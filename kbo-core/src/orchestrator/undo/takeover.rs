@@ -1,0 +1,156 @@
+//! Examines many nodes at once for an undo. Nodes that do not answer are not asked again for now. So hanging nodes
+//! delay the others by a single deadline, however many they are.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::Undo;
+use crate::ids::NodeName;
+use crate::journal::Entry;
+use crate::planted::{self, Planted};
+use crate::ports::node::{ContainerNow, NodeError, NodeErrorKind, StartedAlone};
+
+/// Deadline for a node that did not answer before.
+const KNOWN_SILENT: Duration = Duration::from_secs(10);
+
+/// State of the containers, for the nodes that answered.
+#[derive(Debug, Default)]
+pub(crate) struct Looks(BTreeMap<NodeName, ContainerNow>);
+
+impl Looks {
+    pub(crate) fn of(&self, name: &NodeName) -> Option<&ContainerNow> {
+        self.0.get(name)
+    }
+
+    /// Whether the node has reported that its container is running.
+    pub(crate) fn is_up(&self, name: &NodeName) -> bool {
+        self.of(name).is_some_and(|now| now.state.is_up())
+    }
+}
+
+impl Undo<'_> {
+    /// Examines the containers of these nodes. Nodes known not to answer get a short deadline.
+    pub(crate) async fn look_at(&self, nodes: impl IntoIterator<Item = &NodeName>) -> Looks {
+        let looks: Vec<_> = nodes
+            .into_iter()
+            .map(|name| async move { (name.clone(), self.look_once(name).await) })
+            .collect();
+        let mut answered = BTreeMap::new();
+        for (name, now) in join_all(looks).await {
+            match now {
+                Ok(now) => drop(answered.insert(name, now)),
+                Err(error) => self.note_silent(&name, &error),
+            }
+        }
+        Looks(answered)
+    }
+
+    /// Examines a container, with one deadline and no retry.
+    pub(crate) async fn look_once(&self, name: &NodeName) -> Result<ContainerNow, NodeError> {
+        self.in_time(name, self.run.window().look(name)).await
+    }
+
+    async fn in_time<T>(
+        &self,
+        name: &NodeName,
+        answer: impl Future<Output = Result<T, NodeError>>,
+    ) -> Result<T, NodeError> {
+        let limit = match self.state().silent.contains(name) {
+            true => KNOWN_SILENT,
+            false => self.o.settings.node_timeout,
+        };
+        self.o.within(limit, answer).await.ok_or_else(|| {
+            let text = format!("{name} did not answer within {} s", limit.as_secs());
+            NodeError::new(NodeErrorKind::TimedOut, text)
+                .hint("its container engine or one of its disks hangs; run `docker ps` there to see which")
+        })?
+    }
+
+    fn note_silent(&self, name: &NodeName, error: &NodeError) {
+        tracing::warn!("{name}: {error}");
+        self.state().note_error(Some(name), error);
+    }
+
+    /// Claims the nodes for an undo. It is fine if they have undone their part already, or are doing so. A node that
+    /// cannot be claimed now will fail in its steps.
+    pub(super) async fn claim_for_undo(&self) {
+        let claim = &self.run.claim_of(!self.entries.is_kept()).await;
+        let claims = self
+            .run
+            .on_concerned(|name, node| async move { self.in_time(&name, node.claim(claim)).await });
+        for (name, report) in claims.await {
+            match report {
+                Ok(report) => {
+                    if !report.holds {
+                        self.state().unleased.insert(name.clone());
+                    }
+                    // The node has returned to its previous state or is about to, so this process's knowledge of it is
+                    // outdated.
+                    self.state().lost |= report.fired && !planted::is(Planted::UndoneAloneUnknown);
+                    report
+                        .undone
+                        .iter()
+                        .for_each(|undone| self.run.tell_undone(&name, undone));
+                    for alone in report.started.into_iter().filter(|alone| alone.run == *self.run.id()) {
+                        self.state().lost |= !planted::is(Planted::UndoneAloneUnknown);
+                        self.note_started_alone(&name, alone).await;
+                    }
+                }
+                Err(error) => self.note_silent(&name, &error),
+            }
+        }
+    }
+
+    /// A start by the node's agent, under this run's lease, counts as a start by the run. It is recorded only once,
+    /// since the run may have started the container itself since.
+    async fn note_started_alone(&self, name: &NodeName, alone: StartedAlone) {
+        let is_noted = self.entries.all().iter().any(|entry| {
+            matches!(entry, Entry::StartedAlone { node, container, .. }
+                if node == name && container.incarnation == alone.container.incarnation)
+        });
+        if is_noted {
+            return;
+        }
+        let entry = Entry::StartedAlone {
+            at: self.o.clock.now(),
+            node: name.clone(),
+            container: alone.container,
+            ready: alone.ready,
+            on_trial: alone.on_trial,
+        };
+        self.run.journal_or_log(entry).await;
+    }
+
+    /// Records that this process undoes the run of a dead one, or a run that nodes have begun to undo on their own. If
+    /// data may have been swapped, also records whether the nodes have undone all of it. If so, the running cluster
+    /// need not be stopped again.
+    pub(super) async fn take_over(&self, has_swapped: bool) {
+        self.run.undoing.store(true, Ordering::Relaxed);
+        let entry = Entry::TakenOver {
+            at: self.o.clock.now(),
+            nothing_left: has_swapped && self.holds_nothing().await,
+        };
+        self.run.journal_or_log(entry).await;
+    }
+
+    /// Whether all nodes answer and none holds swapped data of the run.
+    async fn holds_nothing(&self) -> bool {
+        let held = self
+            .run
+            .on_concerned(|name, node| async move { self.in_time(&name, node.holds(self.run.id())).await });
+        let mut nothing = true;
+        for (name, held) in held.await {
+            match held {
+                Ok(held) => nothing &= held.swapped.is_empty(),
+                Err(error) => {
+                    nothing = false;
+                    self.note_silent(&name, &error);
+                }
+            }
+        }
+        nothing
+    }
+}

@@ -1,0 +1,212 @@
+//! Changes that others make to the containers during a run: an engine that restarts and applies restart policies, a
+//! systemd unit, an operator.
+//!
+//! A container that somebody else has stopped stays down. The parent module deals with those that somebody else has started.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::WindowWatch;
+use crate::ids::NodeName;
+use crate::journal::StepOutcome;
+use crate::machine::Operation;
+use crate::orchestrator::run::{Halt, StepError, wrong};
+use crate::orchestrator::{Orchestrator, Prepared};
+use crate::plan::Step;
+use crate::planted::{self, Planted};
+use crate::ports::node::{ContainerNow, NodeError, NodeErrorKind, StopOutcome};
+use crate::preflight::Finding;
+use crate::whose::{Whose, called, disturbance, is_started_since, whose_before_start};
+
+/// Deadline for an inspection that only provides information.
+const BRIEFLY: Duration = Duration::from_secs(10);
+
+impl Orchestrator {
+    /// Changes to the containers since the plan was made, such as while the operator was asked or a hook ran. Only for
+    /// plans that stop nodes and start them again. Empty if the plan is still valid.
+    pub async fn moved(&self, prepared: &Prepared) -> Vec<Finding> {
+        let is_both = !matches!(
+            prepared.plan.operation,
+            Operation::HotBackup | Operation::Start | Operation::Stop | Operation::Remove
+        );
+        if !is_both {
+            return vec![];
+        }
+        let looked = self.on_all(|_, transport| async move { transport.look().await });
+        let mut moved = vec![];
+        for (name, now) in looked.await {
+            // If a node does not answer now, the first step that needs it reports the error.
+            let (Ok(now), Some(before)) = (now, prepared.facts.prior.get(&name)) else {
+                continue;
+            };
+            let is_another = match (prepared.facts.container(&name), &now.incarnation) {
+                (Some(before), Some(now)) => before.id != now.container,
+                _ => false,
+            };
+            let what = if before.is_up() != now.state.is_up() {
+                format!("was {before} when the plan was made and is {} now", now.state)
+            } else if is_another {
+                "was replaced after the plan was made".to_owned()
+            } else {
+                continue;
+            };
+            let text = format!("{} {what}: the plan is outdated", called(&name));
+            let finding = Finding::refusal(text).on(&name);
+            moved.push(finding.hint("run the command again for a new plan"));
+        }
+        moved.sort_by(|one, other| one.node.cmp(&other.node));
+        moved
+    }
+}
+
+impl WindowWatch<'_> {
+    /// For a stop: the container before it is stopped, for the journal.
+    pub(crate) async fn to_be_stopped(&self, step: &Step) -> Option<ContainerNow> {
+        let Step::Stop { node } = step else { return None };
+        let known = self.run.seen().get(node).cloned();
+        match self.look_briefly(node).await {
+            // If the container is already down, the earlier state tells who stopped it.
+            Ok(now) => now.state.is_up().then_some(now),
+            Err(_) => known,
+        }
+    }
+
+    /// The container after a step that changes it, to find out later who did what. `None` if it cannot be inspected.
+    pub(crate) async fn left_by(&self, step: &Step) -> Option<ContainerNow> {
+        let (Step::Stop { node } | Step::Start { node } | Step::Create { node, .. } | Step::TakeBack { node }) = step
+        else {
+            return None;
+        };
+        let before = self.run.seen().get(node).cloned();
+        let looked = self.look_briefly(node).await;
+        let looked = looked.inspect_err(|error| tracing::warn!("{node}: cannot inspect its container: {error}"));
+        let now = looked.ok()?;
+        // The container was started again while it was being stopped. This run has stopped it in the end, but it was
+        // not at rest.
+        if let Some(before) = before
+            && matches!(step, Step::Stop { .. })
+            && before.state.is_up()
+            && is_started_since(&before, &now)
+        {
+            let what = disturbance(&before, &now);
+            self.state().early.extend(what.map(|what| (node.clone(), what)));
+        }
+        Some(now)
+    }
+
+    /// Inspects the container of a node that has just answered. The deadline is short, since the cluster may be down
+    /// meanwhile.
+    async fn look_briefly(&self, node: &NodeName) -> Result<ContainerNow, NodeError> {
+        self.o.within(BRIEFLY, self.look(node)).await.ok_or_else(|| {
+            let text = format!(
+                "{node} did not report its container's state within {} s",
+                BRIEFLY.as_secs()
+            );
+            NodeError::new(NodeErrorKind::TimedOut, text)
+        })?
+    }
+
+    /// Inspects a node's container and remembers the result.
+    pub(crate) async fn look(&self, node: &NodeName) -> Result<ContainerNow, NodeError> {
+        let now = self.o.transport(node)?.look().await?;
+        self.run.seen().insert(node.clone(), now.clone());
+        Ok(now)
+    }
+
+    /// The error if something else has stopped the container since preflight. Applies to runs that start again what
+    /// they stop.
+    pub(crate) fn was_stopped_before(&self, step: &Step, outcome: StepOutcome) -> Option<StepError> {
+        let starts_again = matches!(
+            self.plan.operation,
+            Operation::ColdBackup | Operation::Restore | Operation::Restart | Operation::RollingRestart
+        );
+        let is_planned = self.plan.has(step);
+        let (Step::Stop { node }, StepOutcome::Stop(StopOutcome::AlreadyStopped)) = (step, outcome) else {
+            return None;
+        };
+        if self.run.is_undoing() || !starts_again || !is_planned || self.entries.has_stopped(node) {
+            return None;
+        }
+        let text = format!(
+            "{} was stopped by something other than kbo after preflight; it stays down",
+            called(node)
+        );
+        let hint = "find out who stopped it, start it if it should run, and run the command again";
+        Some(wrong(text, hint))
+    }
+
+    /// Before a controller stops: checks that no node stopped by this run has started again on its own. Nodes do that
+    /// if kbo was suspended for longer than their grace period.
+    pub(crate) async fn all_stay_down(&self) -> Result<(), Halt> {
+        if planted::is(Planted::BrokersBackUnnoticed) {
+            return Ok(());
+        }
+        let nodes = self.o.cluster.stop_order();
+        let stopped = nodes.filter(|node| self.entries.has_stopped(&node.name));
+        let looks = stopped.map(|node| async move {
+            let look = match self.run.is_undoing() {
+                // Do not keep the other nodes down because of one that hangs.
+                true => self.look_briefly(&node.name).await,
+                false => self.run.undo().look_once(&node.name).await,
+            };
+            (&node.name, look)
+        });
+        let mut ended = Ok(());
+        for (name, look) in join_all(looks).await {
+            // A node that is unreachable, or was started by somebody else, is dealt with later. It does not affect the
+            // order.
+            if let Err(error) = look.map_err(StepError::from)
+                && matches!(&error, StepError::Node(error) if error.kind == NodeErrorKind::LeaseLost)
+            {
+                ended = Err(self.run.fail("keep every node down", Some(name), &error));
+            }
+        }
+        ended
+    }
+
+    /// Before a controller stops in a stop or restart of the whole cluster. Such a run claims only the nodes that are up, so
+    /// another central machine may have started one of the others.
+    pub(crate) async fn no_broker_has_come_up(&self) -> Result<(), Halt> {
+        let (plan, facts) = (self.plan, self.facts);
+        let (up, down): (Vec<&NodeName>, Vec<&NodeName>) =
+            facts.prior.keys().partition(|name| facts.prior[*name].is_up());
+        let is_whole = up
+            .into_iter()
+            .all(|name| plan.steps().any(|step| step.node() == Some(name)));
+        if !is_whole || !matches!(plan.operation, Operation::Stop | Operation::Restart) {
+            return Ok(());
+        }
+        for name in down {
+            let is_broker = self.o.cluster.node(name).is_some_and(|node| !node.role.is_controller());
+            if is_broker && self.look_briefly(name).await.is_ok_and(|now| now.state.is_up()) {
+                let text = format!(
+                    "{} was started after the plan was made, and needs the controllers",
+                    called(name)
+                );
+                let error = NodeError::new(NodeErrorKind::State, text).hint("run the command again for a new plan");
+                return Err(self.run.fail("stop the controllers", Some(name), &error.into()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checked before a planned start: if somebody else has started and stopped the container since this run stopped
+    /// it, it is not started.
+    pub(crate) async fn is_ours_to_start(&self, name: &NodeName) -> Result<(), NodeError> {
+        if self.run.is_undoing() || !self.entries.has_stopped(name) {
+            return Ok(());
+        }
+        // The start itself says what is wrong with a node that does not answer.
+        let now = self.run.undo().look_once(name).await;
+        let now = now.ok().filter(|now| !now.state.is_up());
+        let judged =
+            (self.o.cluster.node(name).zip(now)).map(|(node, now)| whose_before_start(&self.entries.all(), node, &now));
+        let Some(Whose::Theirs(what)) = judged else {
+            return Ok(());
+        };
+        self.entries.withdraw_intent(&Step::start(name));
+        let text = format!("{} {what} since this run stopped it; it stays down", called(name));
+        Err(NodeError::new(NodeErrorKind::State, text).hint("find out what does that, then run the command again"))
+    }
+}
