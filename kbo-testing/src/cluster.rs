@@ -21,8 +21,8 @@ use kbo_core::inventory::{Cluster, Dataset, Node};
 use kbo_core::manifest::BackupKind;
 use kbo_core::orchestrator::{Orchestrator, Settings};
 use kbo_core::plan::{Mode, Prior};
+use kbo_core::ports::deadlines::DeadlineNode;
 use kbo_core::ports::node::{BrokerState, ContainerState, LinkProbe, NodeTransport, Owner};
-use kbo_core::punctual::PunctualNode;
 
 /// Cluster id of all fake clusters.
 const CLUSTER_ID: &str = "AkU3OEVBNTcwNTJENDM2Qk";
@@ -247,7 +247,7 @@ impl FakeCluster {
             }
         };
         let transport = |name: &NodeName| -> Arc<dyn NodeTransport> {
-            Arc::new(PunctualNode::new(
+            Arc::new(DeadlineNode::new(
                 transport(name),
                 Arc::new(self.clock.clone()),
                 Settings::default().node_timeout,

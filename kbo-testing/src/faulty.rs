@@ -39,32 +39,11 @@ fn injected(kind: NodeErrorKind, what: &str) -> NodeError {
 
 /// What the faults' list of operations says.
 fn word(asked: Asked<'_>) -> String {
-    let word = match asked {
-        Asked::Facts(_) => "facts",
-        Asked::Space => "space",
-        Asked::ProveClean => "prove_clean",
-        Asked::Snapshot => "snapshot",
-        Asked::Format => "format",
-        Asked::Swap => "swap",
-        Asked::SwapBack => "swap_back",
-        Asked::Clean => "clean",
-        Asked::Look => "look",
-        Asked::Stop(_) => "stop",
-        Asked::Start => "start",
-        Asked::Container(_) => "container",
-        Asked::Kafka => "kafka",
-        Asked::QuorumSetup => "quorum_setup",
-        Asked::Listeners => "listeners",
-        Asked::Topics(_) => "topics",
-        Asked::Files(request) => return format!("files: {}", request.name()),
-        Asked::Fence(request) => request.name(),
-        Asked::Claim(_) => "claim",
-        Asked::Holds => "holds",
-        Asked::Agree => "agree",
-        Asked::EndLease => "end_lease",
-        Asked::Release => "release",
-    };
-    word.to_owned()
+    match asked {
+        Asked::Files(request) => format!("files: {}", request.name()),
+        Asked::Fence(request) => request.name().to_owned(),
+        _ => asked.method().to_owned(),
+    }
 }
 
 #[async_trait]

@@ -19,7 +19,7 @@ use kbo_core::inventory::Dataset;
 use kbo_core::ports::clock::Clock;
 use kbo_core::ports::listener::ListenerFacts;
 use kbo_core::ports::node::*;
-use kbo_core::ports::serving::{ServingAnswer, ServingRequest};
+use kbo_core::ports::operations::Extension;
 use kbo_core::ports::stream::{ByteSink, ByteSource};
 
 /// Grace period of a lease until a stop sets another one.
@@ -63,6 +63,11 @@ impl FakeNode {
             return Err(NodeError::lease_lost(&self.host.name, &run));
         }
         Ok(world)
+    }
+
+    async fn extension<E: Extension>(&self, request: &E) -> Result<E::Reply, NodeError> {
+        drop(self.world().await?);
+        request.perform(&self.host).await
     }
 
     fn session(&self) -> MutexGuard<'_, Session> {
@@ -138,6 +143,8 @@ impl FakeNode {
 
 #[async_trait]
 impl Fence for FakeNode {
+    kbo_core::forward_extensions!(Fence);
+
     async fn fence(&self, request: &FenceRequest) -> Result<FenceReport, NodeError> {
         {
             let mut world = self.world().await?;
@@ -158,6 +165,8 @@ impl Named for FakeNode {
 
 #[async_trait]
 impl NodeData for FakeNode {
+    kbo_core::forward_extensions!(NodeData);
+
     async fn facts(&self, request: &FactsRequest) -> Result<NodeFacts, NodeError> {
         let mut world = self.world().await?;
         let node = self.node(&mut world);
@@ -231,6 +240,8 @@ impl NodeData for FakeNode {
 
 #[async_trait]
 impl NodeContainer for FakeNode {
+    kbo_core::forward_extensions!(NodeContainer);
+
     async fn look(&self) -> Result<ContainerNow, NodeError> {
         drop(self.world().await?);
         self.host.look().await
@@ -283,6 +294,8 @@ impl NodeContainer for FakeNode {
 
 #[async_trait]
 impl NodeKafka for FakeNode {
+    kbo_core::forward_extensions!(NodeKafka);
+
     async fn kafka(&self, question: KafkaQuestion) -> Result<KafkaAnswer, NodeError> {
         drop(self.world().await?);
         self.host.kafka(question).await
@@ -298,11 +311,6 @@ impl NodeKafka for FakeNode {
         self.host.topics(request).await
     }
 
-    async fn serving(&self, request: &ServingRequest) -> Result<ServingAnswer, NodeError> {
-        drop(self.world().await?);
-        self.host.serving(request).await
-    }
-
     async fn listeners(&self, handshake: bool) -> Result<Vec<ListenerFacts>, NodeError> {
         drop(self.world().await?);
         self.host.listeners(handshake).await
@@ -311,6 +319,8 @@ impl NodeKafka for FakeNode {
 
 #[async_trait]
 impl NodeFiles for FakeNode {
+    kbo_core::forward_extensions!(NodeFiles);
+
     async fn files(&self, request: &FilesRequest) -> Result<FilesReport, NodeError> {
         request.check()?;
         drop(self.world().await?);

@@ -1,22 +1,30 @@
 //! Access to nodes: one agent, several carriers.
 //!
-//! [`local::LocalNode`] is the only code that touches a node's files and its container engine. [`agent`] serves it over a pair
-//! of byte streams; a [`carrier::Carrier`] brings the agent to a node and opens those streams.
+//! | module | holds | imports |
+//! |---|---|---|
+//! | [`kafka`] | the Kafka client, and what reads a node's configuration | |
+//! | `engine_api` | uses of a container engine's API that several modules share | |
+//! | [`node`] | [`node::LocalNode`], the only code that changes a node's files and its container | `kafka`, `engine_api` |
+//! | [`carriers`] | SSH, Docker and a child process: each starts the agent on a node and opens a pair of byte streams to it | `node`, `engine_api` |
+//! | [`agent`] | the protocol over those streams, its client and its server | `node`, `carriers`, `kafka` |
+//! | [`survey`] | finds the Kafka containers of a machine | all above but `agent` |
+//! | [`drill`] | the sandbox of a rehearsal | `carriers`, `kafka` |
+//!
+//! The feature `librdkafka`, which is on by default, builds the producer that replays records.
 
 pub mod agent;
-mod binary;
-pub mod carrier;
-mod complaints;
-pub mod docker;
+pub mod carriers;
 pub mod drill;
 mod engine_api;
 pub mod kafka;
 mod linked;
-pub mod local;
-pub mod process;
-pub mod ssh;
+pub mod node;
 pub mod survey;
 mod system_clock;
+
+// Released paths.
+pub use carriers::{self as carrier, docker, process, ssh};
+pub use node as local;
 
 pub use system_clock::SystemClock;
 

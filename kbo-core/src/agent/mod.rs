@@ -10,17 +10,16 @@ mod duty;
 mod host;
 mod leases;
 mod notes;
-mod operation;
 mod power;
 mod session;
 mod shelf;
 mod standing;
 mod undo;
 
+pub use crate::ports::operations::Operation;
 pub use duty::Duty;
 pub use host::Host;
 pub use leases::{Claimant, Leases, Taken};
-pub use operation::Operation;
 pub use session::{Agent, AgentTimes};
 pub use shelf::{LeaseName, Shelf, State};
 pub use standing::Standing;

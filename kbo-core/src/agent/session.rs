@@ -16,6 +16,7 @@ use crate::ports::node::{
     FenceReport, FenceRequest, FormatReport, FormatRequest, Held, NodeError, NodeErrorKind, NodeFacts, SnapshotReport,
     SnapshotRequest, StageReport, StageRequest, StartedAlone, SwapOutcome, SwapRequest, TopicsAnswer, TopicsRequest,
 };
+use crate::ports::operations::{Extension, LeaseRule};
 use crate::ports::serving::{ServingAnswer, ServingRequest};
 use crate::ports::stream::ByteSource;
 
@@ -155,12 +156,21 @@ impl<H: Host> Agent<H> {
     /// # Errors
     /// Fails if the lease is lost or the node reports an error.
     pub async fn serving(&mut self, request: &ServingRequest) -> Result<ServingAnswer, NodeError> {
-        match request {
-            ServingRequest::Keep { run, .. } => self.own(Some(run)).await?,
-            ServingRequest::StageDisplaced { run, .. } => self.begin(run).await?,
-            _ => self.still_holds()?,
+        self.extension(request).await
+    }
+
+    /// Performs an `extension` of the table of [`operations`](crate::ports::operations).
+    ///
+    /// # Errors
+    /// Fails if the lease is lost or the node reports an error.
+    #[doc(hidden)]
+    pub async fn extension<E: Extension>(&mut self, request: &E) -> Result<E::Reply, NodeError> {
+        match request.lease() {
+            LeaseRule::Check => self.still_holds()?,
+            LeaseRule::Own(run) => self.own(Some(run)).await?,
+            LeaseRule::Take(run) => self.begin(run).await?,
         }
-        self.node.serving(request).await
+        request.perform(&self.node).await
     }
 
     /// The client has ended the session properly. There is nothing to undo.

@@ -1,15 +1,14 @@
 //! The centre's end of the pipe: a node behind a carrier.
 
-mod ports;
-
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use kbo_core::agent::Standing;
-use kbo_core::ports::node::{
-    ArchiveReport, ArchiveRequest, NodeError, NodeErrorKind, NodeLease, StageReport, StageRequest,
-};
+use kbo_core::ids::NodeName;
+use kbo_core::ports::node::*;
+use kbo_core::ports::operations::Extension;
 use kbo_core::ports::stream::{ByteSink, ByteSource, StreamError};
 use serde::Serialize;
 use tokio::sync::Mutex;
@@ -20,8 +19,8 @@ use super::proto::{Frame, Parts, Progress, ProtoError, Reply, Request, decode, e
 use super::slot::Slot;
 use super::tender::Tender;
 use super::wire::send_data;
-use crate::carrier::Carrier;
-use crate::local::{NodeSpec, ProgressSink, Systemctl};
+use crate::carriers::Carrier;
+use crate::node::{NodeSpec, ProgressSink, Systemctl};
 
 /// A node behind a carrier.
 ///
@@ -48,6 +47,8 @@ pub struct RemoteNode<C> {
 /// Time limit for the goodbye on the second connection, on which nothing depends.
 const GOODBYE: Duration = Duration::from_secs(2);
 
+pub(super) const WRONG_REPLY: ProtoError = ProtoError::Unexpected("reply to another request");
+
 /// Why a call failed.
 enum Failed {
     /// The node reported an error. The connection still works.
@@ -59,6 +60,12 @@ enum Failed {
 impl From<ProtoError> for Failed {
     fn from(error: ProtoError) -> Self {
         Failed::Connection(error)
+    }
+}
+
+impl<C: Carrier + 'static> Named for RemoteNode<C> {
+    fn name(&self) -> &NodeName {
+        &self.spec.node
     }
 }
 
@@ -110,15 +117,74 @@ impl<C: Carrier + 'static> RemoteNode<C> {
     }
 
     /// Performs a call without bulk data.
-    async fn call(&self, request: Request) -> Result<Reply, NodeError> {
-        self.call_as(&request, &request).await
+    pub(super) async fn call(&self, request: Request) -> Result<Reply, NodeError> {
+        match &request {
+            Request::Space(_) => return self.call_beside(request).await,
+            // Check the limits before creating a message that is too large to send.
+            Request::Files(files) => files.0.check()?,
+            _ => {}
+        }
+        let mut reply = self.call_as(&request, &request, request.may_be_repeated()).await?;
+        match (&request, &mut reply) {
+            (Request::EndLease(_), Reply::Done) => self.slot.lock().await.leased = None,
+            (Request::Facts(_), Reply::Facts(facts)) => {
+                if let (Some(systemd), None, Ok(Some(container))) = (&self.systemd, &facts.unit, &facts.container) {
+                    facts.unit = systemd.unit_of(&self.spec.container, container).await;
+                }
+            }
+            _ => {}
+        }
+        Ok(reply)
     }
 
-    /// Sends `message`, which concerns the lease and may be repeated as `request` does.
-    async fn call_as(&self, request: &Request, message: &(impl Serialize + Sync)) -> Result<Reply, NodeError> {
+    pub(super) async fn extension<E: Extension>(&self, request: &E) -> Result<E::Reply, NodeError> {
+        let message = BTreeMap::from([(E::NAME, request)]);
+        match self.call_as(&Request::Look, &message, E::REPEATABLE).await? {
+            Reply::Kafka(KafkaAnswer::Topics(text)) => decode(text.as_bytes()).map_err(violation),
+            _ => Err(violation(WRONG_REPLY)),
+        }
+    }
+
+    pub(super) async fn pass_archive(
+        &self,
+        request: &ArchiveRequest,
+        sink: &mut dyn ByteSink,
+    ) -> Result<ArchiveReport, NodeError> {
+        let mut slot = self.slot.lock().await;
+        let mut connection = self.connected(&mut slot).await?;
+        let outcome = self.receive(&mut connection, request, sink).await;
+        self.settle(&mut slot.connection, connection, outcome).await
+    }
+
+    pub(super) async fn pass_stage(
+        &self,
+        request: &StageRequest,
+        source: &mut dyn ByteSource,
+    ) -> Result<StageReport, NodeError> {
+        let mut slot = self.slot.lock().await;
+        let mut connection = self.connected(&mut slot).await?;
+        slot.sending(Some(&request.run));
+        self.tends(&slot);
+        let outcome = self.send(&mut connection, request, source).await;
+        self.settle(&mut slot.connection, connection, outcome).await
+    }
+
+    pub(super) async fn pass_release(&self) -> Result<(), NodeError> {
+        let released = self.give_back().await;
+        self.close_beside().await;
+        self.carrier.closed().await;
+        released
+    }
+
+    /// Sends `message`, which concerns the lease as `request` does.
+    async fn call_as(
+        &self,
+        request: &Request,
+        message: &(impl Serialize + Sync),
+        mut repeat: bool,
+    ) -> Result<Reply, NodeError> {
         let mut slot = self.slot.lock().await;
         slot.before(request);
-        let mut repeat = request.may_be_repeated();
         loop {
             // The connection leaves the slot during the call, so that a dropped call does not leave a half-used
             // connection behind.
@@ -175,17 +241,7 @@ impl<C: Carrier + 'static> RemoteNode<C> {
             }
         };
         let outcome = self.exchange(&mut connection, &request).await;
-        match outcome {
-            Ok(reply) => {
-                *beside = Some(connection);
-                Ok(reply)
-            }
-            Err(Failed::There(error)) => {
-                *beside = Some(connection);
-                Err(error)
-            }
-            Err(Failed::Connection(error)) => Err(self.lost(connection, &error).await),
-        }
+        self.settle(&mut beside, connection, outcome).await
     }
 
     /// Gives up the lease first. Everything else that remains open undoes nothing.
@@ -295,21 +351,17 @@ impl<C: Carrier + 'static> RemoteNode<C> {
     /// Keeps the connection after the call, or turns its failure into an error.
     async fn settle<T>(
         &self,
-        slot: &mut Slot,
+        place: &mut Option<Connection>,
         connection: Connection,
         outcome: Result<T, Failed>,
     ) -> Result<T, NodeError> {
-        match outcome {
-            Ok(value) => {
-                slot.connection = Some(connection);
-                Ok(value)
-            }
-            Err(Failed::There(error)) => {
-                slot.connection = Some(connection);
-                Err(error)
-            }
-            Err(Failed::Connection(error)) => Err(self.lost(connection, &error).await),
-        }
+        let answer = match outcome {
+            Ok(value) => Ok(value),
+            Err(Failed::There(error)) => Err(error),
+            Err(Failed::Connection(error)) => return Err(self.lost(connection, &error).await),
+        };
+        *place = Some(connection);
+        answer
     }
 
     async fn receive(
@@ -367,7 +419,7 @@ impl<C: Carrier + 'static> RemoteNode<C> {
                 );
                 Err(Failed::There(NodeError::new(NodeErrorKind::Damaged, text)))
             }
-            other => Err(unexpected(&other).into()),
+            _ => Err(WRONG_REPLY.into()),
         }
     }
 
@@ -413,7 +465,7 @@ impl<C: Carrier + 'static> RemoteNode<C> {
             (Err(Failed::Connection(error)), _) => Err(error.into()),
             (_, Some(error)) => Err(Failed::There(stream_failed("read the archive", error))),
             (Ok(Reply::Stage(report)), None) => Ok(report),
-            (Ok(other), None) => Err(unexpected(&other).into()),
+            (Ok(_), None) => Err(WRONG_REPLY.into()),
             (Err(error), None) => Err(error),
         }
     }
@@ -467,6 +519,6 @@ fn stream_failed(what: &str, error: StreamError) -> NodeError {
     NodeError::new(kind, message)
 }
 
-fn unexpected(_reply: &Reply) -> ProtoError {
-    ProtoError::Unexpected("reply to another request")
+pub(super) fn violation(error: ProtoError) -> NodeError {
+    NodeError::new(NodeErrorKind::Agent, error.to_string())
 }

@@ -10,7 +10,7 @@ use zeroize::Zeroizing;
 
 /// A [`FilesRequest`] that serialises its secrets in plain text. Must never be logged.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
-pub struct Files(#[serde(with = "Form")] FilesRequest);
+pub struct Files(#[serde(with = "Form")] pub(super) FilesRequest);
 
 impl std::fmt::Debug for Files {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -28,6 +28,12 @@ impl Files {
 impl From<&FilesRequest> for Files {
     fn from(request: &FilesRequest) -> Self {
         Self(request.clone())
+    }
+}
+
+impl From<FilesRequest> for Files {
+    fn from(request: FilesRequest) -> Self {
+        Self(request)
     }
 }
 

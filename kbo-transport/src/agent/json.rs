@@ -18,12 +18,7 @@ pub fn encode<T: Serialize>(message: &T) -> Result<Bytes, ProtoError> {
     serde_json::to_writer(&mut length, message).map_err(unencodable)?;
     let mut json = Zeroizing::new(Vec::with_capacity(length.0));
     serde_json::to_writer(&mut *json, message).map_err(unencodable)?;
-    if json.len() > MAX_MESSAGE {
-        return Err(ProtoError::TooLong {
-            kind: 0,
-            length: json.len(),
-        });
-    }
+    ProtoError::unless_within(0, json.len(), MAX_MESSAGE)?;
     Ok(Bytes::from_owner(json))
 }
 

@@ -1,4 +1,4 @@
-//! The agent: a [`LocalNode`](crate::local::LocalNode) on the node, which is served over a pair of byte streams.
+//! The agent: a [`LocalNode`](crate::node::LocalNode) on the node, which is served over a pair of byte streams.
 //!
 //! ```text
 //! RemoteNode  --Open, Part*, Request, Data*, Response, End, Abort, Ping, Goodbye-->  serve
@@ -14,6 +14,7 @@ mod connection;
 pub mod files;
 mod json;
 mod limits;
+mod operations;
 pub mod proto;
 pub mod serve;
 pub mod shelf;

@@ -2,25 +2,23 @@
 
 mod frames;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kbo_core::agent::{Agent, AgentTimes, Leases, Standing};
-use kbo_core::ports::node::KafkaAnswer;
-use kbo_core::ports::node::{
-    ArchiveRequest, NodeContainer, NodeData, NodeError, NodeErrorKind, NodeFiles, NodeKafka, StageRequest,
-};
-use kbo_core::ports::serving::ServingRequest;
+use kbo_core::ports::node::{ArchiveRequest, KafkaAnswer, NodeData, NodeError, NodeErrorKind, StageRequest};
+use kbo_core::ports::operations::Extension;
 use kbo_core::ports::stream::{ByteSource, CutKey};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use self::frames::{FrameSink, FrameSource, Incoming, progress, send_reply};
-use super::proto::{Call, Frame, Hello, MAGIC, Open, ProtoError, Reply, Request, decode_and_wipe, encode};
+use super::proto::{Frame, Hello, MAGIC, Open, ProtoError, Reply, Request, decode_and_wipe, encode};
 use super::shelf::{DiskShelf, new_holder};
 use super::wire::{Inbox, Outbox, spawn_reader, spawn_writer};
-use crate::local::{Engine, Freezing, LocalNode, NodeSpec};
+use crate::node::{Engine, Freezing, LocalNode, NodeSpec};
 use crate::system_clock::SystemClock;
 
 /// Timeouts of the agent, and replacements for tests.
@@ -67,35 +65,25 @@ where
     let hello = encode(&Hello::ours()).map_err(broken)?;
     let _ = outbox.send(Frame::Hello(hello)).await;
 
-    let served = Session::open(inbox, outbox, limits).await;
-    if let Ok(mut session) = served {
-        let gone = session.run().await;
-        let Session {
-            agent, inbox, outbox, ..
-        } = session;
-        drop((inbox, outbox));
+    let served = match Session::open(inbox, outbox, limits).await {
+        Ok(mut session) => Ok((session.run().await, session.agent)),
+        Err(error) => Err(error),
+    };
+    reading.abort();
+    if let Ok((Gone::Vanished(why), agent)) = served {
         // From here on, nobody reads the output of this process.
-        reading.abort();
-        match gone {
-            Gone::Goodbye => {}
-            Gone::Vanished(why) => {
-                writing.abort();
-                super::stdio::silence_stderr();
-                tracing::warn!(node = %agent.node.spec().node, %why, "the client vanished");
-                agent.vanished().await;
-                return Ok(());
-            }
-        }
-        // The last reply must have been sent before the process exits.
-        let _ = tokio::time::timeout(Duration::from_secs(5), writing).await;
+        writing.abort();
+        super::stdio::silence_stderr();
+        tracing::warn!(node = %agent.node.spec().node, %why, "the client vanished");
+        agent.vanished().await;
         return Ok(());
     }
-    reading.abort();
+    // The last reply must have been sent before the process exits.
     let _ = tokio::time::timeout(Duration::from_secs(5), writing).await;
     match served {
         // The client has received this error, and the agent itself has not failed.
         Err(error) if matches!(error.kind, NodeErrorKind::LeaseLost | NodeErrorKind::Taken) => Ok(()),
-        served => served.map(|_| ()),
+        served => served.map(drop),
     }
 }
 
@@ -108,7 +96,7 @@ enum Gone {
 }
 
 /// A session with one client about one node.
-struct Session {
+pub(super) struct Session {
     agent: Agent<LocalNode>,
     inbox: Inbox,
     outbox: Outbox,
@@ -156,11 +144,7 @@ impl Session {
                 None => return Gone::Vanished(ProtoError::Ended),
             };
             let outcome = match frame {
-                Frame::Request(json) => match Call::decode(json) {
-                    Ok(Call::Request(request)) => self.answer(request).await,
-                    Ok(Call::Serving(request)) => self.serving(&request).await,
-                    Err(error) => Err(error),
-                },
+                Frame::Request(json) => super::operations::dispatch(self, json).await,
                 // The abort was sent before the client received the reply.
                 Frame::Abort => Ok(()),
                 Frame::Goodbye => {
@@ -179,27 +163,14 @@ impl Session {
     }
 
     /// Carries out a request and replies. An error means that the connection failed, and ends the session.
-    async fn answer(&mut self, request: Request) -> Result<(), ProtoError> {
+    pub(super) async fn answer(&mut self, request: Request) -> Result<(), ProtoError> {
         tracing::debug!(request = request.operation().name(), "begin");
         let started = Instant::now();
-        let mut lost = Ok(());
-        let reply = match request {
-            Request::Archive(request) => {
-                let (reply, connection) = self.archive(&request, None).await;
-                lost = connection;
-                reply
-            }
-            Request::ArchiveChunks(request, key) => {
-                let (reply, connection) = self.archive(&request, Some(key)).await;
-                lost = connection;
-                reply
-            }
-            Request::Stage(request) => {
-                let (reply, connection) = self.stage(&request).await;
-                lost = connection;
-                reply
-            }
-            request => self.carry_out(request).await,
+        let (reply, lost) = match request {
+            Request::Archive(request) => self.archive(&request, None).await,
+            Request::ArchiveChunks(request, key) => self.archive(&request, Some(key)).await,
+            Request::Stage(request) => (Ok(None), self.stage(&request).await),
+            request => (request.perform(&mut self.agent).await.map(Some), Ok(())),
         };
         tracing::debug!(seconds = started.elapsed().as_secs_f64(), ok = reply.is_ok(), "end");
         // `stage` has already replied, so that the client may learn of a failure before it has sent everything.
@@ -209,50 +180,15 @@ impl Session {
         lost
     }
 
-    async fn serving(&mut self, request: &ServingRequest) -> Result<(), ProtoError> {
-        let reply = match self.agent.serving(request).await {
+    pub(super) async fn extension<E: Extension>(&mut self, message: BTreeMap<String, E>) -> Result<(), ProtoError> {
+        let request = message.get(E::NAME).filter(|_| message.len() == 1);
+        let request = request.ok_or(ProtoError::Unexpected("with several requests"))?;
+        let reply = match self.agent.extension(request).await {
             Ok(answer) => Ok(serde_json::to_string(&answer).map_err(super::json::unencodable)?),
             Err(error) => Err(error),
         };
         send_reply(&self.outbox, reply.map(|text| Reply::Kafka(KafkaAnswer::Topics(text)))).await;
         Ok(())
-    }
-
-    /// Performs the operations without bulk data.
-    async fn carry_out(&mut self, request: Request) -> Result<Option<Reply>, NodeError> {
-        Ok(Some(match request {
-            Request::Facts(request) => Reply::Facts(Box::new(self.agent.facts(&request).await?)),
-            Request::Space(datasets) => Reply::Space(self.agent.node.space(&datasets).await?),
-            Request::Look => Reply::Look(self.agent.node.look().await?),
-            Request::Stop(request) => Reply::Stop(self.agent.stop(&request).await?),
-            Request::Start => Reply::Start(self.agent.start().await?),
-            Request::Kafka(question) => Reply::Kafka(self.agent.node.kafka(question).await?),
-            Request::ProveClean => Reply::Proof(self.agent.node.prove_clean().await?),
-            Request::Snapshot(request) => Reply::Snapshot(self.agent.snapshot(&request).await?),
-            Request::Fence(request) => Reply::Fence(self.agent.fence(&request).await?),
-            Request::Swap(request) => Reply::Swap(self.agent.swap(&request).await?),
-            Request::SwapBack(request) => Reply::Swap(self.agent.swap_back(&request).await?),
-            Request::Clean(request) => Reply::Clean(self.agent.clean(request).await?),
-            Request::Container(request) => Reply::Container(self.agent.container(&request).await?),
-            Request::QuorumSetup(properties) => Reply::QuorumSetup(self.agent.node.quorum_setup(&properties).await?),
-            Request::Format(request) => Reply::Format(self.agent.format(&request).await?),
-            Request::Files(request) => Reply::Files(self.agent.node.files(&request.into()).await?),
-            Request::Topics(request) => Reply::Topics(self.agent.topics(&request).await?),
-            Request::Listeners(handshake) => Reply::Listeners(self.agent.node.listeners(handshake).await?),
-            Request::Claim(claim) => Reply::Claim(self.agent.claim(*claim).await?),
-            Request::Holds(run) => Reply::Holds(self.agent.holds(&run).await?),
-            Request::Agree(run) => {
-                self.agent.agree(&run).await?;
-                Reply::Done
-            }
-            Request::EndLease(run) => {
-                self.agent.end_lease(&run).await?;
-                Reply::Done
-            }
-            Request::Archive(_) | Request::ArchiveChunks(..) | Request::Stage(_) => {
-                return Err(NodeError::new(NodeErrorKind::Agent, "this operation needs a stream"));
-            }
-        }))
     }
 
     /// Sends an archive until it is complete, an error occurs, or the client aborts.
@@ -292,23 +228,19 @@ impl Session {
 
     /// Receives an archive. Sends the reply itself, because after an error the client must be told while it is still
     /// sending.
-    async fn stage(&mut self, request: &StageRequest) -> (Result<Option<Reply>, NodeError>, Result<(), ProtoError>) {
+    async fn stage(&mut self, request: &StageRequest) -> Result<(), ProtoError> {
         let mut source = FrameSource {
             inbox: &mut self.inbox,
             state: Incoming::Open,
         };
         let staged = self.agent.stage(request, &mut source).await;
         send_reply(&self.outbox, staged.map(Reply::Stage)).await;
-        let lost = loop {
-            match std::mem::replace(&mut source.state, Incoming::Done) {
-                Incoming::Done => break Ok(()),
-                Incoming::Lost(error) => break Err(error),
-                Incoming::Open => {
-                    source.state = Incoming::Open;
-                    let _ = source.next().await;
-                }
+        loop {
+            match source.state {
+                Incoming::Done => return Ok(()),
+                Incoming::Lost(error) => return Err(error),
+                Incoming::Open => _ = source.next().await,
             }
-        };
-        (Ok(None), lost)
+        }
     }
 }

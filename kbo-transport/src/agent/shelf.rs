@@ -20,7 +20,7 @@ use kbo_core::ids::{NodeName, RunId};
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 
-use crate::local::NodeSpec;
+use crate::node::NodeSpec;
 
 /// Identifies a lease through the renames of its holder. One that is being taken over is not the new holder's own yet.
 type Key = (RunId, String, bool);

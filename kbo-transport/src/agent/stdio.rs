@@ -35,7 +35,7 @@ pub async fn serve_stdio(limits: AgentLimits) -> Result<(), NodeError> {
     let mut hangup = signal(SignalKind::hangup()).map_err(|error| failed("handle signals", &error))?;
     tokio::spawn(async move { while hangup.recv().await.is_some() {} });
     // A `pkill kbo` on the engine's machine must spare the agent that undoes the run.
-    let _terminate = crate::docker::is_in_helper().then(|| signal(SignalKind::terminate()));
+    let _terminate = crate::carriers::docker::is_in_helper().then(|| signal(SignalKind::terminate()));
 
     let unusable = |error| failed("use its input and output", &error);
     let (input, output) = kbo_archive::standard_streams::open().map_err(unusable)?;

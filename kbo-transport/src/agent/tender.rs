@@ -10,8 +10,8 @@ use tokio::task::JoinHandle;
 use super::connection::Connection;
 use super::limits::ClientLimits;
 use super::slot::Slot;
-use crate::carrier::Carrier;
-use crate::local::NodeSpec;
+use crate::carriers::Carrier;
+use crate::node::NodeSpec;
 
 /// Checks the connection periodically, until this is dropped.
 pub(super) struct Tender(JoinHandle<()>);

@@ -29,9 +29,7 @@ pub(super) async fn read_frame<R: AsyncRead + Unpin>(reader: &mut R) -> Result<F
     reader.read_exact(&mut header[1..]).await?;
     let [a, b, c, d, kind] = header;
     let length = u32::from_be_bytes([a, b, c, d]) as usize;
-    if length > Frame::limit(kind)? {
-        return Err(ProtoError::TooLong { kind, length });
-    }
+    ProtoError::unless_within(kind, length, Frame::limit(kind)?)?;
     let mut payload = BytesMut::with_capacity(length);
     let mut rest = reader.take(length as u64);
     while payload.len() < length {

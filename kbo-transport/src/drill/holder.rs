@@ -14,7 +14,7 @@ use kbo_core::ports::node::{NodeError, NodeErrorKind, StageRequest};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, wait};
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::judge::Judge;
+use super::inquiry::Inquiry;
 use super::{Order, Prepared, ROOT, Reply, Room, setup, unpacked};
 
 /// Time between two reports of progress.
@@ -95,7 +95,7 @@ fn obey(frames: &Receiver<Bytes>, is_kept: &AtomicBool) {
         |error| Reply::Failed(failed(&format!("cannot find out what is free: {error}"))),
         Reply::Room,
     ));
-    let mut judge = None;
+    let mut inquiry = None;
     while let Ok(frame) = frames.recv() {
         let (read, told) = (Cell::new(0), Cell::new(Instant::now()));
         let progress = |bytes: u64| {
@@ -113,14 +113,14 @@ fn obey(frames: &Receiver<Bytes>, is_kept: &AtomicBool) {
                 setup::prepare(&subject, &mut warnings).map(|members| {
                     let brokers = members.iter().filter(|member| member.is_broker());
                     let brokers = brokers.map(|member| member.address.to_string()).collect();
-                    judge = Some(Judge::new(&subject, members, &mut warnings, &progress));
+                    inquiry = Some(Inquiry::new(&subject, members, &mut warnings, &progress));
                     Reply::Prepared(Prepared { warnings, brokers })
                 })
             }
             Ok(Order::Judge) => {
-                let judge = judge.take().ok_or_else(|| failed("nothing is prepared"));
-                judge
-                    .and_then(|judge| judge.judge(&progress))
+                let inquiry = inquiry.take().ok_or_else(|| failed("nothing is prepared"));
+                inquiry
+                    .and_then(|inquiry| inquiry.run(&progress))
                     .map(|found| Reply::Judged(Box::new(found)))
             }
             Ok(Order::Keep) => {

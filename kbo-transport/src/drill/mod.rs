@@ -9,12 +9,12 @@
 //! | `sandbox` | on the central machine | creates the containers, and gives the holder its orders |
 //! | `holder` | in the holder | takes the orders: unpacks the archives, and clears up at the end |
 //! | `setup`, `loopback` | in the holder | the nodes' configuration and addresses |
-//! | `expected` | in the holder | what each replica and group has to serve, by the archives' indexes |
-//! | `judge`, `logs` | in the holder | waits for the cluster, reads it, and says what is wrong |
+//! | `inquiry`, `logs` | in the holder | waits for the cluster and reads it; [`kbo_core::rehearsal`] says what is wrong |
+//!
+//! A rehearsal is not a run: there is nothing to lock, journal or undo.
 
-mod expected;
 mod holder;
-mod judge;
+mod inquiry;
 mod logs;
 mod loopback;
 mod sandbox;

@@ -12,8 +12,8 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader
 use tokio::time::timeout;
 
 use super::{HOST, Order, Prepared, ROOT, Reply, Room, Subject, home};
-use crate::carrier::AgentPipe;
-use crate::docker::Throwaway;
+use crate::carriers::AgentPipe;
+use crate::carriers::docker::Throwaway;
 
 /// Label of all containers of a rehearsal. Its value is the name of the one that holds the others.
 pub const LABEL: &str = "kbo.drill";

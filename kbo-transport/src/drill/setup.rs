@@ -64,7 +64,7 @@ const LOGGING: [(&str, &str); 2] = [
 pub(super) struct Member {
     pub(super) name: NodeName,
     pub(super) id: i32,
-    role: Role,
+    pub(super) role: Role,
     log_dirs: Vec<PathBuf>,
     /// Its settings in the backup.
     own: Properties,
@@ -77,10 +77,6 @@ pub(super) struct Member {
 impl Member {
     pub(super) fn is_broker(&self) -> bool {
         self.role.is_broker()
-    }
-
-    pub(super) fn is_controller(&self) -> bool {
-        self.role.is_controller()
     }
 
     /// Whether topics are compacted unless they say otherwise.

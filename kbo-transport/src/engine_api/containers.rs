@@ -1,4 +1,4 @@
-//! Inspects and lists containers. The client library refuses a whole answer for one word that Docker does not have, and Podman has
+//! Requests about containers. The client library refuses a whole answer for one word that Docker does not have, and Podman has
 //! several: `stopped` and `initialized` as states, `stopped` and `reset` as health, `never` as restart policy.
 
 use std::collections::HashMap;
@@ -6,13 +6,17 @@ use std::collections::HashMap;
 use bollard::Docker;
 use bollard::errors::Error;
 use bollard::models::{
-    ContainerInspectResponse, ContainerStateStatusEnum, HealthStatusEnum, HostConfigCgroupnsModeEnum,
-    HostConfigIsolationEnum, RestartPolicyNameEnum,
+    ContainerCreateBody, ContainerCreateResponse, ContainerInspectResponse, ContainerStateStatusEnum, HealthStatusEnum,
+    HostConfigCgroupnsModeEnum, HostConfigIsolationEnum, RestartPolicyNameEnum,
 };
+use bollard::query_parameters::{CreateContainerOptions, CreateImageOptions, RemoveContainerOptions, TopOptions};
 use futures_util::TryStreamExt;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+
+/// Label of all helper containers.
+pub const HELPER_LABEL: &str = "kbo.helper";
 
 /// A container in the engine's list.
 #[derive(Deserialize)]
@@ -52,6 +56,48 @@ pub(crate) async fn list(docker: &Docker, labels: &[String]) -> Result<Vec<Summa
         format!("/containers/json?all=true&filters={}", encoded(&filters)),
     )
     .await
+}
+
+pub(crate) async fn create(
+    docker: &Docker,
+    name: &str,
+    body: ContainerCreateBody,
+) -> Result<ContainerCreateResponse, Error> {
+    let options = CreateContainerOptions {
+        name: Some(name.to_owned()),
+        ..Default::default()
+    };
+    docker.create_container(Some(options), body).await
+}
+
+/// Removes a container with its anonymous volumes, even if it runs.
+pub(crate) async fn discard(docker: &Docker, container: &str) -> Result<(), Error> {
+    let options = RemoveContainerOptions {
+        force: true,
+        v: true,
+        link: false,
+    };
+    docker.remove_container(container, Some(options)).await
+}
+
+/// Command lines of the processes in a container.
+pub(crate) async fn command_lines(docker: &Docker, container: &str) -> Result<Vec<String>, Error> {
+    let ps_args = "-eo pid,args".to_owned();
+    let listed = docker.top_processes(container, Some(TopOptions { ps_args })).await?;
+    let rows = listed.processes.unwrap_or_default().into_iter();
+    Ok(rows.filter_map(|mut columns| columns.pop()).collect())
+}
+
+pub(crate) async fn pull(docker: &Docker, image: &str) -> Result<(), Error> {
+    let has_tag = image.rsplit('/').next().is_some_and(|name| name.contains([':', '@']));
+    let options = CreateImageOptions {
+        from_image: Some(image.to_owned()),
+        // Without one, the engine would pull every tag.
+        tag: (!has_tag).then(|| "latest".to_owned()),
+        ..Default::default()
+    };
+    let progress = docker.create_image(Some(options), None, None);
+    progress.try_for_each(|_| async { Ok(()) }).await
 }
 
 fn forget_unknown<Word: DeserializeOwned>(document: &mut Value, pointer: &str) {

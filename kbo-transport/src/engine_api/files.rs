@@ -3,6 +3,7 @@
 use std::io::Read;
 
 use bollard::Docker;
+use bollard::errors::Error;
 use bollard::query_parameters::DownloadFromContainerOptions;
 use futures_util::StreamExt;
 
@@ -28,15 +29,7 @@ enum Entry {
 }
 
 async fn entry(docker: &Docker, container: &str, path: &str) -> Option<Entry> {
-    let options = DownloadFromContainerOptions { path: path.to_owned() };
-    let mut stream = std::pin::pin!(docker.download_from_container(container, Some(options)));
-    let mut bytes = Vec::new();
-    while let Some(piece) = stream.next().await {
-        bytes.extend_from_slice(&piece.ok()?);
-        if bytes.len() > LARGEST {
-            return None;
-        }
-    }
+    let bytes = tar_of(docker, container, path, LARGEST).await.ok()??;
     let mut archive = tar::Archive::new(&*bytes);
     let mut entry = archive.entries().ok()?.next()?.ok()?;
     match entry.header().entry_type() {
@@ -51,4 +44,23 @@ async fn entry(docker: &Docker, container: &str, path: &str) -> Option<Entry> {
         }
         _ => None,
     }
+}
+
+/// A path of a container as a tar; `None` if it has more than `most` bytes.
+pub(super) async fn tar_of(
+    docker: &Docker,
+    container: &str,
+    path: &str,
+    most: usize,
+) -> Result<Option<Vec<u8>>, Error> {
+    let options = DownloadFromContainerOptions { path: path.to_owned() };
+    let mut stream = std::pin::pin!(docker.download_from_container(container, Some(options)));
+    let mut bytes = Vec::new();
+    while let Some(piece) = stream.next().await {
+        bytes.extend_from_slice(&piece?);
+        if bytes.len() > most {
+            return Ok(None);
+        }
+    }
+    Ok(Some(bytes))
 }

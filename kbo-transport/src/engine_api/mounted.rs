@@ -4,8 +4,8 @@ use std::path::{Component, Path};
 
 use bollard::Docker;
 use bollard::errors::Error;
-use bollard::query_parameters::DownloadFromContainerOptions;
-use futures_util::StreamExt;
+
+use super::files::tar_of;
 
 /// Paths that belong to the machine.
 const OF_MACHINE: &str = "/proc /sys /dev /var/log /etc/localtime /etc/timezone /etc/hosts /etc/hostname /etc/resolv.conf \
@@ -60,18 +60,4 @@ fn all(tar: &[u8], holds: impl Fn(usize, &tar::Entry<'_, &[u8]>) -> bool) -> boo
     entries
         .enumerate()
         .all(|(at, entry)| entry.is_ok_and(|entry| holds(at, &entry)))
-}
-
-/// `None` if it has more than `most` bytes.
-async fn tar_of(docker: &Docker, container: &str, path: &str, most: usize) -> Result<Option<Vec<u8>>, Error> {
-    let options = DownloadFromContainerOptions { path: path.to_owned() };
-    let mut stream = std::pin::pin!(docker.download_from_container(container, Some(options)));
-    let mut bytes = Vec::new();
-    while let Some(piece) = stream.next().await {
-        bytes.extend_from_slice(&piece?);
-        if bytes.len() > most {
-            return Ok(None);
-        }
-    }
-    Ok(Some(bytes))
 }

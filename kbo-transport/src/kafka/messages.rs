@@ -7,7 +7,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Encodable, StrBytes};
 use kbo_core::ports::node::{BrokerState, PartitionState, QuorumState};
 
-use super::wire::{Malformed, Reader};
+use super::wire::{Malformed, Reader, owned, structs};
 
 /// The versions of a request that kbo supports.
 #[derive(Debug, Clone, Copy)]
@@ -120,18 +120,10 @@ impl Registered {
         }
         reader.string()?;
         reader.i32()?;
-        let mut brokers = reader.list(|r| {
-            let id = r.i32()?;
-            let host = r.string()?.unwrap_or_default().to_owned();
-            let port = r.i32()?;
-            r.string()?;
-            let fenced = version >= 2 && r.bool()?;
-            r.tags()?;
-            Ok(BrokerState {
-                id,
-                address: format!("{host}:{port}"),
-                fenced,
-            })
+        let mut brokers = structs(&mut reader, |r| {
+            let (id, host, port, _rack) = (r.i32()?, owned(r)?, r.i32()?, r.string()?);
+            let (address, fenced) = (format!("{host}:{port}"), version >= 2 && r.bool()?);
+            Ok(BrokerState { id, address, fenced })
         })?;
         // Authorised operations.
         reader.i32()?;
@@ -165,11 +157,7 @@ impl ApiVersions {
                 apis: Vec::new(),
             });
         }
-        let apis = reader.list(|r| {
-            let api = (r.i16()?, r.i16()?, r.i16()?);
-            r.tags()?;
-            Ok(api)
-        })?;
+        let apis = structs(&mut reader, |r| Ok((r.i16()?, r.i16()?, r.i16()?)))?;
         if version >= 1 {
             reader.i32()?;
         }
@@ -197,7 +185,7 @@ impl SaslOffer {
     pub(crate) fn decode(body: &[u8]) -> Result<Self, Malformed> {
         let mut reader = Reader::new(body, false);
         let error = reader.i16()?;
-        let mechanisms = reader.list(|r| Ok(r.string()?.unwrap_or_default().to_owned()))?;
+        let mechanisms = reader.list(owned)?;
         reader.end()?;
         Ok(Self { error, mechanisms })
     }
@@ -240,16 +228,10 @@ impl Quorum {
     pub(crate) fn decode(body: &[u8], version: i16) -> Result<Self, Malformed> {
         let mut reader = Reader::new(body, true);
         let code = reader.i16()?;
-        let message = if version >= 2 {
-            reader.string()?.map(str::to_owned)
-        } else {
-            None
-        };
-        let topics = reader.list(|r| {
+        let message = quorum_message(&mut reader, version)?;
+        let topics = structs(&mut reader, |r| {
             let name = r.string()?.ok_or(Malformed("a topic has no name"))?;
-            let partitions = r.list(|r| QuorumPartition::decode(r, version))?;
-            r.tags()?;
-            Ok((name, partitions))
+            Ok((name, structs(r, |r| Ok((r.i32()?, Self::of_partition(r, version)?)))?))
         })?;
         if version >= 2 {
             reader.list(skip_node)?;
@@ -267,57 +249,33 @@ impl Quorum {
             .into_iter()
             .filter(|(name, _)| *name == METADATA_TOPIC)
             .flat_map(|(_, p)| p);
-        let partition = partitions
-            .find(|p| p.index == 0)
-            .ok_or(Malformed("it lacks the metadata partition"))?;
-        if partition.error != 0 {
-            return Ok(Self::Error {
-                code: partition.error,
-                message: partition.message,
-                // In an error response the leader field is 0, which is a valid `node.id`. Only a positive epoch shows
-                // that the field was set.
-                leader: (partition.state.epoch > 0 && partition.state.leader_id >= 0)
-                    .then_some(partition.state.leader_id),
-            });
-        }
-        Ok(Self::State(partition.state))
+        let first = partitions.find_map(|(index, quorum)| (index == 0).then_some(quorum));
+        first.ok_or(Malformed("it lacks the metadata partition"))
     }
-}
 
-struct QuorumPartition {
-    index: i32,
-    error: i16,
-    message: Option<String>,
-    state: QuorumState,
-}
-
-impl QuorumPartition {
-    fn decode(reader: &mut Reader<'_>, version: i16) -> Result<Self, Malformed> {
-        let index = reader.i32()?;
-        let error = reader.i16()?;
-        let message = if version >= 2 {
-            reader.string()?.map(str::to_owned)
-        } else {
-            None
+    fn of_partition(reader: &mut Reader<'_>, version: i16) -> Result<Self, Malformed> {
+        let (code, message) = (reader.i16()?, quorum_message(reader, version)?);
+        let state = QuorumState {
+            leader_id: reader.i32()?,
+            epoch: reader.i32()?,
+            high_watermark: reader.i64()?,
+            voters: reader.list(|r| replica(r, version))?,
         };
-        let leader_id = reader.i32()?;
-        let epoch = reader.i32()?;
-        let high_watermark = reader.i64()?;
-        let voters = reader.list(|r| replica(r, version))?;
-        reader.list(|r| replica(r, version))?;
-        reader.tags()?;
-        Ok(Self {
-            index,
-            error,
-            message,
-            state: QuorumState {
-                leader_id,
-                epoch,
-                high_watermark,
-                voters,
-            },
-        })
+        let _observers = reader.list(|r| replica(r, version))?;
+        if code == 0 {
+            return Ok(Self::State(state));
+        }
+        // In an error response the leader field is 0, which is a valid `node.id`. Only a positive epoch shows
+        // that the field was set.
+        let leader = (state.epoch > 0 && state.leader_id >= 0).then_some(state.leader_id);
+        Ok(Self::Error { code, message, leader })
     }
+}
+
+/// Reads the text that follows an error code since version 2.
+fn quorum_message(reader: &mut Reader<'_>, version: i16) -> Result<Option<String>, Malformed> {
+    let message = if version >= 2 { reader.string()? } else { None };
+    Ok(message.map(str::to_owned))
 }
 
 /// Reads a voter or observer as (`node.id`, log end offset).
@@ -338,12 +296,7 @@ fn replica(reader: &mut Reader<'_>, version: i16) -> Result<(i32, i64), Malforme
 
 fn skip_node(reader: &mut Reader<'_>) -> Result<(), Malformed> {
     reader.i32()?;
-    reader.list(|r| {
-        r.string()?;
-        r.string()?;
-        r.skip(2)?;
-        r.tags()
-    })?;
+    structs(reader, |r| Ok((r.string()?, r.string()?, r.i16()?)))?;
     reader.tags()
 }
 
@@ -363,13 +316,7 @@ impl Metadata {
         if version >= 3 {
             reader.i32()?;
         }
-        reader.list(|r| {
-            r.i32()?;
-            r.string()?;
-            r.i32()?;
-            r.string()?;
-            r.tags()
-        })?;
+        let _brokers = structs(&mut reader, |r| Ok((r.i32()?, r.string()?, r.i32()?, r.string()?)))?;
         if version >= 2 {
             reader.string()?;
         }

@@ -142,3 +142,19 @@ impl<'a> Reader<'a> {
         }
     }
 }
+
+/// Reads an array of structures, each of which ends with tagged fields.
+pub(super) fn structs<'a, T>(
+    reader: &mut Reader<'a>,
+    mut fields: impl FnMut(&mut Reader<'a>) -> Result<T, Malformed>,
+) -> Result<Vec<T>, Malformed> {
+    reader.list(|r| {
+        let value = fields(r)?;
+        r.tags()?;
+        Ok(value)
+    })
+}
+
+pub(super) fn owned(reader: &mut Reader<'_>) -> Result<String, Malformed> {
+    Ok(reader.string()?.unwrap_or_default().to_owned())
+}

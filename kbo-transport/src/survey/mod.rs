@@ -16,9 +16,9 @@ use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use serde::{Deserialize, Serialize};
 use tokio::io::AsyncReadExt;
 
-use crate::carrier::Carrier;
+use crate::carriers::Carrier;
+use crate::carriers::ssh::{SshCarrier, SshSettings};
 use crate::kafka::EngineFiles;
-use crate::ssh::{SshCarrier, SshSettings};
 pub use placed::{OwnMount, Placed, placed};
 
 /// Maximum number of passes to fetch missing files. A script may refer to a file, and that file to one of a config

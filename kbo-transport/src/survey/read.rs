@@ -2,14 +2,13 @@
 
 use bollard::Docker;
 use bollard::models::ContainerInspectResponse;
-use bollard::query_parameters::TopOptions;
 use kbo_core::ports::node::{EngineMount, MetaProperties, NodeError};
 
 use super::judge::{InspectedContainer, InspectedMount};
-use crate::docker::{DockerSettings, engine};
+use crate::carriers::docker::{DockerSettings, engine};
 use crate::engine_api::{containers, files, volumes};
 use crate::kafka::{EngineFiles, Process};
-use crate::local::environment;
+use crate::node::environment;
 
 /// Labels that identify the project or stack of a container.
 pub(super) const PROJECTS: [&str; 3] = [
@@ -89,12 +88,7 @@ pub(super) fn seen(inspected: ContainerInspectResponse) -> InspectedContainer {
 
 /// Command lines of the processes in a container; empty if the engine does not report them.
 pub(super) async fn processes(docker: &Docker, container: &str) -> Vec<String> {
-    let options = TopOptions {
-        ps_args: "-eo pid,args".to_owned(),
-    };
-    let listed = docker.top_processes(container, Some(options)).await;
-    let rows = listed.ok().and_then(|listed| listed.processes).unwrap_or_default();
-    rows.into_iter().filter_map(|mut columns| columns.pop()).collect()
+    containers::command_lines(docker, container).await.unwrap_or_default()
 }
 
 /// Fetches the files that were missing in the last pass. Returns whether there were any.

@@ -11,7 +11,7 @@ use kbo_core::ports::node::{Fence, FenceReport, FenceRequest};
 use super::{lives, node, node_dir, until};
 
 #[expect(dead_code, reason = "the tests of the library use the rest")]
-#[path = "../../src/local/freezer/testing.rs"]
+#[path = "../../src/node/freezer/testing.rs"]
 pub(crate) mod testing;
 
 /// The container id by which an agent finds the process of `Frozen::each(test)`. It names the group around it, because

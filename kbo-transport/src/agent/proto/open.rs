@@ -9,7 +9,7 @@ use kbo_core::secret::Secret;
 use serde::{Deserialize, Serialize};
 
 use crate::kafka::{KafkaAccess, Sasl};
-use crate::local::NodeSpec;
+use crate::node::NodeSpec;
 
 /// The node to serve. Contains secrets in plain text, because [`NodeSpec`] would serialise them in redacted form. Must
 /// never be logged.
@@ -45,34 +45,16 @@ struct OpenSasl {
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-struct OpenDir {
+struct OpenDir(#[serde(with = "DirForm")] DirSpec);
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "DirSpec")]
+struct DirForm {
     dataset: Dataset,
     label: String,
     path: std::path::PathBuf,
     #[serde(default)]
     name: Option<String>,
-}
-
-impl From<DirSpec> for OpenDir {
-    fn from(dir: DirSpec) -> Self {
-        Self {
-            dataset: dir.dataset,
-            label: dir.label,
-            path: dir.path,
-            name: dir.name,
-        }
-    }
-}
-
-impl From<OpenDir> for DirSpec {
-    fn from(dir: OpenDir) -> Self {
-        Self {
-            dataset: dir.dataset,
-            label: dir.label,
-            path: dir.path,
-            name: dir.name,
-        }
-    }
 }
 
 impl std::fmt::Debug for Open {
@@ -84,7 +66,7 @@ impl std::fmt::Debug for Open {
 impl From<&NodeSpec> for Open {
     fn from(spec: &NodeSpec) -> Self {
         let exposed = |secret: &Option<Secret>| secret.as_ref().map(|secret| secret.expose().to_owned());
-        let dirs = spec.dirs.iter().cloned().map(OpenDir::from);
+        let dirs = spec.dirs.iter().cloned().map(OpenDir);
         Self {
             node: spec.node.clone(),
             role: spec.role,
@@ -128,7 +110,7 @@ impl Open {
 
 impl From<Open> for NodeSpec {
     fn from(open: Open) -> Self {
-        let dirs = open.dirs.into_iter().map(DirSpec::from);
+        let dirs = open.dirs.into_iter().map(|dir| dir.0);
         Self {
             node: open.node,
             role: open.role,

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::agent::proto::{self, Frame, Progress, ProtoError, Reply, decode, encode};
 use crate::agent::wire::{Inbox, Outbox, send_data};
-use crate::local::ProgressSink;
+use crate::node::ProgressSink;
 
 /// Sends a reply. A failure to send is ignored here, since the reading side notices that the client is gone.
 pub(super) async fn send_reply(outbox: &Outbox, reply: Result<Reply, NodeError>) {

@@ -8,8 +8,8 @@ use kbo_testing::Files;
 use kbo_testing::conformance::{self, Harness, Leasing, Ports};
 
 use super::*;
-use crate::local::switch::tests::program as switch;
-use crate::local::{Freezing, Frozen, LocalNode};
+use crate::node::switch::tests::program as switch;
+use crate::node::{Freezing, Frozen, LocalNode};
 
 /// Makes the names of cgroups unique.
 static COUNT: AtomicUsize = AtomicUsize::new(0);

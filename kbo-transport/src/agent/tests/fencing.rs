@@ -7,8 +7,8 @@ use std::time::Instant;
 use kbo_core::ports::node::{CleanRequest, FactsRequest, FenceReport, FenceRequest, SnapshotReport, Thawed};
 
 use super::*;
-use crate::local::switch::tests::program as switch;
-use crate::local::{Freezer, Freezing, Frozen, LocalNode, Scripted, SwitchProgram};
+use crate::node::switch::tests::program as switch;
+use crate::node::{Freezer, Freezing, Frozen, LocalNode, Scripted, SwitchProgram};
 
 /// Long enough that no switch triggers in these tests.
 const NEVER: Duration = Duration::from_secs(3600);

@@ -30,10 +30,10 @@ use kbo_core::ports::stream::{ByteSink, ByteSource, StreamError};
 use tokio::task::JoinHandle;
 
 use super::{AgentLimits, ClientLimits, RemoteNode, serve};
-use crate::carrier::{AgentPipe, Carrier};
+use crate::carriers::{AgentPipe, Carrier};
 use crate::kafka::KafkaAccess;
-use crate::local::fake::FakeEngine;
-use crate::local::{Freezing, NodeSpec};
+use crate::node::fake::FakeEngine;
+use crate::node::{Freezing, NodeSpec};
 
 pub(super) fn run() -> RunId {
     "20261122T030000Z".parse().unwrap()

@@ -24,7 +24,7 @@ use kbo_core::ports::topics::{Admin, PartitionName, TopicsAnswer};
 use super::client::{Attempt, ClientError, Connection, common, refusal};
 use super::config::shown;
 use super::messages::{ApiRequest, ApiVersions};
-use super::wire::{Malformed, Reader};
+use super::wire::{Malformed, Reader, owned, structs};
 
 pub(super) use coordinators::{own_group, partition_of};
 pub(crate) use fetch::{Fetch, Fetched};
@@ -158,18 +158,6 @@ impl Broker {
     }
 }
 
-/// Reads an array of structures, each of which ends with tagged fields.
-fn structs<'a, T>(
-    reader: &mut Reader<'a>,
-    mut fields: impl FnMut(&mut Reader<'a>) -> Result<T, Malformed>,
-) -> Result<Vec<T>, Malformed> {
-    reader.list(|r| {
-        let value = fields(r)?;
-        r.tags()?;
-        Ok(value)
-    })
-}
-
 /// Reads an array of topics with their partitions. `fields` reads what follows a partition's number.
 pub(super) fn partitions<'a, T>(
     reader: &mut Reader<'a>,
@@ -188,10 +176,6 @@ pub(super) fn single<'a, T>(
     fields: impl FnMut(&mut Reader<'a>) -> Result<T, Malformed>,
 ) -> Result<T, Malformed> {
     structs(reader, fields)?.pop().ok_or(Malformed("it has no result"))
-}
-
-pub(super) fn owned(reader: &mut Reader<'_>) -> Result<String, Malformed> {
-    Ok(reader.string()?.unwrap_or_default().to_owned())
 }
 
 /// Reads a host and a port as `host:port`.

@@ -85,30 +85,42 @@ fn coordinated<'a>(
 }
 
 impl Broker {
+    /// Changes some settings of topics; `None` removes one. Returns error code, message and name of each topic.
+    pub(in crate::kafka) fn alter<'t>(
+        &mut self,
+        topics: impl IntoIterator<Item = (&'t str, BTreeMap<String, Option<String>>)>,
+        dry_run: bool,
+    ) -> Result<Vec<(i16, String, String)>, ClientError> {
+        let resources = topics.into_iter().map(|(topic, settings)| {
+            let changes = settings.iter().map(|(name, value)| {
+                AlterableConfig::default()
+                    .with_name(text(name))
+                    .with_config_operation(if value.is_some() { SET } else { DELETE })
+                    .with_value(value.as_deref().map(text))
+            });
+            AlterConfigsResource::default()
+                .with_resource_type(TOPIC)
+                .with_resource_name(text(topic))
+                .with_configs(changes.collect())
+        });
+        let request = IncrementalAlterConfigsRequest::default()
+            .with_resources(resources.collect())
+            .with_validate_only(dry_run);
+        self.call(&request, |r, _| {
+            structs(r, |r| Ok((r.i16()?, owned(r)?, r.skip(1).and_then(|()| owned(r))?)))
+        })
+    }
+
     /// Returns the topics that are refused, each with the reason. A dry run accepts topics that do not exist.
     fn retain(
         &mut self,
         values: &BTreeMap<String, Option<i64>>,
         dry_run: bool,
     ) -> Result<BTreeMap<String, String>, ClientError> {
-        let resources = values.iter().map(|(topic, value)| {
-            let setting = AlterableConfig::default()
-                .with_name(text("retention.ms"))
-                .with_config_operation(if value.is_some() { SET } else { DELETE })
-                .with_value(value.map(|ms| text(&ms.to_string())));
-            AlterConfigsResource::default()
-                .with_resource_type(TOPIC)
-                .with_resource_name(text(topic))
-                .with_configs(vec![setting])
-        });
-        let request = IncrementalAlterConfigsRequest::default()
-            .with_resources(resources.collect())
-            .with_validate_only(dry_run);
-        let results = self.call(&request, |r, _| {
-            structs(r, |r| Ok((r.i16()?, owned(r)?, r.array::<1>()?, owned(r)?)))
-        })?;
+        let retention = |ms: &Option<i64>| [("retention.ms".to_owned(), ms.map(|ms| ms.to_string()))].into();
+        let results = self.alter(values.iter().map(|(topic, ms)| (&**topic, retention(ms))), dry_run)?;
         let mut refused = BTreeMap::new();
-        for (code, message, _type, topic) in results {
+        for (code, message, topic) in results {
             let is_unknown = code == ResponseError::UnknownTopicOrPartition.code();
             match self.check("IncrementalAlterConfigs", code, &message) {
                 Err(_) if is_unknown && dry_run => {}

@@ -4,11 +4,11 @@
 //! interface has no topic ids, no log end offsets, and drops the reason that a broker gives for a refusal. This module finds the right
 //! broker for each, and repeats it as long as waiting may help.
 
-mod batches;
 mod entrances;
 mod logs;
+#[cfg_attr(not(feature = "librdkafka"), path = "no_producer.rs")]
 mod producer;
-#[cfg(test)]
+#[cfg(all(test, feature = "librdkafka"))]
 mod tests;
 mod topics;
 
@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 use std::net::ToSocketAddrs;
 use std::time::{Duration, Instant};
 
+use kbo_archive::topics::Record;
 use kbo_core::cancel::Cancel;
 use kbo_core::ports::entrance::Entrance;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
@@ -24,7 +25,7 @@ use kbo_core::ports::topics::PartitionName;
 pub use entrances::entrances_at;
 pub(crate) use entrances::of_broker;
 pub use logs::Edge;
-pub use producer::{Delivery, Producer};
+pub use producer::Producer;
 pub use topics::{NewTopic, Settings};
 
 use super::admin::Broker;
@@ -61,12 +62,43 @@ pub struct LiveTopic {
     pub leaders: BTreeMap<i32, String>,
 }
 
+/// What became of a record.
+#[derive(Debug)]
+pub struct Delivery {
+    /// The number that it was sent with.
+    pub number: usize,
+    /// The partition of the target topic.
+    pub partition: i32,
+    /// Its offset, once all replicas in sync have it. After an error it may have been written or not.
+    pub offset: Result<i64, NodeError>,
+}
+
+impl Producer {
+    /// Checks that this build can write records. [`Remote::enter`] does so first, so that no replay begins without.
+    ///
+    /// # Errors
+    /// [`NodeErrorKind::Refused`] without the cargo feature `librdkafka`.
+    pub fn check_built_in() -> Result<(), NodeError> {
+        if cfg!(feature = "librdkafka") {
+            return Ok(());
+        }
+        let text = "cannot replay records: this program was built without librdkafka";
+        Err(NodeError::new(NodeErrorKind::Refused, text).hint("build it with kbo's cargo feature `librdkafka`"))
+    }
+
+    /// The timestamp with which a record is written. librdkafka would replace 0 by the current time, so that becomes 1 ms.
+    pub fn timestamp(record: &Record<'_>) -> Option<i64> {
+        record.timestamp.map(|time| time.max(1))
+    }
+}
+
 impl Remote {
     /// Logs in, and asks which cluster this is. It is tried once; later requests are repeated for two minutes, or until `cancel`.
     ///
     /// # Errors
     /// Fails with the address and the reason.
     pub fn enter(entrance: Entrance, cancel: Cancel) -> Result<Self, NodeError> {
+        Producer::check_built_in()?;
         let tls = entrance.tls.as_ref().map(|trust| {
             Tls::new(&KafkaAccess {
                 ca_pem: trust.authorities.clone(),

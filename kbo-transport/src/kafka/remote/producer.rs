@@ -1,5 +1,7 @@
 //! Writes records with librdkafka's idempotent producer.
 
+mod batches;
+
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -12,8 +14,8 @@ use rdkafka::message::{DeliveryResult, Header, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _, ProducerContext};
 use rdkafka::{ClientConfig, ClientContext, Message};
 
-use super::batches::Batches;
-use super::{PATIENCE, Remote};
+use self::batches::Batches;
+use super::{Delivery, PATIENCE, Remote};
 
 /// The most bytes that a record, and each of its headers, take in a batch besides their content.
 const FRAMING: (usize, usize) = (36, 10);
@@ -38,17 +40,6 @@ struct Waiting {
     key: Option<Vec<u8>>,
     value: Option<Vec<u8>>,
     headers: Option<OwnedHeaders>,
-}
-
-/// What became of a record.
-#[derive(Debug)]
-pub struct Delivery {
-    /// The number that it was sent with.
-    pub number: usize,
-    /// The partition of the target topic.
-    pub partition: i32,
-    /// Its offset, once all replicas in sync have it. After an error it may have been written or not.
-    pub offset: Result<i64, NodeError>,
 }
 
 impl Remote {
@@ -135,11 +126,6 @@ impl Remote {
 }
 
 impl Producer {
-    /// The timestamp with which a record is written. librdkafka would replace 0 by the current time, so that becomes 1 ms.
-    pub fn timestamp(record: &Record<'_>) -> Option<i64> {
-        record.timestamp.map(|time| time.max(1))
-    }
-
     /// Queues a record. It is sent by later calls of [`Self::deliveries`].
     ///
     /// # Errors

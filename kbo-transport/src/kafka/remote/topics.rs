@@ -2,13 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use kafka_protocol::messages::IncrementalAlterConfigsRequest;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
-use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kbo_core::ports::node::NodeError;
 
 use super::{ClientError, LiveTopic, Remote};
-use crate::kafka::admin::{Broker, TOPIC, owned, single, text, topic_name};
+use crate::kafka::admin::{Broker, topic_name};
+use crate::kafka::wire::Malformed;
 
 const INVALID_REPLICATION_FACTOR: i16 = 38;
 
@@ -97,23 +96,10 @@ impl Remote {
     /// # Errors
     /// Fails if Kafka refuses or does not answer.
     pub fn change(&self, topic: &str, settings: &BTreeMap<String, Option<String>>) -> Result<(), NodeError> {
-        let changes = settings.iter().map(|(name, value)| {
-            // Operation 0 sets, 1 deletes.
-            AlterableConfig::default()
-                .with_name(text(name))
-                .with_config_operation(i8::from(value.is_none()))
-                .with_value(value.as_deref().map(text))
-        });
-        let resource = AlterConfigsResource::default()
-            .with_resource_type(TOPIC)
-            .with_resource_name(text(topic))
-            .with_configs(changes.collect());
-        let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
         self.patiently(&format!("change the settings of topic {topic}"), || {
             self.ask(&self.brokers, |broker| {
-                let (code, why, _type, _name) = broker.call(&request, |r, _| {
-                    single(r, |r| Ok((r.i16()?, owned(r)?, r.array::<1>()?, owned(r)?)))
-                })?;
+                let result = broker.alter([(topic, settings.clone())], false)?.pop();
+                let (code, why, _) = result.ok_or(Malformed("it has no result"))?;
                 broker.check("IncrementalAlterConfigs", code, &why)
             })
         })

@@ -1,0 +1,481 @@
+//! The Docker carrier, for clusters whose nodes are containers of one engine.
+//!
+//! The agent runs as root in a short-lived helper container beside the node's own. The parent directories of the node's
+//! volumes are mounted there, so that its work folders are on the same filesystem as the log dirs. The agent's program
+//! is copied into the helper with the engine's archive upload, which also works for a remote engine. The agent's
+//! standard streams are those of the attached container.
+//!
+//! The helper exits when its standard input ends. The engine then removes it.
+
+mod attach;
+pub(crate) mod engine;
+mod helper;
+mod lifetime;
+mod mounts;
+mod planned;
+mod program;
+mod throwaway;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bollard::Docker;
+use bollard::models::{ContainerInspectResponse, EndpointSettings, MountPoint, NetworkConnectRequest};
+use bollard::query_parameters::{AttachContainerOptions, StartContainerOptions, UploadToContainerOptions};
+use kbo_core::container::Body;
+use kbo_core::ports::node::{NodeError, NodeErrorKind};
+
+use crate::carriers::binary::AgentBinary;
+use crate::carriers::{AgentPipe, Carrier};
+use crate::engine_api::{containers, layer};
+use crate::node::DOCKER_SOCKET;
+pub use containers::HELPER_LABEL;
+use lifetime::Helpers;
+pub use lifetime::helpers_gone;
+use mounts::Layout;
+pub(crate) use throwaway::Throwaway;
+
+/// Whether this process runs in a helper container.
+pub(crate) fn is_in_helper() -> bool {
+    std::env::current_exe().is_ok_and(|program| program == PathBuf::from("/").join(helper::PROGRAM))
+}
+
+/// Label with the name of the node's container.
+pub const NODE_LABEL: &str = "kbo.node";
+
+/// Age after which a helper that was never started counts as abandoned. A younger one may be about to start.
+const STALE: Duration = Duration::from_secs(600);
+
+/// Settings for a node that runs as a container.
+#[derive(Debug, Clone)]
+pub struct DockerSettings {
+    /// Address of the engine: `unix:///var/run/docker.sock` or `tcp://10.0.0.5:2375`.
+    pub host: String,
+    /// Name of the node's container.
+    pub container: String,
+    /// The node's directories, as paths in the container.
+    pub dirs: Vec<String>,
+    /// Other directories of the container for small files. They are only accessible if they are in a mount.
+    pub extra_dirs: Vec<String>,
+    /// Path of the engine's socket on the engine's machine, for the agent. `None` to try the usual paths.
+    pub socket_on_engine: Option<String>,
+    /// The program to copy into the helper.
+    pub agent_binary: PathBuf,
+    /// Arguments that start it as the agent.
+    pub agent_args: Vec<String>,
+    /// Image of the helper; `None` for the image of the node's container. Any image works, since the program needs
+    /// nothing from it.
+    pub helper_image: Option<String>,
+    /// Definition of the node's container. If the container does not exist, the helper is based on this.
+    pub planned: Option<Body>,
+    /// Whether missing volumes of such a container may be created, and missing parents of its directories.
+    pub make_volumes: bool,
+    /// Whether the agent may have to freeze the node's container. The helper then has access to the machine's cgroups,
+    /// and the process that thaws the container survives it.
+    pub freezes: bool,
+    /// Whether the helper leaves the processors to Kafka when they are all busy.
+    pub yields: bool,
+    /// Time limit for each request to the engine.
+    pub timeout: Duration,
+}
+
+impl DockerSettings {
+    /// Default settings: the running program as the agent, in the node's own image.
+    pub fn new(host: impl Into<String>, container: impl Into<String>, dirs: Vec<String>) -> Self {
+        Self {
+            host: host.into(),
+            container: container.into(),
+            dirs,
+            extra_dirs: Vec::new(),
+            socket_on_engine: None,
+            agent_binary: PathBuf::from("/proc/self/exe"),
+            agent_args: vec!["agent".into()],
+            helper_image: None,
+            planned: None,
+            make_volumes: false,
+            freezes: false,
+            yields: false,
+            timeout: Duration::from_secs(60),
+        }
+    }
+
+    /// Possible paths of the engine's socket on the engine's machine, the most likely first.
+    ///
+    /// Usually this is the path by which the engine is reached from here, whether it is rootful, rootless or Podman. If
+    /// that is a forwarded socket of another machine, the engine does not have this file.
+    fn sockets(&self) -> Vec<String> {
+        if let Some(socket) = &self.socket_on_engine {
+            return vec![socket.clone()];
+        }
+        let own = self
+            .host
+            .strip_prefix("unix://")
+            .filter(|socket| *socket != DOCKER_SOCKET);
+        own.into_iter().chain([DOCKER_SOCKET]).map(str::to_owned).collect()
+    }
+}
+
+/// Connects to a node through a helper container.
+#[derive(Clone)]
+pub struct DockerCarrier {
+    settings: DockerSettings,
+    helpers: Helpers,
+    looks_inside: bool,
+}
+
+impl DockerCarrier {
+    /// Creates a carrier. It does nothing before [`Carrier::open`].
+    pub fn new(settings: DockerSettings) -> Self {
+        Self {
+            settings,
+            helpers: Helpers::default(),
+            looks_inside: true,
+        }
+    }
+
+    fn error(&self, doing: &str, error: &bollard::errors::Error) -> NodeError {
+        engine::explain(&self.settings.host, doing, error)
+    }
+
+    /// Inspects the node's container. If it does not exist, derives the result from its definition.
+    async fn inspect(&self, docker: &Docker) -> Result<Node, NodeError> {
+        let name = &self.settings.container;
+        let error = match containers::inspect(docker, name).await {
+            Ok(node) => return Ok(Node::Found(Box::new(node))),
+            Err(error) => error,
+        };
+        match (error, &self.settings.planned) {
+            (bollard::errors::Error::DockerResponseServerError { status_code: 404, .. }, Some(body)) => {
+                let planned = planned::inspected(docker, &self.settings, body).await?;
+                Ok(Node::Planned(Box::new(planned)))
+            }
+            (bollard::errors::Error::DockerResponseServerError { status_code: 404, .. }, None) => {
+                let text = format!("{}: there is no container {name}", self.describe());
+                let hint = "check the container's name (docker ps -a) and the engine ([docker] host). \
+                            kbo run creates the container from [defaults.container], or from a backup with --from";
+                Err(NodeError::new(NodeErrorKind::State, text).hint(hint))
+            }
+            (error, _) => Err(self.error(&format!("inspect container {name}"), &error)),
+        }
+    }
+
+    fn layout(&self, dirs: &[String], node: &ContainerInspectResponse) -> Result<Layout, NodeError> {
+        Layout::of(
+            &self.settings.container,
+            dirs,
+            node.mounts.as_deref().unwrap_or_default(),
+        )
+    }
+
+    /// The directories that are in a mount.
+    fn placed(&self, dirs: &[String], node: &ContainerInspectResponse) -> Vec<String> {
+        let is_placed = |dir: &&String| self.layout(std::slice::from_ref(*dir), node).is_ok();
+        dirs.iter().filter(is_placed).cloned().collect()
+    }
+
+    /// Checks that the program was built for the architecture of the engine's machine.
+    async fn check_machine(&self, docker: &Docker, binary: &AgentBinary) -> Result<(), NodeError> {
+        let version = docker
+            .version()
+            .await
+            .map_err(|error| self.error("get its version", &error))?;
+        if let Some(machine) = version.arch
+            && let Some(made_for) = binary.misfit(&machine)
+        {
+            let engine = self.describe();
+            let text = format!("{engine}: the engine's machine is {machine}, but this kbo was built for {made_for}");
+            let hint = format!("kbo copies itself to the nodes: run a kbo built for {machine}");
+            return Err(NodeError::new(NodeErrorKind::Agent, text).hint(hint));
+        }
+        Ok(())
+    }
+
+    /// Removes helpers of this node that are not running. A running one may still have to undo an interrupted run.
+    async fn sweep(&self, docker: &Docker) {
+        let labels = vec![
+            format!("{HELPER_LABEL}=1"),
+            format!("{NODE_LABEL}={}", self.settings.container),
+        ];
+        self.sweep_labelled(docker, labels).await;
+    }
+
+    async fn sweep_labelled(&self, docker: &Docker, labels: Vec<String>) {
+        let found = match containers::list(docker, &labels).await {
+            Ok(found) => found,
+            Err(error) => return tracing::debug!(%error, "cannot list helper containers"),
+        };
+        let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+        for helper in found {
+            let created = Duration::from_secs(helper.created.try_into().unwrap_or_default());
+            let is_abandoned = match helper.state.as_str() {
+                "created" | "configured" | "initialized" => now.saturating_sub(created) >= STALE,
+                "exited" | "dead" | "stopped" => true,
+                _ => false,
+            };
+            if is_abandoned {
+                let id = helper.id;
+                tracing::info!(
+                    id,
+                    node = self.settings.container,
+                    "removing an abandoned helper container"
+                );
+                self.remove(docker, &id).await;
+            }
+        }
+    }
+
+    async fn remove(&self, docker: &Docker, id: &str) {
+        if let Err(error) = containers::discard(docker, id).await {
+            tracing::debug!(id, %error, "helper container not removed");
+        }
+    }
+
+    /// Creates the helper and copies the program into it. Returns the helper's id.
+    async fn create(
+        &self,
+        docker: &Docker,
+        node: &ContainerInspectResponse,
+        layout: &Layout,
+        binary: &AgentBinary,
+    ) -> Result<String, NodeError> {
+        let mut refused = None;
+        for socket in self.settings.sockets() {
+            match self.create_with(docker, node, layout, binary, &socket).await {
+                Err(error) if error.message.contains(&socket) => {
+                    tracing::debug!(socket, %error, "not the engine's socket");
+                    refused = Some(error);
+                }
+                done => return done,
+            }
+        }
+        Err(refused.unwrap_or_else(|| NodeError::new(NodeErrorKind::Engine, "the engine has no socket")))
+    }
+
+    async fn create_with(
+        &self,
+        docker: &Docker,
+        node: &ContainerInspectResponse,
+        layout: &Layout,
+        binary: &AgentBinary,
+        socket: &str,
+    ) -> Result<String, NodeError> {
+        let network = helper::Network::of(node);
+        let mut body = helper::body(&self.settings, node, layout, &network, socket)?;
+        if self.looks_inside {
+            helper::let_look_inside(&mut body);
+        }
+        let created = helper::create(docker, &self.settings, node, body)
+            .await
+            .map_err(|error| self.error("create a helper container", &error))?;
+        for warning in &created.warnings {
+            tracing::debug!(warning, "helper container");
+        }
+        let prepared = async {
+            for name in &network.others {
+                let request = NetworkConnectRequest {
+                    container: created.id.clone(),
+                    endpoint_config: Some(EndpointSettings::default()),
+                };
+                if let Err(error) = docker.connect_network(name, request).await {
+                    tracing::debug!(network = name, %error, "the helper is not in all of the node's networks");
+                }
+            }
+            self.upload(docker, &created.id, binary).await
+        };
+        let prepared = prepared.await;
+        if prepared.is_err() {
+            self.remove(docker, &created.id).await;
+        }
+        prepared.map(|()| created.id)
+    }
+
+    /// Copies the program into a container that has not been started.
+    async fn upload(&self, docker: &Docker, id: &str, binary: &AgentBinary) -> Result<(), NodeError> {
+        let options = UploadToContainerOptions {
+            path: "/".into(),
+            ..Default::default()
+        };
+        let program = program::archive(binary).map_err(|error| {
+            NodeError::new(
+                NodeErrorKind::Agent,
+                format!("the agent's program cannot be read: {error}"),
+            )
+        })?;
+        docker
+            .upload_to_container(id, Some(options), bollard::body_try_stream(program))
+            .await
+            .map_err(|error| self.error("copy the agent's program into the helper container", &error))
+    }
+
+    /// Attaches to the helper before starting it, so that no output is lost.
+    async fn start(&self, docker: &Docker, id: &str) -> Result<AgentPipe, NodeError> {
+        let options = AttachContainerOptions {
+            stream: true,
+            stdin: true,
+            stdout: true,
+            stderr: true,
+            ..Default::default()
+        };
+        let attached = docker
+            .attach_container(id, Some(options))
+            .await
+            .map_err(|error| self.error("attach to the helper container", &error))?;
+        let pipe = attach::pipe(attached, docker.clone(), id.to_owned());
+        docker
+            .start_container(id, None::<StartContainerOptions>)
+            .await
+            .map_err(|error| {
+                let error = self.error("start the helper container", &error);
+                match error.hint {
+                    Some(_) => error,
+                    None => error.hint("check the engine's log, and whether it can run a container with these mounts"),
+                }
+            })?;
+        Ok(pipe)
+    }
+}
+
+/// The node's container: inspected, or as its definition will create it.
+enum Node {
+    Found(Box<ContainerInspectResponse>),
+    Planned(Box<ContainerInspectResponse>),
+}
+
+#[async_trait]
+impl Carrier for DockerCarrier {
+    async fn open(&self) -> Result<AgentPipe, NodeError> {
+        let mut carrier = self.clone();
+        loop {
+            let error = match carrier.open_helper().await {
+                // Only the words of the engine tell what it does not allow.
+                Err(error) if error.kind == NodeErrorKind::Engine => error,
+                opened => return opened,
+            };
+            let names = |words: &[&str]| words.iter().any(|word| error.message.to_lowercase().contains(word));
+            if carrier.settings.yields && names(&["cpu"]) {
+                // A rootless engine may have been given the freezer, but not the cpu controller.
+                carrier.settings.yields = false;
+            } else if carrier.looks_inside && names(&["pid", "cap", "proc", "authorization", "forbidden"]) {
+                carrier.looks_inside = false;
+            } else {
+                return Err(error);
+            }
+            tracing::debug!(%error, "trying a helper that asks less of the engine");
+        }
+    }
+
+    async fn closed(&self) {
+        self.helpers.gone().await;
+    }
+
+    fn describe(&self) -> String {
+        format!("docker {}", self.settings.host)
+    }
+}
+
+impl DockerCarrier {
+    async fn open_helper(&self) -> Result<AgentPipe, NodeError> {
+        let binary = AgentBinary::of(&self.settings.agent_binary)?;
+        let docker = engine::connect(&self.settings).await?;
+        self.check_machine(&docker, &binary).await?;
+        let node = self.inspect(&docker).await?;
+        let layout = match &node {
+            Node::Found(node) => {
+                let mut dirs = self.settings.dirs.clone();
+                dirs.extend(self.placed(&self.settings.extra_dirs, node));
+                self.layout_with_layer(&docker, &dirs, node).await?
+            }
+            // Skip directories that do not exist yet. They have no contents.
+            Node::Planned(node) => {
+                let dirs = [&self.settings.dirs[..], &self.settings.extra_dirs].concat();
+                self.layout(&self.placed(&dirs, node), node)?
+            }
+        };
+        let (carrier, engine) = (self.clone(), docker.clone());
+        let starting = async move { carrier.start_helper(docker, node, layout, binary).await };
+        self.helpers.attend(engine, starting).await
+    }
+
+    /// Directories without a volume are in the container's writable layer. The agent checks them, and finds a tmpfs by itself.
+    async fn layout_with_layer(
+        &self,
+        docker: &Docker,
+        dirs: &[String],
+        node: &ContainerInspectResponse,
+    ) -> Result<Layout, NodeError> {
+        let placed = self.placed(dirs, node);
+        if placed != dirs
+            && let Some(upper) = layer::upper(docker, node).await
+        {
+            let mut mounts = node.mounts.clone().unwrap_or_default();
+            mounts.retain(|mount| mount.typ.as_deref() != Some("tmpfs"));
+            mounts.push(MountPoint {
+                source: Some(upper),
+                destination: Some("/".into()),
+                ..Default::default()
+            });
+            return Layout::of(&self.settings.container, dirs, &mounts);
+        }
+        let mut layout = self.layout(&placed, node)?;
+        let others = dirs.iter().filter(|dir| !placed.contains(dir));
+        layout
+            .paths
+            .extend(others.map(|dir| (dir.clone(), format!("/kbo/unmounted{dir}"))));
+        Ok(layout)
+    }
+
+    /// Returns the helper's id with its pipe.
+    async fn start_helper(
+        &self,
+        docker: Docker,
+        node: Node,
+        mut layout: Layout,
+        binary: AgentBinary,
+    ) -> Result<(String, AgentPipe), NodeError> {
+        let is_planned = matches!(node, Node::Planned(_));
+        let (Node::Found(mut node) | Node::Planned(mut node)) = node;
+        self.sweep(&docker).await;
+        let id = loop {
+            match self.create(&docker, &node, &layout, &binary).await {
+                // Only the engine can tell that a directory of its machine does not exist yet.
+                Err(error) if is_planned && planned::forget_missing(&mut node, &layout, &error) => {
+                    let dirs: Vec<String> = layout.paths.into_iter().map(|(dir, _)| dir).collect();
+                    layout = self.layout(&self.placed(&dirs, &node), &node)?;
+                }
+                created => break created?,
+            }
+        };
+        let pipe = self.start(&docker, &id).await;
+        if pipe.is_err() {
+            self.remove(&docker, &id).await;
+        }
+        let mut pipe = pipe?;
+        tracing::debug!(container = self.settings.container, helper = id, "agent started");
+        pipe.engine_paths = layout.engine_paths();
+        pipe.paths = layout.paths;
+        pipe.engine_socket = Some(helper::SOCKET.to_owned());
+        Ok((id, pipe))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_agent_gets_the_socket_of_the_engine_that_its_node_belongs_to() {
+        let sockets = |host: &str, given: Option<&str>| {
+            let mut settings = DockerSettings::new(host, "kafka", vec![]);
+            settings.socket_on_engine = given.map(str::to_owned);
+            settings.sockets()
+        };
+        let rootless = "unix:///run/user/1000/docker.sock";
+        // Followed by the default path, since the first one may be forwarded from another machine.
+        assert_eq!(sockets(rootless, None), ["/run/user/1000/docker.sock", DOCKER_SOCKET]);
+        assert_eq!(sockets(rootless, Some("/run/a.sock")), ["/run/a.sock"]);
+        for host in ["unix:///var/run/docker.sock", "tcp://127.0.0.1:2375"] {
+            assert_eq!(sockets(host, None), [DOCKER_SOCKET], "{host}");
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! The agent's program on its way into a container.
+
+use std::io::{self, Read};
+use std::path::Path;
+
+use bytes::Bytes;
+use futures_util::stream::{self, Stream};
+
+use super::helper::PROGRAM;
+use crate::carriers::binary::AgentBinary;
+use crate::linked::LOADER;
+
+/// Bytes that are read at a time.
+const CHUNK: usize = 256 * 1024;
+/// Folder of the program's libraries in the container's root directory.
+const LIBRARIES: &str = "kbo-agent.lib";
+
+/// Variables that make the program use its own libraries, and none of the image.
+pub(super) fn environment() -> Vec<String> {
+    vec![format!("LD_LIBRARY_PATH=/{LIBRARIES}"), "LD_PRELOAD=".to_owned()]
+}
+
+/// The program and its libraries as a tar stream for the root directory. It is read while it is sent, since it has tens of MB and
+/// every node needs one.
+pub(super) fn archive(binary: &AgentBinary) -> io::Result<impl Stream<Item = io::Result<Bytes>> + Send + use<>> {
+    let mut entries = vec![entry(Path::new(PROGRAM), binary)?];
+    for (name, file) in &binary.libraries {
+        entries.push(match name.as_str() {
+            // It replaces the image's loader, which nothing else in this container uses.
+            LOADER => entry(file.path.strip_prefix("/").unwrap_or(&file.path), file)?,
+            _ => entry(&Path::new(LIBRARIES).join(name), file)?,
+        });
+    }
+    // Two empty blocks end a tar.
+    Ok(stream::iter(
+        entries.into_iter().flatten().chain([Ok(vec![0; 1024].into())]),
+    ))
+}
+
+fn entry(path: &Path, file: &AgentBinary) -> io::Result<impl Iterator<Item = io::Result<Bytes>> + Send + use<>> {
+    let mut header = tar::Header::new_ustar();
+    header.set_path(path)?;
+    header.set_size(file.size);
+    header.set_mode(0o755);
+    header.set_cksum();
+    let (mut reader, size) = (file.reader()?, file.size);
+    let content = (0..size).step_by(CHUNK).map(move |at| {
+        let mut buffer = vec![0; usize::try_from(size - at).unwrap_or(usize::MAX).min(CHUNK)];
+        reader.read_exact(&mut buffer).map(|()| Bytes::from(buffer))
+    });
+    let padding: Bytes = (file.size..file.size.next_multiple_of(512)).map(|_| 0).collect();
+    let header = Bytes::copy_from_slice(header.as_bytes());
+    Ok([Ok(header)].into_iter().chain(content).chain([Ok(padding)]))
+}

@@ -1,0 +1,480 @@
+//! A container engine behind a Unix socket: Docker, or Podman's service with the same API.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bollard::Docker;
+use bollard::errors::Error as BollardError;
+use bollard::models::{ContainerCreateBody, ContainerInspectResponse, ContainerStateStatusEnum as Status};
+use bollard::query_parameters::{
+    KillContainerOptions, LogsOptions, RemoveContainerOptions, RenameContainerOptions, StartContainerOptions,
+    StopContainerOptions, WaitContainerOptions,
+};
+use futures_util::{StreamExt, TryStreamExt};
+use jiff::Timestamp;
+use kbo_core::container::redact;
+use kbo_core::ports::node::{
+    ContainerFacts, ContainerState, EngineFacts, Incarnation, Mount, NodeError, NodeErrorKind, StartOutcome,
+};
+use serde_json::Value;
+use tokio::sync::OnceCell;
+use tokio::time::{Instant, sleep};
+
+use super::engine::{Engine, Inspected};
+use crate::engine_api::{chain, containers, files, io_kind, layer, volumes};
+
+/// Time limit for requests that do not wait for a container.
+const REQUEST: Duration = Duration::from_secs(60);
+
+/// Additional time for a stop after the container's own timeout, before the engine counts as hung. After killing the
+/// process, the engine still has to unmount filesystems.
+const AFTER_KILL: Duration = Duration::from_secs(120);
+
+/// Time limit for pulling an image.
+const PULL: Duration = Duration::from_secs(1800);
+
+/// Time limit for a container that runs once.
+const ONE_SHOT: Duration = Duration::from_secs(600);
+
+/// So many lines tell what a container is at. A Kafka that recovers prints a few for each partition.
+const SAID: u32 = 200;
+
+/// An engine that listens on a Unix socket.
+pub struct EngineSocket {
+    path: String,
+    client: OnceCell<Docker>,
+}
+
+impl EngineSocket {
+    /// Creates a client for the engine at `path`, with or without `unix://`. It connects on first use.
+    pub fn new(path: &str) -> Self {
+        Self {
+            path: path.strip_prefix("unix://").unwrap_or(path).to_owned(),
+            client: OnceCell::new(),
+        }
+    }
+
+    async fn client(&self) -> Result<&Docker, NodeError> {
+        self.client
+            .get_or_try_init(|| async {
+                Docker::connect_with_unix(&self.path, REQUEST.as_secs(), bollard::API_DEFAULT_VERSION)?
+                    .negotiate_version()
+                    .await
+            })
+            .await
+            .map_err(|error| self.failed("talk to it", &error))
+    }
+
+    fn failed(&self, what: &str, error: &BollardError) -> NodeError {
+        let path = &self.path;
+        let broken = |why: &str| NodeError::new(NodeErrorKind::Engine, format!("container engine at {path}: {why}"));
+        match error {
+            BollardError::SocketNotFoundError(_) => broken("there is no such socket")
+                .hint("is the engine running, and is the socket's path correct (`[engine] socket`; \
+                       Podman: `systemctl enable --now podman.socket`)?"),
+            BollardError::DockerResponseServerError { status_code, message } => {
+                NodeError::new(NodeErrorKind::Engine, format!("the container engine could not {what}: {message} ({status_code})"))
+            }
+            BollardError::RequestTimeoutError => broken(&format!("no answer in time to: {what}"))
+                .hint("is the engine hung? `docker ps` on the node shows it"),
+            other => match io_kind(other) {
+                Some(std::io::ErrorKind::PermissionDenied) => broken("permission denied")
+                    .hint("log in as root or as a member of the socket's group (`usermod -aG docker USER`), or set `become = true`"),
+                Some(std::io::ErrorKind::ConnectionRefused | std::io::ErrorKind::NotFound) => {
+                    broken("nothing listens there").hint("is the engine running? `systemctl status docker` on the node shows it")
+                }
+                _ => broken(&format!("could not {what}: {}", chain(other))),
+            },
+        }
+    }
+}
+
+/// Checks a container's name before it becomes part of a URL.
+fn checked(container: &str) -> Result<&str, NodeError> {
+    let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-');
+    if !container.is_empty() && container.chars().all(plain) && !container.starts_with('.') {
+        return Ok(container);
+    }
+    Err(NodeError::new(
+        NodeErrorKind::Engine,
+        format!("`{container}` is not a valid container name"),
+    ))
+}
+
+#[async_trait]
+impl Engine for EngineSocket {
+    async fn facts(&self) -> Result<EngineFacts, NodeError> {
+        let client = self.client().await?;
+        let version = client
+            .version()
+            .await
+            .map_err(|error| self.failed("report its version", &error))?;
+        let name = match version.components.as_deref() {
+            Some([first, ..]) if !first.name.is_empty() => first.name.clone(),
+            _ => "engine".to_owned(),
+        };
+        let number = version.version.unwrap_or_else(|| "of unknown version".to_owned());
+        let api = client.client_version();
+        Ok(EngineFacts {
+            version: format!("{name} {number}"),
+            api: format!("{}.{}", api.major_version, api.minor_version),
+        })
+    }
+
+    async fn inspect(&self, container: &str) -> Result<Option<Inspected>, NodeError> {
+        let container = checked(container)?;
+        let client = self.client().await?;
+        let look = || containers::inspect(client, container);
+        let looked = match look().await {
+            // Try again, because one slow answer from a busy engine is no reason to undo a run.
+            Err(BollardError::RequestTimeoutError) => look().await,
+            looked => looked,
+        };
+        match looked {
+            Ok(response) => {
+                let mut by_engine = volumes::by_engine(client, response.mounts.as_deref().unwrap_or_default()).await;
+                let mut found = inspected(response);
+                for mount in &mut found.facts.mounts {
+                    mount.by_engine = by_engine.remove(&mount.destination);
+                }
+                Ok(Some(found))
+            }
+            Err(BollardError::DockerResponseServerError { status_code: 404, .. }) => Ok(None),
+            Err(error) => Err(self.failed(&format!("inspect {container}"), &error)),
+        }
+    }
+
+    async fn command_lines(&self, container: &str) -> Result<Vec<String>, NodeError> {
+        let container = checked(container)?;
+        let lines = containers::command_lines(self.client().await?, container).await;
+        lines.map_err(|error| self.failed(&format!("list the processes of {container}"), &error))
+    }
+
+    async fn is_filled(&self, container: &str, path: &str) -> bool {
+        match (self.client().await, checked(container)) {
+            (Ok(docker), Ok(container)) => crate::engine_api::mounted::is_filled(docker, container, path).await,
+            _ => true,
+        }
+    }
+
+    async fn file(&self, container: &str, path: &str) -> Option<Vec<u8>> {
+        files::file(self.client().await.ok()?, checked(container).ok()?, path).await
+    }
+
+    async fn layer(&self, container: &str) -> Option<String> {
+        let client = self.client().await.ok()?;
+        layer::upper(client, &containers::inspect(client, container).await.ok()?).await
+    }
+
+    async fn make_dir(&self, container: &str, path: &str) -> Result<(), NodeError> {
+        let made = layer::put(self.client().await?, checked(container)?, path, None).await;
+        made.map_err(|error| self.failed(&format!("create {path} in {container}"), &error))
+    }
+
+    async fn guests(&self, container: &str, id: &str) -> Result<Vec<String>, NodeError> {
+        let all = containers::list(self.client().await?, &[]).await;
+        let all = all.map_err(|error| self.failed("list its containers", &error))?;
+        let guests = all.iter().filter_map(|other| {
+            let host = other.host_config["NetworkMode"].as_str()?.strip_prefix("container:")?;
+            let is_guest = (host == container || id.starts_with(host))
+                && matches!(other.state.as_str(), "running" | "paused")
+                && other.labels[containers::HELPER_LABEL].is_null();
+            let name = other.names[0].as_str().unwrap_or(&other.id);
+            is_guest.then(|| name.trim_start_matches('/').to_owned())
+        });
+        Ok(guests.collect())
+    }
+
+    async fn stop(&self, container: &str, timeout: Duration) -> Result<(), NodeError> {
+        let container = checked(container)?;
+        let deadline = Instant::now() + timeout + AFTER_KILL;
+        let seconds = i32::try_from(timeout.as_secs()).unwrap_or(i32::MAX);
+        let options = StopContainerOptions {
+            signal: None,
+            t: Some(seconds),
+        };
+        // Use a separate client, because this request takes as long as Kafka's shutdown.
+        let patient = self.client().await?.clone().with_timeout(timeout + AFTER_KILL);
+        patient
+            .stop_container(container, Some(options))
+            .await
+            .map_err(|error| self.failed(&format!("stop {container}"), &error))?;
+        // The engine answers when the process has ended, but the reported state may lag slightly behind.
+        loop {
+            match self.inspect(container).await? {
+                Some(now) if now.facts.state.is_up() => {}
+                _ => return Ok(()),
+            }
+            if Instant::now() > deadline {
+                let text =
+                    format!("the container engine reports that it has stopped {container}, but it is still running");
+                return Err(NodeError::new(NodeErrorKind::Engine, text));
+            }
+            sleep(Duration::from_millis(100)).await;
+        }
+    }
+
+    async fn ask_again(&self, container: &str) -> Result<(), NodeError> {
+        let container = checked(container)?;
+        let client = self.client().await?;
+        let failed = |error| self.failed(&format!("send a signal to {container}"), &error);
+        let found = containers::inspect(client, container);
+        let config = found.await.map_err(failed)?.config.unwrap_or_default();
+        let signal = config.stop_signal.filter(|signal| !signal.is_empty());
+        let options = KillContainerOptions {
+            signal: signal.unwrap_or_else(|| "SIGTERM".to_owned()),
+        };
+        client.kill_container(container, Some(options)).await.map_err(failed)
+    }
+
+    async fn said(&self, container: &str) -> Result<String, NodeError> {
+        let container = checked(container)?;
+        let found = self.inspect(container).await?;
+        let started = found.and_then(|found| found.facts.incarnation?.started.parse::<Timestamp>().ok());
+        let since = started.and_then(|started| i32::try_from(started.as_second()).ok());
+        self.last_lines(container, SAID, since.unwrap_or(0)).await
+    }
+
+    async fn said_before_exit(&self, container: &str) -> Option<String> {
+        /// In seconds. The start of a process that has been replaced is not known any more, and Kafka tells its cause last.
+        const LAST_WORDS: i64 = 10;
+        let facts = self.inspect(container).await.ok()??.facts;
+        let times = facts.incarnation?;
+        let second = |time: &str| Some(time.parse::<Timestamp>().ok()?.as_second());
+        let since = match facts.state {
+            ContainerState::Running => second(&times.finished)? - LAST_WORDS,
+            _ => second(&times.started)?,
+        };
+        self.last_lines(container, SAID, i32::try_from(since).ok()?).await.ok()
+    }
+
+    async fn start(&self, container: &str) -> Result<StartOutcome, NodeError> {
+        let container = checked(container)?;
+        // The client library hides status 304 ("already started"), so ask for the state first.
+        let now = self.inspect(container).await?;
+        if now.is_some_and(|now| now.facts.state.is_up()) {
+            return Ok(StartOutcome::AlreadyRunning);
+        }
+        self.start_now(container).await.map(|()| StartOutcome::Started)
+    }
+
+    async fn raw(&self, container: &str) -> Result<Option<Value>, NodeError> {
+        let container = checked(container)?;
+        let found = containers::inspect(self.client().await?, container).await;
+        match found {
+            Ok(response) => Ok(Some(serde_json::to_value(response).unwrap_or_default())),
+            Err(BollardError::DockerResponseServerError { status_code: 404, .. }) => Ok(None),
+            Err(error) => Err(self.failed(&format!("inspect {container}"), &error)),
+        }
+    }
+
+    async fn image(&self, image: &str) -> Result<Option<Value>, NodeError> {
+        match self.client().await?.inspect_image(image_name(image)?).await {
+            Ok(response) => Ok(Some(serde_json::to_value(response.config).unwrap_or_default())),
+            Err(BollardError::DockerResponseServerError { status_code: 404, .. }) => Ok(None),
+            Err(error) => Err(self.failed(&format!("inspect the image {image}"), &error)),
+        }
+    }
+
+    async fn pull(&self, image: &str) -> Result<(), NodeError> {
+        let patient = self.client().await?.clone().with_timeout(PULL);
+        containers::pull(&patient, image_name(image)?).await.map_err(|error| {
+            let hint = format!(
+                "pull it on the node manually (docker pull {image}, \
+                 or docker save elsewhere and docker load here), then try again"
+            );
+            self.failed(&format!("pull the image {image}"), &error).hint(hint)
+        })
+    }
+
+    async fn create(&self, container: &str, body: &Value) -> Result<(), NodeError> {
+        let container = checked(container)?;
+        let body: ContainerCreateBody = serde_json::from_value(body.clone()).map_err(|error| {
+            NodeError::new(
+                NodeErrorKind::Engine,
+                format!("the definition of {container} is not valid for an engine: {error}"),
+            )
+        })?;
+        let created = containers::create(self.client().await?, container, body).await;
+        let created = created.map_err(|error| self.failed(&format!("create {container}"), &error))?;
+        for warning in created.warnings {
+            tracing::warn!(container, warning, "warning from the engine");
+        }
+        Ok(())
+    }
+
+    async fn rename(&self, from: &str, to: &str) -> Result<(), NodeError> {
+        let options = RenameContainerOptions {
+            name: checked(to)?.to_owned(),
+        };
+        let renamed = self.client().await?.rename_container(checked(from)?, options).await;
+        renamed.map_err(|error| self.failed(&format!("rename {from} to {to}"), &error))
+    }
+
+    async fn remove(&self, container: &str) -> Result<(), NodeError> {
+        match self
+            .client()
+            .await?
+            .remove_container(checked(container)?, None::<RemoveContainerOptions>)
+            .await
+        {
+            Ok(()) | Err(BollardError::DockerResponseServerError { status_code: 404, .. }) => Ok(()),
+            Err(error) => Err(self.failed(&format!("remove {container}"), &error)),
+        }
+    }
+
+    async fn run_once(&self, container: &str, body: &Value) -> Result<(i64, String), NodeError> {
+        self.create(container, body).await?;
+        let ran = self.to_its_end(container).await;
+        if let Err(error) = containers::discard(self.client().await?, container).await {
+            tracing::warn!(container, %error, "cannot remove a one-shot container");
+        }
+        ran
+    }
+}
+
+impl EngineSocket {
+    async fn start_now(&self, container: &str) -> Result<(), NodeError> {
+        let client = self.client().await?;
+        let started = client.start_container(container, None::<StartContainerOptions>).await;
+        started.map_err(|error| self.failed(&format!("start {container}"), &error))
+    }
+
+    async fn to_its_end(&self, container: &str) -> Result<(i64, String), NodeError> {
+        self.start_now(container).await?;
+        let patient = self.client().await?.clone().with_timeout(ONE_SHOT);
+        let mut waiting = patient.wait_container(container, None::<WaitContainerOptions>);
+        let code = match waiting.next().await {
+            Some(Ok(ended)) => ended.status_code,
+            // The client library reports an exit code other than 0 as an error.
+            Some(Err(BollardError::DockerContainerWaitError { code, .. })) => code,
+            Some(Err(error)) => return Err(self.failed(&format!("wait for {container}"), &error)),
+            None => {
+                return Err(NodeError::new(
+                    NodeErrorKind::Engine,
+                    format!("the engine did not report the exit status of {container}"),
+                ));
+            }
+        };
+        Ok((code, self.last_lines(container, 40, 0).await?))
+    }
+
+    /// So many of the last lines that a container has printed, since a time in seconds since 1970.
+    async fn last_lines(&self, container: &str, count: u32, since: i32) -> Result<String, NodeError> {
+        let options = LogsOptions {
+            stdout: true,
+            stderr: true,
+            tail: count.to_string(),
+            since,
+            ..Default::default()
+        };
+        let lines = self.client().await?.logs(container, Some(options));
+        let said = lines.map_ok(|line| line.to_string()).try_collect::<String>().await;
+        said.map_err(|error| self.failed(&format!("read what was said by {container}"), &error))
+    }
+}
+
+/// Checks an image's name before it becomes part of a URL.
+fn image_name(image: &str) -> Result<&str, NodeError> {
+    let plain = |c: char| c.is_ascii_alphanumeric() || "_.-/:@".contains(c);
+    if image.chars().all(plain) && image.starts_with(|c: char| c.is_ascii_alphanumeric()) && !image.contains("..") {
+        return Ok(image);
+    }
+    Err(NodeError::new(
+        NodeErrorKind::Engine,
+        format!("`{image}` is not a valid image name"),
+    ))
+}
+
+fn inspected(response: ContainerInspectResponse) -> Inspected {
+    let config = response.config.clone().unwrap_or_default();
+    let mut definition = serde_json::json!({
+        "Config": response.config,
+        "HostConfig": response.host_config,
+        "NetworkSettings": response.network_settings,
+    });
+    redact(&mut definition);
+
+    let state = match response.state.as_ref().and_then(|state| state.status) {
+        Some(Status::RUNNING | Status::STOPPING) => ContainerState::Running,
+        Some(Status::RESTARTING) => ContainerState::Restarting,
+        Some(Status::PAUSED) => ContainerState::Paused,
+        Some(Status::CREATED | Status::EXITED | Status::DEAD | Status::REMOVING) => ContainerState::Stopped,
+        // Some engines report no status, or one that Docker does not have, but do report whether the container is running.
+        Some(Status::EMPTY) | None => match response.state.as_ref().and_then(|state| state.running) {
+            Some(true) => ContainerState::Running,
+            _ => ContainerState::Stopped,
+        },
+    };
+    let restart_policy = response
+        .host_config
+        .as_ref()
+        .and_then(|host| host.restart_policy.as_ref())
+        .and_then(|policy| policy.name.as_ref())
+        .map(ToString::to_string)
+        .filter(|name| !name.is_empty())
+        .unwrap_or_else(|| "no".to_owned());
+    let mounts = response
+        .mounts
+        .unwrap_or_default()
+        .into_iter()
+        .map(|mount| Mount {
+            source: mount.source.unwrap_or_default(),
+            destination: mount.destination.unwrap_or_default(),
+            writable: mount.rw.unwrap_or(false),
+            by_engine: None,
+        })
+        .collect();
+    let addresses = response
+        .network_settings
+        .and_then(|settings| settings.networks)
+        .unwrap_or_default()
+        .into_values()
+        .flat_map(|network| [network.ip_address, network.global_ipv6_address])
+        .filter_map(|address| address?.to_string().parse::<IpAddr>().ok())
+        .collect();
+    let env = environment(config.env.unwrap_or_default(), config.hostname);
+    let mut command = config.entrypoint.unwrap_or_default();
+    command.extend(config.cmd.unwrap_or_default());
+
+    let restarts = response.restart_count.unwrap_or_default();
+    let restarts = u32::try_from(restarts).unwrap_or_default();
+    let id = response.id.unwrap_or_default();
+    let times = response.state.unwrap_or_default();
+    Inspected {
+        facts: ContainerFacts {
+            incarnation: Some(Incarnation {
+                container: id.clone(),
+                started: times.started_at.unwrap_or_default(),
+                finished: times.finished_at.unwrap_or_default(),
+            }),
+            id,
+            image: config.image.unwrap_or_default(),
+            state,
+            restart_policy,
+            definition,
+            mounts,
+            restarts,
+        },
+        env,
+        command,
+        working_dir: config.working_dir.unwrap_or_default(),
+        addresses,
+    }
+}
+
+/// The environment of the container's process. The engine adds HOSTNAME if it is not set.
+pub(crate) fn environment(pairs: Vec<String>, hostname: Option<String>) -> Vec<(String, String)> {
+    let mut environment: Vec<(String, String)> = pairs
+        .iter()
+        .filter_map(|pair| pair.split_once('='))
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .collect();
+    if let Some(hostname) = hostname.filter(|name| !name.is_empty())
+        && !environment.iter().any(|(name, _)| name == "HOSTNAME")
+    {
+        environment.push(("HOSTNAME".to_owned(), hostname));
+    }
+    environment
+}

@@ -1,0 +1,397 @@
+//! The node on this machine. This is the only code that accesses a node's files and its container engine.
+
+mod bridge;
+mod container;
+mod data;
+mod engine;
+mod engine_socket;
+mod exit;
+#[cfg(test)]
+pub(crate) mod fake;
+mod fence;
+mod format;
+mod freezer;
+mod host;
+mod kafka;
+mod log_dirs;
+mod needs;
+pub mod paths;
+mod processes;
+mod serving;
+mod setup;
+mod spec;
+mod starting;
+mod streams;
+pub(crate) mod switch;
+mod unit;
+mod unmounted;
+
+use std::convert::Infallible;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use jiff::Timestamp;
+use kbo_archive::work::Place;
+use kbo_archive::{DirSpec, files};
+use kbo_core::ids::{NodeName, RunId};
+use kbo_core::inventory::Dataset;
+use kbo_core::ports::node::{
+    ContainerNow, ContainerReport, ContainerRequest, ContainerState, EngineMount, FilesReport, FilesRequest, Named,
+    NodeContainer, NodeError, NodeErrorKind, NodeFiles, SnapshotReport, StartOutcome, StopOutcome, StopRequest,
+};
+
+use crate::kafka::Answered;
+
+use container::Container;
+
+pub use engine::{Engine, Inspected};
+pub use engine_socket::EngineSocket;
+pub(crate) use engine_socket::environment;
+pub use fence::Freezing;
+pub(crate) use freezer::IN_HELPER as CGROUPS_IN_HELPER;
+#[cfg(test)]
+pub(crate) use freezer::{
+    Freezer,
+    testing::{Frozen, Scripted},
+};
+pub use spec::{DOCKER_SOCKET, NodeSpec};
+pub use switch::{SwitchProgram, serve_switch};
+pub(crate) use unit::Systemctl;
+
+/// Additional time for systemd to stop a unit, after Kafka's own timeout.
+const UNIT_STOPS: Duration = Duration::from_secs(120);
+
+/// A container that does not end is asked again after this time, if it was started less than [`NEW`] before.
+const ASKED_AGAIN: Duration = Duration::from_secs(5);
+const NEW: Duration = Duration::from_secs(30);
+
+/// Time limit for systemd to start a unit.
+const UNIT_STARTS: Duration = Duration::from_secs(120);
+
+/// Receives the progress of archiving and staging: the node, the current work (`archive data`), the bytes of files
+/// processed, and the total bytes (0 if unknown). It is called frequently from several threads, so it must return
+/// quickly.
+pub type ProgressSink = Arc<dyn Fn(&NodeName, &str, u64, u64) + Send + Sync>;
+
+/// A node whose directories and engine are on this machine.
+///
+/// It takes no lease, so it is not a transport: if its process dies, nothing is undone. The agent adds the
+/// lease.
+pub struct LocalNode {
+    spec: NodeSpec,
+    engine: Arc<dyn Engine>,
+    systemctl: Systemctl,
+    progress: Option<ProgressSink>,
+    /// The addresses at which Kafka has answered.
+    answered: Answered,
+    /// Size of the last snapshot by dataset, for the progress of its archives.
+    snapshot: Mutex<Option<SnapshotSize>>,
+    freezing: Freezing,
+    /// The state of an instant backup between its steps.
+    fence: Mutex<Option<fence::FenceState>>,
+    unmounted: Vec<unmounted::Unmounted>,
+    /// There was no container in which to look for log dirs without a volume.
+    was_missing: bool,
+}
+
+/// Size of a run's snapshot in bytes.
+struct SnapshotSize {
+    run: RunId,
+    bytes: Vec<(Dataset, u64)>,
+}
+
+impl LocalNode {
+    /// Creates the node from `spec`, using the engine at the socket that `spec` names.
+    pub fn new(spec: NodeSpec, progress: Option<ProgressSink>) -> Self {
+        let engine = Arc::new(EngineSocket::new(&spec.engine_socket));
+        Self {
+            spec,
+            engine,
+            systemctl: Systemctl::default(),
+            progress,
+            answered: Answered::default(),
+            snapshot: Mutex::default(),
+            freezing: Freezing::default(),
+            fence: Mutex::default(),
+            unmounted: Vec::new(),
+            was_missing: false,
+        }
+    }
+
+    /// Replaces the mechanism that freezes containers.
+    #[must_use]
+    pub fn with_freezing(mut self, freezing: Freezing) -> Self {
+        self.freezing = freezing;
+        self
+    }
+
+    /// Stores the size of the run's snapshot.
+    fn knows_size(&self, run: &RunId, report: &SnapshotReport) {
+        let size = SnapshotSize {
+            run: run.clone(),
+            bytes: report.bytes.clone(),
+        };
+        *self.snapshot.lock().unwrap_or_else(PoisonError::into_inner) = Some(size);
+    }
+
+    /// Replaces the engine.
+    #[must_use]
+    pub fn with_engine(mut self, engine: Arc<dyn Engine>) -> Self {
+        self.engine = engine;
+        self
+    }
+
+    /// The specification of the node.
+    pub fn spec(&self) -> &NodeSpec {
+        &self.spec
+    }
+
+    /// The folder for kbo's own files, beside the first data directory; `None` for a node without directories.
+    pub fn work_root(&self) -> Option<PathBuf> {
+        let data = self.spec.dirs.iter().find(|dir| dir.dataset == Dataset::Data);
+        let first = data.or(self.spec.dirs.first())?;
+        Place::of(first).ok().map(|place| place.root())
+    }
+
+    async fn inspect(&self) -> Result<Option<Inspected>, NodeError> {
+        let mut found = self.engine.inspect(&self.spec.container).await?;
+        // A helper container mounts the volume itself. From anywhere else, the volume's folder is empty while the
+        // container is stopped.
+        let mounts = found.iter_mut().flat_map(|container| &mut container.facts.mounts);
+        for mount in mounts.filter(|_| self.spec.engine_paths.is_empty()) {
+            if let Some(EngineMount::Folder(folder)) = &mount.by_engine {
+                mount.source.clone_from(folder);
+            }
+        }
+        Ok(found)
+    }
+
+    fn missing(&self) -> NodeError {
+        let text = format!(
+            "the engine on {} has no container {}",
+            self.spec.node, self.spec.container
+        );
+        NodeError::new(NodeErrorKind::State, text)
+            .hint("check `container` (default: the node's name); `docker ps -a` on the node lists all containers")
+    }
+
+    /// Fails if the container is running. `what` is the operation that requires it to be stopped.
+    async fn at_rest(&self, what: &str) -> Result<(), NodeError> {
+        match self.state().await? {
+            ContainerState::Stopped | ContainerState::Missing => Ok(()),
+            state => {
+                let container = &self.spec.container;
+                let text = format!("the container {container} is {state}: {what} requires it to be stopped");
+                Err(NodeError::new(NodeErrorKind::State, text))
+            }
+        }
+    }
+
+    /// Whether the container was started a moment ago.
+    async fn is_new(&self) -> bool {
+        let started = || async { self.look().await.ok()?.incarnation?.started.parse::<Timestamp>().ok() };
+        let age = started().await.map(|started| Timestamp::now().duration_since(started));
+        age.is_some_and(|age| age.unsigned_abs() < NEW)
+    }
+
+    /// Asks the container to end again and again. The first process of a container ignores SIGTERM until it has installed a handler, which takes
+    /// Java about a second. If a node was restarted just before its stop, the engine would wait for the whole timeout, and then kill Kafka.
+    ///
+    /// Only for new containers: some start scripts end at the second signal, and take Kafka with them in the middle of its shutdown.
+    async fn keep_asking(&self) -> Infallible {
+        loop {
+            tokio::time::sleep(ASKED_AGAIN).await;
+            if let Err(error) = self.engine.ask_again(&self.spec.container).await {
+                tracing::debug!("{error}");
+            }
+        }
+    }
+
+    /// Stops the unit, whose command stops the container. systemd kills the processes after its own timeout.
+    async fn stop_unit(&self, unit: &str, timeout: Duration) -> Result<(), NodeError> {
+        self.systemctl.order("stop", unit, timeout + UNIT_STOPS).await?;
+        match self.state().await? {
+            state if state.is_up() => {
+                let container = &self.spec.container;
+                let text = format!("systemd has stopped {unit}, but the container {container} is still {state}");
+                Err(NodeError::new(NodeErrorKind::State, text)
+                    .hint("check that this unit runs the container; its ExecStop= must stop it"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Combines the container's state with that of its unit. A stopped container that the unit is about to start counts
+    /// as restarting, as with an engine's restart policy. A container that the unit has removed, and recreates on the
+    /// next start, counts as stopped.
+    async fn under_its_unit(&self, state: ContainerState) -> ContainerState {
+        match (&self.spec.unit, state) {
+            (Some(unit), ContainerState::Stopped | ContainerState::Missing) => {
+                match self.systemctl.is_starting(unit).await {
+                    true => ContainerState::Restarting,
+                    false => ContainerState::Stopped,
+                }
+            }
+            _ => state,
+        }
+    }
+
+    /// Whether the run has a work folder beside any of the directories.
+    async fn has_work(&self, run: &RunId, dirs: &[DirSpec]) -> Result<bool, NodeError> {
+        let (run, dirs) = (run.clone(), dirs.to_vec());
+        blocking(move || {
+            for dir in &dirs {
+                if Place::of(dir)?.runs()?.contains(&run) {
+                    return Ok(true);
+                }
+            }
+            Ok::<_, kbo_archive::Error>(false)
+        })
+        .await
+    }
+
+    fn progress_of(&self, what: String, total: u64) -> impl Fn(u64) + Send + Sync + use<> {
+        let progress = self.progress.clone();
+        let node = self.spec.node.clone();
+        move |done| {
+            if let Some(progress) = &progress {
+                progress(&node, &what, done, total);
+            }
+        }
+    }
+}
+
+/// Runs a blocking function on a thread for blocking work.
+async fn blocking<T, E>(work: impl FnOnce() -> Result<T, E> + Send + 'static) -> Result<T, NodeError>
+where
+    T: Send + 'static,
+    E: Into<NodeError> + Send + 'static,
+{
+    match tokio::task::spawn_blocking(work).await {
+        Ok(outcome) => outcome.map_err(Into::into),
+        Err(error) if error.is_panic() => Err(NodeError::new(
+            NodeErrorKind::Agent,
+            "kbo itself failed on the node: it panicked",
+        )
+        .hint("report this as a bug")),
+        Err(_) => Err(NodeError::new(NodeErrorKind::Interrupted, "interrupted")),
+    }
+}
+
+impl Named for LocalNode {
+    fn name(&self) -> &NodeName {
+        &self.spec.node
+    }
+}
+
+#[async_trait]
+impl NodeContainer for LocalNode {
+    async fn look(&self) -> Result<ContainerNow, NodeError> {
+        let found = self.inspect().await?;
+        let state = found
+            .as_ref()
+            .map_or(ContainerState::Missing, |container| container.facts.state);
+        Ok(ContainerNow {
+            state: self.under_its_unit(state).await,
+            incarnation: found.and_then(|container| container.facts.incarnation),
+        })
+    }
+
+    async fn stop(&self, request: &StopRequest) -> Result<StopOutcome, NodeError> {
+        let now = self.look().await?;
+        match now.state {
+            ContainerState::Stopped => Ok(StopOutcome::AlreadyStopped),
+            ContainerState::Missing => Err(self.missing()),
+            ContainerState::Paused => {
+                let text = format!(
+                    "the container {} is paused: it cannot stop cleanly",
+                    self.spec.container
+                );
+                Err(NodeError::new(NodeErrorKind::State, text).hint("unpause it first"))
+            }
+            ContainerState::Running | ContainerState::Restarting => {
+                let is_new = self.is_new().await;
+                let id = now.incarnation.map(|now| now.container);
+                let relay = async {
+                    if self.spec.unit.is_some() {
+                        // The unit's own commands come first.
+                        tokio::time::sleep(ASKED_AGAIN).await;
+                    }
+                    processes::relay_stop(&id.unwrap_or_default()).await
+                };
+                let stop = async {
+                    match &self.spec.unit {
+                        None => self.engine.stop(&self.spec.container, request.timeout).await,
+                        Some(unit) => self.stop_unit(unit, request.timeout).await,
+                    }
+                };
+                tokio::select! {
+                    biased;
+                    never = relay => match never {},
+                    stopped = stop => stopped.map(|()| StopOutcome::Stopped),
+                    never = self.keep_asking(), if is_new => match never {},
+                }
+            }
+        }
+    }
+
+    async fn start(&self) -> Result<StartOutcome, NodeError> {
+        let state = self.state().await?;
+        match &self.spec.unit {
+            Some(_) if state.is_up() => Ok(StartOutcome::AlreadyRunning),
+            // The unit's command may recreate the container.
+            Some(unit) => {
+                self.systemctl.order("start", unit, UNIT_STARTS).await?;
+                Ok(StartOutcome::Started)
+            }
+            None if state == ContainerState::Missing => Err(self.missing()),
+            None => self.engine.start(&self.spec.container).await,
+        }
+    }
+
+    async fn container(&self, request: &ContainerRequest) -> Result<ContainerReport, NodeError> {
+        let container = Container {
+            engine: &*self.engine,
+            name: &self.spec.container,
+        };
+        container.ask(request).await
+    }
+}
+
+#[async_trait]
+impl NodeFiles for LocalNode {
+    async fn files(&self, request: &FilesRequest) -> Result<FilesReport, NodeError> {
+        request.check()?;
+        let dir = self.spec.reach(request.dir())?;
+        // Kafka refuses to start if a log dir contains a directory that is not a partition.
+        if let Some(data) = self
+            .spec
+            .dirs_of(&[Dataset::Data])
+            .iter()
+            .find(|data| dir.starts_with(&data.path))
+        {
+            let text = format!(
+                "{} is in the log dir {}, which may only contain Kafka's own files",
+                request.dir(),
+                data.label
+            );
+            return Err(NodeError::new(NodeErrorKind::State, text).hint("use another directory for certificates"));
+        }
+        let data = self
+            .spec
+            .dirs_of(&[Dataset::Data])
+            .first()
+            .map(|data| data.path.clone());
+        let request = request.clone();
+        blocking(move || {
+            // The owner of Kafka's data must be able to read its certificates.
+            let owner = data.and_then(|data| std::fs::metadata(data).ok());
+            let owner = owner.map(|data| (data.uid(), data.gid()));
+            files::carry_out(&dir, &request, owner)
+        })
+        .await
+    }
+}

@@ -1,0 +1,210 @@
+//! The processes of a container, as `/proc` shows them. Where it does not show them, kbo has only the engine's word.
+//!
+//! `/proc` gives Kafka's arguments, its files, and the network namespace for probes. If Kafka is not PID 1, the agent signals it during the
+//! engine's stop, so that no restart policy acts; a shell that is PID 1 is suspended meanwhile.
+
+use std::convert::Infallible;
+use std::fs::{self, File};
+use std::io::{ErrorKind, Read};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use rustix::fs::{Mode, OFlags, ResolveFlags};
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::time::{Instant, sleep};
+
+use crate::kafka::{MAX_FILE, Process};
+
+/// Programs that only wait for their children, so that Kafka misses nothing while they are suspended.
+const WAITERS: &str = "sh bash dash ash busybox sleep tail tini tini-static docker-init dumb-init catatonit";
+
+/// Time for the engine to note that a stop was asked for. Its restart policy acts on a container that ends earlier.
+const NOTED: Duration = Duration::from_millis(300);
+
+/// Time for a start script to end by itself after Kafka, and then for what else it has started.
+const SCRIPT_ENDS: Duration = Duration::from_secs(1);
+const OTHERS_END: Duration = Duration::from_secs(10);
+const LOOK: Duration = Duration::from_millis(100);
+
+/// A process of a container.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Member(Pid);
+
+/// The processes that a container had at one moment.
+pub(super) struct Processes(Vec<Member>);
+
+impl Processes {
+    /// Every engine names a container's cgroup after its id.
+    pub(super) fn of(id: &str) -> Self {
+        let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+        let all = entries.filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?).map(Member));
+        let is_member = |member: &Member| {
+            let cgroups = member.text("cgroup");
+            // Podman's monitor is outside the container, and a process without arguments has ended.
+            cgroups.contains(id) && !cgroups.contains("conmon") && !member.text("cmdline").is_empty()
+        };
+        Self(all.filter(|member| id.len() == 64 && is_member(member)).collect())
+    }
+
+    /// The process that is PID 1 in the container.
+    fn first(&self) -> Option<Member> {
+        let is_first = |line: &str| line.starts_with("NSpid:") && line.ends_with("\t1");
+        let mut members = self.0.iter().copied();
+        members.find(|member| member.text("status").lines().any(is_first))
+    }
+
+    /// Kafka's server with its arguments, if there is exactly one.
+    pub(super) fn kafka(&self) -> Option<(Member, Process)> {
+        let mut servers = self.0.iter().filter_map(|member| {
+            let dir = fs::read_link(member.path("cwd")).unwrap_or_default();
+            let process = Process::of_server(&member.words("cmdline"), &dir.to_string_lossy())?;
+            Some((*member, process))
+        });
+        servers.next().filter(|_| servers.next().is_none())
+    }
+
+    /// A process that lasts as long as the container, through which its files and its network are reached.
+    pub(super) fn entrance(&self) -> Option<Member> {
+        self.first().or_else(|| Some(self.kafka()?.0))
+    }
+}
+
+impl Member {
+    pub(super) fn path(self, name: &str) -> PathBuf {
+        format!("/proc/{}/{name}", self.0.as_raw_nonzero()).into()
+    }
+
+    /// Where this machine finds a path of the container. An absolute link on the way would lead out of it, so there must be none.
+    pub(super) fn reach(self, path: &str) -> Option<PathBuf> {
+        let root = self.path("root");
+        let here = root.join(path.trim_start_matches('/'));
+        let mut way = here.ancestors().take_while(|step| *step != root);
+        (root.is_dir() && !way.any(std::path::Path::is_symlink)).then_some(here)
+    }
+
+    /// Opens a path as the process itself would.
+    pub(super) fn open(self, path: &str, flags: OFlags) -> std::io::Result<File> {
+        let root = File::open(self.path("root"))?;
+        let flags = flags | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        Ok(rustix::fs::openat2(root, path, flags, Mode::empty(), ResolveFlags::IN_ROOT)?.into())
+    }
+
+    /// Reads a small file of the container. The engine takes far longer, and does not see into a tmpfs.
+    pub(super) fn file(self, path: &str) -> std::io::Result<Option<Vec<u8>>> {
+        let file = match self.open(path, OFlags::RDONLY) {
+            Err(error) if error.kind() == ErrorKind::NotFound && self.path("root").is_dir() => return Ok(None),
+            file => file?,
+        };
+        let meta = file.metadata()?;
+        if !meta.is_file() || meta.len() > MAX_FILE {
+            return Ok(None);
+        }
+        // A growing buffer would leave copies of secrets behind.
+        let mut bytes = Vec::with_capacity(usize::try_from(meta.len()).unwrap_or_default() + 1);
+        file.take(MAX_FILE).read_to_end(&mut bytes)?;
+        Ok(Some(bytes))
+    }
+
+    /// Its variables as `NAME=value`, with its JAAS file where a start script would have taken it from. Empty if they cannot be read.
+    pub(super) fn environment(self) -> Vec<String> {
+        let mut pairs = self.words("environ");
+        let mut arguments = self.words("cmdline").into_iter();
+        let jaas = arguments.rfind(|word| word.starts_with("-Djava.security.auth.login.config="));
+        if let Some(jaas) = jaas.filter(|_| !pairs.is_empty()) {
+            pairs.insert(0, format!("KAFKA_OPTS={jaas}"));
+        }
+        pairs
+    }
+
+    fn text(self, name: &str) -> String {
+        String::from_utf8_lossy(&fs::read(self.path(name)).unwrap_or_default()).into_owned()
+    }
+
+    fn words(self, name: &str) -> Vec<String> {
+        self.text(name).split_terminator('\0').map(str::to_owned).collect()
+    }
+
+    fn only_waits(self) -> bool {
+        let program = fs::read_link(self.path("exe")).unwrap_or_default();
+        WAITERS.split(' ').any(|name| program.ends_with(name))
+    }
+
+    fn catches_term(self) -> bool {
+        let status = self.text("status");
+        let caught = status
+            .lines()
+            .find_map(|line| u64::from_str_radix(line.strip_prefix("SigCgt:")?.trim(), 16).ok());
+        caught.is_some_and(|signals| signals & (1 << (Signal::TERM.as_raw() - 1)) != 0)
+    }
+
+    fn signal(self, signal: Signal) -> bool {
+        kill_process(self.0, signal).is_ok()
+    }
+}
+
+/// A process that is suspended until this is dropped.
+struct Suspended(Member);
+
+impl Drop for Suspended {
+    fn drop(&mut self) {
+        self.0.signal(Signal::CONT);
+    }
+}
+
+/// Ends a Kafka that is not its container's PID 1, which alone gets the engine's signal. This begins before the engine's stop, and
+/// runs beside it.
+///
+/// A shell ignores the signal, or ends at once and takes Kafka with it. So it is suspended until Kafka has shut down.
+pub(super) async fn relay_stop(id: &str) -> Infallible {
+    let behind = |processes: &Processes| {
+        let (first, (kafka, _)) = (processes.first()?, processes.kafka()?);
+        let may_signal = rustix::process::test_kill_process(kafka.0).is_ok();
+        (first != kafka && may_signal).then_some((first, kafka))
+    };
+    let processes = Processes::of(id);
+    // An agent that was killed here has left it suspended.
+    drop(processes.first().filter(|first| first.only_waits()).map(Suspended));
+    let mut found = behind(&processes);
+    let suspended = found.filter(|(first, _)| first.only_waits() && first.signal(Signal::STOP));
+    let suspended = suspended.map(|(first, _)| Suspended(first));
+    let (first, kafka) = loop {
+        sleep(NOTED).await;
+        // The script of a new container may not have come as far as Kafka yet.
+        found = found.or_else(|| behind(&Processes::of(id)));
+        if let Some(found) = found {
+            break found;
+        }
+    };
+    kafka.signal(Signal::TERM);
+    while !kafka.text("cmdline").is_empty() {
+        sleep(LOOK).await;
+    }
+    drop(suspended);
+    sleep(SCRIPT_ENDS).await;
+    let has_trap = |member: &Member| member.only_waits() && member.catches_term();
+    if first.only_waits() && !Processes::of(id).0.iter().any(has_trap) {
+        end_the_rest(id, first).await;
+    }
+    std::future::pending().await
+}
+
+/// Spares the cluster the wait for the engine's timeout, if a script goes on without Kafka.
+async fn end_the_rest(id: &str, first: Member) {
+    let (deadline, mut asked) = (Instant::now() + OTHERS_END, vec![first]);
+    loop {
+        let Processes(members) = Processes::of(id);
+        if !members.contains(&first) {
+            return;
+        }
+        if members.len() == 1 || Instant::now() > deadline {
+            first.signal(Signal::KILL);
+            return;
+        }
+        for member in members {
+            if !asked.contains(&member) && member.signal(Signal::TERM) {
+                asked.push(member);
+            }
+        }
+        sleep(LOOK).await;
+    }
+}

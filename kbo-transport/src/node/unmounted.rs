@@ -1,0 +1,224 @@
+//! Log dirs without a volume: in the container's writable layer, or in a tmpfs.
+//!
+//! The layer is a directory of the engine's machine, so snapshots, swaps and leases work there as beside a volume. Kafka's files in it
+//! are changed only while the container is stopped, because a mounted overlay does not notice such changes. A tmpfs is reached through
+//! a process of the container, and is gone with it.
+//!
+//! The image's files are copied up into the layer first, and a restored directory is marked opaque.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use kbo_archive::{DirSpec, facts, work};
+use kbo_core::inventory::Dataset;
+use kbo_core::ports::node::{ContainerFacts, LogDirLock, NodeError, NodeErrorKind, Storage};
+use kbo_core::text::quoted;
+use rustix::fs::{OFlags, XattrFlags};
+
+use super::paths::on_node;
+use super::processes::{Member, Processes};
+use super::{Inspected, LocalNode, blocking};
+
+/// What a format writes and Kafka then leaves alone. If an image has Kafka's data, one of them is in the image alone.
+const OF_FORMAT: [&str; 2] = ["bootstrap.checkpoint", "meta.properties"];
+
+/// A log dir that exists in one container alone.
+pub(super) struct Unmounted {
+    container: String,
+    dir: DirSpec,
+    pub(super) storage: Storage,
+}
+
+/// Whether a path of the container is in a tmpfs.
+fn is_in_memory(container: &ContainerFacts, path: &str) -> bool {
+    let by_option = container.definition["HostConfig"]["Tmpfs"].as_object();
+    let by_option = by_option.into_iter().flatten().map(|(at, _)| (at.as_str(), true));
+    let mounts = container.mounts.iter();
+    let mounts = mounts.map(|mount| (mount.destination.as_str(), !mount.source.starts_with('/')));
+    let all = [("/dev/shm", true)].into_iter().chain(mounts).chain(by_option);
+    let around = all.filter(|(at, _)| Path::new(path).starts_with(at));
+    let innermost = around.max_by_key(|(at, _)| Path::new(at).components().count());
+    innermost.is_some_and(|(_, is_tmpfs)| is_tmpfs)
+}
+
+/// The error for a log dir in a layer that kbo cannot work on.
+fn out_of_reach(container: &str, dir: &str, why: &str) -> NodeError {
+    let text = format!("container {container}: {dir} is not in a volume or bind mount, and {why}");
+    let (saved, dir) = (quoted(&format!("{container}{}", dir.replace('/', "-"))), quoted(dir));
+    NodeError::new(NodeErrorKind::State, text).hint(format!(
+        "if it is down, `docker start {container}` and try again. Otherwise save the data with `docker pause {container}; \
+         mkdir {saved} && docker cp {container}:{dir}/. - | sudo tar -xpC {saved}`, and recreate it with that folder mounted at {dir}"
+    ))
+}
+
+impl LocalNode {
+    /// Finds the log dirs without a volume, which kbo.toml names by their paths in the container.
+    pub(crate) async fn find_unmounted(&mut self) -> Result<(), NodeError> {
+        let is_own = |(seen, _): &(String, String)| self.spec.dirs.iter().any(|dir| dir.label == *seen);
+        let is_helper = self.spec.seen_paths.iter().any(is_own);
+        let may_be = |dir: &DirSpec| is_helper || (dir.dataset == Dataset::Data && !dir.path.exists());
+        if !self.spec.dirs.iter().any(may_be) {
+            return Ok(());
+        }
+        let Some(container) = self.inspect().await? else {
+            self.was_missing = true;
+            return Ok(());
+        };
+        for (at, dir) in self.spec.dirs.clone().into_iter().enumerate() {
+            let is_in_layer = !is_in_memory(&container.facts, &dir.label);
+            if !may_be(&dir) || (is_in_layer && on_node(&container.facts.mounts, &dir.label).is_some()) {
+                continue;
+            }
+            if dir.dataset != Dataset::Data || !self.is_log_dir(&container, &dir.label).await {
+                if is_helper {
+                    return Err(self.no_log_dir(&dir.label));
+                }
+                continue;
+            }
+            let entrance = Processes::of(&container.facts.id).entrance();
+            let (storage, path) = match is_in_layer {
+                true => (Storage::Layer, self.in_layer(&dir.label, entrance).await?),
+                false => (Storage::Memory, self.in_memory(&dir.label, entrance)?),
+            };
+            self.spec.dirs[at].path = path;
+            self.unmounted.push(Unmounted {
+                container: container.facts.id.clone(),
+                dir: self.spec.dirs[at].clone(),
+                storage,
+            });
+        }
+        Ok(())
+    }
+
+    fn no_log_dir(&self, dir: &str) -> NodeError {
+        let name = &self.spec.container;
+        let text = format!("container {name}: {dir} is not in a volume or bind mount, and is no log dir of its Kafka");
+        NodeError::new(NodeErrorKind::State, text).hint("use the path in the container, as `kbo init` finds it")
+    }
+
+    async fn is_log_dir(&self, container: &Inspected, dir: &str) -> bool {
+        let config = self.kafka_config(container).await.0;
+        let setup = config.map(|config| self.setup(container, &config));
+        let meta = format!("{dir}/meta.properties");
+        setup.is_ok_and(|setup| setup.dirs().any(|kafka| Path::new(&kafka.path) == Path::new(dir)))
+            || self.engine.file(&self.spec.container, &meta).await.is_some()
+    }
+
+    fn in_memory(&self, dir: &str, entrance: Option<Member>) -> Result<PathBuf, NodeError> {
+        entrance.and_then(|entrance| entrance.reach(dir)).ok_or_else(|| {
+            let name = &self.spec.container;
+            let text = format!(
+                "container {name}: {dir} is in memory (tmpfs): only root can reach it, while the container runs, and each start empties it"
+            );
+            let hint = format!(
+                "`docker start {name}` allows `kbo backup --instant`; a restore needs a container without the tmpfs"
+            );
+            NodeError::new(NodeErrorKind::State, text).hint(hint)
+        })
+    }
+
+    /// The directory in the layer, once that has all of it.
+    async fn in_layer(&self, dir: &str, entrance: Option<Member>) -> Result<PathBuf, NodeError> {
+        let name = &self.spec.container;
+        let refusal = |why: &str| out_of_reach(name, dir, why);
+        let upper = self.engine.layer(name).await;
+        let upper = upper.and_then(|upper| self.spec.seen_here(upper.as_ref()));
+        let upper = upper.ok_or_else(|| refusal("the engine shows no overlay directory of the container"))?;
+        fs::metadata(&upper).map_err(|error| {
+            refusal(&format!("its layer cannot be read: {error}")).hint("log in as root, or set `become = true`")
+        })?;
+        let path = upper.join(dir.trim_matches('/'));
+        let has_parent = || path.parent().is_some_and(Path::is_dir);
+        if !has_parent() {
+            // Through the engine, the parents come into the layer with the owners and modes that the image gives them.
+            let beside = Path::new(dir).with_file_name(work::FOLDER);
+            self.engine.make_dir(name, &beside.to_string_lossy()).await?;
+        }
+        if !has_parent() || path.ancestors().take_while(|step| *step != upper).any(Path::is_symlink) {
+            return Err(refusal("a symbolic link leads there").hint("set `data` in kbo.toml to the link's target"));
+        }
+        if !self.is_whole(dir, &path, entrance).await {
+            if let Some(entrance) = entrance {
+                let dir = dir.to_owned();
+                let copied = blocking(move || Ok::<_, NodeError>(copy_up(entrance, &dir))).await?;
+                copied.map_err(|error| refusal(&format!("its files cannot be taken from the image: {error}")))?;
+            }
+            if !self.is_whole(dir, &path, entrance).await {
+                return Err(refusal("some of its files are in the image"));
+            }
+        }
+        Ok(path)
+    }
+
+    /// Whether the layer has at `path` what the container sees at `dir`.
+    async fn is_whole(&self, dir: &str, path: &Path, entrance: Option<Member>) -> bool {
+        for name in OF_FORMAT {
+            let seen = self.file(entrance, &format!("{dir}/{name}")).await;
+            let own = || Some(fs::symlink_metadata(path.join(name)).ok()?.len());
+            if seen.is_some_and(|seen| own() < Some(seen.len() as u64)) {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// The log dir without a volume at a path of this container. One that has replaced the node's container has none of them.
+    pub(super) fn unmounted_at(&self, container: &Inspected, path: &str) -> Option<&Unmounted> {
+        let mut own = self.unmounted.iter().filter(|one| one.container == container.facts.id);
+        own.find(|one| Path::new(&one.dir.label) == Path::new(path))
+    }
+
+    /// Hides whatever the image has below directories that were swapped in.
+    pub(super) fn cover_the_image(&self) {
+        for one in self.unmounted.iter().filter(|one| one.storage == Storage::Layer) {
+            // A rootless engine uses the second name.
+            let set = |name| rustix::fs::lsetxattr(&one.dir.path, name, b"y", XattrFlags::empty());
+            if let Err(error) = set("trusted.overlay.opaque").or_else(|_| set("user.overlay.opaque")) {
+                tracing::debug!(dir = one.dir.label, %error, "not marked as opaque");
+            }
+        }
+    }
+}
+
+impl Unmounted {
+    /// The lock of a running container. It belongs to the overlay's file, not to the layer's, but Kafka makes the latter with it.
+    pub(super) fn lock(&self) -> LogDirLock {
+        if !self.dir.path.join(".lock").exists() {
+            return LogDirLock::Free;
+        }
+        let entrance = Processes::of(&self.container).entrance();
+        match entrance.and_then(|entrance| entrance.reach(&self.dir.label)) {
+            Some(path) => {
+                facts::log_dir_facts(&DirSpec {
+                    path,
+                    ..self.dir.clone()
+                })
+                .lock
+            }
+            None => LogDirLock::Unknown,
+        }
+    }
+}
+
+/// Has the overlay copy the image's files into the layer, which it does when they are opened for writing. Kafka sees no change.
+fn copy_up(entrance: Member, dir: &str) -> io::Result<()> {
+    let here = entrance
+        .reach(dir)
+        .ok_or_else(|| io::Error::other("a symbolic link leads there"))?;
+    let mut entries = fs::read_dir(here)?.collect::<io::Result<Vec<_>>>()?;
+    // These tell that the copy is complete.
+    entries.sort_by_key(|entry| OF_FORMAT.iter().any(|name| entry.file_name() == *name));
+    for entry in entries {
+        let path = format!("{dir}/{}", entry.file_name().display());
+        let copied = match entry.file_type()?.is_dir() {
+            true => copy_up(entrance, &path),
+            false => entrance.open(&path, OFlags::WRONLY | OFlags::NOFOLLOW).map(drop),
+        };
+        match copied {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+    }
+    Ok(())
+}
