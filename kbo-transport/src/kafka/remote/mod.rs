@@ -8,7 +8,8 @@ mod entrances;
 mod logs;
 #[cfg_attr(not(feature = "librdkafka"), path = "no_producer.rs")]
 mod producer;
-#[cfg(all(test, feature = "librdkafka"))]
+#[cfg(test)]
+#[cfg(feature = "librdkafka")]
 mod tests;
 mod topics;
 
