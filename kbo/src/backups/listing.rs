@@ -1,0 +1,149 @@
+//! What is known of backups without reading their archives.
+
+use jiff::Timestamp;
+use kbo_core::belonging::{Belonging, Identity};
+use kbo_core::health::Fault;
+use kbo_core::ids::{BackupId, ClusterId};
+use kbo_core::manifest::{BackupKind, Manifest};
+use kbo_core::orchestrator::condition;
+use kbo_core::ports::store::Listed;
+use kbo_core::retention::Condition;
+use kbo_core::text::{clip, one_line};
+use serde::Serialize;
+
+use super::{RehearsalRecord, Rehearsals};
+
+/// A backup in a listing, as `kbo list --json` prints it. What comes from the manifest is `None` or empty if that cannot be read.
+#[derive(Debug, Clone, Serialize)]
+#[non_exhaustive]
+pub struct BackupSummary {
+    /// Unique among the backups of its cluster.
+    pub id: BackupId,
+    /// Whether it holds configuration, data or both.
+    pub kind: BackupKind,
+    /// Where it is stored: store, repository, or both.
+    pub store: &'static str,
+    /// Whether no rotation deletes it.
+    pub pinned: bool,
+    /// The reason that was given with the pin.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pin_reason: Option<String>,
+    /// When the cluster was reformatted, if that was between this backup and the one before it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reformatted: Option<Timestamp>,
+    /// Whether it is the last good backup before a reformat that nobody has adopted.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub kept_until_adopt: bool,
+    /// Its cluster's name in kbo.toml.
+    pub cluster: Option<String>,
+    /// Kafka's `cluster.id` in its data.
+    pub cluster_id: Option<ClusterId>,
+    /// Whether the backup has another cluster id than the cluster with its name has now. Such a backup is never
+    /// `latest`, and the cluster's rotation ignores it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub other_cluster_id: bool,
+    /// Whether the backup can be relied on: complete, from undamaged data, with all nodes stopped cleanly.
+    pub good: bool,
+    /// The condition in one word: good, unclean or damaged.
+    pub state: &'static str,
+    /// The time by which it expires.
+    pub created: Option<Timestamp>,
+    /// How many nodes it covers.
+    pub nodes: usize,
+    /// For a cold backup: from the first stop to the last node that was ready.
+    pub window_seconds: Option<f64>,
+    /// For an instant backup: how long the cluster was frozen.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub frozen_ms: Option<u64>,
+    /// The size of its files, uncompressed.
+    pub raw_bytes: Option<u64>,
+    /// The size of its archives, or what it has added to the repository.
+    pub stored_bytes: Option<u64>,
+    /// What its run has noted for whoever restores it.
+    pub caveats: Vec<String>,
+    /// Partitions that were degraded before the backup.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub degraded: Vec<String>,
+    /// Why it cannot be restored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub damage: Option<String>,
+    /// The checks that it has failed, and has not passed since.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub faults: Vec<Fault>,
+    /// Its copy in the other store, if that one is damaged and this one is not.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub damaged_copy: Option<DamagedCopy>,
+    /// Damage in the source data.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub source_damage: Vec<String>,
+    /// Whether a node did not stop cleanly.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub unclean: bool,
+    /// The last rehearsal of this backup; null if none is recorded.
+    pub last_rehearsal: Option<RehearsalRecord>,
+}
+
+/// A damaged copy of a backup that is intact in the other store.
+#[derive(Debug, Clone, Serialize)]
+#[non_exhaustive]
+pub struct DamagedCopy {
+    /// Where that copy is: store or repository.
+    pub store: &'static str,
+    /// Why it cannot be restored.
+    pub damage: String,
+}
+
+impl BackupSummary {
+    /// Summarizes one backup. Reformats show only between backups, so they are left out.
+    pub fn of(listed: &Listed, identity: &Identity, rehearsals: &Rehearsals) -> Self {
+        let manifest = listed.manifest.as_ref().ok();
+        Self {
+            id: listed.id.clone(),
+            kind: listed.kind,
+            store: listed.place.as_str(),
+            pinned: listed.pinned,
+            pin_reason: listed.pin.as_ref().and_then(|pin| pin.reason.clone()),
+            reformatted: None,
+            kept_until_adopt: false,
+            cluster: manifest.map(|manifest| manifest.cluster.to_string()),
+            cluster_id: manifest.and_then(|manifest| manifest.cluster_id.clone()),
+            other_cluster_id: manifest.is_some_and(|manifest| matches!(identity.of(manifest), Belonging::OtherId(_))),
+            good: condition(listed) == Condition::Good,
+            state: condition(listed).as_str(),
+            created: manifest.map(|manifest| manifest.created),
+            nodes: manifest.map_or(0, |manifest| manifest.nodes.len()),
+            window_seconds: manifest
+                .and_then(|manifest| manifest.window)
+                .map(|window| window.seconds),
+            frozen_ms: manifest.and_then(|manifest| Some(manifest.consistency.fence()?.longest_ms())),
+            raw_bytes: manifest.map(Manifest::raw_bytes),
+            stored_bytes: listed.stored_bytes(),
+            caveats: manifest.map(|manifest| manifest.caveats.clone()).unwrap_or_default(),
+            degraded: manifest.map(|manifest| manifest.degraded.clone()).unwrap_or_default(),
+            damage: listed.manifest.as_ref().err().or(listed.missing.as_ref()).cloned(),
+            faults: listed.health.faults().to_vec(),
+            damaged_copy: listed.worse_copy.clone().map(|(place, damage)| DamagedCopy {
+                store: place.as_str(),
+                damage,
+            }),
+            source_damage: manifest
+                .map(|manifest| manifest.source_damage().into_iter().map(str::to_owned).collect())
+                .unwrap_or_default(),
+            unclean: manifest.is_some_and(Manifest::is_unclean),
+            last_rehearsal: rehearsals.of(&listed.id),
+        }
+    }
+}
+
+/// One warning about the damaged copies in a place. A lost pack may hit hundreds of them.
+pub(crate) fn damage_warning(place: &str, damaged: Vec<(BackupId, String)>) -> Option<String> {
+    let more = match damaged.len() {
+        ..=1 => String::new(),
+        all => format!(", like {} older ones", all - 1),
+    };
+    let (id, why) = damaged.into_iter().max()?;
+    Some(format!(
+        "backup {id} is DAMAGED in {place}{more}: {}",
+        clip(&one_line(&why), 400)
+    ))
+}
