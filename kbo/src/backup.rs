@@ -1,7 +1,7 @@
 //! Selecting a backup, and the options of its restore.
 
 use jiff::{SignedDuration, Timestamp};
-use kbo_archive::store::{PassedOver, SelectError, Selected, Selector, Wanted, mentions, select};
+use kbo_archive::store::{PassedOver, SelectError, Selector, Wanted, mentions, select};
 use kbo_core::ids::BackupId;
 use kbo_core::inventory::Dataset;
 use kbo_core::manifest::{BackupKind, Manifest};
@@ -70,24 +70,20 @@ impl Cluster {
         let selector: Selector = text.parse().map_err(unfound)?;
         let listed = self.backups().await?;
         let identity = self.identity(&listed).await?;
-        let Selected {
-            backup,
-            manifest,
-            passed_over,
-        } = select(&listed, &selector, &identity, wanted).map_err(|error| match (&error, unidentified(&listed)) {
-            (SelectError::Unknown(id), Some(why)) => Error::new(
-                Outcome::Damaged,
-                format!("there is no backup {id} that can be read: {why}"),
-            ),
-            _ => unfound(error),
-        })?;
+        let selected = select(&listed, &selector, &identity, wanted);
+        if let (Err(SelectError::Unknown(id)), Some(why)) = (&selected, unidentified(&listed)) {
+            let text = format!("there is no backup {id} that can be read: {why}");
+            return Err(Error::new(Outcome::Damaged, text));
+        }
+        let selected = selected.map_err(unfound)?;
+        let (backup, manifest) = (selected.backup, selected.manifest);
         let damage = backup.damage().map(|why| format!(", DAMAGED: {why}"));
         Ok(Backup {
             id: backup.id.clone(),
             kind: backup.kind,
             about: about(manifest) + &damage.unwrap_or_default(),
             stored_bytes: manifest.stored_bytes(),
-            passed_over,
+            passed_over: selected.passed_over,
         })
     }
 }
@@ -129,32 +125,22 @@ const CLOCKS_DIFFER: SignedDuration = SignedDuration::from_mins(2);
 
 /// Describes a backup in one line.
 fn about(manifest: &Manifest) -> String {
-    let unclean = match manifest.is_unclean() {
-        true => ", NOT STOPPED CLEANLY",
-        false => "",
-    };
-    let damaged = match manifest.source_damage().is_empty() {
-        true => "",
-        false => ", OF DAMAGED DATA",
-    };
-    let instant = match manifest.consistency.fence() {
-        Some(_) => ", of one instant of the running cluster",
-        None => "",
-    };
-    let now = Timestamp::now();
-    let misdated = match manifest.created.duration_since(now) > CLOCKS_DIFFER {
-        true => ", DATED IN THE FUTURE: a clock was or is wrong, and another backup may be newer (see `kbo list`)",
-        false => "",
-    };
-    format!(
-        "{} backup {} of {}, {} ({}), {} nodes{instant}{unclean}{damaged}{misdated}",
-        manifest.kind,
-        manifest.id,
-        manifest.cluster,
-        ago(manifest.created, now),
-        manifest.created,
-        manifest.nodes.len()
-    )
+    let (kind, id, created, now) = (manifest.kind, &manifest.id, manifest.created, Timestamp::now());
+    let (cluster, age, nodes) = (&manifest.cluster, ago(created, now), manifest.nodes.len());
+    let mut line = format!("{kind} backup {id} of {cluster}, {age} ({created}), {nodes} nodes");
+    if manifest.consistency.fence().is_some() {
+        line += ", of one instant of the running cluster";
+    }
+    if manifest.is_unclean() {
+        line += ", NOT STOPPED CLEANLY";
+    }
+    if !manifest.source_damage().is_empty() {
+        line += ", OF DAMAGED DATA";
+    }
+    if created.duration_since(now) > CLOCKS_DIFFER {
+        line += ", DATED IN THE FUTURE: a clock was or is wrong, and another backup may be newer (see `kbo list`)";
+    }
+    line
 }
 
 /// A restore to be planned. By default it covers everything in the backup.

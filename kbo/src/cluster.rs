@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kbo_archive::store::ProcessStore;
+use kbo_archive::store::{DirStore, ProcessStore};
 use kbo_archive::writer::Options;
 use kbo_core::belonging::Identity;
 use kbo_core::cancel::{Cancel, Urgency};
@@ -24,9 +24,9 @@ use kbo_core::report::Outcome;
 use kbo_core::text::human;
 
 use crate::backup::Restore;
+use crate::backups::local_store::LocalStore;
 use crate::error::Error;
 use crate::event::{Event, Watch};
-use crate::local_store::LocalStore;
 use crate::plan::Plan;
 use crate::program::Program;
 use crate::stores::Stores;
@@ -67,20 +67,22 @@ impl Cluster {
         &self.0.orchestrator.nodes
     }
 
-    /// All of its backups, in the store and in the repository, for what this crate has no function for.
+    /// The store and the repository as one port, for what [`Self::catalog`] has no function for.
     pub fn stores(&self) -> &Stores {
         &self.0.stores
     }
 
-    /// Its store, for operations that this crate does not offer. A separate process accesses the disk, so that a disk
-    /// that hangs can be given up.
+    /// Its store of archives, with the locks, journals and records of runs. A separate process accesses the disk, so that a
+    /// disk that hangs can be given up.
+    ///
+    /// It lacks the backups in the repository, and cannot verify deeply: use [`Self::catalog`] for backups.
     pub fn store(&self) -> &ProcessStore {
         &self.0.store
     }
 
-    /// The same store, accessed by this process, for reading or writing whole backups.
+    /// The same store, accessed by this process, and likewise without the repository. [`Self::catalog`] has all backups.
     pub fn local_store(&self) -> LocalStore {
-        LocalStore::new(&self.0.config.storage.cold)
+        LocalStore(DirStore::new(&self.0.config.storage.cold))
     }
 
     /// The repository, if there is one, accessed by this process as [`local_store`](Self::local_store) is.
@@ -103,7 +105,8 @@ impl Cluster {
         &self.0.orchestrator.cancel
     }
 
-    /// All backups in the store, oldest first, including those of other clusters.
+    /// All backups in the store and in the repository, oldest first, including those of other clusters. [`Self::catalog`]
+    /// works on them.
     ///
     /// ```no_run
     /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
@@ -283,22 +286,15 @@ impl Cluster {
                 draws
                     && is_of_engine
                     && now["Labels"][folder] == then["Labels"][folder]
-// Outside a project, another cluster may have taken the container's name.
-&& (now["Labels"][folder].is_string() || facts.dirs.iter().all(|dir| !dir.has_records))
+                    // Outside a project, another cluster may have taken the container's name.
+                    && (now["Labels"][folder].is_string() || facts.dirs.iter().all(|dir| !dir.has_records))
                     && metas.all(|meta| meta.node_id == record.node_id),
             )
         };
+        let (configured, present) = (self.config().cluster_id.as_ref(), plan.prepared.facts.cluster_id());
         backup.cluster == *self.name()
-            && self
-                .config()
-                .cluster_id
-                .as_ref()
-                .is_none_or(|id| Some(id) == backup.cluster_id.as_ref())
-            && plan
-                .prepared
-                .facts
-                .cluster_id()
-                .is_some_and(|id| Some(id) != backup.cluster_id)
+            && configured.is_none_or(|id| Some(id) == backup.cluster_id.as_ref())
+            && present.is_some_and(|id| Some(id) != backup.cluster_id)
             && backup.nodes.iter().all(|record| is_same(record) == Some(true))
     }
 
@@ -308,13 +304,7 @@ impl Cluster {
         mut serving: ServingOptions,
     ) -> Result<Plan, Error> {
         serving.lets_expire = restore.lets_expire;
-        let Restore {
-            backup,
-            datasets,
-            other_cluster,
-            previous,
-            ..
-        } = restore;
+        let (backup, datasets) = (restore.backup, restore.datasets);
         let manifest = self.0.orchestrator.store.manifest(&backup.id).await?;
         let names: Vec<String> = datasets.iter().map(Dataset::to_string).collect();
         let names = names.join(" and ");
@@ -328,22 +318,17 @@ impl Cluster {
             manifest.created,
             human(bytes.sum())
         );
-        let brings_id = other_cluster && datasets.contains(&Dataset::Data);
+        let brings_id = restore.other_cluster && datasets.contains(&Dataset::Data);
         let adopts = manifest.cluster_id.clone().filter(|_| brings_id);
         let request = RestoreRequest {
             manifest,
             datasets,
-            other_cluster,
-            previous,
+            other_cluster: restore.other_cluster,
+            previous: restore.previous,
         };
-        let mut plan = self
-            .planned_with(
-                self.0
-                    .orchestrator
-                    .prepare_restore_with(request, restore.replaces_config),
-                serving,
-            )
-            .await?;
+        let orchestrator = &self.0.orchestrator;
+        let preparing = orchestrator.prepare_restore_with(request, restore.replaces_config);
+        let mut plan = self.planned_with(preparing, serving).await?;
         if let Some(id) = adopts {
             plan.adopt(id);
         }

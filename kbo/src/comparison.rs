@@ -1,19 +1,20 @@
-//! Compares the records of a backup with those of another one, or of the running cluster.
+//! Compares a backup with another one, or with the running cluster.
 //!
-//! [`diff`](kbo_core::topics::diff) compares offsets, but two histories can have other records at the same offsets. So both sides are read
+//! [`diff`] compares offsets, but two histories can have other records at the same offsets. So both sides are read
 //! at the offsets that they share.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
 
-use kbo_archive::topics::{Digest, Excerpt, Opened, Watch, digests};
+use kbo_archive::topics::{Digest, Excerpt, Watch, digests};
 use kbo_core::cancel::Cancel;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::report::Outcome;
-use kbo_core::text::human;
-use kbo_core::topics::{Picture, is_internal};
+use kbo_core::text::{human, some_of};
+use kbo_core::topics::{Picture, diff, is_internal};
 use serde::Serialize;
 
-use crate::replay::{Target, blocking};
+use crate::backups::{Contents, blocking};
+use crate::replay::Target;
 use crate::{Cluster, Error};
 
 /// Bytes of one request to a broker.
@@ -21,37 +22,37 @@ const FETCHED: i32 = 8 << 20;
 /// Partitions in a row whose broker cannot be reached, after which no more are tried. Each may cost seconds.
 const MOST_UNREACHED: usize = 3;
 
-/// One side of a comparison.
-#[non_exhaustive]
-pub enum Side<'a> {
-    /// A backup, and its picture.
-    Backup(Arc<dyn Opened>, &'a Picture),
-    /// The cluster, with its [`Cluster::live_picture`]. It is read as by a consumer on this machine.
-    Live(&'a Picture),
-}
-
-/// The result of [`Cluster::compare_records`]. Kafka's own topics are left out.
-#[derive(Debug, Default)]
+/// The result of [`Cluster::compare`]. The records of Kafka's own topics are left out.
+#[derive(Debug, Default, Serialize)]
 #[non_exhaustive]
 pub struct Comparison {
+    /// The id of the first backup.
+    pub first: String,
+    /// That of the second, or `the cluster`.
+    pub second: String,
+    /// Those of topics, offsets and groups, then the partitions with other records at the same offsets.
+    pub differences: Vec<Difference>,
     /// Number of records in the partitions that were read and are equal.
     pub equal_records: u64,
-    /// Partitions with other records at the same offsets.
-    pub differences: Vec<RecordDifference>,
     /// Partitions whose records may be equal or not.
-    pub omissions: Vec<Omission>,
+    pub not_compared: Vec<Omission>,
+    /// A line for each broker that did not answer, and for each reason why records were not compared.
+    #[serde(skip)]
+    pub warnings: Vec<String>,
 }
 
-/// A partition whose records differ.
-#[derive(Debug)]
+/// Something in which the two sides differ.
+#[derive(Debug, Serialize)]
 #[non_exhaustive]
-pub struct RecordDifference {
-    /// The partition, as `TOPIC-NUMBER`.
+pub struct Difference {
+    /// Its kind, such as `topic`, `offsets` or `records`.
+    pub subject: &'static str,
+    /// Its name. That of a partition is `TOPIC-NUMBER`.
     pub name: String,
-    /// What the first side has, in words.
-    pub first: String,
+    /// What the first side has, in words; `None` if it is not there.
+    pub first: Option<String>,
     /// What the second one has.
-    pub second: String,
+    pub second: Option<String>,
 }
 
 /// A partition whose records were not compared.
@@ -74,32 +75,40 @@ struct Overlap {
 type Reading = Result<Digest, String>;
 
 impl Cluster {
-    /// Compares records, in partitions of at most `most_bytes` together. Those with equal offsets come first, and small ones before large
-    /// ones.
+    /// Compares a backup with a `second` one, or else with the cluster, which is read as by a consumer on this machine.
+    ///
+    /// Records are compared in partitions of at most `most_bytes` together. Those with equal offsets come first, and small ones before
+    /// large ones.
     ///
     /// ```no_run
-    /// use kbo::comparison::Side;
-    /// use kbo::kbo_archive::topics::{Watch, look};
-    ///
     /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
-    /// let backup = cluster.look_into(&cluster.find("latest", kbo::Wanted::Whole).await?.id).await?;
-    /// let then = look(&*backup, &Watch { progress: &|_, _| {}, cancel: &|| false })?;
-    /// let (now, _) = cluster.live_picture().await?;
-    /// let comparison = cluster.compare_records(Side::Backup(backup, &then), Side::Live(&now), u64::MAX).await?;
-    /// println!("{} partitions differ", comparison.differences.len());
+    /// let id = cluster.find("latest", kbo::Wanted::Whole).await?.id;
+    /// let backup = cluster.catalog().contents(id, "diff").await?;
+    /// println!("{} differences", cluster.compare(&backup, None, u64::MAX).await?.differences.len());
     /// # Ok(()) }
     /// ```
     ///
     /// # Errors
-    /// Fails if a backup is damaged or cannot be read. What the cluster does not serve is an [`Omission`].
-    pub async fn compare_records(
+    /// Fails if a backup is damaged or cannot be read, and as [`Self::live_picture`] does. What the cluster does not serve is an [`Omission`].
+    pub async fn compare(
         &self,
-        first: Side<'_>,
-        second: Side<'_>,
+        first: &Contents,
+        second: Option<&Contents>,
         most_bytes: u64,
     ) -> Result<Comparison, Error> {
         let mut comparison = Comparison::default();
-        let mut overlaps = comparison.overlaps(first.picture(), second.picture());
+        let picture = match second {
+            Some(second) => &second.picture,
+            None => &{
+                let (picture, silent) = self.live_picture().await?;
+                let warning = |(node, why)| format!("{node} does not answer: {why}");
+                comparison.warnings = silent.into_iter().map(warning).collect();
+                picture
+            },
+        };
+        comparison.first = first.id.to_string();
+        comparison.second = second.map_or("the cluster", |second| second.id.as_str()).to_owned();
+        let mut overlaps = comparison.overlaps(&first.picture, picture);
         overlaps.sort_by_key(|overlap| (!overlap.is_whole(), overlap.bytes()));
         let (mut chosen, mut left) = (vec![], most_bytes);
         for overlap in overlaps {
@@ -107,10 +116,8 @@ impl Cluster {
                 left = rest;
                 chosen.push(overlap);
             } else {
-                comparison.omit(
-                    overlap,
-                    format!("only {} are read without --all-records", human(most_bytes)),
-                );
+                let reason = format!("only {} are read without --all-records", human(most_bytes));
+                comparison.omit(overlap, reason);
             }
         }
         // The second side is the one that may not answer, which spares reading the first.
@@ -123,27 +130,39 @@ impl Cluster {
             }
         }
         let excerpts = served.iter().map(|(overlap, _)| overlap.sides[0].clone()).collect();
-        for ((overlap, second), reading) in served.into_iter().zip(self.read_side(first, excerpts).await?) {
+        for ((overlap, second), reading) in served.into_iter().zip(self.read_side(Some(first), excerpts).await?) {
             match reading {
                 Ok(first) if first.is_like(&second) => comparison.equal_records += first.records(),
-                Ok(first) => comparison.differences.push(RecordDifference {
-                    name: overlap.name,
-                    first: first.to_string(),
-                    second: second.to_string(),
-                }),
+                Ok(first) => comparison.differ(overlap.name, [first, second].map(|digest| digest.to_string())),
                 Err(reason) => comparison.omit(overlap, reason),
             }
         }
         comparison.differences.sort_by(|one, other| one.name.cmp(&other.name));
-        comparison.omissions.sort_by(|one, other| one.name.cmp(&other.name));
+        comparison.not_compared.sort_by(|one, other| one.name.cmp(&other.name));
+        let of_pictures = diff(&first.picture, picture).into_iter().map(|one| Difference {
+            subject: one.subject.as_str(),
+            name: one.name,
+            first: one.first,
+            second: one.second,
+        });
+        comparison.differences.splice(..0, of_pictures);
+        let mut reasons: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+        for Omission { name, reason } in &comparison.not_compared {
+            reasons.entry(reason).or_default().push(name.clone());
+        }
+        for (reason, names) in reasons {
+            let warning = format!("the records of {} were not compared: {reason}", some_of(&names));
+            comparison.warnings.push(warning);
+        }
         Ok(comparison)
     }
 
-    async fn read_side(&self, side: Side<'_>, excerpts: Vec<Excerpt>) -> Result<Vec<Reading>, Error> {
+    /// Reads excerpts from a backup, or else from the cluster.
+    async fn read_side(&self, side: Option<&Contents>, excerpts: Vec<Excerpt>) -> Result<Vec<Reading>, Error> {
         let cancel = self.cancel().clone();
-        match side {
+        match side.map(|side| side.backup.clone()) {
             _ if excerpts.is_empty() => Ok(vec![]),
-            Side::Backup(backup, _) => {
+            Some(backup) => {
                 blocking(move || {
                     let watch = Watch {
                         progress: &|_, _| {},
@@ -151,10 +170,10 @@ impl Cluster {
                     };
                     Ok(digests(&*backup, &excerpts, &watch)?.into_iter().map(Ok).collect())
                 })
-                .await
+                .await?
             }
-            Side::Live(_) => match Target::of(self).await {
-                Ok(target) => blocking(move || consume(&target, &excerpts, &cancel)).await,
+            None => match Target::of(self).await {
+                Ok(target) => blocking(move || consume(&target, &excerpts, &cancel)).await?,
                 Err(error) if error.outcome == Outcome::Interrupted => Err(error),
                 Err(error) => Ok(vec![Err(error.message); excerpts.len()]),
             },
@@ -162,14 +181,16 @@ impl Cluster {
     }
 }
 
-impl Side<'_> {
-    fn picture(&self) -> &Picture {
-        let (Side::Backup(_, picture) | Side::Live(picture)) = self;
-        picture
-    }
-}
-
 impl Comparison {
+    fn differ(&mut self, name: String, [first, second]: [String; 2]) {
+        self.differences.push(Difference {
+            subject: "records",
+            name,
+            first: Some(first),
+            second: Some(second),
+        });
+    }
+
     /// The partitions that have offsets on both sides. Notes those of which a side has no replica.
     fn overlaps(&mut self, first: &Picture, second: &Picture) -> Vec<Overlap> {
         let mut overlaps = vec![];
@@ -181,7 +202,7 @@ impl Comparison {
                 let name = format!("{name}-{number}");
                 let (Some(one), Some(other)) = (&one.held, &other.held) else {
                     let reason = "a replica is missing".to_owned();
-                    self.omissions.push(Omission { name, reason });
+                    self.not_compared.push(Omission { name, reason });
                     continue;
                 };
                 let offsets = one.replica.start.max(other.replica.start)..one.replica.end.min(other.replica.end);
@@ -199,10 +220,9 @@ impl Comparison {
         let [one, other] = sides.map(|(held, _)| held.replica);
         match one.last_batch.zip(other.last_batch) {
             Some((first, second)) if one.end == other.end && first != second => {
-                let [first, second] = [first, second].map(|checksum| format!("last batch {checksum:08x}"));
-                self.differences.push(RecordDifference { name, first, second });
+                self.differ(name, [first, second].map(|sum| format!("last batch {sum:08x}")));
             }
-            _ => self.omissions.push(Omission { name, reason }),
+            _ => self.not_compared.push(Omission { name, reason }),
         }
     }
 }

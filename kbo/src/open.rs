@@ -250,3 +250,12 @@ impl Kbo {
         })))
     }
 }
+
+impl Cluster {
+    /// Opens the stores of another configuration, with the program, events and cancellation of this one.
+    pub(crate) async fn open_stores(&self, config: Config) -> Result<Cluster, Error> {
+        let mut kbo = Kbo::new(config).store_alone().cancel(self.cancel().clone());
+        (kbo.program, kbo.watch) = (self.0.program.clone(), Arc::clone(&self.0.watch));
+        kbo.open().await
+    }
+}

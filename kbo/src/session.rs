@@ -129,23 +129,17 @@ impl Session {
         if self.beside_archives && plan.steps().operation != Operation::HotBackup {
             plan.refuse("only configuration backups are allowed while another run is archiving");
         }
-        let Plan {
-            prepared,
-            adopts,
-            finishes_copy,
-            ..
-        } = plan;
-        let mut report = self.0.orchestrator.execute(prepared, &*self.lock).await;
+        let mut report = self.0.orchestrator.execute(plan.prepared, &*self.lock).await;
         if let Some(id) = report.id.as_ref().filter(|_| report.operation.makes_backup())
             && let Some(added) = self.stores().added(id).await
         {
             report.takes(added);
         }
         report.requests = self.stores().requests().await;
-        if let Some(id) = adopts.filter(|_| report.outcome.is_done()) {
+        if let Some(id) = plan.adopts.filter(|_| report.outcome.is_done()) {
             self.go_by(&id).await;
         }
-        if finishes_copy
+        if plan.finishes_copy
             && report.outcome.is_done()
             && let Err(error) = self.note_unfinished_copy(None).await
         {
@@ -209,7 +203,7 @@ async fn release(lock: Box<dyn StoreLock>) {
 /// Dropping it releases the lock.
 pub struct StoreSession {
     cluster: Cluster,
-    lock: Box<dyn StoreLock>,
+    pub(crate) lock: Box<dyn StoreLock>,
 }
 
 impl Deref for StoreSession {
@@ -276,11 +270,6 @@ impl StoreSession {
         Ok((rotation, swept))
     }
 
-    /// From now on this only copies archives: backups of configuration may run beside it.
-    pub(crate) async fn share(&self) -> Result<(), Error> {
-        Ok(self.lock.share().await?)
-    }
-
     /// Makes the store use this cluster id from now on, and accepts the reformats so far. Backups with other ids stay as they are.
     ///
     /// ```no_run
@@ -304,7 +293,7 @@ impl StoreSession {
     }
 
     /// Like [`release`](Self::release). Returns a warning if the space could not be freed.
-    pub async fn finish(self) -> Option<String> {
+    pub(crate) async fn finish(self) -> Option<String> {
         release(self.lock).await;
         self.cluster.tidy().await
     }

@@ -9,14 +9,13 @@ use futures_util::future::join_all;
 use kbo_archive::topics::{Opened, live};
 use kbo_core::ids::{BackupId, NodeName};
 use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion, NodeTransport};
-use kbo_core::ports::store::{BackupStore, StoreError};
+use kbo_core::ports::store::BackupStore;
 use kbo_core::ports::topics::{Admin, PartitionName, TopicsAnswer, TopicsRequest};
 use kbo_core::report::{Outcome, chain};
 use kbo_core::topics::{Holdings, Picture, is_internal};
 
-use crate::cluster::Cluster;
-use crate::error::Error;
-use crate::stores::Which;
+use crate::backups::blocking;
+use crate::{Cluster, Error, Which};
 
 impl Cluster {
     /// Opens a backup to read its topics, from either store. No node is contacted. Reading blocks, so do it on a thread
@@ -58,22 +57,16 @@ impl Cluster {
 
     /// Opens a backup, and returns it with the store through which it is read.
     async fn open_backup(&self, id: &BackupId) -> Result<(Box<dyn Opened>, Box<dyn BackupStore>), Error> {
-        let (which, id) = (self.stores().which(id).await?, id.clone());
+        let (which, id, cluster) = (self.stores().which(id).await?, id.clone(), self.clone());
         let store = self.local_store().0;
-        let config = self.config();
-        let repository = config.storage.repository.clone();
-        let name = config.cluster_name.clone();
-        let opening = tokio::task::spawn_blocking(move || match (which, repository) {
-            (Which::Repository, Some(settings)) => {
-                let store = kbo_repository::Store::new(&settings, name);
-                Ok::<_, StoreError>((store.look_into(&id)?, Box::new(store) as Box<dyn BackupStore>))
-            }
-            _ => Ok((store.look_into(&id)?, Box::new(store) as Box<dyn BackupStore>)),
-        });
-        let opened = opening
-            .await
-            .map_err(|error| Error::new(Outcome::Failed, format!("a thread died: {error}")))?;
-        Ok(opened?)
+        let open = move || match (which == Which::Repository)
+            .then(|| cluster.local_repository())
+            .flatten()
+        {
+            Some(repository) => Ok((repository.look_into(&id)?, Box::new(repository) as _)),
+            None => Ok((store.look_into(&id)?, Box::new(store) as _)),
+        };
+        blocking(open).await?
     }
 
     /// What the cluster holds now, by the files of its brokers, and the brokers that did not answer, with the reason. The replicas have no

@@ -7,14 +7,15 @@ use std::io::{self, Write};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
-use kbo_archive::Error as ArchiveError;
-use kbo_archive::topics::{Chosen, Record, Watch, cat};
+use kbo::backups::{Chosen, ReadError, Record, replica_warnings};
 use kbo_core::topics::Topic;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::topics::{missing, moment, seen};
-use super::{Context, Ended, Error, Outcome};
+use csv::Cells;
+
+use super::topics::{moment, seen};
+use super::{Context, Ended, Error, Outcome, show};
 use crate::answer::Answer;
 use crate::args::{CatArgs, Format, Isolation, Time};
 use crate::{output, terminal};
@@ -27,46 +28,27 @@ pub(super) async fn run(context: &Context, args: &CatArgs) -> Ended {
         return Err(Error::new(Outcome::Usage, "--raw-cells only applies to CSV").hint("add --format csv"));
     }
     let seen = seen(context, &args.backup, "cat").await?;
-    let topic = seen.topic(&args.topic)?;
-    if let Some(partition) = args
-        .partition
-        .filter(|partition| !topic.partitions.contains_key(partition))
-    {
-        let text = format!(
-            "topic {} has no partition {partition} in backup {}",
-            args.topic, seen.id
-        );
+    let (id, topic) = (seen.id.clone(), seen.topic(&args.topic)?);
+    if let Some(partition) = args.partition.filter(|number| !topic.partitions.contains_key(number)) {
+        let text = format!("topic {} has no partition {partition} in backup {id}", args.topic);
         return Err(Error::new(Outcome::Usage, text));
     }
     let chosen = chosen(args);
-    let mut warnings = missing(&seen.picture, &|name| name == args.topic);
+    let mut warnings = replica_warnings(&seen.picture, &|name| name == args.topic);
     warnings.extend(unseen(topic, args).filter(|_| chosen.committed_only));
-    warnings
-        .iter()
-        .for_each(|warning| output::error_line(&format!("warning: {warning}")));
-    let id = seen.id.clone();
+    show::warn(&warnings);
     let mut printer = Printer::new(context.global.json, args);
     let reading = terminal::blocking(move || {
-        let watch = Watch {
-            progress: &|_, _| {},
-            cancel: &|| false,
-        };
         let read = match printer.left {
             0 => Ok(()),
-            _ => cat(
-                &*seen.backup,
-                &seen.picture,
-                &chosen,
-                &watch,
-                &mut |partition, record| printer.take(partition, record),
-            ),
+            _ => seen.records(&chosen, |partition, record| printer.take(partition, record)),
         };
         // What was read before an error is worth having.
         let written = printer.finish();
         read.and(written).map(|()| printer)
     });
     let printer = reading.await??;
-    if printer.is_full {
+    if printer.size > MOST {
         let text = format!(
             "the records take more than {} MiB, too much for one document",
             MOST >> 20
@@ -78,14 +60,8 @@ pub(super) async fn run(context: &Context, args: &CatArgs) -> Ended {
         1 => "1 record".to_owned(),
         count => format!("{count} records"),
     };
-    let answer = match context.global.json {
-        true => Answer::new(
-            Outcome::Done,
-            &serde_json::json!({ "topic": args.topic, "records": printer.collected }),
-        ),
-        false => Answer::silent(Outcome::Done),
-    };
-    let answer = answer.about(Some(&id)).warnings(warnings);
+    let data = serde_json::json!({ "topic": args.topic, "records": printer.collected });
+    let answer = Answer::new(Outcome::Done, &data).about(Some(&id)).warnings(warnings);
     Ok(match context.global.quiet {
         true => answer,
         false => answer.verdict(verdict).aside(),
@@ -128,13 +104,12 @@ fn unseen(topic: &Topic, args: &CatArgs) -> Option<String> {
 /// Prints records, or collects them for `--json`.
 struct Printer {
     format: Format,
-    cells: csv::Cells,
+    cells: Cells,
     is_collecting: bool,
     out: output::Bulk,
     collected: Vec<Value>,
     /// Bytes collected.
     size: usize,
-    is_full: bool,
     count: u64,
     /// Number of records that are still wanted.
     left: u64,
@@ -144,27 +119,21 @@ impl Printer {
     fn new(is_collecting: bool, args: &CatArgs) -> Self {
         Self {
             format: args.format,
-            cells: if args.raw_cells {
-                csv::Cells::Raw
-            } else {
-                csv::Cells::Guarded
-            },
+            cells: if args.raw_cells { Cells::Raw } else { Cells::Guarded },
             is_collecting,
             out: output::Bulk::new(),
             collected: vec![],
             size: 0,
-            is_full: false,
             count: 0,
             left: args.max.unwrap_or(u64::MAX),
         }
     }
 
     /// Takes a record. Returns whether more are wanted.
-    fn take(&mut self, partition: i32, record: &Record<'_>) -> Result<bool, ArchiveError> {
+    fn take(&mut self, partition: i32, record: &Record<'_>) -> Result<bool, ReadError> {
         if self.is_collecting {
             self.size += in_memory(record);
-            self.is_full = self.size > MOST;
-            if !self.is_full {
+            if self.size <= MOST {
                 let row = serde_json::to_value(Row::of(partition, record));
                 self.collected.push(row.map_err(|error| unwritten(error.into()))?);
             }
@@ -177,7 +146,7 @@ impl Printer {
         }
         self.count += 1;
         self.left -= 1;
-        Ok(self.left > 0 && !self.is_full)
+        Ok(self.left > 0 && self.size <= MOST)
     }
 
     fn print(&mut self, partition: i32, record: &Record<'_>) -> io::Result<()> {
@@ -195,7 +164,7 @@ impl Printer {
         self.out.end_line()
     }
 
-    fn finish(&mut self) -> Result<(), ArchiveError> {
+    fn finish(&mut self) -> Result<(), ReadError> {
         match self.out.flush() {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
             written => written.map_err(unwritten),
@@ -213,8 +182,8 @@ fn in_memory(record: &Record<'_>) -> usize {
     length(record.key) + length(record.value) + headers.sum::<usize>() + 2000
 }
 
-fn unwritten(source: io::Error) -> ArchiveError {
-    ArchiveError::Io {
+fn unwritten(source: io::Error) -> ReadError {
+    ReadError::Io {
         doing: "write to",
         path: "standard output".into(),
         source,

@@ -1,83 +1,76 @@
-//! `kbo copy`: backups from one store into the other.
+//! `kbo copy`: backups from one store into another.
 
-use std::sync::Arc;
-
-use kbo::{CopyProgress, Wanted, Which};
-use kbo_core::ids::BackupId;
-use kbo_core::manifest::ArchiveRecord;
-use kbo_core::ports::store::{BackupStore, Place};
+use kbo::Which;
+use kbo::backups::CopyReport;
+use kbo_core::text::human;
 use serde_json::json;
 
-use super::{Context, Ended, Error, Outcome, second, show};
+use super::attended::Attended;
+use super::{Context, Ended, Outcome, show};
 use crate::answer::Answer;
 use crate::args::{CopyArgs, CopyTarget};
-use crate::output;
 
 pub(super) async fn run(context: &Context, args: &CopyArgs) -> Ended {
     super::schedule::obstacles::warn(context, args.schedule.as_ref());
-    let to = match args.to {
-        CopyTarget::Store => Which::Store,
-        CopyTarget::Repository if !context.global.second => Which::Repository,
-        CopyTarget::Repository | CopyTarget::Second => return second::copy(context, args).await,
+    let cancel = context.cluster.cancel().clone();
+    let attended = args
+        .is_recorded()
+        .then(|| Attended::copy(context.config().into(), &context.file, &context.global, cancel, args));
+    let (backups, backup) = (context.catalog(), args.backup.as_deref());
+    let report = match args.to {
+        CopyTarget::Store => backups.copy(backup, Which::Store).await,
+        CopyTarget::Repository => backups.copy(backup, Which::Repository).await,
+        CopyTarget::Second => backups.copy_to_second(backup).await,
     };
-    let chosen = match &args.backup {
-        Some(backup) => vec![show::found(context, backup, Wanted::WholeOrAny).await?.id],
-        None => all(context, to).await?,
+    let report = match (report, &attended) {
+        (Err(error), Some(attended)) => return Ok(attended.failed(error).await),
+        (report, _) => report?,
     };
-    let (mut copied, mut failed): (Vec<BackupId>, Vec<(BackupId, Error)>) = (vec![], vec![]);
-    for id in &chosen {
-        match one(context, id, to).await {
-            Ok(true) => copied.push(id.clone()),
-            Ok(false) => {}
-            // If one backup cannot be copied, the others still are.
-            Err(error) if args.all && error.outcome != Outcome::Interrupted => {
-                output::error_line(&format!("{id}: {error}"));
-                failed.push((id.clone(), error));
-            }
-            Err(error) => return Err(error),
-        }
-    }
-    let place = to.as_str();
-    let there = chosen.len() - copied.len() - failed.len();
-    let verdict = match (copied.len(), there, failed.len()) {
-        (0, _, 0) => format!("nothing to copy: the {place} has it already"),
-        (copied, _, 0) => format!("{copied} backups copied to the {place}; the source is kept"),
-        (copied, _, failed) => format!("{copied} backups copied to the {place}, {failed} could not be"),
+    let outcome = match &report.failure {
+        Some(error) => error.outcome,
+        None if report.warnings.is_empty() => Outcome::Done,
+        None => Outcome::Attention,
     };
-    let outcome = failed.first().map_or(Outcome::Done, |(_, error)| error.outcome);
-    let data = json!({ "to": place, "copied": copied, "there": there, "failed": failed.iter().map(|(id, _)| id).collect::<Vec<_>>() });
-    Ok(Answer::new(outcome, &data).verdict(verdict))
-}
-
-/// The cluster's backups of which the target has no whole copy.
-async fn all(context: &Context, to: Which) -> Result<Vec<BackupId>, Error> {
-    let name = context.cluster.name();
-    let listed = context.cluster.backups().await?;
-    let mut there = match context.cluster.stores().get(to) {
-        Some(target) => target.list().await?,
-        None => vec![],
-    };
-    there.retain(|copy| copy.missing.is_some());
-    let ours = listed.iter().filter(|backup| {
-        let is_ours = backup.manifest.as_ref().is_ok_and(|manifest| manifest.cluster == *name);
-        let is_due = match backup.place {
-            Place::Store => to == Which::Repository,
-            Place::Repository { .. } => to == Which::Store,
-            Place::Both { .. } => there.iter().any(|damaged| damaged.id == backup.id),
+    if let (Some(there), to) = (report.there, report.to) {
+        let data = json!({ "to": to, "copied": report.copied, "there": there, "failed": report.failed });
+        let verdict = match (report.copied.len(), report.failed.len()) {
+            (0, 0) => format!("nothing to copy: the {to} has it already"),
+            (copied, 0) => format!("{copied} backups copied to the {to}; the source is kept"),
+            (copied, failed) => format!("{copied} backups copied to the {to}, {failed} could not be"),
         };
-        is_ours && is_due
-    });
-    Ok(ours.map(|backup| backup.id.clone()).collect())
+        return Ok(Answer::new(outcome, &data).verdict(verdict));
+    }
+    let (verdict, mut warnings) = (verdict(&report, context.global.second), report.warnings.clone());
+    show::warn(&warnings);
+    if let Some(attended) = attended {
+        warnings.extend(attended.copied(outcome, verdict.clone(), report.pending.len()).await);
+    }
+    // cron mails all output of a job.
+    let is_scheduled = args.schedule.is_some() && context.global.quiet && !context.global.json;
+    Ok(match is_scheduled && outcome == Outcome::Done && warnings.is_empty() {
+        true => Answer::silent(outcome),
+        false => Answer::new(outcome, &report).warnings(warnings).verdict(verdict),
+    })
 }
 
-/// Each under a lock of its own, so that a backup that is due waits for one copy and not for all.
-async fn one(context: &Context, id: &BackupId, to: Which) -> Result<bool, Error> {
-    let task = context.progress.task(format!("copying {id}"), 0);
-    let progress = context.progress.clone();
-    let told: CopyProgress = Arc::new(move |archive: &ArchiveRecord, done| progress.moved(&archive.name, done));
-    let store = context.cluster.lock_store("copy").await?;
-    let copied = store.copy(id, to, told).await;
-    store.release().await;
-    drop(task);
-    copied
+/// The verdict on a copy between the two repositories.
+fn verdict(report: &CopyReport, is_back: bool) -> String {
+    let place = if is_back { "repository" } else { "second repository" };
+    let (copied, added) = (report.copied.len(), human(report.added_bytes));
+    let mut parts = vec![match (&report.failure, copied) {
+        (None, 0) => format!("nothing to copy to the {place}"),
+        (None, _) => format!("{copied} backups copied to the {place}, {added} added"),
+        (Some(error), _) => format!("{copied} backups copied to the {place}, NOT ALL: {error}"),
+    }];
+    let counted = [
+        (&report.pending, "are not copied yet"),
+        (&report.removed, "had expired there and are removed"),
+        (
+            &report.only_in_store,
+            "are in the store only: `kbo copy --all --to repository` brings them along",
+        ),
+    ];
+    let counted = counted.into_iter().filter(|(ids, _)| !ids.is_empty());
+    parts.extend(counted.map(|(ids, what)| format!("{} {what}", ids.len())));
+    parts.join("; ")
 }

@@ -1,50 +1,92 @@
-//! `kbo show`, and the selection of a backup for other commands.
+//! `kbo show`, and what the commands for backups share.
 
+use std::sync::{Mutex, PoisonError};
+
+use kbo::backups::{BackupEvent, Backups, RehearsalRecord};
 use kbo::{Backup, Wanted};
-use kbo_core::belonging::{Belonging, Identity};
+use kbo_core::belonging::Belonging;
 use kbo_core::ids::NodeName;
-use kbo_core::manifest::{FenceProof, FileKind, FileRecord, FrozenNode, Manifest};
-use kbo_core::ports::store::{BackupStore, Listed, Pin, Place};
-use kbo_core::text::{human, one_line};
+use kbo_core::manifest::{FenceProof, FileKind, FileRecord, Manifest};
+use kbo_core::ports::store::{Listed, Pin, Place};
+use kbo_core::text::{human, one_line, some_of};
 use serde_json::Value;
 
-use super::rehearsed::{Rehearsals, Rehearsed};
 use super::{Context, Ended, Error, Outcome};
 use crate::answer::Answer;
 use crate::output;
 use crate::paint::Tone;
 
+impl Context {
+    /// The cluster's backups, with their events on the terminal.
+    pub(super) fn catalog(&self) -> Backups {
+        let (progress, quiet, json) = (self.progress.clone(), self.global.quiet, self.global.json);
+        let tasks = Mutex::new(vec![]);
+        self.cluster.catalog().on_event(move |event| {
+            let tasks = || tasks.lock().unwrap_or_else(PoisonError::into_inner);
+            match event {
+                BackupEvent::Begin(title, bytes) => tasks().push(progress.task(title, bytes)),
+                BackupEvent::Title(title) => tasks().last().iter().for_each(|task| task.is_now(title.to_owned())),
+                BackupEvent::Bytes(part, done) => progress.moved(part, done),
+                BackupEvent::End => drop(tasks().pop()),
+                BackupEvent::Notice(text) => output::error_line(text),
+                _ if quiet => {}
+                BackupEvent::Fallback(backup) => backup.lines().iter().for_each(|line| output::error_line(line)),
+                BackupEvent::Verified(report) if !json => {
+                    let intact = format!("intact, {} archives", report.archives.len());
+                    let verdict = if report.is_ok() { &intact } else { "DAMAGED" };
+                    output::line(&format!("{}  {verdict}", report.id));
+                }
+                _ => {}
+            }
+        })
+    }
+}
+
 /// Finds the backup that `text` names. If `latest` has skipped newer backups, this is reported on standard error.
 pub(super) async fn found(context: &Context, text: &str, wanted: Wanted<'_>) -> Result<Backup, Error> {
-    let backup = context.cluster.find(text, wanted).await?;
-    if !context.global.quiet && !backup.passed_over.is_empty() {
-        backup.lines().iter().for_each(|line| output::error_line(line));
+    context.catalog().find(text, wanted).await
+}
+
+/// The answer of a command that has succeeded.
+pub(super) fn done(data: &impl serde::Serialize, verdict: impl Into<String>) -> Ended {
+    Ok(Answer::new(Outcome::Done, data).verdict(verdict))
+}
+
+pub(super) fn warn(warnings: &[String]) {
+    for warning in warnings {
+        output::error_line(&format!("warning: {warning}"));
     }
-    Ok(backup)
+}
+
+pub(super) fn table(head: &[&str], rows: impl Iterator<Item = Vec<String>>, right: &[usize]) {
+    let head = head.iter().map(|cell| (*cell).to_owned()).collect();
+    output::table(&std::iter::once(head).chain(rows).collect::<Vec<_>>(), right);
+}
+
+/// A cell of a table.
+pub(super) fn or_dash(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
 pub(super) async fn run(context: &Context, backup: &str, files: bool) -> Ended {
-    let id = found(context, backup, Wanted::WholeOrAny).await?.id;
-    let store = context.cluster.stores();
-    let manifest = store.manifest(&id).await?;
+    let backups = context.catalog();
+    let id = backups.find(backup, Wanted::WholeOrAny).await?.id;
+    let manifest = backups.manifest(&id).await?;
     let mut lists = vec![];
     for archive in manifest.archives.iter().filter(|_| files) {
-        lists.push(store.files(&id, &archive.name).await?);
+        lists.push(backups.files(&id, &archive.name).await?);
     }
-    let mut warnings = super::readers(context).await;
-    let rehearsed = Rehearsals::told(context, &mut warnings).await.of(&id);
+    let (readers, mut warnings) = (super::readers(context).await, vec![]);
+    let rehearsed = backups.rehearsals(&mut warnings).await.of(&id);
+    warn(&warnings);
     if context.global.json {
         let mut answer = Answer::new(Outcome::Done, &document(&manifest, lists));
         if let Some(rehearsed) = &rehearsed {
             answer = answer.with("last_rehearsal", rehearsed);
         }
-        return Ok(answer.about(Some(&id)).warnings(warnings));
+        return Ok(answer.about(Some(&id)).warnings([readers, warnings].concat()));
     }
-    let folder = store.folder(&id).await?;
-    let listed = context.cluster.backups().await?;
-    let identity = context.cluster.identity(&listed).await?;
-    let listed = listed.iter().find(|listed| listed.id == id);
-    show(&manifest, &folder, listed, &identity, rehearsed.as_ref());
+    show(context, &manifest, rehearsed.as_ref()).await?;
     for (archive, files) in manifest.archives.iter().zip(&lists) {
         show_files(&archive.name, files);
     }
@@ -68,60 +110,50 @@ fn pinned(pin: Option<&Pin>) -> String {
     format!("since {}{by}{why}", pin.since)
 }
 
-/// A node's part in an instant backup.
-fn frozen(proof: &FenceProof, name: &NodeName) -> String {
-    match proof.nodes.iter().find(|node| node.node == *name) {
-        Some(FrozenNode {
-            frozen_ms: Some(time),
-            frozen,
-            thawed,
-            ..
-        }) => {
-            let [from, to] = [frozen, thawed].map(|at| at.strftime("%H:%M:%S%.3f"));
-            format!("frozen for {time} ms, reported at {from}, thawed at {to}")
-        }
-        _ => "was down".to_owned(),
+/// A node's part in an instant backup; `None` if it was down.
+fn frozen(proof: &FenceProof, name: &NodeName) -> Option<String> {
+    let node = proof.nodes.iter().find(|node| node.node == *name)?;
+    let time = node.frozen_ms?;
+    let [from, to] = [node.frozen, node.thawed].map(|at| at.strftime("%H:%M:%S%.3f"));
+    Some(format!("frozen for {time} ms, reported at {from}, thawed at {to}"))
+}
+
+/// Prints a line with this label for each value.
+fn fields(label: &str, values: impl IntoIterator<Item = impl std::fmt::Display>) {
+    for value in values {
+        output::line(&format!("{label:<10} {value}"));
     }
 }
 
-fn show(
-    manifest: &Manifest,
-    folder: &std::path::Path,
-    listed: Option<&Listed>,
-    identity: &Identity,
-    rehearsed: Option<&Rehearsed>,
-) {
-    output::line(&format!(
-        "backup {} ({}) of {}",
-        manifest.id, manifest.kind, manifest.cluster
-    ));
+async fn show(context: &Context, manifest: &Manifest, rehearsed: Option<&RehearsalRecord>) -> Result<(), Error> {
+    let Manifest { id, kind, cluster, .. } = manifest;
+    let folder = context.catalog().folder(id).await?;
+    let listed = context.cluster.backups().await?;
+    let identity = context.cluster.identity(&listed).await?;
+    let listed = listed.iter().find(|listed| listed.id == *id);
+    output::line(&format!("backup {id} ({kind}) of {cluster}"));
     let place = listed.map(|listed| listed.place).unwrap_or_default();
     match place {
         Place::Store => output::line(&format!("folder     {}", folder.display())),
         place => output::line(&format!("stored in  {} ({})", place.as_str(), folder.display())),
     }
-    if let Some(id) = &manifest.cluster_id {
-        let other = match (identity.of(manifest), &identity.id) {
-            (Belonging::OtherId(_), Some(ours)) => {
-                format!(
-                    " (NOT the current id of {}, which is {ours}: `latest` skips this backup, and only kbo rotate --cluster-id rotates it)",
-                    identity.name
-                )
-            }
-            _ => String::new(),
-        };
-        output::line(&format!("cluster.id {id}{other}"));
-    }
-    output::line(&format!(
-        "created    {}, committed {}, by kbo {}",
-        manifest.created, manifest.committed, manifest.kbo_version
-    ));
+    let other = match (identity.of(manifest), &identity.id) {
+        (Belonging::OtherId(_), Some(ours)) => format!(
+            " (NOT the current id of {}, which is {ours}: `latest` skips this backup, and only kbo rotate --cluster-id rotates it)",
+            identity.name
+        ),
+        _ => String::new(),
+    };
+    fields(
+        "cluster.id",
+        manifest.cluster_id.iter().map(|id| format!("{id}{other}")),
+    );
+    let times = format!("{}, committed {}", manifest.created, manifest.committed);
+    fields("created", [format!("{times}, by kbo {}", manifest.kbo_version)]);
     show_consistency(manifest);
     if let Some(window) = &manifest.window {
-        output::line(&format!(
-            "window     {:.1} s, from {} to {}",
-            window.seconds, window.from, window.to
-        ));
+        let (seconds, from, to) = (window.seconds, window.from, window.to);
+        fields("window", [format!("{seconds:.1} s, from {from} to {to}")]);
     }
     let stored = match (place, listed.and_then(Listed::stored_bytes)) {
         (Place::Store, _) => format!("{} stored", human(manifest.stored_bytes())),
@@ -129,43 +161,29 @@ fn show(
         (_, None) => "deduplicated".to_owned(),
     };
     output::line(&format!("size       {stored} of {}", human(manifest.raw_bytes())));
-    if let Some(listed) = listed.filter(|listed| listed.pinned) {
-        output::line(&format!("pinned     {}", pinned(listed.pin.as_ref())));
-    }
+    let pin = listed.filter(|listed| listed.pinned).map(|listed| listed.pin.as_ref());
+    fields("pinned", pin.map(pinned));
     show_rehearsal(rehearsed);
-    if let Some(damage) = listed.and_then(Listed::damage) {
-        output::line(&format!("DAMAGED    {damage}"));
-    }
-    for damage in manifest.source_damage() {
-        output::line(&format!("damaged    {damage}"));
-    }
+    fields("DAMAGED", listed.and_then(Listed::damage));
+    let damage = manifest.source_damage();
+    fields("damaged", &damage);
     if !manifest.degraded.is_empty() {
-        let partitions = kbo_core::text::some_of(&manifest.degraded);
-        output::line(&format!("degraded   partitions {partitions}"));
+        fields("degraded", [format!("partitions {}", some_of(&manifest.degraded))]);
     }
-    let told = manifest.source_damage();
-    for caveat in manifest
-        .caveats
-        .iter()
-        .filter(|caveat| !told.contains(&caveat.as_str()))
-    {
-        output::line(&format!("caveat     {caveat}"));
-    }
+    let caveats = manifest.caveats.iter();
+    fields("caveat", caveats.filter(|caveat| !damage.contains(&caveat.as_str())));
     show_contents(manifest);
+    Ok(())
 }
 
-fn show_rehearsal(rehearsed: Option<&Rehearsed>) {
+fn show_rehearsal(rehearsed: Option<&RehearsalRecord>) {
     let Some(last) = rehearsed else {
         return output::line("rehearsed  never");
     };
     let text = format!("{} at {:.0}; {}", last.result(), last.ended, last.extent());
-    output::spans(&[
-        (Tone::Plain, "rehearsed  ".to_owned()),
-        (last.tone(), one_line(&text).into_owned()),
-    ]);
-    for finding in &last.found.findings {
-        output::line(&format!("finding    {}", one_line(finding)));
-    }
+    let tone = if last.passed { Tone::Good } else { Tone::Bad };
+    output::spans(&[(Tone::Plain, "rehearsed  ".into()), (tone, one_line(&text).into())]);
+    fields("finding", last.found.findings.iter().map(|finding| one_line(finding)));
 }
 
 /// The tables of its nodes and its archives.
@@ -176,18 +194,14 @@ fn show_contents(manifest: &Manifest) {
             Some(_) if node.degraded => "degraded before the backup".to_owned(),
             Some(_) => "NOT STOPPED CLEANLY".to_owned(),
             None => match manifest.consistency.fence() {
-                Some(proof) => frozen(proof, &node.name),
+                Some(proof) => frozen(proof, &node.name).unwrap_or_else(|| "was down".to_owned()),
                 None => "not stopped".to_owned(),
             },
         };
-        let id = node.node_id.map_or_else(|| "-".to_owned(), |id| id.to_string());
-        let kafka = node.kafka_version.clone().unwrap_or_else(|| "-".to_owned());
+        let (id, kafka) = (or_dash(node.node_id), or_dash(node.kafka_version.as_ref()));
         vec![node.name.to_string(), node.role.to_string(), id, kafka, proof]
     });
-    let head = ["NODE", "ROLE", "NODE.ID", "KAFKA", "PROOF"]
-        .map(str::to_owned)
-        .to_vec();
-    output::table(&std::iter::once(head).chain(nodes).collect::<Vec<_>>(), &[2]);
+    table(&["NODE", "ROLE", "NODE.ID", "KAFKA", "PROOF"], nodes, &[2]);
     let archives = manifest.archives.iter().map(|archive| {
         vec![
             archive.name.clone(),
@@ -197,10 +211,8 @@ fn show_contents(manifest: &Manifest) {
             archive.sha256.to_string(),
         ]
     });
-    let head = ["ARCHIVE", "ENTRIES", "DATA", "STORED", "SHA-256"]
-        .map(str::to_owned)
-        .to_vec();
-    output::table(&std::iter::once(head).chain(archives).collect::<Vec<_>>(), &[1, 2, 3]);
+    let head = ["ARCHIVE", "ENTRIES", "DATA", "STORED", "SHA-256"];
+    table(&head, archives, &[1, 2, 3]);
 }
 
 /// Says in one sentence what kind of state the backup holds. One of configuration alone has none.
@@ -233,13 +245,8 @@ fn show_files(archive: &str, files: &[FileRecord]) {
             "" => ".",
             path => path,
         };
-        vec![
-            format!("{:04o}", file.mode),
-            format!("{}:{}", file.uid, file.gid),
-            size,
-            digest,
-            path.to_owned(),
-        ]
+        let (mode, owner) = (format!("{:04o}", file.mode), format!("{}:{}", file.uid, file.gid));
+        vec![mode, owner, size, digest, path.to_owned()]
     });
     output::table(&rows.collect::<Vec<_>>(), &[2]);
 }

@@ -5,6 +5,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod bucket;
+mod catalog;
 mod certs;
 mod damage;
 mod embedding;

@@ -8,16 +8,111 @@ use kbo_core::health::{Fault, Verdict};
 use kbo_core::ids::BackupId;
 use kbo_core::manifest::{ArchiveRecord, FORMAT, Manifest};
 use kbo_core::orchestrator::note;
-use kbo_core::ports::store::{BackupStore, BackupWriter, StoreError};
+use kbo_core::ports::store::{BackupStore, BackupWriter, Place, StoreError};
 use kbo_core::ports::stream::StreamError;
-use kbo_core::report::{Outcome, chain};
+use kbo_core::report::{Outcome, Requests, chain};
+use serde::Serialize;
 
-use crate::error::Error;
-use crate::session::StoreSession;
-use crate::stores::Which;
+use super::stores::is_of;
+use super::{Backups, repository};
+use crate::{Error, StoreSession, Which};
 
 /// Receives an archive and the number of bytes read so far.
 pub type CopyProgress = Arc<dyn Fn(&ArchiveRecord, u64) + Send + Sync>;
+
+/// The result of [`Backups::copy`] and [`Backups::copy_to_second`]. The fields from `pending` on are filled only by a copy between
+/// the two repositories.
+#[derive(Debug, Default, Serialize)]
+#[non_exhaustive]
+pub struct CopyReport {
+    /// The target: `store`, `repository` or `second`.
+    pub to: &'static str,
+    /// The backups that are new there.
+    pub copied: Vec<BackupId>,
+    /// Those that could not be copied. A [`Notice`](super::BackupEvent::Notice) has the reason of each.
+    pub failed: Vec<BackupId>,
+    /// The reason of the first.
+    #[serde(skip)]
+    pub failure: Option<Error>,
+    /// How many of the chosen backups were there already; `None` for a copy between the two repositories.
+    #[serde(skip)]
+    pub there: Option<usize>,
+    /// What the target still lacks.
+    pub pending: Vec<BackupId>,
+    /// Backups that are in the store only. They are not copied from there.
+    pub only_in_store: Vec<BackupId>,
+    /// Backups that had expired in the second repository.
+    pub removed: Vec<BackupId>,
+    /// The size of the chunks that the target did not have.
+    pub added_bytes: u64,
+    /// The requests to the source, if it is in a bucket.
+    pub source_requests: Option<Requests>,
+    /// Likewise for the target.
+    pub target_requests: Option<Requests>,
+    /// What has gone wrong in the rotation of the second repository.
+    #[serde(skip)]
+    pub warnings: Vec<String>,
+}
+
+impl Backups {
+    /// Copies backups `to` one store from the other: the one that `backup` names as for [`Self::find`], or all that it lacks. If
+    /// the cluster was opened on its second repository, copies to the repository come from there.
+    ///
+    /// # Errors
+    /// As for [`StoreSession::copy`]. A copy of all goes on after a failure, which is in the report.
+    pub async fn copy(&self, backup: Option<&str>, to: Which) -> Result<CopyReport, Error> {
+        if to == Which::Repository && self.cluster.config().storage.is_on_second {
+            return self.copy_to_second(backup).await;
+        }
+        let mut report = CopyReport::default();
+        let chosen = match self.id_of(backup).await? {
+            Some(id) => vec![id],
+            None => self.missing_in(to).await?,
+        };
+        for id in &chosen {
+            match self.copy_one(id, to).await {
+                Err(error) if backup.is_none() && error.outcome != Outcome::Interrupted => {
+                    self.fail(id, error, &mut report)
+                }
+                is_new => report.copied.extend(is_new?.then(|| id.clone())),
+            }
+        }
+        report.to = to.as_str();
+        report.there = Some(chosen.len() - report.copied.len() - report.failed.len());
+        Ok(report)
+    }
+
+    /// The cluster's backups of which a store has no whole copy.
+    async fn missing_in(&self, to: Which) -> Result<Vec<BackupId>, Error> {
+        let mut listed = self.cluster.backups().await?;
+        let there = match self.cluster.stores().get(to) {
+            Some(target) => target.list().await?,
+            None => vec![],
+        };
+        listed.retain(|backup| is_of(backup, self.cluster.name()));
+        listed.retain(|backup| match backup.place {
+            Place::Store => to == Which::Repository,
+            Place::Repository { .. } => to == Which::Store,
+            Place::Both { .. } => there.iter().any(|copy| copy.id == backup.id && copy.missing.is_some()),
+        });
+        Ok(listed.into_iter().map(|backup| backup.id).collect())
+    }
+
+    /// Each under a lock of its own, so that a backup that is due waits for one copy and not for all.
+    async fn copy_one(&self, id: &BackupId, to: Which) -> Result<bool, Error> {
+        let _task = self.task(&format!("copying {id}"), 0);
+        let store = self.cluster.lock_store("copy").await?;
+        let is_new = store.copy(id, to, self.archive_progress()).await;
+        store.release().await;
+        is_new
+    }
+
+    pub(super) fn fail(&self, id: &BackupId, error: Error, report: &mut CopyReport) {
+        self.notice(&format!("{id}: {error}"));
+        report.failed.push(id.clone());
+        report.failure.get_or_insert(error);
+    }
+}
 
 impl StoreSession {
     /// Copies a backup to `to` from the other store. Returns false if it was already there.
@@ -43,25 +138,20 @@ impl StoreSession {
         };
         let stores = self.stores();
         let (Some(source), Some(target)) = (stores.get(from), stores.get(to)) else {
-            return Err(Error::usage("kbo.toml names no repository")
+            return Err(repository::no_repository()
                 .hint("write repository = \"/backup/repository\" and password_file = \"/etc/kbo/repository.password\" under [storage], then kbo repository init"));
         };
-        match target.manifest(id).await {
-            Ok(there) if there.cluster == *self.name() => {
-                let listed = target.list().await?;
-                return match stores.ours(&listed, id).and_then(|there| there.missing.as_ref()) {
-                    None => Ok(false),
-                    Some(why) => {
-                        let text = format!("the {} has a damaged copy of backup {id}: {why}", to.as_str());
-                        Err(Error::new(Outcome::Damaged, text).hint("delete that copy, then copy the backup again"))
-                    }
-                };
-            }
-            _ => {}
+        if target.manifest(id).await.is_ok_and(|its| its.cluster == *self.name()) {
+            let listed = target.list().await?;
+            let Some(why) = stores.ours(&listed, id).and_then(|there| there.missing.as_ref()) else {
+                return Ok(false);
+            };
+            let text = format!("the {} has a damaged copy of backup {id}: {why}", to.as_str());
+            return Err(Error::new(Outcome::Damaged, text).hint("delete that copy, then copy the backup again"));
         }
         let manifest = source.manifest(id).await?;
         // Other runs should not have to wait for hours.
-        self.share().await?;
+        self.lock.share().await?;
         let original = source.list().await?.into_iter().find(|listed| listed.id == *id);
         let writer = target.begin(id, manifest.kind).await?;
         let options = match to {
@@ -69,7 +159,7 @@ impl StoreSession {
             Which::Repository => Options { level: 0, threads: 1 },
         };
         let transfer = Transfer::new(self.cancel().clone(), progress);
-        if let Err(error) = all(source, &*writer, &manifest, options, &transfer).await {
+        if let Err(error) = copy_archives(source, &*writer, &manifest, options, &transfer).await {
             if let Err(left) = writer.abandon().await {
                 tracing::warn!("the unfinished copy stays until the next sweep: {}", chain(&left));
             }
@@ -94,7 +184,7 @@ impl StoreSession {
 }
 
 /// Copies the archives and commits the backup, which has them in another form and is otherwise the same.
-async fn all(
+async fn copy_archives(
     source: &ProcessStore,
     writer: &dyn BackupWriter,
     manifest: &Manifest,

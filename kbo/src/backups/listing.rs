@@ -1,17 +1,104 @@
 //! What is known of backups without reading their archives.
 
+use std::path::PathBuf;
+
 use jiff::Timestamp;
 use kbo_core::belonging::{Belonging, Identity};
 use kbo_core::health::Fault;
 use kbo_core::ids::{BackupId, ClusterId};
-use kbo_core::manifest::{BackupKind, Manifest};
+use kbo_core::manifest::{BackupKind, FileRecord, Manifest};
 use kbo_core::orchestrator::condition;
-use kbo_core::ports::store::Listed;
+use kbo_core::ports::store::{BackupStore, Listed};
 use kbo_core::retention::Condition;
 use kbo_core::text::{clip, one_line};
 use serde::Serialize;
 
-use super::{RehearsalRecord, Rehearsals};
+use super::{BackupEvent, Backups, RehearsalRecord, Rehearsals};
+use crate::{Backup, Error, Wanted};
+
+/// The result of [`Backups::list`].
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Listing {
+    /// Oldest first, including those of other clusters. One that is in both stores is listed once.
+    pub backups: Vec<BackupSummary>,
+    /// What could not be read, and is left out of the summaries.
+    pub warnings: Vec<String>,
+    /// Why the store's note of the cluster id cannot be read. The id in kbo.toml is used instead.
+    pub damage: Option<String>,
+}
+
+impl Backups {
+    /// Lists the backups of all stores.
+    ///
+    /// # Errors
+    /// Fails if a store cannot be read. A backup with an unreadable manifest is listed with the reason.
+    pub async fn list(&self) -> Result<Listing, Error> {
+        let (cluster, mut listing) = (&self.cluster, Listing::default());
+        let listed = cluster.backups().await?;
+        let rehearsals = self.rehearsals(&mut listing.warnings).await;
+        let identity = cluster.identity(&listed).await.unwrap_or_else(|error| {
+            listing.damage = Some(error.message);
+            let (name, id) = (cluster.name().clone(), cluster.config().cluster_id.clone());
+            Identity { name, id }
+        });
+        let history = cluster.history(&listed, &identity).await;
+        let spared = history.spared();
+        listing.backups.extend(listed.iter().map(|backup| BackupSummary {
+            reformatted: history.reformat_before(&backup.id),
+            kept_until_adopt: spared.contains(&backup.id),
+            ..BackupSummary::of(backup, &identity, &rehearsals)
+        }));
+        Ok(listing)
+    }
+
+    /// Finds a backup as [`Cluster::find`](crate::Cluster::find) does, and reports a [`BackupEvent::Fallback`].
+    ///
+    /// # Errors
+    /// Fails if no backup or more than one matches, or if a store cannot be read.
+    pub async fn find(&self, text: &str, wanted: Wanted<'_>) -> Result<Backup, Error> {
+        let backup = self.cluster.find(text, wanted).await?;
+        if !backup.passed_over.is_empty() {
+            (self.watch)(BackupEvent::Fallback(&backup));
+        }
+        Ok(backup)
+    }
+
+    /// The id of a backup of any kind, if one is named.
+    pub(super) async fn id_of(&self, text: Option<&str>) -> Result<Option<BackupId>, Error> {
+        let Some(text) = text else { return Ok(None) };
+        Ok(Some(self.find(text, Wanted::WholeOrAny).await?.id))
+    }
+
+    /// The manifest of a backup, from the store that has its better copy.
+    ///
+    /// # Errors
+    /// Fails if there is no such backup, or if its manifest cannot be read.
+    pub async fn manifest(&self, id: &BackupId) -> Result<Manifest, Error> {
+        Ok(self.cluster.stores().manifest(id).await?)
+    }
+
+    /// The file list of an archive that the manifest names.
+    ///
+    /// # Errors
+    /// Fails if there is no such archive, or if its list is damaged.
+    pub async fn files(&self, id: &BackupId, archive: &str) -> Result<Vec<FileRecord>, Error> {
+        Ok(self.cluster.stores().files(id, archive).await?)
+    }
+
+    /// The directory of a backup, or of the repository that contains it.
+    ///
+    /// # Errors
+    /// As for [`Self::manifest`].
+    pub async fn folder(&self, id: &BackupId) -> Result<PathBuf, Error> {
+        Ok(self.cluster.stores().folder(id).await?)
+    }
+
+    /// The recorded rehearsals. If they cannot be read there are none, and `warnings` says why.
+    pub async fn rehearsals(&self, warnings: &mut Vec<String>) -> Rehearsals {
+        Rehearsals::read(self.cluster.store(), self.cluster.name(), warnings).await
+    }
+}
 
 /// A backup in a listing, as `kbo list --json` prints it. What comes from the manifest is `None` or empty if that cannot be read.
 #[derive(Debug, Clone, Serialize)]
@@ -112,9 +199,7 @@ impl BackupSummary {
             state: condition(listed).as_str(),
             created: manifest.map(|manifest| manifest.created),
             nodes: manifest.map_or(0, |manifest| manifest.nodes.len()),
-            window_seconds: manifest
-                .and_then(|manifest| manifest.window)
-                .map(|window| window.seconds),
+            window_seconds: manifest.and_then(|manifest| Some(manifest.window?.seconds)),
             frozen_ms: manifest.and_then(|manifest| Some(manifest.consistency.fence()?.longest_ms())),
             raw_bytes: manifest.map(Manifest::raw_bytes),
             stored_bytes: listed.stored_bytes(),

@@ -12,6 +12,8 @@ use kbo_core::ports::store::{BackupStore, Pin, StoreError};
 /// The store of archives, for reading or writing whole backups. This process accesses the disk, so a disk that hangs
 /// blocks it. [`Cluster::local_store`](crate::Cluster::local_store) returns it.
 ///
+/// It lacks the backups in the repository, and records no results. [`Backups`](super::Backups) does both.
+///
 /// ```no_run
 /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
 /// let store = cluster.local_store();
@@ -25,10 +27,6 @@ use kbo_core::ports::store::{BackupStore, Pin, StoreError};
 pub struct LocalStore(pub(crate) DirStore);
 
 impl LocalStore {
-    pub(crate) fn new(root: &Path) -> Self {
-        Self(DirStore::new(root))
-    }
-
     /// Its backups, without those in a repository.
     pub fn backups(&self) -> Arc<dyn BackupStore> {
         Arc::new(self.0.clone())

@@ -1,23 +1,53 @@
 //! The backups of a cluster, wherever they are stored: [`Cluster::catalog`] returns the handle, [`Backups`].
+//!
+//! ```no_run
+//! use kbo::backups::VerifyMode;
+//!
+//! # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
+//! let backups = cluster.catalog();
+//! let latest = backups.find("latest", kbo::Wanted::WholeOrAny).await?;
+//! assert!(backups.verify(&latest, VerifyMode::Deep).await?.is_ok());
+//! # Ok(()) }
+//! ```
+//!
+//! A backup is in the store of archives, in the repository, or in both, and may have a copy in a second repository. The
+//! handle chooses among them. Whatever reads a backup records in its health what it has found, for all later listings.
+//!
+//! Listings, pins and rotations go through one process for each store, which is given up if its disk hangs. Verification,
+//! export, import, copies between the repositories, looks into topics and the upkeep of the repository work in this
+//! process, so a disk that hangs blocks it. The command line runs those in a process of their own.
 
+mod contents;
 pub(crate) mod copy;
 mod listing;
 pub(crate) mod local_store;
 mod rehearsals;
 mod repository;
+mod retention;
 pub(crate) mod second;
 pub(crate) mod stores;
+mod transfer;
+mod verify;
 
 use std::sync::Arc;
 
+pub use contents::{Contents, replica_warnings};
+pub use copy::CopyReport;
+pub use kbo_archive::Error as ReadError;
+pub use kbo_archive::store::Pruned;
+pub use kbo_archive::topics::{Chosen, Record};
 pub use kbo_core::ports::whole::VerifyReport;
-pub use kbo_repository::Part;
+pub use kbo_repository::{ByServer, Inspected, KeyInfo, Lock, Part, Stats};
 pub(crate) use listing::damage_warning;
-pub use listing::{BackupSummary, DamagedCopy};
+pub use listing::{BackupSummary, DamagedCopy, Listing};
 pub use rehearsals::{RehearsalRecord, Rehearsals};
+pub use repository::NewRepository;
+pub use retention::{Adoption, RotationReport};
 pub use second::SecondStatus;
+pub use transfer::Endpoint;
+pub use verify::{Verification, VerifyMode};
 
-use crate::{Cluster, Error, Outcome};
+use crate::{Backup, Cluster, Error, Outcome};
 
 /// The backups of a cluster, in all of its stores. It contacts no node, and takes the locks that it needs.
 #[derive(Clone)]
@@ -40,7 +70,9 @@ pub enum BackupEvent<'a> {
     End,
     /// A line for the operator that should not wait for the result: damage, a repair, or a failure after which the work goes on.
     Notice(&'a str),
-    /// A backup has been verified.
+    /// `latest` has skipped newer backups, and means this one. [`Backup::lines`] says why.
+    Fallback(&'a Backup),
+    /// [`Backups::verify_all`] is done with a backup.
     Verified(&'a VerifyReport),
 }
 
@@ -60,6 +92,10 @@ impl Backups {
     pub fn on_event(mut self, watch: impl Fn(BackupEvent<'_>) + Send + Sync + 'static) -> Self {
         self.watch = Arc::new(watch);
         self
+    }
+
+    fn notice(&self, text: &str) {
+        (self.watch)(BackupEvent::Notice(text));
     }
 
     fn task(&self, title: &str, bytes: u64) -> Task<'_> {

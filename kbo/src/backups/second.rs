@@ -1,29 +1,30 @@
 //! The second repository: which backups it lacks, and copying them there.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
 use kbo_archive::store::Served;
 use kbo_core::belonging::Identity;
-use kbo_core::cancel::Cancel;
+use kbo_core::config::repository::{Password, Repository};
 use kbo_core::config::second::Second;
 use kbo_core::health::{Fault, Verdict};
 use kbo_core::ids::BackupId;
 use kbo_core::last_run::{RunKind, RunRecord};
-use kbo_core::orchestrator::{condition, note};
+use kbo_core::orchestrator::{Rotation, RotationRequest, condition, note};
 use kbo_core::ports::clock::now;
 use kbo_core::ports::control::Control;
-use kbo_core::ports::store::{BackupStore, Listed, Pin, StoreError};
+use kbo_core::ports::store::{BackupStore, Listed, Pin, Place, StoreError};
 use kbo_core::report::{Outcome, Requests, chain};
 use kbo_core::retention::{Candidate, Condition, decide};
 use kbo_core::text::ago;
-use kbo_repository::Store;
+use kbo_repository::Error::Unusable;
+use kbo_repository::{Backend, Bucket, Directory, Kind, Store};
 use serde::Serialize;
 
-use super::{Backups, damage_warning};
-use crate::cluster::Cluster;
-use crate::error::Error;
+use super::stores::{is_of, may_be_of};
+use super::{BackupEvent, Backups, CopyReport, RotationReport, blocking, damage_warning, retention};
+use crate::{Cluster, Error};
 
 /// What the second repository has of a cluster's backups, and what it lacks. Backups that its retention would not keep are not missed.
 #[derive(Debug, Clone, Serialize)]
@@ -50,25 +51,12 @@ pub struct Copies {
 impl Copies {
     /// Compares the listings of the two repositories.
     fn of(first: &[Listed], there: &[Listed], second: &Second, identity: &Identity) -> Self {
-        // A backup without a manifest may be this cluster's.
-        let is_ours = |backup: &&Listed| {
-            backup
-                .manifest
-                .as_ref()
-                .map_or(true, |its| its.cluster == identity.name)
-        };
+        let is_ours = |backup: &&Listed| may_be_of(backup, &identity.name);
+        let (first, there) = (first.iter().filter(is_ours), there.iter().filter(is_ours));
         let is_complete = |backup: &&Listed| condition(backup) > Condition::Incomplete;
-        let held: BTreeMap<&BackupId, &Listed> = there
-            .iter()
-            .filter(is_ours)
-            .filter(is_complete)
-            .map(|backup| (&backup.id, backup))
-            .collect();
-        let lacking: Vec<&Listed> = first
-            .iter()
-            .filter(is_ours)
-            .filter(|backup| !held.contains_key(&backup.id))
-            .collect();
+        let (complete, damaged_copies): (Vec<_>, Vec<_>) = there.partition(is_complete);
+        let held: BTreeMap<_, _> = complete.into_iter().map(|backup| (&backup.id, backup)).collect();
+        let (copied, lacking): (Vec<_>, Vec<_>) = first.partition(|backup| held.contains_key(&backup.id));
         // What a rotation would decide if everything were there. It leaves the backups of other cluster ids alone.
         let all = held.values().chain(&lacking).filter(|backup| identity.owns(backup));
         let candidates: Vec<Candidate> = all.map(|backup| candidate(backup)).collect();
@@ -76,31 +64,23 @@ impl Copies {
         let has_expired = |id: &BackupId| decisions.iter().any(|one| one.id == *id && !one.keep);
         let pending = lacking.into_iter().filter(|backup| !has_expired(&backup.id));
         let id = |backup: &Listed| backup.id.clone();
-        let unpinned = first
-            .iter()
-            .filter(is_ours)
-            .filter(|backup| held.get(&backup.id).is_some_and(|copy| !copy.pinned));
-        let verdicts = first.iter().filter(is_ours).flat_map(|backup| {
-            let copy = held.get(&backup.id);
-            let is_new = move |fault: &&Fault| {
-                copy.is_some_and(|copy| copy.health.faults().iter().all(|known| known.check != fault.check))
-            };
+        let (mut pins, mut verdicts) = (vec![], vec![]);
+        for backup in copied {
+            let copy = held[&backup.id];
+            pins.extend(backup.pin.clone().filter(|_| !copy.pinned).map(|pin| (id(backup), pin)));
+            let is_new = |fault: &&Fault| copy.health.faults().iter().all(|known| known.check != fault.check);
             let faults = backup.health.of_content().filter(is_new);
-            faults.map(move |fault| (id(backup), fault.verdict()))
-        });
-        let damaged_copies = there.iter().filter(is_ours).filter(|copy| !is_complete(copy));
+            verdicts.extend(faults.map(|fault| (id(backup), fault.verdict())));
+        }
+        let damage = |copy| Some((id(copy), copy.damage()?));
         Self {
-            verdicts: verdicts.collect(),
-            damaged_copies: damaged_copies
-                .filter_map(|copy| Some((id(copy), copy.damage()?)))
-                .collect(),
+            verdicts,
+            damaged_copies: damaged_copies.into_iter().filter_map(damage).collect(),
             repository: second.repository.path.clone(),
             backups: held.keys().copied().cloned().collect(),
             damaged: pending.clone().filter(|backup| !is_complete(backup)).map(id).collect(),
             pending: pending.map(id).collect(),
-            pins: unpinned
-                .filter_map(|backup| Some((id(backup), backup.pin.clone()?)))
-                .collect(),
+            pins,
         }
     }
 }
@@ -192,13 +172,16 @@ impl Cluster {
         };
         let target = Store::new(&second.repository, self.name().clone());
         let (one, other) = (source.clone(), target.clone());
-        blocking(move || Ok(one.opened().map(drop)?)).await?;
-        let one = source.clone();
-        let is_same = blocking(move || Ok(other.is_same_as(&one)?)).await.map_err(|error| {
-            let is_absent = error.message.contains("kbo repository init") && !self.config().storage.is_on_second;
-            error.maybe_hint(is_absent.then_some("for the second repository, that is `kbo --second repository init`"))
-        })?;
-        if is_same {
+        let (settings, is_on_second) = (second.repository.clone(), self.config().storage.is_on_second);
+        let is_same = blocking(move || {
+            one.opened()?;
+            other.is_same_as(&one).map_err(|error| {
+                let hint = "for the second repository, that is `kbo --second repository init`";
+                let hint = (!is_on_second && needs_init(&settings, &error)).then_some(hint);
+                Error::from(error).maybe_hint(hint)
+            })
+        });
+        if is_same.await?? {
             let text =
                 "storage.repository and second.repository are one repository, or one is a copy of the other's files";
             return Err(
@@ -230,15 +213,12 @@ impl Copier {
     /// Fails if the backup is damaged, if a repository cannot be used, or if it is interrupted.
     pub async fn copy(&self, id: &BackupId, progress: impl Fn(u64) + Send + 'static) -> Result<Option<u64>, Error> {
         let (source, target, copied) = (self.source.clone(), self.target.clone(), id.clone());
-        let cancel: Cancel = self.cluster.cancel().clone();
-        let copying = blocking(move || {
-            let mut told = |done| {
-                progress(done);
-                !cancel.is_asked()
-            };
-            Ok(target.copy_from(&source, &copied, &mut told))
-        });
-        match copying.await? {
+        let cancel = self.cluster.cancel().clone();
+        let mut progress = move |done| {
+            progress(done);
+            !cancel.is_asked()
+        };
+        match blocking(move || target.copy_from(&source, &copied, &mut progress)).await? {
             Ok(added) => Ok(Some(added)),
             Err(StoreError::NoSuchBackup(_)) => Ok(None),
             Err(error) => {
@@ -272,9 +252,16 @@ impl Copier {
     }
 }
 
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Error> + Send + 'static) -> Result<T, Error> {
-    let done = tokio::task::spawn_blocking(work).await;
-    done.unwrap_or_else(|join| Err(Error::new(Outcome::Failed, format!("the copy has died: {join}"))))
+/// Whether a repository could not be opened because it, or its password file, does not exist yet. This blocks.
+fn needs_init(settings: &Repository, error: &kbo_repository::Error) -> bool {
+    let is_about = |place: &Path| matches!(error, Unusable { path, .. } if *path == place.to_string_lossy());
+    let backend: &dyn Backend = match &settings.bucket {
+        Some(bucket) => &Bucket::new(bucket),
+        None => &Directory::new(&settings.path),
+    };
+    let is_missing = |error: std::io::Error| error.kind() == std::io::ErrorKind::NotFound;
+    matches!(&settings.password, Password::File(file) if is_about(file) && !file.exists())
+        || is_about(backend.root()) && backend.read(Kind::Config, "").is_err_and(is_missing)
 }
 
 /// The second repository in `kbo status` and `kbo report`.
@@ -294,6 +281,108 @@ pub struct SecondStatus {
 }
 
 impl Backups {
+    /// Copies backups from the repository to the second one: the one that `backup` names as for [`Self::find`], or all that it
+    /// lacks. After a copy of all, it rotates the second repository. Only that takes the cluster's lock.
+    ///
+    /// # Errors
+    /// As for [`Cluster::copier`] and [`Copier::copy`]. In a copy of all, the failures of backups are in the report.
+    pub async fn copy_to_second(&self, backup: Option<&str>) -> Result<CopyReport, Error> {
+        let (cluster, mut report) = (&self.cluster, CopyReport::default());
+        let is_way_back = cluster.config().storage.is_on_second;
+        report.to = if is_way_back { "repository" } else { "second" };
+        let copier = cluster.unless_interrupted(cluster.copier()).await??;
+        let before = copier.copies().await?;
+        let rotates = backup.is_none() && !is_way_back;
+        // Afterwards the newest backup there is always recent, even if a clock has jumped.
+        let asks = rotates && !before.pending.is_empty();
+        let doubt = if asks { self.rotation_doubt().await } else { None };
+        if let Some(id) = self.id_of(backup).await?.filter(|id| !before.backups.contains(id))
+            && !self.copy_chunks(&copier, &id, &mut report).await?
+        {
+            let text = format!("backup {id} is not in the repository");
+            return Err(Error::usage(text).hint(format!("copy it there first: kbo copy {id} --to repository")));
+        }
+        let chosen = if backup.is_none() { &before.pending[..] } else { &[] };
+        // The newest first: it is the one that is missed most.
+        for id in chosen.iter().rev() {
+            if let Err(error) = self.copy_chunks(&copier, id, &mut report).await {
+                let outcome = error.outcome;
+                self.fail(id, error, &mut report);
+                // A damaged backup does not keep the others. Whatever else has failed would fail them, too.
+                if !(outcome == Outcome::Damaged || outcome == Outcome::Failed && before.damaged.contains(id)) {
+                    report.pending = before.pending;
+                    report.pending.retain(|id| !report.copied.contains(id));
+                    return Ok(report);
+                }
+            }
+        }
+        let after = copier.copies().await?;
+        copier.pin(&after).await?;
+        [report.source_requests, report.target_requests] = copier.requests();
+        report.pending = after.pending;
+        if rotates {
+            let mut listed = cluster.backups().await?;
+            listed
+                .retain(|it| is_of(it, cluster.name()) && it.place == Place::Store && !after.backups.contains(&it.id));
+            report.only_in_store = listed.into_iter().map(|backup| backup.id).collect();
+        }
+        // As after a backup: while nothing new arrives, nothing old is deleted.
+        if rotates && !report.copied.is_empty() {
+            let warnings = self.rotate_second(doubt, &mut report).await;
+            let warnings = warnings.unwrap_or_else(|error| vec![format!("it was not rotated: {error}")]);
+            let of_second = |text| format!("second repository: {text}; see `kbo --second rotate`");
+            report.warnings = warnings.into_iter().map(of_second).collect();
+        }
+        Ok(report)
+    }
+
+    /// Copies a backup. Returns false if the source has no such backup.
+    async fn copy_chunks(&self, copier: &Copier, id: &BackupId, report: &mut CopyReport) -> Result<bool, Error> {
+        let (_task, watch) = (self.task(&format!("copying {id}"), 0), self.watch.clone());
+        let progress = move |done| watch(BackupEvent::Bytes("chunks", done));
+        let added = copier.copy(id, progress).await?;
+        report.added_bytes += added.unwrap_or(0);
+        report.copied.extend(added.map(|_| id.clone()));
+        Ok(added.is_some())
+    }
+
+    /// Opens the second repository and plans its rotation; `None` if it is append-only.
+    async fn plan_second(&self) -> Result<Option<(Cluster, Rotation)>, Error> {
+        let config = self.cluster.config().clone().on_second().ok_or_else(Error::no_second)?;
+        if config.settings.append_only {
+            return Ok(None);
+        }
+        let second = self.cluster.open_stores(config).await?;
+        let plan = second.plan_rotation(&RotationRequest::default()).await?;
+        Ok(Some((second, plan)))
+    }
+
+    /// Why a rotation of the second repository would be withheld now. If it cannot be asked, the rotation itself says so.
+    async fn rotation_doubt(&self) -> Option<String> {
+        self.plan_second().await.ok()??.1.withheld
+    }
+
+    /// Rotates the second repository as `kbo --second rotate` does, unless there is a `doubt`. Returns warnings. The cluster's lock
+    /// is taken only if something has expired.
+    async fn rotate_second(&self, doubt: Option<String>, report: &mut CopyReport) -> Result<Vec<String>, Error> {
+        let withheld = |why| format!("nothing is removed: {why}");
+        if let Some(why) = doubt {
+            return Ok(vec![withheld(why)]);
+        }
+        let second = match self.plan_second().await? {
+            Some((second, plan)) if plan.decisions.iter().any(|decision| !decision.keep) => second,
+            _ => return Ok(vec![]),
+        };
+        let store = second.lock_store("rotate the second repository").await?;
+        let RotationReport { rotation, unpruned, .. } = retention::rotate(store, &RotationRequest::default()).await?;
+        let mut warnings: Vec<String> = rotation.alarms().collect();
+        warnings.extend(rotation.withheld.map(withheld));
+        let failure = |(id, why)| format!("cannot remove {id}: {why}");
+        warnings.extend(rotation.failed.into_iter().map(failure).chain(unpruned));
+        report.removed = rotation.removed;
+        Ok(warnings)
+    }
+
     /// Asks the second repository, if there is one. What is wrong with it is added to `warnings`.
     pub async fn second_status(&self, now: Timestamp, warnings: &mut Vec<String>) -> Option<SecondStatus> {
         let (cluster, second) = (&self.cluster, self.cluster.config().storage.second.as_ref()?);

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
-use kbo_archive::store::{ProcessStore, Served};
+use kbo_archive::store::{DirStore, ProcessStore, Served};
 use kbo_core::cancel::Urgency;
 use kbo_core::config::Storage;
 use kbo_core::config::repository::Repository;
@@ -19,6 +19,7 @@ use kbo_core::orchestrator::condition;
 use kbo_core::ports::control::Control;
 use kbo_core::ports::store::{BackupStore, BackupWriter, Listed, Pin, Place, Space, StoreError};
 use kbo_core::ports::stream::{ByteSource, StreamError};
+use kbo_core::ports::whole::{Depth, VerifyProgress, VerifyReport};
 use kbo_core::report::{Requests, chain};
 
 /// One of the stores.
@@ -44,6 +45,8 @@ impl Which {
 ///
 /// A backup that is in both stores is listed once. Each store has its own process, so that a disk that hangs affects only one of
 /// them.
+///
+/// This is the port that runs use. [`Backups`](super::Backups) has the operations of the command line, and records what they find.
 #[derive(Clone)]
 pub struct Stores {
     cold: ProcessStore,
@@ -57,8 +60,8 @@ struct Shared {
     sources: Mutex<HashMap<BackupId, Which>>,
     /// Whether backups were deleted from the repository since the last prune.
     has_removed: AtomicBool,
-    /// Whether nothing is removed from the repository.
-    append_only: bool,
+    /// The settings of the repository, if there is one.
+    settings: Option<Repository>,
     /// Whether the repository is the second one. The backups of the store are left out then.
     is_on_second: bool,
 }
@@ -66,6 +69,16 @@ struct Shared {
 /// Makes a store of a repository, for the process that works on it.
 pub fn repository(settings: Repository, cluster: ClusterName) -> Arc<dyn Served> {
     Arc::new(kbo_repository::Store::new(&settings, cluster))
+}
+
+/// Whether a backup's manifest names this cluster.
+pub(super) fn is_of(backup: &Listed, cluster: &ClusterName) -> bool {
+    backup.manifest.as_ref().is_ok_and(|its| its.cluster == *cluster)
+}
+
+/// Like [`is_of`], but a backup without a manifest may be any cluster's.
+pub(super) fn may_be_of(backup: &Listed, cluster: &ClusterName) -> bool {
+    backup.manifest.is_err() || is_of(backup, cluster)
 }
 
 impl Stores {
@@ -79,7 +92,7 @@ impl Stores {
                 cluster: cluster.clone(),
                 sources: Mutex::default(),
                 has_removed: AtomicBool::new(false),
-                append_only: repository.is_some_and(|repository| repository.append_only),
+                settings: repository.cloned(),
                 is_on_second: storage.is_on_second,
             }),
         }
@@ -120,6 +133,14 @@ impl Stores {
         self.found(id).await.map(|(which, _)| which)
     }
 
+    /// The store that [`Self::which`] has named, accessed by this process.
+    pub(super) fn local(&self, which: Which) -> Box<dyn BackupStore> {
+        match self.shared.settings.as_ref().filter(|_| which == Which::Repository) {
+            Some(settings) => Box::new(kbo_repository::Store::new(settings, self.shared.cluster.clone())),
+            None => Box::new(DirStore::new(self.cold.root())),
+        }
+    }
+
     /// Bytes that a backup has added to the repository, if it is there.
     pub(crate) async fn added(&self, id: &BackupId) -> Option<u64> {
         let listed = self.repository.as_ref()?.list().await.ok()?;
@@ -133,10 +154,8 @@ impl Stores {
 
     /// Finds this cluster's backup in a listing.
     pub(crate) fn ours<'a>(&self, listed: &'a [Listed], id: &BackupId) -> Option<&'a Listed> {
-        listed.iter().find(|backup| {
-            let manifest = backup.manifest.as_ref();
-            backup.id == *id && manifest.is_ok_and(|manifest| manifest.cluster == self.shared.cluster)
-        })
+        let cluster = &self.shared.cluster;
+        listed.iter().find(|its| its.id == *id && is_of(its, cluster))
     }
 
     /// Frees the space of deleted backups in the repository. Returns a warning if that fails. This may take long, so the
@@ -165,15 +184,9 @@ impl Stores {
         // Those who show the rehearsals say if they cannot be read.
         let runs = self.cold.last_runs(&self.shared.cluster, RunKind::Drill).await;
         let runs = runs.unwrap_or_default();
-        for backup in &mut listed {
-            let is_ours = backup
-                .manifest
-                .as_ref()
-                .is_ok_and(|its| its.cluster == self.shared.cluster);
-            if let Some((run, rehearsal)) = runs.rehearsal_of(&backup.id).filter(|_| is_ours)
-                && ["0.1.", "0.2."]
-                    .iter()
-                    .any(|old| rehearsal.kbo_version.starts_with(old))
+        for backup in listed.iter_mut().filter(|backup| is_of(backup, &self.shared.cluster)) {
+            if let Some((run, rehearsal)) = runs.rehearsal_of(&backup.id)
+                && matches!(rehearsal.kbo_version.get(..4), Some("0.1." | "0.2."))
                 && !rehearsal.has_passed()
             {
                 backup.health.take(&Verdict::of_rehearsal(rehearsal), run.ended);
@@ -249,6 +262,21 @@ impl Stores {
         Ok(better)
     }
 
+    /// Changes each copy of a backup. Returns whether `change` has returned true for any.
+    async fn change_copies<'a, F: Future<Output = Result<bool, StoreError>>>(
+        &'a self,
+        id: &BackupId,
+        change: impl Fn(&'a ProcessStore) -> F,
+    ) -> Result<bool, StoreError> {
+        let mut has_changed = None;
+        for (_, store) in self.all() {
+            if self.has(store, id).await {
+                has_changed = Some(change(store).await? || has_changed == Some(true));
+            }
+        }
+        has_changed.ok_or_else(|| StoreError::NoSuchBackup(id.clone()))
+    }
+
     async fn holder(&self, id: &BackupId) -> Result<&ProcessStore, StoreError> {
         let which = self.which(id).await?;
         self.get(which).ok_or_else(|| StoreError::NoSuchBackup(id.clone()))
@@ -301,6 +329,15 @@ impl BackupStore for Stores {
         self.holder(id).await?.open_for_node(id, archive).await
     }
 
+    async fn verify(&self, id: &BackupId, depth: Depth, progress: &VerifyProgress) -> Result<VerifyReport, StoreError> {
+        let (which, _) = self.found(id).await?;
+        match depth {
+            Depth::Bytes => self.holder(id).await?.verify(id, depth, progress).await,
+            // The process of a store only hands out bytes.
+            Depth::Records => self.local(which).verify(id, depth, progress).await,
+        }
+    }
+
     /// A verdict on the bytes is about the copy that was read, one on the content about all.
     async fn note(&self, id: &BackupId, verdict: &Verdict) -> Result<(), StoreError> {
         if !verdict.check.is_of_content() {
@@ -316,57 +353,35 @@ impl BackupStore for Stores {
     }
 
     fn part(&self, place: Place) -> Option<&dyn BackupStore> {
-        let which = if place == Place::Store {
-            Which::Store
-        } else {
-            Which::Repository
-        };
-        self.get(which).map(|store| store as &dyn BackupStore)
+        match place {
+            Place::Store => Some(&self.cold),
+            _ => Some(self.repository.as_ref()?),
+        }
     }
 
     async fn pin(&self, id: &BackupId, pin: &Pin) -> Result<bool, StoreError> {
-        let (mut is_there, mut is_new) = (false, false);
-        for (_, store) in self.all() {
-            if self.has(store, id).await {
-                is_there = true;
-                is_new |= store.pin(id, pin).await?;
-            }
-        }
-        is_there
-            .then_some(is_new)
-            .ok_or_else(|| StoreError::NoSuchBackup(id.clone()))
+        self.change_copies(id, |store| store.pin(id, pin)).await
     }
 
     async fn unpin(&self, id: &BackupId) -> Result<bool, StoreError> {
-        let (mut is_there, mut was_pinned) = (false, false);
-        for (_, store) in self.all() {
-            if self.has(store, id).await {
-                is_there = true;
-                was_pinned |= store.unpin(id).await?;
-            }
-        }
-        is_there
-            .then_some(was_pinned)
-            .ok_or_else(|| StoreError::NoSuchBackup(id.clone()))
+        self.change_copies(id, |store| store.unpin(id)).await
     }
 
     async fn remove(&self, id: &BackupId) -> Result<(), StoreError> {
-        let mut is_there = false;
+        let mut result = Err(StoreError::NoSuchBackup(id.clone()));
         // Only the store's copy is removed if the repository is append-only.
-        let removable = |(which, _): &(Which, _)| *which == Which::Store || !self.shared.append_only;
-        for (which, store) in self.all().filter(removable) {
-            if self.has(store, id).await {
+        let append_only = self.shared.settings.as_ref().is_some_and(|its| its.append_only);
+        for (which, store) in self.all() {
+            if (which == Which::Store || !append_only) && self.has(store, id).await {
                 store.remove(id).await?;
-                is_there = true;
+                result = Ok(());
                 if which == Which::Repository {
                     self.shared.has_removed.store(true, Ordering::Relaxed);
                 }
             }
         }
         self.sources().remove(id);
-        is_there
-            .then_some(())
-            .ok_or_else(|| StoreError::NoSuchBackup(id.clone()))
+        result
     }
 
     async fn sweep(&self) -> Result<Vec<BackupId>, StoreError> {

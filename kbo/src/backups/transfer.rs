@@ -1,0 +1,130 @@
+//! Exports a backup as one tar file, and imports it. Every byte is compared with the manifest on the way.
+
+use std::fs::File;
+use std::io::{Read, Write};
+use std::path::Path;
+use std::sync::Arc;
+
+use kbo_archive::store::{Transfer, export, export_to_file};
+use kbo_core::cancel::Urgency;
+use kbo_core::health::Verdict;
+use kbo_core::manifest::Manifest;
+use kbo_core::orchestrator::note;
+use kbo_core::ports::store::{Pin, StoreError};
+use kbo_core::ports::stream::StreamError;
+use kbo_core::ports::whole::MANIFEST;
+
+use super::{BackupEvent, Backups};
+use crate::error::OrUsage;
+use crate::{Backup, CopyProgress, Error, Which};
+
+/// Where an export goes, or where an import comes from.
+#[non_exhaustive]
+pub enum Endpoint<'a, S: ?Sized> {
+    /// A file on this machine.
+    File(&'a Path),
+    /// A writer or a reader, such as a pipe.
+    Stream(Box<S>),
+}
+
+impl Backups {
+    /// Exports a backup, and returns the manifest of the export.
+    ///
+    /// # Errors
+    /// Fails if the backup is damaged, if the export cannot be written, or if its file exists and `overwrite` is false.
+    pub async fn export(
+        &self,
+        backup: &Backup,
+        to: Endpoint<'_, dyn Write + Send>,
+        overwrite: bool,
+    ) -> Result<Manifest, Error> {
+        let (cluster, id) = (&self.cluster, &backup.id);
+        let which = cluster.stores().which(id).await?;
+        let store = cluster.stores().local(which);
+        let how = Transfer::new(cluster.cancel().clone(), self.archive_progress());
+        let (how, bytes) = match which {
+            Which::Store => (how, backup.stored_bytes),
+            // Its archives are compressed during the export, so their size is not known in advance.
+            Which::Repository => (how.compressed(cluster.compression()), 0),
+        };
+        let task = self.task(&format!("exporting {id}"), bytes);
+        let manifest = match to {
+            Endpoint::Stream(to) => self.unless_hurried(export(&*store, id, to, &how)).await,
+            Endpoint::File(to) => {
+                self.unless_hurried(export_to_file(&*store, id, to, overwrite, &how))
+                    .await
+            }
+        };
+        drop(task);
+        // Listings read the manifest themselves, and a sound one may be too large for an export.
+        let is_of_manifest =
+            matches!(&manifest, Err(StoreError::Format { path, .. }) if Path::new(path).ends_with(MANIFEST));
+        if let Some(verdict) = Verdict::of_reading("export", manifest.as_ref().err()).filter(|_| !is_of_manifest) {
+            note(&*store, id, &verdict).await;
+        }
+        manifest.map_err(|error| match error {
+            StoreError::Taken(file) => Error::usage(format!("{file} already exists")).hint("--force overwrites it"),
+            StoreError::Format { .. } => {
+                Error::from(error).hint(format!("nothing was exported; run `kbo verify {id}`"))
+            }
+            error => error.into(),
+        })
+    }
+
+    /// Imports a backup `to` a store, by default to the one for new backups. With a `pin` it is pinned from the moment at which
+    /// it is visible.
+    ///
+    /// # Errors
+    /// Fails if that store has a backup with this id, or if the export is not intact. Nothing is left in the store then.
+    pub async fn import(
+        &self,
+        from: Endpoint<'_, dyn Read + Send>,
+        to: Option<Which>,
+        pin: Option<&Pin>,
+    ) -> Result<Manifest, Error> {
+        let (cluster, store) = (&self.cluster, self.cluster.local_store());
+        let repository = cluster.config().storage.repository.as_ref();
+        let to = to.unwrap_or(repository.map_or(Which::Store, |_| Which::Repository));
+        // Without a recorded cluster id, the newest backup determines it. An imported backup must not do that.
+        if let Some(id) = cluster.identity(&cluster.backups().await?).await?.id
+            && store.control().adopted_id(cluster.name()).await?.is_none()
+        {
+            store.control().adopt(cluster.name(), &id).await?;
+        }
+        let (_task, from) = match from {
+            Endpoint::Stream(from) => (self.task("importing -", 0), from),
+            Endpoint::File(path) => {
+                let bytes = path.metadata().map_or(0, |file| file.len());
+                let task = self.task(&format!("importing {}", path.display()), bytes);
+                let file = File::open(path).or_usage(|| format!("cannot open {}", path.display()))?;
+                (task, Box::new(file) as _)
+            }
+        };
+        let how = Transfer::new(cluster.cancel().clone(), self.archive_progress());
+        let imported = match to {
+            Which::Store => self.unless_hurried(store.import(from, pin, &how)).await,
+            Which::Repository => self.unless_hurried(self.repository()?.import(from, pin, &how)).await,
+        };
+        let to = to.as_str();
+        imported.map_err(|error| match error {
+            StoreError::Taken(id) => Error::usage(format!("the {to} already has a backup {id}; nothing was changed")),
+            error => error.into(),
+        })
+    }
+
+    pub(super) fn archive_progress(&self) -> CopyProgress {
+        let watch = Arc::clone(&self.watch);
+        Arc::new(move |archive, done| watch(BackupEvent::Bytes(&archive.name, done)))
+    }
+
+    /// After the first Ctrl-C a transfer ends by itself and removes unfinished files. If it waits for a pipe without
+    /// data, the second one ends it.
+    async fn unless_hurried<T>(&self, work: impl Future<Output = Result<T, StoreError>>) -> Result<T, StoreError> {
+        let cancel = self.cluster.cancel();
+        let interrupted = || StoreError::from(StreamError::Interrupted);
+        tokio::select! {
+            done = work => done.map_err(|error| if cancel.is_asked() { interrupted() } else { error }),
+            () = cancel.reached(Urgency::Hurry) => Err(interrupted()),
+        }
+    }
+}
