@@ -1,4 +1,7 @@
 //! The second repository: which backups it lacks, and copying them there.
+//!
+//! `Config::on_second` exchanges the two repositories, so the copy back, the rotation and every other operation work on the
+//! second one unchanged.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
