@@ -92,6 +92,15 @@ impl Answer {
         self
     }
 
+    /// Adds the hooks that ran, if any did.
+    pub(crate) fn hooks(self, runs: &[kbo::hooks::HookRun]) -> Self {
+        if runs.is_empty() {
+            self
+        } else {
+            self.with("hooks", &runs)
+        }
+    }
+
     /// Sets the verdict: the result in one sentence.
     pub(crate) fn verdict(self, text: impl Into<String>) -> Self {
         self.toned_verdict(Tone::Plain, text)

@@ -5,18 +5,14 @@ mod apart;
 mod args;
 mod canvas;
 mod commands;
-mod hooks;
 mod interrupt;
 mod logging;
 mod menu;
-mod metrics;
 mod open;
 mod output;
 mod paint;
 mod passphrases;
 mod progress;
-mod schedule;
-mod scheduler;
 mod terminal;
 
 use kbo::files::{atomic, output as written};
@@ -84,26 +80,8 @@ fn main() -> ExitCode {
         .hint("give only one of them");
         return ExitCode::from(Answer::from(refused).print(cli.global.json));
     }
-    if let Command::Agent(args) = &cli.command {
-        return commands::agent::run(args);
-    }
-    if let Command::FreezeAgent = cli.command {
-        return commands::agent::freeze();
-    }
-    if let Command::StoreAgent = cli.command {
-        return commands::agent::store();
-    }
-    if let Command::LogAgent(args) = &cli.command {
-        return logging::file::serve(&args.file);
-    }
-    if let Command::Survey(args) = &cli.command {
-        return commands::agent::survey(&args.socket);
-    }
-    if let Command::DrillAgent = cli.command {
-        return commands::agent::serve("the rehearsal", kbo_transport::drill::serve());
-    }
-    if let Command::RelayAgent(args) = &cli.command {
-        return commands::agent::serve("the relay", kbo_transport::ssh::relay::serve(&args.socket));
+    if let Some(code) = commands::agent::run(&cli.command) {
+        return code;
     }
     apart::end_with_parent();
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
@@ -119,7 +97,7 @@ fn main() -> ExitCode {
         _ => runtime.block_on(commands::run(cli)),
     };
     canvas::clear();
-    runtime.block_on(kbo_transport::docker::helpers_gone());
+    runtime.block_on(commands::agent::helpers_gone());
     // An interrupted prompt leaves a thread that still reads the terminal. Do not wait for it.
     runtime.shutdown_background();
     logging::file::finish();

@@ -1,17 +1,11 @@
 //! Opens clusters for the command line: this program itself serves as agent, prompts for passphrases, and shows
 //! events.
 
-use std::io;
-use std::path::Path;
-use std::time::Duration;
+use std::sync::{Mutex, PoisonError};
 
 use kbo::{Cancel, Event, Kbo, Recovery};
-use kbo_archive::store::StoreProgram;
 use kbo_core::config::Config;
 use kbo_core::ports::monitor::Monitor;
-
-/// The program accesses the store through a child process.
-pub(crate) use kbo_archive::store::ProcessStore as Store;
 
 use crate::args::Global;
 use crate::progress::Progress;
@@ -20,11 +14,17 @@ use crate::{interrupt, output, passphrases};
 /// Sets up the library for commands.
 pub(crate) fn kbo(config: Config, global: &Global, progress: &Progress, cancel: Cancel) -> Kbo {
     let (progress, quiet) = (progress.clone(), global.quiet);
+    let query = Mutex::new(None);
     Kbo::new(config)
         .program_is_this()
         .passphrases(passphrases::asking(global.passphrases.as_deref()))
         .cancel(cancel)
-        .on_event(move |event| show(event, &progress, quiet))
+        .on_event(move |event| match event {
+            Event::Query(title) => {
+                *query.lock().unwrap_or_else(PoisonError::into_inner) = title.map(|title| progress.task(title, 0))
+            }
+            event => show(event, &progress, quiet),
+        })
 }
 
 fn show(event: Event, progress: &Progress, quiet: bool) {
@@ -45,6 +45,11 @@ fn show(event: Event, progress: &Progress, quiet: bool) {
             "the restore continues; nodes that are down stay down until `kbo recover` or `kbo start`",
         ),
         Event::Settled { node, left } => output::error_line(&format!("{node}: {left}")),
+        Event::Warning(text) => output::warnings(&[text]),
+        Event::AwaitingClients(limit) => output::error_line(&format!(
+            "the `before` hooks have run; waiting up to {} s for the topics' clients to leave",
+            limit.as_secs()
+        )),
         _ => {}
     }
 }
@@ -69,9 +74,4 @@ pub(crate) fn say(recovery: &Recovery) {
     for text in recovered.attention() {
         output::error_line(&format!("needs attention: {text}"));
     }
-}
-
-/// A store without a configuration, from its path and time limit. Nothing is started yet.
-pub(crate) fn store_at(root: &Path, patience: Duration, cancel: &Cancel) -> io::Result<Store> {
-    Ok(Store::new(root, StoreProgram::own()?, patience, cancel.clone()))
 }

@@ -129,6 +129,13 @@ pub(crate) fn error_line(text: &str) {
     let _ = above(|| writeln!(std::io::stderr().lock(), "{}", printable(text)));
 }
 
+/// Prints a line on stderr for each warning.
+pub(crate) fn warnings(warnings: &[String]) {
+    for warning in warnings {
+        error_line(&format!("warning: {warning}"));
+    }
+}
+
 /// Prints a line on stderr, each piece in its tone.
 pub(crate) fn error_spans(line: &[Span]) {
     let line = shown(line, &std::io::stderr());

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use kbo_core::config::Config;
-use kbo_core::container::{Body, Definition};
+use kbo_core::container::{Body, Captured, Definition, captured, compose_up};
 use kbo_core::ids::{ClusterId, NodeName};
+use kbo_core::manifest::Manifest;
 use kbo_core::orchestrator::Formatting;
 
 use crate::config::read;
@@ -31,7 +32,54 @@ pub fn bodies(config: &Config) -> Result<BTreeMap<NodeName, Body>, Error> {
         .collect()
 }
 
-/// The same without secrets, which is enough for a helper container in place of a missing one.
+/// The container definitions that a backup records for the `chosen` nodes, or for all if none is chosen. Secret values are not in the
+/// backup and come from kbo.toml.
+///
+/// # Errors
+/// Fails if kbo.toml lacks such a value.
+pub fn bodies_in_backup(
+    config: &Config,
+    manifest: &Manifest,
+    chosen: &[NodeName],
+) -> Result<BTreeMap<NodeName, Body>, Error> {
+    let id = &manifest.id;
+    let mut bodies = BTreeMap::new();
+    for record in manifest
+        .nodes
+        .iter()
+        .filter(|record| chosen.is_empty() || chosen.contains(&record.name))
+    {
+        let name = &record.name;
+        let known = known_variables(config, name)?;
+        let inspected = record
+            .container
+            .as_ref()
+            .and_then(|inspected| captured(inspected, &known));
+        let Some(Captured { body, lacking }) = inspected else {
+            tracing::warn!("backup {id} has no record of the container of {name}");
+            continue;
+        };
+        let (labels, lacking): (Vec<String>, Vec<String>) =
+            lacking.into_iter().partition(|what| what.starts_with("label "));
+        for label in labels {
+            tracing::warn!("{name}: {label} is left out because its secret value is not in the backup");
+        }
+        if !lacking.is_empty() {
+            let text = format!(
+                "{name}: backup {id} has the names but not the secret values of: {}",
+                lacking.join(", ")
+            );
+            let by_compose = compose_up(&body.0).map(|hint| hint + "; or ").unwrap_or_default();
+            let by_file = "put the variables into a file, one NAME=VALUE per line, and set it as `environment_file` of this node's container in kbo.toml; if the secret is in the command, define the container in kbo.toml";
+            return Err(Error::usage(text).hint(by_compose + by_file));
+        }
+        bodies.insert(name.clone(), body);
+    }
+    bodies.retain(|name, _| config.cluster.node(name).is_some());
+    Ok(bodies)
+}
+
+/// The definitions of kbo.toml without secrets, which is enough for a helper container in place of a missing one.
 pub(crate) fn planned(config: &Config) -> BTreeMap<NodeName, Body> {
     let definitions = config.containers.iter();
     definitions

@@ -52,6 +52,12 @@ pub enum Event {
     },
     /// Progress of a run, or of the checks before it.
     Run(MonitorEvent),
+    /// Something outside a run is wrong, and the work goes on.
+    Warning(String),
+    /// The `before` hooks of a restore of topics have run, and their clients have this long to leave.
+    AwaitingClients(Duration),
+    /// A query outside a run begins, with this title; `None` when it has ended.
+    Query(Option<String>),
 }
 
 /// Receives the events, often and from several threads.
@@ -63,5 +69,18 @@ pub(crate) struct Watched(pub(crate) Watch);
 impl Monitor for Watched {
     fn event(&self, event: MonitorEvent) {
         (self.0)(Event::Run(event));
+    }
+}
+
+/// Turns errors into warnings, for reports that go on without what cannot be read.
+pub(crate) trait OrWarn<T> {
+    /// `what` precedes the error's own text and its causes.
+    fn or_warn(self, warnings: &mut Vec<String>, what: &str) -> Option<T>;
+}
+
+impl<T, E: std::error::Error> OrWarn<T> for Result<T, E> {
+    fn or_warn(self, warnings: &mut Vec<String>, what: &str) -> Option<T> {
+        let warn = |error| warnings.push(format!("{what}: {}", kbo_core::report::chain(&error)));
+        self.map_err(warn).ok()
     }
 }

@@ -27,7 +27,7 @@ pub(crate) use drill::{DrillArgs, RelayAgentArgs};
 pub(crate) use generate::{CompletionsArgs, GenerateArgs, Generated};
 pub(crate) use previous::{PreviousAction, PreviousArgs, ReleaseArgs, ReplacedArgs};
 pub(crate) use repository::{CopyArgs, CopyTarget, KeyAction, RepositoryAction, RepositoryArgs, RepositoryCheckArgs};
-pub(crate) use schedule::{InstallArgs, Kind, RemoveArgs, ScheduleAction, ScheduleArgs, ScheduleRoot};
+pub(crate) use schedule::{InstallArgs, RemoveArgs, ScheduleAction, ScheduleArgs, ScheduleRoot, Scheduler};
 pub(crate) use setup::{ImportConfigArgs, InitArgs, SshSetupArgs, SurveyArgs};
 pub(crate) use store::{AdoptArgs, ExportArgs, ImportArgs, PinArgs, ReportArgs, RotateArgs, UnpinArgs, VerifyArgs};
 pub(crate) use time::Time;

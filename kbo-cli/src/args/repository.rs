@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use clap::{Args, Subcommand, ValueEnum};
 use kbo::Which;
-use kbo::kbo_repository::Part;
+use kbo::backups::Part;
 use kbo_core::ids::ScheduleName;
 
 #[derive(Debug, Args)]

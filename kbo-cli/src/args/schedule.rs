@@ -3,11 +3,8 @@
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
+use kbo::schedule::{Calendar, Cron, RunKind, Times, user_name};
 use kbo_core::ids::ScheduleName;
-use kbo_core::last_run::RunKind;
-
-use crate::schedule::{Calendar, Cron, Times};
-use crate::scheduler::Scheduler;
 
 #[derive(Debug, Args)]
 pub(crate) struct ScheduleArgs {
@@ -59,7 +56,7 @@ pub(crate) struct InstallArgs {
     #[arg(long)]
     pub(crate) name: Option<ScheduleName>,
     /// User to run as; that user's home directory and keys are used
-    #[arg(long, default_value = "root", value_parser = user)]
+    #[arg(long, default_value = "root", value_parser = user_name)]
     pub(crate) user: String,
     /// Scheduler to use [default: systemd if it is PID 1, else cron]
     #[arg(long, value_enum)]
@@ -116,11 +113,13 @@ pub(crate) enum Kind {
     Drill,
 }
 
-impl Kind {
-    /// Whether its runs make backups. No others connect to the nodes.
-    pub(crate) fn is_backup(self) -> bool {
-        RunKind::from(self).backup().is_some()
-    }
+/// What starts scheduled runs.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub(crate) enum Scheduler {
+    /// A service and a timer in /etc/systemd/system.
+    Systemd,
+    /// A file in /etc/cron.d.
+    Cron,
 }
 
 impl From<Kind> for RunKind {
@@ -133,14 +132,4 @@ impl From<Kind> for RunKind {
             Kind::Drill => RunKind::Drill,
         }
     }
-}
-
-/// Accepts user names as useradd creates them, since the name is written into a crontab or a unit file.
-fn user(text: &str) -> Result<String, String> {
-    let known = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_' || c == '-';
-    let begins = text.starts_with(|c: char| c.is_ascii_lowercase() || c == '_');
-    if begins && text.len() <= 32 && text.chars().all(known) {
-        return Ok(text.to_owned());
-    }
-    Err("a user name may contain only lowercase letters, digits, `_` and `-`".to_owned())
 }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use kbo::kbo_repository::Part;
+use kbo::backups::Part;
 use kbo_core::ids::ClusterId;
 
 use super::ScheduleRoot;

@@ -1,15 +1,32 @@
 //! `kbo agent` and the other processes that kbo starts by itself.
 
-use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use kbo_transport::agent::{AgentLimits, serve_stdio};
 
-use crate::args::AgentArgs;
+use crate::args::{AgentArgs, Command};
+
+/// Waits until the helper containers that this process has started are removed.
+pub(crate) use kbo_transport::docker::helpers_gone;
+
+/// Serves as one of these processes; `None` for any other command.
+pub(crate) fn run(command: &Command) -> Option<ExitCode> {
+    Some(match command {
+        Command::Agent(args) => node(args),
+        // Freezes a container for the agent that started this process.
+        Command::FreezeAgent => kbo_transport::local::serve_switch().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS),
+        Command::StoreAgent => store(),
+        Command::LogAgent(args) => crate::logging::file::serve(&args.file),
+        Command::Survey(args) => survey(&args.socket),
+        Command::DrillAgent => serve("the rehearsal", kbo_transport::drill::serve()),
+        Command::RelayAgent(args) => serve("the relay", kbo_transport::ssh::relay::serve(&args.socket)),
+        _ => return None,
+    })
+}
 
 /// Prints the Kafka containers of this machine's engine in one line.
-pub(crate) fn survey(socket: &str) -> ExitCode {
+fn survey(socket: &str) -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -19,14 +36,6 @@ pub(crate) fn survey(socket: &str) -> ExitCode {
     };
     crate::output::line(&runtime.block_on(kbo_transport::survey::answer(socket)));
     ExitCode::SUCCESS
-}
-
-/// Freezes a container for the agent that started this process.
-pub(crate) fn freeze() -> ExitCode {
-    match kbo_transport::local::serve_switch() {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(_) => ExitCode::FAILURE,
-    }
 }
 
 /// Two threads are enough for one client. If they cannot be started, that is reported.
@@ -41,7 +50,7 @@ fn runtime(whose: &str) -> Option<tokio::runtime::Runtime> {
 }
 
 /// Does work that reads standard input, and then ends at once: a thread may still be blocked there.
-pub(crate) fn serve(whose: &str, work: impl Future<Output = std::io::Result<()>>) -> ExitCode {
+fn serve(whose: &str, work: impl Future<Output = Result<(), impl ToString>>) -> ExitCode {
     let Some(runtime) = runtime(whose) else {
         return ExitCode::FAILURE;
     };
@@ -53,7 +62,7 @@ pub(crate) fn serve(whose: &str, work: impl Future<Output = std::io::Result<()>>
 }
 
 /// Serves the store's disk until the other end is gone, then ends at once.
-pub(crate) fn store() -> ExitCode {
+fn store() -> ExitCode {
     let Some(runtime) = runtime("the store's process") else {
         return ExitCode::FAILURE;
     };
@@ -65,13 +74,8 @@ pub(crate) fn store() -> ExitCode {
         .with_target(false)
         .without_time()
         .init();
-    let replace = |path: &Path, text: &str| {
-        // Another user reads the file, and a service's umask may deny access.
-        crate::atomic::make_folder(path.parent().unwrap_or(Path::new("/")), 0o755, None)?;
-        crate::atomic::replace(path, text, 0o644)
-    };
     let services = kbo_archive::store::Services {
-        replace,
+        replace: kbo::files::publish,
         repository: kbo::stores::repository,
     };
     let served = kbo_archive::standard_streams::open()
@@ -82,7 +86,7 @@ pub(crate) fn store() -> ExitCode {
 
 /// Serves the node until the client says goodbye. If the client vanishes, the agent first undoes what the client left
 /// unfinished.
-pub(crate) fn run(args: &AgentArgs) -> ExitCode {
+fn node(args: &AgentArgs) -> ExitCode {
     let level = tracing_subscriber::filter::LevelFilter::WARN;
     tracing_subscriber::fmt()
         .with_writer(std::io::stderr)
@@ -90,17 +94,9 @@ pub(crate) fn run(args: &AgentArgs) -> ExitCode {
         .with_ansi(false)
         .without_time()
         .init();
-    let Some(runtime) = runtime("the agent") else {
-        return ExitCode::FAILURE;
-    };
     let limits = AgentLimits {
         silence: Duration::from_secs(args.silence),
         ..AgentLimits::default()
     };
-    let result = runtime.block_on(serve_stdio(limits));
-    if let Err(error) = &result {
-        crate::output::error_line(&error.to_string());
-    }
-    // A thread may still be blocked reading standard input.
-    std::process::exit(i32::from(result.is_err()));
+    serve("the agent", serve_stdio(limits))
 }

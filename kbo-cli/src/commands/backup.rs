@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use kbo::Session;
-use kbo_core::manifest::BackupKind;
+use kbo::hooks::Job;
+use kbo_core::preflight::Severity;
 
-use super::attended::Attended;
-use super::{Context, Ended, conduct, kind_of, locking};
+use super::{Context, Ended, Outcome, conduct, hooks, kind_of, schedule};
+use crate::answer::Answer;
 use crate::args::BackupArgs;
 
 pub(super) async fn run(context: &Context, args: &BackupArgs) -> Ended {
@@ -15,17 +15,18 @@ pub(super) async fn run(context: &Context, args: &BackupArgs) -> Ended {
         // A dry run changes nothing and takes no lock, so it also works while a backup is running.
         return Ok(conduct::dry_run(context, &context.cluster.plan_backup(kind).await?));
     }
-    super::schedule::obstacles::warn(context, args.schedule.as_ref());
-    let attended = Attended::of_backup(context, args);
-    let how = match kind {
-        BackupKind::Config => locking("backup of configuration").beside_archives(),
-        BackupKind::Data | BackupKind::Cluster => locking("backup"),
-    };
-    let how = how.wait(Duration::from_secs(args.wait.into()));
-    // Hooks run before everything else, because locking creates a missing store and recovery starts nodes.
-    let ended = match attended.before().await {
-        Ok(()) => conduct::run(context, how, async |session: &Session| session.plan_backup(kind).await).await,
-        Err(error) => Err(error),
-    };
-    Ok(attended.end(context, ended).await)
+    schedule::warn(context, args.schedule.as_ref());
+    let mut job = Job::new(kind.into(), &context.file).schedule(args.schedule.clone());
+    job.wait = Duration::from_secs(args.wait.into());
+    let run = |session, plan| conduct::executed(context, session, plan);
+    let (ended, hooks) = context.cluster.back_up_with(job, run).await;
+    // cron mails all output of a job. A successful run is not worth a mail; anything else is, including a warning.
+    let is_well = ended.as_ref().is_ok_and(|report| {
+        let warned = report.findings.iter().any(|one| one.severity == Severity::Warning);
+        report.outcome == Outcome::Done && report.warnings.is_empty() && hooks.warnings.is_empty() && !warned
+    });
+    if is_well && args.schedule.is_some() && context.global.quiet && !context.global.json {
+        return Ok(Answer::silent(Outcome::Done));
+    }
+    Ok(hooks::answer(context, ended, hooks))
 }

@@ -6,7 +6,6 @@ use serde::Serialize;
 
 use super::Context;
 use crate::answer::Answer;
-use crate::hooks::HookRun;
 use crate::output;
 use crate::paint::Tone;
 
@@ -75,7 +74,7 @@ pub(super) async fn executed(context: &Context, session: Session, plan: Plan) ->
 }
 
 /// Prints the failures of a run. The verdict becomes the last line of the answer.
-pub(super) fn answer(context: &Context, report: &Report, hooks: &[HookRun]) -> Answer {
+pub(super) fn answer(context: &Context, report: &Report) -> Answer {
     for failure in &report.failures {
         output::error_line(&format!("failed: {failure}"));
     }
@@ -98,15 +97,11 @@ pub(super) fn answer(context: &Context, report: &Report, hooks: &[HookRun]) -> A
         }
     }
     tracing::info!(outcome = ?report.outcome, "{}", report.verdict);
-    let answer = Answer::new(report.outcome, report)
+    Answer::new(report.outcome, report)
         .lifted()
         .about(report.id.as_ref())
         .warnings(report.warnings.clone())
-        .toned_verdict(tone(report.outcome), verdict(report));
-    match hooks {
-        [] => answer,
-        hooks => answer.with("hooks", &hooks),
-    }
+        .toned_verdict(tone(report.outcome), kbo::hooks::verdict(report))
 }
 
 fn tone(outcome: Outcome) -> Tone {
@@ -117,20 +112,12 @@ fn tone(outcome: Outcome) -> Tone {
     }
 }
 
-/// The verdict. For a refusal it includes the reason.
-pub(super) fn verdict(report: &Report) -> String {
-    match refusal(&report.findings) {
-        Some(reason) if report.outcome == Outcome::Refused => format!("{}: {reason}", report.verdict),
-        _ => report.verdict.clone(),
+/// Asks for confirmation, and fails unless the answer is yes. `unasked` is the error without a terminal.
+pub(super) async fn confirm(context: &Context, question: String, unasked: Error) -> Result<(), Error> {
+    let asking = tokio::task::spawn_blocking(move || output::confirm(&question));
+    match context.cluster.unless_interrupted(asking).await?.unwrap_or(None) {
+        Some(true) => Ok(()),
+        Some(false) => Err(Error::new(Outcome::Refused, "not confirmed; nothing was touched")),
+        None => Err(unasked),
     }
-}
-
-/// The first reason for a refusal, and how many more there are.
-fn refusal(findings: &[Finding]) -> Option<String> {
-    let mut refusals = findings.iter().filter(|finding| finding.severity == Severity::Refusal);
-    let first = refusals.next()?;
-    Some(match refusals.count() {
-        0 => first.to_string(),
-        more => format!("{first}; and {more} more reasons above"),
-    })
 }

@@ -4,12 +4,12 @@ use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 
 use kbo::drill::{Drill, DrillEvent, Drilled, Engine};
+use kbo::hooks::{Job, RunKind};
 use kbo::{Wanted, ssh_config, ssh_settings};
 use kbo_core::config::{Access, Ssh, WantedSsh, clear_tcp};
 use kbo_core::inventory::Dataset;
 use kbo_core::ssh_config::HostText;
 
-use super::attended::Attended;
 use super::{Context, Ended, Error, Outcome, show};
 use crate::answer::Answer;
 use crate::args::DrillArgs;
@@ -18,26 +18,20 @@ use crate::{interrupt, output, passphrases};
 
 pub(super) async fn run(context: &Context, args: &DrillArgs) -> Ended {
     interrupt::note_no_undo();
-    super::schedule::obstacles::warn(context, args.schedule.as_ref());
-    let cancel = context.cluster.cancel().clone();
-    let schedule = args.schedule.clone();
-    let attended = Attended::drill(
-        context.config().into(),
-        &context.file,
-        &context.global,
-        cancel,
-        schedule,
-    );
+    super::schedule::warn(context, args.schedule.as_ref());
+    let job = Job::new(RunKind::Drill, &context.file).schedule(args.schedule.clone());
+    let hooks = context.cluster.hooks(job);
     let mut drilled = match rehearse(context, args).await {
         Ok(drilled) => drilled,
-        Err(error) => return Ok(attended.failed(error).await),
+        Err(error) => return Ok(super::hooks::failed(Some(hooks), error).await),
     };
     if !context.global.json {
         show(&drilled);
     }
-    let (id, outcome, verdict) = (drilled.id.clone(), drilled.outcome(), drilled.verdict());
-    let warnings = attended.rehearsed(id, drilled.rehearsal.clone(), outcome, verdict.clone());
-    drilled.warnings.extend(warnings.await);
+    let (outcome, verdict) = (drilled.outcome(), drilled.verdict());
+    let warnings = hooks.after_drill(&drilled).await.warnings;
+    output::warnings(&warnings);
+    drilled.warnings.extend(warnings);
     // cron sends mail about any output.
     let is_scheduled = args.schedule.is_some() && context.global.quiet && !context.global.json;
     if is_scheduled && outcome == Outcome::Done && drilled.warnings.is_empty() {

@@ -32,7 +32,7 @@ pub(super) async fn run(context: &Context, args: &FormatArgs) -> Ended {
         Ok(plan)
     };
     let report = conduct::run(context, locking("format"), plan).await?;
-    let answer = conduct::answer(context, &report, &[]);
+    let answer = conduct::answer(context, &report);
     if report.outcome == Outcome::Done && is_new && !context.global.quiet {
         output::error_line(&format!(
             "the new cluster id is {cluster_id}; add it to kbo.toml: id = \"{cluster_id}\" under [cluster]"

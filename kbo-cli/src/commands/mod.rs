@@ -8,7 +8,6 @@ mod by_server;
 mod cat;
 mod certs;
 mod check;
-mod clients;
 mod completions;
 mod conduct;
 mod copy;
@@ -17,7 +16,7 @@ mod diff;
 mod drill;
 mod format;
 mod generate;
-mod health;
+mod hooks;
 mod import_config;
 mod init;
 mod list;
@@ -27,7 +26,6 @@ mod power;
 mod previous;
 mod recover;
 mod reformats;
-mod rehearsed;
 mod release;
 mod replay;
 mod report;
@@ -41,20 +39,21 @@ mod ssh_setup;
 mod status;
 mod topics;
 mod transfer;
-mod unread;
 mod verify;
 
 use std::path::PathBuf;
 
+use kbo::backups as rehearsed;
 use kbo::discovery::{Located, is_note, locate};
+use kbo::hooks::RunHooks;
+use kbo::schedule::{Mode, Schedules, mount_failure};
 use kbo::{Accepts, Cancel, Cluster, Locking};
 use kbo_core::config::Config;
 use kbo_core::manifest::BackupKind;
-use kbo_core::plan::Mode;
 use kbo_core::text::quoted;
 
 use crate::answer::Answer;
-use crate::args::{Cli, Command, Global, Only};
+use crate::args::{Cli, Command, Global, Only, ScheduleRoot};
 use crate::paint::Tone;
 use crate::progress::Progress;
 use crate::{interrupt, logging, open, output, terminal};
@@ -74,6 +73,10 @@ pub(crate) struct Context {
 impl Context {
     pub(crate) fn config(&self) -> &Config {
         self.cluster.config()
+    }
+
+    fn schedules(&self, args: &ScheduleRoot) -> Schedules {
+        Schedules::of(&self.file).in_image(args.root.clone())
     }
 }
 
@@ -213,7 +216,7 @@ async fn on(cli: &Cli, needs: Needs, work: impl AsyncFnOnce(&Context) -> Ended) 
     }
     let failure = ended.as_ref().err().map(|error| error.outcome);
     if failure != Some(Outcome::Interrupted) {
-        health::publish(&context, &cli.command, failure == Some(Outcome::Damaged)).await;
+        hooks::write_metrics(&context, &cli.command, failure == Some(Outcome::Damaged)).await;
     }
     ended.map_err(|error| match &error.hint {
         Some(hint) if hint.contains("under [") && is_note(&context.file) => {
@@ -226,11 +229,16 @@ async fn on(cli: &Cli, needs: Needs, work: impl AsyncFnOnce(&Context) -> Ended) 
 
 /// Opens the cluster. If that fails for a backup, it counts as a failed run: hooks and metrics report it.
 async fn begin(cli: &Cli, needs: Needs) -> Result<Context, Box<Answer>> {
-    let failed = cli.global.after_failure_of.as_deref();
-    let unmounted = failed.map(schedule::obstacles::unmounted).transpose()?;
+    let unmounted = match cli.global.after_failure_of.as_deref().map(mount_failure) {
+        None => None,
+        Some(Ok(Some(error))) => Some(error),
+        // The service has reported its own failure.
+        Some(Ok(None)) => return Err(Box::new(Answer::silent(Outcome::Done))),
+        Some(Err(error)) => return Err(Box::new(error.into())),
+    };
     let located = match locate(&cli.global.choice()).await {
         Ok(located) => located,
-        Err(error) => return Err(Box::new(unread::report_failure(cli, error).await)),
+        Err(error) => return Err(Box::new(hooks::failed(hooks::without_config(cli), error).await)),
     };
     let refusal = unmounted.or(vet(cli, needs, &located).await);
     let Located { config, file, .. } = located.clone();
@@ -248,22 +256,10 @@ async fn begin(cli: &Cli, needs: Needs) -> Result<Context, Box<Answer>> {
         }
         Err(error) => error,
     };
-    Err(Box::new(match &cli.command {
-        Command::Backup(args) if !args.dry_run => {
-            let attended = attended::Attended::backup((&config).into(), &file, &cli.global, cancel, args);
-            attended.failed(error).await
-        }
-        Command::Copy(args) if args.is_recorded() => {
-            let attended = attended::Attended::copy((&config).into(), &file, &cli.global, cancel, args);
-            attended.failed(error).await
-        }
-        Command::Drill(args) => {
-            let attended =
-                attended::Attended::drill((&config).into(), &file, &cli.global, cancel, args.schedule.clone());
-            attended.failed(error).await
-        }
-        _ => error.into(),
-    }))
+    let is_recorded = !matches!(&cli.command, Command::Copy(args) if !args.is_recorded());
+    let job = hooks::job(&cli.command, &file).filter(|_| is_recorded);
+    let hooks = job.map(|job| RunHooks::without_cluster(job, &config, cancel));
+    Err(Box::new(hooks::failed(hooks, error).await))
 }
 
 /// Warns of a choice of cluster that may surprise. Returns why the command cannot work on it.
@@ -294,11 +290,7 @@ async fn prepare(cli: &Cli, needs: Needs, mut config: Config, file: PathBuf, can
     if let Command::Backup(args) = &cli.command {
         config.settings.allow_unclean = args.allow_unclean;
         config.settings.allow_degraded |= args.allow_degraded;
-        config.settings.mode = match (args.instant, args.cold) {
-            (true, _) => Mode::Instant,
-            (false, true) => Mode::Cold,
-            (false, false) => config.settings.mode,
-        };
+        config.settings.mode = mode_of(args.instant, args.cold).unwrap_or(config.settings.mode);
     }
     if let Some(nodes) = cli.command.parallel() {
         config.settings.overlap.nodes = nodes;
@@ -330,19 +322,11 @@ fn locking(purpose: impl Into<String>) -> Locking {
 
 /// Warns if other users can read the store. Returns the warning.
 async fn readers(context: &Context) -> Vec<String> {
-    // If the store does not answer, the command's other requests report it.
-    if !context.cluster.store().is_open_to_others().await.unwrap_or(false) {
-        return vec![];
-    }
-    let root = context.cluster.store().root().display().to_string();
-    let text = format!(
-        "other users can read the store {root}, which holds keys; the next backup restricts access, or do it now: chmod -R go= {}",
-        quoted(&root)
-    );
-    if !context.global.quiet {
+    let warning = context.cluster.store_exposure().await;
+    if let Some(text) = warning.as_ref().filter(|_| !context.global.quiet) {
         output::error_spans(&[(Tone::Warning, format!("warning: {text}"))]);
     }
-    vec![text]
+    Vec::from_iter(warning)
 }
 
 fn kind_of(only: Option<Only>) -> BackupKind {
@@ -351,4 +335,8 @@ fn kind_of(only: Option<Only>) -> BackupKind {
         Some(Only::Config) => BackupKind::Config,
         Some(Only::Data) => BackupKind::Data,
     }
+}
+
+fn mode_of(instant: bool, cold: bool) -> Option<Mode> {
+    instant.then_some(Mode::Instant).or(cold.then_some(Mode::Cold))
 }

@@ -66,5 +66,5 @@ pub(super) async fn conducted(
         plan(cluster).await
     };
     let report = conduct::run(context, locking(purpose), plan).await?;
-    Ok(conduct::answer(context, &report, &[]))
+    Ok(conduct::answer(context, &report))
 }

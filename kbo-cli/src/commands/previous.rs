@@ -47,18 +47,14 @@ async fn restore(context: &Context, args: &ReplacedArgs) -> Ended {
         Ok(plan)
     };
     let report = conduct::run(context, how, plan).await?;
-    Ok(conduct::answer(context, &report, &[]))
+    Ok(conduct::answer(context, &report))
 }
 
 /// Asks for confirmation. Fails unless the answer is yes.
 async fn agreed(context: &Context, question: String) -> Result<(), Error> {
-    let asking = tokio::task::spawn_blocking(move || output::confirm(&question));
-    match context.cluster.unless_interrupted(asking).await?.unwrap_or(None) {
-        Some(true) => Ok(()),
-        Some(false) => Err(Error::new(Outcome::Refused, "not confirmed; nothing was touched")),
-        None => Err(Error::new(Outcome::Usage, "there is no terminal to ask on")
-            .hint("--yes continues without asking; --dry-run shows what would be done")),
-    }
+    let unasked = Error::new(Outcome::Usage, "there is no terminal to ask on")
+        .hint("--yes continues without asking; --dry-run shows what would be done");
+    conduct::confirm(context, question, unasked).await
 }
 
 async fn discard(context: &Context, args: &ReplacedArgs) -> Ended {

@@ -1,11 +1,11 @@
 //! `kbo restore`
 
+use kbo::hooks::{Job, RunHooks, plan_after_hooks, plan_before_hooks};
 use kbo::{Accepts, Locking, Outcome, Plan, Restore, Session, Wanted};
 use kbo_core::inventory::Dataset;
 use kbo_core::plan::{PlannedTopics, Previous};
 
-use super::attended::Attended;
-use super::{Context, Ended, Error, clients, conduct};
+use super::{Context, Ended, Error, conduct, hooks, kind_of};
 use crate::args::{Only, RestoreArgs};
 use crate::output;
 
@@ -23,7 +23,9 @@ pub(super) async fn run(context: &Context, args: &RestoreArgs) -> Ended {
     };
     let backup = context.cluster.find(&args.backup, wanted).await?;
     let id = backup.id.clone();
-    let attended = Attended::of_restore(context, only, &backup);
+    let mut job = Job::new(only.map_or(backup.kind, |_| kind_of(only)).into(), &context.file);
+    job.restores = Some(id.clone());
+    let mut hooks = context.cluster.hooks(job);
     let mut restore = Restore::of(backup)
         .only(datasets)
         .other_cluster(args.other_cluster)
@@ -38,40 +40,47 @@ pub(super) async fn run(context: &Context, args: &RestoreArgs) -> Ended {
         restore = restore.topics(&args.topic).groups(args.groups);
     }
     if args.dry_run {
-        return Ok(conduct::dry_run(
-            context,
-            &clients::plan_before_hooks(&context.cluster, &restore).await?,
-        ));
+        let plan = plan_before_hooks(&context.cluster, &restore).await?;
+        return Ok(conduct::dry_run(context, &plan));
     }
     let accepts = if is_whole { Accepts::Unfinished } else { Accepts::Whole };
     let how = Locking::new(format!("restore {id}")).accepts(accepts);
-    let plan = async |session: &Session| planned(context, args, &attended, session, restore).await;
-    let ended = conduct::run(context, how, plan).await;
-    Ok(attended.end(context, ended).await)
+    let mut unanswered = false;
+    let plan = async |session: &Session| {
+        let mut plan = plan_before_hooks(session, &restore).await?;
+        if !args.yes && !plan.is_refused() {
+            unanswered = true;
+            plan = agreed(context, &restore, plan, || unanswered = false).await?;
+        }
+        run_hooks(context, args, &mut hooks, &restore, plan).await
+    };
+    match conduct::run(context, how, plan).await {
+        // A prompt that was not answered with yes is not reported as a failure.
+        Err(error) if unanswered => Ok(error.into()),
+        ended => {
+            let hooks = hooks.after_run(ended.as_ref()).await;
+            Ok(hooks::answer(context, ended, hooks))
+        }
+    }
 }
 
-/// Makes the plan, asks for confirmation, and runs the `before` hooks.
-async fn planned(
+/// Runs the `before` hooks. Returns the plan that holds afterwards, confirmed again if it has changed.
+async fn run_hooks(
     context: &Context,
     args: &RestoreArgs,
-    attended: &Attended,
-    session: &Session,
-    restore: Restore,
+    hooks: &mut RunHooks,
+    restore: &Restore,
+    mut plan: Plan,
 ) -> Result<Plan, Error> {
-    let mut plan = clients::plan_before_hooks(session, &restore).await?;
-    if !args.yes && !plan.is_refused() {
-        attended.asks();
-        plan = agreed(context, attended, session, restore.clone(), plan).await?;
-    }
     if !plan.is_refused() {
         // Hooks may print to the same terminal.
         context.progress.closes();
-        attended.before().await?;
-        if let Some(replanned) = clients::plan_after_hooks(session, &restore, &plan).await? {
+        hooks.before().await?;
+        if let Some(replanned) = plan_after_hooks(&context.cluster, restore, &plan).await? {
             let is_same = replanned.steps().phases == plan.steps().phases;
             plan = replanned;
             if !args.yes && !is_same && !plan.is_refused() {
-                plan = agreed(context, attended, session, restore, plan).await?;
+                plan = agreed(context, restore, plan, || ()).await?;
             }
         }
     }
@@ -82,13 +91,7 @@ async fn planned(
 }
 
 /// Asks for confirmation, and returns the confirmed plan in its current state.
-async fn agreed(
-    context: &Context,
-    attended: &Attended,
-    session: &Session,
-    restore: Restore,
-    mut plan: Plan,
-) -> Result<Plan, Error> {
+async fn agreed(context: &Context, restore: &Restore, mut plan: Plan, mut on_yes: impl FnMut()) -> Result<Plan, Error> {
     if context.global.json {
         return Err(Error::new(
             Outcome::Usage,
@@ -104,27 +107,19 @@ async fn agreed(
             "what is on the nodes"
         };
         let question = format!("Replace {what} with {}?", plan.replaces_by().unwrap_or_default());
-        let asking = tokio::task::spawn_blocking(move || output::confirm(&question));
-        match session.unless_interrupted(asking).await?.unwrap_or(None) {
-            Some(true) => attended.is_answered(),
-            Some(false) => return Err(Error::new(Outcome::Refused, "not confirmed; nothing was touched")),
-            None => {
-                return Err(Error::new(
-                    Outcome::Usage,
-                    "a restore replaces live data, and there is no terminal to ask on",
-                )
-                .hint("--yes restores without asking; --dry-run shows the plan"));
-            }
-        }
+        let why = "a restore replaces live data, and there is no terminal to ask on";
+        let unasked = Error::new(Outcome::Usage, why).hint("--yes restores without asking; --dry-run shows the plan");
+        conduct::confirm(context, question, unasked).await?;
+        on_yes();
         // The answer may have taken hours, so the containers and the topics are checked again.
-        let moved = session.moved(&plan).await?;
+        let moved = context.cluster.moved(&plan).await?;
         if moved.is_empty() && topics(&plan).is_none() {
             return Ok(plan);
         }
         for finding in &moved {
             output::error_line(&format!("making a new plan: {}", finding.message));
         }
-        let replanned = clients::plan_before_hooks(session, &restore).await?;
+        let replanned = plan_before_hooks(&context.cluster, restore).await?;
         let is_same = replanned.steps().phases == plan.steps().phases && topics(&replanned) == topics(&plan);
         plan = replanned;
         if is_same || plan.is_refused() {

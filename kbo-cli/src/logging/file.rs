@@ -4,9 +4,7 @@
 //! Further lines are dropped and counted.
 
 use std::collections::VecDeque;
-use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, ChildStdin, Command, ExitCode, Stdio};
@@ -177,7 +175,7 @@ impl Inner {
 /// The main function of `kbo log-agent`: appends stdin to the file until it ends.
 pub(crate) fn serve(path: &Path) -> ExitCode {
     let (mut input, mut output) = (io::stdin().lock(), io::stdout().lock());
-    let opened = open(path);
+    let opened = kbo::files::open_log(path);
     let told = match &opened {
         Ok(_) => output.write_all(OPEN),
         Err(error) => writeln!(output, "{error}"),
@@ -213,13 +211,6 @@ fn append(input: &mut impl Read, file: &mut impl Write) -> ExitCode {
         0 => ExitCode::SUCCESS,
         _ => ExitCode::FAILURE,
     }
-}
-
-fn open(path: &Path) -> io::Result<File> {
-    if let Some(folder) = path.parent().filter(|folder| !folder.as_os_str().is_empty()) {
-        crate::atomic::make_folder(folder, 0o700, None)?;
-    }
-    kbo_archive::regular::open_as(path, OpenOptions::new().create(true).append(true).mode(0o600))
 }
 
 #[cfg(test)]

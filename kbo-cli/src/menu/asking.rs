@@ -1,8 +1,8 @@
 //! Asks the questions of a menu entry, one by one. Esc returns to the previous question.
 
 use jiff::Timestamp;
+use kbo::status::Listed;
 use kbo_core::inventory::Dataset;
-use kbo_core::ports::store::Listed;
 
 use super::entries::{Ask, Entry, Text, Which};
 use super::header::{Overview, StoreOverview};

@@ -91,7 +91,7 @@ fn backups(seen: &Overview, now: Timestamp, columns: usize) -> Table {
         (StoreOverview::Listed(listed), Some(cluster)) => rows::of_cluster(listed, cluster),
         _ => vec![],
     };
-    let row = |backup: &&kbo_core::ports::store::Listed| -> Vec<Span> {
+    let row = |backup: &&kbo::status::Listed| -> Vec<Span> {
         let cells = rows::row(backup, now).into_iter().enumerate();
         let tone = |column, cell: &str| match column {
             rows::STATE => state_tone(cell),

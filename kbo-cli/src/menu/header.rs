@@ -4,12 +4,10 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use jiff::Timestamp;
+use kbo::status::{ContainerState, Listed, LockOwner, condition};
 use kbo_core::ids::ClusterId;
 use kbo_core::last_run::RunRecord;
 use kbo_core::manifest::Manifest;
-use kbo_core::orchestrator::condition;
-use kbo_core::ports::node::ContainerState;
-use kbo_core::ports::store::{Listed, LockOwner};
 use kbo_core::retention::Condition;
 use kbo_core::text::{ago, human, one_line};
 
@@ -29,6 +27,8 @@ pub(super) struct Overview {
     pub(super) configuration: Configuration,
     /// The nodes, in start order.
     pub(super) nodes: Vec<NodeRow>,
+    /// Whether a node reports that the passphrase does not open its key.
+    pub(super) has_wrong_passphrase: bool,
     /// The contents of the store.
     pub(super) store: StoreOverview,
     /// The cluster id that the store uses, if known.

@@ -5,23 +5,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use kbo::discovery::{Choice, Located, locate};
-use kbo::{Cancel, Kbo, Passphrases, Stores, config};
-use kbo_core::belonging::{Identity, identity};
+use kbo::schedule::Schedules;
+use kbo::status::Cause;
+use kbo::{Kbo, Passphrases, config};
 use kbo_core::config::Config;
-use kbo_core::ids::{ClusterId, ClusterName};
-use kbo_core::last_run::RunRecord;
-use kbo_core::manifest::BackupKind;
-use kbo_core::ports::control::Control;
-use kbo_core::ports::journal::Journal;
-use kbo_core::ports::store::{BackupStore, Listed, LockOwner, StoreError};
-use kbo_core::report::chain;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::header::{Configuration, NextBackup, NodeOverview, NodeRow, Overview, StoreOverview};
-use crate::open;
-use crate::scheduler::{self, Place};
 
 /// Time limit for the answer of a node or the store.
 const LIMIT: Duration = Duration::from_secs(8);
@@ -79,8 +71,7 @@ impl Look {
 
     /// Whether a node reports that the passphrase does not open its key.
     pub(super) fn has_wrong_passphrase(&self) -> bool {
-        let is_wrong = |node: &NodeRow| matches!(&node.seen, NodeOverview::Unreachable(why) if why.contains("passphrase does not decrypt"));
-        self.lock().nodes.iter().any(is_wrong)
+        self.lock().has_wrong_passphrase
     }
 
     /// Stops the queries; what is known is kept.
@@ -113,17 +104,19 @@ impl Look {
             }
         };
         for (number, node) in config.cluster.start_order().iter().enumerate() {
-            let Some(transport) = cluster.nodes().get(&node.name).cloned() else {
-                continue;
-            };
-            let seen = Arc::clone(&self.seen);
+            let (cluster, name, seen) = (cluster.clone(), node.name.clone(), Arc::clone(&self.seen));
             self.tasks.push(runtime.spawn(async move {
-                let answer = match timeout(LIMIT, transport.state()).await {
-                    Ok(Ok(state)) => NodeOverview::State(state),
-                    Ok(Err(error)) => NodeOverview::Unreachable(error.message),
+                let answer = timeout(LIMIT, cluster.node_state(&name)).await;
+                let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
+                let answer = match answer {
+                    Ok(None) => return,
+                    Ok(Some(Ok(state))) => NodeOverview::State(state),
+                    Ok(Some(Err(error))) => {
+                        seen.has_wrong_passphrase |= error.cause == Some(Cause::WrongPassphrase);
+                        NodeOverview::Unreachable(error.message)
+                    }
                     Err(_) => NodeOverview::Unreachable(format!("no answer within {} s", LIMIT.as_secs())),
                 };
-                let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
                 if let Some(node) = seen.nodes.get_mut(number) {
                     node.seen = answer;
                 }
@@ -132,94 +125,37 @@ impl Look {
     }
 
     fn look_at_schedules(&mut self, runtime: &Handle, config: &Config) {
-        let cluster = config.cluster_name.clone();
-        let seen = Arc::clone(&self.seen);
+        let Configuration::Loaded { file, .. } = self.seen().configuration else {
+            return;
+        };
+        let (cluster, seen) = (config.cluster_name.clone(), Arc::clone(&self.seen));
         // Calling systemd takes a moment.
         self.tasks.push(runtime.spawn_blocking(move || {
-            let (mut installed, _) = Place::of_environment().installed(&cluster);
-            installed.retain(|found| found.schedule.kind.backup().is_some());
-            let now = kbo_core::ports::clock::now();
-            let next = installed
-                .iter()
-                .filter_map(|found| scheduler::next(&found.schedule.when, now))
-                .min();
-            let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
-            seen.next = match (installed.is_empty(), next) {
-                (true, _) => NextBackup::NoSchedule,
-                (false, Some(at)) => NextBackup::At(at),
-                (false, None) => NextBackup::Unknown,
+            let times = Schedules::of(file).next_backups(&cluster);
+            seen.lock().unwrap_or_else(PoisonError::into_inner).next = match times.iter().flatten().min() {
+                Some(at) => NextBackup::At(*at),
+                None if times.is_empty() => NextBackup::NoSchedule,
+                None => NextBackup::Unknown,
             };
         }));
     }
 
     fn read_store(&mut self, runtime: &Handle, config: &Config) {
-        // A separate process accesses the disk, which may hang, while the menu holds the terminal.
-        let patience = config.settings.store_timeout;
-        let store = open::store_at(&config.storage.cold, patience, &Cancel::default());
-        let cluster = config.cluster_name.clone();
-        let storage = config.storage.clone();
-        let configured = config.cluster_id.clone();
+        // It is opened apart from the nodes, whose keys may be locked.
+        let kbo = Kbo::new(config.clone()).program_is_this().store_alone();
         let seen = Arc::clone(&self.seen);
         self.tasks.push(runtime.spawn(async move {
-            let read = async {
-                let store = store.map_err(|error| error.to_string())?;
-                let stores = Stores::new(store.clone(), &storage, &cluster);
-                let read = read(&store, &stores, &cluster, configured.as_ref()).await;
-                read.map_err(|error| chain(&error))
-            };
-            let read = timeout(LIMIT, read).await;
+            let read = timeout(LIMIT, async { kbo.open().await?.store_status().await }).await;
             let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
-            match read {
+            seen.store = match read {
                 Ok(Ok(read)) => {
-                    seen.cluster_id = read.identity.id;
-                    seen.store = StoreOverview::Listed(read.listed);
-                    seen.running = read.running;
-                    seen.died = read.died;
-                    seen.runs = read.runs;
+                    (seen.cluster_id, seen.runs) = (read.cluster_id, read.runs);
+                    (seen.running, seen.died) = (read.running, read.died);
+                    StoreOverview::Listed(read.backups)
                 }
-                Ok(Err(why)) => seen.store = StoreOverview::Unknown(why),
-                Err(_) => seen.store = StoreOverview::Unknown(format!("no answer within {} s", LIMIT.as_secs())),
-            }
+                Ok(Err(error)) => StoreOverview::Unknown(error.message),
+                Err(_) => StoreOverview::Unknown(format!("no answer within {} s", LIMIT.as_secs())),
+            };
         }));
     }
-}
-
-/// What was read from the store.
-struct Read {
-    listed: Vec<Listed>,
-    identity: Identity,
-    running: Option<LockOwner>,
-    died: bool,
-    /// The last run of each kind of backup.
-    runs: Vec<RunRecord>,
-}
-
-async fn read(
-    store: &impl Control,
-    stores: &Stores,
-    cluster: &ClusterName,
-    configured: Option<&ClusterId>,
-) -> Result<Read, StoreError> {
-    let listed = stores.list().await?;
-    let identity = identity(store, cluster, configured, &listed).await?;
-    let is_dead = |open: Vec<Box<dyn Journal>>| open.iter().any(|journal| !journal.is_alive());
-    let mut died = is_dead(store.open_journals(cluster).await?);
-    let running = store.holder(cluster).await?;
-    if died && running.is_none() {
-        // A run closes its journal before it releases the lock, so it may have ended between the two queries.
-        died = is_dead(store.open_journals(cluster).await?);
-    }
-    let mut runs = vec![];
-    for kind in BackupKind::ALL {
-        // An unreadable record must not hide everything else.
-        let known = store.last_runs(cluster, kind.into()).await.unwrap_or_default();
-        runs.extend(known.last);
-    }
-    Ok(Read {
-        listed,
-        identity,
-        running,
-        died,
-        runs,
-    })
 }

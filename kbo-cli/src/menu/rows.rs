@@ -1,9 +1,8 @@
 //! Formats backups as table rows.
 
 use jiff::Timestamp;
+use kbo::status::{Listed, condition};
 use kbo_core::manifest::Manifest;
-use kbo_core::orchestrator::condition;
-use kbo_core::ports::store::Listed;
 use kbo_core::text::{ago, clip, human, one_line};
 
 /// Column headings for [`row`].
