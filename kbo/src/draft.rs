@@ -169,6 +169,11 @@ pub struct Draft {
     pub nodes: Vec<DraftNode>,
 }
 
+/// Sorts nodes into start order: controllers, combined nodes, brokers.
+pub(crate) fn start_rank(role: Role) -> impl Ord {
+    (role.is_broker(), !role.is_controller())
+}
+
 /// A text as a TOML string.
 pub fn quoted(text: &str) -> String {
     let mut quoted = String::with_capacity(text.len() + 2);

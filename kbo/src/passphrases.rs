@@ -75,10 +75,7 @@ impl Passphrases {
             return Ok(known.clone());
         }
         let secret = match (file, &self.ask) {
-            (Some(file), _) => {
-                let read = read_passphrase(file);
-                Some(read.map_err(|error| Error::usage(error.message).maybe_hint(error.hint))?)
-            }
+            (Some(file), _) => Some(read_secret(file)?),
             // If nobody answers, the later error of the key itself says what is missing.
             (None, Some(ask)) if key_is_encrypted(key) && !agent_has(key) => ask(key)?,
             (None, _) => None,
@@ -86,4 +83,9 @@ impl Passphrases {
         self.known.insert(key.to_owned(), secret.clone());
         Ok(secret)
     }
+}
+
+/// The first line of a file that only its owner may read.
+pub(crate) fn read_secret(file: &Path) -> Result<Secret, Error> {
+    read_passphrase(file).map_err(|error| Error::usage(error.message).maybe_hint(error.hint))
 }

@@ -24,7 +24,7 @@ use crate::config::read;
 use crate::error::{Error, OrUsage};
 use crate::passphrases::Passphrases;
 use crate::program::Program;
-use crate::user;
+use crate::{Outcome, user};
 
 /// Which nodes are reached.
 #[derive(Clone)]
@@ -201,4 +201,10 @@ fn kafka_access(config: &Config) -> Result<KafkaAccess, Error> {
         sasl,
         client_properties: kafka.client_properties.clone(),
     })
+}
+
+/// Does work that blocks on a thread of its own.
+pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.map_err(|error| Error::new(Outcome::Failed, format!("a thread died: {error}")))
 }

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use kbo::certs::{Deploy, Make, RestartKind};
 use kbo::onto::{Onto, OntoPlan};
 use kbo::{Cluster, Report, Wanted};
 use kbo_core::hold::Hold;
@@ -10,7 +11,7 @@ use serde_json::json;
 
 use super::{Context, Ended, Error, Outcome, certs};
 use crate::answer::Answer;
-use crate::args::{CertsAction, CertsDeployArgs, CertsMakeArgs, Global, RestartAfter, RestoreArgs};
+use crate::args::RestoreArgs;
 use crate::paint::Tone;
 use crate::{open, output};
 
@@ -32,10 +33,10 @@ pub(super) async fn run(context: &Context, args: &RestoreArgs, file: &Path) -> E
     let id = backup.id.clone();
     if has_certificates {
         // A set that cannot be used is refused before anything is created.
-        let copy = of_copy(context, file, kbo.clone().store_alone().open().await?);
+        let copy = kbo.clone().store_alone().open().await?;
         let of_file =
             |error: Error| Error::new(error.outcome, format!("{}: {error}", file.display())).maybe_hint(error.hint);
-        certs::try_out(&copy).await.map_err(of_file)?;
+        copy.try_certs().await.map_err(of_file)?;
     }
     let plan = context.cluster.plan_onto(backup, &onto, kbo).await?;
     if args.dry_run {
@@ -51,7 +52,10 @@ pub(super) async fn run(context: &Context, args: &RestoreArgs, file: &Path) -> E
     let making = async {
         let restored = plan.restore().await?;
         if has_certificates {
-            certificates(&of_copy(context, file, restored.cluster().clone())).await?;
+            certificates(context, restored.cluster()).await.map_err(|error| {
+                let text = format!("the copy is restored, but was not started without its certificates: {error}");
+                Error::new(Outcome::Failed, text).maybe_hint(error.hint)
+            })?;
         }
         restored.start().await
     };
@@ -98,44 +102,16 @@ async fn agreed(context: &Context, args: &RestoreArgs, plan: &OntoPlan) -> Resul
     }
 }
 
-/// The context of `kbo certs` for the copy.
-fn of_copy(context: &Context, file: &Path, copy: Cluster) -> Context {
-    Context {
-        cluster: copy,
-        file: file.to_owned(),
-        // Then it prints nothing but its findings.
-        global: Global {
-            json: true,
-            ..context.global.clone()
-        },
-        progress: context.progress.clone(),
-    }
-}
-
-/// Runs `kbo certs make` and `kbo certs deploy`.
-async fn certificates(copy: &Context) -> Result<(), Error> {
-    let make = CertsMakeArgs {
-        force: false,
-        dry_run: false,
-        output: None,
-        offline: false,
-    };
-    let deploy = CertsDeployArgs {
-        nodes: vec![],
-        restart: Some(RestartAfter::None),
-        force: false,
-        rollback: false,
-        dry_run: false,
-    };
-    copy.progress.closes();
-    for action in [CertsAction::Make(make), CertsAction::Deploy(deploy)] {
-        certs::run(copy, &action)
-            .await
-            .and_then(Answer::done)
-            .map_err(|error| {
-                let text = format!("the copy is restored, but was not started without its certificates: {error}");
-                Error::new(Outcome::Failed, text).maybe_hint(error.hint)
-            })?;
+/// Makes and deploys the copy's stores. It prints nothing but findings and failures.
+async fn certificates(context: &Context, copy: &Cluster) -> Result<(), Error> {
+    context.progress.closes();
+    copy.make_certs(&Make::default(), certs::watch(context)).await?;
+    let mut deploy = Deploy::default();
+    deploy.restart = Some(RestartKind::None);
+    let report = copy.deploy_certs(&deploy, certs::watch(context)).await?;
+    certs::show_problems(&report);
+    if !report.outcome.is_done() {
+        return Err(Error::new(report.outcome, report.verdict));
     }
     Ok(())
 }

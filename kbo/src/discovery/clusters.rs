@@ -10,7 +10,7 @@ use crate::{Error, Outcome};
 
 /// The nodes of one cluster. `members` holds the index of the survey and the index of the node in it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Cluster {
+pub(crate) struct Cluster {
     id: Option<String>,
     projects: BTreeSet<String>,
     containers: Vec<String>,
@@ -43,7 +43,7 @@ impl Cluster {
     }
 
     /// The compose project of its nodes, if there is exactly one.
-    pub fn project(&self) -> Option<&str> {
+    pub(crate) fn project(&self) -> Option<&str> {
         self.projects
             .first()
             .filter(|_| self.projects.len() == 1)
@@ -74,7 +74,7 @@ impl Cluster {
 }
 
 /// Groups the nodes by cluster id, and by compose project if several projects share an id.
-pub fn clusters(surveys: &[&Survey]) -> Vec<Cluster> {
+pub(crate) fn clusters(surveys: &[&Survey]) -> Vec<Cluster> {
     let mut parts: BTreeMap<(Option<&str>, Option<&str>), Cluster> = BTreeMap::new();
     for (place, survey) in surveys.iter().enumerate() {
         for (at, node) in survey.nodes.iter().enumerate() {
@@ -150,7 +150,7 @@ fn alone(node: &Surveyed, member: (usize, usize)) -> Cluster {
 ///
 /// # Errors
 /// Fails if several match, or if none has the given name.
-pub fn choose<'a>(clusters: &'a [Cluster], named: Option<&str>) -> Result<Option<&'a Cluster>, Error> {
+pub(crate) fn choose<'a>(clusters: &'a [Cluster], named: Option<&str>) -> Result<Option<&'a Cluster>, Error> {
     let meant: Vec<&Cluster> = match named {
         Some(name) => clusters.iter().filter(|cluster| cluster.is_called(name)).collect(),
         None => clusters.iter().collect(),
@@ -199,7 +199,7 @@ pub fn choose<'a>(clusters: &'a [Cluster], named: Option<&str>) -> Result<Option
 }
 
 /// A prompt that lists the clusters. The answer may be a number, an id or a project.
-pub fn question(clusters: &[Cluster]) -> String {
+pub(crate) fn question(clusters: &[Cluster]) -> String {
     let lines = clusters.iter().enumerate();
     let lines: String = lines
         .map(|(at, cluster)| format!("{:>3}  {}\n", at + 1, cluster.shown()))
@@ -211,7 +211,7 @@ pub fn question(clusters: &[Cluster]) -> String {
 ///
 /// # Errors
 /// As for [`choose`].
-pub fn answered<'a>(clusters: &'a [Cluster], answer: &str) -> Result<Option<&'a Cluster>, Error> {
+pub(crate) fn answered<'a>(clusters: &'a [Cluster], answer: &str) -> Result<Option<&'a Cluster>, Error> {
     let number = answer.parse::<usize>().ok().and_then(|number| number.checked_sub(1));
     match number.and_then(|at| clusters.get(at)) {
         Some(cluster) => Ok(Some(cluster)),
@@ -220,7 +220,7 @@ pub fn answered<'a>(clusters: &'a [Cluster], answer: &str) -> Result<Option<&'a 
 }
 
 /// Removes the nodes of other clusters from the surveys and notes the reason.
-pub fn keep(cluster: &Cluster, surveys: &mut [(Site, Survey)]) {
+pub(crate) fn keep(cluster: &Cluster, surveys: &mut [(Site, Survey)]) {
     for (place, (_, survey)) in surveys.iter_mut().enumerate() {
         let (kept, others): (Vec<_>, Vec<_>) = std::mem::take(&mut survey.nodes)
             .into_iter()

@@ -3,12 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use kbo_core::ids::{ClusterName, NodeName};
-use kbo_core::inventory::Role;
 use kbo_transport::survey::{Survey, Surveyed};
 use serde::Serialize;
 
 use super::LOCAL_ENGINE;
-use crate::draft::{Commented, Draft, DraftAccess, DraftNode, Line, one_or_many, quoted};
+use crate::draft::{Commented, Draft, DraftAccess, DraftNode, Line, one_or_many, quoted, start_rank};
 use crate::{Error, Outcome};
 
 /// Where a survey was made.
@@ -81,11 +80,13 @@ impl Drafting {
             ),
         );
         }
-        let id = if self.leaves_id_open {
-            None
-        } else {
-            cluster_id(&found, &mut warnings)
-        };
+        // All nodes belong to one cluster.
+        let mut id = found.iter().find_map(|(_, found)| found.node.cluster_id.clone());
+        if self.leaves_id_open {
+            id = None;
+        } else if id.is_none() {
+            warnings.push("no node reports a cluster.id, so none is written".to_owned());
+        }
         let docker = surveys
             .iter()
             .find_map(|(site, _)| matches!(site, Site::Engine(_)).then(|| site.shown()));
@@ -139,7 +140,7 @@ impl Drafting {
 }
 
 /// An absolute path, so that it is valid wherever kbo is started.
-fn absolute(file: &Path) -> String {
+pub(crate) fn absolute(file: &Path) -> String {
     std::path::absolute(file)
         .unwrap_or_else(|_| file.to_owned())
         .display()
@@ -156,11 +157,7 @@ fn found<'a>(
         all.extend(survey.nodes.iter().map(|node| (place, node.clone())));
     }
     all.sort_by_key(|(_, node)| {
-        let role = match node.role {
-            Role::Controller => 0,
-            Role::Combined => 1,
-            Role::Broker => 2,
-        };
+        let role = start_rank(node.role);
         (role, node.node_id.unwrap_or(i32::MAX), node.container.clone())
     });
     let mut taken: Vec<(i32, String)> = vec![];
@@ -182,23 +179,17 @@ fn found<'a>(
         taken.push((id, shown));
     }
     let is_shared = |name: &str| all.iter().filter(|(_, node)| node.container == name).count() > 1;
-    let named = all.iter().enumerate().map(|(at, (place, node))| {
-        let name = match is_shared(&node.container) {
-            false => node.container.clone(),
-            true => {
-                let number = node.node_id.map_or_else(|| format!("x{at}"), |id| id.to_string());
-                format!("kafka-{}-{number}", node.role)
-            }
-        };
-        (*place, name, node.clone())
-    });
-    let found = named.map(|(place, name, node)| {
+    let mut found = vec![];
+    for (at, (place, node)) in all.iter().cloned().enumerate() {
+        let (host, mut name) = (place.shown(), node.container.clone());
+        if is_shared(&name) {
+            let number = node.node_id.map_or_else(|| format!("x{at}"), |id| id.to_string());
+            name = format!("kafka-{}-{number}", node.role);
+        }
         name.parse::<NodeName>()
             .map_err(|error| Error::new(Outcome::Failed, error.to_string()))?;
-        let host = place.shown();
-        Ok((place, DiscoveredNode { name, host, node }))
-    });
-    let found: Vec<(&Site, DiscoveredNode)> = found.collect::<Result<_, Error>>()?;
+        found.push((place, DiscoveredNode { name, host, node }));
+    }
     for (place, survey) in surveys {
         if survey.nodes.len() > 1 && matches!(place, Site::Ssh(..)) {
             let names: Vec<&str> = survey.nodes.iter().map(|node| node.container.as_str()).collect();
@@ -210,15 +201,6 @@ fn found<'a>(
         }
     }
     Ok(found)
-}
-
-/// The cluster id that the nodes report. All of them belong to one cluster.
-fn cluster_id(found: &[(&Site, DiscoveredNode)], warnings: &mut Vec<String>) -> Option<String> {
-    let id = found.iter().find_map(|(_, found)| found.node.cluster_id.clone());
-    if id.is_none() {
-        warnings.push("no node reports a cluster.id, so none is written".to_owned());
-    }
-    id
 }
 
 fn node(place: &Site, found: &DiscoveredNode, is_docker: bool) -> DraftNode {

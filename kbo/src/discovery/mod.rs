@@ -10,7 +10,7 @@
 //! # Ok(()) }
 //! ```
 
-pub mod clusters;
+pub(crate) mod clusters;
 mod draft;
 mod engine;
 mod origin;
@@ -26,6 +26,7 @@ use kbo_transport::survey::Survey;
 use tokio::time::timeout;
 
 use crate::{Cluster, Error, Event, Outcome, config};
+pub(crate) use draft::absolute;
 pub use draft::{DiscoveredNode, Drafted, Drafting, Site};
 use engine::Engine;
 use origin::Origin;

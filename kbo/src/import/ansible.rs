@@ -9,7 +9,7 @@ use kbo_core::inventory::Role;
 use kbo_core::ssh_config::{HostText, Route, way_in_arguments};
 
 use super::inventory::{Host, Inventory};
-use super::keys::{guess, is_beside_kafka, role_of, role_said};
+use super::keys::{guess, is_beside_kafka, role_of, role_said, role_with};
 use super::yaml::Value;
 use super::{Assumed, ImportError, Ledger, Parts, classic, cluster, line, reasons, services, template, values};
 use crate::draft::{Commented, DraftAccess, DraftNode, quoted};
@@ -191,43 +191,20 @@ fn members<'a>(
             role: Role::Combined,
             variables: inventory.variables_of(host, ledger),
         };
-        let said = member.text(ledger, ROLE).and_then(|(id, text)| {
-            let role = role_said(&text);
-            if role.is_none() {
-                member.lose(ledger, id, "the value is neither controller nor broker");
-            }
-            Some((id, role?))
+        let stated = carry(&member, ledger, ROLE, "node.role", |text| {
+            role_said(text).ok_or("the value is neither controller nor broker".to_owned())
         });
-        if let Some((id, role)) = said {
-            ledger.carry(id, "node.role");
-            member.role = role;
-            known.push((host.line, member, Some(Commented::plain(role))));
-            continue;
-        }
-        let roles: Vec<Role> = groups.iter().filter_map(|name| role_of(name)).collect();
-        let votes = roles.iter().any(|role| role.is_controller());
-        let serves = roles.iter().any(|role| role.is_broker());
-        let role = match (votes, serves) {
-            (true, true) => Some(Role::Combined),
-            (true, false) => Some(Role::Controller),
-            (false, true) => Some(Role::Broker),
-            (false, false) => None,
-        };
-        match role {
-            Some(role) => {
-                member.role = role;
-                known.push((
-                    host.line,
-                    member,
-                    Some(Commented::with(role, "guessed from the group's name")),
-                ));
-            }
-            None if groups.iter().any(|name| is_beside_kafka(name)) => {
-                let group = groups.iter().find(|name| is_beside_kafka(name)).unwrap_or(&"all");
-                let why = format!("the host {} is not a Kafka node: it is in the group {group}", host.name);
-                host.variables.iter().for_each(|id| ledger.leave(*id, why.clone()));
-            }
-            None => silent.push(member),
+        let roles = || groups.iter().filter_map(|name| role_of(name));
+        let guessed = role_with(roles().any(Role::is_controller), roles().any(Role::is_broker));
+        let guessed = guessed.map(|role| Commented::with(role, "guessed from the group's name"));
+        if let Some(role) = stated.map(Commented::plain).or(guessed) {
+            member.role = role.value;
+            known.push((member, role));
+        } else if let Some(group) = groups.iter().find(|name| is_beside_kafka(name)) {
+            let why = format!("the host {} is not a Kafka node: it is in the group {group}", host.name);
+            host.variables.iter().for_each(|id| ledger.leave(*id, why.clone()));
+        } else {
+            silent.push(member);
         }
     }
     let names: Vec<&str> = silent.iter().map(|member| member.host.name.as_str()).collect();
@@ -239,7 +216,7 @@ fn members<'a>(
         match role {
             Ok(role) if is_alone || by_name => {
                 member.role = role.value;
-                known.push((host.line, member, Some(role)));
+                known.push((member, role));
             }
             Err(why) if is_alone => {
                 let hint =
@@ -252,11 +229,8 @@ fn members<'a>(
             }
         }
     }
-    known.sort_by_key(|(line, ..)| *line);
-    Ok(known
-        .into_iter()
-        .filter_map(|(_, member, role)| Some((member, role?)))
-        .collect())
+    known.sort_by_key(|(member, _)| member.host.line);
+    Ok(known)
 }
 
 fn node(
@@ -271,20 +245,15 @@ fn node(
         ImportError::new(&host.file, Some(host.line), error.to_string(), hint)
     })?;
     let (address, address_port) = address(member, ledger, parts)?;
-    let user = word(member, ledger, USER, "ssh.user", values::user);
-    let key = word(member, ledger, KEY, "ssh.key", |key| Ok(key.to_owned()));
-    let port = number(member, ledger, PORT, "ssh.port", |port: &u16| *port > 0).or(address_port);
-    let node_id = number(member, ledger, NODE_ID, "node.node_id", |id: &i32| *id >= 0);
-    let sudo = member.text(ledger, BECOME).and_then(|(id, text)| {
-        let truth = truth(&text);
-        match truth {
-            Some(_) => ledger.carry(id, "ssh.become"),
-            None => member.lose(ledger, id, "neither yes nor no"),
-        }
-        truth
+    let user = carry(member, ledger, USER, "ssh.user", values::user);
+    let key = carry(member, ledger, KEY, "ssh.key", |key| Ok(key.to_owned()));
+    let port = carry(member, ledger, PORT, "ssh.port", |text| number(text, 1)).or(address_port);
+    let node_id = carry(member, ledger, NODE_ID, "node.node_id", |text| number(text, 0));
+    let sudo = carry(member, ledger, BECOME, "ssh.become", |text| {
+        truth(text).ok_or("neither yes nor no".to_owned())
     });
     let jump = jump(member, ledger);
-    let container = word(member, ledger, CONTAINER, "node.container", |text| {
+    let container = carry(member, ledger, CONTAINER, "node.container", |text| {
         let name = text.parse::<NodeName>();
         name.map(|_| text.to_owned())
             .map_err(|error| format!("not a valid container name: {}", error.why))
@@ -367,45 +336,23 @@ fn address(member: &Member<'_>, ledger: &mut Ledger, parts: &mut Parts) -> Resul
     Ok((address, port))
 }
 
-/// The value of a variable that has to match a format.
-fn word(
+/// Carries a variable over to the key `to`, if `parse` accepts its value.
+fn carry<T>(
     member: &Member<'_>,
     ledger: &mut Ledger,
     keys: &[&str],
     to: &str,
-    form: impl Fn(&str) -> Result<String, String>,
-) -> Option<String> {
-    let (id, text) = member.text(ledger, keys)?;
-    match form(&text) {
-        Ok(word) => {
-            ledger.carry(id, to);
-            Some(word)
-        }
-        Err(why) => {
-            member.lose(ledger, id, why);
-            None
-        }
-    }
-}
-
-fn number<T: std::str::FromStr>(
-    member: &Member<'_>,
-    ledger: &mut Ledger,
-    keys: &[&str],
-    to: &str,
-    does: impl Fn(&T) -> bool,
+    parse: impl Fn(&str) -> Result<T, String>,
 ) -> Option<T> {
     let (id, text) = member.text(ledger, keys)?;
-    match text.parse::<T>().ok().filter(does) {
-        Some(number) => {
-            ledger.carry(id, to);
-            Some(number)
-        }
-        None => {
-            member.lose(ledger, id, format!("`{text}` is not a valid number"));
-            None
-        }
-    }
+    let value = parse(&text).map_err(|why| member.lose(ledger, id, why)).ok()?;
+    ledger.carry(id, to);
+    Some(value)
+}
+
+fn number<T: std::str::FromStr + PartialOrd>(text: &str, least: T) -> Result<T, String> {
+    let number = text.parse().ok().filter(|number| *number >= least);
+    number.ok_or_else(|| format!("`{text}` is not a valid number"))
 }
 
 pub(super) fn truth(text: &str) -> Option<bool> {
@@ -421,16 +368,8 @@ fn directories(member: &Member<'_>, ledger: &mut Ledger, keys: &[&str], to: &str
     let Some(id) = member.find(ledger, keys) else {
         return Ok(vec![]);
     };
-    let texts: Vec<String> = match ledger.settings[id].value.clone() {
-        Value::List(list) => list
-            .iter()
-            .filter_map(|value| value.text().map(str::to_owned))
-            .collect(),
-        Value::Text(text) => vec![text],
-        _ => vec![],
-    };
     let mut directories = vec![];
-    for text in texts {
+    for text in ledger.settings[id].value.texts(std::iter::once) {
         let Some(text) = member.resolve_value(ledger, id, &text) else {
             member.lose(ledger, id, TEMPLATE);
             return Ok(vec![]);

@@ -1,6 +1,6 @@
 //! `config.ini`, the configuration of the Bash tool.
 
-use kbo_core::ids::{ClusterId, NodeName};
+use kbo_core::ids::NodeName;
 use kbo_core::inventory::Role;
 
 use super::ini::{self, IniLine};
@@ -138,19 +138,13 @@ fn take(ledger: &mut Ledger, parts: &mut Parts, read: &mut Read, id: usize, text
     }
     let number = text.parse::<u32>().ok();
     match name.as_str() {
-        "general.LOG_FILE" => match values::file(text) {
-            Ok(file) => ledger.once(&mut parts.log_file, id, file, "log.file"),
-            Err(why) => ledger.leave(id, why),
-        },
+        "general.LOG_FILE" => ledger.once(&mut parts.log_file, id, values::file(text), "log.file"),
         "ssh.SSH_KEY_PRI" => read.defaults.key = Some((id, text.to_owned())),
         "ssh.SSH_USER" => match values::user(text) {
             Ok(user) => read.defaults.user = Some((id, user)),
             Err(why) => ledger.leave(id, why),
         },
-        "storage.STORAGE_COLD" => match values::directory(text) {
-            Ok(cold) => ledger.once(&mut parts.cold, id, cold, "storage.cold"),
-            Err(why) => ledger.leave(id, why),
-        },
+        "storage.STORAGE_COLD" => ledger.once(&mut parts.cold, id, values::directory(text), "storage.cold"),
         "storage.STORAGE_RETENTION_POLICY" => match number.filter(|days| *days > 0) {
             Some(_) if !parts.retention.is_empty() => {
                 ledger.leave(id, "another key sets the retention, which takes precedence");
@@ -162,17 +156,19 @@ fn take(ledger: &mut Ledger, parts: &mut Parts, read: &mut Read, id: usize, text
             None => ledger.leave(id, "not a number of days of at least 1; kbo uses its default of 30"),
         },
         "storage.STORAGE_WARN_LOW" => match values::percent(text) {
-            Some(percent) => ledger.once(&mut parts.warn_free_percent, id, percent, "storage.warn_free_percent"),
+            Some(percent) => ledger.once(
+                &mut parts.warn_free_percent,
+                id,
+                Ok(percent),
+                "storage.warn_free_percent",
+            ),
             None => ledger.leave(id, "not a percentage from 0 to 100; kbo uses its default of 20"),
         },
         "cluster.IMAGE" => match values::image(text) {
             Ok(image) => read.defaults.image = Some((id, image)),
             Err(why) => ledger.leave(id, why),
         },
-        "cluster.CLUSTER_ID" => match text.parse::<ClusterId>() {
-            Ok(_) => ledger.once(&mut parts.id, id, text.to_owned(), "cluster.id"),
-            Err(error) => ledger.leave(id, format!("`{text}` is not a valid cluster id: {}", error.why)),
-        },
+        "cluster.CLUSTER_ID" => ledger.once(&mut parts.id, id, values::cluster_id(text), "cluster.id"),
         "cluster.NODE_CONFIG" => {
             let path = values::directory(text).map_err(|why| no_directory(ledger, id, &why))?;
             read.defaults.config = Some((id, path));

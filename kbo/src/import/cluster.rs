@@ -1,9 +1,6 @@
 //! Variables that concern the whole cluster, whichever host or group has them.
 
-use kbo_core::ids::ClusterId;
-
 use super::ansible::Member;
-use super::yaml::Value;
 use super::{Ledger, Parts, values};
 
 const CLUSTER_ID: &[&str] = &["cluster_id", "kafka_cluster_id"];
@@ -24,29 +21,25 @@ const RETENTION: &[(&str, &str)] = &[
 /// Maps these variables. If several values exist, one takes precedence, and the others are reported.
 pub(super) fn map(members: &[Member<'_>], ledger: &mut Ledger, parts: &mut Parts) {
     for (id, text) in all(members, ledger, CLUSTER_ID) {
-        match text.parse::<ClusterId>() {
-            Ok(_) => ledger.once(&mut parts.id, id, text, "cluster.id"),
-            Err(error) => ledger.leave(id, format!("`{text}` is not a valid cluster id: {}", error.why)),
-        }
+        ledger.once(&mut parts.id, id, values::cluster_id(&text), "cluster.id");
     }
     for (id, text) in all(members, ledger, CLUSTER_NAME) {
-        ledger.once(&mut parts.name, id, text, "cluster.name");
+        ledger.once(&mut parts.name, id, Ok(text), "cluster.name");
     }
     for (id, text) in all(members, ledger, COLD) {
-        match values::directory(&text) {
-            Ok(cold) => ledger.once(&mut parts.cold, id, cold, "storage.cold"),
-            Err(why) => ledger.leave(id, why),
-        }
+        ledger.once(&mut parts.cold, id, values::directory(&text), "storage.cold");
     }
     for (id, text) in all(members, ledger, LOG_FILE) {
-        match values::file(&text) {
-            Ok(file) => ledger.once(&mut parts.log_file, id, file, "log.file"),
-            Err(why) => ledger.leave(id, why),
-        }
+        ledger.once(&mut parts.log_file, id, values::file(&text), "log.file");
     }
     for (id, text) in all(members, ledger, WARN) {
         match values::percent(&text) {
-            Some(percent) => ledger.once(&mut parts.warn_free_percent, id, percent, "storage.warn_free_percent"),
+            Some(percent) => ledger.once(
+                &mut parts.warn_free_percent,
+                id,
+                Ok(percent),
+                "storage.warn_free_percent",
+            ),
             None => ledger.leave(id, "not a percentage from 0 to 100"),
         }
     }
@@ -61,14 +54,7 @@ pub(super) fn map(members: &[Member<'_>], ledger: &mut Ledger, parts: &mut Parts
         .collect();
     orders.dedup();
     for id in orders {
-        let names = match &ledger.settings[id].value {
-            Value::List(list) => list
-                .iter()
-                .filter_map(|value| value.text().map(str::to_owned))
-                .collect(),
-            Value::Text(text) => text.split(',').map(|name| name.trim().to_owned()).collect(),
-            _ => vec![],
-        };
+        let names = ledger.settings[id].value.texts(|text| text.split(',').map(str::trim));
         parts.start_order(ledger, id, names);
     }
 }
@@ -87,27 +73,15 @@ fn all(members: &[Member<'_>], ledger: &mut Ledger, keys: &[&str]) -> Vec<(usize
 }
 
 fn retention(ledger: &mut Ledger, parts: &mut Parts, kind: &str, (id, text): (usize, &str)) {
-    let known = parts
-        .retention
-        .iter()
-        .find(|(known, _)| known == kind)
-        .map(|(_, days)| *days);
     let days = text.parse::<u32>().ok().filter(|days| *days > 0);
     let Some(days) = days else {
         return ledger.leave(id, "not a number of days of at least 1; kbo uses its default of 30");
     };
-    match known {
-        Some(known) if known != days => ledger.leave(id, "another key sets the retention, which takes precedence"),
-        _ => {
-            let table = if kind.is_empty() {
-                String::new()
-            } else {
-                format!(".{kind}")
-            };
-            ledger.carry(id, format!("retention{table}.days"));
-            if known.is_none() {
-                parts.retention.push((kind.to_owned(), days));
-            }
-        }
+    match parts.retention.iter().find(|(known, _)| known == kind) {
+        None => parts.retention.push((kind.to_owned(), days)),
+        Some((_, known)) if *known == days => {}
+        Some(_) => return ledger.leave(id, "another key sets the retention, which takes precedence"),
     }
+    let dot = if kind.is_empty() { "" } else { "." };
+    ledger.carry(id, format!("retention{dot}{kind}.days"));
 }

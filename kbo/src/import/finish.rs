@@ -1,10 +1,9 @@
 //! The last step of an import: fills in missing values, marks them as assumed, orders the nodes and writes the file.
 
 use kbo_core::ids::ClusterName;
-use kbo_core::inventory::Role;
 
 use super::{Assumed, ImportError, Ledger, Overrides, Parts};
-use crate::draft::{Commented, Draft, DraftNode};
+use crate::draft::{Commented, Draft, DraftNode, start_rank};
 
 /// Data directory in the sample configuration of the Bash tool.
 const USUAL_DATA: &str = "/data/cluster/data";
@@ -69,19 +68,13 @@ pub(super) fn finish(
     let startup = parts.startup.map(|(_, names)| names).unwrap_or_default();
     let nodes = ordered(parts.nodes, &startup);
     let draft = Draft {
-        engine_socket: None,
-        keep_config: false,
         head: head(file, &nodes),
-        name,
         id: parts.id.map(Commented::plain),
-        cold,
         warn_free_percent: parts.warn_free_percent,
         retention: parts.retention,
-        known_hosts: parts.known_hosts,
         log_file: parts.log_file,
-        docker: None,
         containers: parts.containers,
-        nodes,
+        ..Draft::new(name, cold, nodes)
     };
     Ok((draft.to_toml(), assumed))
 }
@@ -101,13 +94,8 @@ fn head(file: &str, nodes: &[DraftNode]) -> Vec<String> {
 /// the order of the file.
 fn ordered(mut nodes: Vec<DraftNode>, startup: &[String]) -> Vec<DraftNode> {
     nodes.sort_by_key(|node| {
-        let role = match node.role.value {
-            Role::Controller => 0,
-            Role::Combined => 1,
-            Role::Broker => 2,
-        };
         let place = startup.iter().position(|name| is_called(node, name));
-        (role, place.unwrap_or(usize::MAX))
+        (start_rank(node.role.value), place.unwrap_or(usize::MAX))
     });
     nodes
 }

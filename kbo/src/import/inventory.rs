@@ -1,6 +1,6 @@
 //! An Ansible inventory in INI or YAML with its group_vars and host_vars: groups, hosts and their variables.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::ini::{self, IniLine};
 use super::yaml::{self, Value};
@@ -8,8 +8,8 @@ use super::{ImportError, Ledger, Scope, Source};
 
 #[derive(Debug, Default)]
 pub(super) struct Group {
-    pub(super) hosts: Vec<String>,
-    pub(super) children: Vec<String>,
+    pub(super) hosts: BTreeSet<String>,
+    pub(super) children: BTreeSet<String>,
     /// Its variables, as indexes into the ledger.
     pub(super) variables: Vec<usize>,
 }
@@ -38,29 +38,24 @@ impl Inventory {
         self.groups.entry(name.to_owned()).or_default()
     }
 
-    fn host(&mut self, source: &Source, line: usize, name: &str) -> &mut Host {
-        let at = match self.hosts.iter().position(|host| host.name == name) {
-            Some(at) => at,
-            None => {
-                self.hosts.push(Host {
-                    name: name.to_owned(),
-                    file: source.name.clone(),
-                    line,
-                    variables: vec![],
-                });
-                self.hosts.len() - 1
-            }
-        };
-        &mut self.hosts[at]
+    /// A host may be named several times, and collects the variables of all these places.
+    fn add_host(&mut self, source: &Source, line: usize, group: &str, name: String, variables: Vec<usize>) {
+        self.group(group).hosts.insert(name.clone());
+        match self.hosts.iter_mut().find(|host| host.name == name) {
+            Some(host) => host.variables.extend(variables),
+            None => self.hosts.push(Host {
+                name,
+                file: source.name.clone(),
+                line,
+                variables,
+            }),
+        }
     }
 
     /// The groups of a host from general to specific, starting with `all`.
     pub(super) fn groups_of(&self, host: &str) -> Vec<&str> {
         let mut found: Vec<(usize, &str)> = vec![];
-        let direct = self
-            .groups
-            .iter()
-            .filter(|(_, group)| group.hosts.iter().any(|name| name == host));
+        let direct = self.groups.iter().filter(|(_, group)| group.hosts.contains(host));
         let mut ways: Vec<(usize, &str)> = direct.map(|(name, _)| (0, name.as_str())).collect();
         // Walk up from the host. A cycle ends when the depth exceeds the number of groups.
         while let Some((height, name)) = ways.pop() {
@@ -72,10 +67,7 @@ impl Inventory {
                 Some((known, _)) => *known = height,
                 None => found.push((height, name)),
             }
-            let parents = self
-                .groups
-                .iter()
-                .filter(|(_, group)| group.children.iter().any(|child| child == name));
+            let parents = self.groups.iter().filter(|(_, group)| group.children.contains(name));
             ways.extend(parents.map(|(parent, _)| (height + 1, parent.as_str())));
         }
         found.retain(|(_, name)| *name != "all");
@@ -131,7 +123,7 @@ pub(super) fn ini(source: &Source, ledger: &mut Ledger, inventory: &mut Inventor
             "children" => {
                 let child = text.split_whitespace().next().unwrap_or(text);
                 inventory.group(child);
-                inventory.group(name).children.push(child.to_owned());
+                inventory.group(name).children.insert(child.to_owned());
             }
             _ => hosts(source, ledger, inventory, (number, name, text))?,
         }
@@ -177,11 +169,7 @@ fn hosts(
                 .ok_or_else(|| wrong(format!("`{}` of the host {host} is not key=value", shown(word))))?;
             ids.push(ledger.add(source, number, &place, key, Value::Text(value)));
         }
-        inventory.host(source, number, &host).variables.extend(ids);
-        let hosts = &mut inventory.group(group).hosts;
-        if !hosts.contains(&host) {
-            hosts.push(host);
-        }
+        inventory.add_host(source, number, group, host, ids);
     }
     Ok(())
 }
@@ -259,10 +247,7 @@ fn group(
             "children" => {
                 for (child, line, value) in members {
                     group(source, ledger, inventory, (child, *line, value))?;
-                    let children = &mut inventory.group(name).children;
-                    if !children.contains(child) {
-                        children.push(child.clone());
-                    }
+                    inventory.group(name).children.insert(child.clone());
                 }
             }
             "vars" => {
@@ -279,11 +264,7 @@ fn group(
                     let names = ini::ranges(pattern).map_err(|why| wrong(*line, &why))?;
                     for host in names {
                         let ids = variables_in(source, ledger, &format!("host {host}"), variables);
-                        inventory.host(source, *line, &host).variables.extend(ids);
-                        let hosts = &mut inventory.group(name).hosts;
-                        if !hosts.contains(&host) {
-                            hosts.push(host);
-                        }
+                        inventory.add_host(source, *line, name, host, ids);
                     }
                 }
             }

@@ -8,11 +8,13 @@ use crate::draft::Commented;
 pub(super) fn role_of(name: &str) -> Option<Role> {
     let name = name.to_ascii_lowercase();
     let both = name.contains("combined") || name.contains("kraft");
-    match (
-        name.contains("controller") || name.contains("quorum"),
-        name.contains("broker"),
-    ) {
-        _ if both => Some(Role::Combined),
+    let votes = name.contains("controller") || name.contains("quorum");
+    role_with(both || votes, both || name.contains("broker"))
+}
+
+/// The role of a node that votes in the quorum, serves partitions, or does both.
+pub(super) fn role_with(votes: bool, serves: bool) -> Option<Role> {
+    match (votes, serves) {
         (true, true) => Some(Role::Combined),
         (true, false) => Some(Role::Controller),
         (false, true) => Some(Role::Broker),
@@ -28,13 +30,7 @@ pub(super) fn role_said(text: &str) -> Option<Role> {
         .map(|word| word.trim_end_matches('s').to_ascii_lowercase())
         .collect();
     let has = |word: &str| words.iter().any(|known| known == word);
-    match (has("controller"), has("broker")) {
-        (true, true) => Some(Role::Combined),
-        _ if has("combined") => Some(Role::Combined),
-        (true, false) => Some(Role::Controller),
-        (false, true) => Some(Role::Broker),
-        (false, false) => None,
-    }
+    role_with(has("combined") || has("controller"), has("combined") || has("broker"))
 }
 
 /// Whether the name of a group indicates something other than Kafka itself.

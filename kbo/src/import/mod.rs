@@ -1,11 +1,13 @@
 //! `kbo import-config` converts the configuration of the older Bash tool, a `config.ini` or an Ansible inventory, into
 //! a kbo.toml.
 //!
-//! It works on texts only. Each key that is read is reported: either where it went, or why it is not carried over.
+//! [`import`] works on texts, [`import_files`] reads them.
+//! Each key that is read is reported: either where it went, or why it is not carried over.
 
 mod ansible;
 mod classic;
 mod cluster;
+mod files;
 mod finish;
 mod ini;
 mod inventory;
@@ -23,6 +25,7 @@ mod yaml;
 use serde::Serialize;
 
 use crate::draft::{Commented, DraftNode, Line};
+pub use files::import_files;
 use ini::{IniLine, Unreadable};
 use yaml::Value;
 
@@ -116,7 +119,7 @@ pub struct Assumed {
 }
 
 /// Result of an import.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Imported {
     /// Content of the new kbo.toml.
@@ -126,6 +129,7 @@ pub struct Imported {
     /// Keys that were carried over.
     pub carried: Vec<Carried>,
     /// The keys that were not carried over.
+    #[serde(rename = "not_carried")]
     pub left: Vec<Left>,
     /// Values that were assumed.
     pub assumed: Vec<Assumed>,
@@ -317,7 +321,6 @@ struct Parts {
     cold: Option<String>,
     warn_free_percent: Option<u8>,
     retention: Vec<(String, u32)>,
-    known_hosts: Option<String>,
     log_file: Option<String>,
     containers: Vec<(String, Vec<Line>)>,
     nodes: Vec<DraftNode>,
@@ -415,12 +418,14 @@ impl Ledger {
     }
 
     /// Sets a value of the whole cluster. If several values exist, one takes precedence, and the others are reported.
-    fn once<T: PartialEq>(&mut self, place: &mut Option<T>, id: usize, value: T, to: &str) {
-        match place {
-            Some(known) if *known != value => {
+    /// So is a value that is not valid.
+    fn once<T: PartialEq>(&mut self, place: &mut Option<T>, id: usize, value: Result<T, String>, to: &str) {
+        match value {
+            Err(why) => self.leave(id, why),
+            Ok(value) if place.as_ref().is_some_and(|known| *known != value) => {
                 self.leave(id, format!("another key sets a different {to}, which takes precedence"))
             }
-            _ => {
+            Ok(value) => {
                 self.carry(id, to);
                 *place = Some(value);
             }

@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use kbo_core::container::Volume;
-use kbo_core::inventory::Role;
 
 use super::ansible::Member;
 use super::keys::role_said;
@@ -33,7 +32,7 @@ pub(super) fn map(members: &[Member<'_>], ledger: &mut Ledger, parts: &mut Parts
             if parts.containers.iter().any(|(known, _)| *known == table) {
                 continue;
             }
-            let lines = container(service, member, role, (ledger, parts), &mut left);
+            let lines = container(service, member, ledger, parts, &mut left);
             if !lines.is_empty() {
                 let keys: Vec<&str> = lines.iter().map(|(key, _)| key.as_str()).collect();
                 carried.push(format!("[{table}] {}", keys.join(" ")));
@@ -104,8 +103,8 @@ fn short(mount: &Value) -> Result<String, String> {
 fn container(
     service: &Value,
     member: &Member<'_>,
-    role: Role,
-    (ledger, parts): (&Ledger, &Parts),
+    ledger: &Ledger,
+    parts: &Parts,
     left: &mut Vec<String>,
 ) -> Vec<Line> {
     let text = |key: &str| member.resolve(ledger, service.get(key)?.text()?);
@@ -115,11 +114,7 @@ fn container(
     if let Some(restart) = text("restart_policy") {
         lines.push(line("restart", quoted(&restart)));
     }
-    let Some(node) = parts
-        .nodes
-        .iter()
-        .find(|node| node.role.value == role && node.name == member.host.name)
-    else {
+    let Some(node) = parts.nodes.iter().find(|node| node.name == member.host.name) else {
         return lines;
     };
     let volumes = resolved(service, member, ledger);
@@ -152,14 +147,8 @@ fn container(
     }
     left.extend(odd);
     left.extend(volumes.iter().filter_map(|volume| volume.as_ref().err().cloned()));
-    let words: Vec<String> = match service.get("command") {
-        Some(Value::List(list)) => list
-            .iter()
-            .filter_map(|value| value.text().map(str::to_owned))
-            .collect(),
-        Some(Value::Text(text)) => text.split_whitespace().map(str::to_owned).collect(),
-        _ => vec![],
-    };
+    let command = service.get("command").unwrap_or(&Value::Empty);
+    let words = command.texts(str::split_whitespace);
     let file = words.iter().rfind(|word| word.ends_with(".properties"));
     let in_config = |path: &String| Some(path.strip_prefix(config.as_ref()?)?.strip_prefix('/')?.to_owned());
     if let Some(name) = file.and_then(in_config).filter(|name| !name.contains('/')) {

@@ -51,6 +51,11 @@ fn is_ipv6(text: &str) -> bool {
     address.parse::<Ipv6Addr>().is_ok()
 }
 
+pub(super) fn cluster_id(text: &str) -> Result<String, String> {
+    let id = text.parse::<kbo_core::ids::ClusterId>().map(|_| text.to_owned());
+    id.map_err(|error| format!("`{text}` is not a valid cluster id: {}", error.why))
+}
+
 /// Validates a login name.
 pub(super) fn user(text: &str) -> Result<String, String> {
     match is_word(text) {

@@ -36,6 +36,14 @@ impl Value {
         }
     }
 
+    /// The texts of a list, or the parts into which `split` cuts a single text.
+    pub(super) fn texts<'a, I: Iterator<Item = &'a str>>(&'a self, split: impl Fn(&'a str) -> I) -> Vec<String> {
+        match self {
+            Value::List(list) => list.iter().filter_map(Value::text).map(str::to_owned).collect(),
+            one => one.text().into_iter().flat_map(split).map(str::to_owned).collect(),
+        }
+    }
+
     /// The value of a key.
     pub(super) fn get(&self, key: &str) -> Option<&Value> {
         match self {
@@ -53,33 +61,29 @@ enum Open {
 /// Parses a file, which must contain a single document.
 pub(super) fn parse(text: &str) -> Result<Value, Unreadable> {
     let mut parser = Parser::new_from_str(text.strip_prefix('\u{feff}').unwrap_or(text));
-    let mut reading = Reading {
-        stack: vec![],
-        known: BTreeMap::new(),
-        document: None,
-        taken: 0,
-    };
+    let mut tree = TreeBuilder::default();
     loop {
         let (event, mark) = parser.next_token().map_err(|error| Unreadable {
             line: error.marker().line(),
             why: format!("not YAML: {}", error.info()),
         })?;
         if matches!(event, Event::StreamEnd) {
-            return Ok(reading.document.unwrap_or(Value::Empty));
+            return Ok(tree.document.unwrap_or(Value::Empty));
         }
         let line = mark.line();
-        reading.event(event, mark).map_err(|why| Unreadable { line, why })?;
+        tree.event(event, mark).map_err(|why| Unreadable { line, why })?;
     }
 }
 
-struct Reading {
+#[derive(Default)]
+struct TreeBuilder {
     stack: Vec<Open>,
     known: BTreeMap<usize, Value>,
     document: Option<Value>,
     taken: usize,
 }
 
-impl Reading {
+impl TreeBuilder {
     fn event(&mut self, event: Event, mark: Marker) -> Result<(), String> {
         if self.stack.len() >= DEEPEST {
             return Err("nested too deeply for an inventory".to_owned());

@@ -3,7 +3,7 @@
 //! The copy has a kbo.toml of its own. Its containers are those of the backup, and its configuration is the backup's,
 //! both with the copy's addresses. `docs/elsewhere.md` of the project has the rules.
 //!
-//! Keystores are left to the caller: `kbo` deploys those of `[certs]` between [`OntoPlan::restore`] and [`Restored::start`].
+//! Keystores are left to the caller: `kbo` deploys those of [`certs`](crate::certs) between [`OntoPlan::restore`] and [`Restored::start`].
 //!
 //! ```no_run
 //! use kbo::onto::Onto;

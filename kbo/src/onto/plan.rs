@@ -11,7 +11,6 @@ use kbo_core::inventory::{self, Dataset, Role};
 use kbo_core::orchestrator::ServingOptions;
 use kbo_core::ports::node::FactsRequest;
 use kbo_core::preflight::{Finding, refuses};
-use kbo_core::report::Outcome;
 use kbo_core::text::human;
 use serde::Serialize;
 
@@ -23,6 +22,7 @@ use crate::backup::Backup;
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::open::Kbo;
+use crate::transports::blocking;
 
 /// A planned copy. Making the plan changes nothing; [`OntoPlan::restore`] carries it out.
 ///
@@ -82,7 +82,7 @@ impl Cluster {
     pub async fn plan_onto(&self, backup: Backup, onto: &Onto, kbo: Kbo) -> Result<OntoPlan, Error> {
         let opened = self.examine(&backup.id, "restore").await?;
         let (original, wanted) = (self.clone(), onto.clone());
-        let designing = tokio::task::spawn_blocking(move || {
+        let designing = blocking(move || {
             let watch = Watch {
                 progress: &|_, _| {},
                 cancel: &|| original.cancel().is_asked(),
@@ -90,8 +90,7 @@ impl Cluster {
             let contents = Contents::read(&*opened, &watch)?;
             Design::of(original.config(), opened.manifest(), &contents, &wanted)
         });
-        let design = self.unless_interrupted(designing).await?;
-        let mut design = design.map_err(|error| Error::new(Outcome::Failed, format!("a thread died: {error}")))??;
+        let mut design = self.unless_interrupted(designing).await???;
         let mut serving = self.expectation(&backup.id).await?;
         serving.starts_later = true;
         let now = kbo_core::ports::clock::now();

@@ -9,7 +9,7 @@ use kbo_core::orchestrator::CreateRequest;
 use kbo_core::plan::Previous;
 use kbo_core::ports::monitor::MonitorEvent;
 use kbo_core::ports::node::{ContainerState, KafkaAnswer, KafkaQuestion};
-use kbo_core::preflight::{Finding, Severity};
+use kbo_core::preflight::{Finding, FindingKind, Severity};
 use kbo_core::report::{Outcome, Report, chain};
 
 use super::plan::OntoPlan;
@@ -116,11 +116,8 @@ impl OntoPlan {
         let running = plan.prepared.facts.prior.iter().filter(|(_, state)| state.is_up());
         found.extend(running.map(|(node, _)| Finding::refusal("somebody has started its container").on(node)));
         // That the containers are down and may hold another cluster is no news here.
-        let is_expected = |finding: &Finding| {
-            ["is stopped and stays down", "belongs to the cluster"]
-                .iter()
-                .any(|text| finding.message.contains(text))
-        };
+        let is_expected =
+            |finding: &Finding| matches!(finding.kind, FindingKind::StaysDown | FindingKind::OtherCluster);
         let findings = &mut plan.prepared.findings;
         findings.retain(|finding| finding.severity == Severity::Refusal || !is_expected(finding));
         findings.splice(0..0, found);

@@ -34,15 +34,17 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use kbo_archive::topics::{Opened, Watch, find_decided};
+use kbo_archive::topics::{Watch, find_decided};
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::report::Outcome;
-use kbo_core::topics::{Picture, Topic, is_internal};
+use kbo_core::topics::is_internal;
 use serde::Serialize;
 
 use self::run::Replayer;
 pub use self::target::Target;
 use crate::{Cluster, Error};
+pub use kbo_archive::topics::Opened;
+pub use kbo_core::topics::{Picture, Topic};
 
 /// No hint says to delete the topic: even one that kbo has created may have records by now that are in no backup.
 const START_OVER: &str = "to start over, name a new topic with --to";
@@ -313,6 +315,5 @@ fn of_kafka(error: NodeError) -> Error {
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
-    let ended = tokio::task::spawn_blocking(work).await;
-    ended.map_err(|error| Error::new(Outcome::Failed, format!("a thread died: {error}")))?
+    crate::transports::blocking(work).await?
 }

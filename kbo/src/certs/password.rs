@@ -3,12 +3,13 @@
 use std::process::Stdio;
 use std::time::Duration;
 
-use kbo::{Error, Outcome};
 use kbo_core::config::certs::PasswordSource;
 use kbo_core::secret::Secret;
-use kbo_transport::ssh::read_passphrase;
 use tokio::io::AsyncReadExt;
 use tokio::process::Command;
+
+use crate::Error;
+use crate::passphrases::read_secret;
 
 /// Time limit for a password program. It may ask somebody.
 const TO_ANSWER: Duration = Duration::from_secs(120);
@@ -17,46 +18,33 @@ const MOST_BYTES: u64 = 4096;
 
 /// Reads the password for `key`, such as `certs.password`.
 pub(super) async fn read(source: &PasswordSource, key: &str) -> Result<Secret, Error> {
-    let (secret, from) = match source {
-        PasswordSource::File(path) => {
-            let from = format!("{key}_file");
-            let secret = read_passphrase(path);
-            let secret = secret.map_err(|error| refused(&from, &error.message).maybe_hint(error.hint))?;
-            (secret, from)
-        }
-        PasswordSource::Command(words) => {
-            let from = format!("{key}_command");
-            (printed(words, &from).await?, from)
-        }
-        PasswordSource::Environment(name) => {
-            let from = format!("{key}_env");
-            let value = std::env::var(name).map_err(|_| {
-                refused(
-                    &from,
-                    &format!("the environment variable {name} is not set, or is not valid text"),
-                )
-                .hint(format!("export {name}, or set {key}_file or {key}_command"))
-            })?;
-            (Secret::new(value), from)
-        }
+    let from = match source {
+        PasswordSource::File(_) => format!("{key}_file"),
+        PasswordSource::Command(_) => format!("{key}_command"),
+        PasswordSource::Environment(_) => format!("{key}_env"),
     };
+    let secret = match source {
+        PasswordSource::File(path) => read_secret(path),
+        PasswordSource::Command(words) => first_line_of(words).await,
+        PasswordSource::Environment(name) => std::env::var(name).map(Secret::new).map_err(|_| {
+            let text = format!("the environment variable {name} is not set, or is not valid text");
+            Error::usage(text).hint(format!("export {name}, or set {key}_file or {key}_command"))
+        }),
+    };
+    let secret = secret.map_err(|error| error.of(&from))?;
     if secret.expose().is_empty() {
-        return Err(refused(&from, "the password is empty"));
+        return Err(Error::usage("the password is empty").of(from));
     }
     Ok(secret)
 }
 
-fn refused(from: &str, why: &str) -> Error {
-    Error::new(Outcome::Usage, format!("{from}: {why}"))
-}
-
 /// The first line that a program prints. It is called without a shell, and its stderr is passed through.
-async fn printed(words: &[String], from: &str) -> Result<Secret, Error> {
+async fn first_line_of(words: &[String]) -> Result<Secret, Error> {
     let Some((program, arguments)) = words.split_first() else {
-        return Err(refused(from, "no program given"));
+        return Err(Error::usage("no program given"));
     };
     // The arguments are not shown, since they may contain secrets.
-    let failed = |why: String| refused(from, &format!("{program} {why}"));
+    let failed = |why: String| Error::usage(format!("{program} {why}"));
     let mut child = Command::new(program)
         .args(arguments)
         .stdout(Stdio::piped())

@@ -1,5 +1,8 @@
 //! Rehearsals: a backup is started in throwaway containers, and everything that it serves is compared with its archives.
 //!
+//! The containers share one loopback interface and have no other. kbo itself runs in one of them, and the others end with it. So a
+//! rehearsal is not a run: there is nothing to lock, journal or undo.
+//!
 //! ```no_run
 //! use kbo::drill::Drill;
 //! use kbo::prelude::*;
@@ -11,6 +14,8 @@
 //! # Ok(()) }
 //! ```
 
+mod preflight;
+
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
@@ -19,31 +24,24 @@ use std::time::Instant;
 use jiff::Timestamp;
 use kbo_archive::topics::{Opened, Watch, holdings};
 use kbo_core::health::{Check, Verdict};
-use kbo_core::ids::{BackupId, NodeName, RunId};
-use kbo_core::inventory::Dataset;
-use kbo_core::manifest::{ArchiveRecord, Manifest, NodeRecord};
+pub use kbo_core::ids::BackupId;
+use kbo_core::ids::RunId;
+use kbo_core::manifest::{ArchiveRecord, Manifest};
 use kbo_core::orchestrator::note;
 use kbo_core::ports::node::{NodeError, NodeErrorKind, StageRequest};
 use kbo_core::ports::store::{BackupStore, StoreError};
-use kbo_core::rehearsal::Rehearsal;
-use kbo_core::report::Outcome;
-use kbo_core::text::human;
+pub use kbo_core::rehearsal::Rehearsal;
 use kbo_core::topics::Holdings;
-use kbo_transport::drill::{Room, Sandbox, Subject};
+use kbo_transport::drill::{Sandbox, Subject};
 use kbo_transport::local::DOCKER_SOCKET;
-use kbo_transport::ssh::SshSettings;
+pub use kbo_transport::ssh::SshSettings;
 use kbo_transport::ssh::relay::Relay;
 use serde::Serialize;
 
-use crate::cluster::Cluster;
-use crate::error::Error;
+use crate::transports::blocking;
+use crate::{Cluster, Error, Outcome};
+use preflight::{heap, image, refuse_tiered, startable};
 
-/// The least and the most heap of a node, in MiB.
-const HEAP: [u64; 2] = [192, 4096];
-/// MiB that a JVM needs beside its heap.
-const BESIDE_HEAP: u64 = 192;
-/// Bytes that a node writes while it runs: its log, and the indexes that it rebuilds.
-const WRITTEN: u64 = 128 << 20;
 /// The command, in the record of a backup's health.
 const BY: &str = "drill";
 
@@ -303,7 +301,7 @@ impl Cluster {
     /// The index of each node's data, by the node's name.
     async fn indexes(&self, backup: &Arc<dyn Opened>) -> Result<Vec<(String, Holdings)>, Error> {
         let (opened, cancel) = (Arc::clone(backup), self.cancel().clone());
-        let looking = tokio::task::spawn_blocking(move || {
+        let looking = blocking(move || {
             let watch = Watch {
                 progress: &|_, _| {},
                 cancel: &|| cancel.is_asked(),
@@ -313,8 +311,7 @@ impl Cluster {
                 .map(|(archive, holdings)| (archive.node.to_string(), holdings))
                 .collect())
         });
-        let found = looking.await;
-        found.map_err(|error| Error::new(Outcome::Failed, format!("a thread died: {error}")))?
+        looking.await?
     }
 
     async fn unpack(
@@ -376,74 +373,4 @@ fn local_engine(config: &kbo_core::config::Config) -> String {
             .is_some_and(|path| Path::new(path).exists())
     };
     hosts.find(is_here).unwrap_or_else(|| format!("unix://{DOCKER_SOCKET}"))
-}
-
-/// The manifest without the nodes that were broken before the backup, and a warning for each of them.
-fn startable(manifest: &Manifest) -> Result<(Manifest, Vec<String>), Error> {
-    if !manifest.kind.datasets().contains(&Dataset::Data) {
-        return Err(Error::usage(format!("backup {} has no data to rehearse", manifest.id)));
-    }
-    let mut manifest = manifest.clone();
-    let broken = manifest
-        .nodes
-        .extract_if(.., |node| node.degraded && !node.role.is_controller());
-    let broken: Vec<NodeName> = broken.map(|node| node.name).collect();
-    manifest.archives.retain(|archive| !broken.contains(&archive.node));
-    let warning = |name| format!("{name} was degraded before the backup; it is not started");
-    Ok((manifest, broken.iter().map(warning).collect()))
-}
-
-fn image(node: &NodeRecord, drill: &Drill) -> Result<String, Error> {
-    let own = node
-        .container
-        .as_ref()
-        .and_then(|container| container["Config"]["Image"].as_str());
-    let image = drill.image.as_deref().or(own).map(str::to_owned);
-    image.ok_or_else(|| {
-        Error::usage(format!("the backup does not name the image of {}", node.name)).hint("name one with --image")
-    })
-}
-
-fn refuse_tiered(holdings: &[(String, Holdings)]) -> Result<(), Error> {
-    let metadata = holdings.iter().filter_map(|(_, holdings)| holdings.metadata.as_ref());
-    let mut topics = metadata
-        .max_by_key(|metadata| metadata.end)
-        .into_iter()
-        .flat_map(|metadata| &metadata.topics);
-    match topics.find(|(_, topic)| topic.config.get("remote.storage.enable").is_some_and(|on| on == "true")) {
-        None => Ok(()),
-        Some((name, _)) => {
-            let text = format!(
-                "topic {name} uses tiered storage, which a rehearsal must not touch and Kafka does not start without"
-            );
-            Err(Error::new(Outcome::Refused, text).hint("`kbo verify --deep` checks what the backup holds"))
-        }
-    }
-}
-
-/// The heap of each node in MiB, if the machine has room for the backup. A fifth of its free memory is left to others.
-fn heap(manifest: &Manifest, room: Room) -> Result<u64, Error> {
-    let nodes = manifest.nodes.len().max(1) as u64;
-    let sizes = manifest
-        .archives
-        .iter()
-        .map(|archive| archive.dir_sizes.iter().sum::<u64>().max(archive.raw_size));
-    let (disk, memory) = (
-        sizes.sum::<u64>() + nodes * WRITTEN,
-        (nodes * (HEAP[0] + BESIDE_HEAP) * 5 / 4) << 20,
-    );
-    for (what, needed, free) in [("disk space", disk, room.disk), ("memory", memory, room.memory)] {
-        if free < needed {
-            let (needed, free) = (human(needed), human(free));
-            let text = format!(
-                "the rehearsal of {nodes} nodes needs {needed} of {what}, and the engine's machine has {free} free"
-            );
-            return Err(
-                Error::new(Outcome::Refused, text).hint("make room, or rehearse on another machine with --on HOST")
-            );
-        }
-    }
-    Ok(((room.memory >> 20) * 4 / 5 / nodes)
-        .saturating_sub(BESIDE_HEAP)
-        .clamp(HEAP[0], HEAP[1]))
 }

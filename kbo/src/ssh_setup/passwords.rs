@@ -2,15 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use kbo::{Error, Outcome};
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
-use kbo_core::secret::Secret;
 use kbo_transport::ssh::SshSettings;
 use kbo_transport::ssh::setup::{self, NoLogin, PublicKey};
 
-use super::Failure;
-use crate::args::SshSetupArgs;
-use crate::{output, terminal};
+use super::{Failure, Operator, SshSetup};
+use crate::passphrases::read_secret;
+use crate::transports::blocking;
+use crate::{Error, Secret};
 
 /// Number of attempts to type the password of a host, as with ssh.
 const TRIES: usize = 3;
@@ -26,17 +25,12 @@ pub(super) struct Passwords {
 }
 
 impl Passwords {
-    pub(super) fn new(args: &SshSetupArgs) -> Result<Self, Error> {
-        let given = match &args.password_file {
-            None => None,
-            Some(file) => {
-                let read = kbo_transport::ssh::read_passphrase(file);
-                Some(read.map_err(|error| {
-                    let text = error.message.replace("passphrase file", "password file");
-                    Error::new(Outcome::Usage, text).maybe_hint(error.hint)
-                })?)
-            }
-        };
+    pub(super) fn new(request: &SshSetup) -> Result<Self, Error> {
+        let given = request.password_file.as_deref().map(read_secret).transpose();
+        let given = given.map_err(|error| Error {
+            message: error.message.replace("passphrase file", "password file"),
+            ..error
+        })?;
         Ok(Self {
             given,
             is_file_refused: false,
@@ -45,22 +39,27 @@ impl Passwords {
     }
 
     /// Installs the key with the first password that the host accepts. Returns false if the key was already there.
-    pub(super) async fn put_there(&mut self, settings: &SshSettings, key: &PublicKey) -> Result<bool, Failure> {
+    pub(super) async fn install(
+        &mut self,
+        settings: &SshSettings,
+        key: &PublicKey,
+        operator: &impl Operator,
+    ) -> Result<bool, Failure> {
+        let (user, host) = (&settings.user, &settings.host);
         let mut known = self.accepted.get(&settings.user).or(self.given.as_ref()).cloned();
         let mut refusal = None;
         for _ in 0..TRIES + usize::from(known.is_some()) {
             let password = match known.take() {
                 Some(password) => password,
-                None => match Passwords::typed(settings, refusal.is_some()).await? {
-                    Some(password) => password,
-                    None => break,
+                None => match operator.password(user, host, refusal.is_some()).await? {
+                    Some(password) if !password.expose().is_empty() => password,
+                    _ => break,
                 },
             };
             let (settings, key, secret) = (settings.clone(), key.clone(), password.clone());
-            let user = settings.user.clone();
-            match terminal::blocking(move || setup::install(&settings, &secret, &key)).await? {
+            match blocking(move || setup::install(&settings, &secret, &key)).await? {
                 Ok(added) => {
-                    self.accepted.insert(user, password);
+                    self.accepted.insert(user.clone(), password);
                     return Ok(added);
                 }
                 Err(NoLogin::NotAccepted(error)) => {
@@ -81,25 +80,9 @@ impl Passwords {
     }
 
     fn refused(&mut self, password: &Secret) {
-        let was_accepted = self.accepted.values().any(|known| known.expose() == password.expose());
-        let is_given = self
-            .given
-            .as_ref()
-            .is_some_and(|given| given.expose() == password.expose());
-        if is_given && !was_accepted {
+        if self.given.as_ref() == Some(password) && !self.accepted.values().any(|known| known == password) {
             self.given = None;
             self.is_file_refused = true;
         }
-    }
-
-    /// Prompts for a password. Returns `None` without a terminal or if nothing was typed.
-    async fn typed(settings: &SshSettings, is_again: bool) -> Result<Option<Secret>, Error> {
-        let (user, host) = (&settings.user, &settings.host);
-        if is_again && output::has_terminal() {
-            output::error_line(&format!("{host} did not accept the password of {user}."));
-        }
-        let question = format!("Password of {user} on {host} (not stored; Enter skips this host): ");
-        let typed = terminal::password(question).await?;
-        Ok(typed.filter(|password| !password.expose().is_empty()))
     }
 }

@@ -1,14 +1,6 @@
-//! `kbo certs check`, `kbo certs make`, `kbo certs deploy`
+//! Loads the set in `certs.source`, and checks it against the hosts of the nodes.
 
-mod check;
-mod deploy;
-mod hosts;
-mod make;
-mod password;
-mod shown;
-mod stores;
-mod written;
-
+use std::cmp::Reverse;
 use std::path::Path;
 
 use jiff::Timestamp;
@@ -21,46 +13,29 @@ use kbo_core::config::certs::{Certs, StoreFormat};
 use kbo_core::report::chain;
 use kbo_transport::ssh::read_passphrase;
 
-use super::{Context, Ended, Error, Outcome};
-use crate::args::CertsAction;
-use crate::output;
-
-pub(super) async fn run(context: &Context, action: &CertsAction) -> Ended {
-    match action {
-        CertsAction::Check(args) => check::run(context, args).await,
-        CertsAction::Make(args) => make::run(context, args).await,
-        CertsAction::Deploy(args) => deploy::run(context, args).await,
-    }
-}
-
-/// Fails if `kbo certs make` would, whatever hosts the nodes have. Prints nothing.
-pub(super) async fn try_out(context: &Context) -> Result<(), Error> {
-    let report = seen(context, None, true).await?.report;
-    unless_refused(&report, false, "`kbo certs make --force` creates stores from it")?;
-    stores::Passwords::read(&context.config().certs).await.map(drop)
-}
+use super::hosts::{self, NodeHosts};
+use super::output;
+use crate::{Cluster, Error, Outcome};
 
 /// A set of certificates with the results of its check.
-struct CheckedSet {
-    set: WildcardSet,
-    expected: Expectation,
-    hosts: Vec<hosts::NodeHosts>,
-    report: Report,
+pub(super) struct CheckedSet {
+    pub(super) set: WildcardSet,
+    pub(super) expected: Expectation,
+    pub(super) hosts: Vec<NodeHosts>,
+    pub(super) report: Report,
 }
 
-/// Loads the set and checks it against the hosts of the nodes.
-async fn seen(context: &Context, warn_days: Option<u32>, offline: bool) -> Result<CheckedSet, Error> {
-    let now = Timestamp::now();
-    let set = load(context, now)?;
-    let hosts = hosts::of_nodes(context, offline).await;
-    let template = Expectation {
-        hosts: vec![],
-        now,
-        warn_days: warn_days.or(context.config().certs.warn_days),
-        mutual_tls: hosts::any_mutual(&hosts),
-        pem: context.config().certs.formats.contains(&StoreFormat::Pem),
-    };
-    let (expected, report) = checked(context, (&set, set.has_free_name()), &hosts, template);
+pub(super) async fn load_and_check(
+    cluster: &Cluster,
+    warn_days: Option<u32>,
+    offline: bool,
+) -> Result<CheckedSet, Error> {
+    let (certs, now) = (&cluster.config().certs, Timestamp::now());
+    let set = load(certs, now)?;
+    let hosts = hosts::of_nodes(cluster, offline).await;
+    let mut template = template(certs, &hosts, now);
+    template.warn_days = warn_days.or(template.warn_days);
+    let (expected, report) = check_set(certs, (&set, set.has_free_name()), &hosts, &template);
     Ok(CheckedSet {
         set,
         expected,
@@ -69,13 +44,23 @@ async fn seen(context: &Context, warn_days: Option<u32>, offline: bool) -> Resul
     })
 }
 
+/// What the cluster expects of a set, except for the hosts.
+pub(super) fn template(certs: &Certs, nodes: &[NodeHosts], now: Timestamp) -> Expectation {
+    Expectation {
+        warn_days: certs.warn_days,
+        mutual_tls: nodes.iter().any(|node| node.mutual_tls),
+        pem: certs.formats.contains(&StoreFormat::Pem),
+        ..Expectation::at(now)
+    }
+}
+
 /// Checks a set against the hosts of the nodes, which are the only missing part of `template`. The flag tells whether
 /// the set was found by a name that need not be a domain.
-fn checked(
-    context: &Context,
+pub(super) fn check_set(
+    certs: &Certs,
     (set, is_free): (&WildcardSet, bool),
-    hosts: &[hosts::NodeHosts],
-    template: Expectation,
+    hosts: &[NodeHosts],
+    template: &Expectation,
 ) -> (Expectation, Report) {
     let expectation = |is_sure| Expectation {
         hosts: hosts::hosts(hosts, is_sure),
@@ -83,12 +68,7 @@ fn checked(
     };
     let expected = expectation(true);
     let mut report = kbo_certs::check(set, &expected);
-    of_its_domain(
-        &mut report,
-        &expected,
-        context.config().certs.domain.as_deref(),
-        is_free,
-    );
+    of_its_domain(&mut report, &expected, certs.domain.as_deref(), is_free);
     // Hosts that are only assumed cause warnings, not errors.
     let guessed = expectation(false);
     if !guessed.hosts.is_empty() {
@@ -107,9 +87,7 @@ fn checked(
                 }),
         );
     }
-    report
-        .findings
-        .sort_by_key(|finding| std::cmp::Reverse(finding.severity));
+    report.findings.sort_by_key(|finding| Reverse(finding.severity));
     (expected, report)
 }
 
@@ -138,10 +116,7 @@ fn of_its_domain(report: &mut Report, expected: &Expectation, domain: Option<&st
         false => names.join(", "),
     };
     let finding = Finding {
-        severity: match is_free {
-            true => Severity::Warning,
-            false => Severity::Error,
-        },
+        severity: if is_free { Severity::Warning } else { Severity::Error },
         code: Code::HostNotCovered,
         node: None,
         text: format!("the certificate is for {names}, not for a name in {domain} (certs.domain)"),
@@ -153,46 +128,34 @@ fn of_its_domain(report: &mut Report, expected: &Expectation, domain: Option<&st
 }
 
 /// The hint with all keys that `[certs]` lacks, so that one edit is enough.
-fn lacking(certs: &Certs) -> String {
-    let keys = [
-        (
-            certs.source.is_none() && certs.files.is_empty(),
-            "source = \"/data/certificates\"",
-        ),
-        (
-            certs.password.is_none() && certs.needs_password(),
-            "password_file, password_command or password_env, to make stores",
-        ),
-        (
-            certs.dir.is_none(),
-            "dir = \"/data/cluster/certificates\", to deploy them",
-        ),
-    ];
-    let keys: Vec<&str> = keys
-        .into_iter()
-        .filter_map(|(lacks, key)| lacks.then_some(key))
-        .collect();
+pub(super) fn missing_keys(certs: &Certs) -> String {
+    let mut keys = vec![];
+    if certs.source.is_none() && certs.files.is_empty() {
+        keys.push("source = \"/data/certificates\"");
+    }
+    if certs.password.is_none() && certs.needs_password() {
+        keys.push("password_file, password_command or password_env, to make stores");
+    }
+    if certs.dir.is_none() {
+        keys.push("dir = \"/data/cluster/certificates\", to deploy them");
+    }
     format!("set under [certs]: {}", keys.join("; "))
 }
 
-fn load(context: &Context, now: Timestamp) -> Result<WildcardSet, Error> {
-    let certs = &context.config().certs;
+fn load(certs: &Certs, now: Timestamp) -> Result<WildcardSet, Error> {
     // certs.files may contain only absolute paths. Then certs.source is not needed.
     let anywhere = (!certs.files.is_empty()).then_some(Path::new("/"));
     let Some(source) = certs.source.as_deref().or(anywhere) else {
         let text = "certs.source is not set: the directory where the ACME client puts certificates";
-        return Err(Error::new(Outcome::Usage, text).hint(lacking(certs)));
+        return Err(Error::usage(text).hint(missing_keys(certs)));
     };
-    let passphrase = match &certs.key_passphrase_file {
-        Some(file) => {
-            let secret = read_passphrase(file);
-            Some(secret.map_err(|error| Error::new(Outcome::Usage, format!("certs.key_passphrase_file: {error}")))?)
-        }
-        None => None,
-    };
+    let passphrase = certs.key_passphrase_file.as_deref().map(read_passphrase).transpose();
+    let passphrase = passphrase.map_err(|error| Error::usage(format!("certs.key_passphrase_file: {error}")))?;
     let mut roots = vec![];
     for path in &certs.roots {
-        roots.extend(authorities(path)?);
+        let wrong = |why: String| Error::usage(format!("certs.roots: {}: {why}", path.display()));
+        let bytes = output::read_bounded(path).map_err(|error| wrong(error.to_string()))?;
+        roots.extend(read_all(&bytes).map_err(|error| wrong(error.to_string()))?);
     }
     let layout = Layout {
         names: certs.names.clone(),
@@ -234,29 +197,8 @@ fn key_to_set(error: &SetError) -> Option<&'static str> {
     Some(hint)
 }
 
-fn authorities(path: &Path) -> Result<Vec<kbo_certs::store::Certificate>, Error> {
-    let wrong = |why: String| Error::new(Outcome::Usage, format!("certs.roots: {}: {why}", path.display()));
-    let bytes = written::bounded(path).map_err(|error| wrong(error.to_string()))?;
-    read_all(&bytes).map_err(|error| wrong(error.to_string()))
-}
-
-/// Prints findings with their remedies.
-fn show_findings(findings: &[Finding], line: fn(&str)) {
-    for finding in findings {
-        let weight = match finding.severity {
-            Severity::Note => "note",
-            Severity::Warning => "warning",
-            Severity::Error => "error",
-        };
-        match &finding.remedy {
-            Some(remedy) => line(&format!("{weight}: {} ({remedy})", finding.text)),
-            None => line(&format!("{weight}: {}", finding.text)),
-        }
-    }
-}
-
 /// Fails if the set has errors. With `force`, a set that has only expired is accepted.
-fn unless_refused(report: &Report, force: bool, by_force: &str) -> Result<(), Error> {
+pub(super) fn unless_refused(report: &Report, force: bool, by_force: &str) -> Result<(), Error> {
     if report.is_good() || force && report.is_only_expired() {
         return Ok(());
     }
@@ -269,48 +211,7 @@ fn unless_refused(report: &Report, force: bool, by_force: &str) -> Result<(), Er
 }
 
 /// All errors on one line.
-fn reasons(report: &Report) -> String {
+pub(super) fn reasons(report: &Report) -> String {
     let reasons: Vec<&str> = report.errors().map(|finding| finding.text.as_str()).collect();
     reasons.join("; ")
-}
-
-/// Prints the set as a table.
-fn show_set(report: &Report) {
-    let facts = &report.certificate;
-    let names = facts
-        .dns_names
-        .iter()
-        .cloned()
-        .chain(facts.addresses.iter().map(ToString::to_string));
-    let key = match &report.key {
-        Some(key) => key.to_string(),
-        None => "none".to_owned(),
-    };
-    let names: Vec<String> = names.collect();
-    let listed = |facts: &[kbo_certs::certificate::Facts]| match facts {
-        [] => "none".to_owned(),
-        facts => facts
-            .iter()
-            .map(|one| one.subject.as_str())
-            .collect::<Vec<_>>()
-            .join(", then "),
-    };
-    let rows = [
-        ("certificate", facts.subject.clone()),
-        ("names", names.join(", ")),
-        ("serial", facts.serial.clone()),
-        ("valid from", facts.not_before.to_string()),
-        (
-            "valid until",
-            format!("{} ({} days left)", facts.not_after, report.days_left),
-        ),
-        ("private key", key),
-        ("issued by", listed(&report.intermediates)),
-        ("trusted", listed(&report.anchors)),
-    ];
-    let rows: Vec<Vec<String>> = rows
-        .into_iter()
-        .map(|(name, value)| vec![name.to_owned(), value])
-        .collect();
-    output::table(&rows, &[]);
 }

@@ -13,11 +13,14 @@ use serde::{Deserialize, Serialize};
 use sha2::Digest;
 use zeroize::Zeroizing;
 
-use crate::atomic::{self, Staged};
+use crate::files::atomic::{self, Staged};
+
+/// The content of files, by their relative paths.
+pub(super) type Files = BTreeMap<String, Zeroizing<Vec<u8>>>;
 
 /// The contents of set.json. It contains no secrets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Written {
+pub(super) struct SetManifest {
     /// Serial number of the certificate.
     pub(super) serial: String,
     /// SHA-256 of the certificate.
@@ -32,19 +35,19 @@ pub(super) struct Written {
     /// Whether PKCS12 files use the legacy encryption for old Java versions.
     pub(super) legacy: bool,
     /// The hosts it was created for.
-    pub(super) hosts: Vec<WrittenHost>,
+    pub(super) hosts: Vec<ManifestHost>,
     /// SHA-256 of each file, by its path within the directory.
     pub(super) files: BTreeMap<String, Sha256>,
 }
 
 /// A host that the set was created for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct WrittenHost {
+pub(super) struct ManifestHost {
     pub(super) node: String,
     pub(super) host: String,
 }
 
-impl From<&Host> for WrittenHost {
+impl From<&Host> for ManifestHost {
     fn from(host: &Host) -> Self {
         Self {
             node: host.node.clone(),
@@ -56,7 +59,7 @@ impl From<&Host> for WrittenHost {
 /// Name of the file that describes a set.
 pub(super) const NAME: &str = "set.json";
 
-impl Written {
+impl SetManifest {
     /// Whether both describe the same files. The hosts are ignored, since they depend on which nodes answered.
     pub(super) fn is_of(&self, other: &Self) -> bool {
         (&self.fingerprint, self.legacy, &self.files) == (&other.fingerprint, other.legacy, &other.files)
@@ -64,12 +67,12 @@ impl Written {
 
     /// Reads set.json. `None` if it is missing or cannot be parsed.
     pub(super) fn read(folder: &Path) -> Option<Self> {
-        serde_json::from_slice(&bounded(&folder.join(NAME)).ok()?).ok()
+        serde_json::from_slice(&read_bounded(&folder.join(NAME)).ok()?).ok()
     }
 }
 
 /// Reads a file of at most 1 MiB, which is more than any store needs.
-pub(super) fn bounded(path: &Path) -> io::Result<Zeroizing<Vec<u8>>> {
+pub(super) fn read_bounded(path: &Path) -> io::Result<Zeroizing<Vec<u8>>> {
     const MOST: u64 = 1 << 20;
     // Opening or reading something other than a file could block forever.
     let nonblock = i32::try_from(rustix::fs::OFlags::NONBLOCK.bits()).map_err(io::Error::other)?;
@@ -95,12 +98,7 @@ pub(super) fn digest(bytes: &[u8]) -> Sha256 {
 /// Writes the files of a set, readable by their owner only. All are written to temporary files first and then
 /// renamed. set.json comes last and marks the set as complete. Files of the previous set that are not in the new one
 /// are removed, since they contain keys.
-pub(super) fn put(
-    folder: &Path,
-    files: &BTreeMap<String, Zeroizing<Vec<u8>>>,
-    set: &Written,
-    before: Option<&Written>,
-) -> io::Result<()> {
+pub(super) fn put(folder: &Path, files: &Files, set: &SetManifest, before: Option<&SetManifest>) -> io::Result<()> {
     let named = |path: &Path, error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
     let mut document = serde_json::to_vec_pretty(set)?;
     document.push(b'\n');

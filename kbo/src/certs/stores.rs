@@ -5,13 +5,13 @@ use kbo_certs::certificate::read_all;
 use kbo_certs::store::{Content, Store, StoreError};
 use kbo_certs::{Jks, Options, Pkcs12, WildcardSet};
 use kbo_core::config::certs::Certs;
-use kbo_core::report::{Outcome, chain};
+use kbo_core::report::chain;
 use kbo_core::secret::Secret;
 
 use zeroize::Zeroizing;
 
 use super::password;
-use kbo::Error;
+use crate::Error;
 
 /// The passwords of the stores.
 pub(super) struct Passwords {
@@ -29,7 +29,7 @@ impl Passwords {
         }
         let Some(source) = &certs.password else {
             let text = "certs.password is not set: PKCS12 and JKS stores need a password";
-            return Err(Error::new(Outcome::Usage, text).hint(super::lacking(certs)));
+            return Err(Error::usage(text).hint(super::source::missing_keys(certs)));
         };
         let keystore = password::read(source, "certs.password").await?;
         let truststore = match &certs.truststore_password {

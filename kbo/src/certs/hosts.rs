@@ -6,24 +6,30 @@ use kbo_core::ids::NodeName;
 use kbo_core::ports::listener::ListenerFacts;
 use serde::Serialize;
 
-use crate::commands::Context;
+use crate::Cluster;
 
 /// The hosts of a node, and their source.
 #[derive(Debug, Clone, Serialize)]
-pub(super) struct NodeHosts {
-    pub(super) node: NodeName,
-    pub(super) hosts: Vec<String>,
-    pub(super) source: Source,
+#[non_exhaustive]
+pub struct NodeHosts {
+    /// Its name in kbo.toml.
+    pub node: NodeName,
+    /// Names or addresses, without ports.
+    pub hosts: Vec<String>,
+    /// How they were determined.
+    pub source: HostSource,
     /// Whether its listeners require certificates from the other nodes of the cluster.
-    pub(super) mutual_tls: bool,
+    pub mutual_tls: bool,
     /// A remark for the operator.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) note: Option<String>,
+    pub note: Option<String>,
 }
 
+/// Where the hosts of a node are taken from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Source {
+#[non_exhaustive]
+pub enum HostSource {
     /// `certs_hosts` in kbo.toml.
     Configuration,
     /// The node's own listeners.
@@ -34,14 +40,14 @@ pub(super) enum Source {
 
 /// The hosts of every node. `certs_hosts` in kbo.toml takes precedence, but the node is queried anyway, to learn
 /// whether it requires client certificates.
-pub(super) async fn of_nodes(context: &Context, offline: bool) -> Vec<NodeHosts> {
-    let nodes = context.config().cluster.start_order();
-    let asked = nodes.iter().map(|node| of_node(context, &node.name, offline));
+pub(super) async fn of_nodes(cluster: &Cluster, offline: bool) -> Vec<NodeHosts> {
+    let nodes = cluster.config().cluster.start_order();
+    let asked = nodes.iter().map(|node| of_node(cluster, &node.name, offline));
     futures_util::future::join_all(asked).await
 }
 
-async fn of_node(context: &Context, node: &NodeName, offline: bool) -> NodeHosts {
-    let transport = context.cluster.nodes().get(node).filter(|_| !offline);
+async fn of_node(cluster: &Cluster, node: &NodeName, offline: bool) -> NodeHosts {
+    let transport = cluster.nodes().get(node).filter(|_| !offline);
     let listeners = match transport {
         None => Err("was not queried".to_owned()),
         Some(transport) => {
@@ -57,8 +63,8 @@ async fn of_node(context: &Context, node: &NodeName, offline: bool) -> NodeHosts
         mutual_tls,
         note,
     };
-    if let Some(hosts) = context.config().certs.hosts.get(node) {
-        return found(hosts.clone(), Source::Configuration, None);
+    if let Some(hosts) = cluster.config().certs.hosts.get(node) {
+        return found(hosts.clone(), HostSource::Configuration, None);
     }
     let why = match listeners {
         Err(why) => why,
@@ -74,12 +80,12 @@ async fn of_node(context: &Context, node: &NodeName, offline: bool) -> NodeHosts
             let note =
                 (!any_tls).then(|| "has no listener with TLS; the hosts of all its listeners are used".to_owned());
             if !hosts.is_empty() {
-                return found(hosts, Source::Listeners, note);
+                return found(hosts, HostSource::Listeners, note);
             }
             "reports no host for its listeners".to_owned()
         }
     };
-    let host = match context.config().access.get(node) {
+    let host = match cluster.config().access.get(node) {
         Some(Access::Ssh(ssh)) => Some(ssh.host.clone()),
         _ => None,
     };
@@ -87,17 +93,14 @@ async fn of_node(context: &Context, node: &NodeName, offline: bool) -> NodeHosts
         Some(host) => format!("{why}; using {host}, the address that kbo connects to"),
         None => format!("{why}; the certificate's names were not checked against its hosts"),
     };
-    found(host.into_iter().collect(), Source::Access, Some(instead))
-}
-
-/// Whether any node requires certificates from the others.
-pub(super) fn any_mutual(nodes: &[NodeHosts]) -> bool {
-    nodes.iter().any(|node| node.mutual_tls)
+    found(host.into_iter().collect(), HostSource::Access, Some(instead))
 }
 
 /// With `is_sure`, the hosts that a certificate must cover; without, the ones that are only assumed.
 pub(super) fn hosts(nodes: &[NodeHosts], is_sure: bool) -> Vec<Host> {
-    let nodes = nodes.iter().filter(|node| (node.source != Source::Access) == is_sure);
+    let nodes = nodes
+        .iter()
+        .filter(|node| (node.source != HostSource::Access) == is_sure);
     nodes
         .flat_map(|node| {
             node.hosts.iter().map(|host| Host {

@@ -1,5 +1,6 @@
 //! The certificates that the nodes' listeners show now.
 
+use futures_util::future::join_all;
 use jiff::Timestamp;
 use kbo_certs::certificate::Parsed;
 use kbo_certs::check::{Code, Finding, Severity, warned_ahead};
@@ -7,36 +8,38 @@ use kbo_core::ids::NodeName;
 use kbo_core::ports::listener::{ListenerFacts, Shown};
 use serde::Serialize;
 
-use crate::commands::Context;
+use crate::Cluster;
 
 /// A TLS listener and its certificate.
 #[derive(Debug, Clone, Serialize)]
-pub(super) struct Listening {
-    pub(super) node: NodeName,
-    pub(super) listener: String,
-    pub(super) port: u16,
+#[non_exhaustive]
+pub struct Listener {
+    /// The node that has it.
+    pub node: NodeName,
+    /// Its name in Kafka's `listeners`.
+    pub listener: String,
+    /// The TCP port that was probed.
+    pub port: u16,
+    /// Serial number of its certificate.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) serial: Option<String>,
+    pub serial: Option<String>,
+    /// When that expires.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) not_after: Option<Timestamp>,
+    pub not_after: Option<Timestamp>,
     #[serde(skip)]
     not_before: Option<Timestamp>,
     #[serde(skip)]
     fingerprint: Option<String>,
     /// Why its certificate is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) error: Option<String>,
+    pub error: Option<String>,
 }
 
 /// The certificates shown by the listeners of these nodes, and an error for each node that could not be queried.
-pub(super) async fn of_nodes(context: &Context, nodes: &[NodeName]) -> (Vec<Listening>, Vec<String>) {
-    let transports = nodes
-        .iter()
-        .filter_map(|node| Some((node, context.cluster.nodes().get(node)?)));
-    let asked = transports.map(|(node, transport)| async move { (node, transport.listeners(true).await) });
-    let mut listening = vec![];
-    let mut unknown = vec![];
-    for (node, answer) in futures_util::future::join_all(asked).await {
+pub(super) async fn of_nodes(cluster: &Cluster, nodes: &[NodeName]) -> (Vec<Listener>, Vec<String>) {
+    let ask = |node| async move { Some((node, cluster.nodes().get(node)?.listeners(true).await)) };
+    let (mut listening, mut unknown) = (vec![], vec![]);
+    for (node, answer) in join_all(nodes.iter().map(ask)).await.into_iter().flatten() {
         match answer {
             Ok(listeners) => {
                 let with_tls = listeners.iter().filter(|listener| listener.has_tls());
@@ -48,7 +51,7 @@ pub(super) async fn of_nodes(context: &Context, nodes: &[NodeName]) -> (Vec<List
     (listening, unknown)
 }
 
-fn of_listener(node: &NodeName, listener: &ListenerFacts) -> Listening {
+fn of_listener(node: &NodeName, listener: &ListenerFacts) -> Listener {
     let parsed = match &listener.shown {
         None => Err("it was not queried".to_owned()),
         Some(Shown::Nothing(why)) => Err(why.clone()),
@@ -58,7 +61,7 @@ fn of_listener(node: &NodeName, listener: &ListenerFacts) -> Listening {
         },
     };
     let facts = parsed.as_ref().ok().map(Parsed::facts);
-    Listening {
+    Listener {
         node: node.clone(),
         listener: listener.name.clone(),
         port: listener.port,
@@ -70,7 +73,7 @@ fn of_listener(node: &NodeName, listener: &ListenerFacts) -> Listening {
     }
 }
 
-impl Listening {
+impl Listener {
     /// Whether the listener shows the certificate with this fingerprint.
     pub(super) fn shows(&self, fingerprint: &str) -> bool {
         self.fingerprint.as_deref() == Some(fingerprint)
@@ -89,12 +92,8 @@ impl Listening {
         let (Some(serial), Some(end)) = (&self.serial, self.not_after) else {
             let why = self.error.as_deref().unwrap_or("unknown reason");
             let text = format!("{who} shows no certificate: {why}");
-            return Some(finding(
-                Severity::Warning,
-                Code::NotShown,
-                text,
-                "check `kbo status` and the node's log",
-            ));
+            let remedy = "check `kbo status` and the node's log";
+            return Some(finding(Severity::Warning, Code::NotShown, text, remedy));
         };
         if end < now {
             let text = format!("{who} shows a certificate that expired on {end}");

@@ -1,0 +1,203 @@
+//! Examines the containers on the nodes, and drafts their kbo.toml.
+
+use kbo_core::config::clear_tcp;
+use kbo_core::ids::ClusterName;
+use kbo_transport::ssh::SshSettings;
+use kbo_transport::survey::{self, Survey};
+use serde::Serialize;
+
+use super::{Hosts, Ignored, Init, Operator};
+use crate::discovery::{DiscoveredNode, Drafting, Found, LOCAL_ENGINE, Site, absolute, clusters};
+use crate::draft::DraftAccess;
+use crate::ssh_setup::{add_key, usual_key};
+use crate::{Error, Outcome, Passphrases, config, files, ssh_settings};
+
+/// Where to look for containers.
+#[non_exhaustive]
+pub enum Source {
+    /// On these hosts, over SSH.
+    Hosts(Hosts, Passphrases),
+    /// On the engine at this address; `None` for that of this machine.
+    Engine(Option<String>),
+    /// Among those that [`find`](crate::discovery::find) has found.
+    Found(Box<Found>),
+}
+
+/// A kbo.toml, and the containers that it was made from.
+#[derive(Debug, Clone, Serialize)]
+#[non_exhaustive]
+pub struct SurveyReport {
+    /// The text of the file.
+    pub toml: String,
+    /// Its nodes, in start order.
+    pub nodes: Vec<DiscoveredNode>,
+    /// The containers that were left out.
+    pub ignored: Vec<OtherContainer>,
+    /// What the operator should check.
+    #[serde(skip)]
+    pub warnings: Vec<String>,
+    /// Why kbo cannot load the text. Except in a dry run, this is an error.
+    #[serde(skip)]
+    pub invalid: Option<String>,
+}
+
+/// A container that is not a node of the cluster.
+#[derive(Debug, Clone, Serialize)]
+#[non_exhaustive]
+pub struct OtherContainer {
+    /// The host or engine that has it.
+    pub host: String,
+    /// Its name and image, and the reason.
+    #[serde(flatten)]
+    pub container: Ignored,
+}
+
+/// A site with its login, if it is reached over SSH.
+type Place = (Site, Option<SshSettings>);
+
+impl Init {
+    /// Examines the containers, and writes the kbo.toml of their cluster.
+    ///
+    /// # Errors
+    /// Fails without writing if a host cannot be examined, if there is no cluster or it is unclear which is meant, or if the file exists.
+    pub async fn survey(&self, source: Source, operator: &impl Operator) -> Result<SurveyReport, Error> {
+        let (mut surveys, mut drafting) = match source {
+            Source::Found(found) => (found.surveys, found.drafting),
+            Source::Engine(address) => (self.look(vec![engine(address)?], operator).await?, Drafting::default()),
+            Source::Hosts(hosts, passphrases) => {
+                let places = self.logins(&hosts, passphrases)?;
+                (self.look(places, operator).await?, Drafting::default())
+            }
+        };
+        drafting.name = self.name.clone().or(drafting.name);
+        drafting.cold = self.cold.clone().or(drafting.cold);
+        drafting.engine_socket = self.engine_socket.clone().or(drafting.engine_socket);
+        drafting.known_hosts.clone_from(&self.known_hosts);
+        let mut warnings: Vec<String> = (surveys.iter())
+            .filter(|(_, survey)| survey.nodes.is_empty())
+            .map(|(site, _)| format!("{}: no Kafka container", site.shown()))
+            .collect();
+
+        let found = clusters::clusters(&surveys.iter().map(|(_, survey)| survey).collect::<Vec<_>>());
+        let meant = if found.len() > 1 && self.cluster.is_none() {
+            let answer = operator.cluster(clusters::question(&found)).await?;
+            clusters::answered(&found, answer.unwrap_or_default().trim())?
+        } else {
+            clusters::choose(&found, self.cluster.as_deref())?
+        };
+        if let Some(cluster) = meant {
+            clusters::keep(cluster, &mut surveys);
+            // Two clusters with the same name would be mistaken for each other.
+            if found.len() > 1 && drafting.name.is_none() {
+                let project = cluster.project().filter(|name| name.parse::<ClusterName>().is_ok());
+                drafting.name = project.map(str::to_owned);
+            }
+        }
+        let mut ignored = vec![];
+        for (site, survey) in &surveys {
+            for container in survey.ignored.iter().cloned() {
+                let (host, name, image) = (site.shown(), &container.container, &container.image);
+                operator.notice(&format!("{host}: left out {name} ({image}): {}", container.why));
+                ignored.push(OtherContainer { host, container });
+            }
+        }
+
+        let draft = drafting.draft(&surveys)?;
+        warnings.extend(draft.warnings);
+        for warning in &warnings {
+            operator.notice(&format!("warning: {warning}"));
+        }
+        let invalid = config::parse(&draft.toml).err();
+        let invalid = invalid.map(|error| format!("the generated kbo.toml is not valid: {error}"));
+        if let Some(out) = &self.out {
+            if let Some(why) = invalid {
+                return Err(Error::new(Outcome::Failed, why)
+                    .hint("see the containers above; --dry-run --json shows all that was found. Nothing was written"));
+            }
+            files::output::to(out, &draft.toml, self.force)?;
+        }
+        Ok(SurveyReport {
+            toml: draft.toml,
+            nodes: draft.found,
+            ignored,
+            warnings,
+            invalid,
+        })
+    }
+
+    fn logins(&self, hosts: &Hosts, mut passphrases: Passphrases) -> Result<Vec<Place>, Error> {
+        let mut places = vec![];
+        for mut ssh in hosts.resolve_with(|ssh| (ssh.retries, ssh.known_hosts) = (1, self.known_hosts.clone()))? {
+            // kbo.toml names the key unless ~/.ssh/config provides it.
+            let mut key = hosts.key.clone();
+            if ssh.keys.is_empty() {
+                key = Some(usual_key()).filter(|key| key.exists());
+                match &key {
+                    Some(key) => add_key(&mut ssh, key),
+                    None => ssh.identities_only = false,
+                }
+            }
+            let access = DraftAccess {
+                user: Some(ssh.user.clone()),
+                port: (ssh.port != 22).then_some(ssh.port),
+                key: key.as_deref().map(absolute),
+                jump: ssh.jump_text(),
+                r#become: ssh.r#become.then_some(true),
+            };
+            let settings = ssh_settings(&ssh, &mut passphrases)?;
+            // By its name in ~/.ssh/config, which may have settings that kbo.toml cannot express.
+            places.push((Site::Ssh(ssh.named, access), Some(settings)));
+        }
+        Ok(places)
+    }
+
+    /// Examines all hosts at once. If one fails, nothing is written, since the result could be half a cluster.
+    async fn look(&self, places: Vec<Place>, operator: &impl Operator) -> Result<Vec<(Site, Survey)>, Error> {
+        let socket = self.engine_socket.as_deref().unwrap_or(LOCAL_ENGINE);
+        let mut tasks = vec![];
+        for (site, login) in places {
+            let engine = format!("unix://{}", socket.strip_prefix("unix://").unwrap_or(socket));
+            tasks.push(tokio::spawn(async move {
+                match login {
+                    Some(settings) => (survey::over_ssh(settings, &engine).await, site),
+                    None => (survey::of_engine(&site.shown()).await, site),
+                }
+            }));
+        }
+        let (mut surveys, mut failures) = (vec![], vec![]);
+        for task in tasks {
+            let died = |error| Error::new(Outcome::Failed, format!("a task died: {error}"));
+            match task.await.map_err(died)? {
+                (Ok(survey), site) => surveys.push((site, survey)),
+                (Err(error), site) => {
+                    let mut error = Error::new(Outcome::Failed, error.message).maybe_hint(error.hint);
+                    if !error.message.contains(&site.shown()) {
+                        error = error.of(site.shown());
+                    }
+                    operator.failure(&error);
+                    failures.push((site, error));
+                }
+            }
+        }
+        let Some((site, first)) = failures.first() else {
+            return Ok(surveys);
+        };
+        let mut text = format!("not every host or engine could be examined, and nothing was written: {first}");
+        if failures.len() > 1 {
+            text += &format!("; and {} more, see above", failures.len() - 1);
+        }
+        Err(Error::new(Outcome::Failed, text).hint(match site {
+            Site::Engine(_) => "select another engine with --docker ENGINE",
+            Site::Ssh(..) => "set up logins with `kbo ssh-setup`, select another engine with --engine-socket, and leave out hosts that are not nodes",
+        }))
+    }
+}
+
+fn engine(address: Option<String>) -> Result<Place, Error> {
+    let of_shell = std::env::var("DOCKER_HOST").ok();
+    let address = address.or(of_shell.filter(|host| host.starts_with("unix://")));
+    let address = address.unwrap_or_else(|| LOCAL_ENGINE.to_owned());
+    // Checked before the engine is queried, because its answers contain passwords.
+    clear_tcp(&address, false).map_err(|error| Error::usage(error.to_string()))?;
+    Ok((Site::Engine(address), None))
+}
