@@ -1,7 +1,7 @@
 //! `kbo import-config` converts the configuration of the older Bash tool, a `config.ini` or an Ansible inventory, into
 //! a kbo.toml.
 //!
-//! [`import`] works on texts, [`import_files`] reads them.
+//! [`import()`] works on texts, [`import_files`] reads them.
 //! Each key that is read is reported: either where it went, or why it is not carried over.
 
 mod ansible;

@@ -5,12 +5,11 @@
 //! has the records that it names.
 //!
 //! ```no_run
-//! use kbo::kbo_archive::topics::{Watch, look};
 //! use kbo::replay::{Replay, Target};
 //!
 //! # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
-//! let backup = cluster.look_into(&cluster.find("latest", kbo::Wanted::Whole).await?.id).await?;
-//! let picture = look(&*backup, &Watch { progress: &|_, _| {}, cancel: &|| false })?;
+//! let id = cluster.find("latest", kbo::Wanted::Whole).await?.id;
+//! let kbo::backups::Contents { backup, picture, .. } = cluster.catalog().contents(id, "replay").await?;
 //! let replay = Replay::of("orders").to("orders-again");
 //! let replayed = cluster.replay(backup, picture, replay, Target::of(&cluster).await?, |_| {}).await?;
 //! println!("{}", replayed.verdict());
@@ -174,13 +173,11 @@ impl Cluster {
     /// Writes records of one of this cluster's backups to `target`, or continues to. `picture` is that of the backup.
     ///
     /// ```no_run
-    /// use kbo::kbo_archive::topics::{Watch, look};
     /// use kbo::replay::{Replay, Target};
     ///
     /// # async fn example(cluster: kbo::Cluster) -> Result<(), Box<dyn std::error::Error>> {
     /// let id = cluster.find("latest", kbo::Wanted::Whole).await?.id;
-    /// let backup = cluster.look_into(&id).await?;
-    /// let picture = look(&*backup, &Watch { progress: &|_, _| {}, cancel: &|| false })?;
+    /// let kbo::backups::Contents { backup, picture, .. } = cluster.catalog().contents(id, "replay").await?;
     /// let (replay, target) = (Replay::of("orders").to("orders-yesterday"), Target::of(&cluster).await?);
     /// println!("{}", cluster.replay(backup, picture, replay, target, |_| {}).await?.verdict());
     /// # Ok(()) }
