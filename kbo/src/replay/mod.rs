@@ -5,12 +5,11 @@
 //! has the records that it names.
 //!
 //! ```no_run
-//! use kbo::kbo_archive::topics::{Watch, look};
 //! use kbo::replay::{Replay, Target};
 //!
 //! # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
-//! let backup = cluster.look_into(&cluster.find("latest", kbo::Wanted::Whole).await?.id).await?;
-//! let picture = look(&*backup, &Watch { progress: &|_, _| {}, cancel: &|| false })?;
+//! let id = cluster.find("latest", kbo::Wanted::Whole).await?.id;
+//! let kbo::backups::Contents { backup, picture, .. } = cluster.catalog().contents(id, "replay").await?;
 //! let replay = Replay::of("orders").to("orders-again");
 //! let replayed = cluster.replay(backup, picture, replay, Target::of(&cluster).await?, |_| {}).await?;
 //! println!("{}", replayed.verdict());
@@ -34,15 +33,17 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use kbo_archive::topics::{Opened, Watch, find_decided};
+use kbo_archive::topics::{Watch, find_decided};
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::report::Outcome;
-use kbo_core::topics::{Picture, Topic, is_internal};
+use kbo_core::topics::is_internal;
 use serde::Serialize;
 
 use self::run::Replayer;
 pub use self::target::Target;
 use crate::{Cluster, Error};
+pub use kbo_archive::topics::Opened;
+pub use kbo_core::topics::{Picture, Topic};
 
 /// No hint says to delete the topic: even one that kbo has created may have records by now that are in no backup.
 const START_OVER: &str = "to start over, name a new topic with --to";
@@ -172,13 +173,11 @@ impl Cluster {
     /// Writes records of one of this cluster's backups to `target`, or continues to. `picture` is that of the backup.
     ///
     /// ```no_run
-    /// use kbo::kbo_archive::topics::{Watch, look};
     /// use kbo::replay::{Replay, Target};
     ///
     /// # async fn example(cluster: kbo::Cluster) -> Result<(), Box<dyn std::error::Error>> {
     /// let id = cluster.find("latest", kbo::Wanted::Whole).await?.id;
-    /// let backup = cluster.look_into(&id).await?;
-    /// let picture = look(&*backup, &Watch { progress: &|_, _| {}, cancel: &|| false })?;
+    /// let kbo::backups::Contents { backup, picture, .. } = cluster.catalog().contents(id, "replay").await?;
     /// let (replay, target) = (Replay::of("orders").to("orders-yesterday"), Target::of(&cluster).await?);
     /// println!("{}", cluster.replay(backup, picture, replay, target, |_| {}).await?.verdict());
     /// # Ok(()) }
@@ -313,6 +312,5 @@ fn of_kafka(error: NodeError) -> Error {
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
-    let ended = tokio::task::spawn_blocking(work).await;
-    ended.map_err(|error| Error::new(Outcome::Failed, format!("a thread died: {error}")))?
+    crate::transports::blocking(work).await?
 }
