@@ -53,7 +53,7 @@ struct Came {
     broken: Option<(Option<PathBuf>, PathBuf)>,
 }
 
-/// Runs the targets, and records the results.
+/// Runs the targets, and records the result if all of them ran.
 ///
 /// # Errors
 /// They do not build, or there is no such target.
@@ -85,7 +85,16 @@ pub fn run(args: &Args) -> Result<ExitCode> {
     came.sort_by(|one, other| one.target.cmp(&other.target));
     let rows: Vec<String> = came.iter().map(Came::row).collect();
     print(&format!("{HEAD}\n{}", rows.join("\n")));
-    reliability::record_rows("fuzz", HEAD, &rows)?;
+    if args.targets.is_empty() {
+        let summary = format!(
+            "{} targets tried {} inputs in {:.0} processor minutes together, and {} of them failed.",
+            came.len(),
+            came.iter().map(|one| one.inputs).sum::<u64>(),
+            came.iter().map(|one| one.processor.as_secs_f64() / 60.0).sum::<f64>(),
+            came.iter().filter(|one| one.broken.is_some()).count()
+        );
+        reliability::record("fuzz", &summary)?;
+    }
     for (input, log) in came.iter().filter_map(|one| one.broken.as_ref()) {
         let input = input.as_ref().map(|input| input.display().to_string());
         say(&format!("broken by {}: {}", input.unwrap_or_default(), log.display()));

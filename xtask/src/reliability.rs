@@ -31,20 +31,9 @@ pub(crate) fn record_figures(task: &str, text: &str) -> Result<()> {
     change(PERFORMANCE, task, |_| text.to_owned())
 }
 
-/// Takes rows into a task's table. A row replaces the one with the same first cell; the others stay.
-///
-/// # Errors
-/// As [`record`].
-pub(crate) fn record_rows(task: &str, head: &str, rows: &[String]) -> Result<()> {
-    change(RELIABILITY, task, |old| merged(old, head, rows))
-}
-
-/// The same for figures, in docs/performance.md.
-///
-/// # Errors
-/// As [`record`].
-pub(crate) fn record_figure_rows(task: &str, head: &str, rows: &[String]) -> Result<()> {
-    change(PERFORMANCE, task, |old| merged(old, head, rows))
+/// A Markdown table of these rows alone.
+pub(crate) fn table(head: &str, rows: &[String]) -> String {
+    merged("", head, rows)
 }
 
 /// Takes a row into the table of docs/supported.md, which stays sorted.
@@ -71,7 +60,7 @@ fn change(document: &str, task: &str, new: impl FnOnce(&str) -> String) -> Resul
 
 /// The document with a task's part replaced.
 fn replaced(text: &str, task: &str, new: impl FnOnce(&str) -> String) -> Option<String> {
-    let mark = text.find(&format!("<!-- cargo xtask {task} "))?;
+    let mark = text.find(&format!("<!-- cargo xtask {task} -->"))?;
     let begin = mark + text[mark..].find('\n')? + 1;
     let end = begin + text[begin..].find(END)?;
     let new = new(text[begin..end].trim());
@@ -134,7 +123,18 @@ mod tests {
         ] {
             assert!(has_place(RELIABILITY, task), "{task}");
         }
-        for task in ["bench --instant", "bench repository", "bench bucket", "bench load"] {
+        for task in [
+            "bench",
+            "bench --local",
+            "bench --brokers",
+            "bench --proof",
+            "bench --records",
+            "bench --copy",
+            "bench --instant",
+            "bench repository",
+            "bench bucket",
+            "bench load",
+        ] {
             assert!(has_place(PERFORMANCE, task), "{task}");
         }
     }

@@ -57,11 +57,13 @@ pub fn run(args: &Args) -> Result<ExitCode> {
         return Ok(ExitCode::FAILURE);
     }
     if args.faults {
-        reliability::record("sim --faults", &told)?;
+        // The page has each fault and its seed, without the violation.
+        let rows = told
+            .lines()
+            .flat_map(|row| row.split_inclusive('|').take(3).chain(["\n"]));
+        reliability::record("sim --faults", &rows.collect::<String>())?;
     } else if args.nodes.is_none() && args.seeds >= MANY {
-        let (first, last) = (args.first, args.first + args.seeds - 1);
-        let row = format!("| {first} to {last} | {} |", told.trim());
-        reliability::record_rows("sim", "| Seeds | Result |", &[row])?;
+        reliability::record("sim", &told)?;
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -107,7 +107,7 @@ pub fn run(args: &Args) -> Result<ExitCode> {
     if last > first + first / 4 {
         bail!("the memory of kbo grows with every run");
     }
-    reliability::record_rows("soak", HEAD, &[row])?;
+    reliability::record("soak", &reliability::table(HEAD, &[row]))?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -1,5 +1,5 @@
 //! Damages each part of a store in each way, and checks the next commands. None of them may accept damaged data, and
-//! a rotation must leave a good backup. `KBO_DAMAGE_MATRIX` names a file for the table in docs/reliability.md.
+//! a rotation must leave a good backup. `KBO_DAMAGE_MATRIX` names a file for the table; without it, the table must equal testdata/damage.txt.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -286,8 +286,8 @@ fn no_command_takes_a_damaged_store_for_a_whole_one() {
     }
     match std::env::var_os("KBO_DAMAGE_MATRIX") {
         Some(path) => fs::write(path, &table).unwrap(),
-        None if include_str!("../../../docs/reliability.md").contains(&table) => {}
-        None => wrong += "docs/reliability.md has another table; if this one is right, run `cargo xtask damage`",
+        None if table == include_str!("../../testdata/damage.txt") => {}
+        None => wrong += "testdata/damage.txt has another table; if this one is right, run `cargo xtask damage`",
     }
     assert!(wrong.is_empty(), "{wrong}\n{table}");
 }

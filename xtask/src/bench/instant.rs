@@ -170,20 +170,18 @@ impl<'a> Bench<'a> {
             begun.push(format!("{wait} ms at {:+} ms", (when - fenced.instant) / 1000));
         }
         clients.finish()?;
-        let longest = frozen.iter().copied().max().unwrap_or_default();
-        let name = format!("frozen for an instant backup, {what}");
-        self.table.add(figure(name, &frozen, limit));
-        // One answer that waits for the thaw, and what is usual.
-        let limit = Some(whole(longest + 3 * usual));
-        let name = format!("wait for an acknowledgement across the freeze, {what}");
-        self.table.add(figure(name, &across, limit));
-        let name = format!("longest wait for an acknowledgement around it, {what}");
-        let mut wait = figure(name, &waits, limit);
-        wait.detail = format!(
-            "{}; without a backup: 99 of 100 within {usual} ms, the longest {worst} ms",
+        let mut row = figure(format!("frozen, {what}"), &frozen, limit);
+        crate::say(&format!(
+            "bench: frozen for {}; waits of {}",
+            row.detail,
             begun.join(", ")
-        );
-        self.table.add(wait);
+        ));
+        // One answer that waits for the thaw, and what is usual.
+        let wanted = Wanted::AtMost(row.value + whole(3 * usual));
+        let [across, around] = [across, waits].map(|waits| waits.into_iter().max().unwrap_or_default());
+        let mark = wanted.mark(whole(across.max(around)));
+        row.detail = format!("waits of {across} and {around} ms ({wanted}){mark}; otherwise {worst} ms");
+        self.table.add(row);
         Ok(())
     }
 

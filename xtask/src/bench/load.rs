@@ -25,11 +25,14 @@ const HEAD: &str = "| A broker has | Window of a backup | Of that, the snapshot 
                     Window of a restore | Of that, the swap | Memory of an agent | Memory of kbo |";
 
 pub(super) fn run(args: &Args) -> Result<ExitCode> {
+    let mut rows = vec![];
     if args.partitions > 0 {
-        measure(|lab| files::spread(lab, args.partitions).map(|()| format!("{} partitions", args.partitions)))?;
+        measure(&mut rows, |lab| {
+            files::spread(lab, args.partitions).map(|()| format!("{} partitions", args.partitions))
+        })?;
     }
     if args.files > 0 {
-        measure(|lab| many_files(lab, args.files))?;
+        measure(&mut rows, |lab| many_files(lab, args.files))?;
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -56,8 +59,8 @@ fn many_files(lab: &Lab, wanted: u64) -> Result<String> {
     ))
 }
 
-/// Records a row for a new cluster. `fill` gives it its data, and says what they are.
-fn measure(fill: impl FnOnce(&Lab) -> Result<String>) -> Result<()> {
+/// Adds a row for a new cluster, and records all rows. `fill` gives it its data, and says what they are.
+fn measure(rows: &mut Vec<String>, fill: impl FnOnce(&Lab) -> Result<String>) -> Result<()> {
     Lab::down(Kind::Ssh)?;
     let lab = Lab::up(Kind::Ssh)?;
     let kbo = Kbo::of_the_tests(&lab)?;
@@ -85,6 +88,7 @@ fn measure(fill: impl FnOnce(&Lab) -> Result<String>) -> Result<()> {
         kbo.centre_kib.get() / 1024
     );
     print(&format!("{HEAD}\n{row}"));
-    reliability::record_figure_rows("bench load", HEAD, &[row])?;
+    rows.push(row);
+    reliability::record_figures("bench load", &reliability::table(HEAD, rows))?;
     Lab::down(Kind::Ssh)
 }

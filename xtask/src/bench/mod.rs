@@ -78,7 +78,7 @@ enum Only {
     Load(load::Args),
 }
 
-/// Runs the benchmarks and prints the table. Also writes it as JSON to `target/bench/`.
+/// Runs the benchmarks and prints their tables. Also writes them into docs/performance.md, and as JSON to `target/bench/`.
 ///
 /// # Errors
 ///
@@ -90,44 +90,36 @@ pub fn run(args: &Args) -> Result<ExitCode> {
         Some(Only::Load(args)) => return load::run(args),
         None => {}
     }
-    let mut table = Table::new()?;
+    let (first_gb, last_gb) = args.gb.first().zip(args.gb.last()).context("--gb needs a number")?;
+    let copy = || record("bench --copy", |table| copy::measure(table, *first_gb, args.pairs));
     if args.instant {
-        instant::measure(&mut table, args)?;
-        let table = table.to_string();
-        crate::print(&table);
-        crate::reliability::record_figures("bench --instant", &table)?;
-        return Ok(ExitCode::SUCCESS);
+        record("bench --instant", |table| instant::measure(table, args))?;
+    } else if !args.brokers.is_empty() {
+        record("bench --brokers", |table| {
+            windows::by_size(table, &args.brokers, args.pairs)
+        })?;
+    } else if args.proof {
+        record("bench --proof", |table| proof::measure(table, args.pairs))?;
+    } else if args.copy {
+        copy()?;
+    } else if args.records {
+        record("bench --records", |table| records::alone(table, *last_gb, args.pairs))?;
+    } else {
+        record("bench --local", archive::measure)?;
+        if !args.local {
+            record("bench", |table| cluster(args, table))?;
+            copy()?;
+        }
     }
-    if !args.brokers.is_empty() {
-        windows::by_size(&mut table, &args.brokers, args.pairs)?;
-        crate::print(&table.to_string());
-        return Ok(ExitCode::SUCCESS);
-    }
-    if args.proof {
-        proof::measure(&mut table, args.pairs)?;
-        crate::print(&table.to_string());
-        return Ok(ExitCode::SUCCESS);
-    }
-    let first_gb = *args.gb.first().context("--gb needs a number")?;
-    if args.copy {
-        copy::measure(&mut table, first_gb, args.pairs)?;
-        crate::print(&table.to_string());
-        return Ok(ExitCode::SUCCESS);
-    }
-    if args.records {
-        records::alone(&mut table, *args.gb.last().context("--gb needs a number")?, args.pairs)?;
-        crate::print(&table.to_string());
-        return Ok(ExitCode::SUCCESS);
-    }
-    archive::measure(&mut table)?;
-    table.write()?;
-    if !args.local {
-        cluster(args, &mut table)?;
-        copy::measure(&mut table, first_gb, args.pairs)?;
-    }
-    crate::print(&table.to_string());
-    crate::print(&format!("written to {}", table.write()?.display()));
     Ok(ExitCode::SUCCESS)
+}
+
+/// Measures, and replaces the task's table in the document.
+fn record(task: &str, measure: impl FnOnce(&mut Table) -> Result<()>) -> Result<()> {
+    let mut table = Table::new()?;
+    measure(&mut table)?;
+    crate::print(&format!("{table}\nwritten to {}", table.write(task)?.display()));
+    crate::reliability::record_figures(task, &table.to_string())
 }
 
 fn cluster(args: &Args, table: &mut Table) -> Result<()> {

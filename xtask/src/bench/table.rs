@@ -17,6 +17,11 @@ pub(super) enum Wanted {
 }
 
 impl Wanted {
+    /// What follows the value in a table.
+    pub(super) fn mark(self, value: f64) -> &'static str {
+        if self.is_met(value) { "" } else { " **missed**" }
+    }
+
     fn is_met(self, value: f64) -> bool {
         match self {
             Wanted::AtMost(limit) => value <= limit,
@@ -96,11 +101,11 @@ impl Table {
         self.left_out.push(format!("{what}: {why}"));
     }
 
-    /// Writes the results to `target/bench/bench.json`.
-    pub(super) fn write(&self) -> Result<PathBuf> {
+    /// Writes the results to `target/bench/`, in a file named after the task.
+    pub(super) fn write(&self, task: &str) -> Result<PathBuf> {
         let dir = crate::target_dir()?.join("bench");
         fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
-        let file = dir.join("bench.json");
+        let file = dir.join(format!("{}.json", task.replace(" --", "-")));
         let text = serde_json::to_string_pretty(self)?;
         fs::write(&file, text).with_context(|| format!("cannot write {}", file.display()))?;
         Ok(file)
@@ -122,26 +127,17 @@ fn line(figure: &Figure) -> String {
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}\n", self.machine)?;
-        writeln!(f, "| what | figure | target | | measured |\n|---|---|---|---|---|")?;
+        writeln!(f, "| What | Figure | Target | Measured |\n|---|---|---|---|")?;
         for figure in &self.figures {
-            let (wanted, verdict) = match figure.wanted {
-                Some(wanted) => (
-                    wanted.to_string(),
-                    if wanted.is_met(figure.value) {
-                        "met"
-                    } else {
-                        "**missed**"
-                    },
-                ),
-                None => (String::new(), ""),
+            let (name, value, detail) = (&figure.name, figure.value, &figure.detail);
+            let mark = figure.wanted.map_or("", |wanted| wanted.mark(value));
+            let wanted = figure.wanted.map(|wanted| wanted.to_string()).unwrap_or_default();
+            let value = match figure.unit {
+                "ratio" => format!("{value:.2}"),
+                "s" => format!("{value:.2} s"),
+                unit => format!("{value:.0} {unit}"),
             };
-            let (name, value, unit) = (&figure.name, figure.value, figure.unit);
-            let unit = if unit == "ratio" { "" } else { unit };
-            writeln!(
-                f,
-                "| {name} | {value:.2} {unit} | {wanted} | {verdict} | {} |",
-                figure.detail
-            )?;
+            writeln!(f, "| {name} | {value}{mark} | {wanted} | {detail} |")?;
         }
         if !self.left_out.is_empty() {
             writeln!(f, "\nNot measured:\n")?;

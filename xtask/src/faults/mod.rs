@@ -48,7 +48,7 @@ pub struct Args {
     /// Only list the names of the cells
     #[arg(long)]
     list: bool,
-    /// Only print the table of all results so far, and record it in docs/reliability.md
+    /// Only print the table of all results so far, and sum it up in docs/reliability.md
     #[arg(long)]
     table: bool,
 }
@@ -232,9 +232,9 @@ pub(crate) fn sample() -> Result<()> {
 
 /// The table of all that was played so far, for the person and for the document.
 fn conclude(table: &Table) -> Result<()> {
-    let table = table.markdown(&matrix());
-    print(&table);
-    reliability::record("faults", &table)
+    let cells = matrix();
+    print(&table.markdown(&cells));
+    reliability::record("faults", &table.summary(&cells))
 }
 
 /// One cell: its verdict, and how long it took until the run had ended. It leaves a whole cluster for the next one.

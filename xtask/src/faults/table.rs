@@ -1,4 +1,4 @@
-//! Results of the cells. They are kept between runs of the matrix, and printed as the table for docs/reliability.md.
+//! Results of the cells. They are kept between runs of the matrix, printed as a table, and summed up for docs/reliability.md.
 
 use std::collections::BTreeMap;
 
@@ -42,6 +42,18 @@ impl Table {
     /// Whether the cell has passed.
     pub(super) fn holds(&self, cell: &Cell) -> bool {
         self.0.get(&cell.name()).is_some_and(|row| row.verdict == "held")
+    }
+
+    /// Counts the cells, and lists those that were played and did not hold.
+    pub(super) fn summary(&self, cells: &[Cell]) -> String {
+        let held = cells.iter().filter(|cell| self.holds(cell)).count();
+        let line = |cell: &Cell| Some(format!("- `{}`: {}", cell.name(), self.0.get(&cell.name())?.verdict));
+        let others: Vec<String> = cells.iter().filter(|cell| !self.holds(cell)).filter_map(line).collect();
+        let (all, played) = (cells.len(), held + others.len());
+        format!(
+            "Of {all} cells, {played} were played and {held} held.\n\n{}",
+            others.join("\n")
+        )
     }
 
     /// Returns a Markdown table with a row for each result, in the order of the matrix, and a list of the other

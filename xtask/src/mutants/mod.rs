@@ -95,7 +95,7 @@ pub fn run(args: &Args) -> Result<ExitCode> {
             mutants.len() - fates.len()
         ));
     } else if args.only.is_empty() {
-        reliability::record_rows("mutants", HEAD, &rows(&mutants, &fates))?;
+        reliability::record("mutants", &reliability::table(HEAD, &rows(&mutants, &fates)))?;
     }
     let survived = fates.values().filter(|fate| **fate == Fate::Survived).count();
     print(&format!("{HEAD}\n{}", rows(&mutants, &fates).join("\n")));
