@@ -122,16 +122,6 @@ impl Answer {
         self
     }
 
-    /// For a command that is a step of another one: its verdict as an error, unless it has succeeded.
-    pub(crate) fn done(self) -> Result<(), Error> {
-        match self.outcome.is_done() {
-            true => Ok(()),
-            false => {
-                Err(Error::new(self.outcome, self.last.map(|(_, text)| text).unwrap_or_default()).maybe_hint(self.hint))
-            }
-        }
-    }
-
     /// Prints the answer. Returns the exit code of the process.
     pub(crate) fn print(self, json: bool) -> u8 {
         if json {

@@ -15,7 +15,8 @@ use std::process::{Command as Program, ExitStatus, Stdio};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use kbo_core::orchestrator::Settings;
+use kbo::types::Settings;
+use kbo::{Error, Outcome};
 use rustix::fs::{FileType, fstat};
 use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
 use tokio::signal::unix::{SignalKind, signal};
@@ -25,7 +26,6 @@ use crate::answer::Answer;
 use crate::args::{Command, CopyTarget, Global};
 use crate::progress::Progress;
 use crate::{interrupt, output, terminal};
-use kbo::{Error, Outcome};
 
 /// Environment variable that marks the process doing the work.
 const APART: &str = "KBO_APART";

@@ -4,9 +4,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use kbo::Outcome;
-use kbo_core::cancel::Cancel;
-use kbo_core::machine::Phase;
+use kbo::types::Phase;
+use kbo::{Cancel, Outcome};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Time to end after a second interrupt: 1 s for the current step, 5 s for the undo, 2 s for closing the run, and a

@@ -15,8 +15,6 @@ mod passphrases;
 mod progress;
 mod terminal;
 
-use kbo::files::{atomic, output as written};
-
 use std::process::ExitCode;
 
 use clap::Parser;

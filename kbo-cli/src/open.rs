@@ -3,9 +3,8 @@
 
 use std::sync::{Mutex, PoisonError};
 
+use kbo::types::{Config, Monitor};
 use kbo::{Cancel, Event, Kbo, Recovery};
-use kbo_core::config::Config;
-use kbo_core::ports::monitor::Monitor;
 
 use crate::args::Global;
 use crate::progress::Progress;

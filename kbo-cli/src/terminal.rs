@@ -2,8 +2,7 @@
 
 use std::future::Future;
 
-use kbo::{Error, Outcome};
-use kbo_core::secret::Secret;
+use kbo::{Error, Outcome, Secret};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcsetattr};
 use tokio::signal::unix::{SignalKind, signal};
 

@@ -354,15 +354,12 @@ impl Deployment {
 
     /// Sends a request to every node. Answers are in the order of the targets.
     async fn ask(&self, request: impl Fn(&Target) -> FilesRequest) -> Answers {
-        let requests: Vec<(usize, Arc<dyn NodeFiles>, FilesRequest)> = self
-            .targets
-            .iter()
-            .enumerate()
-            .map(|(at, target)| (at, Arc::clone(&target.node), request(target)))
-            .collect();
-        let work = requests
-            .into_iter()
-            .map(|(at, node, request)| async move { (at, node.files(&request).await) });
+        // A lazy iterator would hold its closure across the await, and the future would not be `Send`.
+        let mut work = vec![];
+        for (at, target) in self.targets.iter().enumerate() {
+            let (node, request) = (Arc::clone(&target.node), request(target));
+            work.push(async move { (at, node.files(&request).await) });
+        }
         let mut answers: Answers = stream::iter(work)
             .buffer_unordered(self.parallel.max(1))
             .collect()

@@ -13,8 +13,9 @@ use kbo_core::text::{human, some_of};
 use kbo_core::topics::{Picture, diff, is_internal};
 use serde::Serialize;
 
-use crate::backups::{Contents, blocking};
+use crate::backups::Contents;
 use crate::replay::Target;
+use crate::transports::blocking;
 use crate::{Cluster, Error};
 
 /// Bytes of one request to a broker.

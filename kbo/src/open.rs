@@ -11,9 +11,9 @@ use kbo_core::container::Body;
 use kbo_core::ids::NodeName;
 use kbo_core::orchestrator::Orchestrator;
 use kbo_core::ports::clock::Clock;
+use kbo_core::ports::deadlines::DeadlineNode;
 use kbo_core::ports::monitor::Monitor;
 use kbo_core::ports::node::NodeTransport;
-use kbo_core::punctual::PunctualNode;
 use kbo_transport::SystemClock;
 
 use crate::cluster::{Cluster, Inner};
@@ -211,7 +211,7 @@ impl Kbo {
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
         let patience = config.settings.node_timeout;
         let punctual =
-            |node| -> Arc<dyn NodeTransport> { Arc::new(PunctualNode::new(node, Arc::clone(&clock), patience)) };
+            |node| -> Arc<dyn NodeTransport> { Arc::new(DeadlineNode::new(node, Arc::clone(&clock), patience)) };
         let nodes = nodes.into_iter().map(|(name, node)| (name, punctual(node))).collect();
         let store = ProcessStore::new(
             &config.storage.cold,

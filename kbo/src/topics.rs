@@ -14,7 +14,7 @@ use kbo_core::ports::topics::{Admin, PartitionName, TopicsAnswer, TopicsRequest}
 use kbo_core::report::{Outcome, chain};
 use kbo_core::topics::{Holdings, Picture, is_internal};
 
-use crate::backups::blocking;
+use crate::transports::blocking;
 use crate::{Cluster, Error, Which};
 
 impl Cluster {

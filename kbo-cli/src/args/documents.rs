@@ -6,8 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::Parser;
 use figment::Figment;
 use figment::providers::{Format, Toml};
-use kbo_core::config::Config;
-use kbo_core::config::raw::Raw;
+use kbo::types::{Config, Raw};
 
 use super::Cli;
 

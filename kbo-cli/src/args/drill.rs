@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use kbo_core::ids::ScheduleName;
+use kbo::types::ScheduleName;
 
 #[derive(Debug, Args)]
 pub(crate) struct DrillArgs {

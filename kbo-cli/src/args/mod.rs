@@ -18,7 +18,7 @@ use std::path::PathBuf;
 
 use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
 use kbo::discovery::Choice;
-use kbo_core::ids::ScheduleName;
+use kbo::types::ScheduleName;
 
 use crate::progress::ProgressMode;
 pub(crate) use certs::{CertsAction, CertsArgs, CertsCheckArgs, CertsDeployArgs, CertsMakeArgs, RestartAfter};

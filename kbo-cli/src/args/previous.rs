@@ -1,7 +1,7 @@
 //! Arguments of the commands for what restores leave behind: `kbo previous` and `kbo release`.
 
 use clap::{Args, Subcommand};
-use kbo_core::ids::RunId;
+use kbo::types::RunId;
 
 use super::OrderArgs;
 

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use clap::{Args, Subcommand, ValueEnum};
 use kbo::Which;
 use kbo::backups::Part;
-use kbo_core::ids::ScheduleName;
+use kbo::types::ScheduleName;
 
 #[derive(Debug, Args)]
 pub(crate) struct RepositoryArgs {

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use kbo::schedule::{Calendar, Cron, RunKind, Times, user_name};
-use kbo_core::ids::ScheduleName;
+use kbo::types::ScheduleName;
 
 #[derive(Debug, Args)]
 pub(crate) struct ScheduleArgs {

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use kbo::backups::Part;
-use kbo_core::ids::ClusterId;
+use kbo::types::ClusterId;
 
 use super::ScheduleRoot;
 use super::repository::{CopyTo, part};

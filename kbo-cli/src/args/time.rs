@@ -81,7 +81,7 @@ impl FromStr for Time {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        Self::parse(text, kbo_core::ports::clock::now())
+        Self::parse(text, kbo::types::now())
             .ok_or("write a time such as 2026-11-22T03:00:00Z, a date, 1h, \"2 days ago\" or yesterday")
     }
 }

@@ -1,7 +1,7 @@
 //! `kbo adopt`: accepts that the cluster was reformatted, with another cluster id or with the same.
 
-use kbo_core::ids::ClusterId;
-use kbo_core::text::{quoted, some_of};
+use kbo::text::{quoted, some_of};
+use kbo::types::ClusterId;
 
 use super::{Context, Ended, Error, Outcome, show};
 use crate::args::AdoptArgs;

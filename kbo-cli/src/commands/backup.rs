@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kbo::hooks::Job;
-use kbo_core::preflight::Severity;
+use kbo::types::Severity;
 
 use super::{Context, Ended, Outcome, conduct, hooks, kind_of, schedule};
 use crate::answer::Answer;

@@ -1,7 +1,7 @@
 //! `kbo verify --server`: backups in a bucket, by the checksums that its server keeps.
 
 use kbo::backups::ByServer;
-use kbo_core::text::some_of;
+use kbo::text::some_of;
 use serde_json::json;
 
 use super::{Context, Ended, verify};

@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
 use kbo::backups::{Chosen, ReadError, Record, replica_warnings};
-use kbo_core::topics::Topic;
+use kbo::types::Topic;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -36,7 +36,7 @@ pub(super) async fn run(context: &Context, args: &CatArgs) -> Ended {
     let chosen = chosen(args);
     let mut warnings = replica_warnings(&seen.picture, &|name| name == args.topic);
     warnings.extend(unseen(topic, args).filter(|_| chosen.committed_only));
-    show::warn(&warnings);
+    output::warnings(&warnings);
     let mut printer = Printer::new(context.global.json, args);
     let reading = terminal::blocking(move || {
         let read = match printer.left {

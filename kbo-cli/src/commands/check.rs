@@ -2,7 +2,7 @@
 
 use kbo::check::CheckReport;
 use kbo::schedule::Schedules;
-use kbo_core::text::human;
+use kbo::text::human;
 
 use super::{Context, Ended, Error, show};
 use crate::answer::Answer;
@@ -53,28 +53,4 @@ pub(super) fn print(context: &Context, report: &CheckReport) -> Answer {
     let findings = report.findings.iter();
     findings.for_each(|finding| output::line(&finding.weighed()));
     Answer::silent(report.outcome).verdict(report.verdict)
-}
-
-/// A bridge for `kbo init`, until it uses [`report`] and [`print()`].
-pub(super) struct Checked {
-    pub(super) outcome: kbo::Outcome,
-    report: CheckReport,
-}
-
-pub(super) async fn examine(context: &Context) -> Result<Checked, Error> {
-    let report = report(context).await?;
-    Ok(Checked {
-        outcome: report.outcome,
-        report,
-    })
-}
-
-impl Checked {
-    pub(super) fn document(&self) -> &CheckReport {
-        &self.report
-    }
-
-    pub(super) fn shown(&self, context: &Context) -> Answer {
-        print(context, &self.report)
-    }
 }

@@ -1,7 +1,7 @@
 //! The common parts of all runs: lock, plan and report.
 
+use kbo::types::{Finding, Severity};
 use kbo::{Error, Locking, Outcome, Plan, Report, Session};
-use kbo_core::preflight::{Finding, Severity};
 use serde::Serialize;
 
 use super::Context;
@@ -12,7 +12,7 @@ use crate::paint::Tone;
 /// The JSON data of `--dry-run`.
 #[derive(Serialize)]
 struct DryRun<'a> {
-    plan: &'a kbo_core::plan::Plan,
+    plan: &'a kbo::types::Plan,
     findings: &'a [Finding],
 }
 

@@ -2,29 +2,27 @@
 
 use kbo::Which;
 use kbo::backups::CopyReport;
-use kbo_core::text::human;
+use kbo::hooks::{Job, RunKind};
+use kbo::text::human;
 use serde_json::json;
 
-use super::attended::Attended;
 use super::{Context, Ended, Outcome, show};
 use crate::answer::Answer;
 use crate::args::{CopyArgs, CopyTarget};
 
 pub(super) async fn run(context: &Context, args: &CopyArgs) -> Ended {
-    super::schedule::obstacles::warn(context, args.schedule.as_ref());
-    let cancel = context.cluster.cancel().clone();
-    let attended = args
-        .is_recorded()
-        .then(|| Attended::copy(context.config().into(), &context.file, &context.global, cancel, args));
+    super::schedule::warn(context, args.schedule.as_ref());
+    let job = Job::new(RunKind::Copy, &context.file).schedule(args.schedule.clone());
+    let hooks = args.is_recorded().then(|| context.cluster.hooks(job));
     let (backups, backup) = (context.catalog(), args.backup.as_deref());
     let report = match args.to {
         CopyTarget::Store => backups.copy(backup, Which::Store).await,
         CopyTarget::Repository => backups.copy(backup, Which::Repository).await,
         CopyTarget::Second => backups.copy_to_second(backup).await,
     };
-    let report = match (report, &attended) {
-        (Err(error), Some(attended)) => return Ok(attended.failed(error).await),
-        (report, _) => report?,
+    let report = match report {
+        Err(error) if hooks.is_some() => return Ok(super::hooks::failed(hooks, error).await),
+        report => report?,
     };
     let outcome = match &report.failure {
         Some(error) => error.outcome,
@@ -41,9 +39,11 @@ pub(super) async fn run(context: &Context, args: &CopyArgs) -> Ended {
         return Ok(Answer::new(outcome, &data).verdict(verdict));
     }
     let (verdict, mut warnings) = (verdict(&report, context.global.second), report.warnings.clone());
-    show::warn(&warnings);
-    if let Some(attended) = attended {
-        warnings.extend(attended.copied(outcome, verdict.clone(), report.pending.len()).await);
+    output::warnings(&warnings);
+    if let Some(hooks) = hooks {
+        let hooks = hooks.after_copy(outcome, verdict.clone(), report.pending.len()).await;
+        output::warnings(&hooks.warnings);
+        warnings.extend(hooks.warnings);
     }
     // cron mails all output of a job.
     let is_scheduled = args.schedule.is_some() && context.global.quiet && !context.global.json;

@@ -1,15 +1,15 @@
 //! `kbo run`: creates containers as defined in kbo.toml or as recorded in a backup.
 
 use kbo::containers::{bodies, bodies_in_backup};
+use kbo::types::CreateRequest;
 use kbo::{Cluster, Wanted};
-use kbo_core::orchestrator::CreateRequest;
 
 use super::{Context, Ended, power};
 use crate::args::CreateArgs;
 use crate::open;
 
 pub(super) async fn run(context: &Context, args: &CreateArgs) -> Ended {
-    let chosen = power::chosen(context, &args.nodes)?;
+    let chosen = context.cluster.node_names(&args.nodes)?;
     let request = |bodies| {
         let request = CreateRequest::new(bodies).only(&chosen).recreate(args.recreate);
         request.start(!args.no_start).force(args.force)

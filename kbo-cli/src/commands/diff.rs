@@ -2,7 +2,7 @@
 
 use kbo::comparison::Comparison;
 
-use super::show::{done, or_dash, table, warn};
+use super::show::{done, or_dash, table};
 use super::topics::{MOST_READ, seen};
 use super::{Context, Ended};
 use crate::args::DiffArgs;
@@ -14,7 +14,7 @@ pub(super) async fn run(context: &Context, args: &DiffArgs) -> Ended {
     }
     let most_bytes = if args.all_records { u64::MAX } else { MOST_READ };
     let comparison = context.cluster.compare(&first, second.as_ref(), most_bytes).await?;
-    warn(&comparison.warnings);
+    output::warnings(&comparison.warnings);
     if !context.global.json && !comparison.differences.is_empty() {
         let rows = comparison.differences.iter().map(|one| {
             let [first, second] = [one.first.as_ref(), one.second.as_ref()].map(or_dash);

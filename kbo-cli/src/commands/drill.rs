@@ -5,10 +5,8 @@ use std::sync::{Mutex, PoisonError};
 
 use kbo::drill::{Drill, DrillEvent, Drilled, Engine};
 use kbo::hooks::{Job, RunKind};
+use kbo::types::{Access, Dataset, HostText, Ssh, WantedSsh, clear_tcp};
 use kbo::{Wanted, ssh_config, ssh_settings};
-use kbo_core::config::{Access, Ssh, WantedSsh, clear_tcp};
-use kbo_core::inventory::Dataset;
-use kbo_core::ssh_config::HostText;
 
 use super::{Context, Ended, Error, Outcome, show};
 use crate::answer::Answer;

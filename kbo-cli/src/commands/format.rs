@@ -1,9 +1,8 @@
 //! `kbo format`
 
 use kbo::containers::{formatting, new_cluster_id};
+use kbo::types::{ClusterId, Formatting, Quorum};
 use kbo::{Plan, Session};
-use kbo_core::ids::ClusterId;
-use kbo_core::orchestrator::{Formatting, Quorum};
 
 use super::{Context, Ended, Error, Outcome, conduct, locking, power};
 use crate::args::FormatArgs;
@@ -17,7 +16,7 @@ pub(super) async fn run(context: &Context, args: &FormatArgs) -> Ended {
         (None, false) => Quorum::AsConfigured,
     };
     let mut request = formatting(context.config(), cluster_id.clone())?
-        .only(&power::chosen(context, &args.nodes)?)
+        .only(&context.cluster.node_names(&args.nodes)?)
         .quorum(quorum)
         .delete_data(may_delete_data(context, args)?);
     request.prefers_id_of_containers = is_new;

@@ -5,14 +5,14 @@ use kbo::import::{Overrides, import_files};
 use super::{Ended, Outcome};
 use crate::answer::Answer;
 use crate::args::{Global, ImportConfigArgs};
-use crate::{output, written};
+use crate::output;
 
 pub(super) fn run(args: &ImportConfigArgs, global: &Global) -> Ended {
     let mut overrides = Overrides::default();
     (overrides.name, overrides.cold) = (args.name.clone(), args.cold.clone());
     let imported = import_files(&args.files, &overrides)?;
     if let Some(out) = args.out.as_ref().filter(|_| !args.dry_run) {
-        written::to(out, &imported.toml, args.force)?;
+        kbo::files::output::to(out, &imported.toml, args.force)?;
     }
     let counts = format!(
         "{} keys carried over, {} not, {} values assumed",

@@ -10,13 +10,13 @@ use super::{Context, Ended, Error, Outcome, check};
 use crate::answer::Answer;
 use crate::args::{Global, InitArgs};
 use crate::progress::Progress;
-use crate::{logging, open, output, passphrases, terminal, written};
+use crate::{logging, open, output, passphrases, terminal};
 
 pub(super) async fn run(args: &InitArgs, global: &Global) -> Ended {
     logging::start(global.verbose, global.quiet, None)?;
     let mut init = Init::default();
     if !args.dry_run {
-        written::refuse_existing(&args.out, args.force)?;
+        kbo::files::output::refuse_existing(&args.out, args.force)?;
         (init.out, init.force) = (Some(args.out.clone()), args.force);
     }
     (init.name, init.cluster, init.cold) = (args.name.clone(), args.cluster.clone(), args.cold.clone());
@@ -54,11 +54,11 @@ impl Dialogue<'_> {
         }
         self.notice(&format!("{out} written, {nodes} nodes; kbo check:"));
         let context = context(&self.args.out, self.global).await?;
-        let checked = check::examine(&context).await?;
+        let checked = check::report(&context).await?;
         if !self.global.json {
-            return Ok(checked.shown(&context));
+            return Ok(check::print(&context, &checked));
         }
-        let answer = answer(checked.outcome).with("check", &checked.document());
+        let answer = answer(checked.outcome).with("check", &checked);
         Ok(answer.verdict(format!("{out} written; see the result of `kbo check`")))
     }
 

@@ -2,12 +2,10 @@
 
 use jiff::Timestamp;
 use kbo::backups::BackupSummary;
-use kbo_core::health::{Check, Fault};
-use kbo_core::ports::store::Place;
-use kbo_core::text::{ago, clip, human};
+use kbo::text::{ago, clip, human};
+use kbo::types::{Check, Fault, Place};
 
-pub(super) use super::reformats::Row;
-use super::show::{or_dash, warn};
+use super::show::or_dash;
 use super::{Context, Ended, verify};
 use crate::answer::Answer;
 use crate::output;
@@ -16,7 +14,7 @@ use crate::paint::{Tone, state_tone};
 pub(super) async fn run(context: &Context) -> Ended {
     let listing = context.catalog().list().await?;
     let mut warnings = super::readers(context).await;
-    warn(&listing.warnings);
+    output::warnings(&listing.warnings);
     if let Some(damage) = &listing.damage {
         output::error_line(&format!("DAMAGED: {damage}"));
     }

@@ -2,7 +2,6 @@
 
 mod adopt;
 pub(crate) mod agent;
-mod attended;
 mod backup;
 mod by_server;
 mod cat;
@@ -25,7 +24,6 @@ mod pin;
 mod power;
 mod previous;
 mod recover;
-mod reformats;
 mod release;
 mod replay;
 mod report;
@@ -33,7 +31,6 @@ mod repository;
 mod restore;
 mod rotate;
 mod schedule;
-mod second;
 mod show;
 mod ssh_setup;
 mod status;
@@ -43,14 +40,12 @@ mod verify;
 
 use std::path::PathBuf;
 
-use kbo::backups as rehearsed;
 use kbo::discovery::{Located, is_note, locate};
 use kbo::hooks::RunHooks;
 use kbo::schedule::{Mode, Schedules, mount_failure};
-use kbo::{Accepts, Cancel, Cluster, Locking};
-use kbo_core::config::Config;
-use kbo_core::manifest::BackupKind;
-use kbo_core::text::quoted;
+use kbo::text::quoted;
+use kbo::types::Config;
+use kbo::{Accepts, BackupKind, Cancel, Cluster, Locking};
 
 use crate::answer::Answer;
 use crate::args::{Cli, Command, Global, Only, ScheduleRoot};

@@ -4,9 +4,8 @@ use std::path::Path;
 
 use kbo::certs::{Deploy, Make, RestartKind};
 use kbo::onto::{Onto, OntoPlan};
+use kbo::types::{Hold, Severity};
 use kbo::{Cluster, Report, Wanted};
-use kbo_core::hold::Hold;
-use kbo_core::preflight::Severity;
 use serde_json::json;
 
 use super::{Context, Ended, Error, Outcome, certs};

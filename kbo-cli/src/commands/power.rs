@@ -1,7 +1,6 @@
 //! `kbo start`, `kbo stop`, `kbo restart`, `kbo remove`
 
 use kbo::{Cluster, Plan, Power, Session};
-use kbo_core::ids::NodeName;
 
 use super::{Context, Ended, Error, Outcome, conduct, locking};
 use crate::args::{PowerArgs, RestartArgs};
@@ -22,33 +21,15 @@ pub(super) async fn restart(context: &Context, args: &RestartArgs) -> Ended {
 }
 
 async fn run(context: &Context, purpose: &str, power: Power, args: &PowerArgs) -> Ended {
-    let power = power.only(&chosen(context, &args.nodes)?).force(args.force);
+    let power = power.only(&context.cluster.node_names(&args.nodes)?).force(args.force);
     let plan = async |cluster: &Cluster| cluster.plan_power(power).await;
     conducted(context, purpose, args.dry_run, plan).await
 }
 
 pub(super) async fn remove(context: &Context, args: &PowerArgs) -> Ended {
-    let chosen = chosen(context, &args.nodes)?;
+    let chosen = context.cluster.node_names(&args.nodes)?;
     let plan = async |cluster: &Cluster| cluster.plan_remove(&chosen, args.force).await;
     conducted(context, "remove", args.dry_run, plan).await
-}
-
-/// Parses node names and checks that they exist.
-pub(super) fn chosen(context: &Context, names: &[String]) -> Result<Vec<NodeName>, Error> {
-    let cluster = &context.config().cluster;
-    let chosen: Vec<NodeName> = names
-        .iter()
-        .map(|name| name.parse())
-        .collect::<Result<_, _>>()
-        .map_err(|error| Error::new(Outcome::Usage, format!("{error}")))?;
-    if let Some(unknown) = chosen.iter().find(|name| cluster.node(name).is_none()) {
-        let known: Vec<&str> = cluster.start_order().iter().map(|node| node.name.as_str()).collect();
-        return Err(Error::new(
-            Outcome::Usage,
-            format!("{unknown} is not a node of this cluster; it has {}", known.join(", ")),
-        ));
-    }
-    Ok(chosen)
 }
 
 /// Makes a plan and shows it, or holds the lock, makes a plan and runs it.

@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 
 use kbo::Session;
-use kbo_core::ids::{NodeName, RunId};
-use kbo_core::kept::Kept;
+use kbo::types::{Kept, NodeName, RunId};
 use serde::Serialize;
 
 use super::{Context, Ended, Error, Outcome, conduct, locking};
@@ -145,7 +144,7 @@ fn answer(kept: &[Kept], failures: &[String]) -> Answer {
         true => {
             let nodes: BTreeSet<&NodeName> = kept.iter().flat_map(Kept::nodes).collect();
             let bytes = kept.iter().map(|kept| kept.bytes).sum();
-            let size = kbo_core::text::human(bytes);
+            let size = kbo::text::human(bytes);
             (
                 Outcome::Done,
                 format!("{size} of replaced data removed from {} nodes", nodes.len()),

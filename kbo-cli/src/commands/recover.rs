@@ -1,8 +1,7 @@
 //! `kbo recover`
 
-use kbo_core::ids::RunId;
-use kbo_core::orchestrator::RefusedJournal;
-use kbo_core::report::Report;
+use kbo::Report;
+use kbo::types::{RefusedJournal, RunId};
 use serde::Serialize;
 
 use super::{Context, Ended};

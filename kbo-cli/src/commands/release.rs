@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use kbo::Cluster;
-use kbo_core::hold::Hold;
-use kbo_core::text::some_of;
+use kbo::text::some_of;
+use kbo::types::Hold;
 use serde::Serialize;
 
 use super::{Context, Ended, Error, Outcome, locking};

@@ -1,10 +1,9 @@
 //! `kbo repository`: the deduplicating repository itself. What it holds is worked on by the commands for backups.
 
 use kbo::backups::{Inspected, Part};
-use kbo_core::text::{human, one_line};
+use kbo::text::{human, one_line};
 use serde_json::json;
 
-pub(super) use super::reformats::with;
 use super::show::{done, table};
 use super::{Context, Ended, Error, Outcome};
 use crate::answer::Answer;

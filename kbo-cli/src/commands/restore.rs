@@ -1,9 +1,8 @@
 //! `kbo restore`
 
 use kbo::hooks::{Job, RunHooks, plan_after_hooks, plan_before_hooks};
+use kbo::types::{Dataset, PlannedTopics, Previous};
 use kbo::{Accepts, Locking, Outcome, Plan, Restore, Session, Wanted};
-use kbo_core::inventory::Dataset;
-use kbo_core::plan::{PlannedTopics, Previous};
 
 use super::{Context, Ended, Error, conduct, hooks, kind_of};
 use crate::args::{Only, RestoreArgs};

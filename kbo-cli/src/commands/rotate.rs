@@ -1,6 +1,6 @@
 //! `kbo rotate`
 
-use kbo_core::orchestrator::RotationRequest;
+use kbo::types::RotationRequest;
 
 use super::{Context, Ended, Outcome, show};
 use crate::answer::Answer;

@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use kbo::schedule::{InstallAction, InstallRequest, Mode, RemoveRequest, ScheduleStatus, Scheduler, Schedules, When};
-use kbo_core::ids::ScheduleName;
+use kbo::types::ScheduleName;
 use serde::Serialize;
 
 use super::{Context, Ended, Error, Outcome, mode_of};
@@ -29,10 +29,6 @@ pub(super) async fn run(context: &Context, args: &ScheduleArgs) -> Ended {
 pub(super) fn warn(context: &Context, name: Option<&ScheduleName>) {
     let Some(name) = name else { return };
     output::warnings(&Schedules::of(&context.file).folder_obstacles(context.config(), name));
-}
-
-pub(super) mod obstacles {
-    pub(in crate::commands) use super::warn;
 }
 
 /// Formats a time in the time zone of this machine.

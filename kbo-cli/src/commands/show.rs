@@ -3,12 +3,9 @@
 use std::sync::{Mutex, PoisonError};
 
 use kbo::backups::{BackupEvent, Backups, RehearsalRecord};
+use kbo::text::{human, one_line, some_of};
+use kbo::types::{Belonging, FenceProof, FileKind, FileRecord, Listed, Manifest, NodeName, Pin, Place};
 use kbo::{Backup, Wanted};
-use kbo_core::belonging::Belonging;
-use kbo_core::ids::NodeName;
-use kbo_core::manifest::{FenceProof, FileKind, FileRecord, Manifest};
-use kbo_core::ports::store::{Listed, Pin, Place};
-use kbo_core::text::{human, one_line, some_of};
 use serde_json::Value;
 
 use super::{Context, Ended, Error, Outcome};
@@ -52,12 +49,6 @@ pub(super) fn done(data: &impl serde::Serialize, verdict: impl Into<String>) -> 
     Ok(Answer::new(Outcome::Done, data).verdict(verdict))
 }
 
-pub(super) fn warn(warnings: &[String]) {
-    for warning in warnings {
-        output::error_line(&format!("warning: {warning}"));
-    }
-}
-
 pub(super) fn table(head: &[&str], rows: impl Iterator<Item = Vec<String>>, right: &[usize]) {
     let head = head.iter().map(|cell| (*cell).to_owned()).collect();
     output::table(&std::iter::once(head).chain(rows).collect::<Vec<_>>(), right);
@@ -78,7 +69,7 @@ pub(super) async fn run(context: &Context, backup: &str, files: bool) -> Ended {
     }
     let (readers, mut warnings) = (super::readers(context).await, vec![]);
     let rehearsed = backups.rehearsals(&mut warnings).await.of(&id);
-    warn(&warnings);
+    output::warnings(&warnings);
     if context.global.json {
         let mut answer = Answer::new(Outcome::Done, &document(&manifest, lists));
         if let Some(rehearsed) = &rehearsed {

@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use kbo::backups::{RehearsalRecord, SecondStatus};
 use kbo::status::Status;
-use kbo_core::text::ago;
+use kbo::text::ago;
 
 use super::schedule::local;
 use super::{Context, Ended};

@@ -4,11 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use kbo::Wanted;
-pub(super) use kbo::backups::replica_warnings as missing;
 use kbo::backups::{Contents, replica_warnings};
-use kbo_core::inventory::Dataset;
-use kbo_core::text::human;
-use kbo_core::topics::{Codec, Partition, Topic, is_internal};
+use kbo::text::human;
+use kbo::types::{Codec, Dataset, Partition, Topic, is_internal};
 use serde::Serialize;
 
 use super::show::{self, or_dash, table};
@@ -121,7 +119,7 @@ pub(super) async fn run(context: &Context, args: &TopicsArgs) -> Ended {
     let groups = args.groups.then(|| groups.collect());
     let mut warnings = replica_warnings(picture, &is_shown);
     warnings.extend(inexact);
-    show::warn(&warnings);
+    output::warnings(&warnings);
     let document = TopicsOutput { topics, groups };
     if !context.global.json {
         document.show();

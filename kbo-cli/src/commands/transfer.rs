@@ -5,10 +5,9 @@ use std::path::Path;
 
 use jiff::Timestamp;
 use kbo::backups::Endpoint;
+use kbo::text::human;
+use kbo::types::{Belonging, Manifest};
 use kbo::{Wanted, new_pin};
-use kbo_core::belonging::Belonging;
-use kbo_core::manifest::Manifest;
-use kbo_core::text::human;
 use serde_json::json;
 
 use super::{Context, Ended, Error, Outcome, show};

@@ -2,7 +2,7 @@
 
 use kbo::Wanted;
 use kbo::backups::{Part, VerifyMode};
-use kbo_core::text::some_of;
+use kbo::text::some_of;
 use serde_json::json;
 
 use super::{Context, Ended, Outcome, show};

@@ -5,8 +5,8 @@ pub(crate) mod file;
 use std::io::{self, Write};
 use std::path::Path;
 
+use kbo::text::{is_control, printable};
 use kbo::{Error, Outcome};
-use kbo_core::text::{is_control, printable};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;

@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 use kbo::status::Listed;
-use kbo_core::inventory::Dataset;
+use kbo::types::Dataset;
 
 use super::entries::{Ask, Entry, Text, Which};
 use super::header::{Overview, StoreOverview};

@@ -9,7 +9,7 @@ use ratatui::widgets::Paragraph;
 use super::header::{NodeOverview, NodeRow, Overview, StoreOverview};
 use super::{page, rows};
 use crate::paint::{Span, Tone, fitted, state_tone, width};
-use kbo_core::text::{ago, one_line};
+use kbo::text::{ago, one_line};
 
 /// Columns between two tables.
 const GAP: usize = 3;
@@ -118,7 +118,7 @@ fn backups(seen: &Overview, now: Timestamp, columns: usize) -> Table {
 }
 
 fn runs(seen: &Overview, now: Timestamp) -> Table {
-    let row = |run: &kbo_core::last_run::RunRecord| {
+    let row = |run: &kbo::types::RunRecord| {
         let tone = if run.outcome.is_done() { Tone::Good } else { Tone::Bad };
         vec![
             plain(run.kind.as_str()),

@@ -5,11 +5,8 @@ use std::path::PathBuf;
 
 use jiff::Timestamp;
 use kbo::status::{ContainerState, Listed, LockOwner, condition};
-use kbo_core::ids::ClusterId;
-use kbo_core::last_run::RunRecord;
-use kbo_core::manifest::Manifest;
-use kbo_core::retention::Condition;
-use kbo_core::text::{ago, human, one_line};
+use kbo::text::{ago, human, one_line};
+use kbo::types::{ClusterId, Condition, Manifest, RunRecord};
 
 use super::rows;
 use crate::paint::{Span, Tone};

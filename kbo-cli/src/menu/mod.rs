@@ -20,8 +20,8 @@ mod words;
 use std::io::IsTerminal;
 use std::path::PathBuf;
 
+use kbo::types::Config;
 use kbo::{Error, Outcome, Passphrases, Secret};
-use kbo_core::config::Config;
 use tokio::runtime::Handle;
 
 use crate::answer::Answer;

@@ -2,8 +2,8 @@
 
 use jiff::Timestamp;
 use kbo::status::{Listed, condition};
-use kbo_core::manifest::Manifest;
-use kbo_core::text::{ago, clip, human, one_line};
+use kbo::text::{ago, clip, human, one_line};
+use kbo::types::Manifest;
 
 /// Column headings for [`row`].
 pub(super) const HEAD: [&str; 8] = ["BACKUP", "AGE", "STATE", "KIND", "DATA", "STORED", "DOWN", ""];

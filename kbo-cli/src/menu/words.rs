@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use kbo_core::text::quoted;
+use kbo::text::quoted;
 
 use super::entries::{Entry, Text};
 use crate::args::Global;

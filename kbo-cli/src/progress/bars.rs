@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use kbo_core::text::human;
+use kbo::text::human;
 
 use crate::paint::{Span, Tone, width};
 

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
-use kbo_core::ports::monitor::{LISTENER_DETAILS, Monitor, MonitorEvent, Waiting};
-use kbo_core::text::one_line;
+use kbo::text::one_line;
+use kbo::types::{LISTENER_DETAILS, Monitor, MonitorEvent, Waiting};
 
 use crate::paint::{self, Span, Tone, fitted, painted};
 use crate::{canvas, output};

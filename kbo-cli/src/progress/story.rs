@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kbo_core::ids::NodeName;
-use kbo_core::machine::{Operation, Phase};
-use kbo_core::plan::{Plan, PlannedPhase, Step};
+use kbo::types::{NodeName, Operation, Phase, Plan, PlannedPhase, Step};
 
 use super::bars::{self, Moving};
 use crate::canvas::Size;

@@ -17,7 +17,6 @@ use crate::ports::node::{
     SnapshotRequest, StageReport, StageRequest, StartedAlone, SwapOutcome, SwapRequest, TopicsAnswer, TopicsRequest,
 };
 use crate::ports::operations::{Extension, LeaseRule};
-use crate::ports::serving::{ServingAnswer, ServingRequest};
 use crate::ports::stream::ByteSource;
 
 /// Time limits of the agent.
@@ -149,14 +148,6 @@ impl<H: Host> Agent<H> {
             TopicsRequest::SetAside { run, .. } | TopicsRequest::StageAside { run, .. } => self.own(Some(run)).await?,
         }
         self.node.topics(request).await
-    }
-
-    /// Asks what Kafka serves, or keeps it from deleting that.
-    ///
-    /// # Errors
-    /// Fails if the lease is lost or the node reports an error.
-    pub async fn serving(&mut self, request: &ServingRequest) -> Result<ServingAnswer, NodeError> {
-        self.extension(request).await
     }
 
     /// Performs an `extension` of the table of [`operations`](crate::ports::operations).

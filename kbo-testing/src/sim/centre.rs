@@ -21,10 +21,10 @@ use kbo_core::orchestrator::{
     Settings, condition,
 };
 use kbo_core::plan::Previous;
+use kbo_core::ports::deadlines::DeadlineNode;
 use kbo_core::ports::monitor::{Monitor, MonitorEvent, Silent};
 use kbo_core::ports::node::NodeTransport;
 use kbo_core::ports::store::{Pin, StoreError, StoreLock};
-use kbo_core::punctual::PunctualNode;
 use kbo_core::report::{Outcome, Report, not_back};
 use kbo_core::retention::Condition;
 
@@ -125,7 +125,7 @@ pub(super) fn orchestrator(stage: &Arc<Stage>, centre: &Centre, store: MemorySto
     let clock = Arc::new(stage.clock());
     let node = |name: NodeName| -> (NodeName, Arc<dyn NodeTransport>) {
         let link = Arc::new(Link::new(Arc::clone(stage), name.clone()));
-        (name, Arc::new(PunctualNode::new(link, clock.clone(), node_timeout)))
+        (name, Arc::new(DeadlineNode::new(link, clock.clone(), node_timeout)))
     };
     orchestrator.nodes = names.into_iter().map(node).collect::<BTreeMap<_, _>>();
     orchestrator.cancel = centre.cancel.clone();

@@ -18,7 +18,7 @@ use kbo_core::inventory::Dataset;
 use kbo_core::ports::clock::Clock;
 use kbo_core::ports::listener::ListenerFacts;
 use kbo_core::ports::node::*;
-use kbo_core::ports::serving::{ServingAnswer, ServingRequest};
+use kbo_core::ports::operations::Extension;
 use kbo_core::ports::stream::{ByteSink, ByteSource, StreamError};
 
 /// The action of an agent for a call.
@@ -152,8 +152,21 @@ macro_rules! asks {
     }};
 }
 
+impl Link {
+    /// Counts as an operation that is repeated as it is.
+    async fn extension<E: Extension>(&self, request: &E) -> Result<E::Reply, NodeError> {
+        if E::REPEATABLE {
+            asks!(self, Kafka, None, |agent, request| agent.extension(&request)).await
+        } else {
+            asks!(self, Files, None, |agent, request| agent.extension(&request)).await
+        }
+    }
+}
+
 #[async_trait]
 impl Fence for Link {
+    kbo_core::forward_extensions!(Fence);
+
     async fn fence(&self, request: &FenceRequest) -> Result<FenceReport, NodeError> {
         asks!(self, Fence, Some(request.run()), |agent, request| agent.fence(&request)).await
     }
@@ -167,6 +180,8 @@ impl Named for Link {
 
 #[async_trait]
 impl NodeData for Link {
+    kbo_core::forward_extensions!(NodeData);
+
     async fn facts(&self, request: &FactsRequest) -> Result<NodeFacts, NodeError> {
         asks!(self, Facts, None, |agent, request| agent.facts(&request)).await
     }
@@ -312,6 +327,8 @@ impl Drop for UnansweredStop<'_> {
 
 #[async_trait]
 impl NodeContainer for Link {
+    kbo_core::forward_extensions!(NodeContainer);
+
     async fn look(&self) -> Result<ContainerNow, NodeError> {
         asks!(self, Look, None, |agent| agent.node.look()).await
     }
@@ -336,6 +353,8 @@ impl NodeContainer for Link {
 
 #[async_trait]
 impl NodeKafka for Link {
+    kbo_core::forward_extensions!(NodeKafka);
+
     async fn kafka(&self, question: KafkaQuestion) -> Result<KafkaAnswer, NodeError> {
         asks!(self, Kafka, None, |agent, question| agent.node.kafka(question)).await
     }
@@ -352,10 +371,6 @@ impl NodeKafka for Link {
         asks!(self, Topics, None, |agent, request| agent.topics(&request)).await
     }
 
-    async fn serving(&self, request: &ServingRequest) -> Result<ServingAnswer, NodeError> {
-        asks!(self, Kafka, None, |agent, request| agent.serving(&request)).await
-    }
-
     async fn listeners(&self, handshake: bool) -> Result<Vec<ListenerFacts>, NodeError> {
         asks!(self, Listeners, None, |agent, handshake| agent
             .node
@@ -366,6 +381,8 @@ impl NodeKafka for Link {
 
 #[async_trait]
 impl NodeFiles for Link {
+    kbo_core::forward_extensions!(NodeFiles);
+
     async fn files(&self, request: &FilesRequest) -> Result<FilesReport, NodeError> {
         asks!(self, Files, None, |agent, request| agent.node.files(&request)).await
     }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use kbo_core::ids::ClusterId;
 use kbo_core::ports::listener::{ListenerFacts, Shown};
+use kbo_core::ports::monitor::LISTENER_DETAILS;
 use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind};
 use kbo_core::ports::serving::{Recipient, ServingAnswer, ServingRequest};
 use kbo_core::ports::topics::{Admin, TopicsAnswer};
@@ -154,7 +155,7 @@ impl Prober {
         let (mut target, login, tls) = self.prepare(side).await?;
         self.put_remembered_first(side, &mut target);
         if target.candidates.is_empty() {
-            let message = format!("Kafka's listener {} has no known address", target.listener);
+            let message = format!("{LISTENER_DETAILS}{} has no known address", target.listener);
             return Err(
                 NodeError::new(NodeErrorKind::State, message).hint("set the node's host, or advertised.listeners")
             );
@@ -314,7 +315,7 @@ impl<'a> Failures<'a> {
             }
             ClientError::Failed(mut error) => {
                 self.texts.push(format!("{place}: {}", error.message));
-                error.message = format!("Kafka's listener {} at {place}: {}", self.listener, error.message);
+                error.message = format!("{LISTENER_DETAILS}{} at {place}: {}", self.listener, error.message);
                 // As long as a more reliable address is closed, the peer at a less reliable one may be a different
                 // node.
                 if !self.starting && self.failed.is_none() {
@@ -328,7 +329,7 @@ impl<'a> Failures<'a> {
         match self.failed {
             Some(error) => Err(error),
             None => Ok(format!(
-                "Kafka's listener {} at {}",
+                "{LISTENER_DETAILS}{} at {}",
                 self.listener,
                 self.texts.join("; ")
             )),

@@ -46,7 +46,7 @@ pub(super) async fn archive(
                     holders,
                     ..report
                 })
-                .map_err(|source| kbo_archive::Error::Stream { doing: "write", source })
+                .map_err(kbo_archive::Error::failed_to_write)
         })
     });
     let (report, pumped) = tokio::join!(writing, pump_out(receiver, sink));

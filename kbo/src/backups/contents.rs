@@ -10,8 +10,9 @@ use kbo_core::report::chain;
 use kbo_core::text::some_of;
 use kbo_core::topics::{Picture, Topic};
 
-use super::{BackupEvent, Backups, Chosen, ReadError, Record, blocking};
+use super::{BackupEvent, Backups, Chosen, ReadError, Record};
 use crate::Error;
+use crate::transports::blocking;
 
 const UNWATCHED: Watch<'static> = Watch {
     progress: &|_, _| {},

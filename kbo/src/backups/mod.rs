@@ -112,9 +112,3 @@ impl Drop for Task<'_> {
         (self.0.watch)(BackupEvent::End);
     }
 }
-
-/// Does work that blocks on a thread of its own.
-pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
-    let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|error| Error::new(Outcome::Failed, format!("a thread died: {error}")))
-}

@@ -9,7 +9,8 @@ use kbo_core::text::one_line;
 use kbo_repository::{Reading, Repository, Store, create_like, new_password, write_password};
 use serde::Serialize;
 
-use super::{BackupEvent, Backups, Inspected, KeyInfo, Lock, Part, Stats, blocking};
+use super::{BackupEvent, Backups, Inspected, KeyInfo, Lock, Part, Stats};
+use crate::transports::blocking;
 use crate::{Error, Secret};
 
 /// The result of [`Backups::init_repository`].

@@ -26,7 +26,8 @@ use kbo_repository::{Backend, Bucket, Directory, Kind, Store};
 use serde::Serialize;
 
 use super::stores::{is_of, may_be_of};
-use super::{BackupEvent, Backups, CopyReport, RotationReport, blocking, damage_warning, retention};
+use super::{BackupEvent, Backups, CopyReport, RotationReport, damage_warning, retention};
+use crate::transports::blocking;
 use crate::{Cluster, Error};
 
 /// What the second repository has of a cluster's backups, and what it lacks. Backups that its retention would not keep are not missed.

@@ -46,3 +46,18 @@ pub enum CertsEvent<'a> {
 }
 
 type Watch<'a> = &'a (dyn Fn(CertsEvent<'_>) + Sync);
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_futures_are_send() {
+        let _ = |cluster: crate::Cluster| {
+            tokio::spawn(async move {
+                cluster.try_certs().await?;
+                cluster.check_certs(&Default::default()).await?;
+                cluster.make_certs(&Default::default(), |_| {}).await?;
+                cluster.deploy_certs(&Default::default(), |_| {}).await
+            })
+        };
+    }
+}

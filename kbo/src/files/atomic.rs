@@ -9,7 +9,7 @@ use rustix::fs::OFlags;
 use tempfile::NamedTempFile;
 
 /// A file that is written and synced, but not renamed yet. Dropping it removes the file.
-pub struct Staged {
+pub(crate) struct Staged {
     file: NamedTempFile,
     path: PathBuf,
 }
@@ -17,7 +17,7 @@ pub struct Staged {
 impl Staged {
     /// Writes the new content of `path`, with this mode whatever the umask. Until then its name begins with a dot and
     /// ends with `.tmp`, which cron, systemd and node_exporter ignore.
-    pub fn write(path: &Path, bytes: &[u8], mode: u32) -> io::Result<Self> {
+    pub(crate) fn write(path: &Path, bytes: &[u8], mode: u32) -> io::Result<Self> {
         let mut file = tempfile::Builder::new()
             .prefix(".kbo-")
             .suffix(".tmp")
@@ -32,13 +32,13 @@ impl Staged {
     }
 
     /// Renames it to its path, replacing any file there.
-    pub fn replace(self) -> io::Result<()> {
+    pub(crate) fn replace(self) -> io::Result<()> {
         self.file.persist(&self.path)?;
         File::open(folder_of(&self.path))?.sync_all()
     }
 
     /// Renames it to its path. Fails if the path exists.
-    pub fn create(self) -> io::Result<()> {
+    pub(crate) fn create(self) -> io::Result<()> {
         self.file.persist_noclobber(&self.path)?;
         File::open(folder_of(&self.path))?.sync_all()
     }
@@ -50,13 +50,13 @@ fn folder_of(path: &Path) -> &Path {
 }
 
 /// Replaces the file `path` with one that has this text and mode.
-pub fn replace(path: &Path, text: &str, mode: u32) -> io::Result<()> {
+pub(crate) fn replace(path: &Path, text: &str, mode: u32) -> io::Result<()> {
     Staged::write(path, text.as_bytes(), mode)?.replace()
 }
 
 /// Creates a folder and its missing parents with the given mode, 0755 or 0700, whatever the umask. `owner` is the
 /// user and group they belong to, if not the current ones. Existing folders are not changed.
-pub fn make_folder(folder: &Path, mode: u32, owner: Option<(u32, u32)>) -> io::Result<()> {
+pub(crate) fn make_folder(folder: &Path, mode: u32, owner: Option<(u32, u32)>) -> io::Result<()> {
     if folder.is_dir() {
         return Ok(());
     }

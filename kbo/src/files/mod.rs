@@ -1,6 +1,6 @@
 //! Files that kbo writes on the central machine, outside of stores.
 
-pub mod atomic;
+pub(crate) mod atomic;
 pub mod output;
 
 use std::fs::{File, OpenOptions};

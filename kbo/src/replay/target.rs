@@ -6,7 +6,7 @@ use kbo_core::cancel::Cancel;
 use kbo_core::ports::entrance::Entrances;
 use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion};
 use kbo_core::report::{Outcome, chain};
-use kbo_transport::kafka::remote::{Remote, entrances_at};
+use kbo_transport::kafka::remote::{Producer, Remote, entrances_at};
 
 use super::{blocking, of_kafka};
 use crate::{Cluster, Error};
@@ -23,6 +23,7 @@ impl Target {
     /// # Errors
     /// Fails with the reason for each broker and listener if none can be used.
     pub async fn of(cluster: &Cluster) -> Result<Self, Error> {
+        Producer::check_built_in().map_err(of_kafka)?;
         cluster.reaches_nodes()?;
         let mut reasons = vec![];
         let nodes = cluster.config().cluster.start_order();
@@ -58,6 +59,7 @@ impl Target {
     /// # Errors
     /// Fails if the file cannot be used, or with the reason for each address.
     pub async fn at(bootstrap: Vec<String>, properties: Option<PathBuf>, cancel: Cancel) -> Result<Self, Error> {
+        Producer::check_built_in().map_err(of_kafka)?;
         blocking(move || {
             let listeners =
                 entrances_at(&bootstrap, properties.as_deref()).map_err(|error| Error::usage(error.message))?;

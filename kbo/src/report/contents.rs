@@ -12,7 +12,8 @@ use serde::Serialize;
 
 use super::backups::total;
 use super::counted;
-use crate::backups::{blocking, replica_warnings};
+use crate::backups::replica_warnings;
+use crate::transports::blocking;
 use crate::{Cluster, Error};
 
 /// What a backup holds.

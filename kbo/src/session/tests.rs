@@ -34,7 +34,7 @@ fn opened(fake: &FakeCluster, store: &MemoryStore) -> (Cluster, EventLog) {
             Event::Recovered(_) => "recovered",
             Event::NotRecovered => "not recovered",
             Event::Settled { .. } => "settled",
-            Event::Run(_) => return,
+            _ => return,
         };
         heard.lock().unwrap_or_else(PoisonError::into_inner).push(word);
     };

@@ -20,7 +20,7 @@ impl Recording {
         let finding = format!("{}: {}", archive.name, chain(error));
         let verdict = match error {
             Error::Damaged(_) => Verdict::failed(Check::Bytes, &self.by, &finding),
-            Error::Stream { doing: "read", .. } => Verdict::unread(&self.by, &finding),
+            Error::Stream { doing: Error::READ, .. } => Verdict::unread(&self.by, &finding),
             _ => return,
         };
         // The caller's thread may belong to a runtime, and such a thread cannot run another one.

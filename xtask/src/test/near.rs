@@ -16,24 +16,23 @@ use crate::{lab, say, tidy, unit};
 /// cases of the longest path that it begins with.
 const CASES: &[(&str, &[&str])] = &[
     ("kbo/", &["examples_of_the_library"]),
-    ("kbo/src/drill.rs", &["a_rehearsal_passes_a_sound"]),
+    ("kbo/src/drill/", &["a_rehearsal_passes_a_sound"]),
     ("kbo-transport/src/drill/", &["a_rehearsal_passes_a_sound"]),
     ("kbo/src/onto/", &["a_copy_serves_clients"]),
     ("kbo/src/replay/", &["replayed_topics"]),
     ("kbo-archive/src/", &["tar_zstd_and_sha256sum", "a_backup_under_load"]),
-    ("kbo-archive/src/snapshot/fence.rs", &["an_instant_backup"]),
+    ("kbo-archive/src/node/snapshot/fence.rs", &["an_instant_backup"]),
     (
         "kbo-archive/src/store/",
         &["one_flipped_byte", "a_store_that_may_have_no_room"],
     ),
     ("kbo-certs/src/", &["a_renewed_secured_set"]),
-    ("kbo-cli/src/commands/certs/", &["a_renewed_secured_set"]),
-    ("kbo-cli/src/commands/init/", &["init_through_the_engine"]),
-    ("kbo-cli/src/commands/schedule/", &["cron_takes"]),
+    ("kbo/src/certs/", &["a_renewed_secured_set"]),
+    ("kbo/src/init/", &["init_through_the_engine"]),
+    ("kbo/src/schedule/", &["cron_takes"]),
     ("kbo-cli/src/menu/", &["the_menu"]),
     ("kbo-cli/src/progress/", &["a_terminal_shows"]),
-    ("kbo-cli/src/schedule/", &["cron_takes"]),
-    ("kbo-cli/src/scheduler/", &["cron_takes"]),
+    ("kbo-core/src/rehearsal/", &["a_rehearsal_passes_a_sound"]),
     (
         "kbo-core/src/agent/",
         &["undone_by_the_nodes_themselves", "frozen_for_longer_than_the_grace"],
@@ -48,10 +47,10 @@ const CASES: &[(&str, &[&str])] = &[
         &["a_backup_under_load", "restore_killed_in_the_window"],
     ),
     (
-        "kbo-core/src/orchestrator/containers.rs",
+        "kbo-core/src/orchestrator/containers/",
         &["removed_containers", "does_not_come_up"],
     ),
-    ("kbo-core/src/orchestrator/fence.rs", &["an_instant_backup"]),
+    ("kbo-core/src/orchestrator/backup/fence.rs", &["an_instant_backup"]),
     (
         "kbo-core/src/plan/",
         &["a_backup_under_load", "restore_killed_in_the_window"],
@@ -65,7 +64,7 @@ const CASES: &[(&str, &[&str])] = &[
         &["undone_by_the_nodes_themselves", "frozen_for_longer_than_the_grace"],
     ),
     ("kbo-repository/src/", &["backups_into_a_repository"]),
-    ("kbo-transport/src/docker/", &["through_the_engine"]),
+    ("kbo-transport/src/carriers/docker/", &["through_the_engine"]),
     ("kbo-transport/src/kafka/", &["every_mechanism"]),
     (
         "kbo-transport/src/kafka/admin/",
@@ -73,10 +72,13 @@ const CASES: &[(&str, &[&str])] = &[
     ),
     ("kbo-transport/src/kafka/remote/", &["replayed_topics"]),
     (
-        "kbo-transport/src/local/",
+        "kbo-transport/src/node/",
         &["removed_containers", "a_stopped_node_stays_stopped"],
     ),
-    ("kbo-transport/src/ssh/", &["an_unknown_host_key", "only_a_jump_host"]),
+    (
+        "kbo-transport/src/carriers/ssh/",
+        &["an_unknown_host_key", "only_a_jump_host"],
+    ),
     ("kbo-transport/src/survey/", &["init_through_the_engine"]),
 ];
 
@@ -247,7 +249,10 @@ mod tests {
 
     #[test]
     fn a_file_has_the_cases_of_the_longest_path() {
-        assert_eq!(cases_of("kbo-core/src/orchestrator/fence.rs"), ["an_instant_backup"]);
+        assert_eq!(
+            cases_of("kbo-core/src/orchestrator/backup/fence.rs"),
+            ["an_instant_backup"]
+        );
         assert!(cases_of("kbo-core/src/orchestrator/run.rs").contains(&"a_backup_under_load"));
         assert!(cases_of("xtask/src/main.rs").is_empty());
     }

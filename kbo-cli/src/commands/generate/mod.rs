@@ -10,7 +10,7 @@ use std::path::Path;
 
 use clap::CommandFactory;
 use clap_complete::Shell;
-use kbo_core::config::raw::Raw;
+use kbo::types::Raw;
 use serde::Serialize;
 
 use super::{Ended, Error, Outcome, completions};

@@ -24,7 +24,7 @@ use bollard::Docker;
 use bollard::models::{ContainerInspectResponse, EndpointSettings, MountPoint, NetworkConnectRequest};
 use bollard::query_parameters::{AttachContainerOptions, StartContainerOptions, UploadToContainerOptions};
 use kbo_core::container::Body;
-use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use kbo_core::ports::node::{Cause, NodeError, NodeErrorKind};
 
 use crate::carriers::binary::AgentBinary;
 use crate::carriers::{AgentPipe, Carrier};
@@ -154,7 +154,9 @@ impl DockerCarrier {
                 let text = format!("{}: there is no container {name}", self.describe());
                 let hint = "check the container's name (docker ps -a) and the engine ([docker] host). \
                             kbo run creates the container from [defaults.container], or from a backup with --from";
-                Err(NodeError::new(NodeErrorKind::State, text).hint(hint))
+                Err(NodeError::new(NodeErrorKind::State, text)
+                    .hint(hint)
+                    .caused_by(Cause::NoContainer))
             }
             (error, _) => Err(self.error(&format!("inspect container {name}"), &error)),
         }

@@ -7,7 +7,7 @@ use std::io;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use kbo_core::ports::node::{Cause, NodeError, NodeErrorKind};
 use ssh2::ErrorCode;
 
 use super::agent_keys::AgentKeys;
@@ -191,10 +191,12 @@ impl Login<'_> {
             return self.not_accepted(name, &error);
         }
         self.problems.push(match key.encrypted {
-            true => refused(format!("the passphrase does not decrypt the SSH key {path}")).hint(format!(
-                "test it with: ssh-keygen -y -f {}",
-                quote(&identity.file.to_string_lossy())
-            )),
+            true => refused(format!("the passphrase does not decrypt the SSH key {path}"))
+                .caused_by(Cause::WrongPassphrase)
+                .hint(format!(
+                    "test it with: ssh-keygen -y -f {}",
+                    quote(&identity.file.to_string_lossy())
+                )),
             false => refused(format!("the SSH key {path} cannot be used: {}", error.message()))
                 .hint("create a key of a current type: ssh-keygen -t ed25519"),
         });
@@ -306,7 +308,10 @@ impl Login<'_> {
                 settings.user
             ),
         };
-        NoLogin::NotAccepted(refused(text).hint(hint))
+        NoLogin::NotAccepted(NodeError {
+            cause: self.problems.iter().find_map(|problem| problem.cause),
+            ..refused(text).hint(hint)
+        })
     }
 }
 

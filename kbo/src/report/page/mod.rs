@@ -4,8 +4,11 @@ mod html;
 mod plot;
 mod sections;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
 use kbo_core::text::{ago, human};
+use sha2::{Digest, Sha256};
 
 use super::verdict::Level;
 use super::{ProtectionReport, counted};
@@ -32,7 +35,7 @@ pub(super) fn of(report: &ProtectionReport) -> String {
          <meta http-equiv=\"Content-Security-Policy\" content=\"default-src 'none'; style-src 'sha256-{digest}'; base-uri 'none'; form-action 'none'\">\n\
          <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n\
          {title}\n<style>{STYLE}</style>\n</head>\n<body>\n{body}\n</body>\n</html>\n",
-        digest = "Aiiq4o0l26V59uCv/4Hlm5XSmKju2stIFAnpYlIaAMQ=",
+        digest = STANDARD.encode(Sha256::digest(STYLE)),
         title = tag("title").of(title),
     )
 }

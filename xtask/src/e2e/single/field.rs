@@ -141,7 +141,7 @@ fn readme(scene: &mut Scene) -> Result<()> {
         let words = words.map(|word| match word {
             "kafka" => &scene.node.name,
             "apache/kafka" => &scene.node.image,
-            "9092:9092" => "127.0.0.1::9092",
+            "127.0.0.1:9092:9092" => "127.0.0.1::9092",
             word => word,
         });
         let words: Vec<&str> = words.collect();

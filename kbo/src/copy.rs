@@ -1,1 +1,0 @@
-pub use crate::backups::copy::CopyProgress;
