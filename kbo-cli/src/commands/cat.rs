@@ -15,7 +15,7 @@ use serde_json::Value;
 use csv::Cells;
 
 use super::topics::{moment, seen};
-use super::{Context, Ended, Error, Outcome, show};
+use super::{Context, Ended, Error, Outcome};
 use crate::answer::Answer;
 use crate::args::{CatArgs, Format, Isolation, Time};
 use crate::{output, terminal};

@@ -6,9 +6,10 @@ use kbo::hooks::{Job, RunKind};
 use kbo::text::human;
 use serde_json::json;
 
-use super::{Context, Ended, Outcome, show};
+use super::{Context, Ended, Outcome};
 use crate::answer::Answer;
 use crate::args::{CopyArgs, CopyTarget};
+use crate::output;
 
 pub(super) async fn run(context: &Context, args: &CopyArgs) -> Ended {
     super::schedule::warn(context, args.schedule.as_ref());

@@ -6,6 +6,7 @@ use super::show::{done, or_dash, table};
 use super::topics::{MOST_READ, seen};
 use super::{Context, Ended};
 use crate::args::DiffArgs;
+use crate::output;
 
 pub(super) async fn run(context: &Context, args: &DiffArgs) -> Ended {
     let (first, mut second) = (seen(context, &args.first, "diff").await?, None);

@@ -4,7 +4,7 @@ use kbo::containers::{formatting, new_cluster_id};
 use kbo::types::{ClusterId, Formatting, Quorum};
 use kbo::{Plan, Session};
 
-use super::{Context, Ended, Error, Outcome, conduct, locking, power};
+use super::{Context, Ended, Error, Outcome, conduct, locking};
 use crate::args::FormatArgs;
 use crate::output;
 

@@ -2,7 +2,7 @@
 
 use kbo::{Cluster, Plan, Power, Session};
 
-use super::{Context, Ended, Error, Outcome, conduct, locking};
+use super::{Context, Ended, Error, conduct, locking};
 use crate::args::{PowerArgs, RestartArgs};
 
 pub(super) async fn start(context: &Context, args: &PowerArgs) -> Ended {

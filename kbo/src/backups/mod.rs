@@ -47,7 +47,7 @@ pub use second::SecondStatus;
 pub use transfer::Endpoint;
 pub use verify::{Verification, VerifyMode};
 
-use crate::{Backup, Cluster, Error, Outcome};
+use crate::{Backup, Cluster};
 
 /// The backups of a cluster, in all of its stores. It contacts no node, and takes the locks that it needs.
 #[derive(Clone)]

@@ -67,9 +67,11 @@ fn circles(package: &str, sources: &[Source]) -> Vec<String> {
         .iter()
         .filter(|source| source.package == package && source.module != "lib");
     let modules: BTreeSet<&str> = sources.clone().map(|source| source.module).collect();
-    let imports = sources.flat_map(|source| source.imports().into_iter().map(move |used| (source, used)));
-    let arrows = imports.clone().map(|(source, used)| (source.module, used)).collect();
-    let findings = imports.filter_map(|(Source { path, module, .. }, used)| {
+    let imports: Vec<_> = sources
+        .flat_map(|source| source.imports().into_iter().map(move |used| (source, used)))
+        .collect();
+    let arrows = imports.iter().map(|(source, used)| (source.module, *used)).collect();
+    let findings = imports.into_iter().filter_map(|(Source { path, module, .. }, used)| {
         if modules.contains(used) {
             reaches(&arrows, used, module).then(|| format!("{path}: crate::{used} leads back to crate::{module}"))
         } else {
