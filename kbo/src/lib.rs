@@ -64,11 +64,23 @@
 //!
 //! [`Power`] also starts and restarts, some nodes or all, and one after the other while the cluster serves.
 //!
-//! # Topics and copies
+//! # The other features
 //!
-//! [`Cluster::look_into`] reads the topics and records of a backup, and [`Cluster::replay`] writes them into a running cluster.
-//! [`Cluster::drill`] rehearses a backup. [`Cluster::copier`] copies backups to a second repository. None of them needs the lock.
-//! [`onto`] restores a backup onto other nodes, as a second cluster.
+//! Each has a module with its requests and reports, whose fields are made of [`types`]. The crate's `examples` are whole programs.
+//!
+//! | To | Call | Read |
+//! |---|---|---|
+//! | list, verify, export, import, copy, rotate and look into backups | [`Cluster::catalog`] | [`backups`] |
+//! | prove that a backup starts and serves its records | [`Cluster::drill`] | [`drill`] |
+//! | write a topic's records into a running cluster | [`Cluster::replay`] | [`replay`] |
+//! | compare backups, or one with the cluster | [`Cluster::compare`] | [`comparison`] |
+//! | restore onto other nodes, as a second cluster | | [`onto`] |
+//! | make keystores and deploy them | [`Cluster::make_certs`], [`Cluster::deploy_certs`] | [`certs`] |
+//! | see how things stand | [`Cluster::check`], [`Cluster::status`], [`Cluster::report`] | [`check`], [`status`], [`report`] |
+//! | back up with hooks and metrics, or by a timer | [`Cluster::back_up`] | [`hooks`], [`metrics`], [`schedule`] |
+//! | find a cluster, or write its kbo.toml | [`discovery::locate`] | [`discovery`], [`init`], [`import`], [`ssh_setup`] |
+//!
+//! The cargo features `librdkafka` and `s3` are on by default. Without them replays, and repositories in a bucket, are refused.
 //!
 //! # The program `kbo`
 //!
@@ -106,14 +118,10 @@
 //! There is one error type, [`Error`]. Its [`Outcome`] tells what the failure means for the cluster, in the terms of
 //! kbo's exit codes. Failures within a run are not errors; they are part of its [`Report`].
 //!
-//! # Making a kbo.toml
-//!
-//! [`config`] reads one, [`draft`] writes one with comments, and [`import`] converts the files of an older tool.
-//!
 //! # Lower levels
 //!
 //! [`kbo_core`] has the types of configuration, plans, manifests and reports, [`kbo_archive`] reads and writes stores,
-//! [`kbo_repository`] deduplicating ones, and [`kbo_transport`] reaches nodes. All four are there under their names.
+//! [`kbo_repository`] deduplicating ones, and [`kbo_transport`] reaches nodes. All four are there under their names, but no feature needs them.
 //! Unlike this crate's own, their structs may gain fields in any release.
 
 mod backup;

@@ -1,4 +1,18 @@
 //! The lock of a cluster, held by the kernel for a process, with a readable record of its owner.
+//!
+//! The lock consists of two files. A run holds both. Once it only creates
+//! archives, it records that in the first file and releases the second (`StoreLock::share`). A configuration backup stops and
+//! replaces nothing. If the first file is held by a run in that state, the second is enough for it (`Control::lock_beside`). Every
+//! other run needs both files, so nothing is stopped or replaced during such a backup either, even if the run that it started beside
+//! has ended. This is why two active runs on one store are safe:
+//!
+//! | What they share | Why it is safe |
+//! |---|---|
+//! | journals | the process that created a journal locks it (`Journal::is_alive`). Recovery undoes dead runs only; no sweep removes the files of the living run, and nobody takes over its leases |
+//! | unfinished backups | their writers lock the claims, and a sweep leaves locked ones alone |
+//! | committed backups | the rotation deletes under a short lock of the store, and never what is being read; a backup that is already gone counts as deleted |
+//! | notes, ids, metrics | each is written as a whole, under the same lock |
+//! | work folders and leases on the nodes | both runs come from the same central machine, and the one that archives no longer has any node stopped. Neither refuses the other, and each removes only its own folder |
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{ErrorKind, Read};

@@ -11,6 +11,11 @@
 //!   3 list    length u32 of the list of files, whose chunks follow
 //!   4 end     size u64 and SHA-256 of the archive
 //! ```
+//!
+//! A node hashes each byte of a segment once, in its chunk. The archive's
+//! hash is that of its entries and the names of its chunks (`Hashed::Chunks`), so the centre computes it too. Whoever reads the archive as bytes
+//! cannot, and relies on the repository, which fails the stream if they differ. `ArchiveRecord::sha256_of_bytes` tells the two cases apart. A
+//! store of archives refuses such a record, and what leaves a repository is hashed again (`repack/relist.rs`).
 
 mod join;
 mod outline;

@@ -3,6 +3,9 @@
 //!
 //! The checks use a connection of their own, because the other one is busy with an archive. Below `limits.node_free_floor` the run is
 //! undone like any other.
+//!
+//! A filesystem that cannot be checked does not count as full. Staging may go below the floor as far as its own files take it, because a
+//! restore may be what frees the disk.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
