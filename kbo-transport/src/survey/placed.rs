@@ -138,6 +138,11 @@ async fn fleeting(docker: &Docker, mount: &MountPoint, project: Option<&String>)
         // Removing a volume leaves the files of the folder, disk or share that it stands for.
         return (volume.options.get("type")? == "tmpfs").then(|| "a tmpfs".to_owned());
     }
-    let owner = read::PROJECTS.iter().find_map(|label| volume.labels.get(*label))?;
-    (Some(owner) == project).then(|| format!("the project's volume {}", volume.name))
+    let owner = read::PROJECTS.iter().find_map(|label| volume.labels.get(*label));
+    // Compose also takes a volume for its own that somebody has made under the name that it would choose.
+    let project = project?;
+    let is_own = owner.map_or(volume.name.starts_with(&format!("{project}_")), |owner| {
+        owner == project
+    });
+    is_own.then(|| format!("the project's volume {}", volume.name))
 }

@@ -178,6 +178,9 @@ impl Replayer<'_> {
         self.keeps_timestamps(settings)?;
         if held > 0 {
             self.warn_of_skipping();
+            if let Some(bytes @ 0..) = number(settings, "retention.bytes") {
+                self.warn(format!("topic {to} has retention.bytes={bytes}: Kafka deletes its oldest records if a partition grows beyond that"));
+            }
         }
         Ok(logs.iter().map(|log| log.end).collect())
     }

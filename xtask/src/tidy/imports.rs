@@ -75,8 +75,9 @@ fn circles(package: &str, sources: &[Source]) -> Vec<String> {
         if modules.contains(used) {
             reaches(&arrows, used, module).then(|| format!("{path}: crate::{used} leads back to crate::{module}"))
         } else {
-            // A re-export would hide a circle. The error type depends on no folder.
-            (used != "Error").then(|| format!("{path}: crate::{used} is a re-export; import it from its folder"))
+            // A re-export would hide a circle. These two depend on no folder.
+            (!["Error", "random"].contains(&used))
+                .then(|| format!("{path}: crate::{used} is a re-export; import it from its folder"))
         }
     });
     findings.collect()
@@ -90,7 +91,7 @@ fn words(code: &str) -> impl Iterator<Item = &str> {
 impl<'a> Source<'a> {
     fn new(path: &'a str, text: &str) -> Option<Self> {
         let (package, inside) = path.split_once("/src/").filter(|_| !path.contains("/tests"))?;
-        let product = text.split("#[cfg(test)]\nmod tests {").next()?;
+        let product = text.split("mod tests {").next()?;
         let code = product
             .split_inclusive('\n')
             .filter(|line| !line.trim_start().starts_with("//"));

@@ -83,7 +83,19 @@ fn embedded(scene: &mut Scene) -> Result<()> {
     write_since(scene)?;
     scene.node.client(&["delete", "--topic", "gzip"])?;
     scene.kbo.embedded(&restore, &[&id])?.expect(0)?;
-    is_restored(scene, &digest)
+    is_restored(scene, &digest)?;
+
+    let run = |name, args: &[&str]| scene.kbo.embedded(&example(name)?, args)?.expect(0);
+    run("verify", &[])?.says("intact")?;
+    run("drill", &[])?;
+    run("replay", &["gzip", "again"])?;
+    let both = scene.node.client(&["digest", "--topic", "gzip", "again"])?;
+    let count = |topic: &str| both["topics"][topic]["read_committed"]["count"].as_u64();
+    ensure!(
+        count("again") > Some(0) && count("again") == count("gzip"),
+        "the replay lacks records"
+    );
+    Ok(())
 }
 
 /// Starts the node, fills the topics with one in `share` of their records, and returns their digest.

@@ -15,6 +15,7 @@ pub(super) const CASES: &[Case] = &[
         no_volume,
     ),
     Case::new("field_the_nodes_own_stores_are_credentials_and_come_back", ssl_secrets),
+    Case::new("the_examples_of_the_library_deploy_certificates", certificates),
     Case::new("field_the_first_lines_of_the_readme_work", readme),
     Case::new("field_bitnami_needs_two_commands_and_no_helper_lingers", bitnami),
     Case::new("field_confluent_needs_two_commands", |scene| {
@@ -230,6 +231,35 @@ fn ssl_secrets(scene: &mut Scene) -> Result<()> {
     project.kbo.expect(0, RESTORE)?;
     project.up()?;
     project.has(&records)
+}
+
+fn certificates(scene: &mut Scene) -> Result<()> {
+    const PREPARE: &str = r#"
+mkdir pem; (umask 077; echo lab-password >password)
+new='openssl req -x509 -days 90 -newkey rsa:2048 -nodes'
+$new -subj /CN=authority -keyout ca.key -out pem/chain.pem
+$new -subj /CN=kafka -CA pem/chain.pem -CAkey ca.key -addext basicConstraints=CA:false \
+  -addext subjectAltName=DNS:localhost,DNS:kafka,DNS:broker -keyout pem/privkey.pem -out pem/cert.pem
+printf '[certs]\nsource = "pem"\npassword_file = "password"\ndir = "/etc/kafka/secrets"\n' >>kbo.toml"#;
+    let mount = "services: {kafka: {volumes: ['./secrets:/etc/kafka/secrets']}}";
+    let project = Project::filled(scene, Image::APACHE, &[VOLUME, mount])?;
+    project.init()?;
+    project.run(Command::new("sh").args(["-euc", PREPARE]))?;
+    let path = project.kbo.program().with_file_name("");
+    project.run(Command::new(crate::test::example("certificates")?).env("PATH", path))?;
+    let list = [
+        "-list",
+        "-keystore",
+        "secrets/keystore.p12",
+        "-storepass:file",
+        "password",
+    ];
+    let entries = project.run(Command::new("keytool").args(list))?;
+    ensure!(
+        entries.contains("PrivateKeyEntry"),
+        "the node's store has no key: {entries}"
+    );
+    Ok(())
 }
 
 /// Fails unless an instant backup has the records, and all that would stop Kafka is refused with this reason.
