@@ -243,6 +243,12 @@ pub const SECTIONS: [&str; 16] = [
 /// Sections that describe the second repository or the nodes. Environment variables cannot set their keys.
 const OF_THE_FILE: [&str; 5] = ["second", "defaults", "order", "map", "node"];
 
+/// Whether a text has the header of a section of kbo.toml, such as `[storage]`.
+pub fn names_section(text: &str) -> bool {
+    let mut names = text.split('[').skip(1).filter_map(|rest| rest.split([']', '.']).next());
+    names.any(|name| sections().chain(OF_THE_FILE).any(|section| section == name))
+}
+
 /// The environment variables that are set and take precedence over the file.
 pub fn variables() -> Vec<String> {
     let environment = environment();

@@ -214,8 +214,8 @@ async fn on(cli: &Cli, needs: Needs, work: impl AsyncFnOnce(&Context) -> Ended) 
         hooks::write_metrics(&context, &cli.command, failure == Some(Outcome::Damaged)).await;
     }
     ended.map_err(|error| match &error.hint {
-        Some(hint) if hint.contains("under [") && is_note(&context.file) => {
-            let hint = format!("`kbo init` writes the kbo.toml of this cluster; there, {hint}");
+        Some(hint) if kbo::config::names_section(hint) && is_note(&context.file) => {
+            let hint = format!("{hint} (`kbo init` writes the kbo.toml of this cluster)");
             error.hint(hint)
         }
         _ => error,

@@ -103,9 +103,9 @@ impl CredentialProvider for Keys {
             // The command's own server may be away for a while.
             (Err(_), Some((key, Some(until)))) if Timestamp::now() < until => (key, Some(until)),
             (Err(why), known) => {
-                let server = "the source of the access key".to_owned();
+                let server = "the source of the access key";
                 let problem = match known {
-                    Some(_) => Problem::Lost { server, why },
+                    Some(_) => Problem::lost(server, &std::io::Error::other(why)),
                     None => Problem::Other(why),
                 };
                 return Err(problem.into());

@@ -95,6 +95,13 @@ fn embedded(scene: &mut Scene) -> Result<()> {
         count("again") > Some(0) && count("again") == count("gzip"),
         "the replay lacks records"
     );
+    let replay = |topic, how| {
+        scene
+            .kbo
+            .expect(0, &["replay", &id, "--topic", topic, "--to=limited", how])
+    };
+    replay("lz4", "--set=retention.bytes=1000000000")?;
+    replay("zstd", "--append")?.says("retention.bytes=1000000000")?;
     Ok(())
 }
 
