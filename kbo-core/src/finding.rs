@@ -26,6 +26,8 @@ pub enum FindingKind {
     StaysDown,
     /// The node has another cluster id than its peers, kbo.toml or the backup.
     OtherCluster,
+    /// The cluster is a copy that must not start yet.
+    UnfinishedCopy,
     /// Nothing but people reacts to it.
     Other,
 }

@@ -1,4 +1,4 @@
-//! Rehearses a backup in throwaway containers on this machine: `cargo run -p kbo --example drill -- kbo.toml latest`.
+//! Rehearses a backup in throwaway containers: `cargo run -p kbo --example drill -- kbo.toml latest`.
 //! The program `kbo` has to be in PATH.
 #![expect(clippy::print_stdout, reason = "a program, not the library")]
 
@@ -16,7 +16,8 @@ async fn main() -> Result<(), kbo::Error> {
         DrillEvent::Warning(text) => println!("warning: {text}"),
         _ => {}
     };
-    let report = cluster.drill(&backup.id, &Drill::default(), watch).await?;
+    let drill = Drill::configured(cluster.config(), None, &mut kbo::Passphrases::default())?;
+    let report = cluster.drill(&backup.id, &drill, watch).await?;
     println!("{}", report.verdict());
     std::process::exit(report.outcome().exit_code().into())
 }

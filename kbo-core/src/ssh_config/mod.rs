@@ -2,7 +2,7 @@
 //!
 //! There are two reasons for a parser of our own. It reports the lines that kbo does not support, which neither `ssh
 //! -G` nor any crate does. And kbo.toml overrides settings but not defaults, which `ssh -G` does not distinguish.
-//! `kbo-transport/tests/ssh_carrier/client_config.rs` compares the results with `ssh -G`. `kbo-cli` reads the files.
+//! `kbo-transport/tests/ssh_carrier/client_config.rs` compares the results with `ssh -G`. `kbo` reads the files.
 
 mod host_text;
 mod line;

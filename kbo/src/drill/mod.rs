@@ -14,6 +14,7 @@
 //! # Ok(()) }
 //! ```
 
+mod engine;
 mod preflight;
 
 use std::collections::BTreeSet;

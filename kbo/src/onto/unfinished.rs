@@ -3,7 +3,7 @@
 use kbo_core::ids::BackupId;
 use kbo_core::machine::Operation;
 use kbo_core::plan::Step;
-use kbo_core::preflight::{Finding, Severity};
+use kbo_core::preflight::{Finding, FindingKind, Severity};
 
 use crate::cluster::Cluster;
 use crate::error::Error;
@@ -47,9 +47,9 @@ impl Cluster {
             let hint = format!(
                 "repeat `kbo restore {id} --onto ...` with the original's kbo.toml; `kbo start --force` starts the copy as it is"
             );
-            plan.prepared
-                .findings
-                .insert(0, Finding::refusal(UNFINISHED).hint(hint));
+            let mut refusal = Finding::refusal(UNFINISHED).hint(hint);
+            refusal.kind = FindingKind::UnfinishedCopy;
+            plan.prepared.findings.insert(0, refusal);
         }
     }
 }
@@ -58,7 +58,10 @@ impl Plan {
     /// Turns that refusal into a warning.
     pub(crate) fn force_unfinished_copy(&mut self) {
         let findings = &mut self.prepared.findings;
-        if let Some(finding) = findings.iter_mut().find(|finding| finding.message == UNFINISHED) {
+        if let Some(finding) = findings
+            .iter_mut()
+            .find(|finding| finding.kind == FindingKind::UnfinishedCopy)
+        {
             (finding.severity, finding.hint) = (Severity::Warning, None);
             findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
         }
@@ -66,7 +69,9 @@ impl Plan {
 
     /// Lifts it for a run that makes the copy, which stays unfinished.
     pub(super) fn continue_copy(&mut self) {
-        self.prepared.findings.retain(|finding| finding.message != UNFINISHED);
+        self.prepared
+            .findings
+            .retain(|finding| finding.kind != FindingKind::UnfinishedCopy);
         self.finishes_copy = false;
     }
 }

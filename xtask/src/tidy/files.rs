@@ -162,7 +162,7 @@ fn command_names(args: &str) -> Vec<String> {
     let body = args.split("enum Command {").nth(1).unwrap_or_default();
     let body = body.split("\n}").next().unwrap_or_default();
     let mut names = vec![];
-    let mut hidden = false;
+    let (mut hidden, mut renamed) = (false, None);
     for line in body.lines() {
         // Variants have one level of indentation, their fields more.
         let Some(item) = line.strip_prefix("    ").filter(|item| !item.starts_with(' ')) else {
@@ -170,10 +170,16 @@ fn command_names(args: &str) -> Vec<String> {
         };
         if item.starts_with("#[command(") {
             hidden |= item.contains("hide = true");
+            renamed = item
+                .split("name = \"")
+                .nth(1)
+                .and_then(|rest| rest.split('"').next())
+                .or(renamed);
         } else if item.starts_with(|c: char| c.is_ascii_uppercase()) {
             let name: String = item.chars().take_while(|c| c.is_alphanumeric()).collect();
+            let name = renamed.take().map_or_else(|| kebab(&name), str::to_owned);
             if !std::mem::take(&mut hidden) {
-                names.push(kebab(&name));
+                names.push(name);
             }
         }
     }
