@@ -44,7 +44,17 @@ fn install(context: &Context, args: &InstallArgs) -> Ended {
     let mut request = InstallRequest::new(args.kind.into(), when);
     request.mode = mode_of(args.instant, args.cold);
     (request.name, request.user) = (args.name.clone(), args.user.clone());
-    (request.program, request.writable) = (args.program.clone(), args.writable.clone());
+    request.writable.clone_from(&args.writable);
+    request.program = args
+        .program
+        .clone()
+        .map_or_else(std::env::current_exe, Ok)
+        .map_err(|error| {
+            Error::new(
+                Outcome::Usage,
+                format!("cannot find the running program: {error}; set it with --program"),
+            )
+        })?;
     request.scheduler = args.scheduler.map(|scheduler| match scheduler {
         args::Scheduler::Systemd => Scheduler::Systemd,
         args::Scheduler::Cron => Scheduler::Cron,

@@ -36,6 +36,8 @@ impl Cluster {
             has_second: config.storage.second.is_some(),
         };
         match &config.metrics_textfile {
+            // The file describes the first repository.
+            _ if config.storage.is_on_second => Ok(()),
             // A store that does not answer has been reported, and is not waited for again.
             Some(path) if source.store.is_there().await.unwrap_or(false) => write(path, &source, None).await,
             _ => Ok(()),

@@ -35,8 +35,8 @@ pub struct InstallRequest {
     pub user: String,
     /// By default systemd if it is PID 1, else cron.
     pub scheduler: Option<Scheduler>,
-    /// The program `kbo` that the scheduler starts; by default `/usr/bin/kbo`. `None` means the running program.
-    pub program: Option<PathBuf>,
+    /// The program `kbo` that the scheduler starts; by default `/usr/bin/kbo`.
+    pub program: PathBuf,
     /// More directories that hooks may write to under systemd.
     pub writable: Vec<PathBuf>,
     /// Whether anything is changed.
@@ -53,7 +53,7 @@ impl InstallRequest {
             name: None,
             user: "root".to_owned(),
             scheduler: None,
-            program: Some("/usr/bin/kbo".into()),
+            program: "/usr/bin/kbo".into(),
             writable: vec![],
             action: InstallAction::Write,
         }
@@ -317,11 +317,7 @@ fn config(file: &Path, request: &InstallRequest, home: Option<&Path>) -> Result<
 fn job(config: &Config, file: &Path, request: &InstallRequest, warnings: &mut Vec<String>) -> Result<Job, Error> {
     let absolute =
         |path: &Path| std::path::absolute(path).or_usage(|| format!("{} has no absolute path", path.display()));
-    let lost = |error| format!("cannot find the running program: {error}; set it with --program");
-    let program = match &request.program {
-        Some(program) => absolute(program)?,
-        None => std::env::current_exe().map_err(|error| Error::usage(lost(error)))?,
-    };
+    let program = absolute(&request.program)?;
     let kind = request.kind;
     let store = absolute(&config.storage.cold)?;
     let mut writable = needs::folders(config, kind, warnings)
