@@ -9,6 +9,7 @@ use anyhow::{Context, Result};
 
 use super::engine::{self, Engine, docker};
 use super::kafka::{self, Node};
+use super::shell::Cmd;
 use super::state::State;
 use super::{Kind, Shape, image, packages, paths};
 
@@ -19,6 +20,7 @@ const DATA: &str = "/var/lib/kafka/data";
 /// Name of the network, and the label of all containers. The label's value is the directory of the lab's files.
 const NETWORK: &str = "kbo-lab";
 const LABEL: &str = "kbo.lab";
+const BRIDGE: &str = "kbo-lab0";
 const SUBNET: &str = "172.28.77.0/24";
 
 fn volume(node: &str) -> String {
@@ -54,6 +56,10 @@ pub(super) fn up(state: &State) -> Result<()> {
     let tag = image::load(&state.kafka_version)?;
     let dir = paths::lab_dir(Kind::Docker)?;
     let nodes = kafka::nodes_of(Kind::Docker, &state.shape);
+    // An engine that was killed leaves its bridge, on which the namespaces of dead nodes still answer for their addresses.
+    if Path::new("/sys/class/net").join(BRIDGE).exists() && owner().is_none() {
+        Cmd::new("ip").args(["link", "delete", BRIDGE]).run()?;
+    }
     docker()
         .args([
             "network",
@@ -61,7 +67,7 @@ pub(super) fn up(state: &State) -> Result<()> {
             "--subnet",
             SUBNET,
             "--opt",
-            "com.docker.network.bridge.name=kbo-lab0",
+            &format!("com.docker.network.bridge.name={BRIDGE}"),
             NETWORK,
         ])
         .run()?;
