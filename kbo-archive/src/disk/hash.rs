@@ -50,3 +50,14 @@ pub(crate) fn measure(source: impl Read) -> io::Result<(u64, Sha256)> {
     while source.read(&mut buffer)? > 0 {}
     Ok((source.size, source.sha256()))
 }
+
+/// The hash of each content, in their order.
+pub fn each(contents: &[&[u8]]) -> Vec<Sha256> {
+    let hash = |content: &&[u8]| Sha256(sha2::Sha256::digest(content).into());
+    contents.iter().map(hash).collect()
+}
+
+/// Reads each source to its end, two at a time. Returns their sizes and hashes, in their order.
+pub fn measure_each<R: Read>(sources: impl IntoIterator<Item = R>) -> Vec<io::Result<(u64, Sha256)>> {
+    sources.into_iter().map(measure).collect()
+}
