@@ -42,6 +42,8 @@ pub struct ServingOptions {
     pub lets_expire: bool,
     /// Whether the caller starts the nodes in a run of its own, right after the restore.
     pub starts_later: bool,
+    /// Whether a node skips the hash of a segment that it has verified before, as a reset does.
+    pub trusts_verified: bool,
 }
 
 impl Orchestrator {
