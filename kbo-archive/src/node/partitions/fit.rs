@@ -6,6 +6,8 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use kbo_core::ports::topics::StagedPartition;
+
 use super::open;
 use super::producers::{Producers, is_open_in};
 use crate::disk::regular;
@@ -56,7 +58,17 @@ struct Indexes {
     aborted: Vec<u8>,
 }
 
-impl Adjustment<'_> {
+impl<'a> Adjustment<'a> {
+    /// For a partition from a backup.
+    pub(super) fn of(partition: &'a StagedPartition) -> Self {
+        Self {
+            start: partition.start,
+            resets_epochs: partition.resets_epochs,
+            is_clean: partition.is_clean,
+            commits: Some(&partition.commits),
+        }
+    }
+
     /// Changes the copy in `dir`. Returns its offsets.
     pub(super) fn apply(&self, dir: &Path) -> Result<Range<i64>, Error> {
         let names = open(dir)?.names()?;

@@ -93,6 +93,7 @@ fn staged_as(root: &Path, is_whole: bool) -> [DirSpec; 1] {
         resets_epochs: false,
         is_clean: true,
         commits: vec![],
+        cut: None,
         is_sole: false,
     };
     let request = StageRequest {
@@ -210,6 +211,7 @@ fn salvaged(dirs: &[DirSpec]) -> Files {
         resets_epochs: true,
         is_clean: false,
         commits: vec![],
+        cut: None,
         is_sole: true,
     };
     let later = "20261122T040000Z".parse().unwrap();

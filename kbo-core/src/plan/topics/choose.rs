@@ -176,6 +176,7 @@ impl Choice<'_> {
             resets_epochs: same.is_none_or(|today| today.assigned.epoch < epoch.max(replica.epoch)),
             is_clean: *is_clean,
             commits: replica.endings.decided.iter().copied().collect(),
+            cut: replica.cut,
             name,
         };
         Ok((node.clone(), staged))
