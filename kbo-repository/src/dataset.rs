@@ -57,6 +57,8 @@ pub(crate) struct Saved {
     pub(crate) root: Option<Node>,
     pub(crate) tree: Sha256,
     pub(crate) list: Chunks,
+    /// The node's notes for the next backup. They are no part of the archive.
+    pub(crate) notes: Chunks,
     pub(crate) hashed: Hashed,
 }
 
@@ -161,6 +163,7 @@ impl<'a> Saving<'a> {
             tree: save_tree(self.saver, nodes)?,
             root: self.root,
             list: self.list.unwrap_or_default(),
+            notes: Chunks::default(),
             hashed,
         })
     }

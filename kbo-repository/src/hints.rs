@@ -9,6 +9,7 @@ use kbo_archive::format::chunk::has_batches;
 use kbo_core::ids::ClusterName;
 use kbo_core::inventory::Dataset;
 use kbo_core::manifest::{ArchiveRecord, Sha256};
+use kbo_core::ports::query::{Answer, Inquiry};
 use kbo_core::ports::stream::{HINTED_FILES, HINTS};
 
 use crate::backups::{self, Backup, StoredAs};
@@ -144,6 +145,11 @@ impl Hints {
             archive: archive.to_owned(),
             last: Mutex::default(),
         }
+    }
+
+    /// Answers an inquiry about notes. Blocks.
+    pub(crate) fn answer(&self, _inquiry: Inquiry) -> Result<Answer, Error> {
+        Ok(Answer::Nothing)
     }
 
     /// Answers [`Query::Hints`](kbo_core::ports::stream::Query::Hints). Blocks.

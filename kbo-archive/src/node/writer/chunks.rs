@@ -9,6 +9,7 @@ use std::sync::mpsc::{self, Sender, channel, sync_channel};
 use kbo_core::ids::RunId;
 use kbo_core::manifest::Hashed;
 use kbo_core::ports::node::ArchiveReport;
+use kbo_core::ports::query::{Answer, Inquiry};
 use kbo_core::ports::stream::{Query, Response};
 use zstd::bulk::Compressor;
 use zstd::zstd_safe::compress_bound;
@@ -28,6 +29,17 @@ pub trait Receiver: Write + Send {
     /// # Errors
     /// The receiver is gone.
     fn ask(&mut self, query: Query) -> io::Result<Response>;
+
+    /// Answers any inquiry. By default the receiver keeps no notes, so every file is read.
+    ///
+    /// # Errors
+    /// The receiver is gone.
+    fn inquire(&mut self, inquiry: Inquiry) -> io::Result<Answer> {
+        match inquiry {
+            Inquiry::Chunks(query) => self.ask(query).map(Answer::Chunks),
+            _ => Ok(Answer::Nothing),
+        }
+    }
 }
 
 /// Streams the run's snapshots of `dirs` as [`writer::write`] does at level 0, but in chunks: of those that the receiver has, only the names.
