@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::ids::BackupId;
 use crate::manifest::BackupKind;
 use crate::ports::store::{Listed, Place};
+use crate::settings::Settings;
 
 /// Retention of one kind of backup. A backup stays if any of these rules keeps it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -110,6 +111,27 @@ pub struct Candidate {
     pub undeletable: bool,
     /// Whether it cannot be read at the moment, and may be whole.
     pub unreadable: bool,
+}
+
+impl Candidate {
+    /// The backup that a run is about to make.
+    pub(crate) fn planned(id: BackupId, kind: BackupKind, settings: &Settings) -> Self {
+        Self {
+            created: Some(id.time()),
+            id,
+            kind,
+            pinned: false,
+            condition: Condition::Good,
+            in_use: false,
+            place: if settings.has_repository {
+                Place::Repository { added: None }
+            } else {
+                Place::Store
+            },
+            undeletable: false,
+            unreadable: false,
+        }
+    }
 }
 
 /// Why an expired backup stays in a repository to which kbo only adds.

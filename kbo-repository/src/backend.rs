@@ -69,6 +69,12 @@ pub struct Entry {
     pub modified: SystemTime,
 }
 
+impl Entry {
+    pub(crate) fn new(name: String, size: u64, modified: SystemTime, _version: &impl std::hash::Hash) -> Self {
+        Self { name, size, modified }
+    }
+}
+
 /// Stores files by kind and name. Writes are atomic, and survive a power failure once [`Backend::write`] has returned.
 pub trait Backend: Send + Sync {
     /// The folder or the address of the bucket, for people and for what has to know the disk.

@@ -341,6 +341,24 @@ fn list_name(archive: &ArchiveRecord) -> String {
     format!("{}.{}.jsonl.zst", archive.node, archive.dataset)
 }
 
+fn notes_name(archive: &ArchiveRecord) -> String {
+    format!("{}.{}.notes", archive.node, archive.dataset)
+}
+
+/// The chunks of the notes that a node has left for its next backup.
+pub(crate) fn notes(repository: &Repository, backup: &Backup, archive: &ArchiveRecord) -> Result<Vec<Sha256>, Error> {
+    let top = load_tree(repository, backup.snapshot().tree)?;
+    let lists = top.get(LISTS).and_then(|node| node.subtree);
+    let lists = lists
+        .map(|tree| load_tree(repository, tree))
+        .transpose()?
+        .unwrap_or_default();
+    Ok(lists
+        .get(&notes_name(archive))
+        .and_then(|node| node.content.clone())
+        .unwrap_or_default())
+}
+
 /// The compressed file list of an archive.
 pub(crate) fn file_list(repository: &Repository, found: &StoredAs, archive: &ArchiveRecord) -> Result<Vec<u8>, Error> {
     let length = archive.list.map_or(0, |list| list.size);
@@ -376,6 +394,8 @@ pub(crate) fn compose(
                 nodes.entry(archive.node.as_str()).or_default().push(directory);
                 let Chunks { content, size } = saved.list.clone();
                 lists.push(Node::file(&list_name(archive), at, size, content));
+                let Chunks { content, size } = saved.notes.clone();
+                lists.extend((size > 0).then(|| Node::file(&notes_name(archive), at, size, content)));
             }
             Some((_, Kept::Whole(Chunks { content, size }))) => {
                 others.push(Node::file(&archive.name, at, *size, content.clone()));
