@@ -9,6 +9,7 @@ use kbo_archive::Error as ArchiveError;
 use kbo_archive::format::chunked::{MAGIC, Record, Records};
 use kbo_archive::format::repack::{HEAD, Parts, take_apart};
 use kbo_core::manifest::{Hashed, Sha256};
+use kbo_core::ports::query::{Answer, Inquiry};
 use kbo_core::ports::store::{ArchiveWriter, StoreError, Stored};
 use kbo_core::ports::stream::{ByteSink, ByteSource, CutKey, Query, Response, StreamError};
 use sha2::Digest;
@@ -142,6 +143,20 @@ impl ByteSink for Incoming {
 
     fn cut(&self) -> Option<CutKey> {
         Some(self.saver.repository.cut_key())
+    }
+
+    async fn inquire(&mut self, inquiry: Inquiry) -> Result<Answer, StreamError> {
+        if let Inquiry::Chunks(query) = inquiry {
+            return self.ask(query).await.map(Answer::Chunks);
+        }
+        let hints = Arc::clone(&self.hints);
+        let answer = tokio::task::spawn_blocking(move || hints.answer(inquiry).map_err(io::Error::from)).await;
+        answer
+            .unwrap_or_else(|join| Err(io::Error::other(join)))
+            .map_err(|source| StreamError::Io {
+                context: format!("cannot write {}", self.name),
+                source,
+            })
     }
 
     async fn ask(&mut self, query: Query) -> Result<Response, StreamError> {

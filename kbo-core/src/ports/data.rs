@@ -1,5 +1,7 @@
 //! The port to a node's data: facts, snapshots, archives, staging, swaps and cleaning.
 
+pub mod reuse;
+
 use std::collections::BTreeSet;
 
 use async_trait::async_trait;
@@ -128,6 +130,9 @@ pub struct ArchiveReport {
     pub hashed: Hashed,
     /// Total size of the archived files in bytes.
     pub raw_size: u64,
+    /// Bytes of the files that the node has read for it.
+    #[serde(default)]
+    pub read_size: u64,
     /// The directories that the archive holds.
     pub dirs: Vec<DirRecord>,
     /// Disk space in bytes that each directory needs.

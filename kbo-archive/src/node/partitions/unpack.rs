@@ -47,12 +47,7 @@ pub(crate) fn unpack(
 
     let mut ready = vec![vec![]; dirs.len()];
     for (partition, at, path) in &targets {
-        let adjustment = Adjustment {
-            start: partition.start,
-            resets_epochs: partition.resets_epochs,
-            is_clean: partition.is_clean,
-            commits: Some(&partition.commits),
-        };
+        let adjustment = Adjustment::of(partition);
         let (name, found, wanted) = (
             partition.name.clone(),
             adjustment.apply(path)?,

@@ -52,6 +52,7 @@ impl PackSummary {
             sha256,
             hashed,
             raw_size: self.raw_size,
+            read_size: self.raw_size,
             dirs: self.dirs,
             dir_sizes: self.dir_sizes,
             entries,

@@ -9,6 +9,7 @@ use crate::inventory::{Dataset, Node};
 use crate::machine::Operation;
 use crate::orchestrator::{Facts, Orchestrator, Prepared};
 use crate::plan::{PlannedServing, Step};
+use crate::ports::data::reuse::StableOffsets;
 use crate::ports::serving::{Recipient, ServingRequest};
 use crate::ports::topics::{Admin, TopicsAnswer, TopicsRequest};
 use crate::preflight::{Finding, refuses};
@@ -44,6 +45,8 @@ pub struct ServingOptions {
     pub starts_later: bool,
     /// Whether a node skips the hash of a segment that it has verified before, as a reset does.
     pub trusts_verified: bool,
+    /// What of the backup the nodes may link to their live segments. They copy whatever else they have.
+    pub stable_offsets: StableOffsets,
 }
 
 impl Orchestrator {

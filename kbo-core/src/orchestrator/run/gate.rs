@@ -9,6 +9,7 @@ use bytes::Bytes;
 use super::{Run, StepError};
 use crate::cancel::Cancel;
 use crate::ports::node::NodeError;
+use crate::ports::query::{Answer, Inquiry};
 use crate::ports::store::{ArchiveWriter, StoreError};
 use crate::ports::stream::{ByteSink, ByteSource, CutKey, Query, Response, StreamError};
 use crate::report::chain;
@@ -66,7 +67,11 @@ impl ByteSink for Gate<Box<dyn ArchiveWriter>> {
     }
 
     async fn ask(&mut self, query: Query) -> Result<Response, StreamError> {
-        self.pass()?.ask(query).await.map_err(|error| self.relay(error))
+        self.inquire(Inquiry::Chunks(query)).await?.try_into()
+    }
+
+    async fn inquire(&mut self, inquiry: Inquiry) -> Result<Answer, StreamError> {
+        self.pass()?.inquire(inquiry).await.map_err(|error| self.relay(error))
     }
 }
 
