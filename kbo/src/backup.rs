@@ -9,6 +9,7 @@ use kbo_core::plan::Previous;
 use kbo_core::ports::store::{Listed, Pin};
 use kbo_core::report::Outcome;
 use kbo_core::text::ago;
+use kbo_core::topics::Until;
 
 use crate::cluster::Cluster;
 use crate::error::Error;
@@ -161,6 +162,7 @@ pub struct Restore {
     pub(crate) other_cluster: bool,
     pub(crate) previous: Previous,
     pub(crate) topics: Option<Vec<String>>,
+    pub(crate) until: Option<Until>,
     pub(crate) groups: bool,
     pub(crate) lets_expire: bool,
     pub(crate) replaces_config: bool,
@@ -175,6 +177,7 @@ impl Restore {
             other_cluster: false,
             previous: Previous::UntilReady,
             topics: None,
+            until: None,
             groups: false,
             lets_expire: false,
             replaces_config: false,
@@ -191,10 +194,17 @@ impl Restore {
     }
 
     /// Restores only these topics, exactly, into the running cluster. Everything else stays as it is. Only the brokers
-    /// that hold them are restarted. Of the other options, only [`Self::groups`] and [`Self::let_expire`] apply.
+    /// that hold them are restarted. Of the other options, only [`Self::until`], [`Self::groups`] and [`Self::let_expire`] apply.
     #[must_use]
     pub fn topics(mut self, topics: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.topics = Some(topics.into_iter().map(Into::into).collect());
+        self
+    }
+
+    /// Leaves out the tail of each partition of [`Self::topics`], from this time or offset on.
+    #[must_use]
+    pub fn until(mut self, until: impl Into<Until>) -> Self {
+        self.until = Some(until.into());
         self
     }
 

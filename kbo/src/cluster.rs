@@ -122,6 +122,11 @@ impl Cluster {
         Ok(self.0.orchestrator.store.list().await?)
     }
 
+    /// The same with abridged manifests, which is quick even for thousands.
+    pub(crate) async fn overview(&self) -> Result<Vec<Listed>, Error> {
+        Ok(self.0.orchestrator.store.overview().await?)
+    }
+
     /// The identity that distinguishes this cluster's backups from those of other clusters.
     ///
     /// ```no_run
@@ -248,6 +253,11 @@ impl Cluster {
         let restore: Restore = restore.into();
         if restore.topics.is_some() {
             return self.plan_topic_restore(restore).await;
+        }
+        if restore.until.is_some() {
+            return Err(Error::usage(
+                "only a restore of single topics can leave out their tails",
+            ));
         }
         let mut serving = ServingOptions::default();
         if restore.datasets.contains(&Dataset::Data) {

@@ -30,4 +30,4 @@ pub use kbo_core::retention::Condition;
 pub use kbo_core::rotation::Rotation;
 pub use kbo_core::served::Served;
 pub use kbo_core::ssh_config::{HostText, SshConfig};
-pub use kbo_core::topics::{Acl, Assigned, Codec, Committed, Partition, Topic, is_internal};
+pub use kbo_core::topics::{Acl, Assigned, Codec, Committed, Cut, Partition, Topic, Until, is_internal};

@@ -41,6 +41,12 @@ pub trait BackupStore: Send + Sync {
     /// All committed backups, oldest first. If a manifest cannot be read, the backup is listed with the reason.
     async fn list(&self) -> Result<Vec<Listed>, StoreError>;
 
+    /// The same with [abridged](Manifest::abridged) manifests, which stays quick with thousands of backups. A store may answer from a
+    /// cache for files that have not changed.
+    async fn overview(&self) -> Result<Vec<Listed>, StoreError> {
+        Ok(self.list().await?.into_iter().map(Listed::abridged).collect())
+    }
+
     /// Reads the manifest of a committed backup.
     async fn manifest(&self, id: &BackupId) -> Result<Manifest, StoreError>;
 
