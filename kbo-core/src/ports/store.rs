@@ -11,6 +11,7 @@ use crate::manifest::{BackupKind, FileRecord, Manifest, Sha256};
 #[cfg(doc)]
 use crate::ports::control::Control;
 pub use crate::ports::control::{LockOwner, StoreLock};
+use crate::ports::data::reuse::Selection;
 use crate::ports::stream::{ByteSink, ByteSource, StreamError};
 use crate::ports::whole::{self, Depth, ExportSink, VerifyProgress, VerifyReport};
 use crate::text::human;
@@ -57,6 +58,16 @@ pub trait BackupStore: Send + Sync {
     /// which is less than the archive, and the node puts them together.
     async fn open_for_node(&self, id: &BackupId, archive: &str) -> Result<Box<dyn ByteSource>, StoreError> {
         self.open(id, archive).await
+    }
+
+    /// Opens a part of an archive; `None` if the store can only send all of it.
+    async fn open_selection(
+        &self,
+        _id: &BackupId,
+        _archive: &str,
+        _selection: Selection,
+    ) -> Result<Option<Box<dyn ByteSource>>, StoreError> {
+        Ok(None)
     }
 
     /// The entries of an archive, without reading it; `None` if the store cannot tell them.
