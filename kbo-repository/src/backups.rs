@@ -158,6 +158,7 @@ pub(crate) fn pin_of(snapshot: &Snapshot) -> Option<Pin> {
             .and_then(|since| since.parse().ok())
             .unwrap_or(snapshot.time),
         by: text("pinned-by"),
+        name: tagged(snapshot, "pinned-as").and_then(|name| name.parse().ok()),
     })
 }
 
@@ -165,11 +166,18 @@ pub(crate) fn pin_of(snapshot: &Snapshot) -> Option<Pin> {
 pub(crate) fn with_pin(name: Option<Sha256>, snapshot: &Snapshot, pin: Option<&Pin>) -> Snapshot {
     let mut changed = snapshot.clone();
     changed.tags.retain(|tag| !tag.starts_with(PINNED));
-    if let Some(Pin { reason, since, by }) = pin {
+    if let Some(Pin {
+        reason,
+        since,
+        by,
+        name,
+    }) = pin
+    {
         changed
             .tags
             .extend([PINNED.to_owned(), format!("pinned-since:{since}")]);
         changed.tags.extend(by.iter().map(|by| format!("pinned-by:{by}")));
+        changed.tags.extend(name.iter().map(|name| format!("pinned-as:{name}")));
         changed
             .tags
             .extend(reason.iter().map(|reason| format!("pinned-for:{reason}")));

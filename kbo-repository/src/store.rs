@@ -392,7 +392,7 @@ impl BackupStore for Store {
                 let backup = find(repository, cluster, &id)?;
                 let is_new = !backup.is_pinned();
                 // A prune that finds nothing is not an error.
-                if is_new || pin.reason.is_some() {
+                if is_new || pin.reason.is_some() || pin.name.is_some() {
                     retag(repository, &backup, Some(&pin))?;
                 }
                 Ok(is_new)

@@ -7,7 +7,7 @@ pub use kbo_core::config::{Access, Config, Ssh};
 pub use kbo_core::container::{Body, Definition};
 pub use kbo_core::health::{Check, Fault, Health};
 pub use kbo_core::hold::Hold;
-pub use kbo_core::ids::{BackupId, ClusterId, ClusterName, NodeName, RunId, ScheduleName};
+pub use kbo_core::ids::{BackupId, BackupName, ClusterId, ClusterName, NodeName, RunId, ScheduleName};
 pub use kbo_core::inventory::{Dataset, Role};
 pub use kbo_core::kept::{Kept, KeptOn};
 pub use kbo_core::last_run::RunRecord;

@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::health::{Health, Verdict};
-use crate::ids::{BackupId, ClusterName};
+use crate::ids::{BackupId, BackupName, ClusterName};
 use crate::inventory::Dataset;
 use crate::manifest::{BackupKind, FileRecord, Manifest, Sha256};
 #[cfg(doc)]
@@ -75,7 +75,7 @@ pub trait BackupStore: Send + Sync {
         Ok(None)
     }
 
-    /// Pins a backup, or updates the reason of an existing pin. Returns whether it was not pinned before.
+    /// Pins a backup, or replaces its pin with one that has a reason or a name. Returns whether it was not pinned before.
     async fn pin(&self, id: &BackupId, pin: &Pin) -> Result<bool, StoreError>;
 
     /// Unpins a backup. Returns whether it was pinned.
@@ -195,6 +195,11 @@ impl Place {
 }
 
 impl Listed {
+    /// The name in its pin.
+    pub fn name(&self) -> Option<&BackupName> {
+        self.pin.as_ref()?.name.as_ref()
+    }
+
     /// What is wrong with the copy; `None` if nothing is known. Flaws of the source data are in the manifest instead.
     pub fn damage(&self) -> Option<String> {
         let of_files = self.manifest.as_ref().err().or(self.missing.as_ref()).cloned();
@@ -235,6 +240,9 @@ pub struct Pin {
     /// User who pinned it, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<String>,
+    /// The name that it gives the backup. Of several pins of a cluster with one name, the latest counts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<BackupName>,
 }
 
 /// A backup being written.

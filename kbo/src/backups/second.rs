@@ -44,7 +44,7 @@ pub struct Copies {
     pub damaged: Vec<BackupId>,
     /// The copies that are damaged there, each with what is wrong.
     pub damaged_copies: Vec<(BackupId, String)>,
-    /// Backups that are pinned in the first repository only.
+    /// Backups that are pinned or named in the first repository only.
     #[serde(skip)]
     pins: Vec<(BackupId, Pin)>,
     /// Checks of their content that backups have failed after they were copied.
@@ -71,7 +71,12 @@ impl Copies {
         let (mut pins, mut verdicts) = (vec![], vec![]);
         for backup in copied {
             let copy = held[&backup.id];
-            pins.extend(backup.pin.clone().filter(|_| !copy.pinned).map(|pin| (id(backup), pin)));
+            let is_due = |pin: &Pin| {
+                copy.pin
+                    .as_ref()
+                    .is_none_or(|its| pin.name.is_some() && pin.since > its.since)
+            };
+            pins.extend(backup.pin.clone().filter(is_due).map(|pin| (id(backup), pin)));
             let is_new = |fault: &&Fault| copy.health.faults().iter().all(|known| known.check != fault.check);
             let faults = backup.health.of_content().filter(is_new);
             verdicts.extend(faults.map(|fault| (id(backup), fault.verdict())));

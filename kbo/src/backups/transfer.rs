@@ -41,7 +41,7 @@ impl Backups {
         let (cluster, id) = (&self.cluster, &backup.id);
         let which = cluster.stores().which(id).await?;
         let store = cluster.stores().local(which);
-        let how = Transfer::new(cluster.cancel().clone(), self.archive_progress());
+        let how = Transfer::new(cluster.cancel().clone(), self.archive_progress()).named(backup.name.clone());
         let (how, bytes) = match which {
             Which::Store => (how, backup.stored_bytes),
             // Its archives are compressed during the export, so their size is not known in advance.
