@@ -7,11 +7,13 @@ mod field;
 mod health;
 mod history;
 mod images;
+mod increments;
 pub mod matrix;
 mod mounts;
 mod project;
 mod records;
 mod release;
+mod reset;
 mod served;
 
 use std::fs;
@@ -29,6 +31,9 @@ use crate::lab::{self, Single};
 /// Cases that run at once.
 const AT_ONCE: usize = 3;
 
+/// The first segment of the topic `orders`, in a log dir.
+const SEGMENT: &str = "orders-0/00000000000000000000.log";
+
 /// A case on one node.
 pub(super) type Case = super::Case<Scene>;
 
@@ -37,6 +42,8 @@ pub(super) fn cases() -> Vec<Case> {
     [
         // One line for each file of cases.
         records::CASES,
+        increments::CASES,
+        reset::CASES,
         history::CASES,
         field::CASES,
         mounts::CASES,
@@ -109,6 +116,18 @@ impl Scene {
         let records = records.to_string();
         let args = ["produce", "--topic", topic, "--size", "32", "--records", &records];
         self.node.client(&args).map(drop)
+    }
+
+    /// Writes records of 80 kB, so that a hundred make several chunks. Each has one of ten keys.
+    fn produce_large(&mut self, topic: &str, records: u32, seed: u32) -> Result<()> {
+        let args = format!("produce --topic {topic} --size 80000 --keys 10 --records {records} --seed {seed}");
+        self.node.client(&args.split(' ').collect::<Vec<_>>()).map(drop)
+    }
+
+    /// The node's log dir on this machine.
+    fn data_dir(&self) -> Result<PathBuf> {
+        let volume = ["volume", "inspect", "--format={{.Mountpoint}}", &self.node.name];
+        Ok(self.node.docker(&volume)?.trim().into())
     }
 
     /// What a consumer reads of all topics, and the offsets of all groups.
