@@ -199,6 +199,8 @@ pub struct NodeReport {
     pub copied_files: Option<u64>,
     /// Total size of its files in bytes.
     pub raw_bytes: u64,
+    /// Bytes of them that it has read for its archives.
+    pub read_bytes: u64,
     /// Total size of its archives in bytes.
     pub stored_bytes: u64,
 }
@@ -230,6 +232,8 @@ pub struct Report {
     pub nodes: Vec<NodeReport>,
     /// Total size of the files in bytes.
     pub raw_bytes: u64,
+    /// Bytes of them that were read for the archives. A backup to a repository skips what the previous one has.
+    pub read_bytes: u64,
     /// Total size of the archives in bytes.
     pub stored_bytes: u64,
     /// Requests to the bucket of the repository; `None` without a bucket.

@@ -39,6 +39,8 @@ mod server;
 #[cfg(test)]
 mod sharing;
 #[cfg(test)]
+mod skipping;
+#[cfg(test)]
 mod support;
 #[cfg(test)]
 mod work;

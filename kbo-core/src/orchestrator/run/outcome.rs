@@ -65,6 +65,7 @@ pub(super) fn report(prepared: Prepared, states: &States, phase: Phase) -> Repor
         frozen_ms: backup.fence.as_ref().map(FenceProof::longest_ms),
         phases: results.phases,
         raw_bytes: nodes.iter().map(|node| node.raw_bytes).sum(),
+        read_bytes: nodes.iter().map(|node| node.read_bytes).fold(0, u64::saturating_add),
         stored_bytes: nodes.iter().map(|node| node.stored_bytes).sum(),
         nodes,
         rotation: None,
@@ -176,7 +177,10 @@ fn verdict(report: &Report, plan: &Plan, damage: &[String], kept: bool, beyond_r
         Outcome::Done | Outcome::Attention => {
             let size = match report.operation {
                 operation if operation.makes_backup() => {
-                    format!(", {} stored of {}", human(report.stored_bytes), human(report.raw_bytes))
+                    let read =
+                        (report.read_bytes < report.raw_bytes).then(|| format!(", {} read", human(report.read_bytes)));
+                    let (stored, raw) = (human(report.stored_bytes), human(report.raw_bytes));
+                    format!(", {stored} stored of {raw}{}", read.unwrap_or_default())
                 }
                 _ => String::new(),
             };
