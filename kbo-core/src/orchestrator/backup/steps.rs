@@ -119,7 +119,10 @@ impl Backup<'_> {
         let mut sink = self.run.gate(file);
         let settings = &self.o.settings;
         if settings.reads_all {
-            sink.file.inquire(Inquiry::WithholdNotes).await.map_err(StoreError::from)?;
+            sink.file
+                .inquire(Inquiry::WithholdNotes)
+                .await
+                .map_err(StoreError::from)?;
         }
         let request = ArchiveRequest {
             run: self.plan.run.clone(),
