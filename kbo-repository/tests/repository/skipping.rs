@@ -244,7 +244,6 @@ fn notes_have_their_format() {
         Box::new(|entry| (entry["inode"], entry["mtime"]) = (json!([1, 2]), json!("2026-01-01T00:00:00Z")));
     broker.backup();
     let lines = Vec::from_iter(broker.notes.iter().map(|(path, note)| format!("{path} {note}\n")));
-    fs::write("/tmp/w/backup/kbo-repository/testdata/notes-1.txt", lines.concat()).unwrap(); // GOLD
     assert_eq!(lines.concat(), include_str!("../../testdata/notes-1.txt"));
 }
 

@@ -139,12 +139,16 @@ pub(super) struct Broker {
     pub(super) version: fn(&mut Vec<(String, String)>),
     /// The notes of the last backup.
     pub(super) notes: Vec<(String, String)>,
+    _temp: tempfile::TempDir,
 }
 
 impl Broker {
     pub(super) fn new() -> Self {
-        let scene = Scene::of(0).with_quick_key();
+        let temp = tempfile::tempdir().unwrap();
+        fs::create_dir(temp.path().join("repository")).unwrap();
+        let scene = Scene::at(temp.path()).with_quick_key();
         Self {
+            _temp: temp,
             store: scene.store(),
             scene,
             runtime: Runtime::new().unwrap(),
