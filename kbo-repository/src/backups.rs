@@ -22,7 +22,7 @@ use crate::stream::Kept;
 use crate::tree::{Node, Tree};
 
 /// Entries at the top of a backup's tree.
-const MANIFEST: &str = "manifest.json";
+pub(crate) const MANIFEST: &str = "manifest.json";
 const DEFINITION: &str = "kbo.toml";
 const NODES: &str = "nodes";
 const LISTS: &str = "lists";
@@ -198,9 +198,27 @@ pub(crate) fn list(repository: &Repository) -> Result<Vec<Backup>, Error> {
 
 /// The same, and the snapshots that cannot be read.
 pub(crate) fn survey(repository: &Repository) -> Result<(Vec<Backup>, Vec<Unreadable>), Error> {
+    survey_of(repository, &|_| true)
+}
+
+/// The same, but it may leave out the backups with other ids.
+pub(crate) fn survey_for(repository: &Repository, id: &BackupId) -> Result<(Vec<Backup>, Vec<Unreadable>), Error> {
+    let found = survey_of(repository, &|snapshot| tagged(snapshot, "id") == Some(id.as_str()))?;
+    // The id that stands in for an unreadable snapshot depends on all others.
+    if found.1.is_empty() {
+        Ok(found)
+    } else {
+        survey(repository)
+    }
+}
+
+fn survey_of(
+    repository: &Repository,
+    is_wanted: &dyn Fn(&Snapshot) -> bool,
+) -> Result<(Vec<Backup>, Vec<Unreadable>), Error> {
     let mut backups: BTreeMap<(BackupId, String), Backup> = BTreeMap::new();
     let mut failed = vec![];
-    for ((name, snapshot), modified) in repository.dated_snapshots()? {
+    for ((name, snapshot), modified) in repository.dated_snapshots(is_wanted)? {
         match snapshot.map(|snapshot| Backup::of(name, &snapshot)) {
             Err(error) => failed.push((modified, name, error)),
             Ok(None) => {}
@@ -438,7 +456,7 @@ pub(crate) fn compose(
     Ok(snapshot(manifest, tree, added))
 }
 
-fn snapshot(manifest: &Manifest, tree: Sha256, added: u64) -> Snapshot {
+pub(crate) fn snapshot(manifest: &Manifest, tree: Sha256, added: u64) -> Snapshot {
     let mut tags = vec![
         TAG.to_owned(),
         format!("id:{}", manifest.id),

@@ -50,7 +50,8 @@ pub(super) async fn import(context: &Context, args: &ImportArgs) -> Ended {
         Belonging::OtherName(name) => format!("of the cluster {name}, not of {} imported", cluster.name()),
     };
     let days = Timestamp::now().duration_since(manifest.created).as_secs() / (24 * 3600);
-    let is_old = days >= i64::from(context.config().retention.of(manifest.kind).days);
+    let (retention, is_instant) = (context.config().retention, !manifest.consistency.is_cold());
+    let is_old = days >= i64::from(retention.of_mode(manifest.kind, is_instant).days);
     let (id, mut remark) = (&manifest.id, String::new());
     if let Some(name) = name {
         remark = format!("; the name {name} now means this backup");

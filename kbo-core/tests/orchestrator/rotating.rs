@@ -41,6 +41,7 @@ fn two_days() -> Option<Policies> {
         cluster: policy,
         config: policy,
         data: policy,
+        by_mode: None,
     })
 }
 

@@ -27,6 +27,8 @@ mod killed;
 #[cfg(test)]
 mod looking;
 #[cfg(test)]
+mod many;
+#[cfg(test)]
 mod nights;
 #[cfg(test)]
 mod pruning;

@@ -35,7 +35,7 @@ impl Backups {
     /// Fails if a store cannot be read. A backup with an unreadable manifest is listed with the reason.
     pub async fn list(&self) -> Result<Listing, Error> {
         let (cluster, mut listing) = (&self.cluster, Listing::default());
-        let listed = cluster.backups().await?;
+        let listed = cluster.overview().await?;
         let rehearsals = self.rehearsals(&mut listing.warnings).await;
         let identity = cluster.identity(&listed).await.unwrap_or_else(|error| {
             listing.damage = Some(error.message);

@@ -154,6 +154,14 @@ impl ProcessStore {
         self.call(Call::Prune).await
     }
 
+    /// The same after a rotation: [`crate::store::Served::tidy`].
+    ///
+    /// # Errors
+    /// As for [`Self::prune`].
+    pub async fn tidy(&self, removed: usize) -> Result<Option<Pruned>, StoreError> {
+        self.call(Call::Tidy { removed }).await
+    }
+
     /// Replaces a file outside the store, which may also be on a disk that hangs.
     ///
     /// # Errors
@@ -200,6 +208,10 @@ impl BackupStore for ProcessStore {
 
     async fn list(&self) -> Result<Vec<Listed>, StoreError> {
         self.call(Call::List).await
+    }
+
+    async fn overview(&self) -> Result<Vec<Listed>, StoreError> {
+        self.call(Call::Overview).await
     }
 
     async fn manifest(&self, id: &BackupId) -> Result<Manifest, StoreError> {

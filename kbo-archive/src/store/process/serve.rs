@@ -225,6 +225,7 @@ impl Server {
             Call::Confirm { writer } => json(get(&handles.writers, writer)?.confirm().await?),
             Call::Abandon { writer } => json(get(&handles.writers, writer)?.abandon().await?),
             Call::List => json(store.list().await?),
+            Call::Overview => json(store.overview().await?),
             Call::Manifest { id } => json(store.manifest(&id).await?),
             Call::Open { id, archive, for_node } => {
                 let source = if for_node {
@@ -244,6 +245,7 @@ impl Server {
             Call::Note { id, verdict } => json(store.note(&id, &verdict).await?),
             Call::Sweep => json(store.sweep().await?),
             Call::Prune => json(store.prune().await?),
+            Call::Tidy { removed } => json(store.tidy(removed).await?),
             Call::Requests => json(store.requests()),
             Call::Folder { id } => json(store.folder(&id).await?),
             Call::Files { id, archive } => json(store.files(&id, &archive).await?),

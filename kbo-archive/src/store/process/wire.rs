@@ -211,6 +211,7 @@ calls! {
     Confirm { writer: u64 } => Slow, "commit the backup, which may still exist (if `kbo list` shows it, it is complete)";
     Abandon { writer: u64 } => Slow, "remove the unfinished backup";
     List => Slow, "list the backups";
+    Overview => Slow, "list the backups";
     Manifest { id: BackupId } => Slow, "read a manifest";
     /// With `for_node` as a node takes it, which may be in chunks.
     Open { id: BackupId, archive: String, for_node: bool } => AfterLock, "read an archive";
@@ -221,6 +222,7 @@ calls! {
     Note { id: BackupId, verdict: Verdict } => AfterLock, "record a backup's health";
     Sweep => Slow, "remove unfinished backups";
     Prune => Prune, "remove what no backup needs";
+    Tidy { removed: usize } => Prune, "remove what no backup needs";
     /// The requests that a bucket has got from the process.
     Requests => Quick, "count the requests";
     AdoptedId { cluster: ClusterName } => Quick, "read the adopted cluster id";
