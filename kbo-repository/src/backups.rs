@@ -203,7 +203,13 @@ pub(crate) fn survey(repository: &Repository) -> Result<(Vec<Backup>, Vec<Unread
 
 /// The same, but it may leave out the backups with other ids.
 pub(crate) fn survey_for(repository: &Repository, id: &BackupId) -> Result<(Vec<Backup>, Vec<Unreadable>), Error> {
-    let found = survey_of(repository, &|snapshot| tagged(snapshot, "id") == Some(id.as_str()))?;
+    let is_its = |snapshot: &Snapshot| tagged(snapshot, "id") == Some(id.as_str());
+    // Whoever reads a backup to rely on it must notice if its snapshot has rotted.
+    let had_catalog = repository.remembered.forget_of_catalog(is_its);
+    let found = survey_of(repository, &is_its)?;
+    if had_catalog && found.0.is_empty() {
+        repository.cache.distrust();
+    }
     // The id that stands in for an unreadable snapshot depends on all others.
     if found.1.is_empty() {
         Ok(found)

@@ -78,6 +78,12 @@ impl Remembered {
         }
     }
 
+    /// The same for some snapshots. Returns whether there were any.
+    pub(crate) fn forget_of_catalog(&self, is_meant: impl Fn(&Snapshot) -> bool) -> bool {
+        let mut state = self.state();
+        state.has_catalog && state.snapshots.extract_if(|_, (_, one)| is_meant(one)).count() > 0
+    }
+
     /// Has everything read again.
     pub(crate) fn forget(&self) {
         *self.state() = State::default();

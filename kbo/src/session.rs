@@ -62,7 +62,7 @@ impl Locking {
         }
     }
 
-    /// Waits up to `limit` for another run to release the lock.
+    /// Waits up to `limit` for another run to release the lock. If backups are instant, it also waits out the rest between two freezes.
     #[must_use]
     pub fn wait(mut self, limit: Duration) -> Self {
         self.wait = limit;
@@ -357,7 +357,15 @@ impl Cluster {
                 dead.host
             );
         }
-        match self.undo_the_dead(how.accepts).await {
+        let ready = async {
+            self.undo_the_dead(how.accepts).await?;
+            if !how.wait.is_zero() && !how.beside_archives {
+                let rest = async { tokio::time::sleep(self.0.orchestrator.rest_left().await.min(how.wait)).await };
+                self.unless_interrupted(rest).await?;
+            }
+            Ok(())
+        };
+        match ready.await {
             Ok(()) => Ok(Session {
                 cluster: self.clone(),
                 lock,

@@ -15,7 +15,9 @@ impl Orchestrator {
         // Preflight reports a store that cannot be read.
         let (listed, now) = (self.store.overview().await.unwrap_or_default(), self.clock.now());
         let manifests = listed.iter().flat_map(|backup| &backup.manifest);
-        let fences = manifests.filter(|its| its.cluster == self.name).filter_map(|its| its.consistency.fence());
+        let fences = manifests
+            .filter(|its| its.cluster == self.name)
+            .filter_map(|its| its.consistency.fence());
         let rested = fences.filter_map(|fence| Duration::try_from(now.duration_since(fence.barrier)).ok());
         REST.saturating_sub(rested.min().unwrap_or(REST))
     }

@@ -83,11 +83,12 @@ impl Backend for Directory {
                     continue;
                 }
                 match file.metadata() {
-                    Ok(meta) => entries.push(Entry {
+                    Ok(meta) => entries.push(Entry::new(
                         name,
-                        size: meta.len(),
-                        modified: meta.modified()?,
-                    }),
+                        meta.len(),
+                        meta.modified()?,
+                        &(meta.ctime(), meta.ctime_nsec()),
+                    )),
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                     Err(error) => return Err(error),
                 }

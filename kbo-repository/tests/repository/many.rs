@@ -160,7 +160,7 @@ async fn a_prune_comes_after_an_hour_or_many_removals_and_keeps_the_cache_valid(
     many.reads();
     assert_eq!(rotate(&[-180]).await, None);
     assert_eq!(rotate(&[-240, -300]).await, Some(6));
-    assert_eq!(many.reads(), 0);
+    assert_eq!(many.reads(), 3, "the snapshots that were removed");
     for file in files(&many.scene, "../cache") {
         assert!(
             !fs::read(&file)
@@ -224,4 +224,14 @@ async fn rot_shows_after_a_check_or_a_few_backups() {
         many.store().inspect(&Reading::Nothing, &mut |_, _| true).unwrap();
         assert_eq!(many.damaged().await, 1);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_is_never_read_through_its_cached_snapshot() {
+    let many = Many::new(22, true).await;
+    let store = many.store();
+    store.overview().await.unwrap();
+    *many.disk.rotten.lock().unwrap() = files(&many.scene, "snapshots");
+    assert!(store.manifest(&id(0)).await.is_err());
+    assert_eq!(many.damaged().await, 22);
 }
