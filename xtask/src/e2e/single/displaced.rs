@@ -124,5 +124,12 @@ fn reused(scene: &mut Scene) -> Result<()> {
     run.interrupt()?;
     run.signal("-CONT")?;
     run.end()?.expect(130)?;
-    data::same(&newer, &scene.digest()?).context("after the rollback")
+    data::same(&newer, &scene.digest()?).context("after the rollback")?;
+
+    // Kafka may truncate a log in place, which also takes the records from the replaced data.
+    let mut run = scene.kbo.spawn(&restore)?;
+    run.await_steps(&[format!("swap data of {}", scene.node.name)])?;
+    std::fs::write(&segment, "")?;
+    run.end()?.expect(1)?;
+    data::same(&newer, &scene.digest()?).context("after a truncation")
 }

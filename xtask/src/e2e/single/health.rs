@@ -33,14 +33,14 @@ fn health(scene: &mut Scene) -> Result<()> {
     let newest = back_up_again(scene)?;
     scene.kbo.expect(0, &["verify", &newest])?;
 
-    // In the store a restore that succeeds clears what one has found.
+    // In the store a restore that reads everything clears what one has found.
     let archives = scene.dir.join("cold/cluster");
     flip(&archives)?;
     fails_to_fetch(scene, &older)?;
     let found = row(scene, &older)?;
     ensure!(found["faults"][0]["by"] == "restore", "{found}");
     flip(&archives)?;
-    scene.kbo.expect(0, &["restore", &older, "--yes"])?;
+    scene.kbo.expect(0, &["restore", &older, "--full", "--yes"])?;
     ensure!(row(scene, &older)?["good"] == true, "the record was not cleared");
     scene.has_records("orders", 100)
 }
