@@ -234,6 +234,7 @@ impl Command {
                 backup: Some(args.backup),
                 is_reset: true,
                 yes: true,
+                only: args.only.map(|_| Only::Data),
                 full: args.full,
                 dry_run: args.dry_run,
                 replace_config: args.replace_config,
@@ -373,6 +374,9 @@ pub(crate) struct ResetArgs {
     /// Fetch the whole backup, and reuse nothing that the nodes have
     #[arg(long)]
     full: bool,
+    /// Leave the configuration as it is
+    #[arg(long, value_parser = ["data"], conflicts_with = "replace_config")]
+    only: Option<String>,
     /// Accepted as for a restore; a reset never asks
     #[arg(short = 'y', long = "yes", hide = true)]
     _yes: bool,

@@ -1,9 +1,7 @@
 //! Backups that are chosen by name or by time. No node answers.
 
 use std::fs;
-use std::net::TcpListener;
 use std::process::Command;
-use std::sync::LazyLock;
 
 use serde_json::{Value, json};
 
@@ -24,18 +22,12 @@ fn run(scene: &Scene, command: &str) -> Value {
     done(scene, &command.split(' ').collect::<Vec<_>>())
 }
 
-/// kbo with nodes that hang up, and without an engine in which to look for Compose projects.
+/// kbo with its nodes on an engine that is not there.
 fn isolated(scene: &Scene, arguments: &[&str]) -> Command {
-    static PORT: LazyLock<u16> = LazyLock::new(|| {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let port = listener.local_addr().unwrap().port();
-        std::thread::spawn(move || listener.incoming().for_each(drop));
-        port
-    });
-    configure(scene, "port = 1\n", &format!("port = {}\n", *PORT));
+    configure(scene, "host = \"127.0.0.1\"\nport = 1", "transport = \"docker\"");
+    let engine = format!("unix://{}/no.sock", scene.temp.path().display());
     let mut command = scene.command(arguments);
-    command.env("DOCKER_HOST", format!("unix://{}/no.sock", scene.temp.path().display()));
-    command.current_dir(&scene.temp).env_remove("SSH_AUTH_SOCK");
+    command.env("KBO_DOCKER_HOST", engine).current_dir(&scene.temp);
     command
 }
 
@@ -193,7 +185,7 @@ async fn a_time_means_the_newest_good_backup_at_or_before_it() {
     };
     chooses("2026-11-22T04:00:00+01:00", ID);
     chooses("2026-11-22T02:59:59.999Z", OLD);
-    says(&scene, &format!("restore --dry-run --at {ID}"), 3, "UNDER WAY");
+    chooses(ID, ID);
     says(
         &scene,
         "restore --at 2026-11-21",

@@ -75,3 +75,16 @@ async fn a_reset_does_not_succeed_without_the_proof_and_is_refused_while_a_node_
         "{refused}"
     );
 }
+
+#[tokio::test]
+async fn a_backup_that_was_under_way_at_the_chosen_time_says_so() {
+    let (fake, store) = (FakeCluster::new(Shape::SINGLE), MemoryStore::default());
+    let (cluster, _) = opened(&fake, &store);
+    let id = seed(&fake, &store).await.unwrap().id.unwrap();
+    let end = id.time() + Duration::from_secs(20);
+    store.change_manifest(&id, |manifest| manifest.window.as_mut().unwrap().to = end);
+    for (time, is_under_way) in [(id.time(), true), (end, false)] {
+        let about = cluster.find_at(time, Wanted::Whole).await.unwrap().about;
+        assert_eq!(about.contains("UNDER WAY"), is_under_way, "{about}");
+    }
+}
