@@ -68,5 +68,5 @@ fn vary(saver: &Saver, id: Sha256, inode: i64) -> Result<Sha256, Error> {
         }
     }
     saver.save(BlobKind::Data, format!("{id} {inode}").as_bytes())?;
-    saver.save(BlobKind::Tree, tree.to_string().as_bytes())
+    saver.save(BlobKind::Tree, format!("{tree}\n").as_bytes())
 }

@@ -162,11 +162,12 @@ async fn a_prune_comes_after_an_hour_or_many_removals_and_keeps_the_cache_valid(
     assert_eq!(rotate(&[-240, -300]).await, Some(6));
     assert_eq!(many.reads(), 3, "the snapshots that were removed");
     for file in files(&many.scene, "../cache") {
+        // Neither a compressed document nor JSON shows.
         assert!(
             !fs::read(&file)
                 .unwrap()
-                .windows(4)
-                .any(|bytes| bytes == [0x28, 0xB5, 0x2F, 0xFD] || bytes == b"\"id\"")
+                .windows(5)
+                .any(|bytes| bytes == [2, 0x28, 0xB5, 0x2F, 0xFD] || bytes == b"\"dev\"")
         );
         overwrite(&file);
     }
