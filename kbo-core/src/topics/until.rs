@@ -18,6 +18,25 @@ pub enum Until {
     Offsets(BTreeMap<i32, i64>),
 }
 
+impl Until {
+    /// `None` if it cuts by offsets.
+    pub fn time(&self) -> Option<Timestamp> {
+        match self {
+            Self::Time(time) => Some(*time),
+            Self::Offset(_) | Self::Offsets(_) => None,
+        }
+    }
+
+    /// The offset that it names for a partition.
+    pub fn offset(&self, partition: i32) -> Option<i64> {
+        match self {
+            Self::Time(_) => None,
+            Self::Offset(offset) => Some(*offset),
+            Self::Offsets(offsets) => offsets.get(&partition).copied(),
+        }
+    }
+}
+
 impl From<Timestamp> for Until {
     fn from(time: Timestamp) -> Self {
         Self::Time(time)
@@ -81,5 +100,20 @@ impl Cut {
     /// Whether the partition comes back whole.
     pub fn is_empty(&self) -> bool {
         self.offset >= self.backup_end
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cut_is_shown_as_it_is_typed_and_a_time_of_day_is_no_offset() {
+        for text in ["1500", "0=1500,2=0", "2026-11-22T03:00:00.25Z"] {
+            assert_eq!(text.parse::<Until>().unwrap().to_string(), text);
+        }
+        for text in ["", "-1", "14:30", "0=-1", "0=1,0=2", "0=1,", "2026-11-22", "10m"] {
+            assert!(text.parse::<Until>().is_err(), "{text}");
+        }
     }
 }

@@ -84,6 +84,9 @@ impl FakeHost {
                 self.disk().await;
                 return self.with_topics(|topics, id| ServingAnswer::Displaced(topics.displaced((id, run))));
             }
+            ServingRequest::Groups(names) if self.world().topics.is_some() => {
+                return self.with_topics(|topics, id| topics.groups(id, names));
+            }
             _ => return self.world().serve(&self.name, request, self.cluster.clock().elapsed()),
         }
         Ok(ServingAnswer::Done)

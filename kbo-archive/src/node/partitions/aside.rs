@@ -159,6 +159,7 @@ impl LogDir {
             resets_epochs: true,
             is_clean: false,
             commits,
+            cut: None,
         };
         let offsets = adjustment.apply(&to)?;
         Ok(Ready {

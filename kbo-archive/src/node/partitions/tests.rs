@@ -1,5 +1,7 @@
 //! Each trap of docs/kafka-files.md, "Single topics", on files. The end-to-end tests show what Kafka makes of them.
 
+mod rewind;
+
 use std::collections::BTreeMap;
 
 use kbo_core::inventory::Dataset;
@@ -19,6 +21,7 @@ const AS_IT_IS: Adjustment<'_> = Adjustment {
     resets_epochs: false,
     is_clean: true,
     commits: Some(&[]),
+    cut: None,
 };
 
 type Files = BTreeMap<String, Vec<u8>>;

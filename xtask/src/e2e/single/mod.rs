@@ -14,6 +14,7 @@ mod project;
 mod records;
 mod release;
 mod reset;
+mod rewind;
 mod served;
 
 use std::fs;
@@ -42,6 +43,7 @@ pub(super) fn cases() -> Vec<Case> {
     [
         // One line for each file of cases.
         records::CASES,
+        rewind::CASES,
         increments::CASES,
         reset::CASES,
         history::CASES,
