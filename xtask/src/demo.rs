@@ -1,4 +1,6 @@
 //! `cargo xtask demo`: a real cluster, a backup, a disaster, a restore and the proof that all data are back.
+//!
+//! It starts one controller and one broker. After `cargo xtask lab up docker` it uses those six nodes.
 
 use std::io::IsTerminal;
 use std::os::unix::process::CommandExt;
@@ -10,7 +12,7 @@ use anyhow::{Context, Result, bail};
 use serde_json::Value;
 
 use crate::e2e::{World, data};
-use crate::lab::{self, Kind, Lab};
+use crate::lab::{self, Kind, Lab, Shape};
 use crate::{print, test};
 
 /// `cargo xtask demo ...`
@@ -78,14 +80,12 @@ fn step(text: &str) {
 
 /// Returns the line of the proof.
 fn show() -> Result<String> {
-    step(
-        "Building kbo, and starting a Kafka cluster in Docker: three controllers and three brokers (takes some minutes the first time)",
-    );
+    step("Building kbo, and starting a Kafka cluster in Docker (takes some minutes the first time)");
     lab::install(test::BUILD)?;
     // The lab mostly waits for downloads.
     let (program, lab) = std::thread::scope(|scope| {
         let program = scope.spawn(test::kbo_for_demo);
-        let lab = Lab::up(Kind::Docker);
+        let lab = Lab::up_in(Kind::Docker, &Shape::small());
         (program.join(), lab)
     });
     let (program, lab) = (program.ok().context("the build has panicked")??, lab?);

@@ -470,12 +470,26 @@ pub(crate) fn kbo_with(features: &[&str]) -> Result<PathBuf> {
     built(&["-p", "kbo-cli", "--features", &features.join(",")], "kbo")
 }
 
-/// Builds kbo as quickly as possible: without optimisation, librdkafka and S3.
+/// Builds kbo as quickly as possible: without optimisation, librdkafka and S3, and with the machine's OpenSSL where that links.
 pub(crate) fn kbo_for_demo() -> Result<PathBuf> {
-    under_test().map_or_else(
-        || built(&["-p", "kbo-cli", "--no-default-features", "--profile=demo"], "kbo"),
-        Ok,
-    )
+    const QUICKLY: [&str; 4] = ["-p", "kbo-cli", "--no-default-features", "--profile=demo"];
+    if let Some(program) = under_test() {
+        return Ok(program);
+    }
+    let folder = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
+    if PathBuf::from(&folder).join("libcrypto.a").exists() {
+        let openssl = [
+            "--config=env.OPENSSL_NO_VENDOR='1'",
+            "--config=env.OPENSSL_STATIC='1'",
+            "--config=env.OPENSSL_INCLUDE_DIR='/usr/include'",
+            &format!("--config=env.OPENSSL_LIB_DIR='{folder}'"),
+        ];
+        match built(&[QUICKLY, openssl].concat(), "kbo") {
+            Ok(program) => return Ok(program),
+            Err(_) => say("trying again with OpenSSL built from source"),
+        }
+    }
+    built(&QUICKLY, "kbo")
 }
 
 /// Builds an example of the library and returns its path. kbo is built in the same command, so that both use the same
