@@ -124,9 +124,9 @@ fn act(world: &World) -> Result<String> {
         "A disaster: the topic \"plain\" is deleted, and the disk of {broker} is wiped"
     ));
     world.lab.client_run(["delete", "--topic", "plain"])?;
+    print(&format!("Topics now: {}", topics(&world.lab)?.join(", ")));
     world.lab.stop(&broker)?;
     world.lab.wipe_data(&broker)?;
-    print(&format!("Topics now: {}", topics(&world.lab)?.join(", ")));
     print(&format!("Files on {broker}: {}", world.lab.list_data(&broker)?.len()));
     world.lab.start(&broker)?;
 
