@@ -10,6 +10,7 @@ use crate::hold::Hold;
 use crate::ids::{BackupId, NodeName, RunId};
 use crate::machine::{Operation, Phase};
 use crate::manifest::BackupKind;
+use crate::ports::data::reuse::Traffic;
 use crate::replaced::Kept;
 use crate::rotation::Rotation;
 use crate::served::Served;
@@ -242,6 +243,9 @@ pub struct Report {
     /// Result of the rotation that followed the backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rotation: Option<Rotation>,
+    /// What a restore has sent to the nodes, and what they already had.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub traffic: Option<Traffic>,
     /// What Kafka was seen to serve of a restore.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub served: Option<Served>,

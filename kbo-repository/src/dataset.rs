@@ -275,7 +275,7 @@ pub(crate) fn assemble_in_chunks(
 ///
 /// Archives are sorted by path, which differs from the order of a directory walk: `a-b` comes between `a` and `a/b`. So each
 /// entry waits until no earlier one can appear.
-fn read(repository: &Repository, parts: &ArchiveTree, out: &mut dyn Output) -> Result<Outline, Error> {
+pub(crate) fn read(repository: &Repository, parts: &ArchiveTree, out: &mut dyn Output) -> Result<Outline, Error> {
     let (directory, is_several, list) = (&parts.directory, parts.is_several, &parts.list);
     let (mut waiting, mut outline) = (BinaryHeap::new(), Outline::default());
     let first = Waiting {

@@ -1,6 +1,7 @@
 //! One cluster's backups in a repository, behind the port of a backup store.
 
 mod opened;
+mod selection;
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -15,6 +16,7 @@ use kbo_core::config::repository::{LOCK_WAIT, Password, Repository as Settings};
 use kbo_core::health::Verdict;
 use kbo_core::ids::{BackupId, ClusterName};
 use kbo_core::manifest::{ArchiveRecord, BackupKind, FileRecord, Manifest};
+use kbo_core::ports::data::reuse::Selection;
 use kbo_core::ports::store::{BackupStore, BackupWriter, Listed, Pin, Space, StoreError};
 use kbo_core::ports::stream::ByteSource;
 use kbo_core::ports::whole::{Depth, VerifyProgress, VerifyReport};
@@ -394,6 +396,15 @@ impl BackupStore for Store {
 
     async fn open_for_node(&self, id: &BackupId, archive: &str) -> Result<Box<dyn ByteSource>, StoreError> {
         self.source(id, archive, outgoing_for_node).await
+    }
+
+    async fn open_selection(
+        &self,
+        id: &BackupId,
+        archive: &str,
+        selection: Selection,
+    ) -> Result<Option<Box<dyn ByteSource>>, StoreError> {
+        self.selection(id, archive, selection).await
     }
 
     async fn verify(&self, id: &BackupId, depth: Depth, progress: &VerifyProgress) -> Result<VerifyReport, StoreError> {

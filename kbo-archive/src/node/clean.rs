@@ -13,6 +13,7 @@ use crate::error::{At, Error};
 use crate::kafka::lock;
 use crate::kafka::rules::{CLEAN_SHUTDOWN, DirClass, broker_epoch, dir_class};
 use crate::node::previous_name::Why;
+use crate::node::tails::LogDir;
 use crate::node::work::{DirSpec, Place};
 use crate::node::{previous_data, swap};
 
@@ -142,6 +143,14 @@ fn remove_one(spec: &DirSpec, request: &CleanRequest, report: &mut CleanReport) 
         }
     };
     for run in runs {
+        if let Some(path) = swap::undone(&run, &place)?
+            && let Some(undone) = LogDir::parked(&path)?
+        {
+            match path.starts_with(place.folder(&run)) {
+                true => undone.reduce()?,
+                false => undone.separate()?,
+            }
+        }
         crate::node::partitions::keep_written(&place, &run)?;
         if place.remove(&run)? {
             report.removed.push(run);

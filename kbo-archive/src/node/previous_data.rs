@@ -14,6 +14,7 @@ use crate::disk::tree::{is_gone, optional};
 use crate::error::{At, Error};
 use crate::node::previous_name::{Why, parse, path};
 use crate::node::stage_marker::Marker;
+use crate::node::tails::LogDir;
 use crate::node::work::{DirSpec, Place};
 use crate::node::{partitions, swap};
 
@@ -118,6 +119,7 @@ pub(crate) fn keep(place: &Place, run: &RunId, why: Why) -> Result<Option<PathBu
         return Ok(None);
     }
     place.sync_beside()?;
+    LogDir::parked(&to)?.map_or(Ok(()), |kept| kept.separate())?;
     Ok(Some(to))
 }
 

@@ -37,6 +37,8 @@ mod repairs;
 #[cfg(test)]
 mod restic;
 #[cfg(test)]
+mod reusing;
+#[cfg(test)]
 mod server;
 #[cfg(test)]
 mod sharing;

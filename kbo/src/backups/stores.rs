@@ -17,6 +17,7 @@ use kbo_core::last_run::RunKind;
 use kbo_core::manifest::{BackupKind, FileRecord, Manifest};
 use kbo_core::orchestrator::condition;
 use kbo_core::ports::control::Control;
+use kbo_core::ports::data::reuse::Selection;
 use kbo_core::ports::store::{BackupStore, BackupWriter, Listed, Pin, Place, Space, StoreError};
 use kbo_core::ports::stream::{ByteSource, StreamError};
 use kbo_core::ports::whole::{Depth, VerifyProgress, VerifyReport};
@@ -368,6 +369,15 @@ impl BackupStore for Stores {
 
     async fn open_for_node(&self, id: &BackupId, archive: &str) -> Result<Box<dyn ByteSource>, StoreError> {
         self.holder(id).await?.open_for_node(id, archive).await
+    }
+
+    async fn open_selection(
+        &self,
+        id: &BackupId,
+        archive: &str,
+        selection: Selection,
+    ) -> Result<Option<Box<dyn ByteSource>>, StoreError> {
+        self.holder(id).await?.open_selection(id, archive, selection).await
     }
 
     async fn verify(&self, id: &BackupId, depth: Depth, progress: &VerifyProgress) -> Result<VerifyReport, StoreError> {

@@ -20,6 +20,7 @@
 mod join;
 mod outline;
 mod records;
+mod selection;
 mod sum;
 
 use std::cmp::Ordering;
@@ -32,6 +33,7 @@ use zstd::zstd_safe::find_frame_compressed_size;
 pub use self::join::join;
 pub use self::outline::Outline;
 pub use self::records::{Chunk, Record, Records, Writer};
+pub use self::selection::{SelectionWriter, write_catalog};
 use crate::disk::hash::measure;
 use crate::error::Error;
 

@@ -19,7 +19,7 @@ use crate::format::reader::{self, Handler};
 use crate::format::tar::{Item, ItemKind};
 use crate::node::work::DirSpec;
 
-/// Stages the partitions of a request. The whole archive is read, because its hash is what verifies them.
+/// Stages the partitions of a request. If the whole archive comes, it is read to its end, because its hash verifies them.
 pub(crate) fn unpack(
     request: &StageRequest,
     dirs: &[DirSpec],

@@ -194,10 +194,14 @@ impl ProcessSource {
     ) -> Result<Box<dyn ByteSource>, StoreError> {
         let (id, archive) = (id.clone(), archive.to_owned());
         let source = connection.call(Call::Open { id, archive, for_node }).await?;
-        Ok(Box::new(Self {
+        Ok(Self::of(connection, source))
+    }
+
+    pub(super) fn of(connection: &Arc<Connection>, source: u64) -> Box<dyn ByteSource> {
+        Box::new(Self {
             handle: Handle::new(connection, source),
             is_at_end: false,
-        }))
+        })
     }
 }
 

@@ -235,6 +235,10 @@ impl Server {
                 };
                 json(keep(handles, &handles.sources, Arc::new(source.await?.into())))
             }
+            Call::OpenSelection { id, archive, selection } => {
+                let source = store.open_selection(&id, &archive, selection).await?;
+                json(source.map(|source| keep(handles, &handles.sources, Arc::new(source.into()))))
+            }
             Call::Next { source } => match get(&handles.sources, source)?.lock().await.next().await? {
                 Some(body) => Ok(Reply::Data(body)),
                 None => json(()),

@@ -17,6 +17,7 @@ use kbo_core::journal::Entry;
 use kbo_core::last_run::{RunKind, RunRecord};
 use kbo_core::lineage::Acceptance;
 use kbo_core::manifest::{BackupKind, Manifest, Sha256};
+use kbo_core::ports::data::reuse::Selection;
 use kbo_core::ports::query::Inquiry;
 use kbo_core::ports::store::{LockOwner, Pin};
 use kbo_core::ports::stream::CutKey;
@@ -215,6 +216,7 @@ calls! {
     Manifest { id: BackupId } => Slow, "read a manifest";
     /// With `for_node` as a node takes it, which may be in chunks.
     Open { id: BackupId, archive: String, for_node: bool } => AfterLock, "read an archive";
+    OpenSelection { id: BackupId, archive: String, selection: Selection } => AfterLock, "read an archive";
     Next { source: u64 } => Slow, "read an archive";
     Pin { id: BackupId, pin: Pin } => AfterLock, "pin a backup";
     Unpin { id: BackupId } => AfterLock, "unpin a backup";

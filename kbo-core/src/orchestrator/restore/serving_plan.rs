@@ -55,6 +55,7 @@ impl Orchestrator {
     pub fn plan_serving<'a>(&'a self, prepared: &'a mut Prepared, options: ServingOptions) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let operation = prepared.plan.operation;
+            self.count_links(prepared, &options).await;
             if refuses(&prepared.findings) || matches!(operation, Operation::Stop | Operation::Remove) {
                 return;
             }

@@ -17,6 +17,8 @@ use crate::report::chain;
 /// An archive of the store that stops accepting or delivering data when the run ends early.
 pub(crate) struct Gate<F> {
     pub(crate) file: F,
+    /// Bytes that have been read from it.
+    pub(crate) delivered: u64,
     cancel: Cancel,
     failed: Arc<AtomicBool>,
     error: Option<StreamError>,
@@ -26,6 +28,7 @@ impl Run<'_> {
     pub(crate) fn gate<F>(&self, file: F) -> Gate<F> {
         Gate {
             file,
+            delivered: 0,
             cancel: self.o.cancel.clone(),
             failed: Arc::clone(&self.failed),
             error: None,
@@ -78,6 +81,8 @@ impl ByteSink for Gate<Box<dyn ArchiveWriter>> {
 #[async_trait]
 impl ByteSource for Gate<Box<dyn ByteSource>> {
     async fn next(&mut self) -> Result<Option<Bytes>, StreamError> {
-        self.pass()?.next().await.map_err(|error| self.relay(error))
+        let next = self.pass()?.next().await.map_err(|error| self.relay(error))?;
+        self.delivered += next.as_ref().map_or(0, |bytes| bytes.len() as u64);
+        Ok(next)
     }
 }

@@ -69,6 +69,7 @@ pub(super) fn report(prepared: Prepared, states: &States, phase: Phase) -> Repor
         stored_bytes: nodes.iter().map(|node| node.stored_bytes).sum(),
         nodes,
         rotation: None,
+        traffic: restore.traffic,
         served: restore.served.filter(|_| phase == Phase::Done),
         holds: if outcome.is_done() { restore.held } else { vec![] },
         kept: replaced.kept,
@@ -182,7 +183,11 @@ fn verdict(report: &Report, plan: &Plan, damage: &[String], kept: bool, beyond_r
                     let (stored, raw) = (human(report.stored_bytes), human(report.raw_bytes));
                     format!(", {stored} stored of {raw}{}", read.unwrap_or_default())
                 }
-                _ => String::new(),
+                _ => report
+                    .traffic
+                    .filter(|traffic| traffic.reused_bytes > 0)
+                    .map(|traffic| format!(", {traffic}"))
+                    .unwrap_or_default(),
             };
             let warnings = if report.warnings.is_empty() {
                 String::new()

@@ -119,7 +119,7 @@ pub struct ReuseRequest {
     pub scrutiny: Scrutiny,
     /// Most bytes that the swap may have to move for the links to these files, while the cluster is down.
     pub tail_budget: u64,
-    /// For the display of progress: bytes of the archive's files that are compared after this request, and of all.
+    /// For the display of progress: bytes of the archive's files that the node already holds, and of all.
     pub progress: (u64, u64),
 }
 
