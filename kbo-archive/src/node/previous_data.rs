@@ -57,6 +57,10 @@ pub fn list(dirs: &[DirSpec]) -> Result<Vec<KeptDir>, Error> {
                     path: label(spec, &place, &entry.path()),
                     bytes: bytes(&entry.path()),
                     until_ready: why == Why::NotReady,
+                    damage: LogDir::parked(&entry.path())
+                        .ok()
+                        .flatten()
+                        .and_then(|dir| Some(dir.check().err()?.to_string())),
                 });
             }
         }
@@ -119,7 +123,6 @@ pub(crate) fn keep(place: &Place, run: &RunId, why: Why) -> Result<Option<PathBu
         return Ok(None);
     }
     place.sync_beside()?;
-    LogDir::parked(&to)?.map_or(Ok(()), |kept| kept.separate())?;
     Ok(Some(to))
 }
 

@@ -1,12 +1,14 @@
 //! Mends replaced segments that a restored Kafka has truncated through their links. What they shared with it is in the backup.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::Read;
 use std::path::PathBuf;
 
+use kbo_core::ids::RunId;
 use kbo_core::ports::node::{StageReport, StageRequest};
 
+use crate::disk::folder::Folder;
 use crate::disk::output::Output;
 use crate::error::{At, Error};
 use crate::format::reader::{self, Handler};
@@ -15,7 +17,33 @@ use crate::node::swap;
 use crate::node::tails::{LogDir, Tail};
 use crate::node::work::{DirSpec, Place};
 
-/// Takes the broken segments out of the whole archive, once its hash has verified them.
+/// A segment to mend.
+pub(super) struct Segment {
+    /// The run's work folder, and the name under which it is unpacked there.
+    work: PathBuf,
+    name: String,
+    /// The log dir that needs it.
+    dir: PathBuf,
+    tail: Tail,
+}
+
+/// The broken segments of the data that the run has taken out of service, by their paths in the archive.
+pub(super) fn broken(run: &RunId, dirs: &[DirSpec]) -> Result<BTreeMap<String, Segment>, Error> {
+    let mut broken = BTreeMap::new();
+    for spec in dirs {
+        let place = Place::of(spec)?;
+        let Some(dir) = swap::replaced(run, &place)?.or(swap::undone(run, &place)?) else {
+            continue;
+        };
+        for tail in LogDir::parked(&dir)?.map_or(Ok(vec![]), |parked| parked.broken())? {
+            let (work, name, dir) = (place.folder(run), format!("repair-{}", broken.len()), dir.clone());
+            broken.insert(tail.source.clone(), Segment { work, name, dir, tail });
+        }
+    }
+    Ok(broken)
+}
+
+/// Takes the broken segments out of their partitions, once those are verified.
 pub(super) fn unpack(
     request: &StageRequest,
     dirs: &[DirSpec],
@@ -23,41 +51,31 @@ pub(super) fn unpack(
     progress: &dyn Fn(u64),
     cancel: &dyn Fn() -> bool,
 ) -> Result<StageReport, Error> {
-    let mut picker = Picker::default();
-    for spec in dirs {
-        let place = Place::of(spec)?;
-        let Some(replaced) = swap::replaced(&request.run, &place)? else {
+    let mut picker = Picker {
+        broken: broken(&request.run, dirs)?,
+        output: Output::default(),
+    };
+    let mut result = reader::unpack_received(request, &mut picker, source, progress, cancel);
+    for Segment { work, name, dir, tail } in picker.broken.values() {
+        let Some(work) = Folder::open(work, work)? else {
             continue;
         };
-        let Some(dir) = LogDir::parked(&replaced)? else {
-            continue;
-        };
-        for (number, tail) in dir.broken()?.into_iter().enumerate() {
-            let copy = place.folder(&request.run).join(format!("repair-{number}"));
-            picker
-                .broken
-                .insert(tail.source.clone(), (copy, replaced.clone(), tail));
-        }
+        result = result.and_then(|()| LogDir::open(dir)?.replace(tail, &work, name));
+        work.remove(name)?;
     }
-    reader::unpack_received(request, &mut picker, source, progress, cancel)?;
-    for (copy, replaced, tail) in picker.broken.values() {
-        LogDir::open(replaced)?.refill(tail, &File::open(copy).at("open", copy)?)?;
-        fs::remove_file(copy).at("remove", copy)?;
-    }
-    Ok(picker.output.report)
+    result.map(|()| picker.output.report)
 }
 
-#[derive(Default)]
 struct Picker {
-    /// By path in the archive: where the segment is unpacked, and the log dir that needs it.
-    broken: BTreeMap<String, (PathBuf, PathBuf, Tail)>,
+    broken: BTreeMap<String, Segment>,
     output: Output,
 }
 
 impl Handler for Picker {
     fn begin(&mut self, item: &Item) -> Result<(), Error> {
-        if let Some((copy, ..)) = self.broken.get(&item.path) {
-            self.output.current = Some((File::create(copy).at("create", copy)?, copy.clone()));
+        if let Some(segment) = self.broken.get(&item.path) {
+            let path = segment.work.join(&segment.name);
+            self.output.current = Some((File::create(&path).at("create", &path)?, path));
         }
         Ok(())
     }

@@ -22,7 +22,7 @@ use crate::disk::tree::optional;
 use crate::error::{At, Error};
 use crate::format::paths;
 use crate::kafka::rules::{DirClass, dir_class, segment_file};
-use crate::kafka::segment::stable_prefix;
+use crate::kafka::segment::{stable_prefix, whole_batches};
 use crate::node::tails::{self, Anchor, LogDir};
 use crate::node::work::{self, DirSpec, Place};
 
@@ -37,6 +37,14 @@ const MOST_THREADS: usize = 4;
 /// # Errors
 /// Fails if the work folder cannot be used.
 pub fn compare(request: &ReuseRequest, dirs: &[DirSpec]) -> Result<ReuseReport, Error> {
+    if request.scrutiny == Scrutiny::Broken {
+        let mut report = ReuseReport::default();
+        let paths = super::repair::broken(&request.run, dirs)?.into_keys();
+        report.broken = paths
+            .filter_map(|path| Some(path.rsplit_once('/')?.0.to_owned()))
+            .collect();
+        return Ok(report);
+    }
     let names: Vec<Option<String>> = dirs.iter().map(|dir| dir.name.clone()).collect();
     let mut comparison = Comparison {
         request,
@@ -189,14 +197,10 @@ impl<'a> Comparison<'a> {
             .ok()
             .filter(|meta| meta.nlink() == 1 && (user.is_root() || user.as_raw() == meta.uid()))?;
         let (index, common) = (folder.read(&format!("{base:020}.index")).ok()?, length_of(pieces));
-        let stable = stable_prefix(
-            live,
-            common,
-            base,
-            index.as_ref().map(|(file, _)| file),
-            file.stable_offset?,
-        )
-        .ok()??;
+        let (index, limit) = (index.as_ref().map(|(file, _)| file), file.stable_offset?);
+        // A piece may end inside a long batch.
+        let whole = whole_batches(live, common, base, index).ok()??.end;
+        let stable = stable_prefix(live, whole, base, index, limit).ok()??;
         let tails = meta
             .len()
             .checked_sub(stable.end)?

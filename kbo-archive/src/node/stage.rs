@@ -207,8 +207,14 @@ fn stage_all(
             hint: Some("run the command again"),
         });
     }
-    for root in &unpacker.sharing {
-        LogDir::open(root)?.shut()?;
+    for root in unpacker
+        .roots
+        .values()
+        .filter(|root| unpacker.sharing.contains(&root.path))
+    {
+        let dir = LogDir::open(&root.path)?;
+        dir.shut()?;
+        dir.reserve(&Marker::reserve(&root.place, &request.run))?;
     }
 
     // Everything is unpacked and verified. Links come last, so that nothing can be written through one. Directory times
@@ -234,6 +240,7 @@ fn unstage(place: &Place, run: &RunId) -> Result<(), Error> {
             _ => {}
         }
     }
+    Marker::free_reserve(place, run);
     fs::remove_dir(place.folder(run)).ok();
     place.prune(Some(run));
     Ok(())

@@ -97,20 +97,23 @@ impl Side {
 
     /// Checks the segments that `set` shares with the live directory, and saves the tails of the latter.
     fn park(&self, set: Set) -> Result<(), Error> {
+        if set == Set::Former {
+            Marker::free_reserve(&self.place, &self.staged.run);
+        }
         if self.set.is_none_or(|live| live == set) {
             return Ok(());
         }
         let Some(coming) = LogDir::parked(&self.stage)? else {
             return Ok(());
         };
-        match (coming.broken()?.first(), set) {
-            (None, _) => coming.claim(&self.place.live),
-            (Some(tail), Set::Staged) => Err(tails::truncated(tail)),
-            (Some(tail), Set::Former) => Err(Error::Damaged(format!(
-                "the restored Kafka has truncated {} in {}, whose first {} bytes the replaced data share; `kbo recover` takes them from the backup",
-                tail.source, self.staged.label, tail.anchor.end
-            ))),
+        match set {
+            Set::Former => coming.check()?,
+            Set::Staged => coming
+                .broken()?
+                .first()
+                .map_or(Ok(()), |tail| Err(tails::truncated(tail)))?,
         }
+        coming.claim(&self.place.live)
     }
 
     /// Makes `set` the live one.

@@ -19,8 +19,12 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
 use jiff::Timestamp;
+use kbo_core::floor::FreeFloor;
 use kbo_core::manifest::Sha256;
-use rustix::fs::{Mode, OFlags};
+use kbo_core::ports::data::reuse::undo_reserve;
+use kbo_core::ports::node::NodeErrorKind;
+use kbo_core::text::human;
+use rustix::fs::{FallocateFlags, Mode, OFlags};
 use serde::{Deserialize, Serialize};
 
 use crate::disk::folder::Folder;
@@ -62,17 +66,17 @@ impl Anchor {
 /// What a parked log dir has of its own for a shared segment.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Tail {
-    folder: String,
-    name: String,
+    pub(super) folder: String,
+    pub(super) name: String,
     /// The segment's path in the backup. Kafka may have renamed it since.
     pub(super) source: String,
     pub(super) anchor: Anchor,
     /// The file's [`stamp`] when its anchor last held. It spares the swap a read of every closed segment.
     stamp: (u64, i64, i64),
-    length: u64,
+    pub(super) length: u64,
     owner: (u32, u32),
     mode: u32,
-    mtime: Timestamp,
+    pub(super) mtime: Timestamp,
 }
 
 /// Length and change time. Every write moves the latter, and no program can set it.
@@ -178,6 +182,7 @@ impl LogDir {
             live.save(shared).inspect_err(|_| drop(live.0.remove(TAILS)))?;
             live.shut()
         })
+        .map_err(|error| self.with_need(error))
     }
 
     fn save(&self, shared: Vec<Tail>) -> Result<(), Error> {
@@ -224,7 +229,8 @@ impl LogDir {
             // An earlier attempt may have truncated it without a sync.
             written.extend((differs || stamp(&meta) != tail.stamp).then_some(tail));
             Ok(())
-        })?;
+        })
+        .map_err(|error| self.with_need(error))?;
         // After all writes, so that one commit of the filesystem's journal serves them all.
         for tail in &written {
             self.segment(tail)?.0.sync_all().at("sync", self.path(tail))?;
@@ -250,6 +256,8 @@ impl LogDir {
     /// running broker needs.
     pub(super) fn separate(&self) -> Result<(), Error> {
         let _lock = self.0.lock()?;
+        self.0.remove(TEMPORARY)?;
+        self.check()?;
         let mut need = 0_u64;
         self.each(|tail, _| {
             need = need.saturating_add(tail.anchor.end).saturating_add(tail.length);
@@ -263,52 +271,82 @@ impl LogDir {
         self.resume()
     }
 
-    /// Reduces each shared segment to its tail, for a log dir of which only the records matter that the live one lacks.
-    pub(super) fn reduce(&self) -> Result<(), Error> {
-        self.each(|tail, content| match tail.length {
-            0 => self
-                .0
-                .folder(&tail.folder)?
-                .map_or(Ok(()), |folder| folder.remove(&tail.name)),
-            _ => self.rewrite(&tail, |file| {
-                io::copy(content, file).map(drop).at("write", self.path(&tail))
-            }),
-        })?;
-        // It is no log dir any more, and its removal may be interrupted.
-        self.0.remove(META)?;
-        self.0.sync()
-    }
-
+    /// Replaces the link to a segment by a copy up to its anchor.
     fn unshare(&self, tail: &Tail) -> Result<(), Error> {
-        self.refill(tail, &self.segment(tail)?.0)
+        let copied = copy(&self.segment(tail)?.0, 0, tail.anchor.end, &mut self.create(TEMPORARY)?);
+        let replaced = copied
+            .at("copy", self.path(tail))
+            .and_then(|()| self.replace(tail, &self.0, TEMPORARY));
+        replaced.inspect_err(|_| drop(self.0.remove(TEMPORARY)))
     }
 
-    /// Replaces the link to a segment by a copy of `from`, up to the anchor.
-    pub(super) fn refill(&self, tail: &Tail, from: &File) -> Result<(), Error> {
-        self.rewrite(tail, |file| {
-            let copied = copy(from, 0, tail.anchor.end, file).and_then(|()| tail.anchor.holds(file));
-            copied
-                .at("copy", self.path(tail))?
-                .then_some(())
-                .ok_or_else(|| truncated(tail))
-        })
-    }
-
-    fn rewrite(&self, tail: &Tail, fill: impl FnOnce(&mut File) -> Result<(), Error>) -> Result<(), Error> {
-        let (mut file, path) = (self.create(TEMPORARY)?, self.path(tail));
-        fill(&mut file).inspect_err(|_| drop(self.0.remove(TEMPORARY)))?;
-        set_attributes(&file, tail.owner, tail.mode, tail.mtime, &path)?;
+    /// Replaces the link to a segment by another file that has its anchor.
+    pub(super) fn replace(&self, tail: &Tail, from: &Folder, name: &str) -> Result<(), Error> {
+        let path = self.path(tail);
+        let (file, _) = from.read(name)?.ok_or(io::ErrorKind::NotFound).at("replace", &path)?;
+        if !tail.anchor.holds(&file).at("read", &path)? {
+            return Err(truncated(tail));
+        }
         file.sync_all().at("sync", &path)?;
         let folder = self
             .0
             .folder(&tail.folder)?
             .ok_or(io::ErrorKind::NotFound)
             .at("replace", &path)?;
-        self.0.replace(TEMPORARY, &folder, &tail.name)?;
+        from.replace(name, &folder, &tail.name)?;
         folder.sync()
     }
 
-    fn each(&self, mut visit: impl FnMut(Tail, &mut dyn Read) -> Result<(), Error>) -> Result<(), Error> {
+    /// Fails with [`Error::Damaged`], which asks for a repair, if a segment is [broken](Self::broken).
+    pub(super) fn check(&self) -> Result<(), Error> {
+        self.broken()?.first().map_or(Ok(()), |tail| {
+            Err(Error::Damaged(format!(
+                "Kafka has truncated {}, whose first {} bytes {} shares; only the restored backup has them",
+                tail.source,
+                tail.anchor.end,
+                self.0.label().display()
+            )))
+        })
+    }
+
+    /// Bytes that the segments share, and that they have beyond that now.
+    fn sizes(&self) -> Result<(u64, u64), Error> {
+        let (mut shared, mut surplus) = (0_u64, 0);
+        self.each(|tail, _| {
+            shared = shared.saturating_add(tail.anchor.end);
+            surplus += self.segment(&tail)?.1.len().saturating_sub(tail.anchor.end);
+            Ok(())
+        })?;
+        Ok((shared, surplus))
+    }
+
+    /// Takes room that an undo gives back, because the restored Kafka may fill the disk.
+    pub(super) fn reserve(&self, path: &Path) -> Result<(), Error> {
+        let ((shared, surplus), file) = (self.sizes()?, File::create(path).at("create", path)?);
+        match rustix::fs::fallocate(file, FallocateFlags::empty(), 0, undo_reserve(shared, surplus)) {
+            Err(rustix::io::Errno::OPNOTSUPP) => Ok(()),
+            allocated => allocated.at("reserve room for an undo in", path),
+        }
+    }
+
+    /// Adds to the error of a full disk how much room the tails of both log dirs take.
+    fn with_need(&self, error: Error) -> Error {
+        let own = fs::metadata(self.0.path(TAILS)).map_or(0, |meta| meta.len());
+        match self.sizes() {
+            Ok((_, surplus)) if error.kind() == NodeErrorKind::NoSpace => Error::Io {
+                doing: "move the tails of segments for",
+                path: self.0.label().to_owned(),
+                source: io::Error::new(
+                    io::ErrorKind::StorageFull,
+                    format!("{} must be free", human(undo_reserve(0, own + surplus))),
+                ),
+            },
+            _ => error,
+        }
+    }
+
+    /// Visits each tail with its bytes.
+    pub(super) fn each(&self, mut visit: impl FnMut(Tail, &mut dyn Read) -> Result<(), Error>) -> Result<(), Error> {
         let path = self.0.path(TAILS);
         let damaged = || {
             Error::state(format!(
@@ -423,9 +461,11 @@ pub(super) fn copy(mut from: &File, at: u64, length: u64, to: &mut File) -> io::
     }
 }
 
+/// Bytes that may be written without taking the last ones from a running broker.
 pub(super) fn free_space(path: &Path) -> Result<u64, Error> {
     let space = rustix::fs::statvfs(path).at("query the filesystem of", path)?;
-    Ok(space.f_bavail.saturating_mul(space.f_frsize))
+    let floor = FreeFloor::Usual.of(space.f_blocks.saturating_mul(space.f_frsize));
+    Ok(space.f_bavail.saturating_mul(space.f_frsize).saturating_sub(floor))
 }
 
 /// Whether a path in a log dir is that of one of kbo's files, which a backup has only if a crash had left it.

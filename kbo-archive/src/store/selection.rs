@@ -50,7 +50,9 @@ fn write(
     selection: &Selection,
     out: &mut (dyn Write + Send),
 ) -> Result<(), Error> {
-    let entries = || archives.entries(record).map_err(Error::Damaged);
+    // Both could be opened a moment ago, so a failure says nothing of the backup.
+    let unopened = |why: String| Error::failed_to_read(io::Error::other(format!("{}: {why}", record.name)));
+    let entries = || archives.entries(record).map_err(unopened);
     let mut folders = BTreeSet::new();
     for (number, entry) in (0..).zip(entries()?) {
         let entry = entry?;
@@ -78,7 +80,7 @@ fn write(
         progress: &|_, _| {},
         cancel: &|| false,
     };
-    let file = || archives.file(record).map_err(Error::Damaged);
+    let file = || archives.file(record).map_err(unopened);
     match Decoder::open(file()?, record).map_err(Error::unread)? {
         Some(tar) => pick(
             record,

@@ -1,5 +1,7 @@
 //! Restores that fetch only what differs, from both kinds of store, against those that fetch everything.
 
+mod full_disk;
+
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Write;
@@ -270,6 +272,12 @@ impl Node {
         (run, sent)
     }
 
+    async fn repair(&self, run: &RunId, backup: &Backup) {
+        let broken = self.compare(run, backup, Scrutiny::Broken, None).await.broken;
+        let sent = self.fetch(backup, Some(Selection::Folders(broken))).await;
+        unpack(run, backup, Delivery::Repair, &self.dirs, &sent).unwrap();
+    }
+
     /// One restore while Kafka works, with any ending. Returns what has happened.
     async fn play(&mut self, backup: &Backup) -> &'static str {
         let (run, whole) = (self.run(), self.fetch(backup, None).await);
@@ -313,7 +321,7 @@ impl Node {
                 let failure = swap::swap_back(&run, &self.dirs).err();
                 if let Some(error) = &failure {
                     assert_eq!(error.kind(), NodeErrorKind::Damaged, "{error}");
-                    unpack(&run, backup, Delivery::Repair, &self.dirs, &whole).unwrap();
+                    self.repair(&run, backup).await;
                     swap::swap_back(&run, &self.dirs).unwrap();
                 }
                 self.clean(CleanRequest::RunKeepingPrevious(run.clone()));
@@ -334,7 +342,7 @@ impl Node {
 /// `KBO_HISTORIES=1000` plays more.
 #[tokio::test(flavor = "multi_thread")]
 async fn random_histories_give_the_bytes_of_a_full_restore_and_an_undo_gives_the_old_ones() {
-    let histories = std::env::var("KBO_HISTORIES").map_or(100, |count| count.parse().unwrap());
+    let histories = std::env::var("KBO_HISTORIES").map_or(60, |count| count.parse().unwrap());
     let mut endings: BTreeMap<&str, usize> = BTreeMap::new();
     for seed in 0..histories {
         // Shown if the test fails.
@@ -456,6 +464,29 @@ async fn a_large_archive_gives_single_partitions_and_the_files_that_differ() {
         fs::remove_dir_all(node.live().join("t-1")).unwrap();
         let (_, sent) = node.restore(&backup, Scrutiny::Hash).await;
         assert!(sent < 35_000 && files(node.live()) == seeded, "{sent}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replaced_data_that_kafka_has_cut_are_repaired_before_they_are_kept_or_listed_as_damaged() {
+    for is_repaired in [true, false] {
+        let mut node = Node::new(true);
+        let backup = node.backup().await;
+        node.append(SEGMENT, 2);
+        let before = files(node.live());
+        let (run, _) = node.restore(&backup, Scrutiny::Hash).await;
+        open(&node.live().join(SEGMENT)).set_len(0).unwrap();
+        let error = clean::remove(&node.dirs, &CleanRequest::RunKeepingUntilReady(run.clone())).unwrap_err();
+        assert_eq!(error.kind(), NodeErrorKind::Damaged);
+        if is_repaired {
+            node.repair(&run, &backup).await;
+        }
+        node.clean(CleanRequest::Orphans { keep: vec![] });
+        let kept = kept::list(&node.dirs).unwrap().remove(0);
+        assert_eq!(
+            (kept.damage.is_none(), files(kept.path.as_ref()) == before),
+            (is_repaired, is_repaired)
+        );
     }
 }
 

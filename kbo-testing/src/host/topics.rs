@@ -43,6 +43,7 @@ impl FakeHost {
     pub(super) fn kept_partitions(&self, world: &mut World) -> Vec<KeptDir> {
         let runs = self.on_topics(world, |topics, id| topics.keeping(id));
         let kept = |run| KeptDir {
+            damage: None,
             path: format!("data.partitions-{run}"),
             run,
             dataset: Dataset::Data,

@@ -118,7 +118,7 @@ impl NodeData for LocalNode {
     async fn reuse(&self, request: &ReuseRequest) -> Result<ReuseReport, NodeError> {
         let (asked, dirs) = (request.clone(), self.spec.dirs_of(&[Dataset::Data]));
         let report = blocking(move || kbo_archive::node::reuse::compare(&asked, &dirs)).await?;
-        if request.scrutiny != Scrutiny::Estimate {
+        if matches!(request.scrutiny, Scrutiny::Hash | Scrutiny::TrustVerified) {
             self.progress_of(format!("stage {}", Dataset::Data), request.progress.1)(
                 request.progress.0 + report.held.values().sum::<u64>(),
             );

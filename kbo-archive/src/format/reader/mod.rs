@@ -143,7 +143,7 @@ pub(crate) fn unpack_received(
     }
     // The store has verified a selection by the manifest, and ends it with a hash of its own.
     let (wanted, hashed) = match request.changes.delivery {
-        Delivery::Rest(_) => (None, Hashed::Chunks),
+        Delivery::Rest(_) | Delivery::Repair => (None, Hashed::Chunks),
         _ => (wanted, request.hashed),
     };
     unpack_by(wanted, handler, |filler| {

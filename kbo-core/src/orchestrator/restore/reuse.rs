@@ -7,7 +7,9 @@ use crate::manifest::ArchiveRecord;
 use crate::orchestrator::run::StepError;
 use crate::orchestrator::{Facts, Orchestrator, Prepared};
 use crate::plan::{Plan, Step};
-use crate::ports::data::reuse::{CatalogFile, ReuseReport, ReuseRequest, Scrutiny, Selection, StableOffsets};
+use crate::ports::data::reuse::{
+    CatalogFile, ReuseReport, ReuseRequest, Scrutiny, Selection, StableOffsets, undo_reserve,
+};
 use crate::ports::node::{NodeError, NodeErrorKind};
 use crate::ports::stream::ByteSource;
 use crate::preflight::{Finding, FindingKind, Severity, space_with_links};
@@ -100,10 +102,12 @@ impl Orchestrator {
 
     /// The findings about a node's space, given its links. During a swap their tails are on the disk twice.
     fn space_after(&self, facts: &Facts, node: &NodeName, report: &ReuseReport) -> Option<Vec<Finding>> {
-        let saved = report
-            .linked
-            .iter()
-            .map(|(dir, bytes)| (*dir, bytes.saturating_sub(report.tails)));
+        let saved = report.linked.iter().map(|(dir, bytes)| {
+            (
+                *dir,
+                bytes.saturating_sub(report.tails + undo_reserve(*bytes, report.tails)),
+            )
+        });
         let (purpose, percent) = (facts.serving.purpose.as_ref()?, self.settings.warn_free_percent);
         Some(space_with_links(
             purpose,

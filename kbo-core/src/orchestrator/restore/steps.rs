@@ -14,7 +14,7 @@ use crate::orchestrator::rotation::verification::of_error;
 use crate::orchestrator::run::StepError;
 use crate::plan::Step;
 use crate::ports::changes::Changes;
-use crate::ports::data::reuse::{Delivery, ReuseReport, Selection};
+use crate::ports::data::reuse::{Delivery, ReuseReport, ReuseRequest, Scrutiny, Selection};
 use crate::ports::node::{NodeErrorKind, StageRequest, SwapRequest};
 use crate::ports::store::StoreError;
 use crate::ports::stream::StreamError;
@@ -107,10 +107,41 @@ impl Restore<'_> {
         };
         let mut request = self.stage_request(archive);
         request.changes.delivery = Delivery::Repair;
+        let transport = self.o.transport(node)?;
+        let report = transport
+            .reuse(&ReuseRequest::new(request.run.clone(), vec![], Scrutiny::Broken))
+            .await?;
         // Without a gate, which is shut during an undo.
-        let mut source = self.o.store.open_for_node(id, &archive.name).await?;
-        self.o.transport(node)?.stage(&request, &mut *source).await?;
+        if let Some(mut source) = self
+            .o
+            .store
+            .open_selection(id, &archive.name, Selection::Folders(report.broken))
+            .await?
+        {
+            transport.stage(&request, &mut *source).await?;
+        }
         Ok(())
+    }
+
+    /// Takes a step that needs a node's replaced data, and takes it again after a repair if the node asks for one.
+    pub(crate) async fn repairing<T, F>(&self, node: &NodeName, step: impl Fn() -> F) -> Result<T, StepError>
+    where
+        F: Future<Output = Result<T, StepError>>,
+    {
+        let backup = self
+            .plan
+            .backup
+            .as_ref()
+            .filter(|_| self.run.is_restore() && self.plan.topics.is_none());
+        let id = match (step().await, backup) {
+            (Err(StepError::Node(error)), Some((id, _))) if error.kind == NodeErrorKind::Damaged => {
+                tracing::warn!("{node}: {error}");
+                id
+            }
+            (done, _) => return done,
+        };
+        Box::pin(self.repair(node, id)).await?;
+        step().await
     }
 
     /// Records what the staging of an archive says of its backup. The backup has passed once nodes have taken all its archives.
@@ -165,16 +196,7 @@ impl Restore<'_> {
             _ => {
                 let window = self.run.window();
                 let swap_back = || window.at_rest_again(step, node, || transport.swap_back(&request));
-                match (swap_back().await, &self.plan.backup) {
-                    (Err(StepError::Node(error)), Some((id, _)))
-                        if error.kind == NodeErrorKind::Damaged && self.plan.topics.is_none() =>
-                    {
-                        tracing::warn!("{node}: {error}");
-                        Box::pin(self.repair(node, id)).await?;
-                        swap_back().await?
-                    }
-                    (swapped, _) => swapped?,
-                }
+                self.repairing(node, swap_back).await?
             }
         };
         Ok(StepOutcome::Swap(swapped))

@@ -16,6 +16,11 @@ use crate::topics::{Holdings, Replica};
 /// Bytes of the smallest file in a catalog. To send a smaller one costs less than to ask for it.
 pub const SMALLEST: u64 = 4 << 10;
 
+/// Bytes that a node holds back for the undo of so many linked bytes: for their tails, or for what clients write to the restored data.
+pub fn undo_reserve(linked: u64, tails: u64) -> u64 {
+    (linked / 32).min(256 << 20).max(tails).saturating_add(64 << 10)
+}
+
 /// What is read of an archive. All but the catalog come as an archive in chunks, whose content the store has verified.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -48,7 +53,7 @@ pub enum Delivery {
     Whole,
     /// A [`Selection`], which leaves out so many bytes that the node holds.
     Rest(u64),
-    /// The whole archive, only to mend the replaced segments that the restored Kafka has cut through a link. Nothing is staged.
+    /// The [broken folders](ReuseReport::broken), only to mend the replaced segments that the restored Kafka has cut through a link. Nothing is staged.
     Repair,
 }
 
@@ -103,6 +108,8 @@ pub enum Scrutiny {
     TrustVerified,
     /// It says what it would link if the hashes matched, and changes nothing.
     Estimate,
+    /// After a swap: it only names the [broken folders](ReuseReport::broken).
+    Broken,
 }
 
 /// Asks a node to compare files of its data archive with the live ones.
@@ -147,6 +154,8 @@ pub struct ReuseReport {
     pub linked: BTreeMap<usize, u64>,
     /// What it has used of the tail budget.
     pub tails: u64,
+    /// The folders of the archive with linked segments that Kafka has truncated.
+    pub broken: BTreeSet<String>,
 }
 
 /// For each partition of a backup, the offset below which a restored Kafka truncates no replica.
