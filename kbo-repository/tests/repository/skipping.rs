@@ -258,7 +258,8 @@ fn without_birth_times_every_backup_reads_all() {
 
 #[test]
 fn all_is_read_after_a_backup_of_an_earlier_or_a_later_kbo() {
-    let versions: [fn(&mut Vec<(String, String)>); 3] = [
+    type Edit = fn(&mut Vec<(String, String)>);
+    let versions: [Edit; 3] = [
         Vec::clear,
         |notes| notes[0].1 = notes[0].1.replace(r#""format":1"#, r#""format":2"#),
         |notes| notes[0].1 = notes[0].1.replace("stamp", "other"),
