@@ -68,13 +68,19 @@ impl Cluster {
 
     async fn find_named(&self, name: &BackupName, wanted: Wanted<'_>) -> Result<Backup, Error> {
         let listed = self.overview().await?;
-        if let Some(bearer) = self.bearer(&listed, name) {
+        let bearer = self.bearer(&listed, name);
+        // A snapshot that was written after the bearer's pin may have taken the name over.
+        let pinned = bearer.and_then(|bearer| Some(bearer.pin.as_ref()?.since.as_second()));
+        let later = listed
+            .iter()
+            .filter(|backup| Some(backup.id.time().as_second()) >= pinned);
+        if let Some(why) = unidentified(later) {
+            let text = format!("a backup that cannot be read may have the name {name}: {why}");
+            return Err(Error::new(Outcome::Damaged, text).hint("choose a backup by its id; `kbo list` shows all"));
+        }
+        if let Some(bearer) = bearer {
             let (selector, identity) = (Selector::Id(bearer.id.to_string()), self.identity(&listed).await?);
             return chosen(&listed, &selector, &identity, wanted);
-        }
-        if let Some(why) = unidentified(&listed) {
-            let text = format!("there is no backup named {name} that can be read: {why}");
-            return Err(Error::new(Outcome::Damaged, text));
         }
         let names: Vec<String> = self
             .own(&listed)
@@ -172,8 +178,8 @@ fn unfound(error: &SelectError, wanted: Wanted<'_>) -> Error {
 }
 
 /// Why a backup cannot be read of which not even the id is known, if there is one.
-fn unidentified(listed: &[Listed]) -> Option<&String> {
-    let mut unread = listed.iter().filter(|backup| backup.health.is_uncertain());
+fn unidentified<'a>(listed: impl IntoIterator<Item = &'a Listed>) -> Option<&'a String> {
+    let mut unread = listed.into_iter().filter(|backup| backup.health.is_uncertain());
     unread.find_map(|backup| backup.manifest.as_ref().err())
 }
 

@@ -154,6 +154,22 @@ impl Cluster {
     }
 }
 
+/// Pins without a name for the backups that have lost theirs to a later pin. They would get it back once that pin is renamed.
+pub(crate) fn superseded<'a>(backups: impl Iterator<Item = &'a Listed>) -> Vec<(BackupId, Pin)> {
+    let named: Vec<&Listed> = backups.filter(|backup| backup.name().is_some()).collect();
+    let nameless = |backup: &&Listed| {
+        let mut pin = backup.pin.clone()?;
+        let name = pin.name.take()?;
+        named
+            .iter()
+            .find(|other| other.name() == Some(&name) && since(other) > since(backup))?;
+        pin.reason.get_or_insert_with(|| format!("had the name {name}"));
+        pin.since = after(backup, pin.since);
+        Some((backup.id.clone(), pin))
+    };
+    named.iter().filter_map(nameless).collect()
+}
+
 fn since(backup: &Listed) -> Option<Timestamp> {
     Some(backup.pin.as_ref()?.since)
 }

@@ -31,6 +31,9 @@ pub(super) async fn run(context: &Context, args: &RestoreArgs, file: &Path) -> E
     );
     let backup = restore::chosen(context, args, Wanted::Whole).await?;
     let id = backup.id.clone();
+    if args.yes && args.at.is_some() {
+        backup.lines().iter().for_each(|line| output::error_line(line));
+    }
     if has_certificates {
         // A set that cannot be used is refused before anything is created.
         let copy = kbo.clone().store_alone().open().await?;

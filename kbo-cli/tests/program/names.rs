@@ -117,6 +117,16 @@ async fn a_name_moves_in_an_append_only_repository_and_in_the_second_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_renamed_backup_does_not_give_its_name_back_in_the_second_repository() {
+    let scene = two_backups().await;
+    for (id, name) in [(OLD, "seeded"), (ID, "seeded"), (ID, "other")] {
+        run(&scene, &format!("pin {id} --name {name}"));
+        run(&scene, "copy --all");
+    }
+    assert_eq!(pins(&scene, "--second list"), json!([true, "other"]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_name_travels_with_an_export_and_with_a_copy() {
     let scene = two_backups().await;
     let file = scene.temp.path().join("seeded.tar").display().to_string();

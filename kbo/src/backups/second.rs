@@ -68,7 +68,7 @@ impl Copies {
         let expired: BTreeSet<_> = decisions.iter().filter(|one| !one.keep).map(|one| &one.id).collect();
         let pending = lacking.into_iter().filter(|backup| !expired.contains(&backup.id));
         let id = |backup: &Listed| backup.id.clone();
-        let (mut pins, mut verdicts) = (vec![], vec![]);
+        let (mut pins, mut verdicts) = (crate::names::superseded(held.values().copied()), vec![]);
         for backup in copied {
             let copy = held[&backup.id];
             let is_due = |pin: &Pin| {
