@@ -92,6 +92,14 @@ impl Answer {
         self
     }
 
+    /// Adds the name of the backup concerned, if it has one.
+    pub(crate) fn named(self, name: Option<&kbo::types::BackupName>) -> Self {
+        match name {
+            Some(name) => self.with("name", name),
+            None => self,
+        }
+    }
+
     /// Adds the hooks that ran, if any did.
     pub(crate) fn hooks(self, runs: &[kbo::hooks::HookRun]) -> Self {
         if runs.is_empty() {

@@ -28,6 +28,8 @@ pub enum FindingKind {
     OtherCluster,
     /// The cluster is a copy that must not start yet.
     UnfinishedCopy,
+    /// A disk is too full for the run, or nearly so.
+    LowSpace,
     /// Nothing but people reacts to it.
     Other,
 }

@@ -78,6 +78,14 @@ fn is_schedule_name(text: &str) -> bool {
     is_plain_name(text) && text.len() <= 64 && !text.contains('.')
 }
 
+/// Ids begin with a digit, and `kbo diff` calls the running cluster `live`.
+fn is_backup_name(text: &str) -> bool {
+    is_plain_name(text)
+        && text.starts_with(|c: char| c.is_ascii_alphabetic())
+        && !text.to_ascii_lowercase().starts_with("latest")
+        && !text.eq_ignore_ascii_case("live")
+}
+
 fn is_stamp(text: &str) -> bool {
     parse_stamp(text).is_some()
 }
@@ -124,6 +132,13 @@ string_id!(
     "backup id",
     is_stamp,
     "a UTC time such as 20261122T030000Z"
+);
+string_id!(
+    /// Name under which a backup is pinned, such as `seeded`.
+    BackupName,
+    "backup name",
+    is_backup_name,
+    "letters, digits, `.`, `_` and `-` only, beginning with a letter, 128 at most; `live` and all that begins with `latest` are reserved"
 );
 string_id!(
     /// Id of a run (backup, restore, stop …): the UTC second in which it began. It names the run's journal and the

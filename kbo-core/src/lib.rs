@@ -21,6 +21,7 @@ pub mod lineage;
 pub mod machine;
 pub mod manifest;
 pub mod orchestrator;
+mod overview;
 pub mod plan;
 pub mod planted;
 pub mod ports;

@@ -71,7 +71,9 @@ impl<'a> History<'a> {
 
     /// The time of the reformat between this backup and the one before it; `None` if there was none.
     pub fn reformat_before(&self, id: &BackupId) -> Option<Timestamp> {
-        let at = self.backups.iter().position(|(backup, _)| backup.id == *id)?;
+        // An id is the second of `created`, so they are sorted by both.
+        let at = self.backups.partition_point(|(backup, _)| backup.id < *id);
+        self.backups.get(at).filter(|(backup, _)| backup.id == *id)?;
         let (previous, own) = (self.backups[at.checked_sub(1)?].1, self.backups[at].1);
         since(own).filter(|_| since(own) > since(previous))
     }

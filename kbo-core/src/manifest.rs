@@ -232,7 +232,9 @@ pub struct Sha256(pub [u8; 32]);
 
 impl std::fmt::Display for Sha256 {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        let digit = |nibble: u8| b"0123456789abcdef"[usize::from(nibble)];
+        let digits = self.0.map(|byte| [digit(byte >> 4), digit(byte & 15)]);
+        f.write_str(str::from_utf8(digits.as_flattened()).map_err(|_| std::fmt::Error)?)
     }
 }
 
@@ -251,12 +253,14 @@ impl std::str::FromStr for Sha256 {
             why: "64 lower-case hexadecimal digits",
         };
         let digits = text.as_bytes();
-        if digits.len() != 64 || !digits.iter().all(|c| matches!(c, b'0'..=b'9' | b'a'..=b'f')) {
+        // An index has millions of them, and a branch on a random digit cannot be predicted.
+        let valid = digits.iter().filter(|c| matches!(c, b'0'..=b'9' | b'a'..=b'f')).count();
+        if digits.len() != 64 || valid != 64 {
             return Err(invalid());
         }
         let mut bytes = [0; 32];
         for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
-            let nibble = |c: u8| if c.is_ascii_digit() { c - b'0' } else { c - b'a' + 10 };
+            let nibble = |c: u8| (c & 15) + 9 * (c >> 6);
             *byte = nibble(pair[0]) << 4 | nibble(pair[1]);
         }
         Ok(Self(bytes))

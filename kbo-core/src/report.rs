@@ -10,6 +10,7 @@ use crate::hold::Hold;
 use crate::ids::{BackupId, NodeName, RunId};
 use crate::machine::{Operation, Phase};
 use crate::manifest::BackupKind;
+use crate::ports::data::reuse::Traffic;
 use crate::replaced::Kept;
 use crate::rotation::Rotation;
 use crate::served::Served;
@@ -199,6 +200,8 @@ pub struct NodeReport {
     pub copied_files: Option<u64>,
     /// Total size of its files in bytes.
     pub raw_bytes: u64,
+    /// Bytes of them that it has read for its archives.
+    pub read_bytes: u64,
     /// Total size of its archives in bytes.
     pub stored_bytes: u64,
 }
@@ -230,6 +233,8 @@ pub struct Report {
     pub nodes: Vec<NodeReport>,
     /// Total size of the files in bytes.
     pub raw_bytes: u64,
+    /// Bytes of them that were read for the archives. A backup to a repository skips what the previous one has.
+    pub read_bytes: u64,
     /// Total size of the archives in bytes.
     pub stored_bytes: u64,
     /// Requests to the bucket of the repository; `None` without a bucket.
@@ -238,6 +243,9 @@ pub struct Report {
     /// Result of the rotation that followed the backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rotation: Option<Rotation>,
+    /// What a restore has sent to the nodes, and what they already had.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub traffic: Option<Traffic>,
     /// What Kafka was seen to serve of a restore.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub served: Option<Served>,

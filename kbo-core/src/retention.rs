@@ -11,7 +11,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::BackupId;
 use crate::manifest::BackupKind;
+use crate::plan::Mode;
 use crate::ports::store::{Listed, Place};
+use crate::settings::Settings;
 
 /// Retention of one kind of backup. A backup stays if any of these rules keeps it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,9 +54,41 @@ pub struct Policies {
     pub config: Policy,
     /// For backups of data alone.
     pub data: Policy,
+    /// If set, cold and instant backups are counted apart, and these policies replace `cluster` and `data`.
+    pub by_mode: Option<ByMode>,
+}
+
+/// What `[retention.cold]` and `[retention.instant]` make of the policies for the kinds `cluster` and `data`, in this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ByMode {
+    pub(crate) cold: [Policy; 2],
+    pub(crate) instant: [Policy; 2],
 }
 
 impl Policies {
+    /// The policy for the cold or the instant backups of a kind.
+    pub fn of_mode(&self, kind: BackupKind, is_instant: bool) -> &Policy {
+        match &self.by_mode {
+            Some(ByMode { cold, instant }) if kind != BackupKind::Config => {
+                let [cluster, data] = if is_instant { instant } else { cold };
+                if kind == BackupKind::Cluster { cluster } else { data }
+            }
+            _ => self.of(kind),
+        }
+    }
+
+    /// Each policy, with the backups that it governs.
+    fn groups(&self) -> impl Iterator<Item = (&Policy, impl Fn(&Candidate) -> bool + Copy)> {
+        let is_apart = self.by_mode.is_some();
+        let group = move |kind, is_instant| {
+            let governs = move |one: &Candidate| one.kind == kind && (is_apart && one.instant) == is_instant;
+            (self.of_mode(kind, is_instant), governs)
+        };
+        BackupKind::ALL
+            .into_iter()
+            .flat_map(move |kind| [group(kind, false), group(kind, true)])
+    }
+
     /// Each kind of backup expires by its own policy.
     pub fn of(&self, kind: BackupKind) -> &Policy {
         match kind {
@@ -110,6 +144,47 @@ pub struct Candidate {
     pub undeletable: bool,
     /// Whether it cannot be read at the moment, and may be whole.
     pub unreadable: bool,
+    /// Whether the cluster was frozen for it, and not stopped.
+    pub instant: bool,
+}
+
+impl Candidate {
+    /// A backup of a listing that no run uses, and that kbo may delete.
+    pub fn of(listed: &Listed) -> Self {
+        let manifest = listed.manifest.as_ref().ok();
+        Self {
+            id: listed.id.clone(),
+            kind: listed.kind,
+            created: manifest.map(|manifest| manifest.created),
+            pinned: listed.pinned,
+            condition: condition(listed),
+            in_use: false,
+            place: listed.place,
+            undeletable: false,
+            unreadable: listed.health.is_uncertain(),
+            instant: manifest.is_some_and(|manifest| !manifest.consistency.is_cold()),
+        }
+    }
+
+    /// The backup that a run is about to make.
+    pub(crate) fn planned(id: BackupId, kind: BackupKind, settings: &Settings) -> Self {
+        Self {
+            created: Some(id.time()),
+            id,
+            kind,
+            pinned: false,
+            condition: Condition::Good,
+            in_use: false,
+            place: if settings.has_repository {
+                Place::Repository { added: None }
+            } else {
+                Place::Store
+            },
+            undeletable: false,
+            unreadable: false,
+            instant: kind != BackupKind::Config && settings.mode == Mode::Instant,
+        }
+    }
 }
 
 /// Why an expired backup stays in a repository to which kbo only adds.
@@ -141,6 +216,12 @@ pub struct Decision {
 /// nodes. So a bad backup never displaces one that can be restored. Nor does a backup in the other store: each counts its own, and a
 /// backup that both have is kept as long as one of them keeps it.
 pub fn decide(now: Timestamp, policies: &Policies, candidates: &[Candidate]) -> Vec<Decision> {
+    let mut seen = BTreeSet::new();
+    let twice: BTreeSet<&BackupId> = candidates
+        .iter()
+        .map(|one| &one.id)
+        .filter(|id| !seen.insert(*id))
+        .collect();
     let mut decisions: Vec<Decision> = candidates
         .iter()
         .map(|candidate| Decision {
@@ -150,11 +231,10 @@ pub fn decide(now: Timestamp, policies: &Policies, candidates: &[Candidate]) -> 
             age_days: candidate.created.map(|created| days_between(created, now)),
             pinned: candidate.pinned,
             keep: false,
-            reasons: unconditional(candidate, candidates, now),
+            reasons: unconditional(candidate, &twice, now),
         })
         .collect();
-    for (kind, is_counted) in counted_together() {
-        let policy = policies.of(kind);
+    for (policy, is_counted) in counted_together(policies) {
         let mut dated: Vec<(Timestamp, usize)> = candidates
             .iter()
             .enumerate()
@@ -184,8 +264,12 @@ pub fn decide(now: Timestamp, policies: &Policies, candidates: &[Candidate]) -> 
         decision.reasons.retain(|reason| told.insert(reason.clone()));
         decision.keep = !decision.reasons.is_empty();
         if !decision.keep {
-            let limit = policies.of(decision.kind).days;
-            decision.reasons.push(format!("older than {limit} days"));
+            decision
+                .reasons
+                .push(match policies.of_mode(candidate.kind, candidate.instant).days {
+                    0 => "no rule keeps it".to_owned(),
+                    limit => format!("older than {limit} days"),
+                });
             if candidate.undeletable {
                 decision.keep = true;
                 decision.reasons.push(APPEND_ONLY.to_owned());
@@ -200,12 +284,12 @@ pub fn decide(now: Timestamp, policies: &Policies, candidates: &[Candidate]) -> 
     decisions
 }
 
-/// The groups in which backups displace each other: those of one kind in one store.
-pub(crate) fn counted_together() -> impl Iterator<Item = (BackupKind, impl Fn(&Candidate) -> bool)> {
-    let groups = BackupKind::ALL
-        .into_iter()
-        .flat_map(|kind| Place::STORES.map(|has| (kind, has)));
-    groups.map(|(kind, has)| (kind, move |one: &Candidate| one.kind == kind && has(one.place)))
+/// The groups in which backups displace each other: those of one policy in one store.
+pub(crate) fn counted_together(policies: &Policies) -> Vec<(&Policy, impl Fn(&Candidate) -> bool)> {
+    let groups = policies.groups().flat_map(|(policy, governs)| {
+        Place::STORES.map(|has| (policy, move |one: &Candidate| governs(one) && has(one.place)))
+    });
+    groups.collect()
 }
 
 /// A reason to ask the operator before anything is deleted; `None` if rotation may proceed.
@@ -232,7 +316,8 @@ pub fn doubt(
             lasting(created.duration_since(now))
         ));
     }
-    let going: Vec<&Decision> = decisions.iter().filter(|decision| !decision.keep).collect();
+    let going = candidates.iter().zip(decisions).filter(|(_, decision)| !decision.keep);
+    let going: Vec<&Candidate> = going.map(|(candidate, _)| candidate).collect();
     let earlier: Vec<Candidate> = candidates
         .iter()
         .filter(|candidate| Some(&candidate.id) != of_this_run)
@@ -244,28 +329,34 @@ pub fn doubt(
     let is_usual = since <= usual;
     // The time since the last run explains what expires now but would still have been kept at that run.
     let mut stayed = decide(last, policies, &earlier);
-    discount_pause(last, policies, &mut stayed);
-    let is_explained = |decision: &Decision| {
-        is_usual
-            && stayed
-                .iter()
-                .any(|then| then.id == decision.id && then.kind == decision.kind && then.keep)
-    };
+    discount_pause(last, policies, &earlier, &mut stayed);
+    let stayed: BTreeSet<_> = stayed
+        .iter()
+        .filter(|then| then.keep)
+        .map(|then| (&then.id, then.kind))
+        .collect();
+    let is_explained = |one: &Candidate| is_usual && stayed.contains(&(&one.id, one.kind));
     // Check the total and each kind: hundreds of configuration backups must not hide that the data of the last month
-    // expire.
-    let of_kinds = BackupKind::ALL.into_iter().map(Some);
-    std::iter::once(None).chain(of_kinds).find_map(|kind| {
-        let is_of_it = |its: BackupKind| kind.is_none_or(|kind| kind == its);
-        let all = candidates.iter().filter(|candidate| is_of_it(candidate.kind)).count();
-        let going = going.iter().filter(|decision| is_of_it(decision.kind));
-        let beyond = going.clone().filter(|decision| !is_explained(decision)).count();
+    // expire. Nor must instant backups hide that of the cold ones.
+    let of_kinds = BackupKind::ALL.map(|kind| (Some(kind), false));
+    let of_cold = BackupKind::ALL
+        .into_iter()
+        .filter(|_| policies.by_mode.is_some())
+        .map(|kind| (Some(kind), true));
+    let mut groups = [(None, false)].into_iter().chain(of_kinds).chain(of_cold);
+    groups.find_map(|(kind, only_cold)| {
+        let is_of_it = |one: &Candidate| kind.is_none_or(|kind| kind == one.kind) && !(only_cold && one.instant);
+        let all = candidates.iter().filter(|one| is_of_it(one)).count();
+        let going = going.iter().filter(|one| is_of_it(one));
+        let beyond = going.clone().filter(|one| !is_explained(one)).count();
         // After an unusually long pause no deletion is explained, and a single one is enough to ask. The next run will
         // find the pause usual.
         if beyond == 0 || (is_usual && (beyond <= 3 || beyond * 2 <= all)) {
             return None;
         }
         let kind = kind.map_or_else(String::new, |kind| format!("{kind} "));
-        let removal = format!("it would delete {} of {all} {kind}backups", going.count());
+        let mode = if only_cold { "cold " } else { "" };
+        let removal = format!("it would delete {} of {all} {mode}{kind}backups", going.count());
         let since = lasting(since);
         Some(match is_usual {
             false => format!(
@@ -282,10 +373,14 @@ pub fn doubt(
 ///
 /// A clock that has jumped forward looks just like such a pause, and the nodes may share that clock. So the longest pause in the life of a
 /// backup counts only as long as the second longest. This needs no record, and holds in the later runs too.
-pub(crate) fn discount_pause(now: Timestamp, policies: &Policies, decisions: &mut [Decision]) {
-    for kind in BackupKind::ALL {
-        let days = policies.of(kind).days;
-        let of_kind = decisions.iter().filter(|one| one.kind == kind);
+pub(crate) fn discount_pause(
+    now: Timestamp,
+    policies: &Policies,
+    candidates: &[Candidate],
+    decisions: &mut [Decision],
+) {
+    for (&Policy { days, .. }, governs) in policies.groups() {
+        let of_kind = candidates.iter().filter(|one| governs(one));
         let mut times: Vec<Timestamp> = of_kind.filter_map(|one| one.created.filter(|at| *at <= now)).collect();
         // Without a pause to compare with, none is unusual.
         if times.len() < 3 {
@@ -293,7 +388,8 @@ pub(crate) fn discount_pause(now: Timestamp, policies: &Policies, decisions: &mu
         }
         times.push(now);
         times.sort_unstable();
-        for decision in decisions.iter_mut().filter(|one| one.kind == kind && !one.keep) {
+        let decided = decisions.iter_mut().zip(candidates);
+        for (decision, _) in decided.filter(|(decision, one)| governs(one) && !decision.keep) {
             let Some(created) = decision.created else { continue };
             let first = times.partition_point(|at| *at < created);
             let (mut longest, mut second) = (SignedDuration::ZERO, SignedDuration::ZERO);
@@ -358,7 +454,7 @@ fn last_of_its_kind(condition: Condition) -> &'static str {
 }
 
 /// Reasons that keep a backup regardless of the policy.
-fn unconditional(candidate: &Candidate, all: &[Candidate], now: Timestamp) -> Vec<String> {
+fn unconditional(candidate: &Candidate, twice: &BTreeSet<&BackupId>, now: Timestamp) -> Vec<String> {
     let mut reasons = vec![];
     let mut keep = |is_so: bool, why: &str| {
         if is_so {
@@ -377,7 +473,7 @@ fn unconditional(candidate: &Candidate, all: &[Candidate], now: Timestamp) -> Ve
         "dated in the future: check the clocks",
     );
     keep(
-        all.iter().filter(|other| other.id == candidate.id).count() > 1,
+        twice.contains(&candidate.id),
         "exists in the store more than once: remove one copy by hand",
     );
     reasons

@@ -149,6 +149,25 @@ impl Expectation {
         }
     }
 
+    /// Takes out what [cuts](crate::topics::Cut) have taken out of this picture of the backup.
+    pub fn cut(&mut self, picture: &Picture) {
+        for (name, expected) in &mut self.topics {
+            let is_cut = |topic: &&Topic| topic.replicas().any(|replica| replica.cut.is_some());
+            let Some(topic) = picture.topics.get(name).filter(is_cut) else {
+                continue;
+            };
+            // Retention counts from a segment's latest record, which is an earlier one now.
+            expected.times = ExpectedTopic::of(topic, self.taken).times;
+            expected.bytes = expected.times.map_or(0, |_| expected.bytes);
+            for replica in topic.replicas() {
+                if let Some(partition) = expected.partitions.get_mut(&replica.partition) {
+                    (partition.end, partition.records) = (replica.end, replica.records);
+                    partition.committed = partition.committed.min(replica.end);
+                }
+            }
+        }
+    }
+
     /// The offsets that a group has whichever replica its coordinator reads.
     pub(crate) fn least_offsets(&self, group: &str) -> &[Committed] {
         self.replicated
@@ -283,7 +302,7 @@ impl fmt::Display for Served {
     }
 }
 
-fn counted(count: u64, noun: &str) -> String {
+pub(crate) fn counted(count: u64, noun: &str) -> String {
     let mut digits = count.to_string();
     for at in (1..digits.len()).rev().skip(2).step_by(3) {
         digits.insert(at, ',');

@@ -53,6 +53,8 @@ pub struct Settings {
     pub has_repository: bool,
     /// Whether nothing is deleted in the repository: another machine rotates it.
     pub append_only: bool,
+    /// Whether a backup to a repository also reads what the previous backup has.
+    pub reads_all: bool,
 }
 
 impl Default for Settings {
@@ -79,6 +81,7 @@ impl Default for Settings {
             retention: None,
             has_repository: false,
             append_only: false,
+            reads_all: false,
         }
     }
 }

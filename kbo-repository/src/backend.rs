@@ -59,7 +59,7 @@ impl Kind {
 }
 
 /// A file in a listing.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Entry {
     /// Its name without the folder that holds it.
     pub name: String,
@@ -67,6 +67,19 @@ pub struct Entry {
     pub size: u64,
     /// When it was last modified.
     pub modified: SystemTime,
+    /// Changes with its content, even if size and time stay: a hash of its ctime, or of its `ETag`.
+    pub version: u64,
+}
+
+impl Entry {
+    pub(crate) fn new(name: String, size: u64, modified: SystemTime, version: &impl std::hash::Hash) -> Self {
+        Self {
+            name,
+            size,
+            modified,
+            version: crate::cache::stamp(version),
+        }
+    }
 }
 
 /// Stores files by kind and name. Writes are atomic, and survive a power failure once [`Backend::write`] has returned.

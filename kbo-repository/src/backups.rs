@@ -22,7 +22,7 @@ use crate::stream::Kept;
 use crate::tree::{Node, Tree};
 
 /// Entries at the top of a backup's tree.
-const MANIFEST: &str = "manifest.json";
+pub(crate) const MANIFEST: &str = "manifest.json";
 const DEFINITION: &str = "kbo.toml";
 const NODES: &str = "nodes";
 const LISTS: &str = "lists";
@@ -158,6 +158,7 @@ pub(crate) fn pin_of(snapshot: &Snapshot) -> Option<Pin> {
             .and_then(|since| since.parse().ok())
             .unwrap_or(snapshot.time),
         by: text("pinned-by"),
+        name: tagged(snapshot, "pinned-as").and_then(|name| name.parse().ok()),
     })
 }
 
@@ -165,11 +166,18 @@ pub(crate) fn pin_of(snapshot: &Snapshot) -> Option<Pin> {
 pub(crate) fn with_pin(name: Option<Sha256>, snapshot: &Snapshot, pin: Option<&Pin>) -> Snapshot {
     let mut changed = snapshot.clone();
     changed.tags.retain(|tag| !tag.starts_with(PINNED));
-    if let Some(Pin { reason, since, by }) = pin {
+    if let Some(Pin {
+        reason,
+        since,
+        by,
+        name,
+    }) = pin
+    {
         changed
             .tags
             .extend([PINNED.to_owned(), format!("pinned-since:{since}")]);
         changed.tags.extend(by.iter().map(|by| format!("pinned-by:{by}")));
+        changed.tags.extend(name.iter().map(|name| format!("pinned-as:{name}")));
         changed
             .tags
             .extend(reason.iter().map(|reason| format!("pinned-for:{reason}")));
@@ -190,9 +198,33 @@ pub(crate) fn list(repository: &Repository) -> Result<Vec<Backup>, Error> {
 
 /// The same, and the snapshots that cannot be read.
 pub(crate) fn survey(repository: &Repository) -> Result<(Vec<Backup>, Vec<Unreadable>), Error> {
+    survey_of(repository, &|_| true)
+}
+
+/// The same, but it may leave out the backups with other ids.
+pub(crate) fn survey_for(repository: &Repository, id: &BackupId) -> Result<(Vec<Backup>, Vec<Unreadable>), Error> {
+    let is_its = |snapshot: &Snapshot| tagged(snapshot, "id") == Some(id.as_str());
+    // Whoever reads a backup to rely on it must notice if its snapshot has rotted.
+    let had_catalog = repository.remembered.forget_of_catalog(is_its);
+    let found = survey_of(repository, &is_its)?;
+    if had_catalog && found.0.is_empty() {
+        repository.cache.distrust();
+    }
+    // The id that stands in for an unreadable snapshot depends on all others.
+    if found.1.is_empty() {
+        Ok(found)
+    } else {
+        survey(repository)
+    }
+}
+
+fn survey_of(
+    repository: &Repository,
+    is_wanted: &dyn Fn(&Snapshot) -> bool,
+) -> Result<(Vec<Backup>, Vec<Unreadable>), Error> {
     let mut backups: BTreeMap<(BackupId, String), Backup> = BTreeMap::new();
     let mut failed = vec![];
-    for ((name, snapshot), modified) in repository.dated_snapshots()? {
+    for ((name, snapshot), modified) in repository.dated_snapshots(is_wanted)? {
         match snapshot.map(|snapshot| Backup::of(name, &snapshot)) {
             Err(error) => failed.push((modified, name, error)),
             Ok(None) => {}
@@ -341,6 +373,24 @@ fn list_name(archive: &ArchiveRecord) -> String {
     format!("{}.{}.jsonl.zst", archive.node, archive.dataset)
 }
 
+fn notes_name(archive: &ArchiveRecord) -> String {
+    format!("{}.{}.notes", archive.node, archive.dataset)
+}
+
+/// The chunks of the notes that a node has left for its next backup.
+pub(crate) fn notes(repository: &Repository, backup: &Backup, archive: &ArchiveRecord) -> Result<Vec<Sha256>, Error> {
+    let top = load_tree(repository, backup.snapshot().tree)?;
+    let lists = top.get(LISTS).and_then(|node| node.subtree);
+    let lists = lists
+        .map(|tree| load_tree(repository, tree))
+        .transpose()?
+        .unwrap_or_default();
+    Ok(lists
+        .get(&notes_name(archive))
+        .and_then(|node| node.content.clone())
+        .unwrap_or_default())
+}
+
 /// The compressed file list of an archive.
 pub(crate) fn file_list(repository: &Repository, found: &StoredAs, archive: &ArchiveRecord) -> Result<Vec<u8>, Error> {
     let length = archive.list.map_or(0, |list| list.size);
@@ -376,6 +426,8 @@ pub(crate) fn compose(
                 nodes.entry(archive.node.as_str()).or_default().push(directory);
                 let Chunks { content, size } = saved.list.clone();
                 lists.push(Node::file(&list_name(archive), at, size, content));
+                let Chunks { content, size } = saved.notes.clone();
+                lists.extend((size > 0).then(|| Node::file(&notes_name(archive), at, size, content)));
             }
             Some((_, Kept::Whole(Chunks { content, size }))) => {
                 others.push(Node::file(&archive.name, at, *size, content.clone()));
@@ -410,7 +462,7 @@ pub(crate) fn compose(
     Ok(snapshot(manifest, tree, added))
 }
 
-fn snapshot(manifest: &Manifest, tree: Sha256, added: u64) -> Snapshot {
+pub(crate) fn snapshot(manifest: &Manifest, tree: Sha256, added: u64) -> Snapshot {
     let mut tags = vec![
         TAG.to_owned(),
         format!("id:{}", manifest.id),

@@ -220,7 +220,7 @@ impl Repository {
         self.refresh()?;
         self.remembered.forget();
         let mut checked = Checked::default();
-        for name in self.names(Kind::Index)? {
+        for (name, _) in self.entries(Kind::Index)? {
             match self.load::<IndexFile>(Kind::Index, name) {
                 Err(error) if error.is_damage() => {
                     checked.has_damaged_index = true;
@@ -251,6 +251,10 @@ impl Repository {
         packs.sort();
         checked.files.extend(packs);
         self.check_snapshots(&lost, &mut checked)?;
+        if !checked.lines().is_empty() {
+            self.cache.distrust();
+            self.cache.retain([]);
+        }
         Ok(checked)
     }
 

@@ -57,6 +57,8 @@ pub(crate) struct Saved {
     pub(crate) root: Option<Node>,
     pub(crate) tree: Sha256,
     pub(crate) list: Chunks,
+    /// The node's notes for the next backup. They are no part of the archive.
+    pub(crate) notes: Chunks,
     pub(crate) hashed: Hashed,
 }
 
@@ -161,6 +163,7 @@ impl<'a> Saving<'a> {
             tree: save_tree(self.saver, nodes)?,
             root: self.root,
             list: self.list.unwrap_or_default(),
+            notes: Chunks::default(),
             hashed,
         })
     }
@@ -272,7 +275,7 @@ pub(crate) fn assemble_in_chunks(
 ///
 /// Archives are sorted by path, which differs from the order of a directory walk: `a-b` comes between `a` and `a/b`. So each
 /// entry waits until no earlier one can appear.
-fn read(repository: &Repository, parts: &ArchiveTree, out: &mut dyn Output) -> Result<Outline, Error> {
+pub(crate) fn read(repository: &Repository, parts: &ArchiveTree, out: &mut dyn Output) -> Result<Outline, Error> {
     let (directory, is_several, list) = (&parts.directory, parts.is_several, &parts.list);
     let (mut waiting, mut outline) = (BinaryHeap::new(), Outline::default());
     let first = Waiting {

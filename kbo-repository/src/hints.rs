@@ -1,16 +1,21 @@
-//! Tells nodes where the previous backup cut their segments, so that a segment that has grown keeps its chunks.
+//! Tells nodes about the previous backup: where it cut their segments, so that a segment that has grown keeps its chunks, and what they
+//! have noted there (`notes`).
 //!
-//! Hints only save space. So whatever cannot be read here means that there are none, and fails no backup.
+//! Both only save space and time. So whatever cannot be read here means that there are none, and fails no backup.
+
+mod notes;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use kbo_archive::format::chunk::has_batches;
-use kbo_core::ids::ClusterName;
+use kbo_core::ids::{BackupId, ClusterName};
 use kbo_core::inventory::Dataset;
 use kbo_core::manifest::{ArchiveRecord, Sha256};
+use kbo_core::ports::query::{Answer, Inquiry};
 use kbo_core::ports::stream::{HINTED_FILES, HINTS};
 
+pub(crate) use self::notes::Notes;
 use crate::backups::{self, Backup, StoredAs};
 use crate::dataset::load_tree;
 use crate::error::Error;
@@ -18,18 +23,25 @@ use crate::format::BlobKind;
 use crate::repository::Repository;
 use crate::tree::Node;
 
-/// A cluster's newest backup of data. It is read when the first node asks.
+/// A cluster's previous backup of data. It is read when the first node asks.
 pub(crate) struct Parent {
     repository: Arc<Repository>,
-    cluster: ClusterName,
-    partitions: OnceLock<Partitions>,
+    backup: Option<Backup>,
+    contents: OnceLock<Contents>,
 }
 
-/// The replicas of each partition, by the name of its directory. Their files stay in the repository until a node gets to them.
-type Partitions = HashMap<String, Vec<Replica>>;
+#[derive(Default)]
+struct Contents {
+    /// The replicas of each partition, by the name of its directory. Their files stay in the repository until a node gets to them.
+    partitions: HashMap<String, Vec<Replica>>,
+    /// The chunks of each archive's notes.
+    notes: HashMap<String, Vec<Sha256>>,
+}
 
 struct Replica {
     archive: Arc<str>,
+    /// The number of its log dir in the archive; empty if there is only one.
+    log_dir: String,
     tree: Sha256,
 }
 
@@ -37,49 +49,72 @@ struct Replica {
 type Segments = HashMap<String, Vec<u32>>;
 
 impl Parent {
-    pub(crate) fn new(repository: Arc<Repository>, cluster: ClusterName) -> Self {
+    /// Chooses the parent of backup `id` among `backups`, which are oldest first. One from the future is the last choice: it would stay
+    /// the newest until its time has come.
+    pub(crate) fn new(repository: Arc<Repository>, backups: &[Backup], cluster: &ClusterName, id: &BackupId) -> Self {
+        let fits =
+            |backup: &&Backup| backup.cluster == cluster.as_str() && backup.kind.datasets().contains(&Dataset::Data);
         Self {
             repository,
-            cluster,
-            partitions: OnceLock::new(),
+            backup: backups
+                .iter()
+                .filter(fits)
+                .max_by_key(|backup| backup.id < *id)
+                .cloned(),
+            contents: OnceLock::new(),
         }
+    }
+
+    fn contents(&self) -> &Contents {
+        self.contents.get_or_init(|| or_none(self.read()))
     }
 
     fn replicas(&self, partition: &str) -> &[Replica] {
-        let partitions = self.partitions.get_or_init(|| or_none(self.read()));
-        partitions.get(partition).map_or(&[], Vec::as_slice)
+        self.contents().partitions.get(partition).map_or(&[], Vec::as_slice)
     }
 
-    fn read(&self) -> Result<Partitions, Error> {
-        let mut partitions = Partitions::new();
-        let fits = |backup: &Backup| {
-            backup.cluster == self.cluster.as_str() && backup.kind.datasets().contains(&Dataset::Data)
+    fn read(&self) -> Result<Contents, Error> {
+        let mut contents = Contents::default();
+        let Some(backup) = &self.backup else {
+            return Ok(contents);
         };
-        let Some(backup) = backups::list(&self.repository)?.into_iter().rfind(fits) else {
-            return Ok(partitions);
-        };
-        let archives = backups::manifest(&self.repository, &backup)?.archives;
+        let is_trusted = !backup.record.suspect && backup.record.health.faults().is_empty();
+        let archives = backups::manifest(&self.repository, backup)?.archives;
         for record in archives.iter().filter(|record| record.dataset == Dataset::Data) {
             let archive: Arc<str> = record.name.as_str().into();
-            for node in or_none(self.in_log_dirs(&backup, record)) {
-                let Some(tree) = node.subtree else { continue };
-                let archive = Arc::clone(&archive);
-                partitions.entry(node.name).or_default().push(Replica { archive, tree });
+            for (log_dir, tree) in or_none(self.log_dirs(backup, record)) {
+                for (name, tree) in self.folders(tree) {
+                    let (archive, log_dir) = (Arc::clone(&archive), log_dir.clone());
+                    contents
+                        .partitions
+                        .entry(name)
+                        .or_default()
+                        .push(Replica { archive, log_dir, tree });
+                }
+            }
+            if is_trusted {
+                let notes = or_none(backups::notes(&self.repository, backup, record));
+                contents.notes.insert(record.name.clone(), notes);
             }
         }
-        Ok(partitions)
+        Ok(contents)
     }
 
-    /// What is directly in the log dirs of an archive.
-    fn in_log_dirs(&self, backup: &Backup, record: &ArchiveRecord) -> Result<Vec<Node>, Error> {
+    fn log_dirs(&self, backup: &Backup, record: &ArchiveRecord) -> Result<Vec<(String, Sha256)>, Error> {
         let StoredAs::Apart(parts) = backups::find(&self.repository, backup, record)? else {
             return Ok(vec![]);
         };
-        let inside = |node: &Node| node.subtree.map(|tree| self.entries(tree)).unwrap_or_default();
-        Ok(match parts.is_several {
-            true => inside(&parts.directory).iter().flat_map(inside).collect(),
-            false => inside(&parts.directory),
+        Ok(match parts.directory.subtree {
+            Some(tree) if parts.is_several => self.folders(tree),
+            Some(tree) => vec![(String::new(), tree)],
+            None => vec![],
         })
+    }
+
+    /// The directories in a directory, by their names.
+    fn folders(&self, tree: Sha256) -> Vec<(String, Sha256)> {
+        let nodes = self.entries(tree).into_iter();
+        nodes.filter_map(|node| Some((node.name, node.subtree?))).collect()
     }
 
     fn entries(&self, tree: Sha256) -> Vec<Node> {
@@ -110,21 +145,24 @@ impl Parent {
 
     /// Where the chunks of a file end, as far as the index knows them.
     fn ends(&self, file: &Node) -> Vec<u32> {
-        let index = self.repository.index();
         let next = |end: &mut u32, id: &Sha256| {
-            let length = index
-                .find(BlobKind::Data, *id)
-                .find_map(|(_, blob)| blob.uncompressed_length);
-            *end = end.checked_add(length?)?;
+            *end = end.checked_add(self.length(*id)?)?;
             Some(*end)
         };
         file.content.iter().flatten().take(HINTS).scan(0, next).collect()
+    }
+
+    fn length(&self, chunk: Sha256) -> Option<u32> {
+        let index = self.repository.index();
+        index
+            .find(BlobKind::Data, chunk)
+            .find_map(|(_, blob)| blob.uncompressed_length)
     }
 }
 
 fn or_none<T: Default>(read: Result<T, Error>) -> T {
     read.unwrap_or_else(|error| {
-        tracing::warn!("part of the previous backup cannot be read, so this one may take more space: {error}");
+        tracing::warn!("part of the previous backup cannot be read, so this one may take more space and time: {error}");
         T::default()
     })
 }
@@ -135,15 +173,34 @@ pub(crate) struct Hints {
     archive: String,
     /// The partition that was asked about last. A node asks in the order of its files.
     last: Mutex<(String, Segments)>,
+    notes: Arc<Notes>,
 }
 
 impl Hints {
-    pub(crate) fn new(parent: Arc<Parent>, archive: &str) -> Self {
+    pub(crate) fn new(parent: Arc<Parent>, archive: &str, notes: Arc<Notes>) -> Self {
         Self {
             parent,
             archive: archive.to_owned(),
             last: Mutex::default(),
+            notes,
         }
+    }
+
+    /// Answers an inquiry about notes. Blocks.
+    pub(crate) fn answer(&self, inquiry: Inquiry) -> Result<Answer, Error> {
+        match inquiry {
+            Inquiry::Previous(paths) => {
+                return Ok(Answer::Previous(self.notes.previous(
+                    &self.parent,
+                    &self.archive,
+                    &paths,
+                )));
+            }
+            Inquiry::Keep(notes) => self.notes.keep(&notes)?,
+            Inquiry::WithholdNotes => self.notes.withhold(),
+            _ => {}
+        }
+        Ok(Answer::Nothing)
     }
 
     /// Answers [`Query::Hints`](kbo_core::ports::stream::Query::Hints). Blocks.

@@ -119,6 +119,10 @@ impl Importing {
 }
 
 impl Receiver for Importing {
+    fn pin(&mut self) -> Option<&mut Option<Pin>> {
+        Some(&mut self.pin)
+    }
+
     fn begin(&mut self, manifest: &Manifest) -> Result<(), StoreError> {
         if manifest.format < FORMAT {
             return Err(StoreError::Unsupported {

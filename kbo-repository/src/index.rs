@@ -31,6 +31,8 @@ pub(crate) struct Index {
     blobs: Vec<Located>,
     /// The index files that have been read.
     pub(crate) files: HashSet<Sha256>,
+    /// Whether one of them is damaged.
+    pub(crate) is_damaged: bool,
 }
 
 impl Index {
@@ -58,6 +60,7 @@ impl Index {
         };
         self.blobs.extend(more.blobs.into_iter().filter_map(located));
         self.files.extend(more.files);
+        self.is_damaged |= more.is_damaged;
     }
 
     /// The number of a new pack; none for a known one. After a prune that was cut short, two files name the same pack.

@@ -16,6 +16,8 @@
 mod append_only;
 mod backend;
 mod backups;
+mod cache;
+mod catalog;
 mod check;
 mod clusters;
 mod copy;
@@ -23,6 +25,7 @@ mod crypto;
 mod dataset;
 mod downloads;
 mod error;
+mod fill;
 mod format;
 mod health;
 mod hints;

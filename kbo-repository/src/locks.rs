@@ -156,7 +156,7 @@ struct Written {
 impl Written {
     /// Whether it keeps others out. They remove a stale lock, or ignore it if they may not.
     fn counts(&self, repository: &Repository) -> Result<bool, Error> {
-        let is_there = repository.names(Kind::Lock)?.contains(&self.id);
+        let is_there = repository.entries(Kind::Lock)?.iter().any(|(id, _)| *id == self.id);
         Ok(is_there && Timestamp::now().duration_since(self.time) < STALE)
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 use kbo_core::manifest::Sha256;
 use serde::{Deserialize, Serialize};
 
-use crate::backend::Kind;
+use crate::backend::{Entry, Kind};
 use crate::backups::Backup;
 use crate::error::Error;
 use crate::index::Known;
@@ -15,7 +15,7 @@ use crate::repository::Repository;
 pub(crate) type Lost = HashMap<Sha256, Loss>;
 
 /// What is wrong with a pack.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Hash, Serialize, Deserialize)]
 pub(crate) struct Loss {
     pub(crate) why: String,
     /// The chunks and directories that it hits, where not all of them.
@@ -60,22 +60,23 @@ pub(crate) const ARCHIVED: &str = "it is in an archive class such as Glacier, an
 pub(crate) fn listed(repository: &Repository) -> Result<Lost, Error> {
     // A pack that joins the index during the listing may not be in it.
     let packs: Vec<Known> = repository.index().packs().to_vec();
+    let lost = among(repository, &packs, &repository.entries(Kind::Pack)?);
+    if !repository.backend().is_near() {
+        repository.remembered.keep_lost(&lost);
+    }
+    Ok(lost)
+}
+
+/// The same for a listing that the caller has.
+pub(crate) fn among(repository: &Repository, packs: &[Known], listed: &[(Sha256, Entry)]) -> Lost {
     let backend = repository.backend();
-    let listed = repository.list(Kind::Pack)?;
-    let sizes: HashMap<Sha256, u64> = listed
-        .iter()
-        .filter_map(|entry| Some((entry.name.parse().ok()?, entry.size)))
-        .collect();
+    let sizes: HashMap<Sha256, u64> = listed.iter().map(|(id, entry)| (*id, entry.size)).collect();
     let why = |pack: &Known| match sizes.get(&pack.id) {
         None => Some(Loss::whole("it is missing")),
         Some(size) if *size != pack.size => Some(Loss::whole(format!("it has {size} bytes of {}", pack.size))),
         Some(_) => backend.is_archived(&pack.id.to_string()).then(Loss::archived),
     };
-    let lost: Lost = packs.iter().filter_map(|pack| Some((pack.id, why(pack)?))).collect();
-    if !backend.is_near() {
-        repository.remembered.keep_lost(&lost);
-    }
-    Ok(lost)
+    packs.iter().filter_map(|pack| Some((pack.id, why(pack)?))).collect()
 }
 
 /// The packs of the index that the records of `backups` name as damaged.

@@ -37,11 +37,11 @@ pub(crate) trait Output {
     fn list(&mut self, length: u32) -> Result<(), Error>;
 }
 
-fn unwritten(source: io::Error) -> Error {
+pub(crate) fn unwritten(source: io::Error) -> Error {
     Error::io("write", "the archive")(source)
 }
 
-fn length_of(id: Sha256, content: &[u8]) -> Result<u32, Error> {
+pub(crate) fn length_of(id: Sha256, content: &[u8]) -> Result<u32, Error> {
     u32::try_from(content.len()).map_err(|error| Error::damaged(format!("chunk {id}"), error))
 }
 

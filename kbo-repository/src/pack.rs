@@ -1,8 +1,9 @@
 //! Packs: a sequence of sealed blobs, followed by a sealed header that lists them.
 
+use kbo_archive::disk::hash::Hasher;
 use kbo_core::manifest::Sha256;
 
-use crate::crypto::{Key, OVERHEAD, hash};
+use crate::crypto::{Key, OVERHEAD};
 use crate::error::Error;
 use crate::format::{Blob, BlobKind, Pack};
 
@@ -77,13 +78,26 @@ pub(crate) fn size(pack: &Pack) -> u64 {
 pub(crate) struct Packing {
     bytes: Vec<u8>,
     blobs: Vec<Blob>,
+    /// Has the first `hashed` of the bytes.
+    hasher: Hasher,
+    hashed: usize,
 }
 
 impl Packing {
     /// An empty one, in the memory of an earlier one.
     pub(crate) fn within(mut bytes: Vec<u8>) -> Self {
         bytes.clear();
-        Self { bytes, blobs: vec![] }
+        Self {
+            bytes,
+            ..Self::default()
+        }
+    }
+
+    /// Adds a piece to another hash, and advances the pack's own in the second lane, where it costs little.
+    pub(crate) fn hash_beside(&mut self, other: &mut Hasher, piece: &[u8]) {
+        let end = self.bytes.len().min(self.hashed + piece.len());
+        self.hasher.update_both(&self.bytes[self.hashed..end], other, piece);
+        self.hashed = end;
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -123,8 +137,9 @@ impl Packing {
         self.bytes.extend_from_slice(&list);
         let length = u32::try_from(list.len()).map_err(|_| Error::damaged("a pack", "it has too many chunks"))?;
         self.bytes.extend(length.to_le_bytes());
+        self.hasher.update(&self.bytes[self.hashed..]);
         let pack = Pack {
-            id: hash(&self.bytes),
+            id: Sha256(self.hasher.finish()),
             blobs: self.blobs,
         };
         Ok((pack, self.bytes))

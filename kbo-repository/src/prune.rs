@@ -13,6 +13,8 @@ use kbo_core::manifest::Sha256;
 
 use crate::append_only::refused;
 use crate::backend::{Entry, Kind};
+use crate::cache::PRUNED;
+use crate::catalog::Catalog;
 use crate::check::CheckedSnapshot;
 use crate::error::Error;
 use crate::format::{Blob, BlobKind, IndexFile, Pack};
@@ -24,6 +26,10 @@ use crate::walk::{Visited, walk};
 
 /// Packs that are not indexed are kept for this time, because rustic takes no locks and may be writing them.
 const YOUNG: Duration = Duration::from_secs(24 * 3600);
+
+/// A rotation that removes a smaller share of the backups prunes only after [`BETWEEN`].
+const KEPT_PER_REMOVED: usize = 50;
+const BETWEEN: Duration = Duration::from_secs(3600);
 
 /// Chunks and directories.
 type Blobs = HashSet<(BlobKind, Sha256)>;
@@ -41,15 +47,31 @@ pub(crate) fn prune(repository: &Arc<Repository>) -> Result<Pruned, Error> {
         ));
     }
     let lock = Guard::take(repository, true, None)?;
-    let pruned = pruned(repository, &lock);
+    let pruned = Catalog::across(repository, || pruned(repository, &lock));
     lock.release();
+    if pruned.is_ok() {
+        repository.cache.write(PRUNED, &[]);
+    }
     pruned
 }
 
-fn pruned(repository: &Repository, lock: &Guard) -> Result<Pruned, Error> {
+/// Whether the prune after a rotation can be left to a later one. It reads the directories of all backups, however few were `removed`.
+pub(crate) fn can_wait(repository: &Repository, removed: usize) -> bool {
+    let cache = &repository.cache;
+    repository.remembered.count() > removed.saturating_mul(KEPT_PER_REMOVED)
+        && cache
+            .age(PRUNED)
+            .map_or_else(|| cache.write(PRUNED, &[]), |age| age < BETWEEN)
+}
+
+/// Also returns whether nothing was lost.
+fn pruned(repository: &Repository, lock: &Guard) -> Result<(Pruned, bool), Error> {
     repair_index(repository)?;
     repository.refresh()?;
-    let (used, lost) = (used(repository)?, losses::listed(repository)?);
+    let (used, lost) = (
+        repository.with_copied_trees(|| used(repository))?,
+        losses::listed(repository)?,
+    );
     let needed = needed(repository, &used, &lost);
     let lacking = lacking(repository, &used, &lost);
     if !lacking.is_empty() {
@@ -81,7 +103,7 @@ fn pruned(repository: &Repository, lock: &Guard) -> Result<Pruned, Error> {
         }
     }
     repository.backend().tidy();
-    Ok(pruned)
+    Ok((pruned, lacking.is_empty() && lost.is_empty()))
 }
 
 /// The packs that have what is used. One that is lost counts only as long as no other has it, too: a later backup may have stored it again.
@@ -145,8 +167,8 @@ pub(crate) fn rewrite_index(
     stays: &dyn Fn(Sha256) -> bool,
 ) -> Result<HashSet<Sha256>, Error> {
     let (mut goes, mut changed) = (HashSet::new(), vec![]);
-    for name in repository.names(Kind::Index)? {
-        let file: IndexFile = repository.load(Kind::Index, name)?;
+    for (name, file) in repository.entries(Kind::Index)? {
+        let file = repository.index_file(name, &file)?;
         let (kept, gone): (Vec<Pack>, Vec<Pack>) = file.packs.into_iter().partition(|pack| stays(pack.id));
         if !gone.is_empty() {
             goes.extend(gone.iter().map(|pack| pack.id));

@@ -1,7 +1,7 @@
 //! Fewer requests for the small files of a bucket, and less time for them.
 //!
 //! One command lists the backups several times. It lists the snapshots in the bucket each time, and reads only those that it has not
-//! read as they are now. Nothing of this is kept on a disk: the next command believes only the bucket.
+//! read as they are now. With many backups the same holds for a folder, and the catalog passes the snapshots on to the next command.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,8 +9,9 @@ use std::time::{Duration, Instant, SystemTime};
 
 use kbo_core::manifest::{Manifest, Sha256};
 
-use crate::backend::{Entry, Kind};
+use crate::backend::Kind;
 use crate::backups::{self, Backup};
+use crate::cache::{Stamp, stamp};
 use crate::error::Error;
 use crate::format::Snapshot;
 use crate::losses::Lost;
@@ -21,14 +22,18 @@ const AT_ONCE: usize = 8;
 /// How long a listing of the packs is used.
 const RECENT: Duration = Duration::from_secs(300);
 
+/// Snapshots by their names, each with the stamp of its file.
+pub(crate) type Snapshots = HashMap<Sha256, (Stamp, Snapshot)>;
+
 /// What the last listing of a bucket has read.
 #[derive(Default)]
 pub(crate) struct Remembered(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// With the size and the time of its file.
-    snapshots: HashMap<Sha256, (Entry, Snapshot)>,
+    snapshots: Snapshots,
+    /// Whether they are shared with a catalog.
+    has_catalog: bool,
     /// By the name of the backup's first snapshot.
     manifests: HashMap<Sha256, Manifest>,
     /// The packs that the bucket lacked, and when.
@@ -48,6 +53,35 @@ impl Remembered {
     pub(crate) fn lost(&self) -> Option<Lost> {
         let (at, lost) = self.state().lost.clone()?;
         (at.elapsed() < RECENT).then_some(lost)
+    }
+
+    /// Adds the snapshots of a catalog, and remembers those of a folder too from now on.
+    pub(crate) fn take_over(&self, snapshots: Snapshots) {
+        let mut state = self.state();
+        state.snapshots.extend(snapshots);
+        state.has_catalog = true;
+    }
+
+    /// The number of snapshots that are remembered.
+    pub(crate) fn count(&self) -> usize {
+        self.state().snapshots.len()
+    }
+
+    pub(crate) fn snapshots(&self) -> Snapshots {
+        self.state().snapshots.clone()
+    }
+
+    /// Has everything read again, if some of it may come from a catalog.
+    pub(crate) fn forget_catalog(&self) {
+        if self.state().has_catalog {
+            self.forget();
+        }
+    }
+
+    /// The same for some snapshots. Returns whether there were any.
+    pub(crate) fn forget_of_catalog(&self, is_meant: impl Fn(&Snapshot) -> bool) -> bool {
+        let mut state = self.state();
+        state.has_catalog && state.snapshots.extract_if(|_, (_, one)| is_meant(one)).count() > 0
     }
 
     /// Has everything read again.
@@ -90,33 +124,47 @@ impl Repository {
 
     /// All snapshots with their ids, and for unreadable ones the reason.
     pub(crate) fn snapshots(&self) -> Result<Vec<Named>, Error> {
-        Ok(self.dated_snapshots()?.into_iter().map(|(named, _)| named).collect())
+        Ok(self
+            .dated_snapshots(&|_| true)?
+            .into_iter()
+            .map(|(named, _)| named)
+            .collect())
     }
 
-    /// The same, with the time of each file.
-    pub(crate) fn dated_snapshots(&self) -> Result<Vec<(Named, SystemTime)>, Error> {
-        let listed = self.list(Kind::Snapshot)?;
-        let named = |entry: Entry| Some((entry.name.parse::<Sha256>().ok()?, entry));
-        let listed: Vec<_> = listed.into_iter().filter_map(named).collect();
-        let read = self.each(&listed, |(id, entry)| {
-            let known = self.remembered.state().snapshots.get(id).cloned();
-            match known {
-                Some((as_read, snapshot)) if as_read == *entry => Ok(snapshot),
-                _ => self.load::<Snapshot>(Kind::Snapshot, *id),
+    /// Those that are wanted or unreadable, with the time of each file.
+    pub(crate) fn dated_snapshots(
+        &self,
+        is_wanted: &dyn Fn(&Snapshot) -> bool,
+    ) -> Result<Vec<(Named, SystemTime)>, Error> {
+        let listed = self.entries(Kind::Snapshot)?;
+        let (mut all, mut unknown) = (vec![], vec![]);
+        {
+            let mut state = self.remembered.state();
+            let mut known = std::mem::take(&mut state.snapshots);
+            for (id, entry) in listed {
+                let Some(one) = known.remove(&id).filter(|(as_read, _)| *as_read == stamp(&entry)) else {
+                    unknown.push((id, entry));
+                    continue;
+                };
+                all.extend(is_wanted(&one.1).then(|| ((id, Ok(one.1.clone())), entry.modified)));
+                state.snapshots.insert(id, one);
             }
-        })?;
-        if !self.backend().is_near() {
-            let whole = listed.iter().zip(&read);
-            let whole =
-                whole.filter_map(|((id, entry), read)| Some((*id, (entry.clone(), read.as_ref().ok()?.clone()))));
-            self.remembered.state().snapshots = whole.collect();
         }
-        let all = listed.into_iter().zip(read);
-        let all = all.map(|((id, entry), read)| ((id, read), entry.modified));
-        // One that is missing was removed after it had been listed.
-        Ok(all
-            .filter(|((_, read), _)| !read.as_ref().is_err_and(Error::is_missing))
-            .collect())
+        let read = self.each(&unknown, |(id, _)| self.load::<Snapshot>(Kind::Snapshot, *id))?;
+        let mut state = self.remembered.state();
+        for ((id, entry), read) in unknown.into_iter().zip(read) {
+            if let Ok(snapshot) = &read
+                && (state.has_catalog || !self.backend().is_near())
+            {
+                state.snapshots.insert(id, (stamp(&entry), snapshot.clone()));
+            }
+            // One that is missing was removed after it had been listed.
+            if read.as_ref().map_or_else(|error| !error.is_missing(), is_wanted) {
+                all.push(((id, read), entry.modified));
+            }
+        }
+        all.sort_by_cached_key(|((id, _), _)| *id);
+        Ok(all)
     }
 
     /// The manifests of backups, for a listing.

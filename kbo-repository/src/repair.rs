@@ -96,8 +96,8 @@ fn repaired(repository: &Arc<Repository>, lock: &Guard, damaged: &[Sha256]) -> R
 /// Rewrites damaged index files from the headers of the packs. Returns how many there were. Nobody else may be at work.
 pub(crate) fn repair_index(repository: &Repository) -> Result<usize, Error> {
     let (mut named, mut damaged) = (HashSet::new(), vec![]);
-    for name in repository.names(Kind::Index)? {
-        match repository.load::<IndexFile>(Kind::Index, name) {
+    for (name, file) in repository.entries(Kind::Index)? {
+        match repository.index_file(name, &file) {
             Ok(file) => named.extend(file.packs.into_iter().map(|pack| pack.id)),
             Err(error) if error.is_damage() => damaged.push(name),
             Err(error) => return Err(error),

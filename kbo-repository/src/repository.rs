@@ -12,6 +12,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::backend::{Backend, Entry, Kind};
+use crate::cache::Cache;
 use crate::crypto::{Key, OVERHEAD, hash};
 use crate::downloads::Downloads;
 use crate::error::Error;
@@ -24,13 +25,13 @@ use crate::remembered::Remembered;
 pub(crate) type Named = (Sha256, Result<Snapshot, Error>);
 
 /// Limit for a decompressed document or blob, in bytes. Chunks have at most 8 MiB, a directory with a million files some hundred.
-const LONGEST: usize = 512 << 20;
+pub(crate) const LONGEST: usize = 512 << 20;
 
 /// First byte of a compressed document.
 const COMPRESSED: u8 = 2;
 
 /// Number of attempts to list the index while a prune changes it.
-const LISTINGS: usize = 10;
+pub(crate) const LISTINGS: usize = 10;
 
 /// A repository, opened with a password.
 pub struct Repository {
@@ -45,6 +46,7 @@ pub struct Repository {
     definition: Option<String>,
     pub(crate) downloads: Downloads,
     pub(crate) remembered: Remembered,
+    pub(crate) cache: Cache,
     /// The packs from which this process could not get a blob.
     failed_packs: Mutex<HashSet<Sha256>>,
     /// Held while a verdict is recorded.
@@ -161,6 +163,7 @@ impl Repository {
             definition: None,
             downloads: Downloads::default(),
             remembered: Remembered::default(),
+            cache: Cache::default(),
             failed_packs: Mutex::default(),
             recording: Mutex::default(),
         }
@@ -259,22 +262,33 @@ impl Repository {
 
     /// Reads a document.
     pub(crate) fn load<T: DeserializeOwned>(&self, kind: Kind, id: Sha256) -> Result<T, Error> {
+        self.parse(kind, id, &self.get(kind, id)?)
+    }
+
+    pub(crate) fn get(&self, kind: Kind, id: Sha256) -> Result<Vec<u8>, Error> {
+        let read = self.backend.read(kind, &id.to_string());
+        read.map_err(Error::io("read", self.shown(kind, id)))
+    }
+
+    /// Compares the bytes of a document with its name, and opens them.
+    pub(crate) fn parse<T: DeserializeOwned>(&self, kind: Kind, id: Sha256, sealed: &[u8]) -> Result<T, Error> {
         let shown = self.shown(kind, id);
-        let sealed = self
-            .backend
-            .read(kind, &id.to_string())
-            .map_err(Error::io("read", &shown))?;
-        if hash(&sealed) != id {
+        if hash(sealed) != id {
             return Err(Error::damaged(shown, "its content does not match its name"));
         }
-        let plain = self.key.open(&sealed)?;
-        let plain = plain.ok_or_else(|| Error::damaged(&shown, "it was not written with this repository's key"))?;
+        self.unseal(&shown, sealed)
+    }
+
+    /// The reverse of [`Self::sealed`].
+    pub(crate) fn unseal<T: DeserializeOwned>(&self, shown: &str, sealed: &[u8]) -> Result<T, Error> {
+        let plain = self.key.open(sealed)?;
+        let plain = plain.ok_or_else(|| Error::damaged(shown, "it was not written with this repository's key"))?;
         let json = match plain.split_first() {
             Some((&COMPRESSED, frame)) => {
                 let mut json = vec![];
-                let decoder = zstd::Decoder::new(frame).map_err(Error::io("decompress", &shown))?;
+                let decoder = zstd::Decoder::new(frame).map_err(Error::io("decompress", shown))?;
                 let read = decoder.take(LONGEST as u64).read_to_end(&mut json);
-                read.map_err(|error| Error::damaged(&shown, error))?;
+                read.map_err(|error| Error::damaged(shown, error))?;
                 json
             }
             _ => plain,
@@ -302,11 +316,10 @@ impl Repository {
         listed.map_err(Error::io(doing, self.backend.root().display()))
     }
 
-    /// The ids of all documents of a kind.
-    pub(crate) fn names(&self, kind: Kind) -> Result<Vec<Sha256>, Error> {
-        let listed = self.backend.list(kind);
-        let listed = listed.map_err(Error::io("list the files of", self.backend.root().display()))?;
-        Ok(listed.iter().filter_map(|entry| entry.name.parse().ok()).collect())
+    /// All files of a kind with their ids.
+    pub(crate) fn entries(&self, kind: Kind) -> Result<Vec<(Sha256, Entry)>, Error> {
+        let named = |entry: Entry| Some((entry.name.parse().ok()?, entry));
+        Ok(self.list(kind)?.into_iter().filter_map(named).collect())
     }
 
     /// Reads new index files, or the whole index if files have disappeared.
@@ -316,7 +329,8 @@ impl Repository {
     pub(crate) fn refresh(&self) -> Result<(), Error> {
         let mut more = Index::default();
         for _ in 0..LISTINGS {
-            let names: HashSet<Sha256> = self.names(Kind::Index)?.into_iter().collect();
+            let listed = self.entries(Kind::Index)?;
+            let names: HashSet<Sha256> = listed.iter().map(|(name, _)| *name).collect();
             let known = self.index().files.clone();
             if names == known {
                 return Ok(());
@@ -325,7 +339,7 @@ impl Repository {
             if !more.files.is_subset(&names) {
                 more = Index::default();
             }
-            let new = names.iter().filter(|name| is_gone || !known.contains(*name));
+            let new = listed.iter().filter(|(name, _)| is_gone || !known.contains(name));
             if !self.read_index(new, &mut more, is_gone)? {
                 continue;
             }
@@ -353,15 +367,15 @@ impl Repository {
     /// Adds files of the index to `more`, unless it has them. Returns whether all of them were there.
     fn read_index<'a>(
         &self,
-        names: impl Iterator<Item = &'a Sha256>,
+        names: impl Iterator<Item = &'a (Sha256, Entry)>,
         more: &mut Index,
         is_gone: bool,
     ) -> Result<bool, Error> {
         let mut damaged = vec![];
-        let names: Vec<&Sha256> = names.filter(|name| !more.files.contains(name)).collect();
+        let names: Vec<_> = names.filter(|(name, _)| !more.files.contains(name)).collect();
         for names in names.chunks(self.width()) {
-            let files = self.each(names, |name| self.load::<IndexFile>(Kind::Index, **name))?;
-            for (name, file) in names.iter().copied().zip(files) {
+            let files = self.each(names, |(name, file)| self.index_file(*name, file))?;
+            for ((name, _), file) in names.iter().copied().zip(files) {
                 match file {
                     Ok(file) => more.add(*name, file.packs),
                     Err(error) if error.is_missing() => return Ok(false),
@@ -375,6 +389,7 @@ impl Repository {
             }
         }
         if !damaged.is_empty() {
+            more.is_damaged = true;
             let is_named = |pack| more.has_pack(pack) || !is_gone && self.index().has_pack(pack);
             let mut packs = self.unindexed(&is_named, false)?;
             for name in damaged {
@@ -382,19 +397,6 @@ impl Repository {
             }
         }
         Ok(true)
-    }
-
-    /// Repeats a read that a prune may have disturbed: if index files have disappeared meanwhile, packs may have too.
-    pub(crate) fn steadily<T>(&self, read: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
-        for _ in 1..LISTINGS {
-            let before = self.index().files.clone();
-            let done = read();
-            self.refresh()?;
-            if before.is_subset(&self.index().files) {
-                return done;
-            }
-        }
-        read()
     }
 
     pub(crate) fn index(&self) -> RwLockReadGuard<'_, Index> {
@@ -430,6 +432,7 @@ impl Repository {
         }
         let mut failed = self.failed_packs.lock().unwrap_or_else(PoisonError::into_inner);
         failed.extend(places.iter().map(|(pack, _)| pack.id));
+        self.cache.distrust();
         Err(failure)
     }
 
@@ -448,6 +451,9 @@ impl Repository {
                 shown,
                 format!("chunk {} cannot have {length} bytes", blob.id),
             ));
+        }
+        if let Some(Ok(content)) = self.cache.blob(pack, blob).map(|sealed| self.unpacked(blob, &sealed)) {
+            return Ok(content);
         }
         let read = self
             .backend

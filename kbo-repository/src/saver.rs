@@ -5,7 +5,7 @@ use std::collections::hash_map::Entry;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kbo_archive::Error as ArchiveError;
-use kbo_archive::format::chunked::{Chunk, check, is_common};
+use kbo_archive::format::chunked::{Chunk, check_with, is_common};
 use kbo_core::manifest::Sha256;
 
 use crate::crypto::hash;
@@ -122,7 +122,10 @@ impl Saver {
         if !is_common(frame) {
             return refused("is compressed in a way that not every program can read");
         }
-        check(chunk, frame)?;
+        check_with(chunk, frame, |hasher, piece| match self.data.try_lock() {
+            Ok(mut packing) => packing.hash_beside(hasher, piece),
+            Err(_) => hasher.update(piece),
+        })?;
         match self.takes(BlobKind::Data, chunk.id) {
             true => self
                 .pack(BlobKind::Data, chunk.id, chunk.length as usize, frame)
@@ -195,6 +198,12 @@ impl Saver {
 
     /// Indexes the packs that are durable. Without that nobody uses them, and a prune leaves them for a day.
     pub(crate) fn index_written(&self) -> Result<(), Error> {
+        // A bucket that does not answer may be why the backup ends. A pack that has failed is no reason to lose the others.
+        if self.repository.backend().is_near()
+            && let Ok(Some(pack)) = self.uploads.next(&self.repository)
+        {
+            self.note(pack)?;
+        }
         let packs = std::mem::take(&mut self.state().written);
         if packs.is_empty() { Ok(()) } else { self.index(packs) }
     }

@@ -1,6 +1,7 @@
 //! One cluster's backups in a repository, behind the port of a backup store.
 
 mod opened;
+mod selection;
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -15,6 +16,7 @@ use kbo_core::config::repository::{LOCK_WAIT, Password, Repository as Settings};
 use kbo_core::health::Verdict;
 use kbo_core::ids::{BackupId, ClusterName};
 use kbo_core::manifest::{ArchiveRecord, BackupKind, FileRecord, Manifest};
+use kbo_core::ports::data::reuse::Selection;
 use kbo_core::ports::store::{BackupStore, BackupWriter, Listed, Pin, Space, StoreError};
 use kbo_core::ports::stream::ByteSource;
 use kbo_core::ports::whole::{Depth, VerifyProgress, VerifyReport};
@@ -24,12 +26,14 @@ use kbo_core::secret::Secret;
 use crate::append_only::{AppendOnly, refused};
 use crate::backend::{self, Backend, Kind};
 use crate::backups::{self, Backup, StoredAs};
+use crate::cache::Cache;
+use crate::catalog::overview;
 use crate::dataset::{assemble, assemble_in_chunks};
 use crate::error::{Error, blocking};
-use crate::listing::listing;
+use crate::listing::{listing, steadily};
 use crate::locks::{self, Guard};
 use crate::password::password_for;
-use crate::prune::prune;
+use crate::prune::{can_wait, prune};
 use crate::repository::Repository;
 use crate::stream::Outgoing;
 use crate::writer::Writer;
@@ -39,6 +43,7 @@ use crate::writer::Writer;
 pub struct Store {
     shared: Arc<Shared>,
     wait: Duration,
+    cache: Option<PathBuf>,
 }
 
 struct Shared {
@@ -65,7 +70,7 @@ impl Store {
             true => store.append_only(),
             false => store,
         };
-        store.waits(settings.lock_wait)
+        store.waits(settings.lock_wait).caches(settings.cache.clone())
     }
 
     /// A repository on any backend.
@@ -83,6 +88,7 @@ impl Store {
                 opened: Mutex::default(),
             }),
             wait: LOCK_WAIT,
+            cache: None,
         }
     }
 
@@ -99,6 +105,12 @@ impl Store {
         Self { wait: limit, ..self }
     }
 
+    /// Keeps an encrypted cache in `folder` once there are many backups, if the current user owns the parent of that folder.
+    #[must_use]
+    pub fn caches(self, folder: Option<PathBuf>) -> Self {
+        Self { cache: folder, ..self }
+    }
+
     /// The backups of another cluster in the same repository.
     pub(crate) fn of_cluster(&self, cluster: ClusterName) -> Self {
         self.sibling(Arc::clone(&self.shared.backend), cluster)
@@ -109,7 +121,9 @@ impl Store {
         let shared = &self.shared;
         // It defines only its own cluster.
         let definition = shared.definition.clone().filter(|_| cluster == shared.cluster);
-        Self::of(backend, shared.password.clone(), cluster, definition).waits(self.wait)
+        Self::of(backend, shared.password.clone(), cluster, definition)
+            .waits(self.wait)
+            .caches(self.cache.clone())
     }
 
     pub(crate) fn wait(&self) -> Duration {
@@ -123,7 +137,7 @@ impl Store {
     /// Begins a backup that is pinned from its first moment on, if there is a `pin`.
     pub(crate) async fn writer(&self, id: &BackupId, kind: BackupKind, pin: Option<Pin>) -> Result<Writer, StoreError> {
         let (id, wait) = (id.clone(), self.wait);
-        self.with(move |repository, cluster| Writer::begin(repository, cluster, &id, kind, pin, wait))
+        self.without_index(move |repository, cluster| Writer::begin(repository, cluster, &id, kind, pin, wait))
             .await
     }
 
@@ -132,6 +146,10 @@ impl Store {
     /// # Errors
     /// Fails if it cannot be opened or read.
     pub fn opened(&self) -> Result<Arc<Repository>, Error> {
+        self.unlocked(true)
+    }
+
+    fn unlocked(&self, needs_index: bool) -> Result<Arc<Repository>, Error> {
         let shared = &self.shared;
         let mut opened = shared.opened.lock().unwrap_or_else(PoisonError::into_inner);
         let repository = match opened.clone() {
@@ -141,13 +159,18 @@ impl Store {
                     PasswordOf::Settings(from) => password_for(&*shared.backend, from)?,
                     PasswordOf::Given(password) => password.clone(),
                 };
-                let repository = Repository::open(Arc::clone(&shared.backend), &password)?;
+                let mut repository = Repository::open(Arc::clone(&shared.backend), &password)?;
+                if let Some(folder) = &self.cache {
+                    repository.cache = Cache::within(folder, &repository);
+                }
                 let repository = Arc::new(repository.carrying(shared.definition.clone()));
                 *opened = Some(Arc::clone(&repository));
                 repository
             }
         };
-        repository.refresh()?;
+        if needs_index {
+            repository.refresh()?;
+        }
         Ok(repository)
     }
 
@@ -159,6 +182,18 @@ impl Store {
         let store = self.clone();
         let work = move || work(&store.opened()?, store.cluster());
         blocking("finish an operation on", work).await
+    }
+
+    /// The same for one that needs no index, or reads it itself.
+    async fn without_index<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Arc<Repository>, &ClusterName) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let store = self.clone();
+        blocking("finish an operation on", move || {
+            work(&store.unlocked(false)?, store.cluster())
+        })
+        .await
     }
 
     /// An archive of a backup, opened by `open`.
@@ -190,7 +225,7 @@ impl Drop for Ends {
 
 /// Finds a backup of this cluster.
 pub(crate) fn find(repository: &Repository, cluster: &ClusterName, id: &BackupId) -> Result<Backup, StoreError> {
-    let (backups, unreadable) = backups::survey(repository)?;
+    let (backups, unreadable) = backups::survey_for(repository, id)?;
     let ours = |backup: &Backup| backup.id == *id && backup.cluster == cluster.as_str();
     let absent = || match unreadable.into_iter().find(|snapshot| snapshot.id == *id) {
         Some(snapshot) => Error::damaged(format!("backup {id}"), snapshot.why).into(),
@@ -337,7 +372,12 @@ impl BackupStore for Store {
     }
 
     async fn list(&self) -> Result<Vec<Listed>, StoreError> {
-        self.with(|repository, _| Ok(repository.steadily(|| listing(repository))?))
+        self.without_index(|repository, _| Ok(steadily(repository, listing)?))
+            .await
+    }
+
+    async fn overview(&self) -> Result<Vec<Listed>, StoreError> {
+        self.without_index(|repository, _| Ok(steadily(repository, overview)?))
             .await
     }
 
@@ -356,6 +396,15 @@ impl BackupStore for Store {
 
     async fn open_for_node(&self, id: &BackupId, archive: &str) -> Result<Box<dyn ByteSource>, StoreError> {
         self.source(id, archive, outgoing_for_node).await
+    }
+
+    async fn open_selection(
+        &self,
+        id: &BackupId,
+        archive: &str,
+        selection: Selection,
+    ) -> Result<Option<Box<dyn ByteSource>>, StoreError> {
+        self.selection(id, archive, selection).await
     }
 
     async fn verify(&self, id: &BackupId, depth: Depth, progress: &VerifyProgress) -> Result<VerifyReport, StoreError> {
@@ -392,7 +441,7 @@ impl BackupStore for Store {
                 let backup = find(repository, cluster, &id)?;
                 let is_new = !backup.is_pinned();
                 // A prune that finds nothing is not an error.
-                if is_new || pin.reason.is_some() {
+                if is_new || pin.reason.is_some() || pin.name.is_some() {
                     retag(repository, &backup, Some(&pin))?;
                 }
                 Ok(is_new)
@@ -422,7 +471,7 @@ impl BackupStore for Store {
 
     async fn remove(&self, id: &BackupId) -> Result<(), StoreError> {
         let id = id.clone();
-        self.with(move |repository, cluster| {
+        self.without_index(move |repository, cluster| {
             let backup = find(repository, cluster, &id)?;
             if backup.is_pinned() {
                 return Err(StoreError::Format {
@@ -442,7 +491,7 @@ impl BackupStore for Store {
     }
 
     async fn sweep(&self) -> Result<Vec<BackupId>, StoreError> {
-        self.with(|repository, cluster| {
+        self.without_index(|repository, cluster| {
             let (_, dead) = locks::living(repository)?;
             let ours = dead
                 .into_iter()
@@ -507,6 +556,16 @@ impl Served for Store {
 
     fn requests(&self) -> Option<Requests> {
         self.shared.backend.requests()
+    }
+
+    async fn tidy(&self, removed: usize) -> Result<Option<Pruned>, StoreError> {
+        if self
+            .without_index(move |repository, _| Ok(can_wait(repository, removed)))
+            .await?
+        {
+            return Ok(None);
+        }
+        self.prune().await.map(Some)
     }
 
     async fn prune(&self) -> Result<Pruned, StoreError> {

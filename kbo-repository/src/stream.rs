@@ -1,6 +1,6 @@
-//! Streams archives into and out of the repository. The interface is async; a thread for each archive does the work.
+//! Streams archives into the repository. The interface is async; a thread for each archive does the work.
 
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -8,9 +8,11 @@ use bytes::Bytes;
 use kbo_archive::Error as ArchiveError;
 use kbo_archive::format::chunked::{MAGIC, Record, Records};
 use kbo_archive::format::repack::{HEAD, Parts, take_apart};
+pub(crate) use kbo_archive::store::Outgoing;
 use kbo_core::manifest::{Hashed, Sha256};
+use kbo_core::ports::query::{Answer, Inquiry};
 use kbo_core::ports::store::{ArchiveWriter, StoreError, Stored};
-use kbo_core::ports::stream::{ByteSink, ByteSource, CutKey, Query, Response, StreamError};
+use kbo_core::ports::stream::{ByteSink, CutKey, Query, Response, StreamError};
 use sha2::Digest;
 use tokio::sync::{mpsc, oneshot};
 
@@ -19,7 +21,7 @@ use crate::error::Error;
 use crate::hints::Hints;
 use crate::saver::Saver;
 
-/// Size of the pieces passed to and from the thread, in bytes.
+/// Size of the pieces of an archive that is stored whole, in bytes.
 const PIECE: usize = 1 << 20;
 /// Number of pieces in transit.
 const DEPTH: usize = 4;
@@ -144,6 +146,20 @@ impl ByteSink for Incoming {
         Some(self.saver.repository.cut_key())
     }
 
+    async fn inquire(&mut self, inquiry: Inquiry) -> Result<Answer, StreamError> {
+        if let Inquiry::Chunks(query) = inquiry {
+            return self.ask(query).await.map(Answer::Chunks);
+        }
+        let hints = Arc::clone(&self.hints);
+        let answer = tokio::task::spawn_blocking(move || hints.answer(inquiry).map_err(io::Error::from)).await;
+        answer
+            .unwrap_or_else(|join| Err(io::Error::other(join)))
+            .map_err(|source| StreamError::Io {
+                context: format!("cannot write {}", self.name),
+                source,
+            })
+    }
+
     async fn ask(&mut self, query: Query) -> Result<Response, StreamError> {
         Ok(match query {
             Query::Offer(chunks) => Response::Wanted(self.saver.offered(&self.name, &chunks)),
@@ -264,117 +280,5 @@ fn take_chunks(saver: &Saver, name: &Arc<str>, source: &mut Arriving) -> Result<
                 return Ok((Stored { size, sha256 }, Kept::Apart(saved)));
             }
         }
-    }
-}
-
-/// An archive being read. A thread reassembles it, a few pieces ahead of the reader.
-pub(crate) struct Outgoing {
-    /// An empty one marks the end. Readers rely on the thread's checks, so it must have got that far.
-    pieces: mpsc::Receiver<Result<Bytes, StreamError>>,
-    current: Bytes,
-    is_over: bool,
-}
-
-impl Outgoing {
-    /// `write` writes the complete archive.
-    pub(crate) fn start(write: impl FnOnce(&mut dyn Write) -> Result<(), Error> + Send + 'static) -> io::Result<Self> {
-        let (pieces, arriving) = mpsc::channel(DEPTH);
-        let thread = std::thread::Builder::new().name("kbo-repository-read".to_owned());
-        thread.spawn(move || {
-            let mut out = Pieces {
-                pieces,
-                full: Vec::with_capacity(PIECE),
-            };
-            let written = write(&mut out).map_err(io::Error::from).and_then(|()| out.flush());
-            // The receiver may be gone.
-            let _ = out.pieces.blocking_send(written.map(|()| Bytes::new()).map_err(unread));
-        })?;
-        Ok(Self {
-            pieces: arriving,
-            current: Bytes::new(),
-            is_over: false,
-        })
-    }
-
-    /// The next piece, of what the thread has sent.
-    fn piece(&mut self, sent: Option<Result<Bytes, StreamError>>) -> Result<Option<Bytes>, StreamError> {
-        match sent.transpose()? {
-            Some(piece) => {
-                self.is_over = piece.is_empty();
-                Ok(Some(piece).filter(|_| !self.is_over))
-            }
-            None if self.is_over => Ok(None),
-            None => Err(unread(io::Error::other("the archive has ended early"))),
-        }
-    }
-}
-
-fn unread(source: io::Error) -> StreamError {
-    let context = "cannot read from the repository".to_owned();
-    StreamError::Io { context, source }
-}
-
-struct Pieces {
-    pieces: mpsc::Sender<Result<Bytes, StreamError>>,
-    full: Vec<u8>,
-}
-
-impl Write for Pieces {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let taken = bytes.len().min(PIECE - self.full.len());
-        self.full.extend_from_slice(&bytes[..taken]);
-        if self.full.len() == PIECE {
-            self.flush()?;
-        }
-        Ok(taken)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        if self.full.is_empty() {
-            return Ok(());
-        }
-        let full = std::mem::replace(&mut self.full, Vec::with_capacity(PIECE));
-        let sent = self.pieces.blocking_send(Ok(full.into()));
-        sent.map_err(|_| io::ErrorKind::BrokenPipe.into())
-    }
-}
-
-#[async_trait]
-impl ByteSource for Outgoing {
-    async fn next(&mut self) -> Result<Option<Bytes>, StreamError> {
-        let sent = self.pieces.recv().await;
-        self.piece(sent)
-    }
-}
-
-/// For readers that may block.
-impl Read for Outgoing {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.current.is_empty() {
-            let sent = self.pieces.blocking_recv();
-            match self.piece(sent) {
-                Ok(Some(piece)) => self.current = piece,
-                Ok(None) => return Ok(0),
-                Err(StreamError::Io { source, .. }) => return Err(source),
-                Err(error) => return Err(io::Error::other(error)),
-            }
-        }
-        let piece = self.current.split_to(self.current.len().min(buffer.len()));
-        buffer[..piece.len()].copy_from_slice(&piece);
-        Ok(piece.len())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_archive_whose_thread_dies_does_not_end_as_if_it_were_whole() {
-        let mut whole = Outgoing::start(|out| out.write_all(b"all").map_err(Error::io("write", "it"))).unwrap();
-        assert_eq!(whole.read_to_end(&mut vec![]).unwrap(), 3);
-        assert_eq!(whole.read(&mut [0]).unwrap(), 0);
-        let mut dead = Outgoing::start(|_| std::panic::resume_unwind(Box::new(()))).unwrap();
-        assert!(dead.read(&mut [0]).unwrap_err().to_string().contains("ended early"));
     }
 }

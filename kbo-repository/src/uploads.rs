@@ -15,17 +15,20 @@ use crate::repository::Repository;
 /// Packs that are uploaded at the same time. Each is in memory until the server has it.
 const AT_ONCE: usize = 4;
 
+/// A pack that has arrived, and its memory if the backend has not taken it.
+type Durable = (Pack, Vec<u8>);
+
 /// The packs that one backup or copy writes.
 #[derive(Default)]
 pub(crate) struct Uploads {
     state: Mutex<State>,
-    /// Held while a pack is written to a disk. Keeps the memory of that pack for the next but one.
-    writing: Mutex<Vec<u8>>,
 }
 
 #[derive(Default)]
 struct State {
-    running: VecDeque<JoinHandle<Result<Pack, Error>>>,
+    running: VecDeque<JoinHandle<Result<Durable, Error>>>,
+    /// The memory of the pack that was last written to a disk. Fresh pages would cost more than the encryption.
+    spare: Vec<u8>,
     /// Why a pack did not arrive. It has chunks of any archive, so everybody who comes later is told, too.
     failure: Option<(io::ErrorKind, String)>,
 }
@@ -36,22 +39,17 @@ impl Uploads {
     }
 
     /// Begins to write a pack, once there is room for it. Until then it stays where it was filled, so that nobody begins another one.
-    /// Returns a pack that is durable by now: on a disk this one.
+    /// Returns a pack that is durable by now.
     pub(crate) fn add(
         &self,
         repository: &Arc<Repository>,
-        filled: MutexGuard<'_, Packing>,
+        mut filled: MutexGuard<'_, Packing>,
     ) -> Result<Option<Pack>, Error> {
-        let taken = |mut filled: MutexGuard<'_, Packing>, room| std::mem::replace(&mut *filled, Packing::within(room));
-        if repository.backend().is_near() {
-            let mut bytes = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
-            let pack;
-            (pack, *bytes) = taken(filled, std::mem::take(&mut *bytes)).finish(repository.key())?;
-            return repository.put(Kind::Pack, pack.id, &bytes).map(|()| Some(pack));
-        }
+        let at_once = if repository.backend().is_near() { 1 } else { AT_ONCE };
         let mut state = self.state();
-        let arrived = state.wait(repository, AT_ONCE - 1)?;
-        let packing = taken(filled, vec![]);
+        let arrived = state.wait(repository, at_once - 1)?;
+        let packing = std::mem::replace(&mut *filled, Packing::within(std::mem::take(&mut state.spare)));
+        drop(filled);
         let of_thread = Arc::clone(repository);
         let thread = std::thread::Builder::new().name("kbo-repository-upload".to_owned());
         match thread.spawn(move || upload(&of_thread, packing)) {
@@ -70,7 +68,7 @@ impl Uploads {
 impl State {
     /// Waits for the oldest upload if more than `most` are running.
     fn wait(&mut self, repository: &Repository, most: usize) -> Result<Option<Pack>, Error> {
-        let failed = |why| Error::io("upload a pack to", repository.backend().root().display())(why);
+        let failed = |why| Error::io("write a pack to", repository.backend().root().display())(why);
         if let Some((kind, why)) = &self.failure {
             return Err(failed(io::Error::new(*kind, why.clone())));
         }
@@ -80,7 +78,9 @@ impl State {
         };
         let ended = oldest.join();
         let ended = ended.unwrap_or_else(|_| Err(failed(io::Error::other("its thread has died"))));
-        ended.map(Some).map_err(|error| self.fails(error))
+        let (pack, memory) = ended.map_err(|error| self.fails(error))?;
+        self.spare = memory;
+        Ok(Some(pack))
     }
 
     fn fails(&mut self, error: Error) -> Error {
@@ -92,9 +92,12 @@ impl State {
     }
 }
 
-fn upload(repository: &Repository, packing: Packing) -> Result<Pack, Error> {
+fn upload(repository: &Repository, packing: Packing) -> Result<Durable, Error> {
     let (pack, bytes) = packing.finish(repository.key())?;
+    if repository.backend().is_near() {
+        return repository.put(Kind::Pack, pack.id, &bytes).map(|()| (pack, bytes));
+    }
     let written = repository.backend().write_pack(&pack.id.to_string(), bytes);
     written.map_err(Error::io("write", repository.shown(Kind::Pack, pack.id)))?;
-    Ok(pack)
+    Ok((pack, vec![]))
 }

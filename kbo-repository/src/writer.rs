@@ -14,7 +14,7 @@ use crate::backups::{self, compose};
 use crate::check;
 use crate::error::blocking;
 use crate::format::Snapshot;
-use crate::hints::{Hints, Parent};
+use crate::hints::{Hints, Notes, Parent};
 use crate::locks::{self, Claim, Guard};
 use crate::losses::{self, Lost};
 use crate::repository::Repository;
@@ -67,7 +67,7 @@ impl Writer {
             cluster: cluster.to_string(),
             backup: id.to_string(),
         };
-        let prepared = || -> Result<Lost, StoreError> {
+        let prepared = || -> Result<(Lost, Parent), StoreError> {
             // The lock prevents prunes from here on, so everything in the index stays.
             repository.refresh()?;
             let (living, _) = locks::living(repository)?;
@@ -83,11 +83,12 @@ impl Writer {
             {
                 return Err(StoreError::Taken(id.to_string()));
             }
-            Ok(losses::current(repository, &there)?)
+            let parent = Parent::new(Arc::clone(repository), &there, cluster, id);
+            Ok((losses::current(repository, &there)?, parent))
         };
         let lock = Guard::shared(repository, Some(&claim), wait)?;
-        let lost = match prepared() {
-            Ok(lost) => lost,
+        let (lost, parent) = match prepared() {
+            Ok(prepared) => prepared,
             Err(error) => {
                 lock.release();
                 return Err(error);
@@ -96,7 +97,7 @@ impl Writer {
         Ok(Self {
             shared: Arc::new(Shared {
                 saver: Arc::new(Saver::new(Arc::clone(repository), lost)),
-                parent: Arc::new(Parent::new(Arc::clone(repository), cluster.clone())),
+                parent: Arc::new(parent),
                 cluster: cluster.clone(),
                 id: id.clone(),
                 kind,
@@ -238,11 +239,15 @@ impl BackupWriter for Writer {
             return Err(shared.refused(format!("archive `{archive}` is written twice")));
         }
         let (backup, name) = (Arc::clone(shared), archive.to_owned());
-        let finished = move |arrived| drop(backup.state().archives.insert(name, Some(arrived)));
-        let (saver, hints) = (
-            Arc::clone(&shared.saver),
-            Hints::new(Arc::clone(&shared.parent), archive),
-        );
+        let saver = Arc::clone(&shared.saver);
+        let notes = Arc::new(Notes::new(Arc::clone(&saver)));
+        let hints = Hints::new(Arc::clone(&shared.parent), archive, Arc::clone(&notes));
+        let finished = move |(stored, mut kept)| {
+            if let Kept::Apart(saved) = &mut kept {
+                saved.notes = notes.finish();
+            }
+            backup.state().archives.insert(name, Some((stored, kept)));
+        };
         Ok(Box::new(Incoming::start(archive, saver, hints, finished)?))
     }
 

@@ -210,6 +210,7 @@ impl NodeData for FakeHost {
             sha256: sha256(&packed.bytes),
             hashed: kbo_core::manifest::Hashed::Bytes,
             raw_size: packed.raw_size,
+            read_size: packed.raw_size,
             dirs: packed.dirs,
             dir_sizes: packed.dir_sizes,
             entries: packed.entries,

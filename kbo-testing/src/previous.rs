@@ -79,6 +79,7 @@ pub(super) fn kept_dirs(node: &NodeState) -> Vec<KeptDir> {
         for (dataset, images) in &previous.images {
             for (dir, image) in node.paths[dataset].iter().zip(images) {
                 kept.push(KeptDir {
+                    damage: None,
                     run: run.clone(),
                     dataset: *dataset,
                     dir: dir.clone(),

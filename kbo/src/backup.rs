@@ -2,13 +2,15 @@
 
 use jiff::{SignedDuration, Timestamp};
 use kbo_archive::store::{PassedOver, SelectError, Selector, Wanted, mentions, select};
-use kbo_core::ids::BackupId;
+use kbo_core::belonging::Identity;
+use kbo_core::ids::{BackupId, BackupName};
 use kbo_core::inventory::Dataset;
 use kbo_core::manifest::{BackupKind, Manifest};
 use kbo_core::plan::Previous;
 use kbo_core::ports::store::{Listed, Pin};
 use kbo_core::report::Outcome;
-use kbo_core::text::ago;
+use kbo_core::text::{ago, some_of};
+use kbo_core::topics::Until;
 
 use crate::cluster::Cluster;
 use crate::error::Error;
@@ -20,6 +22,8 @@ use crate::user;
 pub struct Backup {
     /// Unique among the backups of the cluster.
     pub id: BackupId,
+    /// The name under which it is pinned.
+    pub name: Option<BackupName>,
     /// Whether it holds configuration, data or both.
     pub kind: BackupKind,
     /// One line with its kind, age, number of nodes and defects.
@@ -41,7 +45,7 @@ impl Backup {
 }
 
 impl Cluster {
-    /// Finds a backup by `latest`, `latest~1` (the good backup before it), its id, or the beginning of its id.
+    /// Finds a backup by `latest`, `latest~1` (the good backup before it), its name, its id, or the beginning of its id.
     /// `wanted` says what it must hold. `latest` skips backups that lack it, and damaged ones.
     ///
     /// ```no_run
@@ -54,43 +58,128 @@ impl Cluster {
     /// # Errors
     /// Fails if no backup or more than one matches, or if the store cannot be read.
     pub async fn find(&self, text: &str, wanted: Wanted<'_>) -> Result<Backup, Error> {
-        let unfound = |error: SelectError| {
-            let outcome = match error.is_of_damage() {
-                true => Outcome::Damaged,
-                false => Outcome::Usage,
-            };
-            let hint = match (&error, wanted) {
-                (SelectError::None { .. } | SelectError::NoneGood { .. }, Wanted::Whole) => {
-                    "`kbo list` shows all backups; --only config accepts a backup of configuration alone"
-                }
-                _ => "`kbo list` shows all backups",
-            };
-            Error::new(outcome, error.to_string()).hint(hint)
-        };
-        let selector: Selector = text.parse().map_err(unfound)?;
-        let listed = self.backups().await?;
-        let identity = self.identity(&listed).await?;
-        let selected = select(&listed, &selector, &identity, wanted);
-        if let (Err(SelectError::Unknown(id)), Some(why)) = (&selected, unidentified(&listed)) {
-            let text = format!("there is no backup {id} that can be read: {why}");
-            return Err(Error::new(Outcome::Damaged, text));
+        if let Ok(name) = text.parse() {
+            return self.find_named(&name, wanted).await;
         }
-        let selected = selected.map_err(unfound)?;
-        let (backup, manifest) = (selected.backup, selected.manifest);
-        let damage = backup.damage().map(|why| format!(", DAMAGED: {why}"));
-        Ok(Backup {
-            id: backup.id.clone(),
-            kind: backup.kind,
-            about: about(manifest) + &damage.unwrap_or_default(),
-            stored_bytes: manifest.stored_bytes(),
-            passed_over: selected.passed_over,
-        })
+        let selector = text.parse().map_err(|error| unfound(&error, wanted))?;
+        let listed = self.overview().await?;
+        chosen(&listed, &selector, &self.identity(&listed).await?, wanted)
+    }
+
+    async fn find_named(&self, name: &BackupName, wanted: Wanted<'_>) -> Result<Backup, Error> {
+        let listed = self.overview().await?;
+        let bearer = self.bearer(&listed, name);
+        // A snapshot that was written after the bearer's pin may have taken the name over.
+        let pinned = bearer.and_then(|bearer| Some(bearer.pin.as_ref()?.since.as_second()));
+        let later = listed
+            .iter()
+            .filter(|backup| Some(backup.id.time().as_second()) >= pinned);
+        if let Some(why) = unidentified(later) {
+            let text = format!("a backup that cannot be read may have the name {name}: {why}");
+            return Err(Error::new(Outcome::Damaged, text).hint("choose a backup by its id; `kbo list` shows all"));
+        }
+        if let Some(bearer) = bearer {
+            let (selector, identity) = (Selector::Id(bearer.id.to_string()), self.identity(&listed).await?);
+            return chosen(&listed, &selector, &identity, wanted);
+        }
+        let names: Vec<String> = self
+            .own(&listed)
+            .filter_map(Listed::name)
+            .map(ToString::to_string)
+            .collect();
+        let hint = match names.is_empty() {
+            true => format!("`kbo backup --name {name}` makes one; `kbo list` shows all backups"),
+            false => format!("the names are {}; `kbo list` shows all backups", some_of(&names)),
+        };
+        Err(Error::usage(format!("cluster {} has no backup named {name}", self.name())).hint(hint))
+    }
+
+    /// Finds the newest good backup that began at or before a time.
+    ///
+    /// ```no_run
+    /// # async fn example(cluster: kbo::Cluster) -> Result<(), Box<dyn std::error::Error>> {
+    /// let backup = cluster.find_at("2026-11-22T12:00:00Z".parse()?, kbo::Wanted::Whole).await?;
+    /// # drop(backup); Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// Fails if there is none, or if the store cannot be read.
+    pub async fn find_at(&self, time: Timestamp, wanted: Wanted<'_>) -> Result<Backup, Error> {
+        let mut listed = self.overview().await?;
+        let identity = self.identity(&listed).await?;
+        if let Some(oldest) = self
+            .own(&listed)
+            .next()
+            .map(|backup| backup.id.time())
+            .filter(|oldest| *oldest > time)
+        {
+            let text = format!(
+                "cluster {} has no backup at or before {time}: its oldest is from {oldest}",
+                self.name()
+            );
+            return Err(Error::usage(text).hint("`kbo list` shows all backups"));
+        }
+        // An unreadable snapshot is listed by the time of its file, and its backup may be older.
+        listed.retain(|backup| backup.id.time() <= time || backup.manifest.is_err() && backup.health.is_uncertain());
+        let found = chosen(&listed, &Selector::Latest(0), &identity, wanted);
+        let mut backup = found.map_err(|error| error.of(format!("at {time}")))?;
+        let manifest = self
+            .own(&listed)
+            .flat_map(|one| &one.manifest)
+            .find(|its| its.id == backup.id);
+        if let Some(end) = manifest.and_then(last_write).filter(|end| *end > time) {
+            backup.about = format!(
+                "{}, UNDER WAY AT {time}: it may have records up to {end:.3}",
+                backup.about
+            );
+        }
+        Ok(backup)
     }
 }
 
+/// A time after which nothing in a backup was written.
+fn last_write(manifest: &Manifest) -> Option<Timestamp> {
+    let barrier = manifest.consistency.fence().map(|proof| proof.barrier);
+    barrier.or(manifest.window.map(|window| window.to))
+}
+
+fn chosen(listed: &[Listed], selector: &Selector, identity: &Identity, wanted: Wanted<'_>) -> Result<Backup, Error> {
+    let selected = select(listed, selector, identity, wanted);
+    if let (Err(SelectError::Unknown(id)), Some(why)) = (&selected, unidentified(listed)) {
+        let text = format!("there is no backup {id} that can be read: {why}");
+        return Err(Error::new(Outcome::Damaged, text));
+    }
+    let selected = selected.map_err(|error| unfound(&error, wanted))?;
+    let (backup, manifest) = (selected.backup, selected.manifest);
+    let name = backup.name().map(|name| format!(", named {name}"));
+    let damage = backup.damage().map(|why| format!(", DAMAGED: {why}"));
+    Ok(Backup {
+        id: backup.id.clone(),
+        name: backup.name().cloned(),
+        kind: backup.kind,
+        about: about(manifest) + &name.unwrap_or_default() + &damage.unwrap_or_default(),
+        stored_bytes: manifest.stored_bytes(),
+        passed_over: selected.passed_over,
+    })
+}
+
+fn unfound(error: &SelectError, wanted: Wanted<'_>) -> Error {
+    let outcome = match error.is_of_damage() {
+        true => Outcome::Damaged,
+        false => Outcome::Usage,
+    };
+    let hint = match (error, wanted) {
+        (SelectError::None { .. } | SelectError::NoneGood { .. }, Wanted::Whole) => {
+            "`kbo list` shows all backups; --only config accepts a backup of configuration alone"
+        }
+        _ => "`kbo list` shows all backups",
+    };
+    Error::new(outcome, error.to_string()).hint(hint)
+}
+
 /// Why a backup cannot be read of which not even the id is known, if there is one.
-fn unidentified(listed: &[Listed]) -> Option<&String> {
-    let mut unread = listed.iter().filter(|backup| backup.health.is_uncertain());
+fn unidentified<'a>(listed: impl IntoIterator<Item = &'a Listed>) -> Option<&'a String> {
+    let mut unread = listed.into_iter().filter(|backup| backup.health.is_uncertain());
     unread.find_map(|backup| backup.manifest.as_ref().err())
 }
 
@@ -117,6 +206,7 @@ pub fn new_pin(reason: &str) -> Result<Pin, Error> {
         reason: (!reason.is_empty()).then(|| reason.to_owned()),
         since: Timestamp::now(),
         by: user(),
+        name: None,
     })
 }
 
@@ -161,9 +251,11 @@ pub struct Restore {
     pub(crate) other_cluster: bool,
     pub(crate) previous: Previous,
     pub(crate) topics: Option<Vec<String>>,
+    pub(crate) until: Option<Until>,
     pub(crate) groups: bool,
     pub(crate) lets_expire: bool,
     pub(crate) replaces_config: bool,
+    pub(crate) is_reset: bool,
 }
 
 impl Restore {
@@ -175,10 +267,20 @@ impl Restore {
             other_cluster: false,
             previous: Previous::UntilReady,
             topics: None,
+            until: None,
             groups: false,
             lets_expire: false,
             replaces_config: false,
+            is_reset: false,
         }
+    }
+
+    /// Whether it is a reset, the restore for test suites. Nodes do not hash the segments again that kbo has verified there before. It
+    /// is refused if a node is down, and ends with [`Outcome::Attention`] unless Kafka is proven to serve the backup.
+    #[must_use]
+    pub fn reset(mut self, is_reset: bool) -> Self {
+        self.is_reset = is_reset;
+        self
     }
 
     /// Restricts the restore to these datasets. An empty list means all.
@@ -191,10 +293,17 @@ impl Restore {
     }
 
     /// Restores only these topics, exactly, into the running cluster. Everything else stays as it is. Only the brokers
-    /// that hold them are restarted. Of the other options, only [`Self::groups`] and [`Self::let_expire`] apply.
+    /// that hold them are restarted. Of the other options, only [`Self::until`], [`Self::groups`] and [`Self::let_expire`] apply.
     #[must_use]
     pub fn topics(mut self, topics: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.topics = Some(topics.into_iter().map(Into::into).collect());
+        self
+    }
+
+    /// Leaves out the tail of each partition of [`Self::topics`], from this time or offset on.
+    #[must_use]
+    pub fn until(mut self, until: impl Into<Until>) -> Self {
+        self.until = Some(until.into());
         self
     }
 

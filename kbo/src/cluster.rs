@@ -8,7 +8,7 @@ use kbo_archive::writer::Options;
 use kbo_core::belonging::Identity;
 use kbo_core::cancel::{Cancel, Urgency};
 use kbo_core::config::{Access, Config};
-use kbo_core::ids::{ClusterName, NodeName, RunId};
+use kbo_core::ids::{BackupName, ClusterName, NodeName, RunId};
 use kbo_core::inventory::Dataset;
 use kbo_core::lineage::History;
 use kbo_core::manifest::{BackupKind, NodeRecord};
@@ -49,6 +49,8 @@ pub(crate) struct Inner {
     pub(crate) program: Program,
     /// False if only the store was opened.
     pub(crate) has_nodes: bool,
+    /// The name that new backups get.
+    pub(crate) backup_name: Option<BackupName>,
 }
 
 impl Cluster {
@@ -119,7 +121,16 @@ impl Cluster {
     /// # Errors
     /// Fails if the store cannot be read. A backup with an unreadable manifest is listed with the reason.
     pub async fn backups(&self) -> Result<Vec<Listed>, Error> {
-        Ok(self.0.orchestrator.store.list().await?)
+        let mut listed = self.0.orchestrator.store.list().await?;
+        self.settle_names(&mut listed);
+        Ok(listed)
+    }
+
+    /// The same with abridged manifests, which is quick even for thousands.
+    pub(crate) async fn overview(&self) -> Result<Vec<Listed>, Error> {
+        let mut listed = self.0.orchestrator.store.overview().await?;
+        self.settle_names(&mut listed);
+        Ok(listed)
     }
 
     /// The identity that distinguishes this cluster's backups from those of other clusters.
@@ -230,6 +241,10 @@ impl Cluster {
         {
             plan.note_cluster_id(recorded.as_ref(), orchestrator.cluster_id.as_ref());
         }
+        if let Some(name) = &self.0.backup_name {
+            let note = self.unless_interrupted(self.naming_note(name)).await?;
+            plan.prepared.plan.notes.push(note);
+        }
         Ok(plan)
     }
 
@@ -249,15 +264,16 @@ impl Cluster {
         if restore.topics.is_some() {
             return self.plan_topic_restore(restore).await;
         }
-        let mut serving = ServingOptions::default();
-        if restore.datasets.contains(&Dataset::Data) {
-            serving = self.expectation(&restore.backup.id).await?;
+        if restore.until.is_some() {
+            return Err(Error::usage(
+                "only a restore of single topics can leave out their tails",
+            ));
         }
-        let plan = self.plan_whole_restore(restore.clone(), serving.clone()).await?;
+        let plan = self.plan_whole_restore(restore.clone(), None).await?;
         if restore.other_cluster || !restore.datasets.contains(&Dataset::Data) || !self.has_drawn_a_new_id(&plan) {
             return Ok(plan);
         }
-        let mut plan = self.plan_whole_restore(restore.other_cluster(true), serving).await?;
+        let mut plan = self.plan_whole_restore(restore.other_cluster(true), None).await?;
         let note =
             "the containers have formatted their log dirs with a random cluster id; that of the backup replaces it";
         plan.prepared.plan.about.push(note.to_owned());
@@ -298,12 +314,13 @@ impl Cluster {
             && backup.nodes.iter().all(|record| is_same(record) == Some(true))
     }
 
+    /// What Kafka has to serve is read from the backup, unless it is `known`.
     pub(crate) async fn plan_whole_restore(
         &self,
         restore: Restore,
-        mut serving: ServingOptions,
+        known: Option<ServingOptions>,
     ) -> Result<Plan, Error> {
-        serving.lets_expire = restore.lets_expire;
+        self.reaches_nodes()?;
         let (backup, datasets) = (restore.backup, restore.datasets);
         let manifest = self.0.orchestrator.store.manifest(&backup.id).await?;
         let names: Vec<String> = datasets.iter().map(Dataset::to_string).collect();
@@ -318,7 +335,8 @@ impl Cluster {
             manifest.created,
             human(bytes.sum())
         );
-        let brings_id = restore.other_cluster && datasets.contains(&Dataset::Data);
+        let has_data = datasets.contains(&Dataset::Data);
+        let brings_id = restore.other_cluster && has_data;
         let adopts = manifest.cluster_id.clone().filter(|_| brings_id);
         let request = RestoreRequest {
             manifest,
@@ -328,7 +346,19 @@ impl Cluster {
         };
         let orchestrator = &self.0.orchestrator;
         let preparing = orchestrator.prepare_restore_with(request, restore.replaces_config);
-        let mut plan = self.planned_with(preparing, serving).await?;
+        let reading = async {
+            match known {
+                None if has_data => self.expectation(&backup.id).await,
+                known => Ok(known.unwrap_or_default()),
+            }
+        };
+        // Both mostly wait: one for the agents to start, the other for the key and the index of a repository.
+        let (prepared, mut serving) = tokio::try_join!(self.unless_interrupted(Box::pin(preparing)), reading)?;
+        (serving.lets_expire, serving.trusts_verified) = (restore.lets_expire, restore.is_reset);
+        let mut plan = self.planned_with(std::future::ready(prepared), serving).await?;
+        if restore.is_reset {
+            plan.require_proof();
+        }
         if let Some(id) = adopts {
             plan.adopt(id);
         }

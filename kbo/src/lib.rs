@@ -71,6 +71,7 @@
 //! | To | Call | Read |
 //! |---|---|---|
 //! | list, verify, export, import, copy, rotate and look into backups | [`Cluster::catalog`] | [`backups`] |
+//! | name a backup, and return to it between tests | [`Kbo::backup_name`], [`Cluster::reset`] | |
 //! | prove that a backup starts and serves its records | [`Cluster::drill`] | [`drill`] |
 //! | write a topic's records into a running cluster | [`Cluster::replay`] | [`replay`] |
 //! | compare backups, or one with the cluster | [`Cluster::compare`] | [`comparison`] |
@@ -144,6 +145,7 @@ pub mod hooks;
 pub mod import;
 pub mod init;
 pub mod metrics;
+mod names;
 pub mod onto;
 mod open;
 mod passphrases;
@@ -153,6 +155,7 @@ mod program;
 mod recovery;
 pub mod replay;
 pub mod report;
+mod reset;
 pub mod schedule;
 mod serving;
 mod session;

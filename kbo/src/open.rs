@@ -8,8 +8,9 @@ use kbo_archive::store::ProcessStore;
 use kbo_core::cancel::Cancel;
 use kbo_core::config::{Access, Config};
 use kbo_core::container::Body;
-use kbo_core::ids::NodeName;
+use kbo_core::ids::{BackupName, NodeName};
 use kbo_core::orchestrator::Orchestrator;
+use kbo_core::plan::Mode;
 use kbo_core::ports::clock::Clock;
 use kbo_core::ports::deadlines::DeadlineNode;
 use kbo_core::ports::monitor::Monitor;
@@ -49,6 +50,7 @@ pub struct Kbo {
     cancel: Cancel,
     watch: Watch,
     reach: Reach,
+    backup_name: Option<BackupName>,
 }
 
 impl Kbo {
@@ -65,6 +67,7 @@ impl Kbo {
             cancel: Cancel::default(),
             watch: Arc::new(|_| ()),
             reach,
+            backup_name: None,
         }
     }
 
@@ -104,6 +107,23 @@ impl Kbo {
     pub fn configure(mut self, change: impl FnOnce(&mut Config)) -> Self {
         change(&mut self.config);
         self
+    }
+
+    /// Pins each new backup under this name, which [`Cluster::find`] takes like an id. The backup that had the name loses it once
+    /// the new one has succeeded, and can then expire.
+    ///
+    /// It also makes backups cold, because Kafka starts faster on those. A later [`Self::configure`] can set another mode.
+    #[must_use]
+    pub fn backup_name(mut self, name: BackupName) -> Self {
+        self.backup_name = Some(name);
+        self.configure(|config| config.settings.mode = Mode::Cold)
+    }
+
+    /// Makes backups read all data, also those that the previous backup in the repository has. Restores then fetch the whole
+    /// backup, and reuse nothing that the nodes have.
+    #[must_use]
+    pub fn read_all(self) -> Self {
+        self.configure(|config| config.settings.reads_all = true)
     }
 
     /// Path of the program that runs on the nodes and accesses the store's disk: `kbo` of this crate's version. It
@@ -246,6 +266,7 @@ impl Kbo {
             stores,
             watch: self.watch,
             program,
+            backup_name: self.backup_name,
             has_nodes: !matches!(self.reach, Reach::Nothing),
         })))
     }

@@ -37,6 +37,8 @@ pub struct Plan {
     pub(crate) replaces_by: Option<String>,
     /// Whether the cluster is an unfinished copy before the run, and none after it.
     pub(crate) finishes_copy: bool,
+    /// Whether it is a reset.
+    pub(crate) requires_proof: bool,
 }
 
 impl Plan {
@@ -51,6 +53,7 @@ impl Plan {
             adopts: None,
             replaces_by: None,
             finishes_copy: false,
+            requires_proof: false,
         }
     }
 

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use kbo_archive::topics::{Opened, Watch, holdings, live, unindexed};
+use kbo_archive::topics::{Opened, Watch, holdings, live, parse_index};
 use kbo_core::hold::{Hold, Restores};
 use kbo_core::ids::BackupId;
+use kbo_core::inventory::Dataset;
 use kbo_core::orchestrator::ServingOptions;
+use kbo_core::ports::data::reuse::StableOffsets;
 use kbo_core::report::{Outcome, chain};
 use kbo_core::served::Expectation;
 use kbo_core::topics::Holdings;
@@ -33,17 +35,30 @@ impl Cluster {
 
     /// What the restore of a whole backup has to serve, or why that is unknown. Staging reports a backup that cannot be read.
     pub(crate) async fn expectation(&self, id: &BackupId) -> Result<ServingOptions, Error> {
-        let reading = self.read_backup(id, |opened, watch| {
-            if unindexed(opened)? > 0 {
-                return Ok(None);
+        let reading = self.read_backup(id, |opened, _| {
+            let (manifest, mut nodes) = (opened.manifest(), vec![]);
+            for archive in manifest
+                .archives
+                .iter()
+                .filter(|archive| archive.dataset == Dataset::Data)
+            {
+                let Some(index) = opened.index(archive)? else {
+                    return Ok(None);
+                };
+                nodes.push((archive.name.clone(), parse_index(&index)?));
             }
-            Ok(Some(Expectation::of(opened.manifest(), named_holdings(opened, watch)?)))
+            Ok(Some((
+                StableOffsets::of(manifest, &nodes),
+                Expectation::of(manifest, nodes),
+            )))
         });
         // The thread may hang on the store's disk.
         let limit = self.config().settings.store_timeout;
         let mut options = of_files();
         match self.unless_interrupted(tokio::time::timeout(limit, reading)).await? {
-            Ok(Ok(Some(expectation))) => options.expectation = Some(expectation),
+            Ok(Ok(Some((stable, expectation)))) => {
+                (options.stable_offsets, options.expectation) = (stable, Some(expectation))
+            }
             Ok(Ok(None)) => options.unindexed = Some("the backup has no index of its records".to_owned()),
             Ok(Err(error)) => options.unindexed = Some(format!("the backup's index cannot be read: {error}")),
             Err(_) => options.unindexed = Some(format!("the backup's index was not read in {} s", limit.as_secs())),

@@ -62,7 +62,7 @@ impl Locking {
         }
     }
 
-    /// Waits up to `limit` for another run to release the lock.
+    /// Waits up to `limit` for another run to release the lock. If backups are instant, it also waits out the rest between two freezes.
     #[must_use]
     pub fn wait(mut self, limit: Duration) -> Self {
         self.wait = limit;
@@ -134,6 +134,12 @@ impl Session {
             && let Some(added) = self.stores().added(id).await
         {
             report.takes(added);
+        }
+        if let Some(name) = self.0.backup_name.clone().filter(|_| report.operation.makes_backup()) {
+            self.give_name(name, &mut report).await;
+        }
+        if plan.requires_proof {
+            crate::reset::attend_unless_proven(&mut report);
         }
         report.requests = self.stores().requests().await;
         if let Some(id) = plan.adopts.filter(|_| report.outcome.is_done()) {
@@ -215,7 +221,8 @@ impl Deref for StoreSession {
 }
 
 impl StoreSession {
-    /// Pins a backup, or changes the reason of its pin. Returns whether it is newly pinned.
+    /// Pins a backup, or changes the reason or the name of its pin. Returns whether it is newly pinned. Another backup that has
+    /// this name loses it, and is unpinned unless its pin has a reason.
     ///
     /// ```no_run
     /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
@@ -229,10 +236,10 @@ impl StoreSession {
     /// # Errors
     /// Fails if there is no such backup, or if the store cannot be written.
     pub async fn pin(&self, id: &BackupId, pin: &Pin) -> Result<bool, Error> {
-        Ok(self.0.orchestrator.store.pin(id, pin).await?)
+        self.set_pin(id, pin.clone()).await
     }
 
-    /// Removes a backup's pin. Returns whether it was pinned.
+    /// Removes a backup's pin, and with it its name. Returns whether it was pinned.
     ///
     /// ```no_run
     /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
@@ -246,7 +253,7 @@ impl StoreSession {
     /// # Errors
     /// Fails if there is no such backup, or if the store cannot be written.
     pub async fn unpin(&self, id: &BackupId) -> Result<bool, Error> {
-        Ok(self.0.orchestrator.store.unpin(id).await?)
+        self.remove_pin(id).await
     }
 
     /// Deletes expired backups. It first completes interrupted deletions, whose ids are the second value. The space of
@@ -350,7 +357,15 @@ impl Cluster {
                 dead.host
             );
         }
-        match self.undo_the_dead(how.accepts).await {
+        let ready = async {
+            self.undo_the_dead(how.accepts).await?;
+            if !how.wait.is_zero() && !how.beside_archives {
+                let rest = async { tokio::time::sleep(self.0.orchestrator.rest_left().await.min(how.wait)).await };
+                self.unless_interrupted(rest).await?;
+            }
+            Ok(())
+        };
+        match ready.await {
             Ok(()) => Ok(Session {
                 cluster: self.clone(),
                 lock,

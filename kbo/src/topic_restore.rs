@@ -1,10 +1,12 @@
 //! Plans the restore of single topics.
 
-use kbo_archive::topics::{Opened, Watch, find_decided, metadata_log};
+mod compaction;
+
+use kbo_archive::topics::{Opened, Rewind, Watch, find_decided, metadata_log, rewind};
 use kbo_core::orchestrator::{ServingOptions, TopicRestoreRequest};
 use kbo_core::served::Expectation;
 use kbo_core::text::some_of;
-use kbo_core::topics::Picture;
+use kbo_core::topics::{Picture, Until};
 
 use crate::backup::Restore;
 use crate::cluster::Cluster;
@@ -20,16 +22,39 @@ impl Cluster {
         if topics.is_empty() {
             return Err(Error::usage("a restore of topics needs at least one topic"));
         }
+        if topics.len() > 1 && restore.until.as_ref().is_some_and(|until| until.time().is_none()) {
+            let error = Error::usage("an offset in --until belongs to one topic");
+            return Err(error.hint("restore the topics one by one, or name a time"));
+        }
         let manifest = self.0.orchestrator.store.manifest(&backup.id).await?;
-        let names = topics.clone();
-        let reading = self.read_backup(&backup.id, move |opened, watch| read(opened, &names, watch));
-        let (then, mut serving) = self.unless_interrupted(reading).await??;
+        let (names, until) = (topics.clone(), restore.until.clone());
+        let reading = self.read_backup(&backup.id, move |opened, watch| {
+            read(opened, &names, until.as_ref(), watch)
+        });
+        let (then, mut serving, mut rewound) = self.unless_interrupted(reading).await??;
         serving.lets_expire = restore.lets_expire;
+        if let Some(until) = restore.until.as_ref().filter(|_| !rewound.compacted.is_empty()) {
+            let request = compaction::Request {
+                backup: &backup.id,
+                then: &then,
+                topics: &topics,
+                until,
+                groups,
+            };
+            let refusal = request.refusal(self, &rewound.compacted);
+            rewound.findings = vec![self.unless_interrupted(refusal).await??];
+        }
         // Preflight reports the nodes that do not answer.
         let (today, _) = self.unless_interrupted(self.live_picture()).await??;
 
-        let about = format!("restore {}: {}", some_of(&topics), backup.about);
-        let replaces_by = format!("their state as of {}", manifest.created);
+        let cut = match &restore.until {
+            None => String::new(),
+            Some(Until::Time(time)) => format!(" until {time}"),
+            Some(offsets) => format!(" until offset {offsets}"),
+        };
+        let about = format!("restore {}{cut}: {}", some_of(&topics), backup.about);
+        let replaces_by =
+            format!("their state as of {}", manifest.created) + if cut.is_empty() { "" } else { ", cut as shown" };
         let request = TopicRestoreRequest {
             manifest,
             then,
@@ -40,6 +65,10 @@ impl Cluster {
         let mut plan = self
             .planned_with(self.0.orchestrator.prepare_topic_restore(request), serving)
             .await?;
+        plan.prepared.findings.append(&mut rewound.findings);
+        plan.prepared
+            .findings
+            .sort_by_key(|finding| std::cmp::Reverse(finding.severity));
         plan.replaces_by = Some(replaces_by);
         plan.prepared.plan.about = backup.lines();
         plan.prepared.plan.about[0] = about;
@@ -47,12 +76,13 @@ impl Cluster {
     }
 }
 
-/// What a backup holds, and how far its cluster had got with producer ids.
+/// What a backup holds before the cut, and how far its cluster had got with producer ids.
 fn read(
     opened: &dyn Opened,
     topics: &[String],
+    until: Option<&Until>,
     watch: &Watch<'_>,
-) -> Result<(Picture, ServingOptions), kbo_archive::Error> {
+) -> Result<(Picture, ServingOptions, Rewind), kbo_archive::Error> {
     let (manifest, nodes) = (opened.manifest(), named_holdings(opened, watch)?);
     let mut serving = ServingOptions::default();
     let described = nodes
@@ -62,8 +92,13 @@ fn read(
     if let Some(archive) = manifest.archives.iter().find(|archive| Some(&archive.name) == newest) {
         serving.next_producer_id = metadata_log(opened, archive, watch)?.map(|image| image.next_producer_id);
     }
-    serving.expectation = Some(Expectation::of(manifest, nodes.clone()));
+    let mut expectation = Expectation::of(manifest, nodes.clone());
     let mut then = Picture::of(nodes);
     find_decided(opened, &mut then, topics, watch)?;
-    Ok((then, serving))
+    let rewound = until
+        .map(|until| rewind(opened, &mut then, topics, until, watch))
+        .transpose()?;
+    expectation.cut(&then);
+    serving.expectation = Some(expectation);
+    Ok((then, serving, rewound.unwrap_or_default()))
 }

@@ -332,8 +332,9 @@ public final class LabClient {
                 }
                 byte[] key = keys > 0 ? ("key-" + (i % keys)).getBytes(StandardCharsets.US_ASCII) : null;
                 int partition = (int) (keys > 0 ? (i % keys) % partitions : (i / 64) % partitions);
+                Long time = options.containsKey("timestamp") ? Long.valueOf(number("timestamp", 0) + i) : null;
                 ProducerRecord<byte[], byte[]> record =
-                        new ProducerRecord<>(topic, partition, key, value(pool, filler, choice, size, seed, i));
+                        new ProducerRecord<>(topic, partition, time, key, value(pool, filler, choice, size, seed, i));
                 if (headers) {
                     record.headers().add("index", Long.toString(i).getBytes(StandardCharsets.US_ASCII)).add("empty", null);
                 }

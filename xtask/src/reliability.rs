@@ -134,6 +134,7 @@ mod tests {
             "bench repository",
             "bench bucket",
             "bench load",
+            "bench change",
         ] {
             assert!(has_place(PERFORMANCE, task), "{task}");
         }

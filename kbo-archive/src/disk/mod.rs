@@ -7,7 +7,7 @@
 
 pub mod atomic;
 pub(crate) mod folder;
-pub(crate) mod hash;
+pub mod hash;
 pub(crate) mod output;
 pub(crate) mod pipe;
 pub mod regular;

@@ -76,6 +76,12 @@ impl Cutter {
         Self { hints, ..self }
     }
 
+    /// Begins at `position`, the end of a chunk, and ignores the hints before `hinted`.
+    pub(crate) fn skip_to(&mut self, position: u64, hinted: u64) {
+        self.position = position;
+        self.hints.retain(|hint| u64::from(*hint) >= hinted.max(position + 1));
+    }
+
     /// The length of the chunk with which `uncut` begins, once that is known. `uncut` is all that has been read since the last cut, and
     /// `is_all` says that the file ends with it.
     pub(crate) fn cut(&mut self, uncut: &[u8], is_all: bool) -> Option<usize> {

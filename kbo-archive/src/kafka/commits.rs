@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use kbo_core::topics::Committed;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::records::Record;
 use crate::kafka::metadata::{Malformed, Reader};
@@ -10,17 +11,34 @@ use crate::kafka::metadata::{Malformed, Reader};
 /// A partition of a topic, by its names.
 type Place = (String, i32);
 
+/// Offsets by group. Each with the offset of the record that committed it.
+type Groups = BTreeMap<String, BTreeMap<Place, (i64, Committed)>>;
+
 /// Offsets committed so far.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct Commits {
-    /// By group. Each with the offset of the record that committed it.
-    groups: BTreeMap<String, BTreeMap<Place, (i64, Committed)>>,
+    #[serde(serialize_with = "to_lists", deserialize_with = "from_lists")]
+    groups: Groups,
     /// Offsets committed in transactions that have not ended, by producer.
     pending: BTreeMap<i64, Vec<Change>>,
 }
 
+/// JSON has no pairs as keys. Groups without offsets are left out, so that compaction does not change the result.
+fn to_lists<S: Serializer>(groups: &Groups, serializer: S) -> Result<S::Ok, S::Error> {
+    let groups = groups.iter().filter(|(_, offsets)| !offsets.is_empty());
+    serializer.collect_map(groups.map(|(group, offsets)| (group, Vec::from_iter(offsets.values()))))
+}
+
+fn from_lists<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Groups, D::Error> {
+    let placed = |offset: (i64, Committed)| ((offset.1.topic.clone(), offset.1.partition), offset);
+    let lists = BTreeMap::<String, Vec<_>>::deserialize(deserializer)?.into_iter();
+    Ok(lists
+        .map(|(group, list)| (group, list.into_iter().map(placed).collect()))
+        .collect())
+}
+
 /// An offset committed, or deleted.
-#[derive(Debug)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 struct Change {
     at: i64,
     group: String,

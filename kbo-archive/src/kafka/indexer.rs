@@ -1,8 +1,9 @@
 //! Notes what an archive holds while its files pass.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kbo_core::topics::{COMMITS, Codec, Deletion, Metadata, Replica, Segment, Transaction};
+use serde::{Deserialize, Serialize};
 
 use super::commits::Commits;
 use super::index::{Line, Lines, Offsets};
@@ -77,7 +78,7 @@ impl Indexer {
     pub(crate) fn tail(&mut self, header: &Header) {
         if let Some(replica) = &mut self.replica {
             replica.found.end = replica.found.end.max(header.last_offset.saturating_add(1));
-            replica.found.last_batch = checksum(header);
+            replica.found.last_batch = (!header.is_compacted()).then_some(header.crc);
         }
     }
 
@@ -96,7 +97,7 @@ impl Indexer {
     pub(crate) fn keep(&self) -> Keep {
         match &self.replica {
             None => Keep::Nothing,
-            Some(replica) if replica.commits.is_some() => Keep::All,
+            Some(replica) if replica.scan.context.commits.is_some() => Keep::All,
             Some(_) => Keep::Heads,
         }
     }
@@ -121,8 +122,30 @@ impl Indexer {
         }
     }
 
+    /// All that the scan of the segment that has just begun depends on, besides its bytes.
+    pub(crate) fn premise(&self) -> impl Serialize {
+        self.replica
+            .as_ref()
+            .map(|replica| (replica.found.end, &replica.scan.context))
+    }
+
+    /// The scan of the current segment so far; `None` outside a replica.
+    pub(crate) fn scan(&self) -> Option<SegmentScan> {
+        self.replica.as_ref().map(|replica| replica.scan.clone())
+    }
+
+    /// Takes an earlier scan in place of the segment's first batches. It must have had the same [`Indexer::premise`].
+    pub(crate) fn resume(&mut self, scan: Option<SegmentScan>) {
+        if let (Some(replica), Some(scan)) = (&mut self.replica, scan) {
+            replica.scan = scan;
+        }
+    }
+
     /// The file is complete.
     pub(crate) fn end(&mut self) {
+        if let Some(replica) = &mut self.replica {
+            replica.add_tally();
+        }
         let Some((kind, text)) = self.text.take() else { return };
         let (text, modified) = (String::from_utf8(text).unwrap_or_default(), self.modified);
         match (kind, &mut self.replica) {
@@ -156,14 +179,45 @@ impl Indexer {
     }
 }
 
+/// What the batches of a segment have told. Backups keep it in their notes (`node/writer/notes.rs`), whose format rises if it changes.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct SegmentScan {
+    context: Context,
+    tally: Tally,
+}
+
+/// What one segment hands on to the next.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+struct Context {
+    /// First offset and producer epoch of each producer's open transaction.
+    open: BTreeMap<i64, (i64, i16)>,
+    /// Only for partitions of [`COMMITS`].
+    commits: Option<Commits>,
+}
+
+/// What one segment adds to its [`Replica`]. It stays true when Kafka deletes or compacts the others.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+struct Tally {
+    end: i64,
+    epoch: Option<i32>,
+    /// The first offset of each leader epoch.
+    epochs: BTreeMap<i32, i64>,
+    /// The checksum of the last batch, and whether compaction has changed it.
+    last_batch: Option<(u32, bool)>,
+    producer: Option<i64>,
+    records: u64,
+    codecs: BTreeSet<Codec>,
+    earliest: Option<i64>,
+    latest: Option<i64>,
+    aborted: Vec<Transaction>,
+    commits: Vec<(i64, i16)>,
+}
+
 /// A replica whose files are passing.
 #[derive(Debug)]
 struct ReplicaScan {
     found: Replica,
-    /// First offset of each producer's open transaction.
-    open: BTreeMap<i64, i64>,
-    /// Only for partitions of [`COMMITS`].
-    commits: Option<Commits>,
+    scan: SegmentScan,
     /// The first offset of each leader epoch, by the batches.
     epochs: BTreeMap<i32, i64>,
     /// The first entry of its checkpoint of epochs, and when that was written.
@@ -180,11 +234,12 @@ impl ReplicaScan {
         if name != format!("{topic}-{partition}") {
             return None;
         }
+        let mut scan = SegmentScan::default();
+        scan.context.commits = (topic == COMMITS).then(Commits::default);
         Some(Self {
-            open: BTreeMap::new(),
+            scan,
             epochs: BTreeMap::new(),
             first_epoch: None,
-            commits: (topic == COMMITS).then(Commits::default),
             found: Replica {
                 topic,
                 partition,
@@ -208,23 +263,46 @@ impl ReplicaScan {
         });
     }
 
+    /// Adds the current segment to the replica.
+    fn add_tally(&mut self) {
+        let (found, tally) = (&mut self.found, std::mem::take(&mut self.scan.tally));
+        found.end = found.end.max(tally.end);
+        found.epoch = tally.epoch.unwrap_or(found.epoch);
+        for (epoch, first) in tally.epochs {
+            self.epochs.entry(epoch).or_insert(first);
+        }
+        if let Some((crc, is_compacted)) = tally.last_batch {
+            found.last_batch = (!is_compacted).then_some(crc);
+        }
+        found.producer = found.producer.max(tally.producer);
+        found.records = found.records.saturating_add(tally.records);
+        found.codecs.extend(tally.codecs);
+        found.earliest = found.earliest.into_iter().chain(tally.earliest).min();
+        found.latest = found.latest.max(tally.latest);
+        if let Some(segment) = found.segments.last_mut() {
+            segment.latest = segment.latest.max(tally.latest);
+        }
+        found.aborted.extend(tally.aborted);
+        for commit in tally.commits {
+            add_commit(&mut found.endings.commits, commit);
+        }
+    }
+
     fn batch(&mut self, batch: &RecordBatch<'_>) {
-        if batch.epoch > self.found.epoch {
-            self.epochs.entry(batch.epoch).or_insert(batch.first);
-        }
-        if batch.epoch >= 0 {
-            self.found.epoch = batch.epoch;
-        }
         match <&[u8; HEADER]>::try_from(batch.header) {
             Ok(header) => self.records(&Header::parse(header), batch),
             Err(_) => self.message(batch),
         }
-        self.found.end = self.found.end.max(batch.last.saturating_add(1));
+        let tally = &mut self.scan.tally;
+        if batch.epoch >= 0 && tally.epoch.replace(batch.epoch) < Some(batch.epoch) {
+            tally.epochs.entry(batch.epoch).or_insert(batch.first);
+        }
+        tally.end = tally.end.max(batch.last.saturating_add(1));
     }
 
     fn records(&mut self, header: &Header, batch: &RecordBatch<'_>) {
         let producer = (header.attributes & TRANSACTIONAL != 0).then_some(header.producer);
-        self.found.last_batch = checksum(header);
+        self.scan.tally.last_batch = Some((header.crc, header.is_compacted()));
         if header.attributes & CONTROL != 0 {
             if let (Some(_), Ok(Some(is_committed))) = (producer, is_committed(batch.content)) {
                 self.end_transaction(header, is_committed);
@@ -232,15 +310,15 @@ impl ReplicaScan {
             return;
         }
         if let Some(producer) = producer {
-            self.open.entry(producer).or_insert(batch.first);
-            self.found.endings.epochs.insert(producer, header.producer_epoch);
+            let (_, epoch) = self.scan.context.open.entry(producer).or_insert((batch.first, 0));
+            *epoch = header.producer_epoch;
         }
-        self.found.producer = self.found.producer.max(Some(header.producer));
+        self.scan.tally.producer = self.scan.tally.producer.max(Some(header.producer));
         let count = u64::try_from(header.count).unwrap_or(0);
         // Compaction puts another time into the field of the first one.
         let earliest = (header.attributes & DELETE_HORIZON == 0).then_some(header.base_timestamp);
         self.count(count, header.attributes, earliest, Some(header.max_timestamp));
-        if let Some(commits) = &mut self.commits {
+        if let Some(commits) = &mut self.scan.context.commits {
             // A damaged batch is reported by whoever verifies it.
             let _ = records(batch, &mut |entry| {
                 commits.add(&entry.record, producer);
@@ -258,7 +336,8 @@ impl ReplicaScan {
             _ => None,
         };
         // A compressed one contains all messages since the one before it.
-        let count = u64::try_from(batch.last.saturating_add(1).saturating_sub(self.found.end)).unwrap_or(0);
+        let end = self.found.end.max(self.scan.tally.end);
+        let count = u64::try_from(batch.last.saturating_add(1).saturating_sub(end)).unwrap_or(0);
         self.count(count, i16::from(attributes), timestamp, timestamp);
     }
 
@@ -266,46 +345,38 @@ impl ReplicaScan {
     fn count(&mut self, records: u64, attributes: i16, earliest: Option<i64>, latest: Option<i64>) {
         let known = |time: Option<i64>| time.filter(|time| *time >= 0);
         let (earliest, latest) = (known(earliest), known(latest));
-        let found = &mut self.found;
+        let tally = &mut self.scan.tally;
         if records == 0 {
             return;
         }
-        found.records += records;
-        found.codecs.extend(Codec::of(attributes & CODEC));
-        found.earliest = found.earliest.into_iter().chain(earliest).min();
-        found.latest = found.latest.max(latest);
-        if let Some(segment) = found.segments.last_mut() {
-            segment.latest = segment.latest.max(latest);
-        }
+        tally.records = tally.records.saturating_add(records);
+        tally.codecs.extend(Codec::of(attributes & CODEC));
+        tally.earliest = tally.earliest.into_iter().chain(earliest).min();
+        tally.latest = tally.latest.max(latest);
     }
 
     fn end_transaction(&mut self, marker: &Header, is_committed: bool) {
         let (producer, last) = (marker.producer, marker.last_offset);
-        if let Some(commits) = &mut self.commits {
+        if let Some(commits) = &mut self.scan.context.commits {
             commits.end(producer, is_committed);
         }
-        let Some(first) = self.open.remove(&producer) else {
+        let Some((first, epoch)) = self.scan.context.open.remove(&producer) else {
             return;
         };
-        let endings = &mut self.found.endings;
-        let epoch = endings.epochs.remove(&producer);
         if !is_committed {
-            self.found.aborted.push(Transaction { producer, first, last });
-        } else if let Some(epoch) = epoch.filter(|epoch| *epoch < marker.producer_epoch) {
-            endings.commits.retain(|(other, _)| *other != producer);
-            if endings.commits.len() == LATEST_COMMITS {
-                endings.commits.remove(0);
-            }
-            endings.commits.push((producer, epoch));
+            self.scan.tally.aborted.push(Transaction { producer, first, last });
+        } else if epoch < marker.producer_epoch {
+            add_commit(&mut self.scan.tally.commits, (producer, epoch));
         }
     }
 
     fn finish(mut self) -> Replica {
         let last = self.found.end.saturating_sub(1);
-        let open = self.open.into_iter();
-        self.found.open = open
-            .map(|(producer, first)| Transaction { producer, first, last })
-            .collect();
+        let Context { open, commits } = self.scan.context;
+        for (producer, (first, epoch)) in open {
+            self.found.open.push(Transaction { producer, first, last });
+            self.found.endings.epochs.insert(producer, epoch);
+        }
         if let Some(((epoch, before), time)) = self.first_epoch
             && self.found.start < before
             && before <= self.found.end
@@ -314,14 +385,19 @@ impl ReplicaScan {
             (deletion.before, deletion.time) = (before, time);
             deletion.is_certain = self.epochs.get(&epoch).is_some_and(|first| *first < before);
         }
-        self.found.endings.offsets = self.commits.as_ref().map(Commits::pending).unwrap_or_default();
-        self.found.committed = self.commits.map(Commits::finish).unwrap_or_default();
+        self.found.endings.offsets = commits.as_ref().map(Commits::pending).unwrap_or_default();
+        self.found.committed = commits.map(Commits::finish).unwrap_or_default();
         self.found
     }
 }
 
-fn checksum(header: &Header) -> Option<u32> {
-    (!header.is_compacted()).then_some(header.crc)
+/// Adds a producer and its epoch to the latest commits.
+fn add_commit(commits: &mut Vec<(i64, i16)>, commit: (i64, i16)) {
+    commits.retain(|(producer, _)| *producer != commit.0);
+    if commits.len() == LATEST_COMMITS {
+        commits.remove(0);
+    }
+    commits.push(commit);
 }
 
 /// How the transaction ended that a control batch ends; `None` for control batches of other kinds. The batch is never compressed.

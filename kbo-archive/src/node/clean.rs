@@ -13,6 +13,8 @@ use crate::error::{At, Error};
 use crate::kafka::lock;
 use crate::kafka::rules::{CLEAN_SHUTDOWN, DirClass, broker_epoch, dir_class};
 use crate::node::previous_name::Why;
+use crate::node::stage_marker::Marker;
+use crate::node::tails::LogDir;
 use crate::node::work::{DirSpec, Place};
 use crate::node::{previous_data, swap};
 
@@ -113,6 +115,7 @@ fn remove_one(spec: &DirSpec, request: &CleanRequest, report: &mut CleanReport) 
     for run in &named {
         // An interrupted swap has part of the live data in this folder: finish or revert it first.
         swap::mend(run, spec)?;
+        separate(&place, run, request)?;
     }
     let runs: Vec<RunId> = match request {
         CleanRequest::Run(run) => {
@@ -143,6 +146,10 @@ fn remove_one(spec: &DirSpec, request: &CleanRequest, report: &mut CleanReport) 
     };
     for run in runs {
         crate::node::partitions::keep_written(&place, &run)?;
+        // The marker goes first, so that nobody takes half a stage for data.
+        if fs::remove_file(Marker::marker(&place, &run)).is_ok() {
+            crate::node::work::sync_dir(&place.folder(&run))?;
+        }
         if place.remove(&run)? {
             report.removed.push(run);
         }
@@ -151,5 +158,21 @@ fn remove_one(spec: &DirSpec, request: &CleanRequest, report: &mut CleanReport) 
         // The directory never existed: nothing to clean.
         Err(Error::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => Ok(()),
         synced => synced,
+    }
+}
+
+/// Gives data that are about to be kept segments of their own. They are still in the work folder, so a sweep continues after a crash.
+fn separate(place: &Place, run: &RunId, request: &CleanRequest) -> Result<(), Error> {
+    Marker::free_reserve(place, run);
+    let kept = match request {
+        CleanRequest::Run(_) | CleanRequest::Kept(_) => None,
+        CleanRequest::RunKeepingPrevious(_) => swap::replaced(run, place)?.or(swap::undone(run, place)?),
+        CleanRequest::RunKeepingUntilReady(_) | CleanRequest::Orphans { .. } => swap::replaced(run, place)?,
+    };
+    let Some(path) = kept else { return Ok(()) };
+    match LogDir::parked(&path)?.map_or(Ok(()), |dir| dir.separate()) {
+        // No repair follows a sweep. The data are kept as they are, and listed with their damage.
+        Err(Error::Damaged(_)) if matches!(request, CleanRequest::Orphans { .. }) => Ok(()),
+        separated => separated,
     }
 }

@@ -286,7 +286,9 @@ impl Look<'_> {
     fn attributes(&mut self, path: &Path) {
         let mut names = [0u8; 1024];
         let is_set = |name: &[u8]| {
-            (name.starts_with(b"user.") && !name.starts_with(b"user.overlay."))
+            (name.starts_with(b"user.")
+                && !name.starts_with(b"user.overlay.")
+                && name != super::reuse::VERIFIED.as_bytes())
                 || name.starts_with(b"system.posix_acl_")
         };
         let has_some = match rustix::fs::llistxattr(self.live.join(path), &mut names[..]) {

@@ -5,7 +5,8 @@
 //!
 //! In a restore, [`stage`] unpacks and verifies the archive, [`swap`] renames the directories (`mount_point` exchanges single
 //! entries), and [`previous_data`] manages what they replaced. [`partitions`] does the same for single topics. [`recovery`]
-//! tells how far a starting Kafka is.
+//! tells how far a starting Kafka is. [`reuse`] finds what need not be fetched, `tails` lets two log dirs share a segment, and
+//! `repair` mends one that was truncated all the same.
 //!
 //! [`files`] replaces small files in a directory, such as certificates, all or none.
 
@@ -19,9 +20,12 @@ pub mod partitions;
 pub mod previous_data;
 mod previous_name;
 pub mod recovery;
+mod repair;
+pub mod reuse;
 pub mod snapshot;
 pub mod stage;
 mod stage_marker;
 pub mod swap;
+mod tails;
 pub mod work;
 pub mod writer;

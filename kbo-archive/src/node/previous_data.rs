@@ -14,6 +14,7 @@ use crate::disk::tree::{is_gone, optional};
 use crate::error::{At, Error};
 use crate::node::previous_name::{Why, parse, path};
 use crate::node::stage_marker::Marker;
+use crate::node::tails::LogDir;
 use crate::node::work::{DirSpec, Place};
 use crate::node::{partitions, swap};
 
@@ -56,6 +57,10 @@ pub fn list(dirs: &[DirSpec]) -> Result<Vec<KeptDir>, Error> {
                     path: label(spec, &place, &entry.path()),
                     bytes: bytes(&entry.path()),
                     until_ready: why == Why::NotReady,
+                    damage: LogDir::parked(&entry.path())
+                        .ok()
+                        .flatten()
+                        .and_then(|dir| Some(dir.check().err()?.to_string())),
                 });
             }
         }

@@ -1,6 +1,6 @@
 //! Unpacks an archive beside the live directories and verifies every byte, ready for the swap.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::Read;
 use std::os::fd::OwnedFd;
@@ -9,8 +9,9 @@ use std::path::{Path, PathBuf};
 
 use kbo_core::ids::RunId;
 use kbo_core::manifest::{DirRecord, pair};
+use kbo_core::ports::data::reuse::Delivery;
 use kbo_core::ports::node::{StageReport, StageRequest};
-use rustix::fs::{AtFlags, Gid, Mode, OFlags, Uid};
+use rustix::fs::{AtFlags, CWD, Gid, Mode, OFlags, RenameFlags, Uid};
 use rustix::io::Errno;
 
 use crate::disk::output::{Output, set_attributes, times};
@@ -23,12 +24,13 @@ use crate::format::tar::{Item, ItemKind};
 use crate::node::changes::ChangeFilter;
 use crate::node::mount_point::Set;
 use crate::node::stage_marker::Marker;
+use crate::node::tails::{self, LogDir};
 use crate::node::work::{self, DirSpec, Place};
-use crate::node::{copy, partitions, swap};
+use crate::node::{copy, partitions, repair, reuse, swap};
 
 /// Unpacks an archive into the run's work folders beside `dirs`, the directories of the node's dataset, and verifies it
 /// by its hash. The archive may arrive whole or in chunks ([`crate::format::chunked`]). It does not touch the live directories. An earlier
-/// staging of the same run is replaced.
+/// staging of the same run is replaced. With [`Delivery::Rest`], files begin with what [`reuse::compare`] holds of them.
 ///
 /// If the backup lacks a configuration directory, a copy of the live one is staged. So a restore always replaces, keeps
 /// and reverts a whole dataset, unless the request chooses directories.
@@ -48,6 +50,9 @@ pub fn unpack(
     paths::check_dirs(&request.dirs)?;
     if !request.partitions.is_empty() {
         return partitions::unpack(request, dirs, source, progress, cancel);
+    }
+    if request.changes.delivery == Delivery::Repair {
+        return repair::unpack(request, dirs, source, progress, cancel);
     }
     let names: Vec<Option<String>> = dirs.iter().map(|dir| dir.name.clone()).collect();
     let chosen = request.changes.only.clone();
@@ -69,6 +74,10 @@ pub fn unpack(
         let targets: Vec<Option<&Place>> = (0..request.dirs.len()).map(target).collect();
         stage_all(request, &targets, source, progress, cancel)
     });
+    for place in &places {
+        // What is left of it goes with the work folder.
+        fs::remove_dir_all(reuse::held_folder(place, &request.run)).ok();
+    }
     if staged.is_err() {
         for place in &places {
             if let Err(error) = unstage(place, &request.run) {
@@ -162,12 +171,23 @@ fn stage_all(
         work::create_all(&path)?;
         let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let fd = rustix::fs::open(&path, flags, Mode::empty()).at("open", &path)?;
-        roots.insert(at, Root { path, fd });
+        roots.insert(
+            at,
+            Root {
+                path,
+                fd,
+                place: (*place).clone(),
+            },
+        );
     }
     let mut unpacker = Unpacker {
         dirs: &request.dirs,
         roots,
         skips: false,
+        reuses: (!request.changes.delivery.is_whole()).then_some(&request.run),
+        reused: 0,
+        sharing: BTreeSet::new(),
+        is_tail: false,
         folders: BTreeMap::new(),
         links: Vec::new(),
         output: Output {
@@ -178,6 +198,24 @@ fn stage_all(
     let mut changing = ChangeFilter::new(request, &mut unpacker);
     reader::unpack_received(request, &mut changing, source, progress, cancel)?;
     changing.finish()?;
+    if matches!(request.changes.delivery, Delivery::Rest(held) if held != unpacker.reused) {
+        return Err(Error::State {
+            what: format!(
+                "the work folder of run {} has changed since its files were compared",
+                request.run
+            ),
+            hint: Some("run the command again"),
+        });
+    }
+    for root in unpacker
+        .roots
+        .values()
+        .filter(|root| unpacker.sharing.contains(&root.path))
+    {
+        let dir = LogDir::open(&root.path)?;
+        dir.shut()?;
+        dir.reserve(&Marker::reserve(&root.place, &request.run))?;
+    }
 
     // Everything is unpacked and verified. Links come last, so that nothing can be written through one. Directory times
     // are set after everything that changes them.
@@ -202,6 +240,7 @@ fn unstage(place: &Place, run: &RunId) -> Result<(), Error> {
             _ => {}
         }
     }
+    Marker::free_reserve(place, run);
     fs::remove_dir(place.folder(run)).ok();
     place.prune(Some(run));
     Ok(())
@@ -221,6 +260,7 @@ fn prepare(place: &Place, run: &RunId) -> Result<PathBuf, Error> {
 struct Root {
     path: PathBuf,
     fd: OwnedFd,
+    place: Place,
 }
 
 /// Writes entries below the roots, using descriptors. It never overwrites anything and never follows a link: links are
@@ -231,6 +271,14 @@ struct Unpacker<'a> {
     roots: BTreeMap<usize, Root>,
     /// Whether the current entry is in such a directory.
     skips: bool,
+    /// The run, if the archive lacks what it holds.
+    reuses: Option<&'a RunId>,
+    /// Bytes that were taken from there.
+    reused: u64,
+    /// The roots that share segments with the live directories.
+    sharing: BTreeSet<PathBuf>,
+    /// Whether the current entry is the tail of such a segment.
+    is_tail: bool,
     /// The directories unpacked so far, by their paths in the archive.
     folders: BTreeMap<String, Item>,
     links: Vec<Item>,
@@ -243,6 +291,37 @@ impl Unpacker<'_> {
         let root = self.roots.get(&index);
         root.map(|root| (root, path))
             .ok_or_else(|| damaged_entry(&item.path, "does not belong to any directory"))
+    }
+
+    /// Moves what is held of a file into its place, and continues it. Returns whether there is any.
+    fn reuse(&mut self, item: &Item) -> Result<bool, Error> {
+        let (root, path) = self.target(item)?;
+        let Some((run, names)) = self.reuses.zip(path.split_once('/')) else {
+            return Ok(false);
+        };
+        let (held, full) = (reuse::held_path(&root.place, run, &item.path), root.path.join(path));
+        match rustix::fs::renameat_with(CWD, &held, &root.fd, path, RenameFlags::NOREPLACE) {
+            Err(Errno::NOENT) => return Ok(false),
+            renamed => made(renamed, "create", item, &full)?,
+        }
+        let (root, anchor) = (root.path.clone(), reuse::anchor_of(&held)?);
+        let file = if let Some(anchor) = anchor {
+            let tails = LogDir::open(&root)?.add(names, item, anchor)?;
+            self.sharing.insert(root);
+            self.reused += anchor.end;
+            tails
+        } else {
+            let file = File::options().append(true).open(&full).at("open", &full)?;
+            // Without its anchor, a link would pass for a copy, and the live segment would be written to.
+            let meta = file.metadata().at("access", &full)?;
+            if meta.nlink() > 1 {
+                return Err(Error::state(format!("{} has an unexpected link", full.display())));
+            }
+            self.reused += meta.len();
+            file
+        };
+        (self.output.current, self.is_tail) = (Some((file, full)), anchor.is_some());
+        Ok(true)
     }
 
     fn finish(&self) -> Result<(), Error> {
@@ -284,7 +363,8 @@ impl Unpacker<'_> {
 
 impl Handler for Unpacker<'_> {
     fn begin(&mut self, item: &Item) -> Result<(), Error> {
-        self.skips = !self.roots.contains_key(&paths::placed(self.dirs, item)?.0);
+        let (index, path) = paths::placed(self.dirs, item)?;
+        self.skips = !self.roots.contains_key(&index) || tails::is_reserved(path);
         if self.skips {
             return Ok(());
         }
@@ -311,6 +391,10 @@ impl Handler for Unpacker<'_> {
                 Ok(())
             }
             ItemKind::File { .. } => {
+                if self.reuse(item)? {
+                    return Ok(());
+                }
+                let (root, _) = self.target(item)?;
                 let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
                 let file = rustix::fs::openat(&root.fd, path, flags, Mode::RUSR | Mode::WUSR);
                 self.output.current = Some((File::from(made(file, "create", item, &full)?), full));
@@ -324,6 +408,10 @@ impl Handler for Unpacker<'_> {
     }
 
     fn end(&mut self, item: &Item) -> Result<(), Error> {
+        // A shared segment is still the live one. It gets its attributes in the swap.
+        if std::mem::take(&mut self.is_tail) {
+            return self.output.end(|_, _| Ok(()));
+        }
         self.output
             .end(|file, path| set_attributes(file, (item.uid, item.gid), item.mode, item.mtime, path))
     }

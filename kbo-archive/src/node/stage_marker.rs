@@ -51,6 +51,18 @@ impl Marker {
         place.folder(run).join("stage.unused")
     }
 
+    /// A file that holds room for the undo of shared segments.
+    pub(crate) fn reserve(place: &Place, run: &RunId) -> PathBuf {
+        place.folder(run).join("stage.reserve")
+    }
+
+    pub(crate) fn free_reserve(place: &Place, run: &RunId) {
+        // ext4 gives the blocks out again once its journal has the removal.
+        if fs::remove_file(Self::reserve(place, run)).is_ok() {
+            place.sync(run).ok();
+        }
+    }
+
     /// Notes that the run swaps the rest of the dataset, and leaves this directory alone.
     pub(crate) fn spare(place: &Place, run: &RunId) -> Result<(), Error> {
         let path = place.create(run)?.join(SPARED);

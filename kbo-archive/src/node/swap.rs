@@ -1,5 +1,5 @@
 //! Exchanges staged directories with the live ones, and back. Each directory takes one atomic rename; the contents of a
-//! mount point are exchanged entry by entry.
+//! mount point are exchanged entry by entry. Segments that both directories share get the tails of the live one (`tails`).
 
 use std::collections::BTreeMap;
 use std::fs::{self, Metadata};
@@ -18,6 +18,7 @@ use crate::kafka::lock::DirLock;
 use crate::node::mount_point::{Contents, Set};
 use crate::node::partitions::Exchange;
 use crate::node::stage_marker::Marker;
+use crate::node::tails::{self, LogDir};
 use crate::node::work::{self, DirSpec, Place};
 
 /// A directory of a dataset, with what was staged for it and what is there now.
@@ -28,6 +29,8 @@ struct Side {
     live: Option<Metadata>,
     /// Which set is live; `None` if a mount point has entries of both.
     set: Option<Set>,
+    /// Whether an interrupted swap has left the live directory without its tails.
+    is_parked: bool,
 }
 
 impl Side {
@@ -40,6 +43,7 @@ impl Side {
             stage: staged.stands(&place),
             live: look(&place.live)?,
             set: set_of(&place, &staged)?,
+            is_parked: LogDir::parked(&place.live)?.is_some(),
             place,
             staged,
         }))
@@ -91,8 +95,36 @@ impl Side {
         Ok(locks)
     }
 
+    /// Checks the segments that `set` shares with the live directory, and saves the tails of the latter.
+    fn park(&self, set: Set) -> Result<(), Error> {
+        if set == Set::Former {
+            Marker::free_reserve(&self.place, &self.staged.run);
+        }
+        if self.set.is_none_or(|live| live == set) {
+            return Ok(());
+        }
+        let Some(coming) = LogDir::parked(&self.stage)? else {
+            return Ok(());
+        };
+        match set {
+            Set::Former => coming.check()?,
+            Set::Staged => coming
+                .broken()?
+                .first()
+                .map_or(Ok(()), |tail| Err(tails::truncated(tail)))?,
+        }
+        coming.claim(&self.place.live)
+    }
+
     /// Makes `set` the live one.
     fn bring(&self, set: Set) -> Result<(), Error> {
+        if self.set != Some(set) {
+            self.rename(set)?;
+        }
+        LogDir::parked(&self.place.live)?.map_or(Ok(()), |live| live.resume())
+    }
+
+    fn rename(&self, set: Set) -> Result<(), Error> {
         let unused = Marker::unused(&self.place, &self.staged.run);
         if look(&unused)?.is_some() {
             fs::remove_file(&unused).at("remove", &unused)?;
@@ -149,7 +181,7 @@ pub fn swap(run: &RunId, dirs: &[DirSpec]) -> Result<SwapOutcome, Error> {
 /// were never swapped are left unchanged.
 ///
 /// # Errors
-/// Fails if a directory cannot be renamed.
+/// Fails if a directory cannot be renamed. [`Error::Damaged`] asks for a repair from the backup, after which it can be repeated.
 pub fn swap_back(run: &RunId, dirs: &[DirSpec]) -> Result<SwapOutcome, Error> {
     if let Some(exchange) = Exchange::of(run, dirs)? {
         return exchange.swap_back();
@@ -165,10 +197,13 @@ pub fn swap_back(run: &RunId, dirs: &[DirSpec]) -> Result<SwapOutcome, Error> {
     bring_all(Set::Former, &sides)
 }
 
-/// Reverts an interrupted swap of a mount point, or an interrupted `swap_back`.
+/// Reverts an interrupted swap of a mount point, or an interrupted `swap_back`. Gives the live directory its tails.
 pub(crate) fn mend(run: &RunId, spec: &DirSpec) -> Result<(), Error> {
     match Side::of(run, spec)? {
-        Some(side) if side.set.is_none() => bring_all(Set::Former, &[side]).map(drop),
+        Some(side) if side.set.is_none() || side.is_parked => {
+            bring_all(side.set.unwrap_or(Set::Former), &[side]).map(drop)
+        }
+        Some(side) if side.live.as_ref().is_some_and(Metadata::is_dir) => LogDir::open(&side.place.live)?.tidy(),
         _ => Ok(()),
     }
 }
@@ -193,11 +228,17 @@ pub fn swapped(run: &RunId, dirs: &[DirSpec]) -> Result<Vec<Dataset>, Error> {
 }
 
 fn bring_all(set: Set, sides: &[Side]) -> Result<SwapOutcome, Error> {
-    let sides: Vec<&Side> = sides.iter().filter(|side| side.set != Some(set)).collect();
+    let sides: Vec<&Side> = sides
+        .iter()
+        .filter(|side| side.set != Some(set) || side.is_parked)
+        .collect();
     // Take all locks before the first rename.
     let mut locks = vec![];
     for side in &sides {
         locks.extend(side.lock()?);
+    }
+    for side in &sides {
+        side.park(set)?;
     }
     for side in &sides {
         side.bring(set)?;

@@ -423,7 +423,7 @@ fn check_link(path: &Path, link: &Path, meta: &Metadata, parent: &Path) -> Resul
 }
 
 /// Whether the user is root or the current one.
-fn is_trusted(uid: u32) -> bool {
+pub(super) fn is_trusted(uid: u32) -> bool {
     uid == 0 || uid == rustix::process::geteuid().as_raw()
 }
 

@@ -32,6 +32,7 @@ mod layout;
 mod list;
 mod lock;
 mod opened;
+mod outgoing;
 mod pins;
 mod private;
 mod process;
@@ -40,6 +41,7 @@ mod read_lock;
 mod restores;
 mod sealed;
 mod select;
+mod selection;
 mod served;
 mod sweep;
 mod transfer;
@@ -54,12 +56,14 @@ use async_trait::async_trait;
 use kbo_core::health::Verdict;
 use kbo_core::ids::BackupId;
 use kbo_core::manifest::{BackupKind, FileRecord, Manifest};
+use kbo_core::ports::data::reuse::Selection;
 use kbo_core::ports::store::{BackupStore, BackupWriter, Listed, Pin, Space, StoreError};
 use kbo_core::ports::stream::ByteSource;
 use kbo_core::ports::whole::{Depth, ExportSink};
 
 pub use document::{parse_manifest, print_manifest};
 pub use kbo_core::ports::whole::{ArchiveVerdict, VerifyProgress, VerifyReport};
+pub use outgoing::Outgoing;
 pub use process::{ProcessStore, Services, StoreProgram, serve};
 pub use select::{PassedOver, SelectError, Selected, Selector, Wanted, Why, mentions, select};
 pub use served::{Pruned, Served, ServedWriter};
@@ -176,6 +180,16 @@ impl BackupStore for DirStore {
             Ok(Box::new(read::FileSource::open(path)?) as Box<dyn ByteSource>)
         })
         .await
+    }
+
+    async fn open_selection(
+        &self,
+        id: &BackupId,
+        archive: &str,
+        selection: Selection,
+    ) -> Result<Option<Box<dyn ByteSource>>, StoreError> {
+        let (layout, id, archive) = (self.layout.clone(), id.clone(), archive.to_owned());
+        blocking(move || selection::open(&layout, &id, &archive, selection)).await
     }
 
     async fn pin(&self, id: &BackupId, pin: &Pin) -> Result<bool, StoreError> {

@@ -17,7 +17,7 @@ use super::sealed;
 use super::sweep::{discard, drop_empty_dates};
 
 /// Upper limit for `pin.json`. A reason takes a line or two.
-const LONGEST_PIN: u64 = 1 << 16;
+pub(super) const LONGEST_PIN: u64 = 1 << 16;
 
 /// The folders of a committed backup. There are two if somebody copied it into `pinned/`.
 pub(super) fn committed(layout: &Layout, id: &BackupId) -> Result<Vec<BackupFolder>, StoreError> {
@@ -38,8 +38,8 @@ pub(super) fn pin(layout: &Layout, id: &BackupId, pin: &Pin) -> Result<bool, Sto
     let _alone = layout.hold()?;
     let found = committed(layout, id)?;
     if let Some(pinned) = found.iter().find(|found| found.pinned) {
-        // Without a new reason, keep the old one.
-        if pin.reason.is_some() {
+        // Without a new reason or name, keep the old pin.
+        if pin.reason.is_some() || pin.name.is_some() {
             write(&pinned.dir, pin)?;
         }
         return Ok(false);

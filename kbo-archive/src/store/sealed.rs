@@ -167,6 +167,7 @@ mod tests {
     #[test]
     fn every_byte_of_a_sealed_document_counts_and_one_without_a_seal_is_read() {
         let pin = Pin {
+            name: None,
             reason: Some("before the upgrade".to_owned()),
             since: "2026-11-22T03:00:00Z".parse().unwrap(),
             by: None,

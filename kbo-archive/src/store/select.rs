@@ -146,7 +146,9 @@ pub fn mentions(passed_over: &[PassedOver]) -> Vec<String> {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SelectError {
     /// The text is not a valid selector.
-    #[error("`{0}` is not a valid backup name: use `latest`, `latest~N`, or an id (or its beginning) from `kbo list`")]
+    #[error(
+        "`{0}` is not a valid backup name: use `latest`, `latest~N`, or a name or an id (or its beginning) from `kbo list`"
+    )]
     Invalid(String),
     /// The store has no such backup of the cluster.
     #[error("there is no backup of cluster {cluster}{with} yet")]

@@ -33,6 +33,11 @@ pub trait Served: BackupStore {
     async fn prune(&self) -> Result<Pruned, StoreError> {
         Ok(Pruned::default())
     }
+
+    /// The same after a rotation has `removed` so many backups. `None` if it is left to a later one.
+    async fn tidy(&self, _removed: usize) -> Result<Option<Pruned>, StoreError> {
+        self.prune().await.map(Some)
+    }
 }
 
 /// The two steps of a commit. If the process is given up between them, there is no backup.

@@ -16,10 +16,10 @@ use crate::kafka::metadata::{Malformed, Reader};
 
 const STATES: &str = "__transaction_state";
 /// Kafka's `TransactionState.PREPARE_COMMIT`.
-const PREPARE_COMMIT: i8 = 2;
+pub(super) const PREPARE_COMMIT: i8 = 2;
 
 /// An open transaction: its producer, and the partition in which it is open.
-type Place = (i64, PartitionName);
+pub(super) type Place = (i64, PartitionName);
 
 /// Fills in [`Endings::decided`](kbo_core::topics::Endings::decided) for these topics, and gives the groups the offsets that such
 /// transactions have committed in them. Reads `__transaction_state` if a transaction is open there.
@@ -91,6 +91,30 @@ fn prepared(
     open: &BTreeMap<Place, Option<i16>>,
     watch: &Watch<'_>,
 ) -> Result<BTreeSet<Place>, Error> {
+    let mut decided = BTreeSet::new();
+    states(backup, picture, watch, &mut |state, _| {
+        for name in state.partitions {
+            let place = (state.producer, name);
+            let Some(epoch) = open.get(&place) else { continue };
+            // Since KIP-890 the decision has the next epoch.
+            let is_same = epoch.is_none_or(|epoch| [epoch, epoch.saturating_add(1)].contains(&state.epoch));
+            if state.status == PREPARE_COMMIT && is_same {
+                decided.insert(place);
+            } else {
+                decided.remove(&place);
+            }
+        }
+    })?;
+    Ok(decided)
+}
+
+/// Reads what the coordinators have written of transactions, each state with its time.
+pub(super) fn states(
+    backup: &dyn Opened,
+    picture: &Picture,
+    watch: &Watch<'_>,
+    each: &mut (dyn FnMut(State, i64) + Send),
+) -> Result<(), Error> {
     let chosen = Chosen {
         topic: STATES.to_owned(),
         partition: None,
@@ -106,7 +130,6 @@ fn prepared(
             .and_then(|topic| topic.partitions.get(&number));
         partition.is_some_and(|partition| partition.held.as_ref().is_some_and(|held| held.is_in_sync))
     };
-    let mut decided = BTreeSet::new();
     cat(backup, picture, &chosen, watch, &mut |number, record| {
         // Keys of another version are not about a transaction's state.
         let is_state = record.key.is_some_and(|key| key.starts_with(&[0, 0]));
@@ -120,20 +143,9 @@ fn prepared(
             ),
             hint: Some("choose a backup without open transactions; `kbo topics` shows them"),
         })?;
-        for name in state.partitions {
-            let place = (state.producer, name);
-            let Some(epoch) = open.get(&place) else { continue };
-            // Since KIP-890 the decision has the next epoch.
-            let is_same = epoch.is_none_or(|epoch| [epoch, epoch.saturating_add(1)].contains(&state.epoch));
-            if state.status == PREPARE_COMMIT && is_same {
-                decided.insert(place);
-            } else {
-                decided.remove(&place);
-            }
-        }
+        each(state, record.timestamp.unwrap_or(i64::MAX));
         Ok(true)
-    })?;
-    Ok(decided)
+    })
 }
 
 /// Sets one of a group's offsets, which are in order.
@@ -145,11 +157,11 @@ fn commit(offsets: &mut Vec<Committed>, new: &Committed) {
 }
 
 /// The beginning of Kafka's `TransactionLogValue`.
-struct State {
-    producer: i64,
+pub(super) struct State {
+    pub(super) producer: i64,
     epoch: i16,
-    status: i8,
-    partitions: Vec<PartitionName>,
+    pub(super) status: i8,
+    pub(super) partitions: Vec<PartitionName>,
 }
 
 impl State {

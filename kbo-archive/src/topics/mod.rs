@@ -13,6 +13,7 @@ mod metadata_log;
 mod opened;
 mod pick;
 mod recount;
+mod rewind;
 mod tally;
 
 pub use crate::format::index_frame::read as read_index;
@@ -25,9 +26,10 @@ pub use look::{holdings, look, unindexed};
 pub use metadata_log::metadata_log;
 pub use opened::{Files, Opened, Watch, pass};
 pub use recount::recount;
+pub use rewind::{Rewind, rewind};
 pub use tally::{Counted, Tally, tally};
 
 pub(crate) use pick::pick;
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

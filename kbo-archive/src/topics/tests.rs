@@ -1,6 +1,6 @@
 //! Records as Kafka's own library has written them, in every codec and format; and the index of an archive.
 
-mod logs;
+pub(crate) mod logs;
 
 use std::ops::Range;
 
@@ -13,11 +13,11 @@ use crate::format::index_frame::frame;
 use crate::kafka::indexer::Indexer;
 use crate::kafka::segment::Verifier;
 
-const SEGMENT: &[u8] = include_bytes!("../../testdata/records/00000000000000000000.log");
+pub(crate) const SEGMENT: &[u8] = include_bytes!("../../testdata/records/00000000000000000000.log");
 /// What the library itself reads from the segment.
 const RECORDS: &str = include_str!("../../testdata/records/records.tsv");
 
-fn line(record: &Record<'_>) -> String {
+pub(crate) fn line(record: &Record<'_>) -> String {
     let text =
         |bytes: Option<&[u8]>| bytes.map_or_else(|| "null".to_owned(), |b| String::from_utf8_lossy(b).into_owned());
     let (time, key, value) = (record.timestamp.unwrap_or(-1), text(record.key), text(record.value));

@@ -301,3 +301,31 @@ fn a_record_of_a_later_version_is_refused_unless_its_kind_is_skipped() {
     record(&mut image, &[1, 20, 9], 7).unwrap();
     record(&mut image, &[1, 99, 9], 7).unwrap();
 }
+
+#[test]
+fn what_a_snapshot_covers_of_a_segment_is_not_read() {
+    let temp = tempfile::tempdir().unwrap();
+    let data = temp.path().join("data");
+    let dir = data.join("__cluster_metadata-0");
+    std::fs::create_dir_all(&dir).unwrap();
+    let mut log = LOG.1.to_vec();
+    log[70] ^= 1;
+    assert!(image(&[OLD, (LOG.0, &log)]).is_err());
+    for (name, bytes) in [OLD, (LOG.0, &log), (&LOG.0.replace("log", "index"), &[])] {
+        std::fs::write(dir.join(name), bytes).unwrap();
+    }
+    let whole = image(&[OLD, LOG]).unwrap();
+    assert_eq!(format!("{:?}", read_in(&data).unwrap().unwrap()), format!("{whole:?}"));
+    let spec = kbo_archive::DirSpec {
+        dataset: kbo_core::inventory::Dataset::Data,
+        label: "/data".to_owned(),
+        path: data,
+        name: None,
+    };
+    let mut fence = kbo_archive::snapshot::Fence::link(&"20261123T030000Z".parse().unwrap(), &[spec]).unwrap();
+    fence.take().unwrap();
+    assert_eq!(
+        fence.keep().unwrap().replication.unwrap().settings,
+        whole.topic_settings()
+    );
+}

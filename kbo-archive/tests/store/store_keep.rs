@@ -12,6 +12,7 @@ use crate::sample::{ID, backup, id, new_store, sample_backup};
 
 fn pin(reason: &str) -> Pin {
     Pin {
+        name: None,
         reason: Some(reason.to_owned()),
         since: Timestamp::UNIX_EPOCH,
         by: None,

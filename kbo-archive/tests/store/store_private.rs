@@ -48,6 +48,7 @@ async fn every_path_of_a_store_and_of_an_export_is_for_its_owner_alone_whatever_
     let pinned = id("20261122T040000Z");
     backup(&store, &pinned, BackupKind::Config, &[("b1", b"bytes")]).await;
     let pin = Pin {
+        name: None,
         reason: Some("kept".to_owned()),
         since: jiff::Timestamp::now(),
         by: None,

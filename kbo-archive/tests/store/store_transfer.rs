@@ -228,6 +228,7 @@ async fn an_import_that_is_pinned_is_never_seen_where_a_rotation_looks() {
     let (_temp, _store, bytes) = exported().await;
     let (_other_temp, other) = new_store();
     let pin = Pin {
+        name: None,
         reason: Some("imported".to_owned()),
         since: id(ID).time(),
         by: None,
@@ -324,7 +325,7 @@ proptest! {
             }
             writer.commit(&manifest).await.unwrap();
             if pinned {
-                let pin = Pin { reason: None, since: id(ID).time(), by: None };
+                let pin = Pin { name: None, reason: None, since: id(ID).time(), by: None };
                 store.pin(&id(ID), &pin).await.unwrap();
             }
             let file = temp.path().join("x.tar");

@@ -204,6 +204,7 @@ async fn every_byte_of_every_file_of_a_store_counts() {
     let (temp, store) = new_store();
     sample_backup(&store, &temp.path().join("nodes")).await;
     let pin = Pin {
+        name: None,
         reason: Some("before the upgrade".to_owned()),
         since: id(ID).time(),
         by: Some("ops".to_owned()),

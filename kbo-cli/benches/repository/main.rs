@@ -2,7 +2,8 @@
 //!
 //! `cargo bench -p kbo-cli --bench repository -- [MB_A_BROKER] [NIGHTS] [FOLDER]`
 //!
-//! With `--bucket ENDPOINT CREDENTIALS MB_A_BROKER FOLDER` it measures a bucket instead.
+//! With `--bucket ENDPOINT CREDENTIALS MB_A_BROKER FOLDER` it measures a bucket instead. `--fill KBO_TOML COUNT` only adds so many copies of
+//! its oldest backup to the repository of a cluster.
 //!
 //! `KBO_RESTIC` names the restic to compare with, or several, separated by colons. `KBO_BROKERS` names another folder for the brokers' files.
 #![expect(
@@ -57,6 +58,13 @@ fn main() {
             work,
         }
         .run(megabytes.parse().unwrap());
+    }
+    if let [flag, file, count] = &arguments[..]
+        && flag == "--fill"
+    {
+        let (config, _) = kbo::config::load(Some(Path::new(file))).unwrap();
+        let store = kbo::kbo_repository::Store::new(&config.storage.repository.unwrap(), config.cluster_name);
+        return store.fill(count.parse().unwrap()).unwrap();
     }
     let number = |at: usize, default: usize| arguments.get(at).map_or(default, |text| text.parse().unwrap());
     let (megabytes, nights) = (number(0, 1000), number(1, 30));

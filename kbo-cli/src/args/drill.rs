@@ -7,7 +7,7 @@ use kbo::types::ScheduleName;
 
 #[derive(Debug, Args)]
 pub(crate) struct DrillArgs {
-    /// Backup: latest, latest~N, or an id or its prefix
+    /// Backup: latest, latest~N, a name, or an id or its prefix
     #[arg(default_value = "latest", value_name = "BACKUP")]
     pub(crate) backup: String,
     /// Engine that runs the containers: local, a node of kbo.toml, a host to log in to with SSH, or an address (unix://, tcp://) [default: drill.on of kbo.toml, or local]

@@ -16,9 +16,10 @@ mod topics;
 
 use std::path::PathBuf;
 
+use clap::parser::ValueSource;
 use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
 use kbo::discovery::Choice;
-use kbo::types::ScheduleName;
+use kbo::types::{BackupName, ScheduleName};
 
 use crate::progress::ProgressMode;
 pub(crate) use certs::{CertsAction, CertsArgs, CertsCheckArgs, CertsDeployArgs, CertsMakeArgs, RestartAfter};
@@ -30,7 +31,7 @@ pub(crate) use repository::{CopyArgs, CopyTarget, KeyAction, RepositoryAction, R
 pub(crate) use schedule::{InstallArgs, RemoveArgs, ScheduleAction, ScheduleArgs, ScheduleRoot, Scheduler};
 pub(crate) use setup::{ImportConfigArgs, InitArgs, SshSetupArgs, SurveyArgs};
 pub(crate) use store::{AdoptArgs, ExportArgs, ImportArgs, PinArgs, ReportArgs, RotateArgs, UnpinArgs, VerifyArgs};
-pub(crate) use time::Time;
+pub(crate) use time::{Bound, Time};
 pub(crate) use topics::{CatArgs, DiffArgs, Format, Isolation, ReplayArgs, TopicsArgs};
 
 /// Consistent backups of whole Kafka clusters
@@ -102,7 +103,9 @@ impl Global {
 
     /// How many options on the command line choose a cluster. clap would count `KBO_CONFIG` as one.
     pub(crate) fn choices(&self) -> usize {
-        let has_file = self.config.is_some() && self.config != std::env::var_os("KBO_CONFIG").map(PathBuf::from);
+        let has_file = self.config.is_some()
+            && (self.config != std::env::var_os("KBO_CONFIG").map(PathBuf::from)
+                || self.containers().is_none() && is_typed("config"));
         usize::from(has_file) + self.compose.iter().chain(&self.container).count()
     }
 }
@@ -120,6 +123,8 @@ pub(crate) enum Command {
     Backup(BackupArgs),
     /// Restore a backup: stage and verify it while the cluster runs, then swap it in
     Restore(RestoreArgs),
+    /// Return to a named backup between tests: restore it without asking, and wait until Kafka serves it
+    Reset(ResetArgs),
     /// Return to the data that a restore replaced, or delete it
     Previous(PreviousArgs),
     /// Give topics their original retention again, which a restore has extended
@@ -128,7 +133,7 @@ pub(crate) enum Command {
     List,
     /// Show the details of a backup
     Show {
-        /// Backup: latest, latest~N, or an id or its prefix
+        /// Backup: latest, latest~N, a name, or an id or its prefix
         #[arg(default_value = "latest", value_name = "BACKUP")]
         backup: String,
         /// List the files in every archive
@@ -151,9 +156,9 @@ pub(crate) enum Command {
     Rotate(RotateArgs),
     /// Accept that the cluster was reformatted, with a new cluster id or with its old one
     Adopt(AdoptArgs),
-    /// Pin a backup so that it never expires
+    /// Pin a backup so that it never expires, or give it a name
     Pin(PinArgs),
-    /// Unpin a backup so that it can expire
+    /// Unpin a backup so that it can expire; it loses its name
     Unpin(UnpinArgs),
     /// Export a backup as a single file that tar can read
     Export(ExportArgs),
@@ -225,6 +230,18 @@ impl Command {
             Self::Repository(RepositoryArgs {
                 action: RepositoryAction::Copy(args),
             }) => Self::Copy(args),
+            Self::Reset(args) => Self::Restore(RestoreArgs {
+                backup: Some(args.backup),
+                is_reset: true,
+                yes: true,
+                only: args.only.map(|_| Only::Data),
+                full: args.full,
+                dry_run: args.dry_run,
+                replace_config: args.replace_config,
+                other_cluster: args.other_cluster,
+                order: args.order,
+                ..RestoreArgs::default()
+            }),
             command => command,
         }
     }
@@ -280,6 +297,12 @@ pub(crate) fn called() -> Option<String> {
     (!names.is_empty()).then(|| names.join(" "))
 }
 
+/// Whether a global option is on the command line.
+fn is_typed(option: &str) -> bool {
+    let matches = Cli::command().try_get_matches();
+    matches.is_ok_and(|matches| matches.value_source(option) == Some(ValueSource::CommandLine))
+}
+
 /// Arguments of `kbo agent`.
 #[derive(Debug, Args)]
 pub(crate) struct AgentArgs {
@@ -306,6 +329,9 @@ pub(crate) enum Only {
 
 #[derive(Debug, Default, Args)]
 pub(crate) struct BackupArgs {
+    /// Pin the backup under this name, which works wherever an id does; an earlier backup loses it. Cold unless --instant is given
+    #[arg(long, value_name = "NAME")]
+    pub(crate) name: Option<BackupName>,
     /// Back up only this dataset; configuration alone needs no stop
     #[arg(long, value_enum)]
     pub(crate) only: Option<Only>,
@@ -315,6 +341,9 @@ pub(crate) struct BackupArgs {
     /// Stop the nodes in order for the backup and start them again
     #[arg(long)]
     pub(crate) cold: bool,
+    /// Read all data again, also those that the previous backup in the repository has
+    #[arg(long)]
+    pub(crate) full: bool,
     /// Print the plan without running it
     #[arg(long)]
     pub(crate) dry_run: bool,
@@ -335,16 +364,51 @@ pub(crate) struct BackupArgs {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct RestoreArgs {
-    /// Backup: latest, latest~N, or an id or its prefix
+pub(crate) struct ResetArgs {
+    /// Backup: a name from `kbo backup --name`, latest, latest~N, or an id or its prefix
     #[arg(value_name = "BACKUP")]
-    pub(crate) backup: String,
+    backup: String,
+    /// Print the plan without running it
+    #[arg(long)]
+    dry_run: bool,
+    /// Fetch the whole backup, and reuse nothing that the nodes have
+    #[arg(long)]
+    full: bool,
+    /// Leave the configuration as it is
+    #[arg(long, value_parser = ["data"], conflicts_with = "replace_config")]
+    only: Option<String>,
+    /// Accepted as for a restore; a reset never asks
+    #[arg(short = 'y', long = "yes", hide = true)]
+    _yes: bool,
+    /// Also replace the configuration directories that are not empty, such as mounted secrets
+    #[arg(long)]
+    replace_config: bool,
+    /// Allow a backup of another cluster id, or replacing another node's data
+    #[arg(long)]
+    other_cluster: bool,
+    #[command(flatten)]
+    order: OrderArgs,
+}
+
+#[derive(Debug, Default, Args)]
+pub(crate) struct RestoreArgs {
+    /// Backup: latest, latest~N, a name, or an id or its prefix
+    #[arg(value_name = "BACKUP", required_unless_present = "at")]
+    pub(crate) backup: Option<String>,
+    /// Instead of BACKUP: the newest good backup that began at or before this time, such as 2026-11-22T03:00:00Z or "10 min ago"
+    #[arg(long, value_name = "TIME", conflicts_with = "backup")]
+    pub(crate) at: Option<Time>,
+    #[arg(skip)]
+    pub(crate) is_reset: bool,
     /// Restore only these topics, with their offsets and configuration; all others stay as they are
     #[arg(long, value_name = "NAME", num_args = 1.., conflicts_with_all = ["only", "keep_previous", "discard_previous", "other_cluster"])]
     pub(crate) topic: Vec<String>,
     /// With --topic: also restore the offsets that consumer groups had committed in these topics
     #[arg(long, requires = "topic", conflicts_with_all = ["only", "keep_previous", "discard_previous", "other_cluster"])]
     pub(crate) groups: bool,
+    /// With --topic: leave out each partition's tail, from this time or offset on: 2026-11-22T03:00:00Z, 10m, 1500, or by partition 0=1500,2=1320
+    #[arg(long, value_name = "TIME|OFFSET", requires = "topic", conflicts_with_all = ["onto", "only", "keep_previous", "discard_previous", "other_cluster", "replace_config"])]
+    pub(crate) until: Option<Bound>,
     /// Restore onto the nodes of this other kbo.toml: a copy of the cluster that can run beside it
     #[arg(long, value_name = "FILE", conflicts_with_all = ["topic", "only", "keep_previous", "discard_previous"])]
     pub(crate) onto: Option<PathBuf>,
@@ -363,6 +427,9 @@ pub(crate) struct RestoreArgs {
     /// Also replace the configuration directories that are not empty, such as mounted secrets
     #[arg(long, conflicts_with_all = ["topic", "onto", "only"])]
     pub(crate) replace_config: bool,
+    /// Fetch the whole backup, and reuse nothing that the nodes have
+    #[arg(long)]
+    pub(crate) full: bool,
     /// Keep the replaced data until `kbo previous discard`
     #[arg(long)]
     pub(crate) keep_previous: bool,

@@ -79,7 +79,7 @@ pub(crate) enum KeyAction {
 
 #[derive(Debug, Args)]
 pub(crate) struct CopyArgs {
-    /// Backup: latest, latest~N, or an id or its prefix
+    /// Backup: latest, latest~N, a name, or an id or its prefix
     #[arg(value_name = "BACKUP", required_unless_present = "all")]
     pub(crate) backup: Option<String>,
     /// Copy all backups of the cluster that the target lacks

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use kbo::backups::Part;
-use kbo::types::ClusterId;
+use kbo::types::{BackupName, ClusterId};
 
 use super::ScheduleRoot;
 use super::repository::{CopyTo, part};
@@ -20,7 +20,7 @@ pub(crate) struct ReportArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct VerifyArgs {
-    /// Backup: latest, latest~N, or an id or its prefix
+    /// Backup: latest, latest~N, a name, or an id or its prefix
     #[arg(default_value = "latest", value_name = "BACKUP")]
     pub(crate) backup: String,
     /// Verify all backups of the cluster and the store itself
@@ -62,24 +62,27 @@ pub(crate) struct AdoptArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct PinArgs {
-    /// Backup: latest, latest~N, or an id or its prefix
+    /// Backup: latest, latest~N, a name, or an id or its prefix
     #[arg(value_name = "BACKUP")]
     pub(crate) backup: String,
     /// Why the backup is pinned
     #[arg(long, value_name = "TEXT")]
     pub(crate) reason: Option<String>,
+    /// Give the backup this name, which works wherever an id does; another backup loses it
+    #[arg(long, value_name = "NAME")]
+    pub(crate) name: Option<BackupName>,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct UnpinArgs {
-    /// Backup: latest, latest~N, or an id or its prefix
+    /// Backup: latest, latest~N, a name, or an id or its prefix
     #[arg(value_name = "BACKUP")]
     pub(crate) backup: String,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct ExportArgs {
-    /// Backup: latest, latest~N, or an id or its prefix
+    /// Backup: latest, latest~N, a name, or an id or its prefix
     #[arg(value_name = "BACKUP")]
     pub(crate) backup: String,
     /// File to write (- for standard output)

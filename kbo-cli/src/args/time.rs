@@ -1,10 +1,11 @@
-//! The times of `--since` and `--until`.
+//! The times of `--at`, `--since` and `--until`.
 
 use std::str::FromStr;
 
 use jiff::civil::{self, DateTime};
 use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp, Zoned};
+use kbo::types::Until;
 
 use crate::output;
 
@@ -62,17 +63,19 @@ impl Time {
             .then(|| format!("has no time zone and is taken as UTC, {at}; for local time write {local}"))
     }
 
-    /// The values of both options. Prints a note for each that is not in the local zone without saying so.
+    /// The value of an option. Prints a note if it is not in the local zone without saying so.
+    pub(crate) fn told(self, option: &str) -> Timestamp {
+        if let Some(note) = self.note(&TimeZone::system()) {
+            output::error_line(&format!("note: {option} {note}"));
+        }
+        self.at
+    }
+
+    /// The values of both options.
     pub(crate) fn range(since: Option<Self>, until: Option<Self>) -> (Option<Timestamp>, Option<Timestamp>) {
-        let told = |option: &str, time: Self| {
-            if let Some(note) = time.note(&TimeZone::system()) {
-                output::error_line(&format!("note: {option} {note}"));
-            }
-            time.at
-        };
         (
-            since.map(|time| told("--since", time)),
-            until.map(|time| told("--until", time)),
+            since.map(|time| time.told("--since")),
+            until.map(|time| time.told("--until")),
         )
     }
 }
@@ -83,6 +86,31 @@ impl FromStr for Time {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         Self::parse(text, kbo::types::now())
             .ok_or("write a time such as 2026-11-22T03:00:00Z, a date, 1h, \"2 days ago\" or yesterday")
+    }
+}
+
+/// Where a restored topic ends. Digits alone are an offset, never a date.
+#[derive(Debug, Clone)]
+pub(crate) enum Bound {
+    Exact(Until),
+    Time(Time),
+}
+
+impl Bound {
+    pub(crate) fn told(&self) -> Until {
+        match self {
+            Self::Exact(until) => until.clone(),
+            Self::Time(time) => time.told("--until").into(),
+        }
+    }
+}
+
+impl FromStr for Bound {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let exact = text.parse().map(Self::Exact);
+        exact.or_else(|why| text.parse().map(Self::Time).map_err(|_| why))
     }
 }
 

@@ -9,7 +9,7 @@ use super::Time;
 
 #[derive(Debug, Args)]
 pub(crate) struct TopicsArgs {
-    /// Backup: latest, latest~N, or an id or its prefix
+    /// Backup: latest, latest~N, a name, or an id or its prefix
     #[arg(default_value = "latest", value_name = "BACKUP")]
     pub(crate) backup: String,
     /// Topics to show [default: all]
@@ -28,7 +28,7 @@ pub(crate) struct TopicsArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct CatArgs {
-    /// Backup: latest, latest~N, or an id or its prefix
+    /// Backup: latest, latest~N, a name, or an id or its prefix
     #[arg(value_name = "BACKUP")]
     pub(crate) backup: String,
     /// Topic to read
@@ -89,7 +89,7 @@ pub(crate) enum Format {
 
 #[derive(Debug, Args)]
 pub(crate) struct DiffArgs {
-    /// Backup: latest, latest~N, or an id or its prefix
+    /// Backup: latest, latest~N, a name, or an id or its prefix
     #[arg(value_name = "BACKUP")]
     pub(crate) first: String,
     /// Backup to compare it with, or `live` for the cluster as it is now
@@ -109,7 +109,7 @@ impl DiffArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct ReplayArgs {
-    /// Backup: latest, latest~N, or an id or its prefix
+    /// Backup: latest, latest~N, a name, or an id or its prefix
     #[arg(value_name = "BACKUP")]
     pub(crate) backup: String,
     /// Topic in the backup

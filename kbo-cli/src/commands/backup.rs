@@ -2,12 +2,25 @@
 
 use std::time::Duration;
 
+use kbo::Kbo;
 use kbo::hooks::Job;
 use kbo::types::Severity;
 
-use super::{Context, Ended, Outcome, conduct, hooks, kind_of, schedule};
+use super::{Context, Ended, Outcome, conduct, hooks, kind_of, mode_of, schedule};
 use crate::answer::Answer;
 use crate::args::BackupArgs;
+
+/// Puts the options on top of kbo.toml.
+pub(super) fn configured(mut kbo: Kbo, args: &BackupArgs) -> Kbo {
+    if let Some(name) = &args.name {
+        kbo = kbo.backup_name(name.clone());
+    }
+    kbo.configure(|config| {
+        config.settings.allow_unclean = args.allow_unclean;
+        config.settings.allow_degraded |= args.allow_degraded;
+        config.settings.mode = mode_of(args.instant, args.cold).unwrap_or(config.settings.mode);
+    })
+}
 
 pub(super) async fn run(context: &Context, args: &BackupArgs) -> Ended {
     let kind = kind_of(args.only);
@@ -28,5 +41,6 @@ pub(super) async fn run(context: &Context, args: &BackupArgs) -> Ended {
     if is_well && args.schedule.is_some() && context.global.quiet && !context.global.json {
         return Ok(Answer::silent(Outcome::Done));
     }
-    Ok(hooks::answer(context, ended, hooks))
+    let is_done = ended.as_ref().is_ok_and(|report| report.outcome.is_done());
+    Ok(hooks::answer(context, ended, hooks).named(args.name.as_ref().filter(|_| is_done)))
 }

@@ -64,6 +64,7 @@ fn remarks(row: &BackupSummary, now: Timestamp) -> Vec<String> {
     let spared = "last before the cluster was reformatted: kept until `kbo adopt`";
     let other_id = row.cluster_id.as_ref().filter(|_| row.other_cluster_id);
     let facts = [
+        row.name.as_ref().map(|name| format!("named {name}")),
         row.reformatted.map(|at| format!("FIRST AFTER THE REFORMAT of {at:.0}")),
         row.kept_until_adopt.then(|| spared.to_owned()),
         (row.store != Place::Store.as_str()).then(|| format!("in {}", row.store)),

@@ -48,7 +48,7 @@ use kbo::types::Config;
 use kbo::{Accepts, BackupKind, Cancel, Cluster, Locking};
 
 use crate::answer::Answer;
-use crate::args::{Cli, Command, Global, Only, ScheduleRoot};
+use crate::args::{BackupArgs, Cli, Command, Global, Only, RestoreArgs, ScheduleRoot};
 use crate::paint::Tone;
 use crate::progress::Progress;
 use crate::{interrupt, logging, open, output, terminal};
@@ -179,6 +179,7 @@ async fn dispatch(cli: &Cli) -> Ended {
 
         // `main` handles these before it starts the runtime.
         Command::Menu
+        | Command::Reset(_)
         | Command::Agent(_)
         | Command::FreezeAgent
         | Command::StoreAgent
@@ -260,7 +261,15 @@ async fn begin(cli: &Cli, needs: Needs) -> Result<Context, Box<Answer>> {
 /// Warns of a choice of cluster that may surprise. Returns why the command cannot work on it.
 async fn vet(cli: &Cli, needs: Needs, located: &Located) -> Option<Error> {
     let mut warning = located.warning.clone();
-    if cli.command.replaces_data() && cli.global.choices() == 0 {
+    if matches!(&cli.command, Command::Restore(args) if args.is_reset) {
+        if cli.global.choices() == 0
+            && let Some(error) = located.ambiguity(cli.global.config.is_some()).await
+        {
+            return Some(error);
+        }
+    } else if (cli.command.replaces_data() || matches!(&cli.command, Command::Backup(args) if args.name.is_some()))
+        && cli.global.choices() == 0
+    {
         warning = warning.or(located.overshadows().await);
     }
     if let Some(text) = warning {
@@ -282,11 +291,6 @@ async fn prepare(cli: &Cli, needs: Needs, mut config: Config, file: PathBuf, can
     if cli.global.second {
         config = config.on_second().ok_or_else(Error::no_second)?;
     }
-    if let Command::Backup(args) = &cli.command {
-        config.settings.allow_unclean = args.allow_unclean;
-        config.settings.allow_degraded |= args.allow_degraded;
-        config.settings.mode = mode_of(args.instant, args.cold).unwrap_or(config.settings.mode);
-    }
     if let Some(nodes) = cli.command.parallel() {
         config.settings.overlap.nodes = nodes;
     }
@@ -296,7 +300,16 @@ async fn prepare(cli: &Cli, needs: Needs, mut config: Config, file: PathBuf, can
             .map_err(|error| Error::new(Outcome::Usage, format!("cannot install the signal handler: {error}")))?;
     }
     let progress = Progress::new(cli.global.progress, cli.global.quiet);
-    let kbo = open::kbo(config, &cli.global, &progress, cancel);
+    let mut kbo = open::kbo(config, &cli.global, &progress, cancel);
+    if let Command::Backup(args) = &cli.command {
+        kbo = backup::configured(kbo, args);
+    }
+    if matches!(
+        cli.command,
+        Command::Backup(BackupArgs { full: true, .. }) | Command::Restore(RestoreArgs { full: true, .. })
+    ) {
+        kbo = kbo.read_all();
+    }
     let kbo = match needs {
         Needs::Store | Needs::StoreLong | Needs::ChangeByBackup => kbo.store_alone(),
         Needs::ChangeVolumes => kbo.make_volumes(),

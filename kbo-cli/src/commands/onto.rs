@@ -8,7 +8,7 @@ use kbo::types::{Hold, Severity};
 use kbo::{Cluster, Report, Wanted};
 use serde_json::json;
 
-use super::{Context, Ended, Error, Outcome, certs};
+use super::{Context, Ended, Error, Outcome, certs, restore};
 use crate::answer::Answer;
 use crate::args::RestoreArgs;
 use crate::paint::Tone;
@@ -21,6 +21,7 @@ pub(super) async fn run(context: &Context, args: &RestoreArgs, file: &Path) -> E
         .let_expire(args.let_expire);
     let mut config = onto.config().clone();
     config.settings.overlap.nodes = args.order.parallel.unwrap_or(config.settings.overlap.nodes);
+    config.settings.reads_all = args.full;
     let (name, has_certificates) = (config.cluster_name.clone(), config.certs.dir.is_some());
     let kbo = open::kbo(
         config,
@@ -28,8 +29,11 @@ pub(super) async fn run(context: &Context, args: &RestoreArgs, file: &Path) -> E
         &context.progress,
         context.cluster.cancel().clone(),
     );
-    let backup = context.cluster.find(&args.backup, Wanted::Whole).await?;
+    let backup = restore::chosen(context, args, Wanted::Whole).await?;
     let id = backup.id.clone();
+    if args.yes && args.at.is_some() {
+        backup.lines().iter().for_each(|line| output::error_line(line));
+    }
     if has_certificates {
         // A set that cannot be used is refused before anything is created.
         let copy = kbo.clone().store_alone().open().await?;

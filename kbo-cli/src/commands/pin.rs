@@ -1,21 +1,25 @@
 //! `kbo pin`, `kbo unpin`
 
-use kbo::{Wanted, new_pin};
+use kbo::{Backup, Wanted, new_pin};
 use serde_json::json;
 
 use super::{Context, Ended, show};
 use crate::args::PinArgs;
 
 pub(super) async fn pin(context: &Context, args: &PinArgs) -> Ended {
-    let pin = new_pin(args.reason.as_deref().unwrap_or_default())?;
-    let id = show::found(context, &args.backup, Wanted::WholeOrAny).await?.id;
+    let mut pin = new_pin(args.reason.as_deref().unwrap_or_default())?;
+    pin.name.clone_from(&args.name);
+    let Backup { id, name, .. } = show::found(context, &args.backup, Wanted::WholeOrAny).await?;
     let changed = context.catalog().pin(&id, &pin).await?;
-    let verdict = match (changed, &pin.reason) {
-        (true, _) => format!("{id} is pinned until `kbo unpin {id}`"),
-        (false, Some(_)) => format!("{id} was already pinned; its reason was updated"),
-        (false, None) => format!("{id} was already pinned"),
+    let verdict = match (&pin.name, &pin.reason) {
+        (Some(name), _) => format!("{id} is pinned under the name {name}"),
+        _ if changed => format!("{id} is pinned until `kbo unpin {id}`"),
+        (_, Some(_)) => format!("{id} was already pinned; its reason was updated"),
+        _ if name.is_some() => format!("{id} now stays pinned even if another backup takes its name"),
+        _ => format!("{id} was already pinned"),
     };
-    Ok(show::done(&json!({ "pinned": true, "changed": changed }), verdict)?.about(Some(&id)))
+    let answer = show::done(&json!({ "pinned": true, "changed": changed }), verdict)?;
+    Ok(answer.about(Some(&id)).named(pin.name.or(name).as_ref()))
 }
 
 pub(super) async fn unpin(context: &Context, backup: &str) -> Ended {

@@ -1,8 +1,8 @@
-//! `kbo restore`
+//! `kbo restore`, `kbo reset`
 
 use kbo::hooks::{Job, RunHooks, plan_after_hooks, plan_before_hooks};
 use kbo::types::{Dataset, PlannedTopics, Previous};
-use kbo::{Accepts, Locking, Outcome, Plan, Restore, Session, Wanted};
+use kbo::{Accepts, Backup, Locking, Outcome, Plan, Restore, Session, Wanted};
 
 use super::{Context, Ended, Error, conduct, hooks, kind_of};
 use crate::args::{Only, RestoreArgs};
@@ -17,15 +17,17 @@ pub(super) async fn run(context: &Context, args: &RestoreArgs) -> Ended {
         Some(Only::Data) => &[Dataset::Data],
     };
     let wanted = match datasets {
+        [] if args.is_reset => Wanted::Datasets(&[Dataset::Data]),
         [] => Wanted::Whole,
         datasets => Wanted::Datasets(datasets),
     };
-    let backup = context.cluster.find(&args.backup, wanted).await?;
-    let id = backup.id.clone();
+    let backup = chosen(context, args, wanted).await?;
+    let (id, name) = (backup.id.clone(), backup.name.clone());
     let mut job = Job::new(only.map_or(backup.kind, |_| kind_of(only)).into(), &context.file);
     job.restores = Some(id.clone());
     let mut hooks = context.cluster.hooks(job);
     let mut restore = Restore::of(backup)
+        .reset(args.is_reset)
         .only(datasets)
         .other_cluster(args.other_cluster)
         .replace_config(args.replace_config)
@@ -37,6 +39,9 @@ pub(super) async fn run(context: &Context, args: &RestoreArgs) -> Ended {
         });
     if !is_whole {
         restore = restore.topics(&args.topic).groups(args.groups);
+    }
+    if let Some(until) = &args.until {
+        restore = restore.until(until.told());
     }
     if args.dry_run {
         let plan = plan_before_hooks(&context.cluster, &restore).await?;
@@ -58,8 +63,17 @@ pub(super) async fn run(context: &Context, args: &RestoreArgs) -> Ended {
         Err(error) if unanswered => Ok(error.into()),
         ended => {
             let hooks = hooks.after_run(ended.as_ref()).await;
-            Ok(hooks::answer(context, ended, hooks))
+            Ok(hooks::answer(context, ended, hooks).named(name.as_ref()))
         }
+    }
+}
+
+/// The backup that the arguments choose.
+pub(super) async fn chosen(context: &Context, args: &RestoreArgs, wanted: Wanted<'_>) -> Result<Backup, Error> {
+    let (cluster, text) = (&context.cluster, args.backup.as_deref().unwrap_or_default());
+    match args.at {
+        Some(time) => cluster.find_at(time.told("--at"), wanted).await,
+        None => cluster.find(text, wanted).await,
     }
 }
 

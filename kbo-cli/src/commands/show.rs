@@ -61,7 +61,7 @@ pub(super) fn or_dash(value: Option<impl ToString>) -> String {
 
 pub(super) async fn run(context: &Context, backup: &str, files: bool) -> Ended {
     let backups = context.catalog();
-    let id = backups.find(backup, Wanted::WholeOrAny).await?.id;
+    let Backup { id, name, .. } = backups.find(backup, Wanted::WholeOrAny).await?;
     let manifest = backups.manifest(&id).await?;
     let mut lists = vec![];
     for archive in manifest.archives.iter().filter(|_| files) {
@@ -71,7 +71,7 @@ pub(super) async fn run(context: &Context, backup: &str, files: bool) -> Ended {
     let rehearsed = backups.rehearsals(&mut warnings).await.of(&id);
     output::warnings(&warnings);
     if context.global.json {
-        let mut answer = Answer::new(Outcome::Done, &document(&manifest, lists));
+        let mut answer = Answer::new(Outcome::Done, &document(&manifest, lists)).named(name.as_ref());
         if let Some(rehearsed) = &rehearsed {
             answer = answer.with("last_rehearsal", rehearsed);
         }
@@ -123,6 +123,7 @@ async fn show(context: &Context, manifest: &Manifest, rehearsed: Option<&Rehears
     let identity = context.cluster.identity(&listed).await?;
     let listed = listed.iter().find(|listed| listed.id == *id);
     output::line(&format!("backup {id} ({kind}) of {cluster}"));
+    fields("name", listed.and_then(Listed::name));
     let place = listed.map(|listed| listed.place).unwrap_or_default();
     match place {
         Place::Store => output::line(&format!("folder     {}", folder.display())),

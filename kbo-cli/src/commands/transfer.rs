@@ -6,7 +6,7 @@ use std::path::Path;
 use jiff::Timestamp;
 use kbo::backups::Endpoint;
 use kbo::text::human;
-use kbo::types::{Belonging, Manifest};
+use kbo::types::{Belonging, Listed, Manifest};
 use kbo::{Wanted, new_pin};
 use serde_json::json;
 
@@ -38,20 +38,28 @@ pub(super) async fn import(context: &Context, args: &ImportArgs) -> Ended {
     };
     let (cluster, to) = (&context.cluster, args.to.map(Into::into));
     let manifest = context.catalog().import(from, to, pin.as_ref()).await?;
-    let belonging = cluster.identity(&cluster.backups().await?).await?.of(&manifest);
+    let listed = cluster.backups().await?;
+    let belonging = cluster.identity(&listed).await?.of(&manifest);
+    let name = listed
+        .iter()
+        .filter(|backup| backup.id == manifest.id)
+        .find_map(Listed::name);
     let what = match &belonging {
         Belonging::Own => "imported".to_owned(),
         Belonging::OtherId(id) => format!("of another cluster id ({id}) imported"),
         Belonging::OtherName(name) => format!("of the cluster {name}, not of {} imported", cluster.name()),
     };
     let days = Timestamp::now().duration_since(manifest.created).as_secs() / (24 * 3600);
-    let is_old = days >= i64::from(context.config().retention.of(manifest.kind).days);
+    let (retention, is_instant) = (context.config().retention, !manifest.consistency.is_cold());
+    let is_old = days >= i64::from(retention.of_mode(manifest.kind, is_instant).days);
     let (id, mut remark) = (&manifest.id, String::new());
-    if is_old && belonging == Belonging::Own && !args.pin {
+    if let Some(name) = name {
+        remark = format!("; the name {name} now means this backup");
+    } else if is_old && belonging == Belonging::Own && !args.pin {
         remark =
             format!("; it is {days} days old, and the next rotation may delete it; to keep it, run `kbo pin {id}`");
     }
-    answer(&manifest, &args.file, args.pin, &what, &remark)
+    Ok(answer(&manifest, &args.file, args.pin || name.is_some(), &what, &remark)?.named(name))
 }
 
 fn answer(manifest: &Manifest, path: &Path, pinned: bool, what: &str, remark: &str) -> Ended {

@@ -177,6 +177,7 @@ pub(super) const ENTRIES: &[Entry] = &[
         ("No", &[]),
     ])], Consent::AsksItself),
 
+    entry(Group::Restore, "Reset", "the data go back to a named backup", &["reset"], &[Ask::Backup(Which::Pinned)], Consent::Plan),
     entry(Group::Containers, "Status", "every container, and the last backup", &["status"], &[], Consent::Free),
     entry(Group::Containers, "Start", "in start order, each ready before the next", &["start"], &[Ask::Nodes], Consent::Plan),
     entry(Group::Containers, "Stop", "in stop order", &["stop"], &[Ask::Nodes], Consent::Plan),

@@ -67,6 +67,7 @@ pub(super) fn remarks(backup: &Listed) -> Vec<String> {
             remarks.push("OF DAMAGED DATA".to_owned());
         }
     }
+    remarks.extend(backup.name().map(|name| format!("named {name}")));
     let reason = backup.pin.as_ref().and_then(|pin| pin.reason.as_ref());
     remarks.extend(
         reason

@@ -309,6 +309,29 @@ fn a_project_is_remembered_when_it_is_down_and_named_when_a_file_wins_over_it() 
 }
 
 #[test]
+fn a_reset_does_not_guess_between_a_project_and_a_file_elsewhere() {
+    let temp = tempfile::tempdir().unwrap();
+    let home = temp.path();
+    let here = || two_clusters().started_in("dev", home);
+    let other = here().kbo(home, &["init", "--dry-run", "--compose", "test"]).stdout;
+    std::fs::create_dir_all(home.join(".config/kbo")).unwrap();
+    std::fs::write(home.join(".config/kbo/kbo.toml"), other).unwrap();
+    two_clusters().says(home, "reset seeded", 2, "cluster test has no backup");
+    here().says(home, "reset seeded", 2, "--compose dev or --config");
+    std::fs::write(home.join("compose.yaml"), "services: {broker: {image: apache/kafka}}").unwrap();
+    two_clusters().says(home, "reset seeded", 2, "compose.yaml could be meant");
+    here().says(
+        home,
+        "reset seeded --config .config/kbo/kbo.toml",
+        2,
+        "cluster test has no backup",
+    );
+    here().says(home, "reset seeded --compose dev", 2, "cluster dev has no backup");
+    std::fs::remove_dir_all(home.join(".config")).unwrap();
+    here().says(home, "reset seeded", 2, "cluster dev has no backup");
+}
+
+#[test]
 fn a_namesake_gets_a_store_of_its_own_and_a_project_that_has_moved_keeps_its_store() {
     let temp = tempfile::tempdir().unwrap();
     let home = temp.path();

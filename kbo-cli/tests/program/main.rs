@@ -17,6 +17,7 @@ mod init;
 mod limits;
 mod menu;
 mod mock;
+mod names;
 mod packaging;
 mod passwords;
 mod progress;

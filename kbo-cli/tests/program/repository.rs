@@ -1,5 +1,7 @@
 //! The repository beside the store, as its user sees it. No node is contacted.
 
+mod many;
+
 use std::ffi::OsString;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

@@ -25,6 +25,8 @@ pub struct Repository {
     pub bucket: Option<Box<Bucket>>,
     /// kbo.toml without its secrets. Every backup carries it, so that a cluster can come back from the repository alone.
     pub definition: Option<String>,
+    /// The folder in the store where this machine keeps what it has read of a repository with many backups.
+    pub cache: Option<PathBuf>,
 }
 
 impl Repository {
@@ -37,6 +39,7 @@ impl Repository {
             append_only: false,
             bucket: None,
             definition: None,
+            cache: None,
         }
     }
 }
@@ -131,6 +134,7 @@ pub fn repository(raw: &Raw, home: Option<&Path>) -> Result<Option<Repository>, 
         append_only: raw.append_only.unwrap_or(false),
         bucket,
         definition: None,
+        cache: raw.cold.as_ref().map(|cold| expand(cold, home).join(".kbo/cache")),
     }))
 }
 

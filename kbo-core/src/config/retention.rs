@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ConfigError;
 use super::validate::value;
-use crate::retention::{Policies, Policy};
+use crate::retention::{ByMode, Policies, Policy};
 
 /// `[retention]`
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -32,9 +32,13 @@ pub struct RawRetention {
     /// Overrides for backups of data alone.
     #[serde(default)]
     pub data: RawPolicy,
+    /// Overrides for cold backups, which are then counted apart from instant ones. They win over those for a kind.
+    pub cold: Option<RawPolicy>,
+    /// The same for instant backups. Here `days` may be 0 if another rule keeps some.
+    pub instant: Option<RawPolicy>,
 }
 
-/// `[retention.cluster]`, `[retention.config]` and `[retention.data]`
+/// `[retention.cluster]`, `[retention.config]`, `[retention.data]`, `[retention.cold]` and `[retention.instant]`
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -70,7 +74,7 @@ pub(super) fn policies(raw: &RawRetention, days_alias: Option<u32>) -> Result<Po
         keep_weekly: raw.keep_weekly.unwrap_or(default.keep_weekly),
         keep_monthly: raw.keep_monthly.unwrap_or(default.keep_monthly),
     };
-    let own = |raw: &RawPolicy| Policy {
+    let own = |raw: &RawPolicy, general: Policy| Policy {
         days: raw.days.unwrap_or(general.days),
         keep_last: raw.keep_last.unwrap_or(general.keep_last),
         keep_hourly: raw.keep_hourly.unwrap_or(general.keep_hourly),
@@ -78,20 +82,34 @@ pub(super) fn policies(raw: &RawRetention, days_alias: Option<u32>) -> Result<Po
         keep_weekly: raw.keep_weekly.unwrap_or(general.keep_weekly),
         keep_monthly: raw.keep_monthly.unwrap_or(general.keep_monthly),
     };
+    let (cluster, data) = (own(&raw.cluster, general), own(&raw.data, general));
+    let of_mode = |raw: Option<&RawPolicy>| [cluster, data].map(|kind| raw.map_or(kind, |raw| own(raw, kind)));
+    let (cold, instant) = (of_mode(raw.cold.as_ref()), of_mode(raw.instant.as_ref()));
     let policies = Policies {
-        cluster: own(&raw.cluster),
-        config: own(&raw.config),
-        data: own(&raw.data),
+        cluster,
+        config: own(&raw.config, general),
+        data,
+        by_mode: (raw.cold.is_some() || raw.instant.is_some()).then_some(ByMode { cold, instant }),
     };
     let days = [
         ("retention.days", general.days),
         ("retention.cluster.days", policies.cluster.days),
         ("retention.config.days", policies.config.days),
         ("retention.data.days", policies.data.days),
+        ("retention.cold.days", cold[0].days),
     ];
     match days.into_iter().find(|(_, days)| *days == 0) {
         Some((_, _)) if days_alias == Some(0) => Err(no_days("storage.retention_days")),
         Some((key, _)) => Err(no_days(key)),
+        None if instant.contains(&Policy { days: 0, ..default }) => {
+            let instead = "a number of days, or keep_last = 120 beside it";
+            Err(value(
+                "retention.instant.days",
+                0,
+                "no other rule keeps instant backups",
+                instead,
+            ))
+        }
         None => Ok(policies),
     }
 }
@@ -119,6 +137,32 @@ mod tests {
         );
         assert_eq!((policies.config.keep_last, policies.cluster.keep_daily), (2, 0));
         assert_eq!((policies.cluster.keep_hourly, policies.data.keep_hourly), (48, 0));
+    }
+
+    #[test]
+    fn a_mode_wins_over_a_kind_and_only_instant_backups_do_without_days() {
+        let mut raw = RawRetention::default();
+        assert_eq!(policies(&raw, None).unwrap().by_mode, None);
+        (raw.data.days, raw.data.keep_daily) = (Some(7), Some(3));
+        raw.instant.get_or_insert_default().days = Some(0);
+        assert!(
+            policies(&raw, None)
+                .unwrap_err()
+                .to_string()
+                .contains("retention.instant.days")
+        );
+        raw.instant.get_or_insert_default().keep_last = Some(120);
+        let found = policies(&raw, None).unwrap();
+        let instant = found.of_mode(crate::manifest::BackupKind::Data, true);
+        assert_eq!((instant.days, instant.keep_last, instant.keep_daily), (0, 120, 3));
+        assert_eq!(*found.of_mode(crate::manifest::BackupKind::Data, false), found.data);
+        raw.cold = raw.instant.clone();
+        assert!(
+            policies(&raw, None)
+                .unwrap_err()
+                .to_string()
+                .contains("retention.cold.days")
+        );
     }
 
     #[test]

@@ -64,9 +64,11 @@ pub(super) fn second(
     retention: Policies,
     home: Option<&Path>,
 ) -> Result<Option<Second>, ConfigError> {
+    let cold = raw.storage.cold.clone();
     let Some(raw) = raw.second.clone() else { return Ok(None) };
     let as_first = Raw {
         storage: RawStorage {
+            cold,
             repository: raw.repository,
             password_file: raw.password_file,
             password_command: raw.password_command,

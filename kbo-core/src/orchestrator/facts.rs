@@ -370,7 +370,7 @@ impl Orchestrator {
     /// Information from earlier backups that matters for a new one of these datasets.
     async fn past(&self, datasets: &[Dataset]) -> Past {
         let read = async {
-            let listed = self.store.list().await?;
+            let listed = self.store.overview().await?;
             let identity = self.identity(&listed).await?;
             Ok::<_, StoreError>((listed, identity))
         };

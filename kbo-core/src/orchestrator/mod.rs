@@ -28,6 +28,7 @@ mod readiness;
 mod reformats;
 mod replaced;
 mod requests;
+mod rest;
 mod restore;
 mod rotation;
 mod run;

@@ -18,6 +18,7 @@ use crate::ids::{NodeName, RunId};
 use crate::inventory::{Cluster, Dataset};
 use crate::machine::Operation;
 use crate::ports::topics::{PartitionName, Shape, StagedPartition};
+use crate::served::counted;
 use crate::text::human;
 use crate::topics::Committed;
 
@@ -183,27 +184,58 @@ impl PlannedTopics {
         self.topics.keys().cloned().collect()
     }
 
-    /// One line for each topic and each group.
+    /// Whether the topics come back only up to a time or an offset.
+    pub(crate) fn rewinds(&self) -> bool {
+        let mut partitions = self.topics.values().flat_map(|topic| &topic.partitions);
+        partitions.any(|(_, partition)| partition.cut.is_some())
+    }
+
+    /// The offsets that a group gets, as text.
+    pub(crate) fn positions(&self, group: &str) -> String {
+        let offsets = self.groups.get(group).into_iter().flatten();
+        let offsets = offsets.map(|one| format!("offset {} of {}-{}", one.offset, one.topic, one.partition));
+        offsets.collect::<Vec<_>>().join(", ")
+    }
+
+    /// One line for each topic, each cut and each group.
     pub fn lines(&self) -> Vec<String> {
         let size = |shape: &Shape| {
             let replicas = shape.replicas.first().map_or(0, Vec::len);
             format!("partitions: {}, replicas: {replicas}", shape.replicas.len())
         };
-        let topics = self.topics.iter().map(|(name, topic)| {
+        let topics = self.topics.iter().flat_map(|(name, topic)| {
             let bytes = human(topic.partitions.iter().map(|(_, partition)| partition.bytes).sum());
             let what = match (&topic.former, topic.is_created) {
                 (None, _) => "is created".to_owned(),
                 (Some(former), true) => format!("is DELETED as it is now ({}) and created again", size(&former.shape)),
                 (Some(_), false) => "has its records REPLACED".to_owned(),
             };
-            format!("{name} {what} ({}, {bytes})", size(&topic.shape))
+            let cuts = topic.partitions.iter().filter_map(|(_, partition)| cut_line(partition));
+            std::iter::once(format!("{name} {what} ({}, {bytes})", size(&topic.shape))).chain(cuts)
         });
-        let groups = self
-            .groups
-            .keys()
-            .map(|group| format!("group {group} goes back to its offsets in these topics"));
+        let groups = self.groups.keys().map(|group| match self.rewinds() {
+            true => format!("group {group} goes back to {}", self.positions(group)),
+            false => format!("group {group} goes back to its offsets in these topics"),
+        });
         topics.chain(groups).collect()
     }
+}
+
+fn cut_line(partition: &StagedPartition) -> Option<String> {
+    let (name, cut) = (&partition.name, partition.cut?);
+    let (offset, end, records) = (cut.offset, cut.backup_end, counted(cut.records, "record"));
+    let what = match (cut.is_empty(), offset > partition.start) {
+        (true, _) => format!("is not cut: it ends at offset {end} in the backup"),
+        (false, true) => format!("is CUT at offset {offset} of {end}, which leaves out {records}"),
+        (false, false) => format!("is CUT at offset {offset} of {end}, which leaves out {records} and keeps none"),
+    };
+    Some(match partition.end > offset {
+        true => format!(
+            "{name} {what}; with the markers of open transactions it ends at {}",
+            partition.end
+        ),
+        false => format!("{name} {what}"),
+    })
 }
 
 impl Plan {

@@ -6,6 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::ClusterId;
+use crate::ports::data::reuse::Delivery;
 
 /// Most bytes of changed files in one dataset. As JSON they take four times as many, and have to fit into a message of
 /// 4 MiB.
@@ -21,12 +22,15 @@ pub struct Changes {
     /// If only some directories are restored: for each one of the node its index in the archive, or `None` if it is not touched.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub only: Option<Vec<Option<usize>>>,
+    /// How much of the archive arrives. This also holds for single partitions.
+    #[serde(default, skip_serializing_if = "Delivery::is_whole")]
+    pub delivery: Delivery,
 }
 
 impl Changes {
     /// Whether the archive is staged as it is.
     pub fn is_empty(&self) -> bool {
-        self.files.is_empty() && self.cluster_id.is_none() && self.only.is_none()
+        self.files.is_empty() && self.cluster_id.is_none() && self.only.is_none() && self.delivery.is_whole()
     }
 }
 

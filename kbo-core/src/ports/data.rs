@@ -1,5 +1,7 @@
 //! The port to a node's data: facts, snapshots, archives, staging, swaps and cleaning.
 
+pub mod reuse;
+
 use std::collections::BTreeSet;
 
 use async_trait::async_trait;
@@ -48,6 +50,11 @@ pub trait NodeData: Named {
     /// ([`ByteSink::cut`]), a node may send the archive in chunks instead, without those that the sink already has.
     async fn archive(&self, request: &ArchiveRequest, sink: &mut dyn ByteSink) -> Result<ArchiveReport, NodeError>;
 
+    /// Compares files of a data archive with the live ones, and holds what matches for the run's `stage`. By default nothing does.
+    async fn reuse(&self, _request: &reuse::ReuseRequest) -> Result<reuse::ReuseReport, NodeError> {
+        Ok(reuse::ReuseReport::default())
+    }
+
     /// Unpacks an archive beside the live directories, and verifies it with the archive's SHA-256. It may arrive in
     /// chunks ([`BackupStore::open_for_node`]).
     async fn stage(&self, request: &StageRequest, source: &mut dyn ByteSource) -> Result<StageReport, NodeError>;
@@ -59,7 +66,8 @@ pub trait NodeData: Named {
     /// Replaces the live directories with the run's staged ones. The container must be stopped.
     async fn swap(&self, request: &SwapRequest) -> Result<SwapOutcome, NodeError>;
 
-    /// Reverts `swap`: the live directories are those from before it.
+    /// Reverts `swap`: the live directories are those from before it. [`NodeErrorKind::Damaged`] asks for a
+    /// [repair](reuse::Delivery::Repair) first.
     async fn swap_back(&self, request: &SwapRequest) -> Result<SwapOutcome, NodeError>;
 
     /// Removes work folders: those of one run, or all except those listed.
@@ -128,6 +136,9 @@ pub struct ArchiveReport {
     pub hashed: Hashed,
     /// Total size of the archived files in bytes.
     pub raw_size: u64,
+    /// Bytes of the files that the node has read for it.
+    #[serde(default)]
+    pub read_size: u64,
     /// The directories that the archive holds.
     pub dirs: Vec<DirRecord>,
     /// Disk space in bytes that each directory needs.

@@ -15,6 +15,7 @@ use crate::ports::clock::Clock;
 use crate::ports::decorator::{Ask, Asked, Decorator};
 use crate::ports::node::*;
 use crate::ports::operations::{Deadline, Limit};
+use crate::ports::query::{Answer, Inquiry};
 use crate::ports::stream::{ByteSink, ByteSource, CutKey, Query, Response, StreamError};
 
 /// How long a stream may stand still.
@@ -207,7 +208,11 @@ impl<'s> ByteSink for Meter<'_, '_, dyn ByteSink + 's> {
     }
 
     async fn ask(&mut self, query: Query) -> Result<Response, StreamError> {
-        self.flow.other_end(self.stream.ask(query)).await
+        self.inquire(Inquiry::Chunks(query)).await?.try_into()
+    }
+
+    async fn inquire(&mut self, inquiry: Inquiry) -> Result<Answer, StreamError> {
+        self.flow.other_end(self.stream.inquire(inquiry)).await
     }
 }
 

@@ -181,6 +181,9 @@ pub struct KeptDir {
     /// Whether it is removed automatically once its node has been ready. Otherwise the operator asked to keep it, and
     /// removes it.
     pub until_ready: bool,
+    /// Why it cannot be restored, if it shares segments with the live data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub damage: Option<String>,
 }
 
 /// The parts of a node's Kafka configuration that matter for a backup.

@@ -19,6 +19,7 @@ pub mod monitor;
 pub mod node;
 pub mod operations;
 pub mod owner;
+pub mod query;
 pub mod serving;
 pub mod store;
 pub mod stream;

@@ -5,12 +5,13 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::health::{Health, Verdict};
-use crate::ids::{BackupId, ClusterName};
+use crate::ids::{BackupId, BackupName, ClusterName};
 use crate::inventory::Dataset;
 use crate::manifest::{BackupKind, FileRecord, Manifest, Sha256};
 #[cfg(doc)]
 use crate::ports::control::Control;
 pub use crate::ports::control::{LockOwner, StoreLock};
+use crate::ports::data::reuse::Selection;
 use crate::ports::stream::{ByteSink, ByteSource, StreamError};
 use crate::ports::whole::{self, Depth, ExportSink, VerifyProgress, VerifyReport};
 use crate::text::human;
@@ -41,6 +42,12 @@ pub trait BackupStore: Send + Sync {
     /// All committed backups, oldest first. If a manifest cannot be read, the backup is listed with the reason.
     async fn list(&self) -> Result<Vec<Listed>, StoreError>;
 
+    /// The same with [abridged](Manifest::abridged) manifests, which stays quick with thousands of backups. A store may answer from a
+    /// cache for files that have not changed.
+    async fn overview(&self) -> Result<Vec<Listed>, StoreError> {
+        Ok(self.list().await?.into_iter().map(Listed::abridged).collect())
+    }
+
     /// Reads the manifest of a committed backup.
     async fn manifest(&self, id: &BackupId) -> Result<Manifest, StoreError>;
 
@@ -53,12 +60,22 @@ pub trait BackupStore: Send + Sync {
         self.open(id, archive).await
     }
 
+    /// Opens a part of an archive; `None` if the store can only send all of it.
+    async fn open_selection(
+        &self,
+        _id: &BackupId,
+        _archive: &str,
+        _selection: Selection,
+    ) -> Result<Option<Box<dyn ByteSource>>, StoreError> {
+        Ok(None)
+    }
+
     /// The entries of an archive, without reading it; `None` if the store cannot tell them.
     async fn archive_files(&self, _id: &BackupId, _archive: &str) -> Result<Option<Vec<FileRecord>>, StoreError> {
         Ok(None)
     }
 
-    /// Pins a backup, or updates the reason of an existing pin. Returns whether it was not pinned before.
+    /// Pins a backup, or replaces its pin with one that has a reason or a name. Returns whether it was not pinned before.
     async fn pin(&self, id: &BackupId, pin: &Pin) -> Result<bool, StoreError>;
 
     /// Unpins a backup. Returns whether it was pinned.
@@ -178,6 +195,11 @@ impl Place {
 }
 
 impl Listed {
+    /// The name in its pin.
+    pub fn name(&self) -> Option<&BackupName> {
+        self.pin.as_ref()?.name.as_ref()
+    }
+
     /// What is wrong with the copy; `None` if nothing is known. Flaws of the source data are in the manifest instead.
     pub fn damage(&self) -> Option<String> {
         let of_files = self.manifest.as_ref().err().or(self.missing.as_ref()).cloned();
@@ -218,6 +240,9 @@ pub struct Pin {
     /// User who pinned it, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<String>,
+    /// The name that it gives the backup. Of several pins of a cluster with one name, the latest counts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<BackupName>,
 }
 
 /// A backup being written.

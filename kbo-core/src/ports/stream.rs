@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use sha2::Digest;
 
 use crate::manifest::Sha256;
+use crate::ports::query::{Answer, Inquiry};
 
 /// The receiving end of a stream.
 ///
@@ -28,6 +29,27 @@ pub trait ByteSink: Send {
             Query::Offer(chunks) => Response::Wanted(vec![true; chunks.len()]),
             Query::Hints(_) => Response::Hints(vec![]),
         })
+    }
+
+    /// Answers any inquiry. By default the sink keeps no notes.
+    async fn inquire(&mut self, inquiry: Inquiry) -> Result<Answer, StreamError> {
+        match inquiry {
+            Inquiry::Chunks(query) => self.ask(query).await.map(Answer::Chunks),
+            _ => Ok(Answer::Nothing),
+        }
+    }
+}
+
+impl TryFrom<Answer> for Response {
+    type Error = StreamError;
+
+    fn try_from(answer: Answer) -> Result<Self, StreamError> {
+        match answer {
+            Answer::Chunks(response) => Ok(response),
+            _ => Err(StreamError::Other(
+                "the answer does not fit the question about chunks".to_owned(),
+            )),
+        }
     }
 }
 

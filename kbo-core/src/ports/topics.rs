@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::RunId;
-use crate::topics::Committed;
+use crate::topics::{Committed, Cut};
 
 /// A request about topics. Each can be repeated.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -188,4 +188,7 @@ pub struct StagedPartition {
     /// Whether no other broker has a replica, so that no leader can make this one cut its log after a swap back.
     #[serde(default)]
     pub is_sole: bool,
+    /// The tail that is left out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cut: Option<Cut>,
 }

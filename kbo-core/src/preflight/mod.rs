@@ -22,6 +22,7 @@ pub(crate) use locks::{Unlocked, other_directory};
 pub(crate) use log_dirs::{in_anonymous_volumes, in_tmpfs_volumes};
 pub(crate) use members::retired_partitions;
 pub(crate) use nodes::{CLOCK_SKEW, COPY_RATE};
+pub(crate) use space::space_with_links;
 pub(crate) use start_ids::replacement_cannot_start;
 pub(crate) use supervisors::{lost_with_container, supervised_by_another};
 pub(crate) use topics::Topics;

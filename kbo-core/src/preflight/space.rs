@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::{Judge, Purpose};
+use super::{Finding, FindingKind, Judge, Purpose};
+use crate::ids::NodeName;
 use crate::inventory::{Dataset, Node};
-use crate::ports::node::{DirFacts, LinkProbe};
+use crate::ports::node::{DirFacts, LinkProbe, NodeFacts};
 use crate::ports::store::Space;
 use crate::text::human;
 
@@ -19,52 +20,17 @@ impl Judge<'_> {
             let Some(Ok(facts)) = self.input.facts.get(&node.name) else {
                 continue;
             };
-            let mut need: BTreeMap<u64, (u64, &DirFacts)> = BTreeMap::new();
-            let mut with_data: BTreeMap<u64, &DirFacts> = BTreeMap::new();
-            // Facts list the directories of a dataset in the order of the configuration, as archives do.
-            let mut position: BTreeMap<Dataset, usize> = BTreeMap::new();
-            for dir in facts.dirs.iter().filter(|dir| self.concerns(dir)) {
-                let at = position.entry(dir.dataset).or_default();
-                let bytes = match self.input.purpose {
-                    Purpose::Backup { .. } if matches!(dir.link, LinkProbe::Fails(_)) => dir.bytes,
-                    Purpose::Backup { .. } => dir.copied_bytes,
-                    Purpose::Restore { need, .. } => {
-                        let sizes = need.get(&(node.name.clone(), dir.dataset));
-                        match sizes.and_then(|sizes| sizes.get(*at)) {
-                            Some(Some(size)) => *size,
-                            // The backup does not hold this directory, so the live one is staged.
-                            Some(None) => dir.bytes,
-                            None => 0,
-                        }
-                    }
-                    Purpose::Power | Purpose::Containers | Purpose::Format | Purpose::Look => 0,
-                };
-                *at += 1;
-                need.entry(dir.device).or_insert((0, dir)).0 += bytes;
-                if dir.dataset == Dataset::Data && dir.size > 0 {
-                    with_data.entry(dir.device).or_insert(dir);
-                }
-            }
-            let kept: u64 = facts.kept.iter().flatten().map(|kept| kept.bytes).sum();
-            let remedy = match kept {
-                0 => MAKE_ROOM.to_owned(),
-                kept => format!(
-                    "make room there; earlier restores keep {} on this node, which `kbo previous discard` removes",
-                    human(kept)
-                ),
-            };
-            for (device, (bytes, dir)) in need {
-                if let Some(data) = with_data.get(&device).filter(|_| self.backs_up_data())
+            let (purpose, percent) = (self.input.purpose, self.input.warn_free_percent);
+            for (bytes, dir) in needs(purpose, &node.name, facts, &BTreeMap::new()) {
+                let has_data =
+                    |data: &&DirFacts| data.device == dir.device && data.dataset == Dataset::Data && data.size > 0;
+                if let Some(data) = facts.dirs.iter().find(has_data).filter(|_| self.backs_up_data())
                     && bytes <= data.free
                     && self.is_below_floor(node, data, bytes)
                 {
                     continue;
                 }
-                let space = Space {
-                    free: dir.free,
-                    size: dir.size,
-                };
-                self.space(Some(node), &dir.path, bytes, space, &remedy);
+                self.findings.extend(on_node(&node.name, facts, (bytes, dir), percent));
             }
         }
     }
@@ -97,7 +63,7 @@ impl Judge<'_> {
         match self.input.purpose {
             Purpose::Backup { .. } => {}
             // A restore writes nothing to the store, but the operator should always know when it is nearly full.
-            Purpose::Restore { .. } => return self.space(None, "the store", 0, space, MAKE_ROOM),
+            Purpose::Restore { .. } => return self.store_needs(0, space),
             _ => return,
         }
         let mut raw: BTreeMap<Dataset, u64> = BTreeMap::new();
@@ -125,7 +91,7 @@ impl Judge<'_> {
             return self.warn(None, text).advise(MAKE_ROOM);
         }
         if known > space.free || all <= space.free {
-            return self.space(None, "the store", all.min(known.max(space.free)), space, MAKE_ROOM);
+            return self.store_needs(all.min(known.max(space.free)), space);
         }
         let text = format!(
             "the store has {} free for {} of data, and there is no earlier backup of this kind to estimate the compression: it may not fit",
@@ -136,22 +102,96 @@ impl Judge<'_> {
         self.warn(None, text).advise(hint);
     }
 
-    fn space(&mut self, node: Option<&Node>, path: &str, need: u64, space: Space, remedy: &str) {
-        if need > space.free {
-            let text = format!("{path}: needs {}, has {} free", human(need), human(space.free));
-            self.refuse(node, text).advise(remedy);
-        } else if (space.free - need).saturating_mul(100)
-            < space.size.saturating_mul(u64::from(self.input.warn_free_percent))
-        {
-            let text = format!(
-                "{path}: {} free of {}, {} % will be left",
-                human(space.free),
-                human(space.size),
-                (space.free - need).saturating_mul(100) / space.size.max(1)
-            );
-            self.warn(node, text);
-        }
+    fn store_needs(&mut self, need: u64, space: Space) {
+        self.findings.extend(shortage(
+            "the store",
+            need,
+            space,
+            self.input.warn_free_percent,
+            MAKE_ROOM,
+        ));
     }
+}
+
+/// The findings about a node's space if a restore saves so many bytes by links, by the position of the log dir.
+pub(crate) fn space_with_links(
+    purpose: &Purpose,
+    node: &NodeName,
+    facts: &NodeFacts,
+    saved: &BTreeMap<usize, u64>,
+    warn_percent: u8,
+) -> Vec<Finding> {
+    let needs = needs(purpose, node, facts, saved).into_iter();
+    needs
+        .filter_map(|need| on_node(node, facts, need, warn_percent))
+        .collect()
+}
+
+/// Bytes that a run needs on each filesystem of a node, with a directory on it.
+fn needs<'a>(
+    purpose: &Purpose,
+    node: &NodeName,
+    facts: &'a NodeFacts,
+    saved: &BTreeMap<usize, u64>,
+) -> Vec<(u64, &'a DirFacts)> {
+    let mut by_device: BTreeMap<u64, (u64, &DirFacts)> = BTreeMap::new();
+    // Facts list the directories of a dataset in the order of the configuration, as archives do.
+    let mut position: BTreeMap<Dataset, usize> = BTreeMap::new();
+    for dir in &facts.dirs {
+        let at = position.entry(dir.dataset).or_default();
+        let bytes = match purpose {
+            Purpose::Backup { datasets, .. } | Purpose::Restore { datasets, .. }
+                if !datasets.contains(&dir.dataset) =>
+            {
+                continue;
+            }
+            Purpose::Backup { .. } if matches!(dir.link, LinkProbe::Fails(_)) => dir.bytes,
+            Purpose::Backup { .. } => dir.copied_bytes,
+            Purpose::Restore { need, .. } => {
+                let sizes = need.get(&(node.clone(), dir.dataset));
+                let links = dir.dataset == Dataset::Data && !matches!(dir.link, LinkProbe::Fails(_));
+                match sizes.and_then(|sizes| sizes.get(*at)) {
+                    Some(Some(size)) => size.saturating_sub(*saved.get(at).filter(|_| links).unwrap_or(&0)),
+                    // The backup does not hold this directory, so the live one is staged.
+                    Some(None) => dir.bytes,
+                    None => 0,
+                }
+            }
+            Purpose::Power | Purpose::Containers | Purpose::Format | Purpose::Look => 0,
+        };
+        *at += 1;
+        by_device.entry(dir.device).or_insert((0, dir)).0 += bytes;
+    }
+    by_device.into_values().collect()
+}
+
+fn on_node(node: &NodeName, facts: &NodeFacts, (need, dir): (u64, &DirFacts), warn_percent: u8) -> Option<Finding> {
+    let remedy = match facts.kept.iter().flatten().map(|kept| kept.bytes).sum() {
+        0 => MAKE_ROOM.to_owned(),
+        kept => format!(
+            "make room there; earlier restores keep {} on this node, which `kbo previous discard` removes",
+            human(kept)
+        ),
+    };
+    let space = Space {
+        free: dir.free,
+        size: dir.size,
+    };
+    shortage(&dir.path, need, space, warn_percent, &remedy).map(|finding| finding.on(node))
+}
+
+fn shortage(path: &str, need: u64, space: Space, warn_percent: u8, remedy: &str) -> Option<Finding> {
+    let free = human(space.free);
+    let mut finding = match space.free.checked_sub(need).map(|left| left.saturating_mul(100)) {
+        None => Finding::refusal(format!("{path}: needs {}, has {free} free", human(need))).hint(remedy),
+        Some(left) if left < space.size.saturating_mul(u64::from(warn_percent)) => {
+            let (size, percent) = (human(space.size), left / space.size.max(1));
+            Finding::warning(format!("{path}: {free} free of {size}, {percent} % will be left"))
+        }
+        Some(_) => return None,
+    };
+    finding.kind = FindingKind::LowSpace;
+    Some(finding)
 }
 
 /// Estimated size of a dataset in the store, 10 % larger than the last ratio suggests.

@@ -20,6 +20,7 @@ fn aged(hours: i64) -> Candidate {
         place: Place::Store,
         undeletable: false,
         unreadable: false,
+        instant: false,
     }
 }
 
@@ -28,6 +29,7 @@ fn policies(policy: Policy) -> Policies {
         cluster: policy,
         config: policy,
         data: policy,
+        by_mode: None,
     }
 }
 
@@ -511,4 +513,58 @@ fn an_incomplete_backup_is_not_one_of_the_last() {
         ),
         [true, false]
     );
+}
+
+/// Ten nightly cold backups, and then a hundred instant ones.
+fn of_both_modes(cold: Policy) -> (Policies, Vec<Candidate>) {
+    let instant = Policy {
+        days: 0,
+        keep_last: 99,
+        ..Policy::default()
+    };
+    let by_mode = Some(ByMode {
+        cold: [cold; 2],
+        instant: [instant; 2],
+    });
+    let nightly = (5..15).rev().map(|days| aged(days * 24));
+    let hourly = (0..100).rev().map(|hours| Candidate {
+        instant: true,
+        ..aged(hours)
+    });
+    (
+        Policies {
+            by_mode,
+            ..Policies::default()
+        },
+        nightly.chain(hourly).collect(),
+    )
+}
+
+#[test]
+fn instant_backups_displace_no_cold_one_if_they_are_counted_apart() {
+    for (keep_last, expected) in [(0, vec![9, 11, 12]), (2, vec![8, 9, 11])] {
+        let cold = Policy {
+            days: 1,
+            keep_last,
+            ..Policy::default()
+        };
+        let (apart, candidates) = of_both_modes(cold);
+        let decisions = decide(now(), &apart, &candidates);
+        let first: Vec<usize> = (0..).filter(|at: &usize| decisions[*at].keep).take(3).collect();
+        assert_eq!(first, expected);
+        assert!(!kept(cold, &candidates)[9]);
+    }
+}
+
+#[test]
+fn many_instant_backups_do_not_hide_that_most_cold_ones_expire() {
+    let doubted = |days| {
+        let (apart, candidates) = of_both_modes(Policy {
+            days,
+            ..Policy::default()
+        });
+        doubt(now(), &apart, &candidates, &decide(now(), &apart, &candidates), None)
+    };
+    assert!(doubted(1).unwrap().contains("9 of 10 cold"));
+    assert_eq!(doubted(30), None);
 }

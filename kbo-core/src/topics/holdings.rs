@@ -167,6 +167,9 @@ pub struct Replica {
     /// Number of records in its segments, including those before `start`. `records` leaves out only as many of those as the offsets prove.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub stored_records: u64,
+    /// Where a restore ends it. Its offsets, records, segments and open transactions are then those before the cut. No index has this.
+    #[serde(skip)]
+    pub cut: Option<super::Cut>,
 }
 
 fn is_zero(count: &u64) -> bool {

@@ -6,6 +6,7 @@
 mod diff;
 mod holdings;
 mod picture;
+mod until;
 
 pub use diff::{Difference, Subject, diff};
 pub use holdings::{
@@ -13,6 +14,7 @@ pub use holdings::{
     Transaction,
 };
 pub use picture::{Held, Partition, Picture, Topic, is_internal};
+pub use until::{Cut, Until};
 
 /// Kafka's topic of committed offsets.
 pub const COMMITS: &str = "__consumer_offsets";

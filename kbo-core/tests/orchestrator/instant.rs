@@ -286,6 +286,8 @@ async fn a_backup_of_another_kind_may_not_freeze_the_cluster_again_within_ten_se
         .iter()
         .any(|one| one.message.contains("was frozen for a backup"));
     assert!(refused, "{findings:#?}");
+    orchestrator.clock.sleep(orchestrator.rest_left().await).await;
+    assert_eq!(scene.run(&orchestrator).await.outcome, Outcome::Done);
 }
 
 #[tokio::test]

@@ -129,6 +129,7 @@ async fn the_last_good_backup_is_never_asked_to_go() {
         cluster: policy,
         config: policy,
         data: policy,
+        by_mode: None,
     };
     let rotated = orchestrator.rotate(&policies, &RotationRequest::default()).await;
     assert_eq!(rotated.expect("a rotation").removed, []);

@@ -41,6 +41,7 @@ fn two_days() -> Option<Policies> {
         cluster: policy,
         config: policy,
         data: policy,
+        by_mode: None,
     })
 }
 
@@ -48,6 +49,7 @@ fn two_days() -> Option<Policies> {
 async fn a_good_backup_takes_those_away_that_have_had_their_time() {
     let (scene, ids) = with_backups(4).await;
     let pin = Pin {
+        name: None,
         reason: None,
         since: ids[0].time(),
         by: None,

@@ -306,11 +306,13 @@ impl Backend for Bucket {
             async move { s3.list(Some(&folder)).try_collect::<Vec<_>>().await }
         })?;
         let entry = |object: object_store::ObjectMeta| {
-            Some(Entry {
-                name: object.location.filename()?.to_owned(),
-                size: object.size,
-                modified: object.last_modified.into(),
-            })
+            let name = object.location.filename()?.to_owned();
+            Some(Entry::new(
+                name,
+                object.size,
+                object.last_modified.into(),
+                &object.e_tag,
+            ))
         };
         // Whatever else is there does not belong to the repository.
         let is_ours = |entry: &Entry| entry.name.len() == 64 && entry.name.bytes().all(|c| c.is_ascii_hexdigit());

@@ -1,12 +1,12 @@
 //! A repository in a directory.
 
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 
 use kbo_archive::disk::regular;
-use rustix::fs::{Advice, fadvise};
+use rustix::fs::{Advice, OFlags, fadvise, fcntl_setfl};
 
 use super::{Backend, Entry, Kind, LONGEST};
 
@@ -42,6 +42,30 @@ impl Directory {
 
 fn sync(folder: &Path) -> io::Result<()> {
     File::open(folder)?.sync_all()
+}
+
+/// Writes the beginning of a new file past the page cache, which would cost more processor time than hashing and encryption together.
+/// Returns how far it got: up to the last whole page, or nowhere on a filesystem that does not allow it.
+fn write_uncached(file: &File, bytes: &[u8]) -> io::Result<usize> {
+    /// Such writes need aligned memory, positions and lengths.
+    const ALIGNED: usize = 4096;
+    const STEP: usize = 2 << 20;
+    if bytes.len() < STEP || fcntl_setfl(file, OFlags::DIRECT).is_err() {
+        return Ok(0);
+    }
+    let (mut memory, mut done) = (vec![0; STEP + ALIGNED], 0);
+    let start = memory.as_ptr().addr().wrapping_neg() % ALIGNED;
+    for step in bytes[..bytes.len() - bytes.len() % ALIGNED].chunks(STEP) {
+        let aligned = &mut memory[start..][..step.len()];
+        aligned.copy_from_slice(step);
+        match file.write_all_at(aligned, done as u64) {
+            Ok(()) => done += step.len(),
+            Err(error) if matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported) => break,
+            Err(error) => return Err(error),
+        }
+    }
+    fcntl_setfl(file, OFlags::empty())?;
+    Ok(done)
 }
 
 impl Backend for Directory {
@@ -83,11 +107,12 @@ impl Backend for Directory {
                     continue;
                 }
                 match file.metadata() {
-                    Ok(meta) => entries.push(Entry {
+                    Ok(meta) => entries.push(Entry::new(
                         name,
-                        size: meta.len(),
-                        modified: meta.modified()?,
-                    }),
+                        meta.len(),
+                        meta.modified()?,
+                        &(meta.ctime(), meta.ctime_nsec()),
+                    )),
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                     Err(error) => return Err(error),
                 }
@@ -112,7 +137,12 @@ impl Backend for Directory {
         let temp = folder.join(format!("{UNFINISHED}{}-{name}", std::process::id()));
         let fill = |file: &mut File| {
             self.hand_to_owner(file);
-            file.write_all(bytes)
+            let done = if kind == Kind::Pack {
+                write_uncached(file, bytes)?
+            } else {
+                0
+            };
+            file.write_all_at(&bytes[done..], done as u64)
         };
         let write = || kbo_archive::disk::atomic::write(&path, &temp, 0o400, fill);
         let file = match write() {
@@ -164,6 +194,25 @@ impl Directory {
             && owner.uid() != 0
         {
             let _ = fchown(file, Some(owner.uid()), Some(owner.gid()));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pack_is_whole_wherever_it_ends() {
+        let temp = tempfile::tempdir().unwrap();
+        let (directory, name) = (Directory::new(temp.path()), "0".repeat(64));
+        let bytes = (0..251).collect::<Vec<u8>>().repeat(20_000);
+        for length in [1, 2 << 20, (2 << 20) + 1, (4 << 20) + 4096, bytes.len()] {
+            directory.write(Kind::Pack, &name, &bytes[..length]).unwrap();
+            assert!(
+                directory.read(Kind::Pack, &name).unwrap() == bytes[..length],
+                "{length}"
+            );
         }
     }
 }

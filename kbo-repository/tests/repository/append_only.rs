@@ -11,6 +11,7 @@ async fn an_append_only_repository_takes_backups_and_pins_and_loses_nothing() {
     let store = scene.store().append_only();
     backup(&store, &scene, &one, 1).await.unwrap();
     let pin = |reason: &str, second| Pin {
+        name: None,
         reason: Some(reason.to_owned()),
         since: id(second).time(),
         by: None,

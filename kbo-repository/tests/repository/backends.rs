@@ -97,6 +97,7 @@ impl Backend for Memory {
         let entry = |(place, (content, modified)): (&String, &(Vec<u8>, SystemTime))| {
             let name = place.rsplit('/').next().unwrap_or_default().to_owned();
             (*place == self.path(kind, &name).display().to_string()).then_some(Entry {
+                version: 0,
                 size: content.len() as u64,
                 modified: *modified,
                 name,

@@ -39,6 +39,7 @@ async fn every_flipped_bit_of_a_repository_is_found() {
         scene.grow("later");
     }
     let pin = Pin {
+        name: None,
         reason: None,
         since: id(3).time(),
         by: None,

@@ -27,6 +27,8 @@ mod killed;
 #[cfg(test)]
 mod looking;
 #[cfg(test)]
+mod many;
+#[cfg(test)]
 mod nights;
 #[cfg(test)]
 mod pruning;
@@ -35,9 +37,13 @@ mod repairs;
 #[cfg(test)]
 mod restic;
 #[cfg(test)]
+mod reusing;
+#[cfg(test)]
 mod server;
 #[cfg(test)]
 mod sharing;
+#[cfg(test)]
+mod skipping;
 #[cfg(test)]
 mod support;
 #[cfg(test)]

@@ -82,6 +82,7 @@ async fn nothing_is_pinned_read_or_begun_beside_a_prune() {
     let store = scene.store().waits(Duration::ZERO);
     backup(&store, &scene, &one, 1).await.unwrap();
     let pin = Pin {
+        name: None,
         reason: None,
         since: id(1).time(),
         by: None,

@@ -65,6 +65,7 @@ async fn restic_checks_restores_and_prunes_and_kbo_still_reads() {
         std::fs::write(scene.node("b1").join(format!("later-{second}")), [second as u8; 3000]).unwrap();
     }
     let pin = Pin {
+        name: None,
         reason: Some("before the upgrade, with care".to_owned()),
         since: id(5).time(),
         by: None,

@@ -76,6 +76,7 @@ impl Work {
 
 fn pin() -> Pin {
     Pin {
+        name: None,
         reason: None,
         since: id(5).time(),
         by: None,

@@ -156,6 +156,7 @@ async fn a_sweep_takes_what_the_dead_have_left_and_nothing_else(store: &dyn Back
 
 async fn what_is_pinned_is_not_removed(store: &dyn BackupStore) {
     let pin = |reason: &str| Pin {
+        name: None,
         reason: Some(reason.to_owned()),
         since: at(41),
         by: None,

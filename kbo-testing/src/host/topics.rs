@@ -43,6 +43,7 @@ impl FakeHost {
     pub(super) fn kept_partitions(&self, world: &mut World) -> Vec<KeptDir> {
         let runs = self.on_topics(world, |topics, id| topics.keeping(id));
         let kept = |run| KeptDir {
+            damage: None,
             path: format!("data.partitions-{run}"),
             run,
             dataset: Dataset::Data,
@@ -83,6 +84,9 @@ impl FakeHost {
             ServingRequest::Displaced { run, .. } => {
                 self.disk().await;
                 return self.with_topics(|topics, id| ServingAnswer::Displaced(topics.displaced((id, run))));
+            }
+            ServingRequest::Groups(names) if self.world().topics.is_some() => {
+                return self.with_topics(|topics, id| topics.groups(id, names));
             }
             _ => return self.world().serve(&self.name, request, self.cluster.clock().elapsed()),
         }

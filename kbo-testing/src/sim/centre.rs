@@ -263,6 +263,7 @@ async fn pin(orchestrator: &Orchestrator) -> Ended {
         return Ended::with(Outcome::Failed);
     };
     let pin = Pin {
+        name: None,
         reason: None,
         since: orchestrator.clock.now(),
         by: None,

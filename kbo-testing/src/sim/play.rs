@@ -56,6 +56,7 @@ fn retention(scenario: &Scenario) -> Policies {
         cluster: policy,
         config: policy,
         data: policy,
+        by_mode: None,
     }
 }
 

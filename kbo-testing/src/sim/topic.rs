@@ -7,7 +7,7 @@ use kbo_core::manifest::Manifest;
 use kbo_core::orchestrator::TopicRestoreRequest;
 use kbo_core::ports::topics::Shape;
 use kbo_core::report::Outcome;
-use kbo_core::topics::{Assigned, Committed, Held, Partition, Picture, Replica};
+use kbo_core::topics::{Assigned, Committed, Cut, Held, Partition, Picture, Replica};
 
 use super::centre::Ended;
 use super::scenario::Job;
@@ -18,6 +18,8 @@ use crate::topics::{Log, TOPIC, Topic, Topics, backed_up};
 const ID: &str = "orders-id";
 const GROUP: &str = "billing";
 const RETENTION: &str = "retention.ms";
+/// A group at this offset has read records that pollute the topic. The backup has them too, and the restore cuts them off.
+const BEYOND: i64 = 5;
 
 /// Makes the restore of a scenario that of one topic, with its groups.
 #[derive(Debug, Clone, Copy)]
@@ -103,6 +105,10 @@ fn picture(id: &str, shape: &Shape, source: &str, offset: i64) -> Picture {
     }
 }
 
+fn is_cut(found: Option<&Topic>) -> bool {
+    found.is_some_and(|found| found.groups.get(GROUP) == Some(&at(BEYOND)))
+}
+
 impl SingleTopic {
     pub(super) fn befall(self, cluster: &FakeCluster, seed: u64) {
         let mut topics = Topics::new(self.rate, seed);
@@ -115,7 +121,10 @@ impl SingleTopic {
             Mishap::Deleted => None,
         };
         if let Some(today) = today {
-            today.groups.insert(GROUP.to_owned(), at(2));
+            let is_cut = self.mishap == Mishap::Polluted && seed % 2 == 1;
+            today
+                .groups
+                .insert(GROUP.to_owned(), at(if is_cut { BEYOND } else { 2 }));
         }
         cluster.world().topics = Some(topics);
     }
@@ -128,14 +137,22 @@ pub(super) fn request(cluster: &FakeCluster, manifest: &Manifest) -> Option<Topi
         .archives
         .iter()
         .find(|archive| archive.dataset == Dataset::Data)?;
+    let (mut then, is_cut) = (
+        picture(ID, &shape_in_backup(cluster), &archive.name, 1),
+        is_cut(today.as_ref()),
+    );
+    for partition in then.topics.get_mut(TOPIC)?.partitions.values_mut().filter(|_| is_cut) {
+        let cut = partition.held.as_mut()?.replica.cut.insert(Cut::default());
+        (cut.offset, cut.backup_end) = (3, 6);
+    }
     Some(TopicRestoreRequest {
         manifest: manifest.clone(),
-        then: picture(ID, &shape_in_backup(cluster), &archive.name, 1),
+        then,
         today: today
-            .map(|today| picture(&today.id, &today.shape, "", 2))
+            .map(|today| picture(&today.id, &today.shape, "", if is_cut { BEYOND } else { 2 }))
             .unwrap_or_default(),
         topics: vec![TOPIC.to_owned()],
-        groups: true,
+        groups: !is_cut,
     })
 }
 
@@ -222,11 +239,20 @@ impl Ledger {
             .topics
             .get(TOPIC)
             .map(|now| (&now.shape, now.groups.get(GROUP).cloned()));
-        let wanted = if self.is_restored.unwrap_or(is_replaced) {
-            Some((&backup, Some(at(1))))
+        let (restored, before) = if is_cut(self.found.as_ref()) {
+            (3, BEYOND)
         } else {
-            self.found.as_ref().map(|found| (&found.shape, Some(at(2))))
+            (1, 2)
         };
+        let wanted = if self.is_restored.unwrap_or(is_replaced) {
+            Some((&backup, Some(at(restored))))
+        } else {
+            self.found.as_ref().map(|found| (&found.shape, Some(at(before))))
+        };
+        let offsets = now.as_ref().and_then(|(_, offsets)| offsets.as_ref());
+        if is_replaced && offsets == Some(&at(BEYOND)) && !self.has_told("it may skip new records") {
+            return Err("the group is beyond the cut, and kbo has not said so".to_owned());
+        }
         // A topic that is created gets the brokers that run.
         let [now, wanted] =
             [now, wanted].map(|topic| topic.map(|(shape, offsets)| (shape.replicas.len(), &shape.config, offsets)));

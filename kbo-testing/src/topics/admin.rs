@@ -1,6 +1,7 @@
 //! What a fake broker answers about single topics.
 
-use kbo_core::ports::topics::{Admin, Described, Extent, PartitionName, TopicsAnswer};
+use kbo_core::ports::serving::{GroupState, ServingAnswer};
+use kbo_core::ports::topics::{Admin, Described, Extent, LiveGroup, PartitionName, TopicsAnswer};
 
 use super::{Topics, end};
 
@@ -12,6 +13,23 @@ impl Topics {
         let answer = self.answer(broker, request);
         self.advance();
         answer.unwrap_or_else(|| TopicsAnswer::NotYet("unknown topic or partition".to_owned()))
+    }
+
+    pub(crate) fn groups(&self, broker: i32, names: &[String]) -> ServingAnswer {
+        let state = |group: &String| {
+            let offsets = self.topics.iter().map(|(name, topic)| {
+                let offsets = topic.groups.get(group).into_iter().flatten();
+                (name.clone(), offsets.map(|one| (one.partition, one.offset)).collect())
+            });
+            (group.clone(), GroupState::Offsets(offsets.collect()))
+        };
+        ServingAnswer::Groups(
+            names
+                .iter()
+                .filter(|_| self.serving.contains(&broker))
+                .map(state)
+                .collect(),
+        )
     }
 
     fn answer(&mut self, broker: i32, request: &Admin) -> Option<TopicsAnswer> {
@@ -30,7 +48,15 @@ impl Topics {
                 return Some(TopicsAnswer::Config(self.topics.get(name)?.shape.config.clone()));
             }
             Admin::Defaults(_) => return Some(TopicsAnswer::Config([].into())),
-            Admin::Groups => return Some(TopicsAnswer::Groups(vec![])),
+            Admin::Groups => {
+                let names = self.topics.values().flat_map(|topic| topic.groups.keys().cloned());
+                let groups = names.map(|name| LiveGroup {
+                    name,
+                    has_members: false,
+                    shares: vec![],
+                });
+                return Some(TopicsAnswer::Groups(groups.collect()));
+            }
             Admin::WakeCoordinators | Admin::Create { dry_run: true, .. } | Admin::Configure { dry_run: true, .. } => {
                 return Some(TopicsAnswer::Done);
             }

@@ -393,7 +393,7 @@ impl<C: Carrier + 'static> RemoteNode<C> {
                 }
                 // An agent that has been told to stop waits for no answer.
                 Frame::Query(_) if refused.is_some() => {}
-                Frame::Query(json) => match sink.ask(decode(&json)?).await {
+                Frame::Query(json) => match sink.inquire(decode(&json)?).await {
                     Ok(response) => connection.send(Frame::Response(encode(&response)?)).await?,
                     Err(error) => {
                         refused = Some(error);

@@ -115,9 +115,9 @@ frames! {
     11 "reply" Reply(json <= MAX_MESSAGE),
     /// Client: nothing has to be undone, and the agent may exit. The agent replies.
     12 "goodbye" Goodbye,
-    /// Agent: a question about the archive that it cuts, a [`Query`](kbo_core::ports::stream::Query). It waits for the answer.
+    /// Agent: a question about the archive that it cuts, an [`Inquiry`](kbo_core::ports::query::Inquiry). It waits for the answer.
     13 "query" Query(json <= MAX_MESSAGE),
-    /// Client: the answer, a [`Response`](kbo_core::ports::stream::Response).
+    /// Client: the [`Answer`](kbo_core::ports::query::Answer).
     14 "response" Response(json <= MAX_MESSAGE),
 }
 

@@ -16,7 +16,7 @@ use super::serve::{AgentLimits, serve};
 /// Size of a read from standard input, in bytes, unless it is a pipe.
 const PORTION: usize = 64 << 10;
 
-/// Serves standard input and output, which is what `kbo agent` does.
+/// Serves standard input and output, which is what `kbo agent` does. A helper container prefers the pipes that kbo offers.
 ///
 /// First detaches from the login session, so that the agent survives the end of the session. Afterwards the caller
 /// should exit with `std::process::exit`, without waiting for threads: one may be blocked in a read from standard
@@ -38,7 +38,10 @@ pub async fn serve_stdio(limits: AgentLimits) -> Result<(), NodeError> {
     let _terminate = crate::carriers::docker::is_in_helper().then(|| signal(SignalKind::terminate()));
 
     let unusable = |error| failed("use its input and output", &error);
-    let (input, output) = kbo_archive::standard_streams::open().map_err(unusable)?;
+    let (input, output) = match crate::carriers::docker::direct::accept() {
+        Some(pipes) => pipes,
+        None => kbo_archive::standard_streams::open().map_err(unusable)?,
+    };
     let is_pipe = |stream: &File| stream.metadata().is_ok_and(|it| it.file_type().is_fifo());
     // sshd, container engines and kbo itself pass pipes. Those need neither a thread nor a copy.
     if is_pipe(&input) && is_pipe(&output) {

@@ -7,6 +7,7 @@ use std::io::{Read, Write};
 
 use bytes::{Buf, Bytes, BytesMut};
 use kbo_archive::chunked::Receiver;
+use kbo_core::ports::query::{Answer, Inquiry};
 use kbo_core::ports::stream::{ByteSink, ByteSource, Query, Response, StreamError};
 use tokio::sync::{mpsc, oneshot};
 
@@ -27,7 +28,7 @@ pub(super) struct ChunkWriter {
 pub(super) enum Written {
     Bytes(Bytes),
     /// A question to the sink, and who waits for the answer.
-    Query(Query, oneshot::Sender<Response>),
+    Query(Inquiry, oneshot::Sender<Answer>),
 }
 
 /// Creates a writer and the receiver for its chunks. If the receiver is dropped, the writer fails.
@@ -56,6 +57,12 @@ impl ChunkWriter {
 
 impl Receiver for ChunkWriter {
     fn ask(&mut self, query: Query) -> std::io::Result<Response> {
+        self.inquire(Inquiry::Chunks(query))?
+            .try_into()
+            .map_err(std::io::Error::other)
+    }
+
+    fn inquire(&mut self, query: Inquiry) -> std::io::Result<Answer> {
         let (answer, response) = oneshot::channel();
         self.pass(Written::Query(query, answer))?;
         response
@@ -88,7 +95,7 @@ pub(super) async fn pump_out(mut chunks: mpsc::Receiver<Written>, sink: &mut dyn
         match written {
             Written::Bytes(chunk) => sink.write(chunk).await?,
             Written::Query(query, answer) => {
-                let response = sink.ask(query).await?;
+                let response = sink.inquire(query).await?;
                 // A writer that has failed meanwhile reports why.
                 let _ = answer.send(response);
             }

@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use jiff::Timestamp;
 use kbo_archive::{clean, facts, kept, snapshot, stage, swap};
 use kbo_core::inventory::Dataset;
+use kbo_core::ports::data::reuse::{Delivery, ReuseReport, ReuseRequest, Scrutiny};
 use kbo_core::ports::node::{
     ArchiveReport, ArchiveRequest, CleanReport, CleanRequest, CleanStopProof, ContainerState, DirSpace, FactsRequest,
     FormatReport, FormatRequest, NodeContainer, NodeData, NodeError, NodeErrorKind, NodeFacts, SnapshotReport,
@@ -114,10 +115,25 @@ impl NodeData for LocalNode {
         streams::archive(request.clone(), (dirs, self.spec.role), progress, sink).await
     }
 
+    async fn reuse(&self, request: &ReuseRequest) -> Result<ReuseReport, NodeError> {
+        let (asked, dirs) = (request.clone(), self.spec.dirs_of(&[Dataset::Data]));
+        let report = blocking(move || kbo_archive::node::reuse::compare(&asked, &dirs)).await?;
+        if matches!(request.scrutiny, Scrutiny::Hash | Scrutiny::TrustVerified) {
+            self.progress_of(format!("stage {}", Dataset::Data), request.progress.1)(
+                request.progress.0 + report.held.values().sum::<u64>(),
+            );
+        }
+        Ok(report)
+    }
+
     async fn stage(&self, request: &StageRequest, source: &mut dyn ByteSource) -> Result<StageReport, NodeError> {
         let dirs = self.spec.dirs_of(&[request.dataset]);
         let progress = self.progress_of(format!("stage {}", request.dataset), request.raw_size);
-        streams::stage(request.clone(), dirs, progress, source).await
+        let held = match request.changes.delivery {
+            Delivery::Rest(held) => held,
+            _ => 0,
+        };
+        streams::stage(request.clone(), dirs, move |done| progress(held + done), source).await
     }
 
     async fn format(&self, request: &FormatRequest) -> Result<FormatReport, NodeError> {

@@ -106,6 +106,24 @@ async fn what_a_helper_that_freezes_leaves_behind_outlives_it() {
 }
 
 #[tokio::test]
+async fn a_program_is_mounted_if_it_can_run_as_it_is_and_copied_otherwise() {
+    let Some(node) = Node::start() else { return };
+    // Not so if the tests run in a container beside the engine, or with mounts of their own.
+    let proc = |name: &str| std::fs::read_to_string(format!("/proc/{name}")).unwrap_or_default();
+    let field = |format| docker(&["inspect", "-f", format, &node.name]);
+    let is_here = proc(&format!("{}/cgroup", field("{{.State.Pid}}"))).contains(&field("{{.Id}}"))
+        && proc("1/mountinfo") == proc("self/mountinfo");
+    for (mode, is_mounted) in [(0o755, is_here), (0o700, false)] {
+        let settings = node.settings(&["mounts"]);
+        let mode = std::os::unix::fs::PermissionsExt::from_mode(mode);
+        std::fs::set_permissions(&settings.agent_binary, mode).unwrap();
+        let mounts = all(&mut DockerCarrier::new(settings).open().await.unwrap()).await;
+        assert!(mounts.contains(" /kbo/m0 "), "{mounts}");
+        assert_eq!(mounts.contains(" /kbo-agent ro,"), is_mounted, "{mounts}");
+    }
+}
+
+#[tokio::test]
 async fn complaints_and_status_come_back() {
     let Some(node) = Node::start() else { return };
     let mut pipe = node.carrier(&["fail"]).open().await.unwrap();

@@ -22,6 +22,7 @@ const STAND_IN: &str = r#"#!/bin/sh
 case "$1" in
 echo) exec cat ;;
 zeros) exec head -c 2147483648 /dev/zero ;;
+mounts) exec cat /proc/self/mountinfo ;;
 count) exec wc -c ;;
 busy) cat /dev/zero & cat > /dev/null; kill $! ;;
 flood) head -c 20000000 /dev/zero | tr '\0' e >&2; echo done ;;

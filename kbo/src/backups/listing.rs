@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use jiff::Timestamp;
 use kbo_core::belonging::{Belonging, Identity};
 use kbo_core::health::Fault;
-use kbo_core::ids::{BackupId, ClusterId};
+use kbo_core::ids::{BackupId, BackupName, ClusterId};
 use kbo_core::manifest::{BackupKind, FileRecord, Manifest};
 use kbo_core::orchestrator::condition;
 use kbo_core::ports::store::{BackupStore, Listed};
@@ -35,7 +35,7 @@ impl Backups {
     /// Fails if a store cannot be read. A backup with an unreadable manifest is listed with the reason.
     pub async fn list(&self) -> Result<Listing, Error> {
         let (cluster, mut listing) = (&self.cluster, Listing::default());
-        let listed = cluster.backups().await?;
+        let listed = cluster.overview().await?;
         let rehearsals = self.rehearsals(&mut listing.warnings).await;
         let identity = cluster.identity(&listed).await.unwrap_or_else(|error| {
             listing.damage = Some(error.message);
@@ -106,6 +106,9 @@ impl Backups {
 pub struct BackupSummary {
     /// Unique among the backups of its cluster.
     pub id: BackupId,
+    /// The name under which it is pinned.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<BackupName>,
     /// Whether it holds configuration, data or both.
     pub kind: BackupKind,
     /// Where it is stored: store, repository, or both.
@@ -186,6 +189,7 @@ impl BackupSummary {
         let manifest = listed.manifest.as_ref().ok();
         Self {
             id: listed.id.clone(),
+            name: listed.name().cloned(),
             kind: listed.kind,
             store: listed.place.as_str(),
             pinned: listed.pinned,

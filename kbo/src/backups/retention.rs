@@ -82,7 +82,9 @@ impl Backups {
                 });
             }
         }
-        rotate(self.cluster.lock_store("rotate").await?, &request).await
+        let store = self.cluster.lock_store("rotate").await?;
+        store.stores().prune_at_once();
+        rotate(store, &request).await
     }
 
     /// Accepts that the cluster was reformatted, with this cluster `id` or with the one that it had.
@@ -92,7 +94,7 @@ impl Backups {
     pub async fn adopt(&self, mut id: Option<ClusterId>) -> Result<Adoption, Error> {
         let cluster = &self.cluster;
         if id.is_none() {
-            id = cluster.identity(&cluster.backups().await?).await?.id;
+            id = cluster.identity(&cluster.overview().await?).await?.id;
         }
         let unknown = || Error::usage("the store knows no cluster id yet").hint("name it: kbo adopt CLUSTER_ID");
         let id = id.ok_or_else(unknown)?;
@@ -119,7 +121,7 @@ pub(super) async fn rotate(store: StoreSession, request: &RotationRequest) -> Re
 }
 
 async fn adopt(store: &StoreSession, cluster_id: ClusterId) -> Result<Adoption, Error> {
-    let listed = store.backups().await?;
+    let listed = store.overview().await?;
     // A damaged note is replaced.
     let previous = store.identity(&listed).await.ok().and_then(|identity| identity.id);
     let (name, id) = (store.name().clone(), Some(cluster_id.clone()));

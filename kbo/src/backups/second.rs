@@ -3,7 +3,7 @@
 //! `Config::on_second` exchanges the two repositories, so the copy back, the rotation and every other operation work on the
 //! second one unchanged.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
@@ -44,7 +44,7 @@ pub struct Copies {
     pub damaged: Vec<BackupId>,
     /// The copies that are damaged there, each with what is wrong.
     pub damaged_copies: Vec<(BackupId, String)>,
-    /// Backups that are pinned in the first repository only.
+    /// Backups that are pinned or named in the first repository only.
     #[serde(skip)]
     pins: Vec<(BackupId, Pin)>,
     /// Checks of their content that backups have failed after they were copied.
@@ -63,15 +63,20 @@ impl Copies {
         let (copied, lacking): (Vec<_>, Vec<_>) = first.partition(|backup| held.contains_key(&backup.id));
         // What a rotation would decide if everything were there. It leaves the backups of other cluster ids alone.
         let all = held.values().chain(&lacking).filter(|backup| identity.owns(backup));
-        let candidates: Vec<Candidate> = all.map(|backup| candidate(backup)).collect();
+        let candidates: Vec<Candidate> = all.map(|backup| Candidate::of(backup)).collect();
         let decisions = decide(now(), &second.retention, &candidates);
-        let has_expired = |id: &BackupId| decisions.iter().any(|one| one.id == *id && !one.keep);
-        let pending = lacking.into_iter().filter(|backup| !has_expired(&backup.id));
+        let expired: BTreeSet<_> = decisions.iter().filter(|one| !one.keep).map(|one| &one.id).collect();
+        let pending = lacking.into_iter().filter(|backup| !expired.contains(&backup.id));
         let id = |backup: &Listed| backup.id.clone();
-        let (mut pins, mut verdicts) = (vec![], vec![]);
+        let (mut pins, mut verdicts) = (crate::names::superseded(held.values().copied()), vec![]);
         for backup in copied {
             let copy = held[&backup.id];
-            pins.extend(backup.pin.clone().filter(|_| !copy.pinned).map(|pin| (id(backup), pin)));
+            let is_due = |pin: &Pin| {
+                copy.pin
+                    .as_ref()
+                    .is_none_or(|its| pin.name.is_some() && pin.since > its.since)
+            };
+            pins.extend(backup.pin.clone().filter(is_due).map(|pin| (id(backup), pin)));
             let is_new = |fault: &&Fault| copy.health.faults().iter().all(|known| known.check != fault.check);
             let faults = backup.health.of_content().filter(is_new);
             verdicts.extend(faults.map(|fault| (id(backup), fault.verdict())));
@@ -92,7 +97,7 @@ impl Copies {
 /// The backups of a repository, without those of other clusters that have lost their manifests. Their snapshots still say whose they are.
 async fn without_foreign(repository: &dyn BackupStore) -> Result<Vec<Listed>, StoreError> {
     let mut listed = vec![];
-    for backup in repository.list().await? {
+    for backup in repository.overview().await? {
         let is_foreign = backup.manifest.is_err()
             && matches!(
                 repository.manifest(&backup.id).await,
@@ -101,20 +106,6 @@ async fn without_foreign(repository: &dyn BackupStore) -> Result<Vec<Listed>, St
         listed.extend((!is_foreign).then_some(backup));
     }
     Ok(listed)
-}
-
-fn candidate(backup: &Listed) -> Candidate {
-    Candidate {
-        id: backup.id.clone(),
-        kind: backup.kind,
-        created: backup.manifest.as_ref().ok().map(|manifest| manifest.created),
-        pinned: backup.pinned,
-        condition: condition(backup),
-        in_use: false,
-        place: backup.place,
-        undeletable: false,
-        unreadable: backup.health.is_uncertain(),
-    }
 }
 
 /// Copies backups from the repository to the second one, in this process. It needs no lock of the cluster: backups and restores go on.
@@ -325,7 +316,7 @@ impl Backups {
         [report.source_requests, report.target_requests] = copier.requests();
         report.pending = after.pending;
         if rotates {
-            let mut listed = cluster.backups().await?;
+            let mut listed = cluster.overview().await?;
             listed
                 .retain(|it| is_of(it, cluster.name()) && it.place == Place::Store && !after.backups.contains(&it.id));
             report.only_in_store = listed.into_iter().map(|backup| backup.id).collect();

@@ -3,7 +3,7 @@
 use std::cmp::Ordering as Order;
 use std::collections::HashMap;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
@@ -17,6 +17,7 @@ use kbo_core::last_run::RunKind;
 use kbo_core::manifest::{BackupKind, FileRecord, Manifest};
 use kbo_core::orchestrator::condition;
 use kbo_core::ports::control::Control;
+use kbo_core::ports::data::reuse::Selection;
 use kbo_core::ports::store::{BackupStore, BackupWriter, Listed, Pin, Place, Space, StoreError};
 use kbo_core::ports::stream::{ByteSource, StreamError};
 use kbo_core::ports::whole::{Depth, VerifyProgress, VerifyReport};
@@ -58,8 +59,12 @@ struct Shared {
     cluster: ClusterName,
     /// Where each backup's manifest was read. Its archives come from the same store: their bytes differ in the other one.
     sources: Mutex<HashMap<BackupId, Which>>,
-    /// Whether backups were deleted from the repository since the last prune.
-    has_removed: AtomicBool,
+    /// Backups that were deleted from the repository since [`Stores::tidy`] was last called.
+    removed: AtomicUsize,
+    /// Whether its next call must not leave the prune to a later run.
+    prunes_at_once: AtomicBool,
+    /// The cluster's newest backup in the last listing of the repository, and the bytes that it has added.
+    newest: Mutex<Option<(BackupId, u64)>>,
     /// The settings of the repository, if there is one.
     settings: Option<Repository>,
     /// Whether the repository is the second one. The backups of the store are left out then.
@@ -91,7 +96,9 @@ impl Stores {
             shared: Arc::new(Shared {
                 cluster: cluster.clone(),
                 sources: Mutex::default(),
-                has_removed: AtomicBool::new(false),
+                removed: AtomicUsize::new(0),
+                prunes_at_once: AtomicBool::new(false),
+                newest: Mutex::default(),
                 settings: repository.cloned(),
                 is_on_second: storage.is_on_second,
             }),
@@ -143,7 +150,10 @@ impl Stores {
 
     /// Bytes that a backup has added to the repository, if it is there.
     pub(crate) async fn added(&self, id: &BackupId) -> Option<u64> {
-        let listed = self.repository.as_ref()?.list().await.ok()?;
+        if let Some((_, added)) = self.newest().take_if(|(newest, _)| newest == id) {
+            return Some(added);
+        }
+        let listed = self.repository.as_ref()?.overview().await.ok()?;
         self.ours(&listed, id)?.stored_bytes()
     }
 
@@ -158,13 +168,25 @@ impl Stores {
         listed.iter().find(|its| its.id == *id && is_of(its, cluster))
     }
 
+    /// Has the next [`Self::tidy`] prune, however few backups were deleted.
+    pub(super) fn prune_at_once(&self) {
+        self.shared.prunes_at_once.store(true, Ordering::Relaxed);
+    }
+
     /// Frees the space of deleted backups in the repository. Returns a warning if that fails. This may take long, so the
     /// caller must not hold the cluster's lock.
     pub(crate) async fn tidy(&self) -> Option<String> {
-        let repository = self.repository.as_ref();
-        let repository = repository.filter(|_| self.shared.has_removed.swap(false, Ordering::Relaxed))?;
-        match repository.prune().await {
-            Ok(pruned) => tracing::info!(packs = pruned.files, bytes = pruned.bytes, "pruned the repository"),
+        let removed = self.shared.removed.swap(0, Ordering::Relaxed);
+        let at_once = self.shared.prunes_at_once.swap(false, Ordering::Relaxed);
+        let repository = self.repository.as_ref().filter(|_| removed > 0)?;
+        let pruned = if at_once {
+            repository.prune().await.map(Some)
+        } else {
+            repository.tidy(removed).await
+        };
+        match pruned {
+            Ok(None) => tracing::info!("few backups were deleted, so a later rotation prunes the repository"),
+            Ok(Some(pruned)) => tracing::info!(packs = pruned.files, bytes = pruned.bytes, "pruned the repository"),
             Err(error @ StoreError::RepositoryLocked { .. }) => {
                 tracing::info!("pruning of the repository is postponed: {}", chain(&error));
             }
@@ -178,9 +200,29 @@ impl Stores {
         None
     }
 
+    async fn list_all(&self, is_abridged: bool) -> Result<Vec<Listed>, StoreError> {
+        let Some(repository) = &self.repository else {
+            return self.list_of(&self.cold, is_abridged).await;
+        };
+        if self.shared.is_on_second {
+            return self.list_of(repository, is_abridged).await;
+        }
+        // If one of them failed silently, `latest` would be an older backup.
+        let (of_store, of_repository) = tokio::join!(
+            self.list_of(&self.cold, is_abridged),
+            self.list_of(repository, is_abridged)
+        );
+        Ok(merged(of_store?, of_repository?))
+    }
+
     /// The backups of one store. kbo 0.2 recorded a failed rehearsal only with its run, so that is added to their health.
-    async fn list_of(&self, store: &ProcessStore) -> Result<Vec<Listed>, StoreError> {
-        let mut listed = store.list().await?;
+    async fn list_of(&self, store: &ProcessStore, is_abridged: bool) -> Result<Vec<Listed>, StoreError> {
+        let mut listed = if is_abridged { store.overview() } else { store.list() }.await?;
+        if let Some(backup) = listed.iter().rfind(|backup| is_of(backup, &self.shared.cluster))
+            && let Place::Repository { added: Some(added) } = backup.place
+        {
+            *self.newest() = Some((backup.id.clone(), added));
+        }
         // Those who show the rehearsals say if they cannot be read.
         let runs = self.cold.last_runs(&self.shared.cluster, RunKind::Drill).await;
         let runs = runs.unwrap_or_default();
@@ -193,6 +235,10 @@ impl Stores {
             }
         }
         Ok(listed)
+    }
+
+    fn newest(&self) -> MutexGuard<'_, Option<(BackupId, u64)>> {
+        self.shared.newest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn sources(&self) -> MutexGuard<'_, HashMap<BackupId, Which>> {
@@ -253,7 +299,7 @@ impl Stores {
     async fn better(&self, id: &BackupId) -> Result<Which, StoreError> {
         let (mut better, mut best) = (Which::Repository, None);
         for (which, store) in self.all() {
-            let listed = store.list().await?;
+            let listed = store.overview().await?;
             let found = self.ours(&listed, id).map(condition);
             if found > best {
                 (better, best) = (which, found);
@@ -302,15 +348,11 @@ impl BackupStore for Stores {
     }
 
     async fn list(&self) -> Result<Vec<Listed>, StoreError> {
-        let Some(repository) = &self.repository else {
-            return self.list_of(&self.cold).await;
-        };
-        if self.shared.is_on_second {
-            return self.list_of(repository).await;
-        }
-        // If one of them failed silently, `latest` would be an older backup.
-        let (of_store, of_repository) = tokio::join!(self.list_of(&self.cold), self.list_of(repository));
-        Ok(merged(of_store?, of_repository?))
+        self.list_all(false).await
+    }
+
+    async fn overview(&self) -> Result<Vec<Listed>, StoreError> {
+        self.list_all(true).await
     }
 
     async fn manifest(&self, id: &BackupId) -> Result<Manifest, StoreError> {
@@ -327,6 +369,15 @@ impl BackupStore for Stores {
 
     async fn open_for_node(&self, id: &BackupId, archive: &str) -> Result<Box<dyn ByteSource>, StoreError> {
         self.holder(id).await?.open_for_node(id, archive).await
+    }
+
+    async fn open_selection(
+        &self,
+        id: &BackupId,
+        archive: &str,
+        selection: Selection,
+    ) -> Result<Option<Box<dyn ByteSource>>, StoreError> {
+        self.holder(id).await?.open_selection(id, archive, selection).await
     }
 
     async fn verify(&self, id: &BackupId, depth: Depth, progress: &VerifyProgress) -> Result<VerifyReport, StoreError> {
@@ -372,13 +423,19 @@ impl BackupStore for Stores {
         // Only the store's copy is removed if the repository is append-only.
         let append_only = self.shared.settings.as_ref().is_some_and(|its| its.append_only);
         for (which, store) in self.all() {
-            if (which == Which::Store || !append_only) && self.has(store, id).await {
-                store.remove(id).await?;
-                result = Ok(());
-                if which == Which::Repository {
-                    self.shared.has_removed.store(true, Ordering::Relaxed);
+            match which {
+                Which::Store if self.has(store, id).await => store.remove(id).await?,
+                // A repository finds only the cluster's own backups.
+                Which::Repository if !append_only => {
+                    match store.remove(id).await {
+                        Err(StoreError::NoSuchBackup(_)) => continue,
+                        removed => removed?,
+                    }
+                    self.shared.removed.fetch_add(1, Ordering::Relaxed);
                 }
+                _ => continue,
             }
+            result = Ok(());
         }
         self.sources().remove(id);
         result

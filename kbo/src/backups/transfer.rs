@@ -41,7 +41,7 @@ impl Backups {
         let (cluster, id) = (&self.cluster, &backup.id);
         let which = cluster.stores().which(id).await?;
         let store = cluster.stores().local(which);
-        let how = Transfer::new(cluster.cancel().clone(), self.archive_progress());
+        let how = Transfer::new(cluster.cancel().clone(), self.archive_progress()).named(backup.name.clone());
         let (how, bytes) = match which {
             Which::Store => (how, backup.stored_bytes),
             // Its archives are compressed during the export, so their size is not known in advance.
@@ -86,7 +86,7 @@ impl Backups {
         let repository = cluster.config().storage.repository.as_ref();
         let to = to.unwrap_or(repository.map_or(Which::Store, |_| Which::Repository));
         // Without a recorded cluster id, the newest backup determines it. An imported backup must not do that.
-        if let Some(id) = cluster.identity(&cluster.backups().await?).await?.id
+        if let Some(id) = cluster.identity(&cluster.overview().await?).await?.id
             && store.control().adopted_id(cluster.name()).await?.is_none()
         {
             store.control().adopt(cluster.name(), &id).await?;

@@ -15,7 +15,7 @@ use crate::{Cluster, Error};
 pub(super) async fn findings(cluster: &Cluster) -> Result<Vec<Finding>, Error> {
     let config = cluster.config();
     // The listing comes first: it has a deadline, in case the disk hangs.
-    let mut findings = match cluster.unless_interrupted(cluster.stores().list()).await? {
+    let mut findings = match cluster.unless_interrupted(cluster.stores().overview()).await? {
         Ok(_) => unwritable(config),
         Err(error) => vec![Finding::refusal(format!("the store cannot be used: {}", chain(&error)))],
     };

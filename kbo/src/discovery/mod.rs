@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use kbo_core::config::{Access, Config};
+use kbo_core::inventory::Node;
 use kbo_core::ports::node::{ContainerState, KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind};
 use kbo_core::text::quoted;
 use kbo_transport::survey::Survey;
@@ -239,6 +240,23 @@ fn is_this_folder(folder: &Path) -> bool {
         .is_ok_and(|folder| std::env::current_dir().is_ok_and(|here| here == folder))
 }
 
+/// This folder's Compose project if it has or had Kafka nodes, and the containers of those that it has.
+async fn project_here() -> Option<(String, Vec<String>)> {
+    let running = timeout(GLANCE, async {
+        let engine = Engine::at(engine::address()).await.ok()?;
+        let choice = engine.narrowed(&Choice::Here);
+        let nodes = engine
+            .survey(|placed| engine::is_meant(&choice, placed))
+            .await
+            .ok()?
+            .nodes;
+        let project = nodes.last()?.project.clone()?;
+        Some((project, nodes.into_iter().map(|node| node.container).collect()))
+    });
+    let remembered = || Some((Origin::recall(&Choice::Here).ok()??.project?, vec![]));
+    running.await.ok().flatten().or_else(remembered)
+}
+
 impl Located {
     /// Waits for the brokers whose containers were found just after their start, as `docker compose up -d` does not. What is still wrong
     /// afterwards is left to preflight.
@@ -280,30 +298,55 @@ impl Located {
 
     /// What to say before data are replaced, if the file is elsewhere and this folder has a Compose project with Kafka nodes.
     pub async fn overshadows(&self) -> Option<String> {
-        if is_this_folder(std::path::absolute(&self.file).ok()?.parent()?) || is_note(&self.file) {
-            return None;
-        }
-        let running = timeout(GLANCE, async {
-            let engine = Engine::at(engine::address()).await.ok()?;
-            let choice = engine.narrowed(&Choice::Here);
-            engine
-                .survey(|placed| engine::is_meant(&choice, placed))
-                .await
-                .ok()?
-                .nodes
-                .pop()?
-                .project
-        });
-        let project = running
-            .await
-            .ok()
-            .flatten()
-            .or_else(|| Origin::recall(&Choice::Here).ok()??.project)?;
+        self.folder_elsewhere()?;
+        let (project, _) = project_here().await?;
         Some(format!(
             "this works on the cluster {} of {}, which wins over this folder's Compose project {project}; --compose {project} chooses that",
             self.config.cluster_name,
             self.file.display()
         ))
+    }
+
+    /// The refusal of a command that replaces data without a question, if the file is elsewhere and a Compose project could be meant
+    /// instead. A file that `is_named` by `KBO_CONFIG` may describe the containers of that project.
+    pub async fn ambiguity(&self, is_named: bool) -> Option<Error> {
+        let folder = self.folder_elsewhere()?;
+        let (rival, choice) = if let Some((project, containers)) = project_here().await {
+            let is_its = |node: &Node| {
+                let access = self.config.access.get(&node.name);
+                containers.contains(&node.container)
+                    && matches!(access, Some(Access::Docker { host, .. }) if *host == engine::address())
+            };
+            if is_named && self.config.cluster.start_order().iter().all(is_its) {
+                return None;
+            }
+            (format!("this folder's Compose project {project}"), quoted(&project))
+        } else {
+            // The project may not be up, and suites often run in a folder below it.
+            let here = std::env::current_dir().ok()?;
+            let folders =
+                here.ancestors()
+                    .take_while(|above| *above != folder)
+                    .take(if is_named { 1 } else { usize::MAX });
+            let mut files = folders.flat_map(|above| COMPOSE_FILES.map(|name| above.join(name)));
+            let file = files.find(|file| config::read(file).is_ok_and(|text| text.to_lowercase().contains("kafka")))?;
+            (
+                format!("the Compose project of {}", file.display()),
+                "PROJECT".to_owned(),
+            )
+        };
+        let (name, file) = (&self.config.cluster_name, self.file.display().to_string());
+        let text = format!("both the cluster {name} of {file} and {rival} could be meant; nothing was touched");
+        Some(Error::usage(text).hint(format!(
+            "choose one with --compose {choice} or --config {}",
+            quoted(&file)
+        )))
+    }
+
+    /// The folder of the kbo.toml, if there is such a file and it is not in this folder.
+    fn folder_elsewhere(&self) -> Option<PathBuf> {
+        let folder = std::path::absolute(&self.file).ok()?.parent()?.canonicalize().ok()?;
+        (!is_this_folder(&folder) && !is_note(&self.file)).then_some(folder)
     }
 
     /// The refusal if this program runs in a container, and new backups would be deleted together with it or with its project.

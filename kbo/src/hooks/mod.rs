@@ -27,6 +27,7 @@ use jiff::Timestamp;
 use kbo_archive::store::{ProcessStore, StoreProgram};
 use kbo_core::cancel::Urgency;
 use kbo_core::config::hooks::Hooks;
+use kbo_core::config::repository::Password;
 use kbo_core::config::{Config, Storage};
 use kbo_core::ids::{BackupId, ClusterId, ClusterName, ScheduleName};
 use kbo_core::last_run::RunRecord;
@@ -37,6 +38,7 @@ use kbo_core::report::chain;
 use serde_json::{Map, Value, json};
 
 use crate::backups::{RehearsalRecord, Rehearsals};
+use crate::stores::Which;
 use crate::{Accepts, BackupKind, Cancel, Cluster, Error, Locking, Outcome, Plan, Report, Session, Stores, metrics};
 use process::Facts;
 
@@ -159,7 +161,10 @@ impl Cluster {
             };
             // Hooks run before everything else, because locking creates a missing store and recovery starts nodes.
             hooks.before().await?;
-            let session = self.lock_as(how.accepts(Accepts::NodesDown).wait(job.wait)).await?;
+            let session = tokio::select! {
+                session = self.lock_as(how.accepts(Accepts::NodesDown).wait(job.wait)) => session?,
+                never = self.preload_repository() => match never {},
+            };
             match session.plan_backup(kind).await {
                 Ok(plan) => Ok(run(session, plan).await),
                 Err(error) => {
@@ -171,6 +176,19 @@ impl Cluster {
         let ended = running.await;
         let hooks = hooks.after_run(ended.as_ref()).await;
         (ended, hooks)
+    }
+
+    /// Has the repository's process derive its key and read its backups while the agents start. Preflight asks again and reports errors,
+    /// so this leaves out a bucket, whose requests cost money, and a command, which may ask a person.
+    async fn preload_repository(&self) -> std::convert::Infallible {
+        if let Some(settings) = &self.config().storage.repository
+            && settings.bucket.is_none()
+            && !matches!(settings.password, Password::Command(_))
+            && let Some(repository) = self.stores().get(Which::Repository)
+        {
+            let _ = repository.overview().await;
+        }
+        std::future::pending().await
     }
 
     /// The hooks of a run that starts now.

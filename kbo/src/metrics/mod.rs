@@ -103,7 +103,7 @@ pub(crate) async fn write(path: &Path, source: &Source<'_>, run: Option<&RunReco
 }
 
 async fn listing(source: &Source<'_>) -> Result<(Vec<Listed>, Identity), StoreError> {
-    let listed = source.backups.list().await?;
+    let listed = source.backups.overview().await?;
     let identity = identity(source.store, source.cluster, source.configured, &listed).await?;
     Ok((listed, identity))
 }

@@ -104,7 +104,7 @@ impl OntoPlan {
         };
         let restore = Restore::of(self.backup.clone()).other_cluster(true).previous(previous);
         let restore = restore.let_expire(self.onto.lets_expire).replace_config(true);
-        let mut plan = copy.plan_whole_restore(restore, self.serving.clone()).await?;
+        let mut plan = copy.plan_whole_restore(restore, Some(self.serving.clone())).await?;
         // A prompt may have taken hours, and only now do the nodes show what their containers mount.
         let nodes = copy.config().cluster.start_order().iter();
         let found = nodes.filter_map(|node| {

@@ -119,6 +119,11 @@ impl ScheduleReport {
 impl Schedules {
     /// Examines all schedules of a cluster. Errors become warnings and do not stop it.
     pub async fn status(&self, cluster: &Cluster) -> ScheduleReport {
+        self.status_with(cluster, None).await
+    }
+
+    /// The same for a caller that may have listed the cluster's backups.
+    pub(crate) async fn status_with(&self, cluster: &Cluster, listed: Option<&[Listed]>) -> ScheduleReport {
         let (installed, _, mut warnings) = self.installed(cluster.name());
         let now = Timestamp::now();
         let (mut stores, mut schedules) = (BTreeMap::new(), vec![]);
@@ -126,7 +131,7 @@ impl Schedules {
             // Each schedule has its own store, since another kbo.toml of the same cluster may use a different one.
             let root = found.schedule.store.clone();
             if !stores.contains_key(&root) {
-                let store = read_store(cluster, &found, &mut warnings).await;
+                let store = read_store(cluster, &found, listed, &mut warnings).await;
                 warnings.extend(from_the_future(&store.listed, cluster.name(), now));
                 stores.insert(root.clone(), store);
             }
@@ -156,14 +161,17 @@ struct Store {
     identity: Identity,
 }
 
-async fn read_store(cluster: &Cluster, found: &Entry, warnings: &mut Vec<String>) -> Store {
+async fn read_store(cluster: &Cluster, found: &Entry, listed: Option<&[Listed]>, warnings: &mut Vec<String>) -> Store {
     let (config, root, name) = (cluster.config(), &found.schedule.store, &found.schedule.name);
     let control = cluster.store().elsewhere(root);
     // Only for the store of this kbo.toml do we know whether it has a repository.
     let is_ours = std::path::absolute(&config.storage.cold).is_ok_and(|ours| ours == *root);
     let backups: &dyn BackupStore = if is_ours { cluster.stores() } else { &control };
     let what = format!("the backups of schedule {name} cannot be listed");
-    let listed = backups.list().await.or_warn(warnings, &what).unwrap_or_default();
+    let listed = match listed.filter(|_| is_ours) {
+        Some(listed) => listed.to_vec(),
+        None => backups.overview().await.or_warn(warnings, &what).unwrap_or_default(),
+    };
     let (name, id) = (config.cluster_name.clone(), config.cluster_id.clone());
     let identity = identity(&control, &name, id.as_ref(), &listed).await;
     let identity = identity.or_warn(warnings, "the cluster id that selects the backups is unknown");

@@ -1,5 +1,7 @@
 //! Sessions over an in-memory cluster and store: what each lock permits.
 
+mod names;
+
 use std::sync::{Mutex, PoisonError};
 
 use kbo_archive::store::{ProcessStore, StoreProgram, Wanted};
@@ -53,6 +55,7 @@ fn opened_with(config: &str, orchestrator: Orchestrator, watch: impl Fn(Event) +
         store: nowhere,
         watch: Arc::new(watch),
         has_nodes: true,
+        backup_name: None,
     }))
 }
 

@@ -123,12 +123,12 @@ impl Cluster {
     /// Fails if the store cannot be read. Whatever else does not answer is part of the status.
     pub async fn status(&self, schedules: &Schedules) -> Result<Status, Error> {
         let (nodes, kept, mut warnings) = nodes(self).await;
-        let listed = self.backups().await?;
+        let listed = self.overview().await?;
         let identity = self.identity(&listed).await?;
         let is_frozen = nodes.iter().any(|node| node.state == Some(NodeState::Frozen));
         let needs_recovery = self.needs_recovery().await? || is_frozen;
         let now = Timestamp::now();
-        let scheduled = schedules.status(self).await;
+        let scheduled = schedules.status_with(self, Some(&listed)).await;
         let mut misdated = from_the_future(&listed, self.name(), now);
         misdated.retain(|text| !scheduled.warnings.contains(text));
         warnings.extend(misdated.iter().chain(&scheduled.warnings).cloned());

@@ -1,7 +1,5 @@
 //! `kbo restore --onto`, compared with a restore of the same backup in place.
 
-use std::time::Instant;
-
 use anyhow::Result;
 
 use super::kbo::Kbo;
@@ -19,13 +17,10 @@ pub(super) fn measure(table: &mut Table, gb: u64, pairs: usize) -> Result<()> {
     lab.client_run(["create", "--topic", "copied", "--partitions", "6"])?;
     lab.client_run(["produce", "--topic", "copied", "--size", "1000", "--bytes", &bytes])?;
     kbo.run(&["backup"])?;
-    let seconds = |more: &[&str]| -> Result<f64> {
-        let begun = Instant::now();
-        kbo.run(&[&["restore", "latest", "--yes", "--parallel", "3"], more].concat())?;
-        Ok(begun.elapsed().as_secs_f64())
-    };
+    let seconds = |more: &[&str]| kbo.seconds(&[&["restore", "latest", "--yes", "--parallel", "3"], more].concat());
     let times = (0..pairs).map(|_| {
-        let in_place = seconds(&[])?;
+        // Like the copy, the original has to fetch the records.
+        let in_place = seconds(&["--full"])?;
         let copy = Beside::like_the_lab(&lab)?;
         Ok((seconds(&["--onto", &copy.file(), "--new-cluster-id"])?, in_place))
     });

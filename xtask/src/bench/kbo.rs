@@ -1,22 +1,22 @@
-//! Runs kbo and measures its memory.
+//! Runs kbo and measures it.
 
 use std::cell::Cell;
 use std::ffi::OsStr;
 use std::fs;
-use std::io::Read;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
 
+use super::usage::{Meter, Usage};
 use crate::lab::Lab;
 
 /// kbo, with its peak memory over all runs.
 pub(super) struct Kbo {
     program: PathBuf,
-    config: PathBuf,
+    pub(super) config: PathBuf,
     /// Peak resident set of the central process, in KiB.
     pub(super) centre_kib: Cell<u64>,
     /// Peak resident set of the largest agent, in KiB.
@@ -41,11 +41,10 @@ impl Kbo {
     /// Uses a release build, or the program that KBO_UNDER_TEST names, on a cluster of the lab.
     pub(super) fn release(lab: &Lab) -> Result<Self> {
         if let Some(program) = crate::test::under_test() {
-            return Ok(Self::new(program, lab));
+            return Ok(Self::new(std::path::absolute(program)?, lab));
         }
         crate::say("bench: building kbo (release)");
-        let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-        let output = Command::new(cargo)
+        let output = crate::test::cargo_command()?
             .args([
                 "build",
                 "--release",
@@ -69,10 +68,16 @@ impl Kbo {
 
     /// Runs a command to its end. Returns its JSON document.
     pub(super) fn run<S: AsRef<OsStr>>(&self, args: &[S]) -> Result<Value> {
+        self.measure(args).map(|(document, _)| document)
+    }
+
+    /// The same, with what the whole command has used.
+    pub(super) fn measure<S: AsRef<OsStr>>(&self, args: &[S]) -> Result<(Value, Usage)> {
         let log = crate::target_dir()?.join("bench.log");
         let stderr = fs::File::options().create(true).append(true).open(&log);
         let stderr = stderr.with_context(|| format!("cannot open {}", log.display()))?;
-        let mut child = Command::new(&self.program)
+        let (mut meter, begun) = (Meter::new()?, Instant::now());
+        let child = Command::new(&self.program)
             .arg("--config")
             .arg(&self.config)
             .arg("--json")
@@ -82,56 +87,28 @@ impl Kbo {
             .stderr(stderr)
             .spawn()
             .with_context(|| format!("cannot run {}", self.program.display()))?;
-        let mut stdout = child.stdout.take().context("kbo has no stdout")?;
-        let reader = std::thread::spawn(move || {
-            let mut text = String::new();
-            stdout.read_to_string(&mut text).map(|_| text)
-        });
-        let status = loop {
-            self.look(child.id());
-            if let Some(status) = child.try_wait().context("cannot wait for kbo")? {
-                break status;
-            }
-            std::thread::sleep(Duration::from_millis(50));
-        };
-        let text = reader
-            .join()
-            .map_err(|_| anyhow::anyhow!("reading from kbo panicked"))??;
-        if !status.success() {
-            bail!("kbo failed ({status}), see {}: {text}", log.display());
+        let pid = child.id();
+        let waiter = std::thread::spawn(move || (child.wait_with_output(), begun.elapsed()));
+        while !waiter.is_finished() {
+            meter.look(pid);
+            std::thread::sleep(Duration::from_millis(25));
         }
-        serde_json::from_str(&text).context("kbo printed no JSON")
+        let (output, time) = waiter.join().map_err(|_| anyhow::anyhow!("waiting for kbo panicked"))?;
+        let output = output.context("cannot wait for kbo")?;
+        let text = String::from_utf8_lossy(&output.stdout);
+        if !output.status.success() {
+            bail!("kbo failed ({}), see {}: {text}", output.status, log.display());
+        }
+        let usage = meter.usage(time.as_secs_f64());
+        self.centre_kib.set(self.centre_kib.get().max(usage.centre.peak_kib));
+        self.agent_kib.set(self.agent_kib.get().max(usage.agents.peak_kib));
+        Ok((serde_json::from_str(&text).context("kbo printed no JSON")?, usage))
     }
 
-    /// Records the peak memory of the central process and of every agent. The kernel keeps the peak, so polling
-    /// misses nothing but the last moments of a process.
-    fn look(&self, centre: u32) {
-        if let Some(kib) = peak_kib(&centre.to_string()) {
-            self.centre_kib.set(self.centre_kib.get().max(kib));
-        }
-        let Ok(processes) = fs::read_dir("/proc") else { return };
-        for process in processes.flatten() {
-            let name = process.file_name();
-            let pid = name.to_string_lossy();
-            if !pid.bytes().all(|byte| byte.is_ascii_digit()) {
-                continue;
-            }
-            let command = fs::read(process.path().join("cmdline")).unwrap_or_default();
-            let program = command.split(|byte| *byte == 0).next().unwrap_or_default();
-            // On a node its name ends in a hash, in a helper container it does not.
-            if String::from_utf8_lossy(program).contains("kbo-agent")
-                && let Some(kib) = peak_kib(&pid)
-            {
-                self.agent_kib.set(self.agent_kib.get().max(kib));
-            }
-        }
+    /// Runs a command, and returns how long it took.
+    pub(super) fn seconds(&self, args: &[&str]) -> Result<f64> {
+        self.measure(args).map(|(_, usage)| usage.seconds)
     }
-}
-
-fn peak_kib(pid: &str) -> Option<u64> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
-    line.split_whitespace().next()?.parse().ok()
 }
 
 /// Returns the window of a run, in seconds.

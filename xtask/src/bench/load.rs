@@ -1,7 +1,6 @@
 //! Brokers with very many files or partitions: what a backup, its verification and its restore take.
 
 use std::process::ExitCode;
-use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 
@@ -65,12 +64,8 @@ fn measure(rows: &mut Vec<String>, fill: impl FnOnce(&Lab) -> Result<String>) ->
     let lab = Lab::up(Kind::Ssh)?;
     let kbo = Kbo::of_the_tests(&lab)?;
     let what = fill(&lab)?;
-    let timed = |args: &[&str]| {
-        let begun = Instant::now();
-        kbo.run(args).map(|_| begun.elapsed().as_secs_f64())
-    };
     let backup = kbo.run(&["backup"])?;
-    let (verify, topics) = (timed(&["verify", "latest", "--deep"])?, timed(&["topics"])?);
+    let (verify, topics) = (kbo.seconds(&["verify", "latest", "--deep"])?, kbo.seconds(&["topics"])?);
     let restore = kbo.run(&["restore", "latest", "--yes"])?;
     let seconds = [
         window(&backup)?,

@@ -3,10 +3,15 @@
 use super::kbo::Kbo;
 use super::table::{Figure, Table, Wanted};
 
+/// The most that an agent may need, in MiB.
+pub(super) const AGENT: f64 = 96.0;
+/// The same for the central machine.
+pub(super) const CENTRE: f64 = 128.0;
+
 pub(super) fn record(kbo: &Kbo, table: &mut Table, what: &str) {
     for (who, kib, limit) in [
-        ("an agent", kbo.agent_kib.get(), 96.0),
-        ("the central machine", kbo.centre_kib.get(), 128.0),
+        ("an agent", kbo.agent_kib.get(), AGENT),
+        ("the central machine", kbo.centre_kib.get(), CENTRE),
     ] {
         #[expect(clippy::cast_precision_loss, reason = "kibibytes of memory are far below 2^52")]
         let value = kib as f64 / 1024.0;

@@ -4,6 +4,7 @@
 //! right after the other. Absolute figures vary with the machine and its load.
 
 mod archive;
+mod change;
 mod copy;
 mod drill;
 mod files;
@@ -16,6 +17,7 @@ mod records;
 mod repository;
 mod ssh;
 mod table;
+mod usage;
 mod windows;
 
 use std::process::ExitCode;
@@ -70,6 +72,8 @@ pub struct Args {
 
 #[derive(clap::Subcommand)]
 enum Only {
+    /// Measure whole backups, restores and resets after a small change, beside restic and borg; write the tables into docs/performance.md
+    Change(change::Args),
     /// Compare the repository with restic, borg and tar, and write the tables into docs/performance.md
     Repository(repository::Args),
     /// Compare a bucket with a folder, and uploads with rclone and the AWS command line; write the tables into docs/performance.md
@@ -85,6 +89,7 @@ enum Only {
 /// Fails if something cannot be measured. A missed target is no error, only marked in the table.
 pub fn run(args: &Args) -> Result<ExitCode> {
     match &args.only {
+        Some(Only::Change(args)) => return change::run(args),
         Some(Only::Repository(args)) => return repository::run(args),
         Some(Only::Bucket(args)) => return repository::bucket(args),
         Some(Only::Load(args)) => return load::run(args),

@@ -49,6 +49,23 @@ pub(super) struct Figure {
     pub(super) detail: String,
 }
 
+pub(super) const HEAD: &str = "| What | Figure | Target | Measured |";
+
+impl Figure {
+    /// Its line below [`HEAD`].
+    pub(super) fn row(&self) -> String {
+        let (name, value, detail) = (&self.name, self.value, &self.detail);
+        let mark = self.wanted.map_or("", |wanted| wanted.mark(value));
+        let wanted = self.wanted.map(|wanted| wanted.to_string()).unwrap_or_default();
+        let value = match self.unit {
+            "ratio" => format!("{value:.2}"),
+            "s" => format!("{value:.2} s"),
+            unit => format!("{value:.0} {unit}"),
+        };
+        format!("| {name} | {value}{mark} | {wanted} | {detail} |")
+    }
+}
+
 /// All results of a run, with a description of the machine.
 #[derive(Debug, Serialize)]
 pub(super) struct Table {
@@ -127,17 +144,9 @@ fn line(figure: &Figure) -> String {
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}\n", self.machine)?;
-        writeln!(f, "| What | Figure | Target | Measured |\n|---|---|---|---|")?;
+        writeln!(f, "{HEAD}\n|---|---|---|---|")?;
         for figure in &self.figures {
-            let (name, value, detail) = (&figure.name, figure.value, &figure.detail);
-            let mark = figure.wanted.map_or("", |wanted| wanted.mark(value));
-            let wanted = figure.wanted.map(|wanted| wanted.to_string()).unwrap_or_default();
-            let value = match figure.unit {
-                "ratio" => format!("{value:.2}"),
-                "s" => format!("{value:.2} s"),
-                unit => format!("{value:.0} {unit}"),
-            };
-            writeln!(f, "| {name} | {value}{mark} | {wanted} | {detail} |")?;
+            writeln!(f, "{}", figure.row())?;
         }
         if !self.left_out.is_empty() {
             writeln!(f, "\nNot measured:\n")?;

@@ -89,13 +89,15 @@ fn flipped_byte(world: &mut World) -> Result<()> {
     let name = format!("{}.data.tar.zst", world.broker(1));
     let archive = world.folder(&backup.id)?.join(&name);
     let before = nodes::containers(&world.lab)?;
+    super::data::lose_topics(&world.lab)?;
     let middle = fs::metadata(&archive)?.len() / 2;
     flip(&archive, middle)?;
-    let outcome = refused(world, &backup.id, &name);
+    let outcome = refused(world, &backup.id, &name).and_then(|()| nodes::untouched(&world.lab, &before));
     flip(&archive, middle)?;
+    world.kbo.expect(0, &["verify", &backup.id])?;
+    world.kbo.expect(0, &["restore", &backup.id, "--yes"])?;
     outcome?;
-    nodes::untouched(&world.lab, &before)?;
-    world.kbo.expect(0, &["verify", &backup.id]).map(drop)
+    super::data::unchanged(&world.lab, &backup.digest)
 }
 
 fn refused(world: &World, id: &str, archive: &str) -> Result<()> {

@@ -93,6 +93,20 @@ pub(crate) fn write_since(lab: &Lab, bytes: u64) -> Result<()> {
     .map(drop)
 }
 
+/// Deletes all topics but Kafka's own, so that a restore has to fetch their records.
+pub(crate) fn lose_topics(lab: &Lab) -> Result<()> {
+    let list = lab.client_run(["list"])?;
+    let topics = list["topics"].as_object().context("the client lists no topics")?;
+    let lost: Vec<&str> = topics.keys().map(String::as_str).collect();
+    lab.client_run([&["delete", "--topic"], &lost[..]].concat())?;
+    let is_lost = |dir: &String| dir.rsplit_once('-').is_some_and(|(topic, _)| lost.contains(&topic));
+    lab.brokers().try_for_each(|node| {
+        super::nodes::wait_until("the partitions are gone", super::WHOLE, || {
+            Ok(!lab.list_data(&node.name)?.iter().any(is_lost))
+        })
+    })
+}
+
 /// Returns count and hash of the records in [`TOPICS`], and the offsets of all groups.
 pub(crate) fn digest(lab: &Lab) -> Result<Value> {
     digest_by(|args| lab.client_run(args))

@@ -32,7 +32,7 @@ fn bars(world: &mut World) -> Result<()> {
     let told = |why: String| anyhow!(why);
     for (command, phase, columns) in [
         (&["backup"][..], "archiving", 80),
-        (&["restore", "latest", "--yes"], "staging", 80),
+        (&["restore", "latest", "--full", "--yes"], "staging", 80),
         (&["backup", "--only", "data"], "archiving", 40),
     ] {
         let arguments = [&["--config", config], command].concat();

@@ -299,6 +299,11 @@ fn attempt(world: &mut World, case: &Case) -> Result<bool> {
     Ok(false)
 }
 
+/// Waits until kbo allows the next instant backup.
+pub(crate) fn rest_since(frozen: Instant) {
+    std::thread::sleep(Duration::from_secs(10).saturating_sub(frozen.elapsed()));
+}
+
 /// Time limit for the cluster to be fully replicated again after a case.
 pub(crate) const WHOLE: Duration = Duration::from_secs(120);
 

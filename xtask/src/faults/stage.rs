@@ -18,6 +18,9 @@ use crate::lab::{Kind, Lab, Served};
 /// Topic that exists only while the cluster's data differs from the backup.
 const SINCE: &str = "written-since";
 
+/// Topic of the backup that the cluster lacks meanwhile. It does not fit on a full disk.
+const LOST: &str = "lost-since";
+
 /// The topics that are restored singly.
 pub(super) const TOPICS: [&str; 2] = ["plain", "transactional"];
 
@@ -62,8 +65,7 @@ impl Stage {
         }
         let disk = Disk::mounted(&world, "store")?;
         let kbo = impatient(&world.kbo).with("KBO_STORAGE_COLD", &disk.0);
-        let mut client = world.lab.client_serving()?;
-        fill(&mut client)?;
+        let client = world.lab.client_serving()?;
         let mut stage = Self {
             proxy: super::network::proxy(&world.lab, &node)?,
             client,
@@ -86,6 +88,7 @@ impl Stage {
         if self.client(&["list"])?["topics"].get(SINCE).is_some() {
             self.client(&["delete", "--topic", SINCE])?;
         }
+        fill(&mut self.client)?;
         self.backed_up = self.digest()?;
         let report = self.kbo.json(&["backup"])?;
         self.backup = crate::e2e::text(&report, "id")?;
@@ -116,9 +119,11 @@ impl Stage {
         self.client(&["ready", "--timeout", &limit]).map(drop)
     }
 
-    /// Makes the current data differ from the backup, to make the result of a restore visible.
+    /// Makes the current data differ from the backup, so that a restore has files to remove, to fetch and to shorten.
     pub(super) fn write_since(&mut self) -> Result<()> {
-        if self.now == self.backed_up {
+        if self.now["topics"].get(SINCE).is_none() {
+            self.client(&["delete", "--topic", LOST])?;
+            self.client(&["produce", "--topic", TOPICS[0], "--records", "200", "--seed", "3"])?;
             self.client(&["create", "--topic", SINCE])?;
             self.client(&["produce", "--topic", SINCE, "--size", "2000", "--bytes", "400000"])?;
             self.now = self.digest()?;
@@ -129,7 +134,8 @@ impl Stage {
     /// Makes [`TOPICS`] differ from the backup, and nothing else.
     pub(super) fn change_topics(&mut self) -> Result<()> {
         if self.now["topics"].get(SINCE).is_some() {
-            self.client(&["delete", "--topic", SINCE])?;
+            self.kbo.expect(0, &["restore", &self.backup, "--yes"])?;
+            self.wait_ready()?;
         }
         self.client(&["delete", "--topic", TOPICS[1]])?;
         self.client(&["create", "--topic", TOPICS[1], "--partitions", "7"])?;
@@ -244,6 +250,10 @@ fn fill(client: &mut Served) -> Result<()> {
             client.run(&[&["produce", "--topic", topic], how].concat())?;
             client.run(&["commit-group", "--group", "halfway", "--topic", topic])?;
         }
+    }
+    if list["topics"].get(LOST).is_none() {
+        client.run(&["create", "--topic", LOST])?;
+        client.run(&["produce", "--topic", LOST, "--bytes", "5000000"])?;
     }
     match client.run(&["digest"])?["topics"]
         .as_object()

@@ -49,6 +49,7 @@ pub(crate) use paths::workspace;
 pub use shape::Shape;
 pub use shell::Output;
 pub(crate) use single::Single;
+pub(crate) use vm::sent_to_vms;
 
 /// Domain of the host names of all nodes.
 pub const DOMAIN: &str = "lab.kbo.test";

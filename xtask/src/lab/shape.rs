@@ -53,6 +53,14 @@ impl Shape {
         }
     }
 
+    /// As many nodes as kbo works on at once.
+    pub(crate) fn crowd() -> Self {
+        Self {
+            brokers: 15,
+            ..Self::small()
+        }
+    }
+
     /// Returns the number of replicas that a topic has by default.
     pub(super) fn replicas(&self) -> u32 {
         self.brokers.min(BROKERS)

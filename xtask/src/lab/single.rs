@@ -168,6 +168,11 @@ impl Single {
         served.run(args)
     }
 
+    /// Starts a further client for whatever listens on the node's port.
+    pub(crate) fn client_serving(&self) -> Result<Served> {
+        client(self.port)?.serve()
+    }
+
     /// Runs a command of the engine, and returns its standard output.
     pub(crate) fn docker(&self, args: &[&str]) -> Result<String> {
         docker().args(args).output()

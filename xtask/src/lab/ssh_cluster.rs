@@ -287,7 +287,8 @@ fn write_config(dir: &Path, nodes: &[Node], version: &str) -> Result<()> {
 
 /// Stops all VMs by name, whichever clone started them, and even if they are incomplete.
 pub(super) fn down(state: Option<&State>) -> Result<()> {
-    vm::destroy(&kafka::nodes(Kind::Ssh))?;
+    let crowd = kafka::nodes_of(Kind::Ssh, &Shape::crowd());
+    vm::destroy(&[kafka::nodes(Kind::Ssh), crowd].concat())?;
     for point in state.map(|state| &state.mount_points[..]).unwrap_or_default() {
         // Fails if the directory is no longer empty, which is intended.
         let _ = fs::remove_dir(point);

@@ -56,6 +56,12 @@ pub(super) fn open_firewall() -> Result<()> {
     Ok(())
 }
 
+/// Bytes that this machine has sent to the VMs, without those between them; 0 if there are none.
+pub(crate) fn sent_to_vms() -> u64 {
+    let count = fs::read_to_string(format!("/sys/class/net/{BRIDGE}/statistics/tx_bytes")).unwrap_or_default();
+    count.trim().parse().unwrap_or(0)
+}
+
 fn bridge_exists() -> bool {
     Path::new("/sys/class/net").join(BRIDGE).exists()
 }

@@ -21,6 +21,10 @@ const CASES: &[(&str, &[&str])] = &[
     ("kbo/src/onto/", &["a_copy_serves_clients"]),
     ("kbo/src/replay/", &["replayed_topics"]),
     ("kbo-archive/src/", &["tar_zstd_and_sha256sum", "a_backup_under_load"]),
+    (
+        "kbo-core/src/orchestrator/restore/",
+        &["restore_killed_in_the_window", "three_resets", "a_reused_segment"],
+    ),
     ("kbo-archive/src/node/snapshot/fence.rs", &["an_instant_backup"]),
     (
         "kbo-archive/src/store/",
@@ -63,7 +67,10 @@ const CASES: &[(&str, &[&str])] = &[
         "kbo-transport/src/agent/",
         &["undone_by_the_nodes_themselves", "frozen_for_longer_than_the_grace"],
     ),
-    ("kbo-repository/src/", &["backups_into_a_repository"]),
+    (
+        "kbo-repository/src/",
+        &["backups_into_a_repository", "incremental_backups"],
+    ),
     ("kbo-transport/src/carriers/docker/", &["through_the_engine"]),
     ("kbo-transport/src/kafka/", &["every_mechanism"]),
     (

@@ -37,8 +37,13 @@ const RULES: &[Rule] = &[
         never: &["ssh2", "zstd", "tar", "bollard", "openssl", "rustix", "clap", "figment"],
     },
     Rule {
+        name: "kbo-sha256",
+        may: &[],
+        never: &[],
+    },
+    Rule {
         name: "kbo-archive",
-        may: &["kbo-core"],
+        may: &["kbo-core", "kbo-sha256"],
         never: &["ssh2", "bollard", "kafka-protocol", "openssl", "clap", "figment"],
     },
     Rule {

@@ -46,6 +46,12 @@ pub fn join(
                 decompress(*chunk, frame, &mut bytes).map_err(|error| Error::Damaged(format!("{of}: {error}")))?;
             }
             Record::List(_) => bytes = vec![0; unpadded + 2 * BLOCK],
+            Record::End { sha256, .. } if sum.is_none() && *sha256 != records.outline().sha256() => {
+                let found = records.outline().sha256();
+                return Err(Error::Damaged(format!(
+                    "the archive is damaged: its SHA-256 is {found} instead of {sha256}"
+                )));
+            }
             Record::End { size, .. } => {
                 return Ok((*size, sum.map_or_else(|| records.outline().sha256(), Sum::finish)));
             }

@@ -20,6 +20,7 @@
 mod join;
 mod outline;
 mod records;
+mod selection;
 mod sum;
 
 use std::cmp::Ordering;
@@ -32,7 +33,8 @@ use zstd::zstd_safe::find_frame_compressed_size;
 pub use self::join::join;
 pub use self::outline::Outline;
 pub use self::records::{Chunk, Record, Records, Writer};
-use crate::disk::hash::measure;
+pub use self::selection::{SelectionWriter, write_catalog};
+use crate::disk::hash::{Hasher, measure_with};
 use crate::error::Error;
 
 /// The first bytes of such a stream. No archive begins with them.
@@ -70,9 +72,17 @@ pub fn decompress(chunk: Chunk, frame: &[u8], content: &mut Vec<u8>) -> Result<(
 /// # Errors
 /// As for [`decompress`].
 pub fn check(chunk: Chunk, frame: &[u8]) -> Result<(), Error> {
+    check_with(chunk, frame, Hasher::update)
+}
+
+/// Like [`check`]. `update` adds each piece of the content to the hash, and may advance another hash beside it.
+///
+/// # Errors
+/// As for [`decompress`].
+pub fn check_with(chunk: Chunk, frame: &[u8], update: impl FnMut(&mut Hasher, &[u8])) -> Result<(), Error> {
     let damaged = |error: io::Error| damaged(chunk, &error);
     let content = zstd::Decoder::with_buffer(frame).map_err(damaged)?;
-    let (length, hash) = measure(content.take(u64::from(chunk.length) + 1)).map_err(damaged)?;
+    let (length, hash) = measure_with(content.take(u64::from(chunk.length) + 1), update).map_err(damaged)?;
     compare(chunk, length, hash)
 }
 

@@ -7,7 +7,8 @@ mod checker;
 use std::fmt;
 use std::io::{self, Read, Write};
 
-use kbo_core::manifest::{ArchiveRecord, FileRecord, Sha256};
+use kbo_core::manifest::{ArchiveRecord, FileRecord, Hashed, Sha256};
+use kbo_core::ports::data::reuse::Delivery;
 use kbo_core::ports::node::StageRequest;
 
 use self::checker::Checker;
@@ -140,9 +141,14 @@ pub(crate) fn unpack_received(
     if head != MAGIC {
         return unpack(wanted, handler, &mut head.as_slice().chain(source), progress, cancel);
     }
+    // The store has verified a selection by the manifest, and ends it with a hash of its own.
+    let (wanted, hashed) = match request.changes.delivery {
+        Delivery::Rest(_) | Delivery::Repair => (None, Hashed::Chunks),
+        _ => (wanted, request.hashed),
+    };
     unpack_by(wanted, handler, |filler| {
         let mut tar = Feed::new(filler);
-        match chunked::join(source, request.hashed, &mut tar, progress, cancel) {
+        match chunked::join(source, hashed, &mut tar, progress, cancel) {
             Ok(sum) => Ok(tar.flush().ok().map(|()| sum)),
             Err(Error::Stream {
                 doing: Error::WRITE, ..

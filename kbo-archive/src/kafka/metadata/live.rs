@@ -1,10 +1,10 @@
 //! Reads the metadata log in place, while Kafka may be writing to it.
 
 use std::fs;
-use std::io;
+use std::io::{self, Seek, SeekFrom};
 use std::path::Path;
 
-use super::{Image, read_files};
+use super::{Image, covered, read_files};
 use crate::disk::regular;
 
 /// Attempts. Kafka may remove a snapshot or a segment after the directory was listed.
@@ -36,5 +36,10 @@ fn attempt(dir: &Path) -> Result<Option<Image>, String> {
     for entry in entries {
         names.extend(entry.map_err(said)?.file_name().into_string().ok());
     }
-    read_files(names.iter().zip(&names), |name| regular::open(&dir.join(name))).map(Some)
+    let open = |name: &String| {
+        let path = dir.join(name);
+        let (mut file, from) = (regular::open(&path)?, covered(&path, names.iter().map(String::as_str)));
+        file.seek(SeekFrom::Start(from)).map(|_| file)
+    };
+    read_files(names.iter().zip(&names), open).map(Some)
 }

@@ -1,10 +1,12 @@
 //! Reads the files of the metadata log: a snapshot and the segments after it, batch by batch.
 
 use std::io::{self, Read};
+use std::path::Path;
 
 use super::records::{self, Malformed, Mark, Reader};
 use super::{Image, voters};
-use crate::kafka::segment::{CODEC, CONTROL, HEADER, Header};
+use crate::disk::regular;
+use crate::kafka::segment::{CODEC, CONTROL, HEADER, Header, stable_prefix};
 
 /// Upper limit for a metadata batch. Kafka's own limit is 8 MiB.
 const MAX_BATCH: usize = 64 << 20;
@@ -66,6 +68,22 @@ pub(crate) fn read_files<N: AsRef<str>, F: Copy, R: Read + 'static>(
     let files: Vec<(N, _)> = files.into_iter().map(opener).collect();
     let parts = files.iter().map(|(name, open)| (name.as_ref(), open));
     read(&Vec::from_iter(parts.map(|(name, open)| Part { name, open })))
+}
+
+/// Bytes at the start of a live segment that need not be read, because a snapshot among `names` covers them. Kafka writes a snapshot
+/// every hour, but a segment grows for a week. These bytes are committed, so every copy of the segment has the same.
+pub(crate) fn covered<'a>(segment: &Path, names: impl Iterator<Item = &'a str>) -> u64 {
+    let find = || {
+        let base = base_of(segment.file_name()?.to_str()?)?;
+        let (end, _) = names.filter_map(end_of_snapshot).max()?;
+        let (log, index) = (
+            regular::open(segment).ok()?,
+            regular::open(&segment.with_extension("index")).ok()?,
+        );
+        stable_prefix(&log, log.metadata().ok()?.len(), base, Some(&index), end).ok()?
+    };
+    // The last of those batches still tells the time.
+    find().map_or(0, |stable| stable.tail_at)
 }
 
 /// Parses `<end offset>-<epoch>.checkpoint`.

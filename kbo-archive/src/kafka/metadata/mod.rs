@@ -18,8 +18,8 @@ use kbo_core::ports::node::{Holders, PartitionState, Replication, TopicSettings,
 use kbo_core::topics::{Acl, Assigned, Metadata, TopicMetadata};
 
 pub use live::read_in;
-pub(crate) use log::read_files;
 pub use log::{Part, read};
+pub(crate) use log::{covered, read_files};
 pub use records::Malformed;
 pub(crate) use records::Reader;
 pub use replicas::{LogDirContents as Held, LogDirContents, MissingReplicas as Holding, MissingReplicas, check};

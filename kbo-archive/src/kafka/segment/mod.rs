@@ -38,7 +38,7 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 
-pub(crate) use verifier::Keep;
+pub(crate) use verifier::{Keep, LastBatch};
 pub use verifier::{RecordBatch as Passed, RecordBatch, Verifier};
 
 /// Size of a batch header in bytes.

@@ -1,5 +1,7 @@
 //! Checks record batches while a segment passes, and hands them out.
 
+use serde::{Deserialize, Serialize};
+
 use super::{CONTROL, HEADER, Header, LOG_OVERHEAD, array};
 
 /// Offset in a batch from which its checksum applies.
@@ -60,6 +62,18 @@ pub struct Verifier {
     /// Bytes to keep of the current batch, and those kept so far.
     room: usize,
     content: Vec<u8>,
+}
+
+/// The last batch of a sound segment: all that a [`Verifier`] needs to continue after it.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct LastBatch {
+    /// Its position.
+    pub(crate) at: u64,
+    /// Its bytes up to the end of its checksum, which covers the others.
+    pub(crate) head: Vec<u8>,
+    last_offset: i64,
+    /// The highest leader epoch so far.
+    epoch: i32,
 }
 
 #[derive(Debug)]
@@ -179,6 +193,29 @@ impl Verifier {
     /// The last offset read, or the one given to [`Verifier::after`].
     pub fn last_offset(&self) -> Option<i64> {
         self.last_offset
+    }
+
+    /// Where the check stands. It means nothing if [`Verifier::finish`] finds damage.
+    pub(crate) fn last_batch(&self) -> LastBatch {
+        let length = if self.header.bytes[16] < 2 {
+            MAGIC_KNOWN
+        } else {
+            CRC_FROM
+        };
+        LastBatch {
+            at: self.batch_at,
+            head: self.header.bytes[..length].to_vec(),
+            last_offset: self.last_offset.unwrap_or(-1),
+            epoch: self.epoch,
+        }
+    }
+
+    /// Continues an earlier check, which has ended at `position` with this batch.
+    pub(crate) fn resume(&mut self, position: u64, last: &LastBatch) {
+        (self.position, self.batch_at) = (position, last.at);
+        (self.last_offset, self.epoch) = (Some(last.last_offset), last.epoch);
+        let length = last.head.len().min(HEADER);
+        self.header.bytes[..length].copy_from_slice(&last.head[..length]);
     }
 
     /// Processes the next bytes.

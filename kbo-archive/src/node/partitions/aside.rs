@@ -6,7 +6,7 @@
 //! | `replaced/PARTITION` | the partitions that it has replaced |
 //! | `undone/TAG/PARTITION` | what its undo has taken away, and copies of what that has brought back; `undone/PARTITION.TAG` in kbo 0.2 |
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,13 +17,14 @@ use kbo_core::ports::topics::PartitionName;
 use kbo_core::topics::is_internal;
 
 use super::fit::Adjustment;
-use super::{LogDir, REPLACED, Ready, TOPIC_ID, WORK, class_of, is_written_since, open, read_text, segments_from};
+use super::{LogDir, REPLACED, Ready, TOPIC_ID, WORK, class_of, open, read_text, segments_from};
 use crate::disk::folder::Folder;
+use crate::disk::tree;
 use crate::error::{At, Error};
 use crate::node::previous_name::{self, Why};
 use crate::node::stage_marker::Marker;
-use crate::node::swap;
 use crate::node::work::{self, DirSpec, Place};
+use crate::node::{swap, tails};
 
 pub(super) const DELETED: &str = "deleted";
 pub(super) const UNDONE: &str = "undone";
@@ -159,6 +160,7 @@ impl LogDir {
             resets_epochs: true,
             is_clean: false,
             commits,
+            cut: None,
         };
         let offsets = adjustment.apply(&to)?;
         Ok(Ready {
@@ -214,18 +216,57 @@ pub(crate) fn keep_written(place: &Place, run: &RunId) -> Result<(), Error> {
     let Some(undone) = swap::undone(run, place)?.filter(|_| place.dataset == Dataset::Data) else {
         return Ok(());
     };
-    let (undone, marker) = (open(&undone)?, Marker::marker(place, run));
-    for name in undone.names()? {
-        if of_clients(&name).is_some() && is_written_since(&undone, &name, &marker)? {
-            let work = open(&place.folder(run))?;
-            work.remove(&name)?;
-            let (from, to) = (open(&undone.path(&name))?, work.make_folder(&name)?);
-            segments_from(&from, 0)?
-                .iter()
-                .try_for_each(|segment| from.link(segment, &to, segment))?;
-            to.sync()?;
-            keep_undone(place, run, &work, &name)?;
+    let (parked, work, marker) = (
+        tails::LogDir::parked(&undone)?,
+        open(&place.folder(run))?,
+        Marker::marker(place, run),
+    );
+    let (is_doomed, undone) = (undone.starts_with(work.label()), open(&undone)?);
+    let since = tree::mtime(&fs::metadata(&marker).at("access", &marker)?);
+    // A shared segment has the live tail. Only its own counts, and is kept: the live partition has what comes before.
+    let (mut shared, mut written) = (BTreeMap::new(), BTreeSet::new());
+    if let Some(parked) = &parked {
+        parked.each(|tail, _| {
+            shared.insert((tail.folder, tail.name), (tail.length, tail.mtime));
+            Ok(())
+        })?;
+    }
+    for name in undone.names()?.into_iter().filter(|name| of_clients(name).is_some()) {
+        let (from, mut own, mut is_written) = (open(&undone.path(&name))?, vec![], false);
+        for segment in segments_from(&from, 0)? {
+            let meta = fs::symlink_metadata(from.path(&segment)).at("access", from.path(&segment))?;
+            let tail = shared.get(&(name.clone(), segment.clone())).copied();
+            let (length, time) = tail.unwrap_or((meta.len(), tree::mtime(&meta)));
+            is_written |= length > 0 && time > since;
+            own.extend(tail.is_none().then_some(segment));
         }
+        if is_written {
+            work.remove(&name)?;
+            let to = work.make_folder(&name)?;
+            own.iter().try_for_each(|segment| from.link(segment, &to, segment))?;
+            written.insert(name);
+        } else if is_doomed && parked.is_some() {
+            // This makes room for the tails.
+            undone.remove(&name)?;
+        }
+    }
+    if let Some(parked) = &parked {
+        parked.each(|tail, content| {
+            if tail.length == 0 || !written.contains(&tail.folder) {
+                return Ok(());
+            }
+            let path = work.path(&tail.folder).join(&tail.name);
+            let copied = File::create_new(&path).and_then(|mut copy| {
+                io::copy(content, &mut copy)?;
+                copy.set_modified(tail.mtime.into())?;
+                copy.sync_all()
+            });
+            copied.at("write", &path)
+        })?;
+    }
+    for name in written {
+        work::sync_dir(&work.path(&name))?;
+        keep_undone(place, run, &work, &name)?;
     }
     Ok(())
 }

@@ -106,6 +106,12 @@ fn find(run: &RunId, spec: &DirSpec) -> Result<Vec<(DisplacedReplica, PathBuf)>,
         let Some(parent) = Folder::open(&path, &path)? else {
             continue;
         };
+        if crate::node::tails::LogDir::parked(&path)?.is_some() {
+            return Err(Error::state(format!(
+                "{} shares segments with the live data, for lack of room: its partitions cannot be read on their own",
+                previous_data::label(spec, &place, &path)
+            )));
+        }
         for entry in parent.names()? {
             let name = match entry.rsplit_once('.') {
                 _ if path != undone => &entry,

@@ -6,8 +6,10 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use super::open;
+use kbo_core::ports::topics::StagedPartition;
+
 use super::producers::{Producers, is_open_in};
+use super::{open, tail};
 use crate::disk::regular;
 use crate::error::{At, Error};
 use crate::kafka::rules::segment_file;
@@ -30,6 +32,8 @@ pub(super) struct Adjustment<'a> {
     pub(super) is_clean: bool,
     /// Producers whose open transaction is committed, while all others are aborted; `None` leaves them open.
     pub(super) commits: Option<&'a [i64]>,
+    /// Everything from this offset on is removed.
+    pub(super) cut: Option<i64>,
 }
 
 /// What the batches so far have shown.
@@ -56,16 +60,31 @@ struct Indexes {
     aborted: Vec<u8>,
 }
 
-impl Adjustment<'_> {
+impl<'a> Adjustment<'a> {
+    /// For a partition from a backup.
+    pub(super) fn of(partition: &'a StagedPartition) -> Self {
+        Self {
+            start: partition.start,
+            resets_epochs: partition.resets_epochs,
+            is_clean: partition.is_clean,
+            commits: Some(&partition.commits),
+            cut: partition.cut.filter(|cut| !cut.is_empty()).map(|cut| cut.offset),
+        }
+    }
+
     /// Changes the copy in `dir`. Returns its offsets.
     pub(super) fn apply(&self, dir: &Path) -> Result<Range<i64>, Error> {
-        let names = open(dir)?.names()?;
+        let mut names = open(dir)?.names()?;
         let refused = |why: &str| Error::State {
             what: format!("the copy of {} {why}", dir.file_name().unwrap_or_default().display()),
             hint: Some("choose another backup, or read the records with `kbo cat`"),
         };
         if names.iter().any(|name| name.ends_with(".swap")) {
             return Err(refused("was taken while compaction exchanged its segments"));
+        }
+        if let Some(end) = self.cut {
+            tail::cut(dir, self.start, end)?;
+            names = open(dir)?.names()?;
         }
         let segments = names.iter().filter_map(|name| segment_file(name));
         let bases: Vec<i64> = segments
@@ -77,7 +96,7 @@ impl Adjustment<'_> {
             .map(|name| dir.join(name))
             .collect();
 
-        let (mut log, mut is_changed) = (Log::default(), !self.is_clean);
+        let (mut log, mut is_changed) = (Log::default(), !self.is_clean || self.cut.is_some());
         for base in &bases {
             let path = dir.join(format!("{base:020}.log"));
             let is_last = Some(base) == bases.last();

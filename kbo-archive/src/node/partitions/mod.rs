@@ -15,6 +15,7 @@ mod displaced;
 mod exchange;
 mod fit;
 mod producers;
+mod tail;
 #[cfg(test)]
 mod tests;
 mod unpack;

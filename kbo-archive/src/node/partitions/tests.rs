@@ -1,5 +1,7 @@
 //! Each trap of docs/kafka-files.md, "Single topics", on files. The end-to-end tests show what Kafka makes of them.
 
+mod rewind;
+
 use std::collections::BTreeMap;
 
 use kbo_core::inventory::Dataset;
@@ -19,6 +21,7 @@ const AS_IT_IS: Adjustment<'_> = Adjustment {
     resets_epochs: false,
     is_clean: true,
     commits: Some(&[]),
+    cut: None,
 };
 
 type Files = BTreeMap<String, Vec<u8>>;
@@ -93,6 +96,7 @@ fn staged_as(root: &Path, is_whole: bool) -> [DirSpec; 1] {
         resets_epochs: false,
         is_clean: true,
         commits: vec![],
+        cut: None,
         is_sole: false,
     };
     let request = StageRequest {
@@ -210,6 +214,7 @@ fn salvaged(dirs: &[DirSpec]) -> Files {
         resets_epochs: true,
         is_clean: false,
         commits: vec![],
+        cut: None,
         is_sole: true,
     };
     let later = "20261122T040000Z".parse().unwrap();

@@ -19,7 +19,7 @@ use crate::format::reader::{self, Handler};
 use crate::format::tar::{Item, ItemKind};
 use crate::node::work::DirSpec;
 
-/// Stages the partitions of a request. The whole archive is read, because its hash is what verifies them.
+/// Stages the partitions of a request. If the whole archive comes, it is read to its end, because its hash verifies them.
 pub(crate) fn unpack(
     request: &StageRequest,
     dirs: &[DirSpec],
@@ -47,12 +47,7 @@ pub(crate) fn unpack(
 
     let mut ready = vec![vec![]; dirs.len()];
     for (partition, at, path) in &targets {
-        let adjustment = Adjustment {
-            start: partition.start,
-            resets_epochs: partition.resets_epochs,
-            is_clean: partition.is_clean,
-            commits: Some(&partition.commits),
-        };
+        let adjustment = Adjustment::of(partition);
         let (name, found, wanted) = (
             partition.name.clone(),
             adjustment.apply(path)?,

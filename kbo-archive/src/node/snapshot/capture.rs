@@ -9,7 +9,7 @@ use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::SnapshotReport;
 use rustix::io::Errno;
 
-use super::index::{Check, Entry, Kind, Layout, LinkPart, PackPart};
+use super::index::{Check, Entry, Inode, Kind, Layout, LinkPart, PackPart};
 use super::pack::Pack;
 use crate::disk::regular::open_unlinked as open;
 use crate::disk::tree::{self, DirEntry, is_gone};
@@ -209,13 +209,24 @@ impl<'a> Collector<'a> {
             }
             _ => None,
         };
-        if link.is_none() && meta.len() >= CLONE_FROM {
+        let is_index = matches!(rules::segment_file(name), Some((_, "index" | "timeindex")));
+        let zeros = match is_index && link.is_none() && meta.len() >= COPY_BELOW {
+            true => final_hole(&file, meta.len()).at("read", &live)?,
+            false => 0,
+        };
+        if link.is_none() && zeros == 0 && meta.len() >= CLONE_FROM {
             link = self.clone_file(&live, &file, meta.len())?;
         }
         let pack = if link.as_ref().is_some_and(|link| link.len == meta.len()) {
             None
         } else {
-            Some(self.copy(&live, file, link.as_ref().map_or(0, |link| link.len), meta.len())?)
+            let copied = self.copy(
+                &live,
+                file,
+                link.as_ref().map_or(0, |link| link.len),
+                meta.len() - zeros,
+            )?;
+            Some(PackPart { zeros, ..copied })
         };
         match &link {
             Some(link) if link.check != Check::Private => {
@@ -336,8 +347,18 @@ pub(super) fn entry(path: &str, meta: &Metadata, kind: Kind) -> Entry {
         uid: meta.uid(),
         gid: meta.gid(),
         mtime: tree::mtime(meta),
+        inode: Inode::of(meta),
         kind,
     }
+}
+
+/// Bytes of the hole with which a file ends, if it has no other one. A Kafka that was killed leaves two of 10 MiB in each partition.
+fn final_hole(file: &File, len: u64) -> io::Result<u64> {
+    use rustix::fs::{SeekFrom, seek};
+    let hole = seek(file, SeekFrom::Hole(0)).unwrap_or(len);
+    let is_final = seek(file, SeekFrom::Data(hole)) == Err(Errno::NXIO);
+    seek(file, SeekFrom::Start(0))?;
+    Ok(if is_final { len.saturating_sub(hole) } else { 0 })
 }
 
 fn stable(live: &Path, file: &File, len: u64, base: i64, limit: i64) -> Result<Option<Stable>, Error> {

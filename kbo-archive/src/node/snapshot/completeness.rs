@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
+use std::path::PathBuf;
 
 use kbo_core::ids::RunId;
 use kbo_core::inventory::Role;
@@ -26,6 +27,7 @@ const SMALL: u64 = 1 << 20;
 
 /// The snapshot of a directory, reduced to the entries that [`tells`] selects.
 struct DirSnapshot {
+    live: PathBuf,
     layout: Layout,
     entries: Vec<Entry>,
 }
@@ -131,12 +133,13 @@ pub(super) fn image_in(run: &RunId, dirs: &[DirSpec]) -> Option<Image> {
 
 fn shots(run: &RunId, dirs: &[DirSpec]) -> Result<Vec<DirSnapshot>, Error> {
     let shot = |spec: &DirSpec| {
-        let layout = Layout::new(&Place::of(spec)?.folder(run));
+        let place = Place::of(spec)?;
+        let (layout, live) = (Layout::new(&place.folder(run)), place.live);
         let (_, entries) = index::read(&layout)?;
         let entries = entries
             .filter(|entry| entry.as_ref().map_or(true, tells))
             .collect::<Result<_, _>>()?;
-        Ok(DirSnapshot { layout, entries })
+        Ok(DirSnapshot { live, layout, entries })
     };
     dirs.iter().map(shot).collect()
 }
@@ -144,7 +147,10 @@ fn shots(run: &RunId, dirs: &[DirSpec]) -> Result<Vec<DirSnapshot>, Error> {
 impl DirSnapshot {
     /// The state at the end of the metadata log.
     fn image(&self) -> Result<Image, String> {
-        metadata::read_files(self.parts(), |entry| self.open(entry))
+        metadata::read_files(self.parts(), |entry| {
+            let names = self.parts().map(|(name, _)| name);
+            self.open(entry, metadata::covered(&self.live.join(&entry.path), names))
+        })
     }
 
     /// The files of the metadata log, by name.
@@ -166,27 +172,28 @@ impl DirSnapshot {
     fn small(&self, path: &str) -> Option<String> {
         let entry = self.entries.iter().find(|entry| entry.path == path)?;
         let mut text = String::new();
-        self.open(entry).ok()?.take(SMALL).read_to_string(&mut text).ok()?;
+        self.open(entry, 0).ok()?.take(SMALL).read_to_string(&mut text).ok()?;
         Some(text)
     }
 
-    /// Opens the content of a file: its linked part, then the copied part.
-    fn open(&self, entry: &Entry) -> io::Result<Box<dyn Read>> {
+    /// Opens the content of a file from a position on: its linked part, then the copied part.
+    fn open(&self, entry: &Entry, mut from: u64) -> io::Result<Box<dyn Read>> {
         let Kind::File { link, pack, .. } = &entry.kind else {
             return Ok(Box::new(io::empty()));
         };
-        let linked: Box<dyn Read> = match link {
-            Some(link) => Box::new(File::open(self.layout.links().join(&link.name))?.take(link.len)),
-            None => Box::new(io::empty()),
-        };
-        let packed: Box<dyn Read> = match pack {
-            Some(pack) => {
-                let mut file = File::open(self.layout.folder.join(&pack.name))?;
-                file.seek(SeekFrom::Start(pack.at))?;
-                Box::new(file.take(pack.len))
-            }
-            None => Box::new(io::empty()),
-        };
-        Ok(Box::new(linked.chain(packed)))
+        let linked = link
+            .iter()
+            .map(|link| (self.layout.links().join(&link.name), 0, link.len));
+        let packed = pack
+            .iter()
+            .map(|pack| (self.layout.folder.join(&pack.name), pack.at, pack.len));
+        let mut content: Box<dyn Read> = Box::new(io::empty());
+        for (path, at, len) in linked.chain(packed) {
+            let (mut file, skipped) = (File::open(path)?, from.min(len));
+            file.seek(SeekFrom::Start(at + skipped))?;
+            content = Box::new(content.chain(file.take(len - skipped)));
+            from -= skipped;
+        }
+        Ok(content)
     }
 }

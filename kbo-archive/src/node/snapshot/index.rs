@@ -41,8 +41,24 @@ pub(crate) struct Entry {
     pub(crate) uid: u32,
     pub(crate) gid: u32,
     pub(crate) mtime: Timestamp,
+    /// Of the live file, also if it was copied.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) inode: Option<Inode>,
     #[serde(flatten)]
     pub(crate) kind: Kind,
+}
+
+/// The number of an inode, and its birth in nanoseconds since 1970. Numbers are used again, but no program can set a birth time.
+/// The device is left out, because its number may change with every mount.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Inode(u64, u64);
+
+impl Inode {
+    /// `None` without a birth time, or with one in whole seconds, which two files of the same number could share.
+    pub(super) fn of(meta: &Metadata) -> Option<Self> {
+        let born = meta.created().ok()?.duration_since(std::time::UNIX_EPOCH).ok()?;
+        (born.subsec_nanos() > 0).then_some(Self(meta.ino(), born.as_nanos().try_into().ok()?))
+    }
 }
 
 /// The type of an entry, and where its data are.
@@ -109,6 +125,9 @@ pub(crate) struct PackPart {
     pub(crate) name: String,
     pub(crate) at: u64,
     pub(crate) len: u64,
+    /// Zeros that follow, and are not in the pack: the unused part of a preallocated index.
+    #[serde(default)]
+    pub(crate) zeros: u64,
 }
 
 impl Entry {
@@ -116,7 +135,7 @@ impl Entry {
     pub(crate) fn len(&self) -> u64 {
         match &self.kind {
             Kind::File { link, pack, .. } => {
-                link.as_ref().map_or(0, |link| link.len) + pack.as_ref().map_or(0, |pack| pack.len)
+                link.as_ref().map_or(0, |link| link.len) + pack.as_ref().map_or(0, |pack| pack.len + pack.zeros)
             }
             Kind::Dir | Kind::Symlink { .. } => 0,
         }

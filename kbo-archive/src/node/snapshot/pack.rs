@@ -56,6 +56,7 @@ impl Pack {
                     name: self.name.clone(),
                     at,
                     len,
+                    zeros: 0,
                 });
             }
         }

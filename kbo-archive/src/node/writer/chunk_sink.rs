@@ -6,18 +6,21 @@ use std::ops::Range;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use kbo_core::manifest::Sha256;
-use kbo_core::ports::stream::HINTED_FILES;
+use kbo_core::ports::query::{Answer, Inquiry};
+use kbo_core::ports::stream::{HINTED_FILES, Query, Response};
 use sha2::Digest;
 
+use super::notes::Known;
+use super::{Ahead, EntrySink};
+use crate::disk::hash;
 use crate::error::Error;
 use crate::format::chunk::{CutKey, Cutter, UNCUT, has_batches};
 use crate::format::chunked::{Chunk, Outline};
 use crate::format::tar::Item;
-use crate::node::writer::EntrySink;
 
 /// Bytes of a batch, not counting its last chunk. One is being cut while another is being sent, and an agent should use little memory.
 const BATCH: usize = 8 << 20;
-/// Every part of a batch counts for at least so many bytes, which limits the number of small ones.
+/// Every part of a batch counts for so many bytes besides its content, which limits the number of small ones.
 const PART: usize = 1 << 10;
 /// Bytes that are read at once. They are still in the processor's cache when their checksums are computed.
 const READ: usize = 256 << 10;
@@ -27,6 +30,8 @@ pub(super) enum Part {
     Entry(Item),
     /// A chunk, and where its content is in the batch.
     Chunk(Chunk, Range<usize>),
+    /// A chunk of the previous backup, which the receiver has.
+    Known(Chunk),
     List(u32),
 }
 
@@ -41,18 +46,37 @@ pub(super) struct Batch {
 /// What the thread that sends has to do.
 pub(super) enum Job {
     Send(Batch),
-    /// Asks for the hints of these segments.
-    Hints(Vec<String>, SyncSender<Vec<Vec<u32>>>),
+    Ask(Inquiry, SyncSender<Answer>),
+}
+
+/// The way to the thread that sends. If that has ended, it reports why.
+#[derive(Clone)]
+pub(super) struct Jobs(pub(super) SyncSender<Job>);
+
+impl Jobs {
+    fn add(&self, job: Job) -> Result<(), Error> {
+        self.0.send(job).map_err(|_| Error::Interrupted)
+    }
+
+    pub(super) fn ask(&self, inquiry: Inquiry) -> Result<Answer, Error> {
+        let (answer, answered) = sync_channel(1);
+        self.add(Job::Ask(inquiry, answer))?;
+        answered.recv().map_err(|_| Error::Interrupted)
+    }
+}
+
+pub(super) fn unfitting() -> io::Error {
+    io::Error::other("the answer does not match the question about the chunks")
 }
 
 /// Chunks as what carries entries. The list of files is written to it.
-pub(super) struct ChunkSink<F> {
+pub(super) struct ChunkSink {
     key: CutKey,
-    jobs: SyncSender<Job>,
+    jobs: Jobs,
     /// The bytes of batches that have been sent.
     spare: Receiver<Vec<u8>>,
     /// The files that no hints have been asked for yet.
-    ahead: F,
+    ahead: Ahead,
     /// The hints for the next segments.
     hints: VecDeque<Vec<u32>>,
     batch: Batch,
@@ -60,6 +84,8 @@ pub(super) struct ChunkSink<F> {
     weight: usize,
     /// What has been read into the batch, and is in no chunk yet.
     uncut: Range<usize>,
+    /// Chunks of the current file that have been cut. Several are hashed faster together than one by one.
+    unhashed: Vec<Range<usize>>,
     cutter: Cutter,
     /// Hashes the current file, unless it is a segment: those are nearly all bytes, and their chunks have hashes.
     file: Option<sha2::Sha256>,
@@ -72,9 +98,9 @@ fn buffer() -> Vec<u8> {
     vec![0; BATCH + UNCUT + READ]
 }
 
-impl<F: Iterator<Item = String>> ChunkSink<F> {
+impl ChunkSink {
     /// `ahead` are the paths of the files with content that will come.
-    pub(super) fn new(key: CutKey, ahead: F, jobs: SyncSender<Job>, spare: Receiver<Vec<u8>>) -> Self {
+    pub(super) fn new(key: CutKey, ahead: Ahead, jobs: Jobs, spare: Receiver<Vec<u8>>) -> Self {
         Self {
             key,
             jobs,
@@ -88,6 +114,7 @@ impl<F: Iterator<Item = String>> ChunkSink<F> {
             },
             weight: 0,
             uncut: 0..0,
+            unhashed: vec![],
             cutter: Cutter::new(key, ""),
             file: None,
             last: None,
@@ -99,7 +126,7 @@ impl<F: Iterator<Item = String>> ChunkSink<F> {
     pub(super) fn list(&mut self, length: u32) {
         self.outline.list(length);
         self.cutter = Cutter::new(self.key, "");
-        self.add(Part::List(length), 0);
+        self.add(Part::List(length));
     }
 
     /// Passes on the rest. Returns the size and hash of the archive.
@@ -113,18 +140,23 @@ impl<F: Iterator<Item = String>> ChunkSink<F> {
         if self.hints.is_empty() {
             let segments = self.ahead.by_ref().filter(|path| has_batches(path));
             let segments: Vec<String> = segments.take(HINTED_FILES).collect();
-            let (count, (answer, answered)) = (segments.len(), sync_channel(1));
-            let asked = self.jobs.send(Job::Hints(segments, answer));
-            asked.map_err(|_| Error::Interrupted)?;
-            self.hints = answered.recv().map_err(|_| Error::Interrupted)?.into();
+            let count = segments.len();
+            let Answer::Chunks(Response::Hints(hints)) = self.jobs.ask(Inquiry::Chunks(Query::Hints(segments)))? else {
+                return Err(Error::failed_to_write(unfitting()));
+            };
+            self.hints = hints.into();
             self.hints.resize(count, vec![]);
         }
         Ok(self.hints.pop_front().unwrap_or_default())
     }
 
-    fn add(&mut self, part: Part, bytes: usize) {
+    fn add(&mut self, part: Part) {
+        if let Part::Chunk(chunk, _) | Part::Known(chunk) = part {
+            self.outline.chunk(chunk);
+            self.last = Some(chunk);
+        }
         self.batch.parts.push(part);
-        self.weight += bytes.max(PART);
+        self.weight += PART;
     }
 
     /// Makes chunks of what has been read, and passes the batch on once it is full.
@@ -132,20 +164,29 @@ impl<F: Iterator<Item = String>> ChunkSink<F> {
         while let Some(length) = self.cutter.cut(&self.batch.bytes[self.uncut.clone()], is_all) {
             let at = self.uncut.start..self.uncut.start + length;
             self.uncut.start = at.end;
-            let content = &self.batch.bytes[at.clone()];
-            self.file.iter_mut().for_each(|file| file.update(content));
-            let chunk = Chunk {
-                id: Sha256(sha2::Sha256::digest(content).into()),
-                length: u32::try_from(length).map_err(|_| Error::state("a chunk is too long"))?,
-            };
-            self.outline.chunk(chunk);
-            self.last = Some(chunk);
-            self.add(Part::Chunk(chunk, at), length);
+            self.weight += length;
+            self.unhashed.push(at);
+        }
+        if is_all || self.weight >= BATCH {
+            self.hash()?;
         }
         match self.weight {
             ..BATCH => Ok(()),
             _ => self.pass(),
         }
+    }
+
+    fn hash(&mut self) -> Result<(), Error> {
+        let places = std::mem::take(&mut self.unhashed);
+        let contents: Vec<&[u8]> = places.iter().map(|at| &self.batch.bytes[at.clone()]).collect();
+        if let Some(file) = &mut self.file {
+            contents.iter().for_each(|content| file.update(content));
+        }
+        for (id, at) in hash::each(&contents).into_iter().zip(places) {
+            let length = u32::try_from(at.len()).map_err(|_| Error::state("a chunk is too long"))?;
+            self.add(Part::Chunk(Chunk { id, length }, at));
+        }
+        Ok(())
     }
 
     fn pass(&mut self) -> Result<(), Error> {
@@ -155,7 +196,7 @@ impl<F: Iterator<Item = String>> ChunkSink<F> {
             bytes: std::mem::take(&mut self.batch.bytes),
             done: self.batch.done,
         };
-        self.jobs.send(Job::Send(full)).map_err(|_| Error::Interrupted)?;
+        self.jobs.add(Job::Send(full))?;
         // The sender takes a batch when it is done with the one before, so there are only two buffers.
         self.batch.bytes = self.spare.try_recv().unwrap_or_else(|_| buffer());
         (self.weight, self.uncut) = (0, 0..uncut.len());
@@ -164,7 +205,7 @@ impl<F: Iterator<Item = String>> ChunkSink<F> {
     }
 }
 
-impl<F: Iterator<Item = String>> EntrySink for ChunkSink<F> {
+impl EntrySink for ChunkSink {
     fn begin(&mut self, item: &Item) -> Result<(), Error> {
         let is_segment = item.size() > 0 && has_batches(&item.path);
         self.file = (!is_segment).then(sha2::Sha256::new);
@@ -173,7 +214,17 @@ impl<F: Iterator<Item = String>> EntrySink for ChunkSink<F> {
             false => Cutter::new(self.key, &item.path),
         };
         self.outline.entry(item);
-        self.add(Part::Entry(item.clone()), 0);
+        self.add(Part::Entry(item.clone()));
+        Ok(())
+    }
+
+    fn skip(&mut self, known: &Known, read: u64) -> Result<(), Error> {
+        known.chunks.iter().for_each(|chunk| self.add(Part::Known(*chunk)));
+        self.file = None;
+        self.cutter.skip_to(known.skipped(), known.size);
+        self.batch.done += known.skipped();
+        // Reading takes time, and only a batch that is passed on shows progress.
+        self.weight += usize::try_from(read).map_or(BATCH, |read| read.min(BATCH));
         Ok(())
     }
 
@@ -201,7 +252,7 @@ impl<F: Iterator<Item = String>> EntrySink for ChunkSink<F> {
     }
 }
 
-impl<F: Iterator<Item = String>> Write for ChunkSink<F> {
+impl Write for ChunkSink {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let room = self.room().map_err(io::Error::other)?;
         let count = room.len().min(bytes.len());

@@ -1,19 +1,23 @@
 //! A node sends an archive in chunks.
 //!
 //! One thread reads, cuts and hashes. While it fills the next batch of chunks, the caller's thread offers the one before and sends what is
-//! wanted, so the time that a question takes on a slow network hardly matters.
+//! wanted, so the time that a question takes on a slow network hardly matters. Each chunk leaves as soon as it is compressed.
 
 use std::io::{self, Write};
+use std::rc::Rc;
 use std::sync::mpsc::{self, Sender, channel, sync_channel};
 
 use kbo_core::ids::RunId;
 use kbo_core::manifest::Hashed;
 use kbo_core::ports::node::ArchiveReport;
+use kbo_core::ports::query::{Answer, Inquiry};
 use kbo_core::ports::stream::{Query, Response};
 use zstd::bulk::Compressor;
 use zstd::zstd_safe::compress_bound;
 
-use super::chunk_sink::{Batch, ChunkSink, Job, Part};
+use super::chunk_sink::{Batch, ChunkSink, Job, Jobs, Part, unfitting};
+use super::notebook::Notebook;
+use super::notes::is_noted;
 use crate::error::Error;
 use crate::format::chunk::CutKey;
 use crate::format::chunked::{LEVEL, Writer};
@@ -28,10 +32,21 @@ pub trait Receiver: Write + Send {
     /// # Errors
     /// The receiver is gone.
     fn ask(&mut self, query: Query) -> io::Result<Response>;
+
+    /// Answers any inquiry. By default the receiver keeps no notes, so every file is read.
+    ///
+    /// # Errors
+    /// The receiver is gone.
+    fn inquire(&mut self, inquiry: Inquiry) -> io::Result<Answer> {
+        match inquiry {
+            Inquiry::Chunks(query) => self.ask(query).map(Answer::Chunks),
+            _ => Ok(Answer::Nothing),
+        }
+    }
 }
 
 /// Streams the run's snapshots of `dirs` as [`writer::write`] does at level 0, but in chunks: of those that the receiver has, only the names.
-/// `threads` compress the others. The archive is hashed by its chunks.
+/// `threads` compress the others. The archive is hashed by its chunks. If the receiver keeps notes, only what is new is read.
 ///
 /// # Errors
 /// As for [`writer::write`].
@@ -44,7 +59,9 @@ pub fn write(
     progress: &dyn Fn(u64),
     cancel: &dyn Fn() -> bool,
 ) -> Result<ArchiveReport, Error> {
-    let (snapshots, files) = (Snapshots::open(run, dirs)?, writer::files(run, dirs)?);
+    let snapshots = Snapshots::open(run, dirs)?;
+    let files = writer::ahead(run, dirs, |entry| entry.len() > 0)?;
+    let mut noted = writer::ahead(run, dirs, is_noted)?.peekable();
     let compressors = (0..Options { level: LEVEL, threads }.workers()).map(|_| Compressor::new(LEVEL));
     let mut sender = ChunkSender {
         writer: Writer::new(to).map_err(Error::failed_to_write)?,
@@ -54,9 +71,14 @@ pub fn write(
     let ((jobs, due), (sent, spare)) = (sync_channel(0), channel());
     let report = std::thread::scope(|scope| {
         let cutter = scope.spawn(move || {
+            let jobs = Jobs(jobs);
+            let notebook = match noted.peek() {
+                Some(_) => Notebook::open(jobs.clone(), Box::new(noted), run.time())?,
+                None => None,
+            };
             let mut sink = ChunkSink::new(key, files, jobs, spare);
-            let read = snapshots.pack(&mut sink)?;
-            let begin = |sink: &mut ChunkSink<_>, length| {
+            let read = snapshots.pack(&mut sink, notebook)?;
+            let begin = |sink: &mut ChunkSink, length| {
                 sink.list(length);
                 Ok(())
             };
@@ -71,10 +93,6 @@ pub fn write(
 
 fn result_of<T>(thread: std::thread::ScopedJoinHandle<'_, T>) -> T {
     thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-}
-
-fn unfitting() -> io::Error {
-    io::Error::other("the answer does not match the question about the chunks")
 }
 
 struct ChunkSender<'a> {
@@ -99,8 +117,8 @@ impl ChunkSender<'_> {
             }
             // A cutter that has ended needs neither an answer nor a buffer.
             match job {
-                Job::Hints(segments, answer) => {
-                    drop(answer.send(self.hints(segments).map_err(Error::failed_to_write)?))
+                Job::Ask(inquiry, answer) => {
+                    drop(answer.send(self.writer.get_mut().inquire(inquiry).map_err(Error::failed_to_write)?));
                 }
                 Job::Send(batch) => {
                     self.send(&batch).map_err(Error::failed_to_write)?;
@@ -112,21 +130,20 @@ impl ChunkSender<'_> {
         Ok(())
     }
 
-    fn hints(&mut self, segments: Vec<String>) -> io::Result<Vec<Vec<u32>>> {
-        match self.writer.get_mut().ask(Query::Hints(segments))? {
-            Response::Hints(hints) => Ok(hints),
-            Response::Wanted(_) => Err(unfitting()),
-        }
-    }
-
     /// Writes a batch with the content that is wanted.
     fn send(&mut self, batch: &Batch) -> io::Result<()> {
         let wanted = self.offer(batch)?;
-        let mut frames = compress(&wanted, &mut self.compressors, &mut self.frames)?.into_iter();
-        batch.parts.iter().try_for_each(|part| match part {
-            Part::Entry(item) => self.writer.entry(item),
-            Part::Chunk(chunk, _) => self.writer.chunk(*chunk, frames.next().unwrap_or_default()),
-            Part::List(length) => self.writer.list(*length),
+        std::thread::scope(|scope| {
+            let mut frames = compress(scope, &wanted, &mut self.compressors, &mut self.frames).into_iter();
+            batch.parts.iter().try_for_each(|part| match part {
+                Part::Entry(item) => self.writer.entry(item),
+                Part::Chunk(chunk, _) => match frames.next().flatten() {
+                    Some(frame) => self.writer.chunk(*chunk, frame.recv().map_err(io::Error::other)??),
+                    None => self.writer.chunk(*chunk, &[]),
+                },
+                Part::Known(chunk) => self.writer.chunk(*chunk, &[]),
+                Part::List(length) => self.writer.list(*length),
+            })
         })
     }
 
@@ -134,7 +151,7 @@ impl ChunkSender<'_> {
     fn offer<'b>(&mut self, batch: &'b Batch) -> io::Result<Vec<&'b [u8]>> {
         let chunks = batch.parts.iter().filter_map(|part| match part {
             Part::Chunk(chunk, at) => Some((chunk.id, &batch.bytes[at.clone()])),
-            Part::Entry(_) | Part::List(_) => None,
+            Part::Entry(_) | Part::Known(_) | Part::List(_) => None,
         });
         let (ids, contents): (Vec<_>, Vec<&[u8]>) = chunks.unzip();
         if ids.is_empty() {
@@ -149,48 +166,42 @@ impl ChunkSender<'_> {
     }
 }
 
-/// Compresses each content into a frame within `room`. An empty one has an empty frame.
-fn compress<'r>(
-    contents: &[&[u8]],
-    compressors: &mut [Compressor<'static>],
-    room: &'r mut Vec<u8>,
-) -> io::Result<Vec<&'r [u8]>> {
-    let most = |content: &&[u8]| {
-        if content.is_empty() {
-            0
-        } else {
-            compress_bound(content.len())
-        }
-    };
-    let needed = contents.iter().map(most).sum();
+/// A frame that another thread is making.
+type Frame<'s> = Rc<mpsc::Receiver<io::Result<&'s [u8]>>>;
+
+/// Begins to compress each content that is not empty into a frame within `room`. The frames must be received in their order.
+fn compress<'s>(
+    scope: &'s std::thread::Scope<'s, '_>,
+    contents: &[&'s [u8]],
+    compressors: &'s mut [Compressor<'static>],
+    room: &'s mut Vec<u8>,
+) -> Vec<Option<Frame<'s>>> {
+    let wanted = || contents.iter().filter(|content| !content.is_empty());
+    let needed = wanted().map(|content| compress_bound(content.len())).sum();
     if room.len() < needed {
         // It is not copied, and pages that no frame reaches take no memory.
         *room = vec![0; needed.next_power_of_two()];
     }
-    let mut room = &mut room[..];
-    let place = |content| room.split_off_mut(..most(content)).unwrap_or_default();
-    let mut frames: Vec<&mut [u8]> = contents.iter().map(place).collect();
-    let mut wanted: Vec<_> = contents
-        .iter()
-        .zip(&mut frames)
-        .filter(|(content, _)| !content.is_empty())
-        .collect();
-    let share = wanted.len().div_ceil(compressors.len()).max(1);
-    std::thread::scope(|scope| {
-        let shares = wanted.chunks_mut(share).zip(compressors);
-        let workers: Vec<_> = shares
-            .map(|(some, compressor)| scope.spawn(|| compress_each(compressor, some)))
-            .collect();
-        workers.into_iter().try_for_each(result_of)
-    })?;
-    Ok(frames.into_iter().map(|frame| &*frame).collect())
-}
-
-/// Compresses each content into its place, which shrinks to the frame.
-fn compress_each(compressor: &mut Compressor<'_>, chunks: &mut [(&&[u8], &mut &mut [u8])]) -> io::Result<()> {
-    for (content, place) in chunks {
-        let length = compressor.compress_to_buffer(content, &mut ***place)?;
-        **place = &mut std::mem::take(*place)[..length];
-    }
-    Ok(())
+    let start = |compressor: &'s mut Compressor<'static>| {
+        let ((tasks, due), (done, frames)) = (channel::<(&'s [u8], &'s mut [u8])>(), channel());
+        scope.spawn(move || {
+            for (content, place) in due {
+                let length = compressor.compress_to_buffer(content, place);
+                let place: &'s [u8] = place;
+                // Nobody waits for it if the stream has failed.
+                drop(done.send(length.map(|length| &place[..length])));
+            }
+        });
+        (tasks, Rc::new(frames))
+    };
+    let workers: Vec<_> = compressors.iter_mut().take(wanted().count()).map(start).collect();
+    let (mut turns, mut room) = (workers.iter().cycle(), &mut room[..]);
+    let assign = |content: &&'s [u8]| {
+        let (tasks, frames) = content.first().and_then(|_| turns.next())?;
+        let place = room.split_off_mut(..compress_bound(content.len())).unwrap_or_default();
+        // A worker that has died fails whoever waits for its frame.
+        let _ = tasks.send((content, place));
+        Some(Rc::clone(frames))
+    };
+    contents.iter().map(assign).collect()
 }

@@ -2,10 +2,13 @@
 //!
 //! One thread reads and hashes the files into buffers. The caller's thread compresses them, hashes the output and passes
 //! it on. `packer` turns a snapshot into entries for a sink, which writes them as a tar or, for a repository, cuts them
-//! into [`chunks`].
+//! into [`chunks`]. There it skips what the previous backup has, by the rules of `notes`.
 
 mod chunk_sink;
 pub mod chunks;
+mod content;
+mod notebook;
+mod notes;
 mod packer;
 mod tar;
 #[cfg(test)]
@@ -18,6 +21,8 @@ use kbo_core::manifest::{DirRecord, Hashed, Sha256};
 use kbo_core::ports::node::ArchiveReport;
 use kbo_core::topics::Metadata;
 
+use self::notebook::Notebook;
+use self::notes::Known;
 use self::packer::{PackSummary, Packer, Source};
 use self::tar::Tar;
 use crate::disk::hash::HashStream;
@@ -27,7 +32,7 @@ use crate::format::encoder::Encoder;
 use crate::format::file_list::{self, OnDisk};
 use crate::format::paths;
 use crate::format::tar::Item;
-use crate::node::snapshot::index::{self, Layout};
+use crate::node::snapshot::index::{self, Entry, Layout};
 use crate::node::snapshot::metadata_in;
 use crate::node::work::{DirSpec, Place};
 
@@ -35,9 +40,16 @@ pub use crate::format::encoder::Options;
 
 /// What carries the entries of a snapshot away, one after the other: as a tar, or in chunks. At the other end a
 /// [`Handler`](crate::format::reader::Handler) takes them.
-pub(crate) trait EntrySink {
+trait EntrySink {
     /// Begins an entry. For a file, exactly its size in bytes follows.
     fn begin(&mut self, item: &Item) -> Result<(), Error>;
+
+    /// Takes the chunks of `known` in place of the file's first bytes. `read` bytes were read to confirm them.
+    fn skip(&mut self, _known: &Known, _read: u64) -> Result<(), Error> {
+        Err(Error::state(
+            "only an archive in chunks can refer to the previous backup",
+        ))
+    }
 
     /// Returns a buffer for the next bytes, at least one byte long.
     fn room(&mut self) -> Result<&mut [u8], Error>;
@@ -75,7 +87,7 @@ pub fn write(
     let snapshots = Snapshots::open(run, dirs)?;
     let (filler, mut drain) = pipe();
     let (packed, read) = std::thread::scope(|scope| {
-        let reader = scope.spawn(move || snapshots.pack(&mut Tar::new(filler)));
+        let reader = scope.spawn(move || snapshots.pack(&mut Tar::new(filler), None));
         let packed = compress(&mut drain, options, sink, progress, cancel);
         // Dropping this end stops the reader too.
         drop(drain);
@@ -116,19 +128,22 @@ impl Snapshots {
         })
     }
 
-    /// Reads all their entries into a sink.
-    pub(crate) fn pack(self, sink: &mut impl EntrySink) -> Result<PackSummary, Error> {
-        Packer::new(sink, self.list).run(self.sources, self.metadata)
+    /// Reads all their entries into a sink. Without a notebook, every byte is read.
+    fn pack(self, sink: &mut impl EntrySink, notebook: Option<Notebook>) -> Result<PackSummary, Error> {
+        Packer::new(sink, self.list, notebook).run(self.sources, self.metadata)
     }
 }
 
-/// The paths of the files with content that [`Snapshots::pack`] reads, in its order. They end early if a snapshot is damaged.
-pub(crate) fn files(run: &RunId, dirs: &[DirSpec]) -> Result<impl Iterator<Item = String> + use<>, Error> {
-    let files = |Source { dir, entries, .. }| {
-        let filled = entries.map_while(Result::ok).filter(|entry| entry.len() > 0);
-        filled.map(move |entry| paths::archive_path(&dir.prefix, &entry.path))
+/// Paths in the archive that are still to come.
+type Ahead = Box<dyn Iterator<Item = String> + Send>;
+
+/// The paths of some entries, in the order of [`Snapshots::pack`]. They end early if a snapshot is damaged.
+fn ahead(run: &RunId, dirs: &[DirSpec], is_wanted: fn(&Entry) -> bool) -> Result<Ahead, Error> {
+    let files = move |Source { dir, entries, .. }| {
+        let wanted = entries.map_while(Result::ok).filter(is_wanted);
+        wanted.map(move |entry| paths::archive_path(&dir.prefix, &entry.path))
     };
-    Ok(sources(run, dirs)?.into_iter().flat_map(files))
+    Ok(Box::new(sources(run, dirs)?.into_iter().flat_map(files)))
 }
 
 fn sources(run: &RunId, dirs: &[DirSpec]) -> Result<Vec<Source>, Error> {

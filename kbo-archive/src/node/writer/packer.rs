@@ -1,23 +1,25 @@
 //! Snapshots, read into entries: record batches are checked as they pass.
 
-use std::fs::File;
 use std::io::{self, Write};
-use std::os::unix::fs::{FileExt, MetadataExt};
-use std::path::{Path, PathBuf};
+use std::ops::Range;
+use std::rc::Rc;
 
 use kbo_core::manifest::{DirRecord, Hashed, Sha256, on_disk};
 use kbo_core::ports::node::ArchiveReport;
 use kbo_core::topics::Metadata;
 
 use super::EntrySink;
-use crate::error::{At, Error, Findings};
+use super::content::{Content, OpenFile};
+use super::notebook::Notebook;
+use super::notes::{Note, Summary};
+use crate::error::{Error, Findings};
 use crate::format::file_list::OnDisk;
 use crate::format::paths;
 use crate::format::tar::{Item, ItemKind};
 use crate::kafka::indexer::Indexer;
 use crate::kafka::rules;
-use crate::kafka::segment::{HEADER, Verifier};
-use crate::node::snapshot::index::{self, Check, Entry, Kind, Layout, LinkPart, PackPart};
+use crate::kafka::segment::{LastBatch, Verifier};
+use crate::node::snapshot::index::{self, Entry, Kind, Layout};
 
 /// The snapshot of one directory.
 pub(super) struct Source {
@@ -29,6 +31,7 @@ pub(super) struct Source {
 /// What was found out on the way.
 pub(crate) struct PackSummary {
     raw_size: u64,
+    read_size: u64,
     dirs: Vec<DirRecord>,
     dir_sizes: Vec<u64>,
     list: OnDisk,
@@ -52,6 +55,7 @@ impl PackSummary {
             sha256,
             hashed,
             raw_size: self.raw_size,
+            read_size: self.read_size,
             dirs: self.dirs,
             dir_sizes: self.dir_sizes,
             entries,
@@ -67,20 +71,22 @@ impl PackSummary {
 pub(super) struct Packer<'a, C> {
     sink: &'a mut C,
     found: PackSummary,
-    /// The pack that was read last. Most files come from the same one.
-    pack: Option<(PathBuf, File)>,
+    /// The pack that was read last.
+    pack: Option<Rc<OpenFile>>,
     /// The directory of the last segment and its last offset. The next segment in that directory must begin after it.
     segment: Option<(String, i64)>,
     /// Notes which topics pass.
     indexer: Indexer,
+    notebook: Option<Notebook>,
 }
 
 impl<'a, C: EntrySink> Packer<'a, C> {
-    pub(super) fn new(sink: &'a mut C, list: OnDisk) -> Self {
+    pub(super) fn new(sink: &'a mut C, list: OnDisk, notebook: Option<Notebook>) -> Self {
         Self {
             sink,
             found: PackSummary {
                 raw_size: 0,
+                read_size: 0,
                 dirs: Vec::new(),
                 dir_sizes: Vec::new(),
                 list,
@@ -89,6 +95,7 @@ impl<'a, C: EntrySink> Packer<'a, C> {
             pack: None,
             segment: None,
             indexer: Indexer::default(),
+            notebook,
         }
     }
 
@@ -97,6 +104,7 @@ impl<'a, C: EntrySink> Packer<'a, C> {
         let packed = sources.into_iter().try_for_each(|source| self.source(source));
         self.sink.finish(packed.is_ok())?;
         packed?;
+        self.notebook.as_mut().map_or(Ok(()), Notebook::flush)?;
         self.found.list.set_index(&self.indexer.finish(metadata));
         Ok(self.found)
     }
@@ -106,55 +114,106 @@ impl<'a, C: EntrySink> Packer<'a, C> {
         for entry in source.entries {
             let entry = entry?;
             size += on_disk(entry.len());
-            self.entry(&source.dir, &source.layout, entry)?;
+            self.entry(&source.dir, &source.layout, &entry)?;
         }
         self.found.dirs.push(source.dir);
         self.found.dir_sizes.push(size);
         Ok(())
     }
 
-    fn entry(&mut self, dir: &DirRecord, layout: &Layout, entry: Entry) -> Result<(), Error> {
-        let size = entry.len();
-        let mut item = Item {
+    fn entry(&mut self, dir: &DirRecord, layout: &Layout, entry: &Entry) -> Result<(), Error> {
+        let item = Item {
             path: paths::archive_path(&dir.prefix, &entry.path),
-            kind: ItemKind::Dir,
+            kind: match &entry.kind {
+                Kind::Dir => ItemKind::Dir,
+                Kind::Symlink { target } => ItemKind::Symlink { target: target.clone() },
+                Kind::File { .. } => ItemKind::File { size: entry.len() },
+            },
             mode: entry.mode,
             uid: entry.uid,
             gid: entry.gid,
             mtime: entry.mtime,
         };
-        match entry.kind {
-            Kind::Dir => self.sink.begin(&item)?,
-            Kind::Symlink { target } => {
-                item.kind = ItemKind::Symlink { target };
-                self.sink.begin(&item)?;
-            }
+        self.sink.begin(&item)?;
+        if let (Kind::Dir, Some(notebook)) = (&entry.kind, &mut self.notebook) {
+            notebook.enter(entry);
+        }
+        let sha256 = match &entry.kind {
             Kind::File { link, pack, records } => {
-                item.kind = ItemKind::File { size };
-                self.sink.begin(&item)?;
                 let name = format!("{}/{}", dir.path, entry.path);
-                self.indexer.begin(&item.path, size);
-                self.indexer.modified(item.mtime.as_millisecond());
-                let mut verifier = records.then(|| self.verifier(&name));
-                if let Some(link) = link {
-                    self.linked(layout, &link, &name, &mut verifier)?;
+                let content = Content::open(name, layout, (link.as_ref(), pack.as_ref()), &mut self.pack)?;
+                self.file(&item, entry, &content, *records)?
+            }
+            Kind::Dir | Kind::Symlink { .. } => self.sink.end(&item)?,
+        };
+        self.found.list.add(&item.into_record(sha256))
+    }
+
+    /// Passes on the content of a file, and ends its entry. Returns its hash as [`EntrySink::end`] does.
+    fn file(
+        &mut self,
+        item: &Item,
+        entry: &Entry,
+        content: &Content<'_>,
+        records: bool,
+    ) -> Result<Option<Sha256>, Error> {
+        self.indexer.begin(&item.path, item.size());
+        self.indexer.modified(item.mtime.as_millisecond());
+        let mut verifier = records.then(|| self.verifier(&content.name));
+        let (stamp, known) = match &mut self.notebook {
+            Some(notebook) => {
+                let premise = verifier
+                    .as_ref()
+                    .map(|verifier| (verifier.last_offset(), self.indexer.premise()));
+                notebook.look_up(&item.path, entry, &premise, content)?
+            }
+            None => (None, None),
+        };
+        let (mut from, mut sha256) = (0, None);
+        if let Some(known) = known {
+            from = known.size;
+            self.sink.skip(&known, content.bytes_read())?;
+            copy(self.sink, content, known.skipped()..from, |_| {})?;
+            match known.summary {
+                Summary::Segment(last, scan) => {
+                    verifier.iter_mut().for_each(|verifier| verifier.resume(from, &last));
+                    self.indexer.resume(*scan);
                 }
-                if let Some(pack) = pack {
-                    self.packed(layout, &pack, &name, &mut verifier)?;
-                }
-                self.indexer.end();
-                if let Some(verifier) = verifier {
-                    if let (Some((folder, _)), Some(last)) = (name.rsplit_once('/'), verifier.last_offset()) {
-                        self.segment = Some((folder.to_owned(), last));
-                    }
-                    if let Some(damage) = verifier.finish() {
-                        self.found.damage.add(format!("{name}: {damage}"));
-                    }
-                }
+                Summary::Other(known) => sha256 = Some(known),
             }
         }
-        let sha256 = self.sink.end(&item)?;
-        self.found.list.add(&item.into_record(sha256))
+        copy(self.sink, content, from..item.size(), |bytes| match &mut verifier {
+            Some(verifier) => verifier.feed_each(bytes, &mut |batch| self.indexer.batch(&batch)),
+            None => self.indexer.text(bytes),
+        })?;
+        content.prove_unchanged()?;
+        self.found.raw_size += item.size();
+        self.found.read_size += content.bytes_read();
+        let sha256 = self.sink.end(item)?.or(sha256);
+        let last = verifier.and_then(|verifier| self.end_segment(&content.name, verifier));
+        if let (Some(notebook), Some(stamp)) = (&mut self.notebook, stamp) {
+            // A damaged segment gets no note. So every backup reads and reports it, until it is repaired or gone.
+            let summary = match records {
+                true => last.map(|last| Summary::Segment(last, Box::new(self.indexer.scan()))),
+                false => sha256.map(Summary::Other),
+            };
+            summary.map_or(Ok(()), |summary| notebook.add(&item.path, &Note { stamp, summary }))?;
+        }
+        self.indexer.end();
+        Ok(sha256)
+    }
+
+    /// Records the damage of a segment, or returns its last batch.
+    fn end_segment(&mut self, name: &str, verifier: Verifier) -> Option<LastBatch> {
+        if let (Some((folder, _)), Some(last)) = (name.rsplit_once('/'), verifier.last_offset()) {
+            self.segment = Some((folder.to_owned(), last));
+        }
+        let last = verifier.last_batch();
+        let Some(damage) = verifier.finish() else {
+            return Some(last);
+        };
+        self.found.damage.add(format!("{name}: {damage}"));
+        None
     }
 
     /// Creates the verifier for a segment. Its offsets begin at the file name's or later, and after the previous segment.
@@ -169,98 +228,19 @@ impl<'a, C: EntrySink> Packer<'a, C> {
         };
         Verifier::after(before.max(base - 1)).keeping(self.indexer.keep())
     }
+}
 
-    fn linked(
-        &mut self,
-        layout: &Layout,
-        link: &LinkPart,
-        name: &str,
-        verifier: &mut Option<Verifier>,
-    ) -> Result<(), Error> {
-        let path = layout.links().join(&link.name);
-        let file = crate::disk::regular::open(&path).at("open", &path)?;
-        let changed = |how| Error::Changed {
-            path: name.to_owned(),
-            how,
-        };
-        self.copy(&file, &path, 0, link.len, verifier)?
-            .ok_or_else(|| changed("it is shorter"))?;
-        // Checked after reading the last byte: if the file is unchanged now, it was unchanged while it was read.
-        let meta = file.metadata().at("access", &path)?;
-        if (meta.dev(), meta.ino()) != (link.dev, link.ino) {
-            return Err(changed("it was replaced"));
-        }
-        if meta.len() < link.len {
-            return Err(changed("it is shorter"));
-        }
-        match &link.check {
-            Check::Private => Ok(()),
-            Check::Unmodified { mtime } => {
-                let same = meta.len() == link.len && crate::disk::tree::mtime(&meta) == *mtime;
-                if same { Ok(()) } else { Err(changed("it was modified")) }
-            }
-            Check::Tail { at, header } => {
-                let mut now = [0; HEADER];
-                file.read_exact_at(&mut now, *at).at("read", &path)?;
-                if hex::encode(now) == *header {
-                    Ok(())
-                } else {
-                    Err(changed("records were overwritten"))
-                }
-            }
-        }
+/// Reads part of a file into the sink, and shows it to `each`.
+fn copy(
+    sink: &mut impl EntrySink,
+    content: &Content<'_>,
+    mut range: Range<u64>,
+    mut each: impl FnMut(&[u8]),
+) -> Result<(), Error> {
+    while !range.is_empty() {
+        let count = content.read(sink.room()?, range.clone())?;
+        each(sink.fill(count));
+        range.start += count as u64;
     }
-
-    fn packed(
-        &mut self,
-        layout: &Layout,
-        pack: &PackPart,
-        name: &str,
-        verifier: &mut Option<Verifier>,
-    ) -> Result<(), Error> {
-        let path = layout.folder.join(&pack.name);
-        let file = match self.pack.take() {
-            Some((open, file)) if open == path => file,
-            _ => crate::disk::regular::open(&path).at("open", &path)?,
-        };
-        let all = self.copy(&file, &path, pack.at, pack.len, verifier)?;
-        all.ok_or_else(|| {
-            Error::Damaged(format!(
-                "the snapshot's copy of {name} in {} is truncated",
-                path.display()
-            ))
-        })?;
-        self.pack = Some((path, file));
-        Ok(())
-    }
-
-    /// Passes on part of a file; `None` if the file ends too early.
-    fn copy(
-        &mut self,
-        file: &File,
-        path: &Path,
-        mut at: u64,
-        mut left: u64,
-        verifier: &mut Option<Verifier>,
-    ) -> Result<Option<()>, Error> {
-        while left > 0 {
-            let room = self.sink.room()?;
-            let most = room.len().min(usize::try_from(left).unwrap_or(usize::MAX));
-            let count = match file.read_at(&mut room[..most], at) {
-                Ok(0) => return Ok(None),
-                Ok(count) => count,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-                Err(error) => return Err(error).at("read", path),
-            };
-            let bytes = self.sink.fill(count);
-            match verifier {
-                Some(verifier) => verifier.feed_each(bytes, &mut |batch| self.indexer.batch(&batch)),
-                None => self.indexer.text(bytes),
-            }
-            at += count as u64;
-            left -= count as u64;
-            self.found.raw_size += count as u64;
-        }
-        Ok(Some(()))
-    }
+    Ok(())
 }

@@ -14,6 +14,7 @@ use kbo_core::config::repository::Repository;
 use kbo_core::health::Verdict;
 use kbo_core::ids::{BackupId, ClusterName};
 use kbo_core::manifest::{BackupKind, FileRecord, Manifest};
+use kbo_core::ports::data::reuse::Selection;
 use kbo_core::ports::store::{BackupStore, BackupWriter, Listed, Pin, Space, StoreError};
 use kbo_core::ports::stream::ByteSource;
 use serde::de::DeserializeOwned;
@@ -154,6 +155,14 @@ impl ProcessStore {
         self.call(Call::Prune).await
     }
 
+    /// The same after a rotation: [`crate::store::Served::tidy`].
+    ///
+    /// # Errors
+    /// As for [`Self::prune`].
+    pub async fn tidy(&self, removed: usize) -> Result<Option<Pruned>, StoreError> {
+        self.call(Call::Tidy { removed }).await
+    }
+
     /// Replaces a file outside the store, which may also be on a disk that hangs.
     ///
     /// # Errors
@@ -202,6 +211,10 @@ impl BackupStore for ProcessStore {
         self.call(Call::List).await
     }
 
+    async fn overview(&self) -> Result<Vec<Listed>, StoreError> {
+        self.call(Call::Overview).await
+    }
+
     async fn manifest(&self, id: &BackupId) -> Result<Manifest, StoreError> {
         self.call(Call::Manifest { id: id.clone() }).await
     }
@@ -212,6 +225,17 @@ impl BackupStore for ProcessStore {
 
     async fn open_for_node(&self, id: &BackupId, archive: &str) -> Result<Box<dyn ByteSource>, StoreError> {
         ProcessSource::open(self.connection().await?, id, archive, true).await
+    }
+
+    async fn open_selection(
+        &self,
+        id: &BackupId,
+        archive: &str,
+        selection: Selection,
+    ) -> Result<Option<Box<dyn ByteSource>>, StoreError> {
+        let (id, archive, connection) = (id.clone(), archive.to_owned(), self.connection().await?);
+        let source: Option<u64> = connection.call(Call::OpenSelection { id, archive, selection }).await?;
+        Ok(source.map(|source| ProcessSource::of(connection, source)))
     }
 
     async fn pin(&self, id: &BackupId, pin: &Pin) -> Result<bool, StoreError> {

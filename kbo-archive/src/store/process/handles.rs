@@ -10,6 +10,7 @@ use kbo_core::ids::{BackupId, RunId};
 use kbo_core::journal::Entry;
 use kbo_core::manifest::Manifest;
 use kbo_core::ports::journal::Journal;
+use kbo_core::ports::query::{Answer, Inquiry};
 use kbo_core::ports::store::{ArchiveWriter, BackupWriter, LockOwner, StoreError, StoreLock, Stored};
 use kbo_core::ports::stream::{ByteSink, ByteSource, CutKey, Query, Response, StreamError};
 use serde::de::DeserializeOwned;
@@ -137,7 +138,17 @@ impl ByteSink for ProcessArchive {
     }
 
     async fn ask(&mut self, query: Query) -> Result<Response, StreamError> {
-        let response = self.handle.call(|archive| Call::Ask { archive, query }).await;
+        self.inquire(Inquiry::Chunks(query)).await?.try_into()
+    }
+
+    async fn inquire(&mut self, inquiry: Inquiry) -> Result<Answer, StreamError> {
+        let response = self
+            .handle
+            .call(|archive| Call::Ask {
+                archive,
+                query: inquiry,
+            })
+            .await;
         // If the archive could not be written, that is the cause.
         response.map_err(|error| streamed(self.window.failure().unwrap_or(error)))
     }
@@ -183,10 +194,14 @@ impl ProcessSource {
     ) -> Result<Box<dyn ByteSource>, StoreError> {
         let (id, archive) = (id.clone(), archive.to_owned());
         let source = connection.call(Call::Open { id, archive, for_node }).await?;
-        Ok(Box::new(Self {
+        Ok(Self::of(connection, source))
+    }
+
+    pub(super) fn of(connection: &Arc<Connection>, source: u64) -> Box<dyn ByteSource> {
+        Box::new(Self {
             handle: Handle::new(connection, source),
             is_at_end: false,
-        }))
+        })
     }
 }
 

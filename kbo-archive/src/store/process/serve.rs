@@ -11,8 +11,9 @@ use kbo_core::config::repository::Repository;
 use kbo_core::ids::ClusterName;
 use kbo_core::ports::control::Control;
 use kbo_core::ports::journal::Journal;
+use kbo_core::ports::query::Inquiry;
 use kbo_core::ports::store::{ArchiveWriter, StoreError, StoreLock, Stored};
-use kbo_core::ports::stream::{ByteSource, Query, StreamError};
+use kbo_core::ports::stream::{ByteSource, StreamError};
 use serde::Serialize;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
@@ -35,7 +36,7 @@ pub struct Services {
 enum Part {
     Piece(Bytes),
     /// A question about chunks, with the number of the call that waits for the answer.
-    Query(u64, Query),
+    Query(u64, Inquiry),
     /// The end of the archive, with the number of the call that waits for it.
     Finish(u64),
 }
@@ -224,6 +225,7 @@ impl Server {
             Call::Confirm { writer } => json(get(&handles.writers, writer)?.confirm().await?),
             Call::Abandon { writer } => json(get(&handles.writers, writer)?.abandon().await?),
             Call::List => json(store.list().await?),
+            Call::Overview => json(store.overview().await?),
             Call::Manifest { id } => json(store.manifest(&id).await?),
             Call::Open { id, archive, for_node } => {
                 let source = if for_node {
@@ -232,6 +234,10 @@ impl Server {
                     store.open(&id, &archive)
                 };
                 json(keep(handles, &handles.sources, Arc::new(source.await?.into())))
+            }
+            Call::OpenSelection { id, archive, selection } => {
+                let source = store.open_selection(&id, &archive, selection).await?;
+                json(source.map(|source| keep(handles, &handles.sources, Arc::new(source.into()))))
             }
             Call::Next { source } => match get(&handles.sources, source)?.lock().await.next().await? {
                 Some(body) => Ok(Reply::Data(body)),
@@ -243,6 +249,7 @@ impl Server {
             Call::Note { id, verdict } => json(store.note(&id, &verdict).await?),
             Call::Sweep => json(store.sweep().await?),
             Call::Prune => json(store.prune().await?),
+            Call::Tidy { removed } => json(store.tidy(removed).await?),
             Call::Requests => json(store.requests()),
             Call::Folder { id } => json(store.folder(&id).await?),
             Call::Files { id, archive } => json(store.files(&id, &archive).await?),
@@ -359,7 +366,7 @@ async fn write_archive(
                 }
             }
             Part::Query(number, query) => {
-                let response = file.ask(query).await.map_err(StoreError::from);
+                let response = file.inquire(query).await.map_err(StoreError::from);
                 answer(&out, number, response.and_then(json));
             }
             Part::Finish(number) => {

@@ -17,8 +17,10 @@ use kbo_core::journal::Entry;
 use kbo_core::last_run::{RunKind, RunRecord};
 use kbo_core::lineage::Acceptance;
 use kbo_core::manifest::{BackupKind, Manifest, Sha256};
+use kbo_core::ports::data::reuse::Selection;
+use kbo_core::ports::query::Inquiry;
 use kbo_core::ports::store::{LockOwner, Pin};
-use kbo_core::ports::stream::{CutKey, Query};
+use kbo_core::ports::stream::CutKey;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
@@ -27,7 +29,7 @@ const LARGEST: usize = 1 << 30;
 /// Maximum size of a piece of bulk data, in bytes.
 pub(super) const PIECE: usize = 512 * 1024;
 /// Maximum number of bytes of one archive in flight to the process.
-pub(super) const WINDOW: usize = 4 * 1024 * 1024;
+pub(super) const WINDOW: usize = 2 * PIECE;
 
 /// Deadline factor for calls that may take minutes on a healthy disk.
 const SLOW: u32 = 20;
@@ -203,16 +205,18 @@ calls! {
     Begin { id: BackupId, kind: BackupKind } => AfterLock, "begin the backup";
     Create { writer: u64, archive: String } => Quick, "create an archive";
     /// A question about the chunks of an archive. Answered after the data that were sent before.
-    Ask { archive: u64, query: Query } => Slow, "look for chunks";
+    Ask { archive: u64, query: Inquiry } => Slow, "look for chunks";
     Finish { archive: u64 } => Slow, "sync an archive";
     Publish { writer: u64, manifest: Box<Manifest> } => Slow, "commit the backup";
     /// This one may still take effect when the disk answers, after the run has failed.
     Confirm { writer: u64 } => Slow, "commit the backup, which may still exist (if `kbo list` shows it, it is complete)";
     Abandon { writer: u64 } => Slow, "remove the unfinished backup";
     List => Slow, "list the backups";
+    Overview => Slow, "list the backups";
     Manifest { id: BackupId } => Slow, "read a manifest";
     /// With `for_node` as a node takes it, which may be in chunks.
     Open { id: BackupId, archive: String, for_node: bool } => AfterLock, "read an archive";
+    OpenSelection { id: BackupId, archive: String, selection: Selection } => AfterLock, "read an archive";
     Next { source: u64 } => Slow, "read an archive";
     Pin { id: BackupId, pin: Pin } => AfterLock, "pin a backup";
     Unpin { id: BackupId } => AfterLock, "unpin a backup";
@@ -220,6 +224,7 @@ calls! {
     Note { id: BackupId, verdict: Verdict } => AfterLock, "record a backup's health";
     Sweep => Slow, "remove unfinished backups";
     Prune => Prune, "remove what no backup needs";
+    Tidy { removed: usize } => Prune, "remove what no backup needs";
     /// The requests that a bucket has got from the process.
     Requests => Quick, "count the requests";
     AdoptedId { cluster: ClusterName } => Quick, "read the adopted cluster id";

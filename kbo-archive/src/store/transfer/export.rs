@@ -9,14 +9,16 @@ use bytes::Bytes;
 use jiff::Timestamp;
 use kbo_core::ids::BackupId;
 use kbo_core::manifest::{ArchiveRecord, Manifest};
-use kbo_core::ports::store::{BackupStore, StoreError};
+use kbo_core::ports::store::{BackupStore, Pin, StoreError};
 use kbo_core::ports::stream::{ByteSink, StreamError};
 use kbo_core::ports::whole::ExportSink;
 
 use super::recode::hand_out_compressed;
 use super::{Transfer, fits};
 use crate::format::tar::{BLOCK, Item, ItemKind, padding};
-use crate::store::durable::{blocking, create_new, io as failed, remove_file, sync_dir};
+use crate::store::document::PIN;
+use crate::store::durable::{blocking, create_new, format, io as failed, remove_file, sync_dir};
+use crate::store::sealed;
 
 /// Writes a backup as a tar. Every byte is compared with the manifest on the way.
 ///
@@ -203,7 +205,7 @@ impl<'a> Tar<'a> {
         self.archives.clone_from(&backup.archives);
         if self.out.is_none() {
             // With a header for each file and what fills its last block.
-            let blocks = 2 * (backup.archives.len() + 2) + 3;
+            let blocks = 2 * (backup.archives.len() + 3) + 3;
             let need = bytes + (blocks * BLOCK) as u64;
             let (path, force) = (self.path.to_owned(), self.force);
             let (file, unfinished) = blocking(move || opened(&path, force, need)).await?;
@@ -211,7 +213,19 @@ impl<'a> Tar<'a> {
             self.unfinished = unfinished;
         }
         let header = self.header(self.id.clone(), ItemKind::Dir, 0o755);
-        self.put(header.into()).await
+        self.put(header.into()).await?;
+        if self.transfer.name.is_some() {
+            let pin = Pin {
+                reason: None,
+                since: self.at,
+                by: None,
+                name: self.transfer.name.clone(),
+            };
+            let text = sealed::seal(&pin).map_err(|why| format(self.path, why))?;
+            self.begins(PIN, text.len() as u64).await?;
+            self.put(text.into()).await?;
+        }
+        Ok(())
     }
 
     async fn begins(&mut self, name: &str, size: u64) -> Result<(), StoreError> {

@@ -75,6 +75,10 @@ impl Writing {
 }
 
 impl Receiver for Writing {
+    fn pin(&mut self) -> Option<&mut Option<Pin>> {
+        Some(&mut self.pin)
+    }
+
     fn begin(&mut self, manifest: &Manifest) -> Result<(), StoreError> {
         fits(self.layout.root(), manifest.stored_bytes())?;
         private::close(&self.layout);

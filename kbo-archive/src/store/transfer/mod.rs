@@ -1,7 +1,8 @@
 //! Converts a backup to a single file and back: a plain tar of its folder, streamed in constant memory.
 //!
 //! The tar contains `ID/`, `ID/manifest.json`, `ID/SHA256SUMS`, then the archives in the manifest's order, and nothing
-//! else. The manifest comes first, so that a reader of the stream knows what must follow.
+//! else. The manifest comes first, so that a reader of the stream knows what must follow. Only the `ID/pin.json` of a named
+//! backup precedes it.
 
 mod aside;
 mod export;
@@ -14,6 +15,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use kbo_core::cancel::Cancel;
+use kbo_core::ids::BackupName;
 use kbo_core::manifest::ArchiveRecord;
 use kbo_core::ports::store::StoreError;
 use kbo_core::ports::stream::StreamError;
@@ -36,6 +38,7 @@ pub struct Transfer {
     told: OnProgress,
     /// Compression of archives that come from a repository.
     compression: Option<Options>,
+    name: Option<BackupName>,
 }
 
 impl Default for Transfer {
@@ -51,6 +54,7 @@ impl Transfer {
             cancel,
             told,
             compression: None,
+            name: None,
         }
     }
 
@@ -61,6 +65,12 @@ impl Transfer {
             compression: Some(options),
             ..self
         }
+    }
+
+    /// Writes this name into an export. An import pins the backup under it.
+    #[must_use]
+    pub fn named(self, name: Option<BackupName>) -> Self {
+        Self { name, ..self }
     }
 
     /// The same transfer, without reports of its progress.

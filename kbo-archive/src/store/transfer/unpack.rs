@@ -8,14 +8,17 @@ use std::thread;
 use bytes::Bytes;
 use kbo_core::ids::BackupId;
 use kbo_core::manifest::{ArchiveRecord, Manifest, Sha256};
-use kbo_core::ports::store::{StoreError, Stored};
+use kbo_core::ports::clock::now;
+use kbo_core::ports::store::{Pin, StoreError, Stored};
 use sha2::Digest;
 
 use super::Transfer;
 use crate::disk::pipe::{Filler, pipe};
 use crate::format::tar::{HeaderError, Item, ItemKind, Reader, padding};
-use crate::store::document::{self, MANIFEST, SUMS};
+use crate::store::document::{self, MANIFEST, PIN, SUMS};
 use crate::store::durable::{format, io as failed};
+use crate::store::pins::LONGEST_PIN;
+use crate::store::sealed;
 use crate::store::verify::{MAX_SUMS, compare_sums};
 
 /// Upper limit for a manifest. Several million files take a gigabyte.
@@ -23,6 +26,11 @@ pub(super) const MAX_MANIFEST: u64 = 1 << 30;
 
 /// Receives the content of an exported file. Nothing is complete until [`unpack`] has returned.
 pub trait Receiver {
+    /// The pin that the backup will get, if this receiver pins. The name of an export is put there before [`Self::begin`].
+    fn pin(&mut self) -> Option<&mut Option<Pin>> {
+        None
+    }
+
     /// The manifest, already checked. Called first, and once.
     ///
     /// # Errors
@@ -67,7 +75,7 @@ pub fn unpack(
         reader: Reader::new(drain),
         transfer,
     };
-    let (manifest, text) = tar.manifest()?;
+    let (manifest, text) = tar.manifest(receiver)?;
     receiver.begin(&manifest)?;
     tar.rest(&manifest, Sha256(sha2::Sha256::digest(&text).into()), receiver)?;
     Ok((manifest, text))
@@ -122,8 +130,23 @@ impl Tar<'_> {
         }
     }
 
-    fn manifest(&mut self) -> Result<(Manifest, Vec<u8>), StoreError> {
-        let first = self.next()?.ok_or_else(|| wrong("contains no backup"))?;
+    fn manifest(&mut self, receiver: &mut dyn Receiver) -> Result<(Manifest, Vec<u8>), StoreError> {
+        let empty = || wrong("contains no backup");
+        let mut first = self.next()?.ok_or_else(empty)?;
+        if first.name == PIN {
+            let exported = sealed::unseal::<Pin>(&self.small(&first, LONGEST_PIN)?);
+            let name = exported.map_err(|why| wrong(format!("{PIN}: {why}")))?.name;
+            if let Some(pin) = receiver.pin().filter(|_| name.is_some()) {
+                let (reason, by) = pin.take().map(|own| (own.reason, own.by)).unwrap_or_default();
+                *pin = Some(Pin {
+                    reason,
+                    since: now(),
+                    by,
+                    name,
+                });
+            }
+            first = self.next()?.ok_or_else(empty)?;
+        }
         if first.name != MANIFEST {
             return Err(wrong(format!(
                 "the first entry is {}, not {MANIFEST}: only files written by `kbo export` can be imported",

@@ -6,19 +6,19 @@ use super::*;
 use crate::kafka::segment::testing::batch;
 use crate::kafka::segment::{CONTROL, TRANSACTIONAL};
 
-const WATCH: Watch<'_> = Watch {
+pub(crate) const WATCH: Watch<'_> = Watch {
     progress: &|_, _| {},
     cancel: &|| false,
 };
 
 /// A backup whose archives have these files, each with the time at which it was written.
-struct LogDir {
+pub(crate) struct LogDir {
     manifest: Manifest,
-    files: Vec<(String, Vec<u8>, i64)>,
+    pub(crate) files: Vec<(String, Vec<u8>, i64)>,
 }
 
 impl LogDir {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let manifest =
             include_str!("../../../testdata/v2/store/cluster/rotated/2026/11/24/20261124T030000Z/manifest.json");
         let manifest = serde_json::from_str(manifest).unwrap();
@@ -28,7 +28,7 @@ impl LogDir {
         }
     }
 
-    fn segment(self, folder: &str, base: i64, batches: &[Vec<u8>]) -> Self {
+    pub(crate) fn segment(self, folder: &str, base: i64, batches: &[Vec<u8>]) -> Self {
         self.file(&format!("{folder}/{base:020}.log"), batches.concat(), 0)
     }
 
@@ -53,7 +53,7 @@ impl LogDir {
         indexer.finish(None)
     }
 
-    fn picture(&self) -> Picture {
+    pub(crate) fn picture(&self) -> Picture {
         look(self, &WATCH).unwrap()
     }
 
@@ -99,7 +99,7 @@ fn varint(number: usize) -> Vec<u8> {
 }
 
 /// The record with this number in its batch. It is as many milliseconds late, and has so many empty headers.
-fn record(number: usize, key: &[u8], value: &[u8], headers: usize) -> Vec<u8> {
+pub(crate) fn record(number: usize, key: &[u8], value: &[u8], headers: usize) -> Vec<u8> {
     let field = |bytes: &[u8]| [&varint(bytes.len()), bytes].concat();
     let head = [
         vec![0],
@@ -137,11 +137,11 @@ fn marker(offset: i64, epoch: i16, is_commit: bool) -> Vec<u8> {
 }
 
 const ONGOING: u8 = 1;
-const PREPARE_COMMIT: u8 = 2;
+pub(crate) const PREPARE_COMMIT: u8 = 2;
 const PREPARE_ABORT: u8 = 3;
 
 /// A batch of `__transaction_state` in version 0, about producer 41 and partition 0 of some topics.
-fn state(offset: i64, epoch: i16, status: u8, topics: &[&str]) -> Vec<u8> {
+pub(crate) fn state(offset: i64, epoch: i16, status: u8, topics: &[&str]) -> Vec<u8> {
     let mut value = [
         &[0, 0],
         &41_i64.to_be_bytes()[..],

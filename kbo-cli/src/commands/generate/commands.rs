@@ -145,7 +145,7 @@ mod tests {
             "{text}"
         );
         assert!(
-            text.contains("| `[BACKUP]` | `latest` | Backup: latest, latest~N, or an id or its prefix |"),
+            text.contains("| `[BACKUP]` | `latest` | Backup: latest, latest~N, a name, or an id or its prefix |"),
             "{text}"
         );
         assert!(

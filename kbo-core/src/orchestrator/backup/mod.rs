@@ -30,6 +30,8 @@ pub(crate) struct BackupState {
     accepted: BTreeSet<NodeName>,
     snapshots: BTreeMap<NodeName, SnapshotReport>,
     archives: Vec<ArchiveRecord>,
+    /// Bytes that each node has read for them.
+    read: BTreeMap<NodeName, u64>,
     /// The brokers that hold the cluster's data, according to the longest metadata log in the archives.
     holders: Option<Holders>,
     pub(super) damage: Vec<String>,
@@ -61,6 +63,8 @@ impl BackupState {
         {
             self.holders = Some(holders);
         }
+        let read = self.read.entry(node.clone()).or_default();
+        *read = read.saturating_add(report.read_size);
         self.archives.push(report.record(node.clone(), dataset));
     }
 
@@ -71,6 +75,7 @@ impl BackupState {
             linked_files: self.snapshots.get(name).map(|snapshot| snapshot.linked_files),
             copied_files: self.snapshots.get(name).map(|snapshot| snapshot.copied_files),
             raw_bytes: archives().map(|archive| archive.raw_size).sum(),
+            read_bytes: self.read.get(name).copied().unwrap_or_default(),
             stored_bytes: archives().map(|archive| archive.size).sum(),
         }
     }

@@ -8,9 +8,9 @@ use crate::orchestrator::facts::Journals;
 use crate::orchestrator::{BackupRequest, Facts, Orchestrator, Prepared};
 use crate::plan::{Mode, Plan};
 use crate::ports::node::{DirFacts, LinkProbe};
-use crate::ports::store::{Listed, Place};
+use crate::ports::store::Listed;
 use crate::preflight::{COPY_RATE, Purpose};
-use crate::retention::{Candidate, Condition};
+use crate::retention::Candidate;
 use crate::rotation::{PlannedRotation, RotationRequest};
 use crate::text::some_of;
 
@@ -58,20 +58,7 @@ impl Orchestrator {
             ..RotationRequest::default()
         };
         let mut candidates = self.candidates(listed, identity.clone(), used, &request);
-        candidates.push(Candidate {
-            created: Some(id.time()),
-            id,
-            kind,
-            pinned: false,
-            condition: Condition::Good,
-            in_use: false,
-            place: match self.settings.has_repository {
-                true => Place::Repository { added: None },
-                false => Place::Store,
-            },
-            undeletable: false,
-            unreadable: false,
-        });
+        candidates.push(Candidate::planned(id, kind, &self.settings));
         Some(self.judged(policies, &candidates, identity, &request).into())
     }
 }

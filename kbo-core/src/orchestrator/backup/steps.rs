@@ -14,7 +14,8 @@ use crate::orchestrator::run::{Halt, StepError, wrong};
 use crate::plan::{PlannedPhase, Step};
 use crate::planted::{self, Planted};
 use crate::ports::node::{ArchiveRequest, CleanStopProof, NodeError, NodeErrorKind, SnapshotRequest};
-use crate::ports::store::BackupWriter;
+use crate::ports::query::Inquiry;
+use crate::ports::store::{BackupWriter, StoreError};
 use crate::report::chain;
 use crate::text::some_of;
 
@@ -117,6 +118,12 @@ impl Backup<'_> {
         let file = self.writer()?.create(&name).await?;
         let mut sink = self.run.gate(file);
         let settings = &self.o.settings;
+        if settings.reads_all {
+            sink.file
+                .inquire(Inquiry::WithholdNotes)
+                .await
+                .map_err(StoreError::from)?;
+        }
         let request = ArchiveRequest {
             run: self.plan.run.clone(),
             dataset,

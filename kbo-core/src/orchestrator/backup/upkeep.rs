@@ -32,7 +32,9 @@ impl Backup<'_> {
                 return None;
             }
         };
-        for decision in &rotation.decisions {
+        // With a backup a minute, those that stay would fill the log.
+        let are_few = rotation.decisions.len() <= 100;
+        for decision in rotation.decisions.iter().filter(|one| are_few || !one.keep) {
             let verdict = if decision.keep { "kept" } else { "expired" };
             tracing::info!("rotation: {} {verdict}: {}", decision.id, decision.reasons.join(", "));
         }

@@ -99,6 +99,18 @@ impl Orchestrator {
         let datasets: Vec<Dataset> = datasets.into_iter().collect();
         let all = of_every_node(&self.cluster, of_it().cloned().collect());
         for node in self.cluster.start_order() {
+            let dirs = look
+                .facts
+                .node(&node.name)
+                .into_iter()
+                .flat_map(|facts| facts.kept.iter().flatten());
+            for damage in dirs
+                .filter(|dir| dir.run == *chosen)
+                .filter_map(|dir| dir.damage.clone())
+            {
+                let hint = format!("restore a backup instead; `kbo previous discard {chosen}` removes the kept data");
+                look.findings.push(Finding::refusal(damage).on(&node.name).hint(hint));
+            }
             let lacking = lacking(node, &all);
             let is_told = matches!(look.facts.nodes.get(&node.name), Some(Ok(facts)) if facts.kept.is_ok());
             if !lacking.is_empty() && is_told {

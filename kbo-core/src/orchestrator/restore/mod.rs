@@ -9,6 +9,7 @@ mod holds;
 mod prepare;
 mod producers;
 mod proof;
+mod reuse;
 mod serving_plan;
 mod steps;
 pub(super) mod topics;
@@ -29,8 +30,10 @@ use crate::inventory::Node;
 use crate::machine::{Operation, Phase};
 use crate::plan::{PlannedServing, TopicTask};
 use crate::planted::{self, Mistake};
+use crate::ports::data::reuse::Traffic;
 use crate::ports::node::{KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind};
 use crate::ports::serving::{Recipient, ServingAnswer, ServingRequest};
+use crate::preflight::Purpose;
 use crate::report::chain;
 use crate::served::{Expectation, Served};
 use crate::topics::Holdings;
@@ -58,6 +61,8 @@ pub(crate) struct ServingFacts {
     was_in_service: bool,
     /// The backup that is proven.
     backup: Option<BackupId>,
+    /// For the restore of a whole backup: what preflight has judged the space by.
+    purpose: Option<Purpose>,
 }
 
 /// The part of a run that restores data, or proves an earlier restore.
@@ -68,6 +73,7 @@ pub(crate) type Restore<'a> = Part<'a, RestoreState>;
 pub(crate) struct RestoreState {
     /// The archives of the restored backup that nodes have found whole, by name.
     staged: BTreeSet<String>,
+    pub(super) traffic: Option<Traffic>,
 
     expectation: Option<Expectation>,
     /// Of the data on which Kafka starts.

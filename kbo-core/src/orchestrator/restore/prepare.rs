@@ -66,6 +66,7 @@ impl Orchestrator {
             plan.notes.push(note);
             look.findings.extend(self.lacking_leaders(&look.facts));
         }
+        look.facts.serving.purpose = Some(purpose);
         look.facts.source = Some(manifest);
         self.prepared(plan, look)
     }

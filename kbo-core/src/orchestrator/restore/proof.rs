@@ -34,7 +34,8 @@ impl Restore<'_> {
         let is_verdict = if faults.is_empty() {
             served.unproven.is_empty()
         } else {
-            self.run.is_restore()
+            // A reset may have reused a segment that has rotted since it was verified.
+            self.run.is_restore() && !self.facts.serving.options.trusts_verified
         };
         if is_verdict {
             self.state().verdict = Some(Verdict::of(Check::Served, "restore", &faults));

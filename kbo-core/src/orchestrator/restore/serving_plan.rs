@@ -9,6 +9,7 @@ use crate::inventory::{Dataset, Node};
 use crate::machine::Operation;
 use crate::orchestrator::{Facts, Orchestrator, Prepared};
 use crate::plan::{PlannedServing, Step};
+use crate::ports::data::reuse::StableOffsets;
 use crate::ports::serving::{Recipient, ServingRequest};
 use crate::ports::topics::{Admin, TopicsAnswer, TopicsRequest};
 use crate::preflight::{Finding, refuses};
@@ -42,6 +43,10 @@ pub struct ServingOptions {
     pub lets_expire: bool,
     /// Whether the caller starts the nodes in a run of its own, right after the restore.
     pub starts_later: bool,
+    /// Whether a node skips the hash of a segment that it has verified before, as a reset does.
+    pub trusts_verified: bool,
+    /// What of the backup the nodes may link to their live segments. They copy whatever else they have.
+    pub stable_offsets: StableOffsets,
 }
 
 impl Orchestrator {
@@ -50,6 +55,7 @@ impl Orchestrator {
     pub fn plan_serving<'a>(&'a self, prepared: &'a mut Prepared, options: ServingOptions) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let operation = prepared.plan.operation;
+            self.count_links(prepared, &options).await;
             if refuses(&prepared.findings) || matches!(operation, Operation::Stop | Operation::Remove) {
                 return;
             }

@@ -14,7 +14,7 @@ use crate::planted::{self, Planted};
 use crate::ports::journal::Journal;
 use crate::ports::store::{Listed, Place, StoreError};
 use crate::report::chain;
-use crate::retention::{Candidate, Policies, condition, decide, discount_pause, doubt};
+use crate::retention::{Candidate, Policies, decide, discount_pause, doubt};
 use crate::rotation::{Rotation, RotationRequest};
 
 impl Orchestrator {
@@ -39,7 +39,7 @@ impl Orchestrator {
         let (mut rotation, candidates) = self.look_over(policies, request).await?;
         if request.reads {
             // A preview records nothing.
-            self.prove_what_stays(&candidates, &mut rotation, None).await;
+            self.prove_what_stays(policies, &candidates, &mut rotation, None).await;
         }
         Ok(rotation)
     }
@@ -51,7 +51,7 @@ impl Orchestrator {
         request: &RotationRequest,
     ) -> Result<(Rotation, Vec<Candidate>), StoreError> {
         let used = backups_of(&self.control.open_journals(&self.name).await?).await?;
-        let listed = self.store.list().await?;
+        let listed = self.store.overview().await?;
         let identity = self.identity(&listed).await?;
         let request = &RotationRequest {
             spared: self.history(&listed, &identity).await.spared(),
@@ -72,7 +72,7 @@ impl Orchestrator {
         let now = self.clock.now();
         let mut decisions = request.spare(decide(now, policies, candidates));
         if !request.confirmed && is_own(identity, request) {
-            discount_pause(now, policies, &mut decisions);
+            discount_pause(now, policies, candidates, &mut decisions);
         }
         let goes = decisions.iter().any(|decision| !decision.keep);
         let doubt = || match is_own(identity, request) {
@@ -116,7 +116,7 @@ impl Orchestrator {
                     ];
                 }
             }
-            let proving = self.prove_what_stays(&candidates, &mut rotation, request.of_this_run.as_ref());
+            let proving = self.prove_what_stays(policies, &candidates, &mut rotation, request.of_this_run.as_ref());
             for (store, id, verdict) in proving.await {
                 note(store, &id, &verdict).await;
             }
@@ -191,23 +191,16 @@ impl Orchestrator {
             identity.id = Some(other.clone());
         }
         let candidate = |listed: &Listed| {
-            let created = match &listed.manifest {
+            match &listed.manifest {
                 Ok(manifest) if identity.of(manifest) != Belonging::Own => return None,
                 // One without an id belongs to the name, not to any id that somebody asks for.
                 Ok(manifest) if !is_own && manifest.cluster_id.is_none() => return None,
-                Ok(manifest) => Some(manifest.created),
-                Err(_) => None,
-            };
+                _ => {}
+            }
             Some(Candidate {
-                created,
-                pinned: listed.pinned,
-                condition: condition(listed),
                 in_use: used.contains(&listed.id),
-                id: listed.id.clone(),
-                kind: listed.kind,
-                place: listed.place,
                 undeletable: self.settings.append_only && matches!(listed.place, Place::Repository { .. }),
-                unreadable: listed.health.is_uncertain(),
+                ..Candidate::of(listed)
             })
         };
         listed.iter().filter_map(candidate).collect()

@@ -12,7 +12,7 @@ use crate::orchestrator::Orchestrator;
 use crate::ports::store::{BackupStore, Place, StoreError};
 use crate::ports::stream::StreamError;
 use crate::report::chain;
-use crate::retention::{Candidate, Condition, counted_together};
+use crate::retention::{Candidate, Condition, Policies, counted_together};
 use crate::rotation::Rotation;
 
 /// `EIO`: the disk cannot give the bytes back.
@@ -33,12 +33,13 @@ impl Orchestrator {
     /// that has that copy.
     pub(super) async fn prove_what_stays(
         &self,
+        policies: &Policies,
         candidates: &[Candidate],
         rotation: &mut Rotation,
         of_this_run: Option<&BackupId>,
     ) -> Vec<(&dyn BackupStore, BackupId, Verdict)> {
         let mut found = vec![];
-        for (_, is_counted) in counted_together() {
+        for (_, is_counted) in counted_together(policies) {
             let of_kind = || (0..candidates.len()).filter(|at| is_counted(&candidates[*at]));
             let best = of_kind().map(|at| candidates[at].condition).max();
             let is_best = |at: &usize| Some(candidates[*at].condition) == best;

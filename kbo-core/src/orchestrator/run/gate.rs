@@ -9,6 +9,7 @@ use bytes::Bytes;
 use super::{Run, StepError};
 use crate::cancel::Cancel;
 use crate::ports::node::NodeError;
+use crate::ports::query::{Answer, Inquiry};
 use crate::ports::store::{ArchiveWriter, StoreError};
 use crate::ports::stream::{ByteSink, ByteSource, CutKey, Query, Response, StreamError};
 use crate::report::chain;
@@ -16,6 +17,8 @@ use crate::report::chain;
 /// An archive of the store that stops accepting or delivering data when the run ends early.
 pub(crate) struct Gate<F> {
     pub(crate) file: F,
+    /// Bytes that have been read from it.
+    pub(crate) delivered: u64,
     cancel: Cancel,
     failed: Arc<AtomicBool>,
     error: Option<StreamError>,
@@ -25,6 +28,7 @@ impl Run<'_> {
     pub(crate) fn gate<F>(&self, file: F) -> Gate<F> {
         Gate {
             file,
+            delivered: 0,
             cancel: self.o.cancel.clone(),
             failed: Arc::clone(&self.failed),
             error: None,
@@ -66,13 +70,19 @@ impl ByteSink for Gate<Box<dyn ArchiveWriter>> {
     }
 
     async fn ask(&mut self, query: Query) -> Result<Response, StreamError> {
-        self.pass()?.ask(query).await.map_err(|error| self.relay(error))
+        self.inquire(Inquiry::Chunks(query)).await?.try_into()
+    }
+
+    async fn inquire(&mut self, inquiry: Inquiry) -> Result<Answer, StreamError> {
+        self.pass()?.inquire(inquiry).await.map_err(|error| self.relay(error))
     }
 }
 
 #[async_trait]
 impl ByteSource for Gate<Box<dyn ByteSource>> {
     async fn next(&mut self) -> Result<Option<Bytes>, StreamError> {
-        self.pass()?.next().await.map_err(|error| self.relay(error))
+        let next = self.pass()?.next().await.map_err(|error| self.relay(error))?;
+        self.delivered += next.as_ref().map_or(0, |bytes| bytes.len() as u64);
+        Ok(next)
     }
 }

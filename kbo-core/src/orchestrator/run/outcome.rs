@@ -65,9 +65,11 @@ pub(super) fn report(prepared: Prepared, states: &States, phase: Phase) -> Repor
         frozen_ms: backup.fence.as_ref().map(FenceProof::longest_ms),
         phases: results.phases,
         raw_bytes: nodes.iter().map(|node| node.raw_bytes).sum(),
+        read_bytes: nodes.iter().map(|node| node.read_bytes).fold(0, u64::saturating_add),
         stored_bytes: nodes.iter().map(|node| node.stored_bytes).sum(),
         nodes,
         rotation: None,
+        traffic: restore.traffic,
         served: restore.served.filter(|_| phase == Phase::Done),
         holds: if outcome.is_done() { restore.held } else { vec![] },
         kept: replaced.kept,
@@ -176,9 +178,16 @@ fn verdict(report: &Report, plan: &Plan, damage: &[String], kept: bool, beyond_r
         Outcome::Done | Outcome::Attention => {
             let size = match report.operation {
                 operation if operation.makes_backup() => {
-                    format!(", {} stored of {}", human(report.stored_bytes), human(report.raw_bytes))
+                    let read =
+                        (report.read_bytes < report.raw_bytes).then(|| format!(", {} read", human(report.read_bytes)));
+                    let (stored, raw) = (human(report.stored_bytes), human(report.raw_bytes));
+                    format!(", {stored} stored of {raw}{}", read.unwrap_or_default())
                 }
-                _ => String::new(),
+                _ => report
+                    .traffic
+                    .filter(|traffic| traffic.reused_bytes > 0)
+                    .map(|traffic| format!(", {traffic}"))
+                    .unwrap_or_default(),
             };
             let warnings = if report.warnings.is_empty() {
                 String::new()

@@ -50,7 +50,10 @@ impl Run<'_> {
                 node,
                 keep_previous,
                 until_ready,
-            } => self.clean(node, *keep_previous, *until_ready).await.map(done),
+            } => {
+                let clean = || self.clean(node, *keep_previous, *until_ready);
+                self.restore().repairing(node, clean).await.map(done)
+            }
             Step::Create { node, replace } => self.create(node, *replace).await.map(done),
             Step::TakeBack { node } => {
                 let request = ContainerRequest::TakeBack(self.id().clone());

@@ -36,7 +36,8 @@ impl Choice<'_> {
                 Err(refusal) => findings.push(refusal),
             }
         }
-        let groups = groups_of(self.then, |topic| self.with_groups && topics.contains_key(topic));
+        let mut groups = groups_of(self.then, |topic| self.with_groups && topics.contains_key(topic));
+        findings.extend(take_back(&topics, &mut groups));
         let brokers = self.brokers.clone();
         (
             PlannedTopics {
@@ -176,6 +177,7 @@ impl Choice<'_> {
             resets_epochs: same.is_none_or(|today| today.assigned.epoch < epoch.max(replica.epoch)),
             is_clean: *is_clean,
             commits: replica.endings.decided.iter().copied().collect(),
+            cut: replica.cut,
             name,
         };
         Ok((node.clone(), staged))
@@ -192,7 +194,9 @@ impl Choice<'_> {
 
         let restored = groups_of(self.then, |topic| self.with_groups && topic == name);
         let is_other = topic.former.as_ref().map(|former| &former.id) != then.id.as_ref();
-        let is_wrong = |offset: &Committed| topic.is_created || is_other || self.then.end(offset) < Some(offset.offset);
+        let is_beyond =
+            |offset: &Committed| cut_end(topic, offset).is_none() && self.then.end(offset) < Some(offset.offset);
+        let is_wrong = |offset: &Committed| topic.is_created || is_other || is_beyond(offset);
         let groups = topic.former.iter().flat_map(|former| &former.groups);
         let stays = |group: &String, offset: &Committed| {
             let mut restored = restored.get(group).into_iter().flatten();
@@ -215,6 +219,44 @@ impl Choice<'_> {
     }
 }
 
+/// Where the partition of an offset ends, if the restore cuts.
+fn cut_end(topic: &PlannedTopic, offset: &Committed) -> Option<i64> {
+    let (_, partition) = topic.partitions.get(usize::try_from(offset.partition).ok()?)?;
+    partition.cut.map(|_| partition.end)
+}
+
+/// Makes `groups` leave no offset beyond a cut, be it the backup's or today's.
+fn take_back(
+    topics: &BTreeMap<String, PlannedTopic>,
+    groups: &mut BTreeMap<String, Vec<Committed>>,
+) -> Option<Finding> {
+    let passed = |one: &Committed| cut_end(topics.get(&one.topic)?, one).filter(|end| *end < one.offset);
+    let kept = topics.values().filter(|topic| !topic.is_created);
+    for (group, offsets) in kept
+        .filter_map(|topic| topic.former.as_ref())
+        .flat_map(|former| &former.groups)
+    {
+        for one in offsets.iter().filter(|one| passed(one).is_some()) {
+            let planned = groups.entry(group.clone()).or_default();
+            if !planned
+                .iter()
+                .any(|other| (&other.topic, other.partition) == (&one.topic, one.partition))
+            {
+                planned.push(one.clone());
+            }
+        }
+    }
+    let mut names = vec![];
+    for (group, offsets) in groups {
+        names.extend(offsets.iter().find_map(passed).map(|_| group.clone()));
+        for one in offsets {
+            one.offset = passed(one).unwrap_or(one.offset);
+        }
+    }
+    let text = "these groups have read beyond the cut, and go back to it so that they skip no new record";
+    (!names.is_empty()).then(|| Finding::warning(format!("{text}: {}", some_of(&names))))
+}
+
 /// What becomes of open transactions, and of records that may have been deleted.
 fn doubts(name: &str, then: &Topic) -> Vec<Finding> {
     let (mut aborted, mut committed, mut deleted) = (vec![], vec![], vec![]);
@@ -230,12 +272,15 @@ fn doubts(name: &str, then: &Topic) -> Vec<Finding> {
         );
     }
     let mut findings = vec![];
+    let is_cut = then.replicas().any(|replica| replica.cut.is_some());
+    let moment = if is_cut { "the cut" } else { "the time of the backup" };
     if !aborted.is_empty() {
-        let text = "transactions that were open at the time of the backup are aborted, each by a marker at the end";
+        let text = format!("transactions that were open at {moment} are aborted, each by a marker at the end");
         findings.push(Finding::warning(format!("{text}: {}", some_of(&aborted))));
     }
     if !committed.is_empty() {
-        let text = "transactions whose commit was decided at the time of the backup are committed, each by a marker at the end";
+        let text =
+            format!("transactions whose commit was decided at {moment} are committed, each by a marker at the end");
         findings.push(Finding::note(format!("{text}: {}", some_of(&committed))));
     }
     if !deleted.is_empty() {

@@ -332,3 +332,61 @@ fn the_plan_says_which_transactions_it_commits_and_which_deleted_records_may_com
         assert!(findings.contains(text), "{text}: {findings}");
     }
 }
+
+#[test]
+fn no_group_stays_beyond_a_cut_and_the_plan_names_every_offset() {
+    let groups = |offsets: &[(&str, i64)]| {
+        let at = |offset| Committed {
+            topic: "t".to_owned(),
+            partition: 0,
+            offset,
+            epoch: 5,
+            metadata: String::new(),
+            time: 0,
+        };
+        offsets
+            .iter()
+            .map(|(name, offset)| ((*name).to_owned(), vec![at(*offset)]))
+            .collect()
+    };
+    let mut then = changed(|topic| {
+        let replica = &mut held(topic).replica;
+        replica.cut = Some(crate::topics::Cut {
+            offset: 60,
+            backup_end: 100,
+            records: 39,
+        });
+        replica.end = 60;
+        replica.open = vec![Transaction {
+            producer: 1,
+            first: 50,
+            last: 59,
+        }];
+    });
+    then.groups = groups(&[("fast", 20), ("gone", 90)]);
+    let mut today = picture("a", &[&[1]]);
+    today.groups = groups(&[("fast", 100), ("new", 62), ("slow", 61)]);
+
+    let (plan, told) = chosen(&then, &today);
+    assert_eq!(
+        plan.lines()[1..],
+        [
+            "t-0 is CUT at offset 60 of 100, which leaves out 39 records; with the markers of open transactions it ends at 61",
+            "group fast goes back to offset 61 of t-0",
+            "group new goes back to offset 61 of t-0",
+        ]
+    );
+    assert!(
+        told.contains("open at the cut") && told.contains("fast, new") && !told.contains("do not fit"),
+        "{told}"
+    );
+    assert_eq!(
+        plan.topics["t"].former.as_ref().unwrap().groups,
+        today.groups,
+        "an undo needs them"
+    );
+    let restored = |today| chosen_with(true, &then, today).0.groups;
+    assert_eq!(restored(&today), groups(&[("fast", 20), ("gone", 61), ("new", 61)]));
+    let deleted = Picture::default();
+    assert_eq!(restored(&deleted), groups(&[("fast", 20), ("gone", 61)]));
+}

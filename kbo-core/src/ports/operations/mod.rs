@@ -37,6 +37,7 @@ use std::time::Duration;
 
 use self::kinds::Limit::{Fixed, Linking, Patience, PatiencePlus, TwicePatiencePlus};
 pub use self::kinds::{Deadline, Extension, LeaseRule, Limit, Operation};
+use super::data::reuse::Scrutiny;
 use super::decorator::{Answer, Decorator};
 use super::node::*;
 use super::serving::ServingRequest;
@@ -114,6 +115,15 @@ expand::operations! {
         }
         custom fn archive(request: &ArchiveRequest, sink: &mut dyn ByteSink) -> ArchiveReport = pass_archive;
         custom fn stage(request: &StageRequest, source: &mut dyn ByteSource) -> StageReport = pass_stage;
+        extension fn reuse(request: &data::reuse::ReuseRequest) -> data::reuse::ReuseReport {
+            repeatable: false,
+            lease: match request.scrutiny {
+                Scrutiny::Estimate => LeaseRule::Check,
+                _ => LeaseRule::Take(&request.run),
+            },
+            deadline: (FACTS, "compare its files with the backup"),
+            decorators_see: Asked::Space,
+        }
     }
 
     NodeContainer {

@@ -7,6 +7,7 @@ use std::time::Instant;
 use async_trait::async_trait;
 use bytes::Bytes;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use kbo_core::ports::query::{Answer, Inquiry};
 use kbo_core::ports::stream::{ByteSink, ByteSource, CutKey, Query, Response, StreamError};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -81,11 +82,15 @@ impl ByteSink for FrameSink {
     }
 
     async fn ask(&mut self, query: Query) -> Result<Response, StreamError> {
+        self.inquire(Inquiry::Chunks(query)).await?.try_into()
+    }
+
+    async fn inquire(&mut self, inquiry: Inquiry) -> Result<Answer, StreamError> {
         let Self {
             outbox, stop, answers, ..
         } = self;
         let asked = async {
-            let query = Frame::Query(encode(&query)?);
+            let query = Frame::Query(encode(&inquiry)?);
             outbox.send(query).await.map_err(|_| ProtoError::Ended)?;
             let answer = answers.recv().await.ok_or(ProtoError::Ended)?;
             decode(&answer)

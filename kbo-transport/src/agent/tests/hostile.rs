@@ -194,6 +194,7 @@ fn lists_of_tens_of_thousands_fit_through() {
         sha256: Sha256([2; 32]),
         hashed: Hashed::Bytes,
         raw_size: 2,
+        read_size: 2,
         dirs: Vec::new(),
         dir_sizes: Vec::new(),
         entries: 0,

@@ -58,6 +58,6 @@ impl Helpers {
 
 async fn removal(docker: &Docker, id: &str) {
     while containers::inspect(docker, id).await.is_ok() {
-        sleep(Duration::from_millis(20)).await;
+        sleep(Duration::from_millis(10)).await;
     }
 }

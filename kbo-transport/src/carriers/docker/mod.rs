@@ -3,14 +3,16 @@
 //! The agent runs as root in a short-lived helper container beside the node's own. The parent directories of the node's
 //! volumes are mounted there, so that its work folders are on the same filesystem as the log dirs. The agent's program
 //! is copied into the helper with the engine's archive upload, which also works for a remote engine. The agent's
-//! standard streams are those of the attached container.
+//! standard streams are those of the attached container. An engine of this machine needs neither (`local_program.rs`, `direct.rs`).
 //!
-//! The helper exits when its standard input ends. The engine then removes it.
+//! The helper exits when its input ends. The engine then removes it.
 
 mod attach;
+pub(crate) mod direct;
 pub(crate) mod engine;
 mod helper;
 mod lifetime;
+mod local_program;
 mod mounts;
 mod planned;
 mod program;
@@ -31,14 +33,19 @@ use crate::carriers::{AgentPipe, Carrier};
 use crate::engine_api::{containers, layer};
 use crate::node::DOCKER_SOCKET;
 pub use containers::HELPER_LABEL;
+use direct::Offer;
 use lifetime::Helpers;
 pub use lifetime::helpers_gone;
+use local_program::LocalProgram;
 use mounts::Layout;
 pub(crate) use throwaway::Throwaway;
 
 /// Whether this process runs in a helper container.
 pub(crate) fn is_in_helper() -> bool {
-    std::env::current_exe().is_ok_and(|program| program == PathBuf::from("/").join(helper::PROGRAM))
+    // Not by /proc/self/exe, whose name changes if an upgrade replaces a mounted program.
+    std::env::args_os()
+        .next()
+        .is_some_and(|program| program == PathBuf::from("/").join(helper::PROGRAM))
 }
 
 /// Label with the name of the node's container.
@@ -122,6 +129,8 @@ pub struct DockerCarrier {
     settings: DockerSettings,
     helpers: Helpers,
     looks_inside: bool,
+    /// The program, if the current attempt mounts it.
+    mounted: Option<LocalProgram>,
 }
 
 impl DockerCarrier {
@@ -131,6 +140,7 @@ impl DockerCarrier {
             settings,
             helpers: Helpers::default(),
             looks_inside: true,
+            mounted: None,
         }
     }
 
@@ -233,17 +243,18 @@ impl DockerCarrier {
         }
     }
 
-    /// Creates the helper and copies the program into it. Returns the helper's id.
+    /// Creates the helper with the program in it. Returns the helper's id.
     async fn create(
         &self,
         docker: &Docker,
         node: &ContainerInspectResponse,
         layout: &Layout,
         binary: &AgentBinary,
+        offer: Option<&Offer>,
     ) -> Result<String, NodeError> {
         let mut refused = None;
         for socket in self.settings.sockets() {
-            match self.create_with(docker, node, layout, binary, &socket).await {
+            match self.create_with(docker, node, layout, binary, offer, &socket).await {
                 Err(error) if error.message.contains(&socket) => {
                     tracing::debug!(socket, %error, "not the engine's socket");
                     refused = Some(error);
@@ -260,6 +271,7 @@ impl DockerCarrier {
         node: &ContainerInspectResponse,
         layout: &Layout,
         binary: &AgentBinary,
+        offer: Option<&Offer>,
         socket: &str,
     ) -> Result<String, NodeError> {
         let network = helper::Network::of(node);
@@ -267,6 +279,9 @@ impl DockerCarrier {
         if self.looks_inside {
             helper::let_look_inside(&mut body);
         }
+        let mounts = body.host_config.get_or_insert_default().mounts.get_or_insert_default();
+        mounts.extend(self.mounted.as_ref().map(LocalProgram::mount));
+        body.env.get_or_insert_default().extend(offer.map(Offer::variable));
         let created = helper::create(docker, &self.settings, node, body)
             .await
             .map_err(|error| self.error("create a helper container", &error))?;
@@ -283,7 +298,10 @@ impl DockerCarrier {
                     tracing::debug!(network = name, %error, "the helper is not in all of the node's networks");
                 }
             }
-            self.upload(docker, &created.id, binary).await
+            match &self.mounted {
+                Some(program) => program.confirm(docker, &created.id).await,
+                None => self.upload(docker, &created.id, binary).await,
+            }
         };
         let prepared = prepared.await;
         if prepared.is_err() {
@@ -347,9 +365,9 @@ enum Node {
 #[async_trait]
 impl Carrier for DockerCarrier {
     async fn open(&self) -> Result<AgentPipe, NodeError> {
-        let mut carrier = self.clone();
+        let (mut carrier, mut may_mount) = (self.clone(), true);
         loop {
-            let error = match carrier.open_helper().await {
+            let error = match carrier.open_helper(may_mount).await {
                 // Only the words of the engine tell what it does not allow.
                 Err(error) if error.kind == NodeErrorKind::Engine => error,
                 opened => return opened,
@@ -358,6 +376,8 @@ impl Carrier for DockerCarrier {
             if carrier.settings.yields && names(&["cpu"]) {
                 // A rootless engine may have been given the freezer, but not the cpu controller.
                 carrier.settings.yields = false;
+            } else if carrier.mounted.take().is_some() {
+                may_mount = false;
             } else if carrier.looks_inside && names(&["pid", "cap", "proc", "authorization", "forbidden"]) {
                 carrier.looks_inside = false;
             } else {
@@ -377,11 +397,20 @@ impl Carrier for DockerCarrier {
 }
 
 impl DockerCarrier {
-    async fn open_helper(&self) -> Result<AgentPipe, NodeError> {
-        let binary = AgentBinary::of(&self.settings.agent_binary)?;
-        let docker = engine::connect(&self.settings).await?;
-        self.check_machine(&docker, &binary).await?;
-        let node = self.inspect(&docker).await?;
+    async fn open_helper(&mut self, may_mount: bool) -> Result<AgentPipe, NodeError> {
+        let path = self.settings.agent_binary.clone();
+        let reading = tokio::task::spawn_blocking(move || AgentBinary::of(&path));
+        let docker = engine::connect(&self.settings).await;
+        let binary = reading
+            .await
+            .map_err(|error| NodeError::new(NodeErrorKind::Agent, error.to_string()))??;
+        let docker = docker?;
+        let (fits, node) = tokio::join!(self.check_machine(&docker, &binary), self.inspect(&docker));
+        let node = fits.and(node)?;
+        self.mounted = match &node {
+            Node::Found(node) if may_mount => LocalProgram::of(&binary, node),
+            _ => None,
+        };
         let layout = match &node {
             Node::Found(node) => {
                 let mut dirs = self.settings.dirs.clone();
@@ -438,8 +467,10 @@ impl DockerCarrier {
         let is_planned = matches!(node, Node::Planned(_));
         let (Node::Found(mut node) | Node::Planned(mut node)) = node;
         self.sweep(&docker).await;
+        let may_be_here = self.looks_inside && self.settings.host.starts_with("unix://");
+        let offer = may_be_here.then(Offer::new).and_then(Result::ok);
         let id = loop {
-            match self.create(&docker, &node, &layout, &binary).await {
+            match self.create(&docker, &node, &layout, &binary, offer.as_ref()).await {
                 // Only the engine can tell that a directory of its machine does not exist yet.
                 Err(error) if is_planned && planned::forget_missing(&mut node, &layout, &error) => {
                     let dirs: Vec<String> = layout.paths.into_iter().map(|(dir, _)| dir).collect();
@@ -452,7 +483,10 @@ impl DockerCarrier {
         if pipe.is_err() {
             self.remove(&docker, &id).await;
         }
-        let mut pipe = pipe?;
+        let mut pipe = match offer {
+            Some(offer) => offer.beside(pipe?),
+            None => pipe?,
+        };
         tracing::debug!(container = self.settings.container, helper = id, "agent started");
         pipe.engine_paths = layout.engine_paths();
         pipe.paths = layout.paths;

@@ -8,7 +8,7 @@ writable() { [ -w "$1" ] || fail "$1 is not writable"; }
 # DIRECTORY SUFFIX
 link_tools() {
   mkdir -p "$1"
-  for tool in run-class server-start storage topics console-producer console-consumer; do
+  for tool in run-class server-start storage topics get-offsets console-producer console-consumer; do
     ln -sf /usr/share/lab/tool "$1/kafka-$tool$2"
   done
 }

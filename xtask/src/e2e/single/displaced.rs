@@ -1,13 +1,20 @@
 //! Records that Kafka acknowledges in the middle of a restore are kept, and kbo's hint brings them back.
 
+use std::os::unix::fs::MetadataExt;
+
 use anyhow::{Context, Result, ensure};
 
-use super::{Case, Scene};
+use super::{Case, SEGMENT, Scene};
+use crate::e2e::data;
 use crate::e2e::kbo::{Ran, Running};
 
 pub(super) const CASES: &[Case] = &[
     Case::new("records_written_during_a_topics_restore_or_its_undo_come_back", topic),
     Case::new("records_written_before_a_killed_restore_is_undone_come_back", whole),
+    Case::new(
+        "a_reused_segment_gets_its_tail_back_after_a_kill_and_a_rollback",
+        reused,
+    ),
 ];
 
 impl Scene {
@@ -48,7 +55,7 @@ impl Scene {
     fn polluted(&mut self) -> Result<String> {
         self.start()?;
         self.create_topic("orders", &[])?;
-        self.produce("orders", 100)?;
+        self.produce_large("orders", 100, 1)?;
         let backup = self.back_up()?;
         self.produce("orders", 20).map(|()| backup)
     }
@@ -86,8 +93,43 @@ fn topic(scene: &mut Scene) -> Result<()> {
 
 fn whole(scene: &mut Scene) -> Result<()> {
     let backup = scene.polluted()?;
+    let newer = scene.digest()?;
     scene.written_on_trial(&["restore", &backup, "--yes"])?.kill()?;
     let recovered = scene.kbo.expect(7, &["recover"])?;
+    data::same(&newer, &scene.digest()?)?;
     scene.salvages(&recovered, 5)?;
     scene.has_records("orders", 120)
+}
+
+fn reused(scene: &mut Scene) -> Result<()> {
+    let backup = scene.polluted()?;
+    let restore = ["restore", &backup, "--yes"];
+    let (newer, segment) = (scene.digest()?, scene.data_dir()?.join(SEGMENT));
+    let grown = segment.metadata()?;
+
+    let mut run = scene.kbo.spawn(&restore)?;
+    run.await_steps(&[format!("swap data of {}", scene.node.name)])?;
+    run.signal("-STOP")?;
+    let swapped = segment.metadata()?;
+    run.kill()?;
+    scene.kbo.expect(0, &["recover"])?;
+    ensure!(
+        swapped.ino() == grown.ino() && swapped.len() < grown.len(),
+        "the restore has not reused the segment"
+    );
+    data::same(&newer, &scene.digest()?).context("after the kill")?;
+
+    // The restored Kafka writes where the tail was.
+    let run = scene.written_on_trial(&restore)?;
+    run.interrupt()?;
+    run.signal("-CONT")?;
+    run.end()?.expect(130)?;
+    data::same(&newer, &scene.digest()?).context("after the rollback")?;
+
+    // Kafka may truncate a log in place, which also takes the records from the replaced data.
+    let mut run = scene.kbo.spawn(&restore)?;
+    run.await_steps(&[format!("swap data of {}", scene.node.name)])?;
+    std::fs::write(&segment, "")?;
+    run.end()?.expect(1)?;
+    data::same(&newer, &scene.digest()?).context("after a truncation")
 }

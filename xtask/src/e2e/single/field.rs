@@ -46,7 +46,7 @@ pub(super) const CASES: &[Case] = &[
     Case::new("field_an_unused_directory_is_refused", unused_dir),
 ];
 
-const VOLUME: &str = "
+pub(super) const VOLUME: &str = "
 services: {kafka: {volumes: ['data:/var/lib/kafka/data'], environment: {KAFKA_LOG_DIRS: /var/lib/kafka/data}}}
 volumes: {data: {}}";
 

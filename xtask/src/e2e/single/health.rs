@@ -6,14 +6,14 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use super::{Case, Scene, text};
+use super::{Case, SEGMENT, Scene, text};
 
 pub(super) const CASES: &[Case] = &[Case::new("a_restore_records_the_health_of_its_backup", health)];
 
 fn health(scene: &mut Scene) -> Result<()> {
     scene.start()?;
     scene.create_topic("orders", &[])?;
-    scene.produce("orders", 100)?;
+    scene.produce_large("orders", 100, 1)?;
     let older = scene.back_up()?;
     let storage = format!(
         "[storage]\nrepository = {:?}\nencryption = \"none\"\n",
@@ -26,23 +26,32 @@ fn health(scene: &mut Scene) -> Result<()> {
 
     // In the repository the next backup stores the chunk again.
     flip(&scene.dir.join("repository/data"))?;
-    scene.kbo.expect(1, &["restore", "latest", "--yes"])?;
+    fails_to_fetch(scene, "latest")?;
     is_latest(scene, &older)?;
     let report = scene.kbo.json(&["report"])?;
     ensure!(report["data"]["failures"][0]["restore"] == true, "{report}");
     let newest = back_up_again(scene)?;
     scene.kbo.expect(0, &["verify", &newest])?;
 
-    // In the store a restore that succeeds clears what one has found.
+    // In the store a restore that reads everything clears what one has found.
     let archives = scene.dir.join("cold/cluster");
     flip(&archives)?;
-    scene.kbo.expect(1, &["restore", &older, "--yes"])?;
+    fails_to_fetch(scene, &older)?;
     let found = row(scene, &older)?;
     ensure!(found["faults"][0]["by"] == "restore", "{found}");
     flip(&archives)?;
-    scene.kbo.expect(0, &["restore", &older, "--yes"])?;
+    scene.kbo.expect(0, &["restore", &older, "--full", "--yes"])?;
     ensure!(row(scene, &older)?["good"] == true, "the record was not cleared");
     scene.has_records("orders", 100)
+}
+
+/// Expects a restore to fail while the node lacks the segment. Kafka has it open, and does not notice.
+fn fails_to_fetch(scene: &Scene, backup: &str) -> Result<()> {
+    let segment = scene.data_dir()?.join(SEGMENT);
+    let hidden = segment.with_file_name("hidden");
+    fs::rename(&segment, &hidden)?;
+    scene.kbo.expect(1, &["restore", backup, "--yes"])?;
+    Ok(fs::rename(hidden, segment)?)
 }
 
 /// kbo refuses to freeze a cluster twice within ten seconds.
@@ -63,7 +72,7 @@ fn is_latest(scene: &Scene, id: &str) -> Result<()> {
     Ok(())
 }
 
-/// Changes a bit near the beginning of the largest file below a folder. A second call changes it back.
+/// Changes a bit in the middle of the largest file below a folder, where the records are. A second call changes it back.
 fn flip(folder: &Path) -> Result<()> {
     let (mut files, mut ahead) = (vec![], vec![folder.to_owned()]);
     while let Some(path) = ahead.pop() {
@@ -75,7 +84,8 @@ fn flip(folder: &Path) -> Result<()> {
     files.retain(|(_, path)| path.extension().is_none_or(|extension| extension != "json"));
     let (_, file) = files.into_iter().max().context("there is no file")?;
     let mut bytes = fs::read(&file)?;
-    bytes[100] ^= 1;
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
     fs::remove_file(&file)?;
     Ok(fs::write(&file, bytes)?)
 }

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 
 use super::{Case, Scene};
+use crate::e2e::rest_since;
 use crate::lab::Single;
 
 pub(super) const CASES: &[Case] = &[
@@ -138,9 +139,4 @@ fn anonymous(scene: &mut Scene) -> Result<()> {
     scene.node.wipe()?;
     let _ = scene.node.docker(&["volume", "rm", "--force", volume.trim()]);
     result
-}
-
-/// kbo refuses a second instant backup within ten seconds, and an idle machine starts Kafka in less.
-fn rest_since(frozen: Instant) {
-    std::thread::sleep(Duration::from_secs(10).saturating_sub(frozen.elapsed()));
 }

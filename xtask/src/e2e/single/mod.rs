@@ -7,11 +7,14 @@ mod field;
 mod health;
 mod history;
 mod images;
+mod increments;
 pub mod matrix;
 mod mounts;
 mod project;
 mod records;
 mod release;
+mod reset;
+mod rewind;
 mod served;
 
 use std::fs;
@@ -29,6 +32,9 @@ use crate::lab::{self, Single};
 /// Cases that run at once.
 const AT_ONCE: usize = 3;
 
+/// The first segment of the topic `orders`, in a log dir.
+const SEGMENT: &str = "orders-0/00000000000000000000.log";
+
 /// A case on one node.
 pub(super) type Case = super::Case<Scene>;
 
@@ -37,6 +43,9 @@ pub(super) fn cases() -> Vec<Case> {
     [
         // One line for each file of cases.
         records::CASES,
+        rewind::CASES,
+        increments::CASES,
+        reset::CASES,
         history::CASES,
         field::CASES,
         mounts::CASES,
@@ -111,6 +120,18 @@ impl Scene {
         self.node.client(&args).map(drop)
     }
 
+    /// Writes records of 80 kB, so that a hundred make several chunks. Each has one of ten keys.
+    fn produce_large(&mut self, topic: &str, records: u32, seed: u32) -> Result<()> {
+        let args = format!("produce --topic {topic} --size 80000 --keys 10 --records {records} --seed {seed}");
+        self.node.client(&args.split(' ').collect::<Vec<_>>()).map(drop)
+    }
+
+    /// The node's log dir on this machine.
+    fn data_dir(&self) -> Result<PathBuf> {
+        let volume = ["volume", "inspect", "--format={{.Mountpoint}}", &self.node.name];
+        Ok(self.node.docker(&volume)?.trim().into())
+    }
+
     /// What a consumer reads of all topics, and the offsets of all groups.
     fn digest(&mut self) -> Result<Value> {
         self.node.client(&["digest"])
@@ -129,7 +150,7 @@ impl Scene {
 
     /// Makes an instant backup, which spares a restart, and returns its id.
     fn back_up(&self) -> Result<String> {
-        text(&self.kbo.json(&["backup", "--instant"])?, "id")
+        text(&self.kbo.json(&["backup", "--instant", "--wait", "15"])?, "id")
     }
 }
 

@@ -1,7 +1,6 @@
 //! Restores are proven by what Kafka serves, and it goes on serving that.
 
 use std::fs;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -143,7 +142,7 @@ fn producers(scene: &mut Scene) -> Result<()> {
     let restored = scene.kbo.expect(0, &["restore", &before_all, "--yes"])?;
     restored.says("consumers of the groups readers are connected")?;
     scene.produce("t", 1)?;
-    let segment = data_dir(scene)?.join("t-0/00000000000000000000.log");
+    let segment = scene.data_dir()?.join("t-0/00000000000000000000.log");
     let batch = fs::read(&segment).with_context(|| format!("cannot read {}", segment.display()))?;
     let id = i64::from_be_bytes(batch.get(43..51).context("the segment has no batch")?.try_into()?);
     ensure!(
@@ -151,11 +150,6 @@ fn producers(scene: &mut Scene) -> Result<()> {
         "a new producer has the id {id}, which the replaced cluster may have issued"
     );
     Ok(())
-}
-
-fn data_dir(scene: &Scene) -> Result<std::path::PathBuf> {
-    let volume = ["volume", "inspect", "--format={{.Mountpoint}}", &scene.node.name];
-    Ok(Path::new(scene.node.docker(&volume)?.trim()).to_owned())
 }
 
 fn denied(scene: &mut Scene) -> Result<()> {
@@ -225,7 +219,7 @@ fn disproven(scene: &mut Scene) -> Result<()> {
     // The disk loses a partition between the swap and the start of Kafka, which then creates an empty one.
     let mut run = scene.kbo.spawn(&["restore", &backup, "--yes"])?;
     run.await_steps(&[format!("swap data of {}", scene.node.name)])?;
-    fs::remove_dir_all(data_dir(scene)?.join("orders-0"))?;
+    fs::remove_dir_all(scene.data_dir()?.join("orders-0"))?;
     let undone = run.end()?.expect(1)?.says("orders-0 ends at offset 0 instead of 100")?;
     undone.says("what clients wrote meanwhile is kept")?;
     scene.has_records("orders", 120)?;

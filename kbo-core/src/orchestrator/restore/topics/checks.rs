@@ -117,11 +117,13 @@ impl Brokers<'_> {
                 );
             }
         }
-        for group in self.groups().await? {
+        let (groups, rewinds) = (self.groups().await?, self.plan.rewinds());
+        for group in &groups {
             let name = &group.name;
             if group.has_members && self.plan.groups.contains_key(name) {
                 let text = format!("the group {name} has members, so its offsets cannot be restored");
-                in_use(text, "stop its consumers, or leave out --groups");
+                let other = if rewinds { "" } else { ", or leave out --groups" };
+                in_use(text, &format!("stop its consumers{other}"));
             }
             if let Some(topic) = group.shares.iter().find(|topic| self.plan.topics.contains_key(*topic)) {
                 refuse(
@@ -133,6 +135,9 @@ impl Brokers<'_> {
             }
         }
         findings.append(&mut of_clients);
+        if rewinds {
+            findings.extend(self.readers(&groups).await?);
+        }
         Ok(findings)
     }
 

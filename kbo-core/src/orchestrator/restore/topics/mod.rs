@@ -4,6 +4,7 @@ mod brokers;
 mod checks;
 mod displaced;
 mod ownership;
+mod readers;
 mod revert;
 mod salvage;
 mod steps;

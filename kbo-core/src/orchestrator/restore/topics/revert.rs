@@ -34,10 +34,7 @@ impl TopicRestore<'_> {
         let plan = self.plan;
         let is_kept = self.entries.is_kept();
         if is_kept && !self.entries.has_done(TopicTask::Commit) {
-            // Its consumers may have been running since.
-            plan.groups
-                .keys()
-                .for_each(|group| self.tell_uncommitted(group, "the run ended before"));
+            self.commit_late().await;
         }
         let task = if is_kept {
             TopicTask::Configure
@@ -72,6 +69,17 @@ impl TopicRestore<'_> {
             let _ = self.run.step(&TopicTask::DropAside.into()).await;
         }
         Event::UndoDone
+    }
+
+    /// Sees to the groups of a run that has ended between its point of no return and their commit. Their consumers may have been running since.
+    async fn commit_late(&self) {
+        let brokers = Brokers::new(self.o, self.plan, super::PREFLIGHT);
+        let is_due = self.plan.rewinds() && !self.plan.groups.is_empty() && brokers.are_groups_unmoved().await;
+        if !is_due || self.run.step(&TopicTask::Commit.into()).await.is_err() {
+            for group in self.plan.groups.keys() {
+                self.tell_uncommitted(group, "the run ended before");
+            }
+        }
     }
 
     /// Ends the run with a failure that no recovery would mend.

@@ -74,6 +74,7 @@ impl Orchestrator {
             ));
             topic.shape.replicas.push(vec![id]);
             let staged = StagedPartition {
+                cut: None,
                 name: new,
                 folder: replica.folder,
                 start: lacking.start,

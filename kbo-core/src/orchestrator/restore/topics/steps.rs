@@ -109,8 +109,12 @@ impl TopicRestore<'_> {
     }
 
     pub(super) fn tell_uncommitted(&self, group: &str, why: &str) {
+        let how = match self.plan.rewinds() {
+            true => format!("to {}, or it may skip new records", self.plan.positions(group)),
+            false => "as `kbo topics --groups` shows them".to_owned(),
+        };
         self.run.attend(format!(
-            "the offsets of the group {group} are not restored: {why}; set them with kafka-consumer-groups.sh, as `kbo topics --groups` shows them"
+            "the offsets of the group {group} are not restored: {why}; set them with kafka-consumer-groups.sh, {how}"
         ));
     }
 

@@ -1,0 +1,135 @@
+//! Decides where a restore cuts off the tail of each partition. docs/rewind.md has the rules.
+//!
+//! The decision is made once, from the replica of which all others are made. The nodes get only an offset, so they cannot differ.
+
+mod scan;
+mod transactions;
+
+use kbo_core::ports::topics::PartitionName;
+use kbo_core::preflight::Finding;
+use kbo_core::text::some_of;
+use kbo_core::topics::{Picture, Until};
+
+use super::look::holdings;
+use super::opened::{Opened, Watch};
+use crate::error::Error;
+use scan::Scans;
+
+/// What speaks against a cut.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Rewind {
+    /// For the plan.
+    pub findings: Vec<Finding>,
+    /// Partitions in which compaction may have removed a value in favour of one that is cut off. They must not be restored.
+    pub compacted: Vec<PartitionName>,
+}
+
+/// Takes the tails of these topics out of a picture, after [`find_decided`](super::find_decided). Each of their replicas gets its
+/// [`Cut`](kbo_core::topics::Cut).
+///
+/// # Errors
+/// Fails if records before a cut are damaged, or an archive cannot be read.
+pub fn rewind(
+    backup: &dyn Opened,
+    picture: &mut Picture,
+    topics: &[String],
+    until: &Until,
+    watch: &Watch<'_>,
+) -> Result<Rewind, Error> {
+    let mut findings = unknown_partitions(picture, topics, until);
+    let mut scans = scan::read(backup, picture, topics, until, watch)?;
+    findings.extend(transactions::align(backup, picture, &mut scans, watch)?);
+    findings.extend(stragglers(&scans));
+    let compacted = compacted(backup, &scans, watch)?;
+    findings.extend(maybe_moved(backup, picture, &scans));
+    for (name, scan) in scans {
+        let topic = picture.topics.get_mut(&name.topic);
+        if let Some(held) = topic.and_then(|topic| topic.partitions.get_mut(&name.number)?.held.as_mut()) {
+            held.replica = scan.into_replica();
+        }
+    }
+    findings.extend(surprises(picture, topics, until));
+    Ok(Rewind { findings, compacted })
+}
+
+fn unknown_partitions(picture: &Picture, topics: &[String], until: &Until) -> Vec<Finding> {
+    let Until::Offsets(offsets) = until else { return vec![] };
+    let refusal = |name: &String| {
+        let partitions = &picture.topics.get(name)?.partitions;
+        let number = offsets.keys().find(|number| !partitions.contains_key(number))?;
+        let finding = Finding::refusal(format!("{name} has no partition {number} in the backup"));
+        Some(finding.hint(format!("`kbo topics BACKUP {name}` lists its partitions")))
+    };
+    topics.iter().filter_map(refusal).collect()
+}
+
+/// The warning about records that `kbo cat --until` shows, and that go with the tail.
+fn stragglers(scans: &Scans) -> Option<Finding> {
+    let affected = scans.iter().filter(|(_, scan)| scan.stragglers > 0);
+    let counts: Vec<String> = affected
+        .map(|(name, scan)| format!("{} in {name}", scan.stragglers))
+        .collect();
+    let text = "timestamps are out of order, so records from before that time lie behind the cut and are left out too";
+    let hint = "they stay in the backup, where `kbo cat` with --until shows them; an offset cuts at another place";
+    (!counts.is_empty()).then(|| Finding::warning(format!("{text}: {}", some_of(&counts))).hint(hint))
+}
+
+/// Warnings about cuts that look like a slip.
+fn surprises(picture: &Picture, topics: &[String], until: &Until) -> Vec<Finding> {
+    let warning = |name: &String| {
+        let topic = picture.topics.get(name)?;
+        let mut cuts = topic.replicas().filter_map(|replica| replica.cut);
+        Some(if cuts.all(|cut| cut.is_empty()) {
+            let text = format!("nothing is cut off {name}: it ends before --until {until} in this backup");
+            Finding::warning(text)
+                .hint("records written since the backup do not come back; a later backup may have them")
+        } else if topic.replicas().all(|replica| replica.records == 0) {
+            Finding::warning(format!(
+                "{name} comes back EMPTY: --until {until} cuts off all its records"
+            ))
+        } else if matches!(until, Until::Offset(_)) && topic.partitions.len() > 1 {
+            let text = format!("offset {until} applies to every partition of {name}");
+            Finding::warning(text).hint(format!("--until 0={until} cuts only partition 0"))
+        } else {
+            return None;
+        })
+    };
+    topics.iter().filter_map(warning).collect()
+}
+
+/// The cleaner removes a record only for one in a closed segment. Its checkpoint is no evidence: that is written after the segments are
+/// replaced, and does not move with a replica.
+fn compacted(backup: &dyn Opened, scans: &Scans, watch: &Watch<'_>) -> Result<Vec<PartitionName>, Error> {
+    let taken = backup.manifest().created.as_millisecond();
+    let doubts = scans
+        .iter()
+        .filter_map(|(name, scan)| Some((name, scan, scan.doubtful_from(taken)?)));
+    let mut doubts: Vec<_> = doubts.collect();
+    if !doubts.is_empty() {
+        let nodes = holdings(backup, watch)?;
+        doubts.retain(|(name, scan, from)| {
+            // A follower copies a compacted log into segments of its own.
+            let replicas = nodes.iter().flat_map(|(_, held)| &held.replicas);
+            let replicas = replicas.filter(|one| one.topic == name.topic && one.partition == name.number);
+            let mut active = replicas.filter_map(|replica| replica.segments.last());
+            scan.has_gap_in_active_segment() || active.any(|segment| *from < segment.base)
+        });
+    }
+    Ok(doubts.into_iter().map(|(name, ..)| name.clone()).collect())
+}
+
+/// If all replicas have moved since the cut, none has the segments that the cleaner saw. That raises the leader epoch, but so does a restart.
+fn maybe_moved(backup: &dyn Opened, picture: &Picture, scans: &Scans) -> Option<Finding> {
+    let names = scans.iter().filter_map(|(name, scan)| {
+        scan.doubtful_from(backup.manifest().created.as_millisecond())?;
+        let partition = picture.topics.get(&name.topic)?.partitions.get(&name.number)?;
+        (scan.epoch_at_cut? < partition.assigned.epoch).then(|| name.to_string())
+    });
+    let names: Vec<String> = names.collect();
+    let text = format!(
+        "if all replicas of {} have moved to other brokers or disks since the cut, compaction may have removed values unnoticed",
+        some_of(&names)
+    );
+    (!names.is_empty()).then(|| Finding::warning(text).hint("in that case, choose a backup from before the move"))
+}

@@ -1,0 +1,96 @@
+//! `cargo xtask bench change`: whether the cost of whole commands follows the change, and not the size of the data.
+
+mod cell;
+mod peers;
+mod results;
+mod scale;
+mod site;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::Result;
+
+use crate::lab::{self, Kind};
+use cell::Cell;
+use results::Results;
+
+/// `cargo xtask bench change ...`
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    /// What to measure; the figures of the other parts stay
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "backup,restore,archives,history,bucket,nodes"
+    )]
+    part: Vec<Part>,
+    /// How kbo reaches the nodes
+    #[arg(long, value_delimiter = ',', default_value = "docker,ssh")]
+    path: Vec<Kind>,
+    /// Replicas, each on a broker of its own
+    #[arg(long, value_delimiter = ',', default_value = "1,3", value_parser = clap::value_parser!(u32).range(1..=3))]
+    replicas: Vec<u32>,
+    /// Data on each broker, in MB; a cell needs up to six times that on the disk
+    #[arg(long, value_delimiter = ',', default_value = "400,4000", value_parser = clap::value_parser!(u64).range(30..=1_000_000))]
+    mb: Vec<u64>,
+    /// Runs of each command in a cell; the median counts
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
+    rounds: u32,
+    /// The restic to compare with, instead of one that is built from source (needs Go)
+    #[arg(long, value_name = "PROGRAM")]
+    restic: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+enum Part {
+    /// In each cell: a first backup, one without a change, and one after 1 % more
+    Backup,
+    /// In each cell: restore and reset from a repository
+    Restore,
+    /// In each cell: the same from a store of archives
+    Archives,
+    /// Commands with 2,000 backups and with ten
+    History,
+    /// On each path: the memory of a backup to a bucket and of its restore
+    Bucket,
+    /// On each path: the memory with 16 nodes at once; over SSH this machine needs 20 GB
+    Nodes,
+}
+
+pub(super) fn run(args: &Args) -> Result<ExitCode> {
+    let has = |part| args.part.contains(&part);
+    let restic = has(Part::Backup).then(|| {
+        lab::install(&[("borg", "borgbackup")])?;
+        args.restic.clone().map_or_else(crate::restic::built, Ok)
+    });
+    let restic = restic.transpose()?;
+    let mut results = Results::load()?;
+    for &path in &args.path {
+        if has(Part::Backup) || has(Part::Restore) || has(Part::Archives) {
+            for &replicas in &args.replicas {
+                for &mb in &args.mb {
+                    Cell { path, replicas, mb }.measure(args, restic.as_deref(), &mut results)?;
+                }
+            }
+        }
+        if has(Part::Bucket) {
+            results.add_figures(&scale::bucket(path)?)?;
+        }
+        if has(Part::Nodes) {
+            results.add_figures(&scale::nodes(path)?)?;
+        }
+    }
+    if has(Part::History) {
+        results.add_figures(&scale::history()?)?;
+    }
+    crate::print(&results.markdown());
+    Ok(ExitCode::SUCCESS)
+}
+
+fn way(path: Kind) -> &'static str {
+    match path {
+        Kind::Docker => "one engine",
+        Kind::Ssh => "SSH",
+    }
+}

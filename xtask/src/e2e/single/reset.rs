@@ -1,0 +1,116 @@
+//! A test suite goes back to a named backup, in a Compose folder without a kbo.toml.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+
+use super::project::Project;
+use super::{Case, Scene};
+use crate::e2e::{data, find, left_in_store};
+use crate::lab::{Image, Single};
+
+pub(super) const CASES: &[Case] = &[
+    Case::new("the_examples_of_the_library_reset_between_two_cases", embedded),
+    Case::new("three_resets_give_the_same_digest_and_leave_nothing", |scene| {
+        resets(scene, 3, true)
+    }),
+    Case::new("a_hundred_resets_give_the_same_digest_and_leave_nothing", |scene| {
+        resets(scene, 100, true)
+    })
+    .long(),
+    Case::new("resets_need_no_volume", |scene| resets(scene, 3, false)).long(),
+];
+
+const TRANSACTIONS: &str = "
+services:
+  kafka:
+    environment:
+      KAFKA_OFFSETS_TOPIC_NUM_PARTITIONS: 3
+      KAFKA_TRANSACTION_STATE_LOG_NUM_PARTITIONS: 3
+      KAFKA_TRANSACTION_STATE_LOG_REPLICATION_FACTOR: 1
+      KAFKA_TRANSACTION_STATE_LOG_MIN_ISR: 1";
+
+fn embedded(scene: &mut Scene) -> Result<()> {
+    let program = crate::test::example("reset")?;
+    scene.start()?;
+    let args = [scene.node.name.as_str(), &format!("localhost:{}", scene.node.port)];
+    scene
+        .kbo
+        .with("DOCKER_HOST", Single::ENGINE)
+        .embedded(&program, &args)?
+        .expect(0)?
+        .says("2 cases passed")
+        .map(drop)
+}
+
+fn resets(scene: &mut Scene, rounds: u32, has_volume: bool) -> Result<()> {
+    let mut project = Project::new(scene, Image::APACHE, &Single::version(), &[TRANSACTIONS])?;
+    if has_volume {
+        project.change(super::field::VOLUME)?;
+    }
+    project.up()?;
+    let mut served = scene.node.client_serving()?;
+    let mut client = |line: &str| served.run(&line.split(' ').collect::<Vec<_>>());
+    client("create --topic orders --partitions 2")?;
+    client("produce --topic orders --bytes 10000000")?;
+    client("commit-group --topic orders --group readers")?;
+    client("create --topic payments")?;
+    client("produce --topic payments --transactional --transaction-records 100")?;
+    project.kbo.expect(0, &["backup", "--name", "seeded"])?;
+    let seeded = client("digest")?;
+
+    for round in 1..=rounds {
+        client(&format!(
+            "produce --topic orders --records {} --seed {round}",
+            200 + round
+        ))?;
+        client("commit-group --topic orders --group readers --percent 100")?;
+        client(match round % 3 {
+            0 => "create --topic scratch",
+            1 => "produce --topic payments --transactional",
+            _ => "delete --topic payments",
+        })?;
+        project.kbo.expect(0, &["reset", "seeded"])?.says("served: 2 topics")?;
+        data::same(&seeded, &client("digest")?).with_context(|| format!("after reset {round}"))?;
+        let left = leftovers(&project, &scene.dir.join("home"), has_volume)?;
+        ensure!(left.is_empty(), "reset {round} has left {left:?}");
+    }
+    let listed = project.kbo.json(&["list"])?;
+    ensure!(
+        listed["data"].as_array().map(Vec::len) == Some(1),
+        "the backups are {listed}"
+    );
+    Ok(())
+}
+
+/// What kbo has left in the log dir and beside it, on the engine, and in the store below `home`.
+fn leftovers(project: &Project<'_>, home: &Path, has_volume: bool) -> Result<Vec<String>> {
+    let (node, name) = (project.node, &project.node.name);
+    let around = if has_volume {
+        let volume = node.docker(&["volume", "inspect", "--format={{.Mountpoint}}", &format!("{name}_data")])?;
+        Path::new(volume.trim()).join("..")
+    } else {
+        PathBuf::from(format!("/proc/{}/root/tmp", project.state("Pid")?))
+    };
+    let files = project.run(
+        Command::new("find")
+            .arg(around)
+            .args(["-ignore_readdir_race", "-printf", "%P\n"]),
+    )?;
+    ensure!(files.contains(super::SEGMENT), "the log dir is elsewhere");
+    let marks = ["kbo", ".until-ready-", ".previous-", ".partitions-"];
+    let files = files
+        .lines()
+        .filter(|file| marks.iter().any(|mark| file.contains(mark)));
+    let containers = node.docker(&["ps", "--all", "--format={{.Names}}"])?;
+    let helpers = containers
+        .lines()
+        .filter(|other| other.contains(name) && *other != project.container);
+    let store = find(home, ".kbo").context("there is no store")?.join("..");
+    Ok(files
+        .chain(helpers)
+        .map(str::to_owned)
+        .chain(left_in_store(&store))
+        .collect())
+}
