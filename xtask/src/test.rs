@@ -342,14 +342,15 @@ fn end_to_end(suite: Suite, choice: &Choice, tally: &mut Tally) -> Ended {
     };
     match played {
         Ok(suite) => {
+            let (passed, failed) = (suite.passed, suite.failed.len());
             tally.add(suite);
-            match suite.failed {
+            match failed {
                 0 => Ended::Ok,
-                failed => Ended::Failed(format!("{failed} of {} cases", suite.passed + failed)),
+                _ => Ended::Failed(format!("{failed} of {} cases", passed + failed)),
             }
         }
         Err(error) => {
-            tally.failed += 1;
+            tally.failed.push(suite.title().to_owned());
             Ended::Failed(format!("{error:#}"))
         }
     }
@@ -395,12 +396,11 @@ impl Summary {
         {
             say("!! INCOMPLETE: the suites marked NOT RUN were skipped");
         }
-        let tally = self.tally;
-        if tally.flaky > 0 {
-            say(&format!(
-                "!! {} FLAKY: failed, but passed when repeated; see the output above",
-                tally.flaky
-            ));
+        let tally = &self.tally;
+        for (verdict, cases) in [("FLAKY, passed when repeated", &tally.flaky), ("FAILED", &tally.failed)] {
+            for case in cases {
+                say(&format!("!! {verdict}: {case:.400}"));
+            }
         }
         if tally.left > 0 {
             say(&format!(
@@ -409,7 +409,7 @@ impl Summary {
             ));
         }
         if self.stages.iter().any(|(suite, ..)| suite.is_end_to_end()) {
-            crate::print(&format!("{} passed, {} failed", tally.passed, tally.failed));
+            crate::print(&format!("{} passed, {} failed", tally.passed, tally.failed.len()));
         }
         match bad {
             true => ExitCode::FAILURE,

@@ -167,23 +167,37 @@ pub(crate) fn names() -> Vec<&'static str> {
         .collect()
 }
 
-/// The number of cases by result.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// The cases by result.
+#[derive(Debug, Default)]
 pub(crate) struct Tally {
     pub(crate) passed: usize,
-    pub(crate) failed: usize,
-    /// Passed only on the second attempt.
-    pub(crate) flaky: usize,
+    /// The cases that failed, each with its error.
+    pub(crate) failed: Vec<String>,
+    /// Those that passed only on the second attempt.
+    pub(crate) flaky: Vec<String>,
     /// Skipped without `--all`.
     pub(crate) left: usize,
 }
 
+/// How an attempt ended. The error names the case.
+type Attempt = Result<(), String>;
+
 impl Tally {
     pub(crate) fn add(&mut self, other: Self) {
         self.passed += other.passed;
-        self.failed += other.failed;
-        self.flaky += other.flaky;
+        self.failed.extend(other.failed);
+        self.flaky.extend(other.flaky);
         self.left += other.left;
+    }
+
+    fn count(&mut self, first: Attempt, second: Option<Attempt>) {
+        match (first, second) {
+            (Err(error), None) | (_, Some(Err(error))) => self.failed.push(error),
+            (first, _) => {
+                self.passed += 1;
+                self.flaky.extend(first.err());
+            }
+        }
     }
 }
 
@@ -262,13 +276,9 @@ fn play(kind: Kind, shape: &Shape, cases: &[Case], choice: &Choice, tally: &mut 
         world.share = SHARE;
     }
     let outcome = cases.iter().try_for_each(|case| {
-        let mut holds = attempt(&mut world, case)?;
-        if !holds && choice.again {
-            holds = attempt(&mut world, case)?;
-            tally.flaky += usize::from(holds);
-        }
-        tally.passed += usize::from(holds);
-        tally.failed += usize::from(!holds);
+        let first = attempt(&mut world, case)?;
+        let second = (first.is_err() && choice.again).then(|| attempt(&mut world, case));
+        tally.count(first, second.transpose()?);
         Ok(())
     });
     if !was_up {
@@ -278,8 +288,8 @@ fn play(kind: Kind, shape: &Shape, cases: &[Case], choice: &Choice, tally: &mut 
     outcome
 }
 
-/// Runs a case and returns whether it passed. If not, prints the output of kbo and repairs the cluster.
-fn attempt(world: &mut World, case: &Case) -> Result<bool> {
+/// Runs a case. If it fails, prints the output of kbo and repairs the cluster.
+fn attempt(world: &mut World, case: &Case) -> Result<Attempt> {
     let begun = Instant::now();
     let seen = world.kbo.runs();
     let result = (case.prove)(world).and_then(|()| world.is_whole());
@@ -289,14 +299,14 @@ fn attempt(world: &mut World, case: &Case) -> Result<bool> {
     let Err(error) = result else {
         let notes = if notes.is_empty() { notes } else { format!(" [{notes}]") };
         crate::say(&format!("{name} ... ok ({seconds} s){notes}"));
-        return Ok(true);
+        return Ok(Ok(()));
     };
     crate::say(&format!("{name} ... FAILED ({seconds} s): {error:#}"));
     crate::say(world.kbo.output_since(seen).trim_end());
     world
         .mend()
         .context("the cluster cannot be repaired, skipping the remaining cases")?;
-    Ok(false)
+    Ok(Err(format!("{name}: {error:#}")))
 }
 
 /// Waits until kbo allows the next instant backup.

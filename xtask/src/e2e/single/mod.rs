@@ -26,7 +26,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use super::kbo::Kbo;
-use super::{Choice, Tally, text};
+use super::{Attempt, Choice, Tally, text};
 use crate::lab::{self, Single};
 
 /// Cases that run at once.
@@ -157,34 +157,36 @@ impl Scene {
 /// Runs the selected cases.
 pub(crate) fn suite(choice: &Choice) -> Result<Tally> {
     let (chosen, others): (Vec<Case>, Vec<Case>) = cases().into_iter().partition(|case| choice.has(case));
-    let tally = Mutex::new(Tally {
+    let mut tally = Tally {
         left: if choice.names.is_empty() { others.len() } else { 0 },
         ..Tally::default()
-    });
+    };
     let program = crate::test::kbo_program()?;
     let queue = Mutex::new(chosen.iter());
     let next = || queue.lock().ok().and_then(|mut queue| queue.next());
     lab::with_engine(|| {
         let image = Single::prepare()?;
+        let play = |case| attempt(case, &image, &program);
         let work = || {
-            while let Some(case) = next() {
-                let first = attempt(case, &image, &program);
-                let holds = first || (choice.again && attempt(case, &image, &program));
-                if let Ok(mut tally) = tally.lock() {
-                    tally.passed += usize::from(holds);
-                    tally.failed += usize::from(!holds);
-                    tally.flaky += usize::from(holds && !first);
-                }
-            }
+            std::iter::from_fn(next)
+                .map(|case| (case, play(case)))
+                .collect::<Vec<_>>()
         };
-        std::thread::scope(|scope| (0..AT_ONCE).for_each(|_| drop(scope.spawn(work))));
+        let rows = std::thread::scope(|scope| [(); AT_ONCE].map(|()| scope.spawn(work)).map(|row| row.join()));
+        for row in rows {
+            for (case, first) in row.ok().context("a case has panicked")? {
+                // Alone, because some cases race against Kafka's timers, and lose on a busy machine.
+                let second = (first.is_err() && choice.again).then(|| play(case));
+                tally.count(first, second);
+            }
+        }
         Ok(())
     })?;
-    tally.into_inner().context("a case has panicked")
+    Ok(tally)
 }
 
-/// Runs a case and returns whether it passed. If not, prints the output of kbo.
-fn attempt(case: &Case, image: &str, program: &Path) -> bool {
+/// Runs a case. If it fails, prints the output of kbo.
+fn attempt(case: &Case, image: &str, program: &Path) -> Attempt {
     let begun = Instant::now();
     let mut output = String::new();
     let result = Scene::new(image, program).and_then(|mut scene| {
@@ -198,5 +200,5 @@ fn attempt(case: &Case, image: &str, program: &Path) -> bool {
             output.trim_end()
         )),
     }
-    result.is_ok()
+    result.map_err(|error| format!("single {name}: {error:#}"))
 }
