@@ -45,6 +45,8 @@ fn show(event: Event, progress: &Progress, quiet: bool) {
         ),
         Event::Settled { node, left } => output::error_line(&format!("{node}: {left}")),
         Event::Warning(text) => output::warnings(&[text]),
+        Event::Replanning(why) => output::error_line(&format!("making a new plan: {why}")),
+        Event::BeforeHooks => progress.closes(),
         Event::AwaitingClients(limit) => output::error_line(&format!(
             "the `before` hooks have run; waiting up to {} s for the topics' clients to leave",
             limit.as_secs()

@@ -11,7 +11,7 @@ use crate::inventory::{Cluster, Dataset, Node};
 use crate::ports::node::{NodeError, NodeFacts};
 use crate::text::{human, some_of};
 
-/// Precedes the log dir in [`KeptOn::dir`] if only some of its partitions are kept. They can never take its place.
+/// Precedes the log dir in [`KeptOn::dir`] if only some of its partitions are kept.
 pub const PARTITIONS_OF: &str = "partitions of ";
 
 /// The data that one run replaced, on every node that keeps some of them.
@@ -47,6 +47,9 @@ pub struct KeptOn {
     pub path: String,
     /// Size of its files; 0 if it was empty or did not exist.
     pub bytes: u64,
+    /// Whether it has only some partitions of a log dir. They can never take its place.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub partitions_only: bool,
 }
 
 impl Kept {
@@ -64,6 +67,7 @@ impl Kept {
                     dir: dir.dir.clone(),
                     path: dir.path.clone(),
                     bytes: dir.bytes,
+                    partitions_only: dir.partitions_only,
                 };
                 kept.entry((dir.run.clone(), dir.until_ready)).or_default().push(on);
             }
@@ -112,7 +116,7 @@ impl Kept {
 
     /// Whether a node keeps single partitions.
     pub(crate) fn has_partitions(&self) -> bool {
-        self.dirs.iter().any(|kept| kept.dir.starts_with(PARTITIONS_OF))
+        self.dirs.iter().any(|kept| kept.partitions_only)
     }
 
     /// Commands that restore the data, where possible, and remove them.

@@ -136,7 +136,7 @@ pub struct Candidate {
     pub pinned: bool,
     /// Whether it counts as a good backup.
     pub condition: Condition,
-    /// Whether an unfinished run reads or writes it.
+    /// Whether an unfinished run reads or writes it, or replaced data need it.
     pub in_use: bool,
     /// The stores that have it.
     pub place: Place,
@@ -188,7 +188,7 @@ impl Candidate {
 }
 
 /// Why an expired backup stays in a repository to which kbo only adds.
-pub(crate) const APPEND_ONLY: &str = "its repository is append-only";
+const APPEND_ONLY: &str = "its repository is append-only";
 
 /// The decision about one backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -208,6 +208,9 @@ pub struct Decision {
     pub keep: bool,
     /// The reasons for keeping or deleting it.
     pub reasons: Vec<String>,
+    /// Whether it has expired, and stays only because kbo may not delete it.
+    #[serde(skip)]
+    pub(crate) undeletable: bool,
 }
 
 /// Decides about each candidate. The result has the same order.
@@ -231,6 +234,7 @@ pub fn decide(now: Timestamp, policies: &Policies, candidates: &[Candidate]) -> 
             age_days: candidate.created.map(|created| days_between(created, now)),
             pinned: candidate.pinned,
             keep: false,
+            undeletable: false,
             reasons: unconditional(candidate, &twice, now),
         })
         .collect();
@@ -271,7 +275,7 @@ pub fn decide(now: Timestamp, policies: &Policies, candidates: &[Candidate]) -> 
                     limit => format!("older than {limit} days"),
                 });
             if candidate.undeletable {
-                decision.keep = true;
+                (decision.keep, decision.undeletable) = (true, true);
                 decision.reasons.push(APPEND_ONLY.to_owned());
             }
         }
@@ -462,7 +466,10 @@ fn unconditional(candidate: &Candidate, twice: &BTreeSet<&BackupId>, now: Timest
         }
     };
     keep(candidate.pinned, "pinned");
-    keep(candidate.in_use, "in use by a run that has not ended");
+    keep(
+        candidate.in_use,
+        "in use by a run that has not ended, or by the data that its restore has replaced",
+    );
     keep(candidate.unreadable, "it cannot be read, and may be whole");
     keep(
         candidate.created.is_none(),

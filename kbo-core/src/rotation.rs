@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{BackupId, ClusterId};
-use crate::retention::{APPEND_ONLY, Decision};
+use crate::retention::Decision;
 
 /// Result of a rotation, or its preview.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -143,8 +143,7 @@ impl From<Rotation> for PlannedRotation {
 
 /// Backups that have expired, but stay because kbo may not delete them.
 fn undeletable(decisions: &[Decision]) -> impl Iterator<Item = &Decision> {
-    let is_undeletable = |decision: &&Decision| decision.reasons.iter().any(|reason| reason == APPEND_ONLY);
-    decisions.iter().filter(is_undeletable)
+    decisions.iter().filter(|decision| decision.undeletable)
 }
 
 impl Rotation {

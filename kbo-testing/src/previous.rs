@@ -79,7 +79,8 @@ pub(super) fn kept_dirs(node: &NodeState) -> Vec<KeptDir> {
         for (dataset, images) in &previous.images {
             for (dir, image) in node.paths[dataset].iter().zip(images) {
                 kept.push(KeptDir {
-                    damage: None,
+                    damage: node.damage_of(run),
+                    partitions_only: false,
                     run: run.clone(),
                     dataset: *dataset,
                     dir: dir.clone(),

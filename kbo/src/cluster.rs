@@ -1,6 +1,6 @@
 //! An open cluster and its store: inspects them and makes plans.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kbo_archive::store::{DirStore, ProcessStore};
@@ -10,6 +10,7 @@ use kbo_core::cancel::{Cancel, Urgency};
 use kbo_core::config::{Access, Config};
 use kbo_core::ids::{BackupName, ClusterName, NodeName, RunId};
 use kbo_core::inventory::Dataset;
+use kbo_core::kept::Kept;
 use kbo_core::lineage::History;
 use kbo_core::manifest::{BackupKind, NodeRecord};
 use kbo_core::orchestrator::{
@@ -126,8 +127,17 @@ impl Cluster {
         Ok(listed)
     }
 
-    /// The same with abridged manifests, which is quick even for thousands.
-    pub(crate) async fn overview(&self) -> Result<Vec<Listed>, Error> {
+    /// The same with [abridged](kbo_core::manifest::Manifest::abridged) manifests, which is quick even for thousands.
+    ///
+    /// ```no_run
+    /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
+    /// println!("{} backups", cluster.overview().await?.len());
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// As for [`Self::backups`].
+    pub async fn overview(&self) -> Result<Vec<Listed>, Error> {
         let mut listed = self.0.orchestrator.store.overview().await?;
         self.settle_names(&mut listed);
         Ok(listed)
@@ -201,6 +211,34 @@ impl Cluster {
     /// ```
     pub async fn kept(&self) -> KeptData {
         self.0.orchestrator.kept().await
+    }
+
+    /// What [`Session::discard`](crate::Session::discard) has to remove of a run, or of the only one whose data are kept. Also returns
+    /// a line for each node that could not tell what it keeps; `warn` gets those even if an error follows.
+    ///
+    /// # Errors
+    /// Fails if nothing of the run is kept, or if none is given and there are several.
+    pub async fn discardable(
+        &self,
+        of: Option<&RunId>,
+        warn: impl Fn(&str),
+    ) -> Result<(Vec<Kept>, Vec<String>), Error> {
+        let (mut kept, unknown) = self.unless_interrupted(self.kept()).await?;
+        let line = |(name, error)| format!("{name}: it is unknown what the node keeps: {error}");
+        let unknown = unknown.into_iter().map(line).inspect(|why| warn(why)).collect();
+        kept.retain(|kept| of.is_none_or(|of| kept.run == *of));
+        let runs: BTreeSet<String> = kept.iter().map(|kept| kept.run.to_string()).collect();
+        Err(match (runs.len(), of) {
+            (1, _) => return Ok((kept, unknown)),
+            (0, None) => Error::usage("no reachable node keeps data that a restore replaced"),
+            (0, Some(of)) => Error::usage(format!("no reachable node keeps data that run {of} replaced"))
+                .hint("`kbo status` shows what is kept"),
+            _ => {
+                let runs = Vec::from_iter(runs).join(", ");
+                Error::usage(format!("the nodes keep data replaced by different runs: {runs}"))
+                    .hint("name one of them: kbo previous discard RUN")
+            }
+        })
     }
 
     /// Whether a dead run left something to undo. Locking the cluster undoes it first.

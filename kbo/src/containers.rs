@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use kbo_core::config::Config;
-use kbo_core::container::{Body, Captured, Definition, captured, compose_up};
+use kbo_core::container::{Body, Definition, captured, compose_up};
 use kbo_core::ids::{ClusterId, NodeName};
 use kbo_core::manifest::Manifest;
 use kbo_core::orchestrator::Formatting;
@@ -55,13 +55,13 @@ pub fn bodies_in_backup(
             .container
             .as_ref()
             .and_then(|inspected| captured(inspected, &known));
-        let Some(Captured { body, lacking }) = inspected else {
+        let Some(captured) = inspected else {
             tracing::warn!("backup {id} has no record of the container of {name}");
             continue;
         };
-        let (labels, lacking): (Vec<String>, Vec<String>) =
-            lacking.into_iter().partition(|what| what.starts_with("label "));
-        for label in labels {
+        let (body, mut lacking) = (captured.body, captured.lacking);
+        lacking.retain(|what| !captured.optional.contains(what));
+        for label in captured.optional {
             tracing::warn!("{name}: {label} is left out because its secret value is not in the backup");
         }
         if !lacking.is_empty() {

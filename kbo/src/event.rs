@@ -54,6 +54,10 @@ pub enum Event {
     Run(MonitorEvent),
     /// Something outside a run is wrong, and the work goes on.
     Warning(String),
+    /// A confirmed restore is planned again, because of this change to a container.
+    Replanning(String),
+    /// The `before` hooks of a restore run next, if there are any. They may print to the terminal.
+    BeforeHooks,
     /// The `before` hooks of a restore of topics have run, and their clients have this long to leave.
     AwaitingClients(Duration),
     /// A query outside a run begins, with this title; `None` when it has ended.

@@ -78,7 +78,7 @@
 //! | restore onto other nodes, as a second cluster | | [`onto`] |
 //! | make keystores and deploy them | [`Cluster::make_certs`], [`Cluster::deploy_certs`] | [`certs`] |
 //! | see how things stand | [`Cluster::check`], [`Cluster::status`], [`Cluster::report`] | [`check`], [`status`], [`report`] |
-//! | back up with hooks and metrics, or by a timer | [`Cluster::back_up`] | [`hooks`], [`metrics`], [`schedule`] |
+//! | run with hooks and metrics, or by a timer | [`Cluster::back_up`], [`Cluster::restore_with`] | [`hooks`], [`metrics`], [`schedule`] |
 //! | find a cluster, or write its kbo.toml | [`discovery::locate`] | [`discovery`], [`init`], [`import`], [`ssh_setup`] |
 //!
 //! The cargo features `librdkafka` and `s3` are on by default. Without them replays, and repositories in a bucket, are refused.

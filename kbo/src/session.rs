@@ -33,6 +33,7 @@ use crate::recovery::Recovery;
 pub struct Locking {
     purpose: String,
     wait: Duration,
+    awaits_rest: bool,
     beside_archives: bool,
     accepts: Accepts,
 }
@@ -57,6 +58,7 @@ impl Locking {
         Self {
             purpose: purpose.into(),
             wait: Duration::ZERO,
+            awaits_rest: false,
             beside_archives: false,
             accepts: Accepts::default(),
         }
@@ -65,6 +67,12 @@ impl Locking {
     /// Waits up to `limit` for another run to release the lock. If backups are instant, it also waits out the rest between two freezes.
     #[must_use]
     pub fn wait(mut self, limit: Duration) -> Self {
+        self.awaits_rest = !limit.is_zero();
+        self.wait_for_lock(limit)
+    }
+
+    /// Like [`Self::wait`], for a run that freezes nothing.
+    pub(crate) fn wait_for_lock(mut self, limit: Duration) -> Self {
         self.wait = limit;
         self
     }
@@ -178,6 +186,17 @@ impl Session {
     /// Releases the lock, and returns once others can take it.
     pub async fn release(self) {
         release(self.lock).await;
+    }
+
+    /// Releases the lock if planning has failed.
+    pub(crate) async fn with_plan(self, planned: Result<Plan, Error>) -> Result<(Self, Plan), Error> {
+        match planned {
+            Ok(plan) => Ok((self, plan)),
+            Err(error) => {
+                self.release().await;
+                Err(error)
+            }
+        }
     }
 
     /// After a restore that changed the cluster id of the nodes, the store uses the new id.
@@ -359,7 +378,7 @@ impl Cluster {
         }
         let ready = async {
             self.undo_the_dead(how.accepts).await?;
-            if !how.wait.is_zero() && !how.beside_archives {
+            if how.awaits_rest && !how.beside_archives {
                 let rest = async { tokio::time::sleep(self.0.orchestrator.rest_left().await.min(how.wait)).await };
                 self.unless_interrupted(rest).await?;
             }

@@ -22,7 +22,7 @@ pub use kbo_core::orchestrator::{
 pub use kbo_core::plan::{Plan, PlannedPhase, PlannedTopics, Previous, Step, TopicTask};
 pub use kbo_core::ports::clock::now;
 pub use kbo_core::ports::data::reuse::Traffic;
-pub use kbo_core::ports::monitor::{LISTENER_DETAILS, Monitor, MonitorEvent, Transfer, Waiting};
+pub use kbo_core::ports::monitor::{Monitor, MonitorEvent, Transfer, Waiting};
 pub use kbo_core::ports::node::{LeftUndone, NodeErrorKind};
 pub use kbo_core::ports::store::{Listed, Pin, Place};
 pub use kbo_core::preflight::{Finding, FindingKind, Severity};

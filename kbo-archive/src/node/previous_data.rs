@@ -56,6 +56,7 @@ pub fn list(dirs: &[DirSpec]) -> Result<Vec<KeptDir>, Error> {
                     },
                     path: label(spec, &place, &entry.path()),
                     bytes: bytes(&entry.path()),
+                    partitions_only: why == Why::Partitions,
                     until_ready: why == Why::NotReady,
                     damage: LogDir::parked(&entry.path())
                         .ok()

@@ -67,26 +67,18 @@ pub(super) fn watch(context: &Context) -> impl Fn(CertsEvent<'_>) + Sync {
     |event| match event {
         CertsEvent::Findings(findings) => show_findings(findings, output::error_line),
         CertsEvent::Preflight(finding) => output::error_line(&finding.weighed()),
-        CertsEvent::Restart(report) => {
-            context.progress.closes();
-            // They were already printed during the run, except with -q.
-            if context.global.quiet {
-                let told = report.warnings.iter().chain(&report.attention);
-                told.for_each(|warning| output::error_line(&format!("warning: {warning}")));
-            }
-        }
+        CertsEvent::Restart(report) => super::conduct::end_run(context, &report.warnings, &report.attention),
+        CertsEvent::Deployed(report) => show_problems(report),
         _ => {}
     }
 }
 
-pub(super) fn show_problems(report: &DeployReport) {
+fn show_problems(report: &DeployReport) {
     show_findings(&report.findings, output::error_line);
     for failure in &report.failures {
         output::error_line(&format!("failed: {failure}"));
     }
-    for warning in &report.warnings {
-        output::error_line(&format!("warning: {warning}"));
-    }
+    output::warnings(&report.warnings);
 }
 
 /// Prints findings with their remedies.

@@ -44,33 +44,42 @@ pub(super) fn dry_run(context: &Context, plan: &Plan) -> Answer {
     if !context.global.json {
         show_plan(context, plan);
     }
-    let (outcome, verdict) = match plan.is_refused() {
-        true => (Outcome::Refused, "preflight would refuse this; nothing was touched"),
-        false => (Outcome::Done, "dry run; nothing was touched"),
-    };
     let data = DryRun {
         plan: plan.steps(),
         findings: plan.findings(),
     };
-    Answer::new(outcome, &data).verdict(verdict)
+    dry_answer(plan.is_refused(), &data)
+}
+
+pub(super) fn dry_answer(is_refused: bool, data: &impl Serialize) -> Answer {
+    let (outcome, verdict) = match is_refused {
+        true => (Outcome::Refused, "preflight would refuse this; nothing was touched"),
+        false => (Outcome::Done, "dry run; nothing was touched"),
+    };
+    Answer::new(outcome, data).verdict(verdict)
 }
 
 /// Runs a plan. The caller prints the report.
 pub(super) async fn executed(context: &Context, session: Session, plan: Plan) -> Report {
-    // Warnings and the reasons for a refusal are part of the result, so they are printed even with -q.
-    let findings = plan.findings().iter();
-    findings
-        .filter(|finding| finding.severity > Severity::Note)
-        .for_each(|finding| output::error_line(&finding.weighed()));
+    show_findings(plan.findings());
     let report = session.run(plan).await;
+    end_run(context, &report.warnings, &report.attention);
+    report
+}
+
+/// Warnings and the reasons for a refusal are part of the result, so they are printed even with -q.
+pub(super) fn show_findings(findings: &[Finding]) {
+    let findings = findings.iter().filter(|finding| finding.severity > Severity::Note);
+    findings.for_each(|finding| output::error_line(&finding.weighed()));
+}
+
+pub(super) fn end_run(context: &Context, warnings: &[String], attention: &[String]) {
     // A refused run has entered only one phase.
     context.progress.closes();
     // They were already printed during the run, except with -q. For a cron job, its mail is all that anybody sees.
     if context.global.quiet {
-        let told = report.warnings.iter().chain(&report.attention);
-        told.for_each(|warning| output::error_line(&format!("warning: {warning}")));
+        output::warnings(&[warnings, attention].concat());
     }
-    report
 }
 
 /// Prints the failures of a run. The verdict becomes the last line of the answer.
@@ -104,7 +113,7 @@ pub(super) fn answer(context: &Context, report: &Report) -> Answer {
         .toned_verdict(tone(report.outcome), kbo::hooks::verdict(report))
 }
 
-fn tone(outcome: Outcome) -> Tone {
+pub(super) fn tone(outcome: Outcome) -> Tone {
     match outcome {
         Outcome::Done => Tone::Good,
         Outcome::Attention => Tone::Warning,
@@ -120,4 +129,16 @@ pub(super) async fn confirm(context: &Context, question: String, unasked: Error)
         Some(false) => Err(Error::new(Outcome::Refused, "not confirmed; nothing was touched")),
         None => Err(unasked),
     }
+}
+
+/// Shows the plan of a restore and asks for confirmation. `why` says what is at stake.
+pub(super) async fn confirm_restore(context: &Context, why: &str, plan: String, question: String) -> Result<(), Error> {
+    if context.global.json {
+        return Err(Error::new(Outcome::Usage, format!("{why}; --json requires --yes")));
+    }
+    context.progress.closes();
+    output::line(&plan);
+    let unasked = Error::new(Outcome::Usage, format!("{why}, and there is no terminal to ask on"))
+        .hint("--yes restores without asking; --dry-run shows the plan");
+    confirm(context, question, unasked).await
 }

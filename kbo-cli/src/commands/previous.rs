@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use kbo::Session;
-use kbo::types::{Kept, NodeName, RunId};
+use kbo::types::{Kept, NodeName};
 use serde::Serialize;
 
 use super::{Context, Ended, Error, Outcome, conduct, locking};
@@ -58,7 +58,10 @@ async fn agreed(context: &Context, question: String) -> Result<(), Error> {
 
 async fn discard(context: &Context, args: &ReplacedArgs) -> Ended {
     if args.dry_run {
-        let (kept, unknown) = chosen(context, args.run.as_ref()).await?;
+        let (kept, unknown) = context
+            .cluster
+            .discardable(args.run.as_ref(), output::error_line)
+            .await?;
         if !context.global.json {
             show(&kept);
         }
@@ -84,7 +87,7 @@ async fn discard(context: &Context, args: &ReplacedArgs) -> Ended {
 
 async fn discarded(context: &Context, session: &Session, args: &ReplacedArgs) -> Ended {
     // A node that does not answer may still keep data after all others have deleted theirs.
-    let (kept, mut failures) = chosen(context, args.run.as_ref()).await?;
+    let (kept, mut failures) = session.discardable(args.run.as_ref(), output::error_line).await?;
     if !args.yes {
         show(&kept);
         agreed(context, "Delete these data permanently?".to_owned()).await?;
@@ -94,39 +97,6 @@ async fn discarded(context: &Context, session: &Session, args: &ReplacedArgs) ->
         failures.extend(failed.iter().map(|(name, error)| format!("{name}: {error}")));
     }
     Ok(answer(&kept, &failures))
-}
-
-/// The data to delete: of the given run, or of the only one. Also returns an error for each node that could not tell
-/// what it keeps.
-async fn chosen(context: &Context, of: Option<&RunId>) -> Result<(Vec<Kept>, Vec<String>), Error> {
-    let cluster = &context.cluster;
-    let (mut kept, unknown) = cluster.unless_interrupted(cluster.kept()).await?;
-    let unknown: Vec<String> = unknown
-        .iter()
-        .map(|(name, error)| format!("{name}: it is unknown what the node keeps: {error}"))
-        .collect();
-    unknown.iter().for_each(|why| output::error_line(why));
-    let runs: BTreeSet<String> = kept.iter().map(|kept| kept.run.to_string()).collect();
-    if let Some(of) = of {
-        kept.retain(|kept| kept.run == *of);
-    }
-    match (of, kept.is_empty()) {
-        (None, _) if runs.len() > 1 => {
-            let named: Vec<String> = runs.into_iter().collect();
-            let text = format!("the nodes keep data replaced by different runs: {}", named.join(", "));
-            Err(Error::new(Outcome::Usage, text).hint("name one of them: kbo previous discard RUN"))
-        }
-        (_, false) => Ok((kept, unknown)),
-        (Some(of), true) => Err(Error::new(
-            Outcome::Usage,
-            format!("no reachable node keeps data that run {of} replaced"),
-        )
-        .hint("`kbo status` shows what is kept")),
-        (None, true) => Err(Error::new(
-            Outcome::Usage,
-            "no reachable node keeps data that a restore replaced",
-        )),
-    }
 }
 
 fn show(kept: &[Kept]) {

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
 use kbo::text::one_line;
-use kbo::types::{LISTENER_DETAILS, Monitor, MonitorEvent, Waiting};
+use kbo::types::{Monitor, MonitorEvent};
 
 use crate::paint::{self, Span, Tone, fitted, painted};
 use crate::{canvas, output};
@@ -202,7 +202,7 @@ impl Monitor for Progress {
             }
             MonitorEvent::Waiting(waiting) => {
                 tracing::info!(text = %waiting, "waiting");
-                self.says(Tone::Faint, format!("   waiting for {}", briefly(&waiting)));
+                self.says(Tone::Faint, format!("   waiting for {}", waiting.briefly()));
             }
             MonitorEvent::Answering { node } => {
                 tracing::info!(%node, "answers again");
@@ -222,26 +222,4 @@ impl Monitor for Progress {
             _ => {}
         }
     }
-}
-
-/// What is awaited, without the addresses that were tried. With -v the log shows those.
-fn briefly(waiting: &Waiting) -> String {
-    if matches!(waiting, Waiting::Quorum { .. }) {
-        return "the controllers to be operational".to_owned();
-    }
-    let text = waiting.to_string();
-    match text.split_once(LISTENER_DETAILS) {
-        Some((before, _)) => before.trim_end_matches([' ', ':', '(']).to_owned(),
-        None => text,
-    }
-}
-
-#[test]
-fn a_waiting_line_has_no_addresses() {
-    let why = "it has loaded 3 partitions (Kafka's listener IN at a:1: connection refused; b:1: connection refused)";
-    let (node, why) = ("b1".parse().unwrap(), why.to_owned());
-    assert_eq!(
-        briefly(&Waiting::Broker { node, why }),
-        "b1 to be ready: it has loaded 3 partitions"
-    );
 }

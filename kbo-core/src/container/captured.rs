@@ -14,6 +14,8 @@ pub struct Captured {
     pub body: Body,
     /// Redacted values without a replacement: names of variables, or places such as `Cmd` or `label NAME`.
     pub lacking: Vec<String>,
+    /// Those of `lacking` that the container can do without: its labels.
+    pub optional: Vec<String>,
 }
 
 /// Fields of `Config` that define a container.
@@ -71,17 +73,11 @@ pub fn captured(inspected: &Value, known: &BTreeMap<String, String>) -> Option<C
         })
         .collect();
     body.insert("Env".to_owned(), json!(environment));
-    let labels = config.get("Labels").and_then(Value::as_object).into_iter().flatten();
-    let labels: Map<String, Value> = labels
-        .filter(|(name, value)| {
-            let redacted = value.as_str() == Some(REDACTED);
-            if redacted {
-                lacking.push(format!("label {name}"));
-            }
-            !redacted
-        })
-        .map(|(name, value)| (name.clone(), value.clone()))
-        .collect();
+    let mut labels = inspected["Config"]["Labels"].as_object().cloned().unwrap_or_default();
+    let redacted = labels.iter().filter(|(_, value)| **value == REDACTED);
+    let optional: Vec<String> = redacted.map(|(name, _)| format!("label {name}")).collect();
+    lacking.extend_from_slice(&optional);
+    labels.retain(|_, value| *value != REDACTED);
     body.insert("Labels".to_owned(), Value::Object(labels));
     let mut host = inspected.get("HostConfig").cloned().unwrap_or_else(|| json!({}));
     if let Some(host) = host.as_object_mut() {
@@ -115,6 +111,7 @@ pub fn captured(inspected: &Value, known: &BTreeMap<String, String>) -> Option<C
     Some(Captured {
         body: Body(Value::Object(body)),
         lacking,
+        optional,
     })
 }
 
@@ -163,7 +160,7 @@ mod tests {
     #[test]
     fn a_captured_container_is_made_again_as_it_was_asked_for() {
         let known = [("TRUSTSTORE_PASSWORD".to_owned(), "x".to_owned())].into();
-        let Captured { body, lacking } = captured(&inspected(), &known).unwrap();
+        let Captured { body, lacking, .. } = captured(&inspected(), &known).unwrap();
         assert_eq!(lacking, ["label token"]);
         assert_eq!(body.0["Env"], json!(["A=1", "TRUSTSTORE_PASSWORD=x"]));
         assert_eq!(body.0["HostConfig"]["Binds"], json!(["/data:/var/lib/kafka/data"]));
@@ -178,7 +175,8 @@ mod tests {
 
     #[test]
     fn what_was_redacted_is_named_and_never_made_up() {
-        let Captured { lacking, .. } = captured(&inspected(), &BTreeMap::new()).unwrap();
+        let Captured { lacking, optional, .. } = captured(&inspected(), &BTreeMap::new()).unwrap();
+        assert_eq!(optional, ["label token"]);
         assert_eq!(lacking, ["TRUSTSTORE_PASSWORD", "label token"]);
         let mut secret_command = inspected();
         secret_command["Config"]["Cmd"] = json!(["run", "--password=[redacted]"]);

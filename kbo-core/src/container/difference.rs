@@ -174,7 +174,7 @@ fn is_chosen(value: &Value) -> bool {
 }
 
 /// The defined value of a variable that is among the differences; empty if it has none.
-pub(super) fn wanted_variable<'a>(differences: &'a [Difference], name: &str) -> Option<&'a str> {
+pub(crate) fn wanted_variable<'a>(differences: &'a [Difference], name: &str) -> Option<&'a str> {
     let what = format!("environment {name}");
     let wanted = differences.iter().find(|one| one.what == what)?.wanted.as_str();
     Some(if wanted == EMPTY { "" } else { wanted })
@@ -242,7 +242,7 @@ fn text(value: &Value) -> String {
     }
 }
 
-pub(super) fn words(value: &Value) -> String {
+pub(crate) fn words(value: &Value) -> String {
     match value {
         Value::Array(words) => words.iter().map(text).collect::<Vec<_>>().join(" "),
         other => text(other),
@@ -264,7 +264,7 @@ fn sorted(value: &Value) -> String {
     list.join(" ")
 }
 
-pub(super) fn pairs(list: &Value) -> BTreeMap<String, String> {
+pub(crate) fn pairs(list: &Value) -> BTreeMap<String, String> {
     let entries = list.as_array().into_iter().flatten().filter_map(Value::as_str);
     entries
         .map(|entry| entry.split_once('=').unwrap_or((entry, "")))

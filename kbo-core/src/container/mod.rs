@@ -5,7 +5,6 @@ mod captured;
 mod difference;
 mod existing;
 mod redact;
-mod script;
 mod volumes;
 
 use std::collections::BTreeMap;
@@ -17,10 +16,10 @@ use serde_json::Value;
 
 pub use captured::{Captured, captured};
 pub use difference::{Difference, differences};
-pub(crate) use existing::{command_names, mounted_at, variable};
-pub use existing::{compose_up, copied_once};
+pub(crate) use difference::{pairs, wanted_variable, words};
+pub use existing::compose_up;
+pub(crate) use existing::{command_names, variable};
 pub use redact::redact;
-pub(crate) use script::ScriptIds;
 pub use volumes::anonymous_volume;
 
 /// A container as defined in kbo.toml, with all defaults applied.

@@ -4,11 +4,10 @@ use std::path::{Path, PathBuf};
 
 use super::facts::Look;
 use super::{Facts, Orchestrator};
-use crate::container::{copied_once, mounted_at};
 use crate::inventory::{Dataset, Node};
 use crate::manifest::{DirRecord, Manifest};
 use crate::ports::node::{ContainerFacts, Presence};
-use crate::preflight::Finding;
+use crate::preflight::{Finding, copied_once, mounted_at};
 
 impl Orchestrator {
     /// The paths in the node's container that Kafka may need, and that no directory of kbo.toml contains.

@@ -181,6 +181,9 @@ pub struct KeptDir {
     /// Whether it is removed automatically once its node has been ready. Otherwise the operator asked to keep it, and
     /// removes it.
     pub until_ready: bool,
+    /// Whether it has only some partitions of a log dir. They can never take its place.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub partitions_only: bool,
     /// Why it cannot be restored, if it shares segments with the live data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub damage: Option<String>,

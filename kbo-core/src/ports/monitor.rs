@@ -133,8 +133,22 @@ pub enum Waiting {
     },
 }
 
-/// Begins the addresses in a node's reason why its Kafka does not answer. The wire format has one text for reason and addresses.
+/// Begins the addresses in a node's reason why its Kafka does not answer. The released `KafkaAnswer` and [`Waiting`] have one text for both.
 pub const LISTENER_DETAILS: &str = "Kafka's listener ";
+
+impl Waiting {
+    /// What is awaited, without the addresses that were tried.
+    pub fn briefly(&self) -> String {
+        if matches!(self, Waiting::Quorum { .. }) {
+            return "the controllers to be operational".to_owned();
+        }
+        let text = self.to_string();
+        match text.split_once(LISTENER_DETAILS) {
+            Some((before, _)) => before.trim_end_matches([' ', ':', '(']).to_owned(),
+            None => text,
+        }
+    }
+}
 
 impl fmt::Display for Waiting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -169,4 +183,14 @@ pub struct Silent;
 
 impl Monitor for Silent {
     fn event(&self, _event: MonitorEvent) {}
+}
+
+#[test]
+fn a_waiting_line_has_no_addresses() {
+    let why = "it has loaded 3 partitions (Kafka's listener IN at a:1: connection refused; b:1: connection refused)";
+    let (node, why) = ("b1".parse().unwrap(), why.to_owned());
+    assert_eq!(
+        Waiting::Broker { node, why }.briefly(),
+        "b1 to be ready: it has loaded 3 partitions"
+    );
 }

@@ -3,8 +3,7 @@
 use jiff::SignedDuration;
 
 use super::log_dirs::is_same;
-use super::{Finding, FindingKind, Judge, Purpose};
-use crate::container::copied_once;
+use super::{Finding, FindingKind, Judge, Purpose, copied_once};
 use crate::ids::RunId;
 use crate::inventory::{Dataset, Node};
 use crate::machine::Mode;

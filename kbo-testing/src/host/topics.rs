@@ -44,6 +44,7 @@ impl FakeHost {
         let runs = self.on_topics(world, |topics, id| topics.keeping(id));
         let kept = |run| KeptDir {
             damage: None,
+            partitions_only: true,
             path: format!("data.partitions-{run}"),
             run,
             dataset: Dataset::Data,

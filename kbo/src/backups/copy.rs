@@ -11,6 +11,7 @@ use kbo_core::orchestrator::note;
 use kbo_core::ports::store::{BackupStore, BackupWriter, Place, StoreError};
 use kbo_core::ports::stream::StreamError;
 use kbo_core::report::{Outcome, Requests, chain};
+use kbo_core::text::human;
 use serde::Serialize;
 
 use super::stores::is_of;
@@ -52,6 +53,47 @@ pub struct CopyReport {
     /// What has gone wrong in the rotation of the second repository.
     #[serde(skip)]
     pub warnings: Vec<String>,
+}
+
+impl CopyReport {
+    /// That of the first failure. Warnings need attention.
+    pub fn outcome(&self) -> Outcome {
+        match &self.failure {
+            Some(error) => error.outcome,
+            None if self.warnings.is_empty() => Outcome::Done,
+            None => Outcome::Attention,
+        }
+    }
+
+    /// The outcome in one sentence.
+    pub fn verdict(&self) -> String {
+        let to = self.to;
+        if self.there.is_some() {
+            return match (self.copied.len(), self.failed.len()) {
+                (0, 0) => format!("nothing to copy: the {to} has it already"),
+                (copied, 0) => format!("{copied} backups copied to the {to}; the source is kept"),
+                (copied, failed) => format!("{copied} backups copied to the {to}, {failed} could not be"),
+            };
+        }
+        let place = if to == "second" { "second repository" } else { to };
+        let (copied, added) = (self.copied.len(), human(self.added_bytes));
+        let mut parts = vec![match (&self.failure, copied) {
+            (None, 0) => format!("nothing to copy to the {place}"),
+            (None, _) => format!("{copied} backups copied to the {place}, {added} added"),
+            (Some(error), _) => format!("{copied} backups copied to the {place}, NOT ALL: {error}"),
+        }];
+        let counted = [
+            (&self.pending, "are not copied yet"),
+            (&self.removed, "had expired there and are removed"),
+            (
+                &self.only_in_store,
+                "are in the store only: `kbo copy --all --to repository` brings them along",
+            ),
+        ];
+        let counted = counted.into_iter().filter(|(ids, _)| !ids.is_empty());
+        parts.extend(counted.map(|(ids, what)| format!("{} {what}", ids.len())));
+        parts.join("; ")
+    }
 }
 
 impl Backups {
@@ -152,7 +194,7 @@ impl StoreSession {
         let manifest = source.manifest(id).await?;
         // Other runs should not have to wait for hours.
         self.lock.share().await?;
-        let original = source.list().await?.into_iter().find(|listed| listed.id == *id);
+        let original = source.overview().await?.into_iter().find(|listed| listed.id == *id);
         let writer = target.begin(id, manifest.kind).await?;
         let options = match to {
             Which::Store => self.compression(),

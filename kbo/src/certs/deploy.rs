@@ -8,8 +8,8 @@ use kbo_core::deploy::{Deployment, Target, Undone};
 use kbo_core::ids::{NodeName, RunId};
 use kbo_core::ports::files::NewFile;
 use kbo_core::ports::node::FactsRequest;
+use kbo_core::preflight;
 use kbo_core::report::Failure;
-use kbo_core::{container, preflight};
 use serde::Serialize;
 
 use super::output::{self, Files, SetManifest};
@@ -178,7 +178,7 @@ async fn copied_once(cluster: &Cluster, nodes: &[NodeName], dir: &str) -> Vec<St
     let of_node = |name| async move {
         let request = FactsRequest { datasets: vec![] };
         let facts = cluster.nodes().get(name)?.facts(&request).await.ok()?;
-        let finding = container::copied_once(cluster.config().cluster.node(name)?, &facts.container.ok()??, dir)?;
+        let finding = preflight::copied_once(cluster.config().cluster.node(name)?, &facts.container.ok()??, dir)?;
         Some(finding.to_string())
     };
     let found = futures_util::future::join_all(nodes.iter().map(of_node)).await;

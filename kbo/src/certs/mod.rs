@@ -43,6 +43,8 @@ pub enum CertsEvent<'a> {
     Preflight(&'a kbo_core::preflight::Finding),
     /// The restart has ended, successfully or not.
     Restart(&'a crate::Report),
+    /// The deployment to a [copy](crate::onto) has ended, successfully or not.
+    Deployed(&'a DeployReport),
 }
 
 type Watch<'a> = &'a (dyn Fn(CertsEvent<'_>) + Sync);

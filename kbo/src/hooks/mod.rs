@@ -13,12 +13,12 @@
 //! # Ok(()) }
 //! ```
 //!
-//! For other runs, [`Cluster::hooks`] returns what to call before and after them.
+//! [`Cluster::restore_with`] is `kbo restore`. For other runs, [`Cluster::hooks`] returns what to call before and after them.
 
 mod broken_config;
-mod clients;
 mod process;
 mod reasons;
+mod restore;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -37,16 +37,16 @@ use kbo_core::ports::store::{BackupStore, StoreError};
 use kbo_core::report::chain;
 use serde_json::{Map, Value, json};
 
-use crate::backups::{RehearsalRecord, Rehearsals};
+use crate::backups::{CopyReport, RehearsalRecord, Rehearsals};
 use crate::stores::Which;
 use crate::{Accepts, BackupKind, Cancel, Cluster, Error, Locking, Outcome, Plan, Report, Session, Stores, metrics};
 use process::Facts;
 
-pub use clients::{plan_after_hooks, plan_before_hooks};
 pub use kbo_core::config::hooks::Moment;
 pub use kbo_core::last_run::RunKind;
 pub use process::HookRun;
 pub use reasons::verdict;
+pub use restore::{Confirm, plan_before_hooks};
 
 /// A run, as its hooks and its record describe it.
 #[derive(Debug, Clone)]
@@ -165,13 +165,9 @@ impl Cluster {
                 session = self.lock_as(how.accepts(Accepts::NodesDown).wait(job.wait)) => session?,
                 never = self.preload_repository() => match never {},
             };
-            match session.plan_backup(kind).await {
-                Ok(plan) => Ok(run(session, plan).await),
-                Err(error) => {
-                    session.release().await;
-                    Err(error)
-                }
-            }
+            let planned = session.plan_backup(kind).await;
+            let (session, plan) = session.with_plan(planned).await?;
+            Ok(run(session, plan).await)
         };
         let ended = running.await;
         let hooks = hooks.after_run(ended.as_ref()).await;
@@ -261,10 +257,10 @@ impl RunHooks {
         self.finish(record, ended.ok()).await
     }
 
-    /// Follows a copy, after which the second repository lacks `uncopied` backups.
-    pub async fn after_copy(self, outcome: Outcome, verdict: String, uncopied: usize) -> HookReport {
-        let mut record = self.record(outcome, verdict, None);
-        record.uncopied = u32::try_from(uncopied).ok();
+    /// Follows a copy to the second repository.
+    pub async fn after_copy(self, copy: &CopyReport) -> HookReport {
+        let mut record = self.record(copy.outcome(), copy.verdict(), None);
+        record.uncopied = u32::try_from(copy.pending.len()).ok();
         self.finish(record, None).await
     }
 
@@ -490,10 +486,10 @@ mod tests {
     #[test]
     fn a_backup_with_hooks_and_the_reports_can_be_tasks_of_their_own() {
         fn is_send(_: impl Send) {}
-        let _ = |cluster: Cluster, job: Job, schedules: crate::schedule::Schedules, restore, plan| {
+        let _ = |cluster: Cluster, job: Job, schedules: crate::schedule::Schedules, restore| {
             is_send((cluster.back_up(job), cluster.write_metrics(), cluster.check(&schedules)));
             is_send((cluster.status(&schedules), cluster.report(&schedules)));
-            is_send(plan_after_hooks(&cluster, &restore, &plan));
+            is_send(cluster.restore_with(&restore, "kbo.toml".as_ref(), None, Session::run));
         };
     }
 }

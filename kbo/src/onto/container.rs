@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use kbo_core::config::map::RawMap;
-use kbo_core::container::{Captured, captured};
+use kbo_core::container::captured;
 use kbo_core::ids::{ClusterId, ClusterName};
 use kbo_core::preflight::Finding;
 use serde_json::{Map, Value, json};
@@ -57,11 +57,11 @@ impl Definer<'_> {
         let mut known = original.variables.clone();
         known.extend(stated.values.environment.clone());
         known.extend(secrets.clone());
-        let Some(Captured { body, lacking }) = captured(&original.inspected, &known) else {
+        let Some(captured) = captured(&original.inspected, &known) else {
             return Err(Error::usage("the backup has no record of its container").of(&original.node.name));
         };
-        findings.extend(self.lacking(lacking));
-        let mut body = body.0;
+        findings.extend(self.lacking(captured.lacking, &captured.optional));
+        let mut body = captured.body.0;
         for part in TEXTS {
             let words = body.pointer_mut(part).and_then(Value::as_array_mut);
             for word in words.into_iter().flatten() {
@@ -77,12 +77,12 @@ impl Definer<'_> {
         Ok(body)
     }
 
-    fn lacking(&self, mut lacking: Vec<String>) -> Option<Finding> {
+    fn lacking(&self, mut lacking: Vec<String>, optional: &[String]) -> Option<Finding> {
         let keys = &self.pair.stated.keys;
         lacking.retain(|what| match what.as_str() {
             "Cmd" => keys.command.is_none(),
             "Entrypoint" => keys.entrypoint.is_none(),
-            what => !what.starts_with("label "),
+            _ => !optional.contains(what),
         });
         let text = format!(
             "the backup has the names but not the secret values of: {}",

@@ -3,8 +3,6 @@
 //! The copy has a kbo.toml of its own. Its containers are those of the backup, and its configuration is the backup's,
 //! both with the copy's addresses. `docs/elsewhere.md` of the project has the rules.
 //!
-//! Keystores are left to the caller: `kbo` deploys those of [`certs`](crate::certs) between [`OntoPlan::restore`] and [`Restored::start`].
-//!
 //! ```no_run
 //! use kbo::onto::Onto;
 //! use kbo::prelude::*;
@@ -15,7 +13,7 @@
 //! let onto = Onto::from_file("test.toml")?.new_cluster_id(true);
 //! let plan = original.plan_onto(backup, &onto, Kbo::new(onto.config().clone())).await?;
 //! println!("{plan}");
-//! plan.restore().await?.start().await?;
+//! println!("{}", plan.run(|_| {}).await?.verdict);
 //! # Ok(()) }
 //! ```
 
@@ -39,7 +37,7 @@ mod text;
 mod unfinished;
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use kbo_core::config::Config;
 use kbo_core::config::map::{RawMap, Stated, stated};
@@ -48,14 +46,15 @@ use kbo_core::manifest::Manifest;
 
 use crate::config::load_with_raw;
 use crate::containers::new_cluster_id;
-use crate::error::Error;
+use crate::{Error, Kbo};
 
 pub use plan::{CopiedNode, OntoPlan};
-pub use run::Restored;
+pub use run::{OntoReport, Restored};
 
 /// The nodes onto which a backup is restored, and the options of that restore.
 #[derive(Debug, Clone)]
 pub struct Onto {
+    file: PathBuf,
     config: Config,
     map: RawMap,
     stated: BTreeMap<NodeName, Stated>,
@@ -81,6 +80,7 @@ impl Onto {
             }
         }
         Ok(Self {
+            file: file.to_owned(),
             config,
             map: raw.map.unwrap_or_default(),
             stated: of_nodes,
@@ -114,6 +114,18 @@ impl Onto {
     pub fn let_expire(mut self, lets_expire: bool) -> Self {
         self.lets_expire = lets_expire;
         self
+    }
+
+    /// Checks the copy's certificates, if it has any, before anything is created. `kbo` opens the copy.
+    ///
+    /// # Errors
+    /// As for [`Cluster::try_certs`](crate::Cluster::try_certs).
+    pub async fn try_certs(&self, kbo: &Kbo) -> Result<(), Error> {
+        if self.config.certs.dir.is_none() {
+            return Ok(());
+        }
+        let copy = kbo.clone().store_alone().open().await?;
+        copy.try_certs().await.map_err(|error| error.of(self.file.display()))
     }
 
     /// The cluster id of the copy; `None` if it keeps the backup's.

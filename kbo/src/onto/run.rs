@@ -14,13 +14,8 @@ use kbo_core::report::{Outcome, Report, chain};
 
 use super::plan::OntoPlan;
 use super::source::Borrowing;
-use crate::backup::Restore;
-use crate::cluster::Cluster;
-use crate::error::Error;
-use crate::event::Event;
-use crate::plan::Plan;
-use crate::power::Power;
-use crate::session::{Accepts, Locking};
+use crate::certs::{CertsEvent, Deploy, Make, RestartKind};
+use crate::{Accepts, Cluster, Error, Event, Locking, Plan, Power, Restore};
 
 /// Pause between two looks at the controllers' metadata logs.
 const BETWEEN: Duration = Duration::from_millis(500);
@@ -33,7 +28,57 @@ pub struct Restored {
     reports: Vec<Report>,
 }
 
+/// A copy that runs.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct OntoReport {
+    /// [`Outcome::Done`] or [`Outcome::Attention`].
+    pub outcome: Outcome,
+    /// The outcome in one sentence.
+    pub verdict: String,
+    /// The runs that have made the copy.
+    pub runs: Vec<Report>,
+    /// Their warnings.
+    pub warnings: Vec<String>,
+    /// What they ask a person to look at.
+    pub attention: Vec<String>,
+}
+
 impl OntoPlan {
+    /// Restores the copy, deploys its certificates if it has `certs.dir`, and starts it.
+    ///
+    /// # Errors
+    /// As for [`Self::restore`] and [`Restored::start`]. If its certificates fail, the copy stays down.
+    pub async fn run(self, watch: impl Fn(CertsEvent<'_>) + Sync) -> Result<OntoReport, Error> {
+        let (name, backup) = (&self.onto.config.cluster_name, &self.backup.id);
+        let id = self.cluster_id().map(|id| format!(", with the cluster id {id}"));
+        let mut verdict = format!("{name} runs as a copy of backup {backup}{}", id.unwrap_or_default());
+        let restored = self.restore().await?;
+        if restored.copy.config().certs.dir.is_some() {
+            restored.deploy_certs(watch).await.map_err(|error| {
+                let text = format!("the copy is restored, but was not started without its certificates: {error}");
+                Error::new(Outcome::Failed, text).maybe_hint(error.hint)
+            })?;
+        }
+        let runs = restored.start().await?;
+        if let Some(served) = runs.iter().rev().find_map(|run| run.served.as_ref()) {
+            let holds: Vec<_> = runs.iter().flat_map(|run| run.holds.clone()).collect();
+            verdict = served.verdict(&verdict, &holds);
+        }
+        let attention: Vec<String> = runs.iter().flat_map(|run| run.attention.clone()).collect();
+        let (outcome, verdict) = match attention.first() {
+            None => (Outcome::Done, verdict),
+            Some(what) => (Outcome::Attention, format!("{verdict}; needs attention: {what}")),
+        };
+        Ok(OntoReport {
+            outcome,
+            verdict,
+            warnings: runs.iter().flat_map(|run| run.warnings.clone()).collect(),
+            attention,
+            runs,
+        })
+    }
+
     /// Creates the copy's containers and restores the backup into them. Nothing is started.
     ///
     /// # Errors
@@ -166,6 +211,20 @@ impl Restored {
         Ok(self.reports)
     }
 
+    async fn deploy_certs(&self, watch: impl Fn(CertsEvent<'_>) + Sync) -> Result<(), Error> {
+        self.copy.make_certs(&Make::default(), &watch).await?;
+        let deploy = Deploy {
+            restart: Some(RestartKind::None),
+            ..Deploy::default()
+        };
+        let report = self.copy.deploy_certs(&deploy, &watch).await?;
+        watch(CertsEvent::Deployed(&report));
+        match report.outcome.is_done() {
+            true => Ok(()),
+            false => Err(Error::new(report.outcome, report.verdict)),
+        }
+    }
+
     /// Waits until no partition has a leader. Before that the metadata name the original's brokers as leaders, and a
     /// broker of the copy would follow them. The controllers fence them after `broker.session.timeout.ms`.
     async fn await_fencing(&self, controllers: &[NodeName]) -> Result<(), Error> {
@@ -207,13 +266,7 @@ impl Restored {
     async fn run(&mut self, plan: impl AsyncFnOnce(&Cluster) -> Result<Plan, Error>) -> Result<(), Error> {
         let how = Locking::new(&self.purpose).accepts(Accepts::NodesDown);
         let session = self.copy.lock_as(how).await?;
-        let mut plan = match plan(&self.copy).await {
-            Ok(plan) => plan,
-            Err(error) => {
-                session.release().await;
-                return Err(error);
-            }
-        };
+        let (session, mut plan) = session.with_plan(plan(&self.copy).await).await?;
         plan.continue_copy();
         for finding in plan
             .findings()

@@ -2,10 +2,11 @@
 
 use serde_json::{Value, json};
 
-use crate::container::{Body, command_names, mounted_at, variable};
+use crate::container::{Body, command_names, variable};
 use crate::inventory::Node;
 use crate::orchestrator::Formatting;
 use crate::ports::node::{ContainerFacts, NodeFacts, QuorumSetup};
+use crate::preflight::mounted_at;
 
 /// The id with which the start script of apache/kafka formats if `CLUSTER_ID` is not set.
 const APACHE_ID: &str = "5L6g3nShT-eMCtK--X86sw";

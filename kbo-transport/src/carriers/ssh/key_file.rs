@@ -47,17 +47,15 @@ impl KeyFile {
         }
         let text = kbo_archive::regular::plain(text);
         if !text.contains("-----BEGIN ") {
-            let what = if text.starts_with("ssh-") || text.starts_with("ecdsa-") {
-                "is a public key"
+            let (what, hint) = if text.starts_with("ssh-") || text.starts_with("ecdsa-") {
+                ("is a public key", "use the file without .pub")
             } else if text.starts_with("PuTTY-User-Key-File") {
-                "is in PuTTY's format"
+                (
+                    "is in PuTTY's format",
+                    "convert it: puttygen KEY -O private-openssh -o NEWKEY",
+                )
             } else {
-                "contains no private key"
-            };
-            let hint = match what {
-                "is a public key" => "use the file without .pub",
-                "is in PuTTY's format" => "convert it: puttygen KEY -O private-openssh -o NEWKEY",
-                _ => "create one: ssh-keygen -t ed25519",
+                ("contains no private key", "create one: ssh-keygen -t ed25519")
             };
             return Err(refused(format!("the SSH key {shown} {what}")).hint(hint));
         }
