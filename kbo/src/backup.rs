@@ -1,5 +1,7 @@
 //! Selecting a backup, and the options of its restore.
 
+use std::time::Duration;
+
 use jiff::{SignedDuration, Timestamp};
 use kbo_archive::store::{PassedOver, SelectError, Selector, Wanted, mentions, select};
 use kbo_core::belonging::Identity;
@@ -256,6 +258,7 @@ pub struct Restore {
     pub(crate) lets_expire: bool,
     pub(crate) replaces_config: bool,
     pub(crate) is_reset: bool,
+    pub(crate) wait: Duration,
 }
 
 impl Restore {
@@ -272,6 +275,7 @@ impl Restore {
             lets_expire: false,
             replaces_config: false,
             is_reset: false,
+            wait: Duration::ZERO,
         }
     }
 
@@ -280,6 +284,13 @@ impl Restore {
     #[must_use]
     pub fn reset(mut self, is_reset: bool) -> Self {
         self.is_reset = is_reset;
+        self
+    }
+
+    /// How long [`Cluster::restore_with`] waits for another run to release the lock.
+    #[must_use]
+    pub fn wait(mut self, limit: Duration) -> Self {
+        self.wait = limit;
         self
     }
 

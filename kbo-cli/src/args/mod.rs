@@ -239,6 +239,8 @@ impl Command {
                 dry_run: args.dry_run,
                 replace_config: args.replace_config,
                 other_cluster: args.other_cluster,
+                let_expire: args.let_expire,
+                wait: args.wait,
                 order: args.order,
                 ..RestoreArgs::default()
             }),
@@ -265,6 +267,15 @@ impl Command {
             Command::Format(_) | Command::Remove(_) => true,
             Command::Create(args) => args.recreate,
             Command::Certs(args) => args.action.is_deployment(),
+            _ => false,
+        }
+    }
+
+    /// Whether test suites run it. It restarts a cluster, and nobody would read a warning that it is the wrong one.
+    pub(crate) fn is_for_suites(&self) -> bool {
+        match self {
+            Command::Backup(args) => args.name.is_some(),
+            Command::Restore(args) => args.is_reset,
             _ => false,
         }
     }
@@ -386,6 +397,12 @@ pub(crate) struct ResetArgs {
     /// Allow a backup of another cluster id, or replacing another node's data
     #[arg(long)]
     other_cluster: bool,
+    /// Let Kafka delete the records and offsets that have expired since the backup, instead of holding their retention
+    #[arg(long)]
+    let_expire: bool,
+    /// Wait this long if another run holds the lock
+    #[arg(long, value_name = "SECONDS", default_value_t = 0)]
+    wait: u32,
     #[command(flatten)]
     order: OrderArgs,
 }
@@ -442,6 +459,9 @@ pub(crate) struct RestoreArgs {
     /// Allow a backup of another cluster id, or replacing another node's data
     #[arg(long)]
     pub(crate) other_cluster: bool,
+    /// Wait this long if another run holds the lock
+    #[arg(long, value_name = "SECONDS", default_value_t = 0, conflicts_with = "onto")]
+    pub(crate) wait: u32,
     #[command(flatten)]
     pub(crate) order: OrderArgs,
 }

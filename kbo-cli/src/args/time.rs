@@ -29,13 +29,24 @@ impl Time {
             })
         };
         let in_utc = |time: DateTime| Some(time.to_zoned(TimeZone::UTC).ok()?.timestamp());
-        let with_offset = text.replace(" UTC", "Z").parse().ok();
-        if let Some(at) = with_offset.or_else(|| Some(text.parse::<Zoned>().ok()?.timestamp())) {
+        if let Some(seconds) = text.strip_prefix('@') {
+            return time(Timestamp::from_second(seconds.parse().ok()?).ok()?, false, false);
+        }
+        let iso = iso_8601(text);
+        if let Ok(at) = iso
+            .parse()
+            .or_else(|_| iso.parse().map(|zoned: Zoned| zoned.timestamp()))
+        {
             return time(at, false, false);
         }
         // jiff would ignore the name of a time zone here.
-        if let Some(civil) = text.parse().ok().filter(|_| !text.contains('[')) {
+        if let Some(civil) = iso.parse().ok().filter(|_| !text.contains('[')) {
             return time(in_utc(civil)?, false, true);
+        }
+        // One that is still to come may mean yesterday, or another zone.
+        if let Some(clock) = time_of_day(text) {
+            let at = in_utc(now.date().to_datetime(clock)).filter(|at| *at <= now.timestamp())?;
+            return time(at, true, true);
         }
         let text = text.to_lowercase();
         let (day, clock) = match text.split_once(' ').unwrap_or((&text, "00:00")) {
@@ -48,10 +59,7 @@ impl Time {
                 return time(now.checked_sub(span.abs()).ok()?.timestamp(), true, false);
             }
         };
-        let clock = ["%H:%M", "%H:%M:%S"]
-            .iter()
-            .find_map(|form| civil::Time::strptime(form, clock).ok())?;
-        time(in_utc(day.to_datetime(clock))?, true, true)
+        time(in_utc(day.to_datetime(time_of_day(clock)?))?, true, true)
     }
 
     /// What to tell somebody in this zone, who may have meant the local time.
@@ -80,12 +88,28 @@ impl Time {
     }
 }
 
+/// Joins the zone to a date and time, and gives the hour two digits.
+fn iso_8601(text: &str) -> String {
+    let text = text.replace(" UTC", "Z").replace(" +", "+").replace(" -", "-");
+    match text.split_once([' ', 'T']) {
+        Some((day, clock)) if clock.find(':') == Some(1) => format!("{day}T0{clock}"),
+        _ => text,
+    }
+}
+
+fn time_of_day(text: &str) -> Option<civil::Time> {
+    let mut forms = ["%H:%M", "%H:%M:%S%.f"].iter();
+    forms.find_map(|form| civil::Time::strptime(form, text).ok())
+}
+
 impl FromStr for Time {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        Self::parse(text, kbo::types::now())
-            .ok_or("write a time such as 2026-11-22T03:00:00Z, a date, 1h, \"2 days ago\" or yesterday")
+        Self::parse(text, kbo::types::now()).ok_or(match time_of_day(text.trim()) {
+            Some(_) => "that time has not come yet today in UTC; add the day, as in \"yesterday 14:30\" or \"2026-11-22 14:30 +01:00\"",
+            None => "write a time such as 2026-11-22T03:00:00Z, \"2026-11-22 04:00 +01:00\", 2026-11-22, \"yesterday 14:30\", \"10 min ago\" or @1795316400",
+        })
     }
 }
 
@@ -109,6 +133,14 @@ impl FromStr for Bound {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
+        if time_of_day(text.trim()).is_some() {
+            return match text.matches(':').count() {
+                1 => {
+                    Err("that could be a time, or a partition and its offset; write it as in \"today 14:30\" or 14=30")
+                }
+                _ => text.parse().map(Self::Time),
+            };
+        }
         let exact = text.parse().map(Self::Exact);
         exact.or_else(|why| text.parse().map(Self::Time).map_err(|_| why))
     }
@@ -126,6 +158,14 @@ mod tests {
             ("2026-11-22 03:00 UTC", "22T03:00", false),
             ("2026-11-22 03:00", "22T03:00", true),
             ("2026-11-22", "22T00:00", true),
+            ("2026-11-22 03:00:00 +0000", "22T03:00", false),
+            ("2026-11-22 04:00:00 +01:00", "22T03:00", false),
+            ("2026-11-22 1:00 -02", "22T03:00", false),
+            ("2026-11-22 3:00", "22T03:00", true),
+            ("@1795316400", "22T03:00", false),
+            ("9:30", "22T09:30", true),
+            ("09:30:00", "22T09:30", true),
+            ("09:30:00.000", "22T09:30", true),
             ("1h", "22T11:00", false),
             ("1h30m", "22T10:30", false),
             ("2 days ago", "20T12:00", false),
@@ -146,11 +186,28 @@ mod tests {
             "5",
             "+1h",
             "soon",
+            "14:30",
+            "14:30:00",
+            "1795316400",
+            "@1795316400000",
+            "2026-11-22 +01:00",
+            "2026-11-22 3:00 PM",
+            "2026-11-22 03:00 CET",
+            "2026-11-22 03:00 UTC+1",
             "today 9:30+02:00",
             "2026-11-22T03:00[Nowhere]",
             "19000 years",
         ] {
             assert!(parse(text).is_none(), "{text}");
         }
+    }
+
+    #[test]
+    fn a_bound_is_a_time_only_if_it_cannot_be_an_offset() {
+        assert!(matches!("1795316400".parse(), Ok(Bound::Exact(Until::Offset(_)))));
+        for text in ["@1795316400", "00:00:00", "today 0:00"] {
+            assert!(matches!(text.parse(), Ok(Bound::Time(_))), "{text}");
+        }
+        assert!("0:00".parse::<Bound>().is_err());
     }
 }

@@ -236,6 +236,13 @@ async fn begin(cli: &Cli, needs: Needs) -> Result<Context, Box<Answer>> {
         Ok(located) => located,
         Err(error) => return Err(Box::new(hooks::failed(hooks::without_config(cli), error).await)),
     };
+    // This is no failed run of either cluster, so no hook is told of it.
+    if cli.command.is_for_suites()
+        && cli.global.choices() == 0
+        && let Some(error) = located.ambiguity(cli.global.config.is_some()).await
+    {
+        return Err(Box::new(error.into()));
+    }
     let refusal = unmounted.or(vet(cli, needs, &located).await);
     let Located { config, file, .. } = located.clone();
     let cancel = Cancel::default();
@@ -261,15 +268,7 @@ async fn begin(cli: &Cli, needs: Needs) -> Result<Context, Box<Answer>> {
 /// Warns of a choice of cluster that may surprise. Returns why the command cannot work on it.
 async fn vet(cli: &Cli, needs: Needs, located: &Located) -> Option<Error> {
     let mut warning = located.warning.clone();
-    if matches!(&cli.command, Command::Restore(args) if args.is_reset) {
-        if cli.global.choices() == 0
-            && let Some(error) = located.ambiguity(cli.global.config.is_some()).await
-        {
-            return Some(error);
-        }
-    } else if (cli.command.replaces_data() || matches!(&cli.command, Command::Backup(args) if args.name.is_some()))
-        && cli.global.choices() == 0
-    {
+    if cli.command.replaces_data() && !cli.command.is_for_suites() && cli.global.choices() == 0 {
         warning = warning.or(located.overshadows().await);
     }
     if let Some(text) = warning {

@@ -15,6 +15,8 @@ use serde_json::{Value, json};
 struct Engine {
     containers: Vec<Value>,
     files: BTreeMap<(String, String), String>,
+    /// The shell's `KBO_CONFIG`.
+    config: Option<&'static str>,
 }
 
 impl Engine {
@@ -105,6 +107,7 @@ impl Engine {
     fn kbo(self, home: &Path, arguments: &[&str]) -> Output {
         let socket = home.join("engine.sock");
         let listener = UnixListener::bind(&socket).unwrap();
+        let config = self.config.map(|file| ("KBO_CONFIG", file));
         let engine = Arc::new(self);
         thread::spawn(move || {
             for stream in listener.incoming().map_while(Result::ok) {
@@ -117,6 +120,7 @@ impl Engine {
             .current_dir(home)
             .env("DOCKER_HOST", format!("unix://{}", socket.display()))
             .env("HOME", home)
+            .envs(config)
             .env_remove("XDG_DATA_HOME")
             .stdin(Stdio::null())
             .output()
@@ -329,6 +333,24 @@ fn a_reset_does_not_guess_between_a_project_and_a_file_elsewhere() {
     here().says(home, "reset seeded --compose dev", 2, "cluster dev has no backup");
     std::fs::remove_dir_all(home.join(".config")).unwrap();
     here().says(home, "reset seeded", 2, "cluster dev has no backup");
+}
+
+#[test]
+fn below_a_project_a_reset_takes_the_file_of_the_environment_only_if_it_describes_that_project() {
+    let temp = tempfile::tempdir().unwrap();
+    let home = &temp.path().join("module");
+    std::fs::create_dir(home).unwrap();
+    let above = |config| Engine {
+        config,
+        ..two_clusters().started_in("dev", temp.path())
+    };
+    for (project, file, expected) in [
+        ("test", ".local/share/kbo/test/found.toml", "--compose dev or --config"),
+        ("dev", ".local/share/kbo/dev/found.toml", "cluster dev has no backup"),
+    ] {
+        above(None).says(home, &format!("list --compose {project}"), 0, "no backups");
+        above(Some(file)).says(home, "reset seeded", 2, expected);
+    }
 }
 
 #[test]

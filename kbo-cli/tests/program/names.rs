@@ -1,8 +1,11 @@
 //! Backups that are chosen by name or by time. No node answers.
 
 use std::fs;
-use std::process::Command;
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
 
+use kbo_archive::store::DirStore;
+use kbo_core::ports::control::Control;
 use serde_json::{Value, json};
 
 use crate::repository::{add, done, with_repository};
@@ -219,5 +222,38 @@ fn in_a_compose_folder_a_reset_takes_another_cluster_from_the_option_and_not_fro
             .output()
             .unwrap();
         assert!(String::from_utf8_lossy(&output.stderr).contains(expected), "{output:?}");
+    }
+}
+
+#[test]
+fn below_a_compose_file_a_suite_leaves_the_cluster_of_the_environment_and_its_records_alone() {
+    let (scene, folder) = (Scene::new(), tempfile::tempdir().unwrap());
+    fs::write(folder.path().join("compose.yaml"), "services: {kafka: {}}").unwrap();
+    let below = tempfile::tempdir_in(&folder).unwrap();
+    for command in [["reset", "latest"], ["backup", "--name=seeded"]] {
+        let output = isolated(&scene, &command).current_dir(&below).output().unwrap();
+        assert!(
+            String::from_utf8_lossy(&output.stderr).contains("could be meant"),
+            "{output:?}"
+        );
+        assert_eq!(output.status.code(), Some(2));
+    }
+    assert!(!scene.store().join(".kbo/last").exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_and_a_reset_can_wait_for_the_lock() {
+    let scene = Scene::of("lists");
+    let store = DirStore::new(scene.store());
+    for command in ["restore", "reset"] {
+        let lock = store.lock(&"dev".parse().unwrap(), "a test").await.unwrap();
+        says(&scene, &format!("{command} latest -y"), 6, "a test");
+        let mut waiting = isolated(&scene, &[command, "latest", "-y", "--let-expire", "--wait=60"]);
+        let mut waiting = waiting.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+        let mut told = BufReader::new(waiting.stderr.take().unwrap()).lines();
+        assert!(told.any(|line| line.unwrap().contains("waiting up to 60 s")));
+        lock.release().await.unwrap();
+        told.for_each(drop);
+        assert_eq!(waiting.wait().unwrap().code(), Some(3), "it came as far as preflight");
     }
 }

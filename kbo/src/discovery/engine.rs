@@ -10,7 +10,7 @@ use kbo_transport::survey::{self, Placed, Survey, Surveyed};
 use sha2::Digest;
 
 use super::origin::{Origin, store};
-use super::{Choice, Drafting, Found, LOCAL_ENGINE, Site, clusters, is_this_folder, option, several};
+use super::{Choice, Drafting, Found, LOCAL_ENGINE, Site, clusters, is_this_folder, leads_to, option, several};
 use crate::{Error, Outcome, config};
 
 const FOLDER: &str = "com.docker.compose.project.working_dir";
@@ -128,6 +128,20 @@ impl Engine {
         survey::of_containers(&self.host, |name| names.contains(&name))
             .await
             .map_err(refused)
+    }
+
+    /// The Kafka nodes that Compose has started from a folder. For this folder they are those of [`Choice::Here`].
+    pub(super) async fn nodes_in(&self, folder: &Path) -> Option<Vec<Surveyed>> {
+        let here = is_this_folder(folder).then(|| self.narrowed(&Choice::Here));
+        let is_wanted = |placed: &Placed| match &here {
+            Some(choice) => is_meant(choice, placed),
+            None => placed
+                .labels
+                .get(FOLDER)
+                .is_some_and(|its| leads_to(its.as_ref(), folder)),
+        };
+        self.all.iter().find(|placed| is_wanted(placed))?;
+        Some(self.survey(is_wanted).await.ok()?.nodes)
     }
 
     /// The cluster of a choice. If its note was `given`, it keeps that name and store.

@@ -235,25 +235,27 @@ fn several(options: impl Iterator<Item = String>) -> Error {
 }
 
 fn is_this_folder(folder: &Path) -> bool {
-    folder
-        .canonicalize()
-        .is_ok_and(|folder| std::env::current_dir().is_ok_and(|here| here == folder))
+    std::env::current_dir().is_ok_and(|here| leads_to(folder, &here))
 }
 
-/// This folder's Compose project if it has or had Kafka nodes, and the containers of those that it has.
-async fn project_here() -> Option<(String, Vec<String>)> {
+fn leads_to(path: &Path, real: &Path) -> bool {
+    path.canonicalize().is_ok_and(|path| path == real)
+}
+
+/// The shell's engine, if it answers soon.
+async fn glance() -> Option<Engine> {
+    timeout(GLANCE, Engine::at(engine::address())).await.ok()?.ok()
+}
+
+/// A folder's Compose project if it has or had Kafka nodes, and the containers of those that it has.
+async fn project_in(folder: &Path, engine: Option<&Engine>) -> Option<(String, Vec<String>)> {
     let running = timeout(GLANCE, async {
-        let engine = Engine::at(engine::address()).await.ok()?;
-        let choice = engine.narrowed(&Choice::Here);
-        let nodes = engine
-            .survey(|placed| engine::is_meant(&choice, placed))
-            .await
-            .ok()?
-            .nodes;
+        let nodes = engine?.nodes_in(folder).await?;
         let project = nodes.last()?.project.clone()?;
         Some((project, nodes.into_iter().map(|node| node.container).collect()))
     });
-    let remembered = || Some((Origin::recall(&Choice::Here).ok()??.project?, vec![]));
+    let was_there = |known: &Origin| known.folder.as_deref().is_some_and(|its| leads_to(its, folder));
+    let remembered = || Some((Origin::all().into_iter().find(was_there)?.project?, vec![]));
     running.await.ok().flatten().or_else(remembered)
 }
 
@@ -298,8 +300,8 @@ impl Located {
 
     /// What to say before data are replaced, if the file is elsewhere and this folder has a Compose project with Kafka nodes.
     pub async fn overshadows(&self) -> Option<String> {
-        self.folder_elsewhere()?;
-        let (project, _) = project_here().await?;
+        self.folder_elsewhere().filter(|_| !is_note(&self.file))?;
+        let (project, _) = project_in(&std::env::current_dir().ok()?, glance().await.as_ref()).await?;
         Some(format!(
             "this works on the cluster {} of {}, which wins over this folder's Compose project {project}; --compose {project} chooses that",
             self.config.cluster_name,
@@ -307,46 +309,45 @@ impl Located {
         ))
     }
 
-    /// The refusal of a command that replaces data without a question, if the file is elsewhere and a Compose project could be meant
-    /// instead. A file that `is_named` by `KBO_CONFIG` may describe the containers of that project.
+    /// The refusal of a test suite's command, if the file is elsewhere and the Compose project of this folder, or of the nearest one above,
+    /// could be meant instead. A file that `is_named` by `KBO_CONFIG` may describe the containers of that project.
     pub async fn ambiguity(&self, is_named: bool) -> Option<Error> {
-        let folder = self.folder_elsewhere()?;
-        let (rival, choice) = if let Some((project, containers)) = project_here().await {
-            let is_its = |node: &Node| {
-                let access = self.config.access.get(&node.name);
-                containers.contains(&node.container)
-                    && matches!(access, Some(Access::Docker { host, .. }) if *host == engine::address())
-            };
-            if is_named && self.config.cluster.start_order().iter().all(is_its) {
-                return None;
+        let elsewhere = self.folder_elsewhere().filter(|_| is_named || !is_note(&self.file))?;
+        let (here, engine) = (std::env::current_dir().ok()?, glance().await);
+        let mut folders = here.ancestors();
+        let (rival, choice) = loop {
+            let folder = folders.next().filter(|folder| *folder != elsewhere)?;
+            if let Some((project, containers)) = project_in(folder, engine.as_ref()).await {
+                let is_its = |node: &Node| {
+                    let access = self.config.access.get(&node.name);
+                    containers.contains(&node.container)
+                        && matches!(access, Some(Access::Docker { host, .. }) if *host == engine::address())
+                };
+                if is_named && self.config.cluster.start_order().iter().all(is_its) {
+                    return None;
+                }
+                break (format!("{project} of {}", folder.display()), quoted(&project));
             }
-            (format!("this folder's Compose project {project}"), quoted(&project))
-        } else {
-            // The project may not be up, and suites often run in a folder below it.
-            let here = std::env::current_dir().ok()?;
-            let folders =
-                here.ancestors()
-                    .take_while(|above| *above != folder)
-                    .take(if is_named { 1 } else { usize::MAX });
-            let mut files = folders.flat_map(|above| COMPOSE_FILES.map(|name| above.join(name)));
-            let file = files.find(|file| config::read(file).is_ok_and(|text| text.to_lowercase().contains("kafka")))?;
-            (
-                format!("the Compose project of {}", file.display()),
-                "PROJECT".to_owned(),
-            )
+            // The project may never have been up.
+            let has_kafka = |file: &PathBuf| config::read(file).is_ok_and(|text| text.to_lowercase().contains("kafka"));
+            if let Some(file) = COMPOSE_FILES.iter().map(|name| folder.join(name)).find(has_kafka) {
+                break (format!("of {}", file.display()), "PROJECT".to_owned());
+            }
         };
         let (name, file) = (&self.config.cluster_name, self.file.display().to_string());
-        let text = format!("both the cluster {name} of {file} and {rival} could be meant; nothing was touched");
+        let text = format!(
+            "both the cluster {name} of {file} and the Compose project {rival} could be meant; nothing was touched"
+        );
         Some(Error::usage(text).hint(format!(
             "choose one with --compose {choice} or --config {}",
             quoted(&file)
         )))
     }
 
-    /// The folder of the kbo.toml, if there is such a file and it is not in this folder.
+    /// The folder of the file, unless it is this one.
     fn folder_elsewhere(&self) -> Option<PathBuf> {
         let folder = std::path::absolute(&self.file).ok()?.parent()?.canonicalize().ok()?;
-        (!is_this_folder(&folder) && !is_note(&self.file)).then_some(folder)
+        (!is_this_folder(&folder)).then_some(folder)
     }
 
     /// The refusal if this program runs in a container, and new backups would be deleted together with it or with its project.

@@ -20,6 +20,14 @@ pub(super) const CASES: &[Case] = &[
     })
     .long(),
     Case::new("resets_need_no_volume", |scene| resets(scene, 3, false)).long(),
+    Case::new("a_seed_outlives_its_volumes_and_can_be_replaced", |scene| {
+        reseeded(scene, Image::APACHE)
+    })
+    .long(),
+    Case::new("a_seed_outlives_its_cluster_id_and_can_be_replaced", |scene| {
+        reseeded(scene, Image::BITNAMI)
+    })
+    .long(),
 ];
 
 const TRANSACTIONS: &str = "
@@ -42,6 +50,30 @@ fn embedded(scene: &mut Scene) -> Result<()> {
         .expect(0)?
         .says("2 cases passed")
         .map(drop)
+}
+
+/// As in the guide, only kbo waits for Kafka.
+fn reseeded(scene: &Scene, image: Image) -> Result<()> {
+    let project = Project::filled(scene, image, &[])?;
+    let (seed, reset) = (["backup", "--name", "seeded"], ["reset", "seeded"]);
+    let recreate = || {
+        project.compose(&["down", "--volumes", "--timeout=0"])?;
+        project.compose(&["up", "-d"])
+    };
+    let records = project.backs_up(&seed)?;
+    recreate()?;
+    project.kbo.expect(0, &["show", "seeded"])?;
+    project.kbo.expect(0, &reset)?;
+    project.has(&records)?;
+
+    recreate()?;
+    project.kbo.expect(0, &["unpin", "seeded"])?;
+    let said = project.kbo.expect(3, &["check"])?.stdout;
+    let id = said.split('`').find_map(|span| span.strip_prefix("kbo adopt "));
+    project.kbo.expect(0, &["adopt", id.context("there is no hint")?])?;
+    project.kbo.expect(0, &["check"])?;
+    project.produce("orders")?;
+    project.restores(&reset, &project.backs_up(&seed)?)
 }
 
 fn resets(scene: &mut Scene, rounds: u32, has_volume: bool) -> Result<()> {
