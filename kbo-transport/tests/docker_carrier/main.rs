@@ -113,10 +113,23 @@ async fn a_program_is_mounted_if_it_can_run_as_it_is_and_copied_otherwise() {
     let field = |format| docker(&["inspect", "-f", format, &node.name]);
     let is_here = proc(&format!("{}/cgroup", field("{{.State.Pid}}"))).contains(&field("{{.Id}}"))
         && proc("1/mountinfo") == proc("self/mountinfo");
-    for (mode, is_mounted) in [(0o755, is_here), (0o700, false)] {
+    for (mode, is_capable, is_mounted) in [
+        (0o755, false, is_here),
+        (0o700, false, false),
+        (0o4755, false, false),
+        (0o755, true, false),
+    ] {
         let settings = node.settings(&["mounts"]);
         let mode = std::os::unix::fs::PermissionsExt::from_mode(mode);
         std::fs::set_permissions(&settings.agent_binary, mode).unwrap();
+        // As `setcap cap_dac_read_search=ep` writes it, which only root may.
+        let capability = [0x0200_0001, 4, 0, 0, 0].map(u32::to_le_bytes).concat();
+        let flags = rustix::fs::XattrFlags::empty();
+        if is_capable
+            && rustix::fs::setxattr(&settings.agent_binary, "security.capability", &capability, flags).is_err()
+        {
+            continue;
+        }
         let mounts = all(&mut DockerCarrier::new(settings).open().await.unwrap()).await;
         assert!(mounts.contains(" /kbo/m0 "), "{mounts}");
         assert_eq!(mounts.contains(" /kbo-agent ro,"), is_mounted, "{mounts}");

@@ -10,7 +10,7 @@ use bollard::models::{ContainerInspectResponse, Mount, MountType};
 use bollard::query_parameters::ContainerArchiveInfoOptions;
 use jiff::Timestamp;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
-use rustix::fs::{Access, access};
+use rustix::fs::{Access, access, listxattr};
 
 use super::helper::PROGRAM;
 use crate::carriers::binary::AgentBinary;
@@ -31,9 +31,7 @@ impl LocalProgram {
         // After an upgrade, the running program has no path any more.
         let path = binary.path.canonicalize().ok()?;
         let meta = fs::metadata(&binary.path).ok()?;
-        // On NFS, root is anybody. A mount keeps the `noexec` of its source.
-        let runs =
-            binary.libraries.is_empty() && meta.mode() & 0o005 == 0o005 && access(&path, Access::EXEC_OK).is_ok();
+        let runs = binary.libraries.is_empty() && runs_like_a_copy(&path, &meta);
         let path = path
             .to_str()
             .filter(|_| is_here && runs && is_trusted(&path))?
@@ -72,6 +70,20 @@ impl LocalProgram {
             "the engine sees another file in place of the agent's program",
         ))
     }
+}
+
+/// A mount keeps what a copy sheds: `noexec`, set-id bits, capabilities, and labels such as those of `SELinux`. With these the engine may
+/// report a start although the agent fails, or is not root.
+fn runs_like_a_copy(path: &Path, meta: &Metadata) -> bool {
+    let mut names = [0_u8; 1024];
+    let is_unlabelled = match listxattr(path, &mut names[..]) {
+        Ok(length) => !names[..length]
+            .split(|byte| *byte == 0)
+            .any(|name| name.starts_with(b"security.")),
+        Err(error) => error == rustix::io::Errno::NOTSUP,
+    };
+    // On NFS, root is anybody.
+    is_unlabelled && meta.mode() & 0o6005 == 0o005 && access(path, Access::EXEC_OK).is_ok()
 }
 
 /// If kbo has mounts of its own, as with `PrivateTmp=`, another user must not be able to prepare a file under the same path outside them.
