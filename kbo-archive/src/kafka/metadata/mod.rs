@@ -6,6 +6,7 @@
 
 mod live;
 mod log;
+mod moves;
 mod records;
 mod replicas;
 mod voters;
@@ -20,6 +21,7 @@ use kbo_core::topics::{Acl, Assigned, Metadata, TopicMetadata};
 pub use live::read_in;
 pub use log::{Part, read};
 pub(crate) use log::{covered, read_files};
+pub(crate) use moves::{Moment, Moves};
 pub use records::Malformed;
 pub(crate) use records::Reader;
 pub use replicas::{LogDirContents as Held, LogDirContents, MissingReplicas as Holding, MissingReplicas, check};

@@ -157,6 +157,19 @@ fn newest_version(key: u64) -> Option<u64> {
     }
 }
 
+/// The id of a topic, and the number of one of its partitions.
+pub(super) type PartitionId = (Uuid, i32);
+
+/// The partition that the value of a record creates or changes, and whether it creates it.
+pub(super) fn subject(value: &[u8]) -> Result<Option<(PartitionId, bool)>, Malformed> {
+    let mut r = Reader(value);
+    let (_frame, key @ (3 | 5), _version) = (r.unsigned()?, r.unsigned()?, r.unsigned()?) else {
+        return Ok(None);
+    };
+    let number = r.i32()?;
+    Ok(Some(((r.uuid()?, number), key == 3)))
+}
+
 /// Applies the value of a record, written at `time`, to the image.
 pub(super) fn apply(image: &mut Image, value: &[u8], time: i64) -> Result<Mark, Malformed> {
     let mut r = Reader(value);

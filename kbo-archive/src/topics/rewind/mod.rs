@@ -2,6 +2,7 @@
 //!
 //! The decision is made once, from the replica of which all others are made. The nodes get only an offset, so they cannot differ.
 
+mod compaction;
 mod scan;
 mod transactions;
 
@@ -10,7 +11,6 @@ use kbo_core::preflight::Finding;
 use kbo_core::text::some_of;
 use kbo_core::topics::{Picture, Until};
 
-use super::look::holdings;
 use super::opened::{Opened, Watch};
 use crate::error::Error;
 use scan::Scans;
@@ -41,8 +41,7 @@ pub fn rewind(
     let mut scans = scan::read(backup, picture, topics, until, watch)?;
     findings.extend(transactions::align(backup, picture, &mut scans, watch)?);
     findings.extend(stragglers(&scans));
-    let compacted = compacted(backup, &scans, watch)?;
-    findings.extend(maybe_moved(backup, picture, &scans));
+    let compacted = compaction::suspects(backup, picture, &scans, watch)?;
     for (name, scan) in scans {
         let topic = picture.topics.get_mut(&name.topic);
         if let Some(held) = topic.and_then(|topic| topic.partitions.get_mut(&name.number)?.held.as_mut()) {
@@ -96,40 +95,4 @@ fn surprises(picture: &Picture, topics: &[String], until: &Until) -> Vec<Finding
         })
     };
     topics.iter().filter_map(warning).collect()
-}
-
-/// The cleaner removes a record only for one in a closed segment. Its checkpoint is no evidence: that is written after the segments are
-/// replaced, and does not move with a replica.
-fn compacted(backup: &dyn Opened, scans: &Scans, watch: &Watch<'_>) -> Result<Vec<PartitionName>, Error> {
-    let taken = backup.manifest().created.as_millisecond();
-    let doubts = scans
-        .iter()
-        .filter_map(|(name, scan)| Some((name, scan, scan.doubtful_from(taken)?)));
-    let mut doubts: Vec<_> = doubts.collect();
-    if !doubts.is_empty() {
-        let nodes = holdings(backup, watch)?;
-        doubts.retain(|(name, scan, from)| {
-            // A follower copies a compacted log into segments of its own.
-            let replicas = nodes.iter().flat_map(|(_, held)| &held.replicas);
-            let replicas = replicas.filter(|one| one.topic == name.topic && one.partition == name.number);
-            let mut active = replicas.filter_map(|replica| replica.segments.last());
-            scan.has_gap_in_active_segment() || active.any(|segment| *from < segment.base)
-        });
-    }
-    Ok(doubts.into_iter().map(|(name, ..)| name.clone()).collect())
-}
-
-/// If all replicas have moved since the cut, none has the segments that the cleaner saw. That raises the leader epoch, but so does a restart.
-fn maybe_moved(backup: &dyn Opened, picture: &Picture, scans: &Scans) -> Option<Finding> {
-    let names = scans.iter().filter_map(|(name, scan)| {
-        scan.doubtful_from(backup.manifest().created.as_millisecond())?;
-        let partition = picture.topics.get(&name.topic)?.partitions.get(&name.number)?;
-        (scan.epoch_at_cut? < partition.assigned.epoch).then(|| name.to_string())
-    });
-    let names: Vec<String> = names.collect();
-    let text = format!(
-        "if all replicas of {} have moved to other brokers or disks since the cut, compaction may have removed values unnoticed",
-        some_of(&names)
-    );
-    (!names.is_empty()).then(|| Finding::warning(text).hint("in that case, choose a backup from before the move"))
 }

@@ -8,6 +8,7 @@ use kbo_core::topics::{Cut, Picture, Replica, Topic, Transaction, Until};
 
 use crate::error::Error;
 use crate::kafka::indexer::is_committed;
+use crate::kafka::metadata::Moment;
 use crate::kafka::records::records;
 use crate::kafka::rules::segment_file;
 use crate::kafka::segment::{CONTROL, HEADER, Header, Keep, RecordBatch, TRANSACTIONAL, Verifier};
@@ -36,8 +37,10 @@ pub(super) struct Scan {
     gaps: Option<Range<i64>>,
     /// The first such offset between the last kept record and the cut.
     gap_at_cut: Option<i64>,
-    /// The leader epoch of the first record that is left out.
-    pub(super) epoch_at_cut: Option<i32>,
+    /// The first offset of each leader epoch.
+    epochs: BTreeMap<i32, i64>,
+    /// Offset and time of the first record that is left out.
+    first_dropped: Option<(i64, Option<i64>)>,
     kept: u64,
     dropped: u64,
     /// Records behind the cut with an earlier time.
@@ -136,6 +139,7 @@ impl Scan {
     fn batch(&mut self, batch: &RecordBatch<'_>) -> Result<(), Error> {
         let header = <&[u8; HEADER]>::try_from(batch.header).ok().map(Header::parse);
         let offsets = batch.first..batch.last.saturating_add(1);
+        self.epochs.entry(batch.epoch).or_insert(batch.first);
         let has_head = match header.filter(|_| batch.is_sound) {
             // A marker has the broker's time, which says nothing of the records' own.
             Some(header) if header.attributes & CONTROL != 0 => {
@@ -174,7 +178,7 @@ impl Scan {
             } else {
                 self.pass(offset..offset.saturating_add(1));
                 self.dropped += 1;
-                self.epoch_at_cut.get_or_insert(batch.epoch);
+                self.first_dropped.get_or_insert((offset, time));
                 self.stragglers += u64::from(time.is_some() && time < self.time);
             }
             Ok(())
@@ -270,6 +274,18 @@ impl Scan {
             .unended()
             .filter(|(producer, ..)| self.dropped_commits.contains_key(producer));
         revoked.map(|(_, first, _)| first).chain(cut).chain(gap).min()
+    }
+
+    /// When an offset was written, at the earliest. A time after the backup's, `taken`, is not that of a clock.
+    pub(super) fn written(&self, offset: i64, taken: i64) -> Moment {
+        let epoch = self.epochs.iter().rfind(|(_, first)| **first <= offset);
+        let time = self
+            .first_dropped
+            .and_then(|(first, time)| time.filter(|time| first == offset && *time < taken.saturating_add(SKEW)));
+        Moment {
+            epoch: epoch.map_or(-1, |(epoch, _)| *epoch),
+            time: time.unwrap_or(i64::MIN),
+        }
     }
 
     pub(super) fn has_gap_in_active_segment(&self) -> bool {

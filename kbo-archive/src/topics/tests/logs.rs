@@ -1,6 +1,6 @@
 //! Logs that are made for one question: how a transaction ends, where a partition begins, what a record may cost.
 
-use kbo_core::topics::{Picture, Replica};
+use kbo_core::topics::{Metadata, Picture, Replica};
 
 use super::*;
 use crate::kafka::segment::testing::batch;
@@ -13,7 +13,8 @@ pub(crate) const WATCH: Watch<'_> = Watch {
 
 /// A backup whose archives have these files, each with the time at which it was written.
 pub(crate) struct LogDir {
-    manifest: Manifest,
+    pub(crate) manifest: Manifest,
+    pub(crate) metadata: Option<Metadata>,
     pub(crate) files: Vec<(String, Vec<u8>, i64)>,
 }
 
@@ -24,6 +25,7 @@ impl LogDir {
         let manifest = serde_json::from_str(manifest).unwrap();
         Self {
             manifest,
+            metadata: None,
             files: vec![],
         }
     }
@@ -50,7 +52,7 @@ impl LogDir {
             }
             indexer.end();
         }
-        indexer.finish(None)
+        indexer.finish(self.metadata.clone())
     }
 
     pub(crate) fn picture(&self) -> Picture {

@@ -1,5 +1,6 @@
 //! `kbo restore --topic --until`: what Kafka and its Java client make of logs without their tails.
 
+use std::fs;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -8,6 +9,7 @@ use serde_json::Value;
 
 use super::{Case, Scene};
 use crate::e2e::kbo::Ran;
+use crate::lab::Single;
 
 pub(super) const CASES: &[Case] = &[Case::new("a_topic_comes_back_without_its_tail", rewind)];
 
@@ -24,7 +26,7 @@ fn kbo(scene: &Scene, code: i32, line: &str) -> Result<Ran> {
 
 fn rewind(scene: &mut Scene) -> Result<()> {
     scene.node.set("KAFKA_LOG_CLEANER_BACKOFF_MS", "500");
-    scene.start()?;
+    start_with_two_log_dirs(scene)?;
     // An hour ago, so that every marker is later than the cut.
     let date = Command::new("date")
         .args(["-u", "-d", "1 hour ago", "+%s000 %FT%TZ"])
@@ -73,6 +75,8 @@ fn rewind(scene: &mut Scene) -> Result<()> {
     let hint = output.split('`').find_map(|text| text.strip_prefix("kbo restore "));
     let restore = format!("restore {}", hint.context("kbo names no backup that has the values")?);
 
+    restart_and_move(scene)?;
+
     let by_offset = format!("restore {uncompacted} --topic gzip --until 0=50 --dry-run");
     kbo(scene, 0, &by_offset)?
         .says("gzip-0 is CUT at offset 50 of 100")?
@@ -113,4 +117,23 @@ fn compacted_backup(scene: &mut Scene) -> Result<String> {
         std::thread::sleep(Duration::from_millis(200));
     }
     scene.back_up()
+}
+
+fn start_with_two_log_dirs(scene: &mut Scene) -> Result<()> {
+    let dirs = ["a", "b"].map(|name| format!("{}/{name}", Single::DATA));
+    scene.node.set("KAFKA_LOG_DIRS", &dirs.join(","));
+    scene.start()?;
+    let path = scene.dir.join("kbo.toml");
+    let text = fs::read_to_string(&path)?.replace(&format!("{:?}", Single::DATA), &format!("{dirs:?}"));
+    Ok(fs::write(path, text)?)
+}
+
+/// The last record of `table` is in the active segment. That proves enough after a restart, but not after a move.
+fn restart_and_move(scene: &mut Scene) -> Result<()> {
+    let cut = "restore latest --topic table --until 100 --dry-run";
+    kbo(scene, 0, "backup")?;
+    kbo(scene, 0, cut)?.says("table-0 is CUT at offset 100 of 101")?;
+    client(scene, "move --topic table --to 1")?;
+    scene.back_up()?;
+    kbo(scene, 3, cut)?.says("has them: `kbo restore").map(drop)
 }

@@ -1,6 +1,6 @@
 //! A cut as the centre decides it, and as a node then makes it.
 
-use kbo_core::topics::{Replica, Until};
+use kbo_core::topics::{Assigned, Replica, Until};
 
 use super::*;
 use crate::kafka::segment::{CONTROL, TRANSACTIONAL};
@@ -231,12 +231,151 @@ fn a_transaction_that_is_cut_in_one_partition_is_aborted_in_the_others() {
     assert!(decided(&log, &[]).told.contains("no longer knows"));
 }
 
+/// A backup whose metadata log has these records, 10 ms apart from 100 on. After them `t-0` has this epoch and these replicas.
+fn with_history(values: &[Vec<u8>], epoch: i32, replicas: &[i32]) -> Backup {
+    let batches = (0..)
+        .zip(values)
+        .map(|(at, value)| timed(batch(at, 1, 0, &record(0, b"", value, 0)), 0, 100 + 10 * at));
+    let mut backup = Backup::new().segment("__cluster_metadata-0", 0, &batches.collect::<Vec<_>>());
+    let topic = backup
+        .metadata
+        .get_or_insert_default()
+        .topics
+        .entry("t".to_owned())
+        .or_default();
+    let replicas = replicas.to_vec();
+    topic.id = "A".repeat(22);
+    topic.partitions.insert(
+        0,
+        Assigned {
+            replicas,
+            epoch,
+            ..Assigned::default()
+        },
+    );
+    backup
+}
+
+/// The `PartitionRecord` of `t-0`, on broker 1 in this log dir; 0 is none yet.
+fn created(dir: u8) -> Vec<u8> {
+    let (one, leader) = ([2, 0, 0, 0, 1], [0, 0, 0, 1]);
+    [
+        &[1, 3, 1][..],
+        &[0; 20],
+        &one,
+        &one,
+        &[1, 1],
+        &leader,
+        &[0; 8],
+        &[2],
+        &[dir; 16],
+        &[0],
+    ]
+    .concat()
+}
+
+/// A `PartitionChangeRecord` of `t-0`. What is empty stays as it is.
+fn changed(leader: &[u8], brokers: &[u8], dirs: &[u8]) -> Vec<u8> {
+    let ids = |ids: &[u8]| -> Vec<u8> { ids.iter().flat_map(|id| [0, 0, 0, *id]).collect() };
+    let list = |of: &[u8], bytes: Vec<u8>| [vec![of.len() as u8 + 1], bytes].concat();
+    let uuids = dirs.iter().flat_map(|dir| [*dir; 16]).collect();
+    let mut fields = vec![
+        (1, ids(leader)),
+        (2, list(brokers, ids(brokers))),
+        (8, list(dirs, uuids)),
+    ];
+    fields.retain(|(_, bytes)| bytes.len() > 1);
+    let mut value = [&[1, 5, 1][..], &[0; 20], &[fields.len() as u8]].concat();
+    for (tag, bytes) in fields {
+        value.extend([tag, bytes.len() as u8]);
+        value.extend(bytes);
+    }
+    value
+}
+
+/// Cuts off the active segment of a compacted log, which was written in this epoch and at this time.
+fn is_tail_refused(backup: Backup, epoch: i32, time: i64) -> bool {
+    let tail = with(three(9, time), 12, &epoch.to_be_bytes());
+    let backup = backup.segment("t-0", 0, &[three(6, 0)]).segment("t-0", 9, &[tail]);
+    cut(&backup, 0, &Until::Offset(9)).is_refused
+}
+
+#[test]
+fn a_cut_of_a_compacted_log_is_refused_after_a_move_but_not_after_a_restart() {
+    let (elected, disk) = (|| changed(&[1], &[], &[]), || changed(&[], &[], &[7]));
+    let (added, removed) = (|| changed(&[], &[2, 1], &[2, 1]), || changed(&[2], &[2], &[2]));
+    for (case, history, now, (epoch, time), is_refused) in [
+        ("restarted", vec![created(1), elected(), elected()], 2, (0, 0), false),
+        ("given its first log dir", vec![created(0), disk()], 0, (0, 0), false),
+        ("one more replica", vec![created(1), added()], 0, (0, 0), false),
+        ("moved since", vec![created(1), added(), removed()], 1, (0, 500), true),
+        (
+            "moved before",
+            vec![created(1), added(), removed(), elected()],
+            2,
+            (1, 0),
+            false,
+        ),
+        ("another disk since", vec![created(1), disk()], 0, (0, 105), true),
+        ("another disk before", vec![created(1), disk()], 0, (0, 115), false),
+        ("dated after the backup", vec![created(1), disk()], 0, (0, ZERO), true),
+        (
+            "an old topic, restarted",
+            vec![elected(), elected()],
+            9,
+            (7, 105),
+            false,
+        ),
+        (
+            "an old topic, moved since",
+            vec![removed(), elected()],
+            9,
+            (7, 105),
+            true,
+        ),
+        (
+            "an old topic, moved before",
+            vec![removed(), elected()],
+            9,
+            (8, 0),
+            false,
+        ),
+        ("older than the metadata log", vec![elected()], 9, (7, 105), true),
+    ] {
+        assert_eq!(
+            is_tail_refused(with_history(&history, now, &[1]), epoch, time),
+            is_refused,
+            "{case}"
+        );
+    }
+    for dirs in [1, 2] {
+        let mut backup = with_history(&[elected()], 9, &[1]);
+        backup
+            .manifest
+            .archives
+            .iter_mut()
+            .for_each(|archive| archive.dirs.truncate(dirs));
+        assert_eq!(
+            is_tail_refused(backup, 8, 0),
+            dirs > 1,
+            "only another disk needs no epoch"
+        );
+    }
+    assert!(
+        is_tail_refused(with_history(&[created(1)], 0, &[1, 2, 3]), 0, 0),
+        "a replica is not in the backup"
+    );
+    assert!(is_tail_refused(Backup::new(), 0, 0), "there is no metadata log");
+}
+
 #[test]
 fn a_cut_is_refused_where_compaction_may_have_removed_a_value_for_a_later_one() {
     let (all, last) = (vec![three(0, 10), three(3, 20), three(6, 30)], vec![three(9, 40)]);
     let is_refused = |closed: &[Vec<u8>], active: &[Vec<u8>], until| {
         cut(
-            &Backup::new().segment("t-0", 0, closed).segment("t-0", 9, active),
+            &with_history(&[created(1)], 0, &[1])
+                .segment("t-0", 0, closed)
+                .segment("t-0", 9, active),
             0,
             &until,
         )

@@ -1,0 +1,108 @@
+//! Judges whether compaction may have removed a value in favour of one that is cut off.
+//!
+//! The cleaner removes a record only for one in a closed segment. But a replica copies a compacted log into segments of its own, so the proof
+//! takes every replica that has ever had the tail. The cleaner's checkpoint is no evidence: that is written after the segments are replaced,
+//! and does not move with a replica.
+
+use kbo_core::manifest::ArchiveRecord;
+use kbo_core::ports::topics::PartitionName;
+use kbo_core::topics::Picture;
+
+use super::scan::{Scan, Scans};
+use crate::error::Error;
+use crate::format::paths;
+use crate::kafka::metadata::{Moves, uuid};
+use crate::kafka::records::records;
+use crate::kafka::segment::{CONTROL, HEADER, Header, Keep, Verifier};
+use crate::topics::look::{METADATA, holdings, within};
+use crate::topics::opened::{Files, Opened, Watch};
+
+/// The partitions in which it may have.
+pub(super) fn suspects(
+    backup: &dyn Opened,
+    picture: &Picture,
+    scans: &Scans,
+    watch: &Watch<'_>,
+) -> Result<Vec<PartitionName>, Error> {
+    let taken = backup.manifest().created.as_millisecond();
+    let doubts = scans
+        .iter()
+        .filter_map(|(name, scan)| Some((name, scan, scan.doubtful_from(taken)?)));
+    let mut doubts: Vec<_> = doubts.collect();
+    if doubts.is_empty() {
+        return Ok(vec![]);
+    }
+    let nodes = holdings(backup, watch)?;
+    let id = |name: &PartitionName| Some((uuid(picture.topics.get(&name.topic)?.id.as_ref()?)?, name.number));
+    let mut history = History::default();
+    let described = nodes
+        .iter()
+        .filter_map(|(archive, held)| Some((held.metadata.as_ref()?.end, archive)));
+    if let Some((_, archive)) = described.max_by_key(|(end, _)| *end) {
+        doubts
+            .iter()
+            .filter_map(|(name, ..)| id(name))
+            .for_each(|id| history.moves.watch(id));
+        history.read(backup, archive, watch)?;
+    }
+    let is_jbod = nodes.iter().any(|(archive, _)| archive.dirs.len() > 1);
+    let is_safe = |name: &PartitionName, scan: &Scan, from: i64| {
+        let assigned = &picture.topics.get(&name.topic)?.partitions.get(&name.number)?.assigned;
+        let replicas = nodes.iter().flat_map(|(_, held)| &held.replicas);
+        let replicas = replicas.filter(|one| one.topic == name.topic && one.partition == name.number);
+        let are_all_here = replicas.clone().count() >= assigned.replicas.len()
+            && history.moves.last(id(name)?, assigned.epoch, is_jbod)? < scan.written(from, taken);
+        let mut active = replicas.filter_map(|replica| replica.segments.last());
+        Some(are_all_here && !scan.has_gap_in_active_segment() && active.all(|segment| segment.base <= from))
+    };
+    doubts.retain(|(name, scan, from)| is_safe(name, scan, *from) != Some(true));
+    Ok(doubts.into_iter().map(|(name, ..)| name.clone()).collect())
+}
+
+/// Reads the segments of a metadata log.
+#[derive(Default)]
+struct History {
+    moves: Moves,
+    verifier: Verifier,
+}
+
+impl History {
+    fn read(&mut self, backup: &dyn Opened, archive: &ArchiveRecord, watch: &Watch<'_>) -> Result<(), Error> {
+        let folders = archive
+            .dirs
+            .iter()
+            .map(|dir| paths::archive_path(&dir.prefix, METADATA));
+        let read = backup.read(archive, Some(&Vec::from_iter(folders)), self, watch);
+        read.map_err(|error| within(archive, error))
+    }
+}
+
+fn damaged(why: impl std::fmt::Display) -> Error {
+    Error::Damaged(format!("{METADATA}: {why}"))
+}
+
+impl Files for History {
+    fn begin(&mut self, path: &str, _: u64) -> Result<bool, Error> {
+        self.verifier = Verifier::default().keeping(Keep::All);
+        Ok(path.contains(METADATA) && path.ends_with(".log"))
+    }
+
+    fn content(&mut self, bytes: &[u8]) -> Result<(), Error> {
+        self.verifier.try_feed(bytes, |batch| {
+            let header = <&[u8; HEADER]>::try_from(batch.header).ok().map(Header::parse);
+            // Control records are of the quorum itself.
+            let Some(header) = header.filter(|header| header.attributes & CONTROL == 0) else {
+                return Ok(());
+            };
+            records(batch, &mut |entry| {
+                let value = entry.record.value.unwrap_or_default();
+                self.moves.record(value, header.max_timestamp).map_err(damaged)
+            })
+        })
+    }
+
+    fn end(&mut self) -> Result<(), Error> {
+        let damage = std::mem::take(&mut self.verifier).finish_unclean();
+        damage.map(damaged).map_or(Ok(()), Err)
+    }
+}
