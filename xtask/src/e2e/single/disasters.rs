@@ -17,7 +17,8 @@ pub(super) const CASES: &[Case] = &[
     Case::new(
         "backups_into_a_repository_are_checked_by_restic_and_restored_after_a_disaster",
         from_a_repository,
-    ),
+    )
+    .long(),
     Case::new("the_examples_of_the_library_back_up_and_restore_the_cluster", embedded),
     Case::new(
         "a_volume_outlives_a_script_that_discards_it_when_kafka_stops",

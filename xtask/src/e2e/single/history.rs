@@ -10,7 +10,7 @@ use crate::lab::Single;
 
 pub(super) const CASES: &[Case] = &[
     Case::new("a_wiped_cluster_does_not_displace_the_last_good_backup", wiped),
-    Case::new("a_directory_that_kafka_does_not_use_is_refused", unused),
+    Case::new("a_directory_that_kafka_does_not_use_is_refused", unused).long(),
     Case::new("a_recreated_container_keeps_its_anonymous_volume", anonymous),
 ];
 

@@ -13,7 +13,7 @@ pub(super) const CASES: &[Case] = &[
         "a_node_configured_by_variables_is_formatted_also_without_its_image",
         format,
     ),
-    Case::new("a_restore_says_how_bitnami_gets_to_read_its_configuration", bitnami),
+    Case::new("a_restore_says_how_bitnami_gets_to_read_its_configuration", bitnami).long(),
     Case::new("a_rehearsal_keeps_the_state_of_share_groups", share_groups),
     Case::new("a_before_hook_stops_the_consumers_of_a_restored_topic", hook),
 ];

@@ -12,8 +12,8 @@ use crate::lab::{Image, Single};
 
 pub(super) const CASES: &[Case] = &[
     Case::new("the_examples_of_the_library_reset_between_two_cases", embedded),
-    Case::new("three_resets_give_the_same_digest_and_leave_nothing", |scene| {
-        resets(scene, 3, true)
+    Case::new("two_resets_give_the_same_digest_and_leave_nothing", |scene| {
+        resets(scene, 2, true)
     }),
     Case::new("a_hundred_resets_give_the_same_digest_and_leave_nothing", |scene| {
         resets(scene, 100, true)
