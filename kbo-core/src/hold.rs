@@ -96,6 +96,9 @@ pub struct Restores {
     /// The last restore whose proof has failed in a start. The data that it has replaced are not removed unasked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) disproven: Option<RunId>,
+    /// By run: the backup that has what its replaced data may share with the live ones. No rotation deletes it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) bases: BTreeMap<RunId, BackupId>,
     /// The last restore, if Kafka has not been seen to serve it.
     pub unproven: Option<Unproven>,
     /// The backup of which the cluster is a copy that must not start yet: it may lack its certificates, or follow the original's brokers.

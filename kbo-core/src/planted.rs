@@ -117,6 +117,7 @@ mistakes! {
     DisplacedUncompared: "an undo removes displaced partitions without looking for their records in the topics",
     LateRecordsDropped: "records written during a topic's restore are removed without a word",
     RetentionStaysOff: "an undo leaves a topic without its retention",
+    NothingRepaired: "replaced data do not get back what Kafka has cut from a shared segment",
 }
 
 impl From<Planted> for Mistake {

@@ -55,6 +55,8 @@ pub struct Settings {
     pub append_only: bool,
     /// Whether a backup to a repository also reads what the previous backup has.
     pub reads_all: bool,
+    /// Whether a backup marks its segments as verified on the nodes, so that a reset to it need not hash them.
+    pub seals: bool,
 }
 
 impl Default for Settings {
@@ -82,6 +84,7 @@ impl Default for Settings {
             has_repository: false,
             append_only: false,
             reads_all: false,
+            seals: false,
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Plays seeds of the simulation. `cargo xtask sim` runs this program.
 //!
-//! - `simulate seeds FIRST COUNT [KIND]...` plays a range, as scenarios of all kinds or of these: plain, proven, topic.
+//! - `simulate seeds FIRST COUNT [KIND]...` plays a range, as scenarios of all kinds or of these: plain, proven, topic, reuse.
 //! - `simulate faults COUNT [NAME]...` prints a table of the planted faults and the seeds that find them.
 //! - `simulate nodes COUNT` measures runs on a large cluster.
 //! - `simulate digest COUNT` prints a hash of all that happens in the first plays. It shows whether a faster simulation
@@ -53,8 +53,13 @@ fn usage() -> ExitCode {
 
 fn seeds(first: u64, count: u64, kinds: &[&str]) -> ExitCode {
     let begun = Instant::now();
-    let scenarios = [Scenario::played, Scenario::proven, Scenario::of_a_topic];
-    let all = ["plain", "proven", "topic"].into_iter().zip(scenarios);
+    let scenarios = [
+        Scenario::played,
+        Scenario::proven,
+        Scenario::of_a_topic,
+        Scenario::reusing,
+    ];
+    let all = ["plain", "proven", "topic", "reuse"].into_iter().zip(scenarios);
     for (kind, scenario) in all.filter(|(kind, _)| kinds.is_empty() || kinds.contains(kind)) {
         let found = search(first..first + count, scenario, None, ENOUGH, |found| {
             eprintln!("{kind} seed {}: {}", found.seed, found.broken);
@@ -91,6 +96,7 @@ fn nodes(count: usize) -> ExitCode {
     };
     let scenario = Scenario {
         lacks: None,
+        cuts: None,
         topic: None,
         shape: Shape::new(3, 0, count.saturating_sub(3).max(1)),
         policy: "no",

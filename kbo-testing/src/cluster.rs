@@ -387,6 +387,8 @@ fn running(node: &Node, id: i32, shape: Shape) -> NodeState {
         in_sync_after: Some(Duration::from_secs(3)),
         exits: false,
         exits_on_restored: false,
+        cuts_shared: false,
+        reused: BTreeMap::new(),
         unreachable: false,
         free: 1 << 40,
         size: 1 << 40,

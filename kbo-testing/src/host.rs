@@ -26,6 +26,7 @@ use kbo_core::agent::Host;
 use kbo_core::ids::{NodeName, RunId};
 use kbo_core::inventory::{Dataset, Role};
 use kbo_core::ports::clock::Clock;
+use kbo_core::ports::data::reuse::{Delivery, ReuseReport, ReuseRequest};
 use kbo_core::ports::listener::ListenerFacts;
 use kbo_core::ports::node::*;
 use kbo_core::ports::serving::{ServingAnswer, ServingRequest};
@@ -225,9 +226,15 @@ impl NodeData for FakeHost {
         })
     }
 
+    async fn reuse(&self, request: &ReuseRequest) -> Result<ReuseReport, NodeError> {
+        self.disk().await;
+        Ok(self.node(&mut self.world()).compare(request))
+    }
+
     async fn stage(&self, request: &StageRequest, source: &mut dyn ByteSource) -> Result<StageReport, NodeError> {
         self.room().await?;
-        {
+        let delivery = request.changes.delivery;
+        if delivery != Delivery::Repair {
             let mut world = self.world();
             let node = self.node(&mut world);
             let count = node.paths.get(&request.dataset).map_or(0, Vec::len);
@@ -253,7 +260,7 @@ impl NodeData for FakeHost {
             self.room().await?;
             bytes.extend_from_slice(&chunk);
         }
-        if sha256(&bytes) != request.sha256 {
+        if delivery.is_whole() && sha256(&bytes) != request.sha256 {
             let message = format!(
                 "the archive of {} of {} has another SHA-256",
                 request.dataset, self.name
@@ -266,9 +273,17 @@ impl NodeData for FakeHost {
             })?;
             return Ok(StageReport { files: 0, bytes: 0 });
         }
-        let images = unpack(&bytes, &request.dirs)?;
+        let mut images = unpack(&bytes, &request.dirs)?;
         let mut world = self.world();
         let node = self.node(&mut world);
+        match delivery {
+            Delivery::Rest(held) => node.complete(&request.run, &request.dirs, &mut images, held)?,
+            Delivery::Repair => {
+                node.repair(&request.run, &request.dirs, &images);
+                return Ok(StageReport { files: 0, bytes: 0 });
+            }
+            _ => {}
+        }
         let files = images.iter().map(|image| image.files.len() as u64).sum();
         let sum = images.iter().map(|image| size_of(&image.files)).sum();
         let staged = images.into_iter().map(Some).collect();
@@ -305,9 +320,10 @@ impl NodeData for FakeHost {
         }
         self.at_rest(&mut world, "a swap back")?;
         let node = self.node(&mut world);
-        node.between = None;
         // Whatever ended it on the restored data, a node whose data are reverted is started again.
         node.fell |= node.ran_on_restored;
+        node.check_shared(&request.run)?;
+        node.between = None;
         if swap_back(node, &request.run, &request.datasets) || is_between {
             self.on_topics(&mut world, |topics, id| topics.swap_back((id, &request.run)));
             self.did(&mut world, "is swapped back");
@@ -352,6 +368,12 @@ impl NodeData for FakeHost {
         };
         world.check_frozen(&self.name, self.cluster.clock().elapsed());
         for run in runs {
+            if keep != Keep::Nothing
+                && !matches!(request, CleanRequest::Orphans { .. })
+                && self.node(&mut world).is_swapped(&run)
+            {
+                self.node(&mut world).check_shared(&run)?;
+            }
             self.node(&mut world).forget_fence(&run);
             if let Some(kept) = world.drop_work(&self.name, &run, keep) {
                 report.kept.extend(kept);

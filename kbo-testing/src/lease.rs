@@ -154,6 +154,9 @@ pub(super) fn run_container(node: &mut NodeState, now: std::time::Duration) {
     node.started_by_another = false;
     node.fell = false;
     node.ran_on_restored = restored;
+    if node.cuts_shared {
+        node.cut_shared();
+    }
     for image in node.live.get_mut(&Dataset::Data).into_iter().flatten().flatten() {
         image.clean = false;
     }

@@ -20,6 +20,7 @@ mod node;
 mod others;
 mod packing;
 mod previous;
+mod reuse;
 mod runs;
 mod serving;
 mod shape;

@@ -16,7 +16,7 @@ pub fn sha256(bytes: &[u8]) -> Sha256 {
 }
 
 /// The content of an archive as pairs of path and content. Each byte is stored as one character.
-type Entries = Vec<(String, String)>;
+pub(super) type Entries = Vec<(String, String)>;
 
 /// A packed dataset.
 pub(super) struct Packed {

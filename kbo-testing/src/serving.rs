@@ -6,6 +6,7 @@ use std::time::Duration;
 use kbo_core::ids::NodeName;
 use kbo_core::manifest::Manifest;
 use kbo_core::orchestrator::ServingOptions;
+use kbo_core::ports::data::reuse::StableOffsets;
 use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind};
 use kbo_core::ports::serving::{GroupState, LiveTopic, NodeSettings, Recipient, ServingAnswer, ServingRequest};
 use kbo_core::served::Expectation;
@@ -25,8 +26,12 @@ pub struct Serving {
     pub retentions: BTreeMap<String, i64>,
     /// The first producer id that has not been issued.
     pub next_producer_id: i64,
+    /// If set, what a swap makes of that.
+    pub restored_producer_id: Option<i64>,
     /// Whether the simulation proves restores.
     pub(crate) is_proven: bool,
+    /// Whether the index of a backup lets the nodes link segments.
+    pub links: bool,
     /// Records that the brokers lack at the end of each partition.
     pub lacks: i64,
     /// Whether kbo may not change anything.
@@ -92,6 +97,19 @@ impl FakeCluster {
             replicas,
         };
         let mut options = ServingOptions::default();
+        if self.world().serving.links {
+            let of = |id| {
+                (
+                    String::new(),
+                    Holdings {
+                        node: Some(id),
+                        ..holdings.clone()
+                    },
+                )
+            };
+            let nodes: Vec<_> = self.world().nodes.values().map(|node| of(node.node_id)).collect();
+            options.stable_offsets = StableOffsets::of(manifest, &nodes);
+        }
         options.expectation = Some(Expectation::of(manifest, vec![("data".to_owned(), holdings)]));
         options
     }

@@ -114,6 +114,9 @@ pub struct NodeState {
     pub exits: bool,
     /// Whether the container exits immediately when it is started with swapped data.
     pub exits_on_restored: bool,
+    /// Whether Kafka truncates the segments that it shares with replaced data when it starts.
+    pub cuts_shared: bool,
+    pub(super) reused: BTreeMap<RunId, super::reuse::Reused>,
     /// Whether the node cannot be reached.
     pub unreachable: bool,
     /// Free disk space in bytes.

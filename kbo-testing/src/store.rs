@@ -19,6 +19,7 @@ use kbo_core::ids::{BackupId, ClusterId, ClusterName, RunId};
 use kbo_core::journal::Entry;
 use kbo_core::last_run::{LastRuns, RunKind};
 use kbo_core::manifest::{BackupKind, Manifest};
+use kbo_core::ports::data::reuse::Selection;
 use kbo_core::ports::node::NodeErrorKind;
 use kbo_core::ports::store::{ArchiveWriter, BackupStore, BackupWriter, Listed, Pin, Place, Space, StoreError, Stored};
 use kbo_core::ports::stream::{ByteSink, ByteSource, StreamError};
@@ -61,6 +62,7 @@ struct Content {
     room: Option<u64>,
     /// Whether the next chunk is written incompletely without an error.
     cuts_short: bool,
+    selects: bool,
     /// The request that the disk did not answer, once the store has given up.
     unanswered: Option<&'static str>,
 }
@@ -91,6 +93,11 @@ impl MemoryStore {
     /// Sets whether the next chunk of an archive is written incompletely without an error.
     pub fn cuts_short(&self, is_so: bool) {
         self.content().cuts_short = is_so;
+    }
+
+    /// From now on it sends parts of archives, so that restores reuse what the nodes have.
+    pub fn selects(&self) {
+        self.content().selects = true;
     }
 
     /// The backups in a listing.
@@ -308,6 +315,27 @@ impl BackupStore for MemoryStore {
             source: BytesSource::new(&bytes),
             store: self.clone(),
         }))
+    }
+
+    async fn open_selection(
+        &self,
+        id: &BackupId,
+        archive: &str,
+        selection: Selection,
+    ) -> Result<Option<Box<dyn ByteSource>>, StoreError> {
+        if !self.content().selects {
+            return Ok(None);
+        }
+        let records = self.manifest(id).await?.archives;
+        let sound = self
+            .archive_of(id, archive)
+            .filter(|bytes| records.iter().any(|record| record.sha256 == sha256(bytes)));
+        Ok(sound
+            .and_then(|bytes| super::reuse::select(&bytes, &selection))
+            .map(|bytes| {
+                let (source, store) = (BytesSource::new(&bytes), self.clone());
+                Box::new(FaultySource { source, store }) as _
+            }))
     }
 
     async fn pin(&self, id: &BackupId, pin: &Pin) -> Result<bool, StoreError> {

@@ -33,8 +33,33 @@ fn nor_does_the_restore_of_a_topic_lose_an_acknowledged_record() {
     play_all(Scenario::of_a_topic);
 }
 
+#[test]
+fn nor_is_it_found_where_restores_reuse_segments_that_kafka_may_cut() {
+    play_some(Scenario::reusing, seeds().step_by(if MANY { 5 } else { 1 }));
+}
+
+#[test]
+fn a_node_that_cannot_undo_its_reuse_alone_is_repaired_by_the_recovery() {
+    let (who, what) = (Who::OfTheOperation, FaultKind::CentreDies);
+    let restore = act(RESTORE, vec![(When::Nth(Operation::Start, 4), Fault { who, what })]);
+    let mut scenario = restored(Shape::THREE_AND_THREE, restore);
+    (scenario.lacks, scenario.cuts) = (Some(0), Some(1));
+    scenario.acts.insert(1, act(Job::Produce, vec![]));
+    let played = play(&scenario);
+    let trace = played.trace.join("\n");
+    assert_eq!(played.broken, None, "{trace}");
+    assert!(
+        trace.contains("b2 is swapped back alone") && trace.contains("b1 is swapped back\n"),
+        "{trace}"
+    );
+}
+
 fn play_all(scenario_of: fn(u64) -> Scenario) {
-    for seed in seeds() {
+    play_some(scenario_of, seeds());
+}
+
+fn play_some(scenario_of: fn(u64) -> Scenario, seeds: impl Iterator<Item = u64>) {
+    for seed in seeds {
         let scenario = scenario_of(seed);
         let Some(broken) = breaks(&scenario) else { continue };
         let small = shrink(&scenario);
@@ -135,6 +160,7 @@ fn restored(shape: Shape, restore: Act) -> Scenario {
         shape,
         policy: "no",
         lacks: None,
+        cuts: None,
         topic: None,
         boots_in: Duration::from_secs(2),
         on_mounts: false,

@@ -116,6 +116,7 @@ impl Kbo {
     #[must_use]
     pub fn backup_name(mut self, name: BackupName) -> Self {
         self.backup_name = Some(name);
+        self.config.settings.seals = true;
         self.configure(|config| config.settings.mode = Mode::Cold)
     }
 

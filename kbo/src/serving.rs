@@ -6,8 +6,9 @@ use kbo_archive::topics::{Opened, Watch, holdings, live, parse_index};
 use kbo_core::hold::{Hold, Restores};
 use kbo_core::ids::BackupId;
 use kbo_core::inventory::Dataset;
+use kbo_core::manifest::Manifest;
 use kbo_core::orchestrator::ServingOptions;
-use kbo_core::ports::data::reuse::StableOffsets;
+use kbo_core::ports::data::reuse::{Selection, StableOffsets};
 use kbo_core::report::{Outcome, chain};
 use kbo_core::served::Expectation;
 use kbo_core::topics::Holdings;
@@ -35,7 +36,7 @@ impl Cluster {
 
     /// What the restore of a whole backup has to serve, or why that is unknown. Staging reports a backup that cannot be read.
     pub(crate) async fn expectation(&self, id: &BackupId) -> Result<ServingOptions, Error> {
-        let reading = self.read_backup(id, |opened, _| {
+        let directly = self.read_backup(id, |opened, _| {
             let (manifest, mut nodes) = (opened.manifest(), vec![]);
             for archive in manifest
                 .archives
@@ -47,23 +48,42 @@ impl Cluster {
                 };
                 nodes.push((archive.name.clone(), parse_index(&index)?));
             }
-            Ok(Some((
-                StableOffsets::of(manifest, &nodes),
-                Expectation::of(manifest, nodes),
-            )))
+            Ok(Some((manifest.clone(), nodes)))
         });
+        let reading = async {
+            match self.served_indexes(id).await {
+                None => directly.await,
+                served => Ok(served),
+            }
+        };
         // The thread may hang on the store's disk.
         let limit = self.config().settings.store_timeout;
         let mut options = of_files();
         match self.unless_interrupted(tokio::time::timeout(limit, reading)).await? {
-            Ok(Ok(Some((stable, expectation)))) => {
-                (options.stable_offsets, options.expectation) = (stable, Some(expectation))
+            Ok(Ok(Some((manifest, nodes)))) => {
+                options.stable_offsets = StableOffsets::of(&manifest, &nodes);
+                options.expectation = Some(Expectation::of(&manifest, nodes));
             }
             Ok(Ok(None)) => options.unindexed = Some("the backup has no index of its records".to_owned()),
             Ok(Err(error)) => options.unindexed = Some(format!("the backup's index cannot be read: {error}")),
             Err(_) => options.unindexed = Some(format!("the backup's index was not read in {} s", limit.as_secs())),
         }
         Ok(options)
+    }
+
+    /// The indexes from the repository's process, which has the key already. If that fails, reading them directly tells and records why.
+    async fn served_indexes(&self, id: &BackupId) -> Option<(Manifest, Vec<(String, Holdings)>)> {
+        let store = &self.0.orchestrator.store;
+        let (manifest, mut nodes) = (store.manifest(id).await.ok()?, vec![]);
+        for archive in manifest.archives.iter().filter(|one| one.dataset == Dataset::Data) {
+            let mut source = store.open_selection(id, &archive.name, Selection::Index).await.ok()??;
+            let mut index = vec![];
+            while let Some(bytes) = source.next().await.ok()? {
+                index.extend_from_slice(&bytes);
+            }
+            nodes.push((archive.name.clone(), parse_index(&index).ok()?));
+        }
+        Some((manifest, nodes))
     }
 
     /// Reads from a backup on a thread of its own.

@@ -171,7 +171,7 @@ fn separate(place: &Place, run: &RunId, request: &CleanRequest) -> Result<(), Er
     };
     let Some(path) = kept else { return Ok(()) };
     match LogDir::parked(&path)?.map_or(Ok(()), |dir| dir.separate()) {
-        // No repair follows a sweep. The data are kept as they are, and listed with their damage.
+        // No repair follows a sweep. The data are kept as they are, and repaired when a run returns to them.
         Err(Error::Damaged(_)) if matches!(request, CleanRequest::Orphans { .. }) => Ok(()),
         separated => separated,
     }

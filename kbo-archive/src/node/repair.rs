@@ -13,7 +13,7 @@ use crate::disk::output::Output;
 use crate::error::{At, Error};
 use crate::format::reader::{self, Handler};
 use crate::format::tar::Item;
-use crate::node::swap;
+use crate::node::stage_marker::Marker;
 use crate::node::tails::{LogDir, Tail};
 use crate::node::work::{DirSpec, Place};
 
@@ -27,12 +27,12 @@ pub(super) struct Segment {
     tail: Tail,
 }
 
-/// The broken segments of the data that the run has taken out of service, by their paths in the archive.
+/// The broken segments of the data that the run has taken out of service or returns to, by their paths in the archive.
 pub(super) fn broken(run: &RunId, dirs: &[DirSpec]) -> Result<BTreeMap<String, Segment>, Error> {
     let mut broken = BTreeMap::new();
     for spec in dirs {
         let place = Place::of(spec)?;
-        let Some(dir) = swap::replaced(run, &place)?.or(swap::undone(run, &place)?) else {
+        let Some(dir) = Marker::read(&place, run)?.map(|staged| staged.stands(&place)) else {
             continue;
         };
         for tail in LogDir::parked(&dir)?.map_or(Ok(vec![]), |parked| parked.broken())? {

@@ -23,10 +23,11 @@ use crate::error::{At, Error};
 use crate::format::paths;
 use crate::kafka::rules::{DirClass, dir_class, segment_file};
 use crate::kafka::segment::{stable_prefix, whole_batches};
+use crate::node::snapshot::index::Layout;
 use crate::node::tails::{self, Anchor, LogDir};
 use crate::node::work::{self, DirSpec, Place};
 
-/// The extended attribute of a segment that kbo has verified: see [`Candidate::seal`].
+/// The extended attribute of a segment that kbo has verified: see [`seal`].
 pub(super) const VERIFIED: &str = "user.kbo.verified";
 
 /// More would take the processors from the running broker, and be no faster than its disk.
@@ -44,6 +45,13 @@ pub fn compare(request: &ReuseRequest, dirs: &[DirSpec]) -> Result<ReuseReport, 
             .filter_map(|path| Some(path.rsplit_once('/')?.0.to_owned()))
             .collect();
         return Ok(report);
+    }
+    if request.scrutiny == Scrutiny::Seal {
+        for dir in dirs {
+            // Seals only save time, and are no reason for a backup to fail.
+            File::create(Layout::new(&Place::of(dir)?.folder(&request.run)).seals()).ok();
+        }
+        return Ok(ReuseReport::default());
     }
     let names: Vec<Option<String>> = dirs.iter().map(|dir| dir.name.clone()).collect();
     let mut comparison = Comparison {
@@ -238,26 +246,16 @@ impl Candidate<'_> {
         copied.inspect_err(|_| drop(fs::remove_file(path))).at("copy", from)
     }
 
-    /// What says that this very file had these hashes, and still has its last batch. A copy has another inode, and a file that got the same
-    /// inode another birth time. Before kbo truncates a file it replaces the seal.
-    fn seal(&self, file: &File) -> Option<[u8; 32]> {
-        let meta = file.metadata().ok()?;
-        let facts = (meta.ino(), meta.created().ok()?, self.link?.0, self.pieces);
-        Some(sha2::Sha256::digest(serde_json::to_vec(&facts).ok()?).into())
-    }
-
     fn is_sealed(&self, file: &File) -> bool {
         let mut found = [0; 32];
-        rustix::fs::fgetxattr(file, VERIFIED, &mut found[..]).is_ok() && self.seal(file) == Some(found)
+        rustix::fs::fgetxattr(file, VERIFIED, &mut found[..]).is_ok()
+            && self.link.and_then(|(anchor, _)| seal(file, anchor, self.pieces)) == Some(found)
     }
 
     /// Records a link whose hashes match.
     fn accept(&self, anchor: Anchor) -> io::Result<()> {
-        let file = File::open(&self.path)?;
-        // Where the filesystem has no birth times or extended attributes, every reset hashes.
-        let set = |seal: [u8; 32]| rustix::fs::fsetxattr(&file, VERIFIED, &seal, XattrFlags::empty()).is_ok();
-        if !self.is_trusted && !self.seal(&file).is_some_and(set) {
-            let _ = rustix::fs::fremovexattr(&file, VERIFIED);
+        if !self.is_trusted {
+            set_seal(&File::open(&self.path)?, anchor, self.pieces);
         }
         fs::write(self.path.with_extension(ANCHOR), serde_json::to_vec(&anchor)?)
     }
@@ -268,6 +266,22 @@ impl Candidate<'_> {
             Ok(file) => Box::new(file.take(length)),
             Err(_) => Box::new(io::empty()),
         }
+    }
+}
+
+/// What says that this very file had these hashes, and still has its last batch. A copy has another inode, and a file that got the same
+/// inode another birth time. Before kbo truncates a file it replaces the seal.
+fn seal(file: &File, anchor: Anchor, pieces: &[(u64, Sha256)]) -> Option<[u8; 32]> {
+    let meta = file.metadata().ok()?;
+    let facts = (meta.ino(), meta.created().ok()?, anchor, pieces);
+    Some(sha2::Sha256::digest(serde_json::to_vec(&facts).ok()?).into())
+}
+
+/// Where the filesystem has no birth times or extended attributes, every reset hashes.
+pub(super) fn set_seal(file: &File, anchor: Anchor, pieces: &[(u64, Sha256)]) {
+    let set = |seal: [u8; 32]| rustix::fs::fsetxattr(file, VERIFIED, &seal, XattrFlags::empty()).is_ok();
+    if !seal(file, anchor, pieces).is_some_and(set) {
+        let _ = rustix::fs::fremovexattr(file, VERIFIED);
     }
 }
 

@@ -107,11 +107,11 @@ impl Side {
             return Ok(());
         };
         match set {
-            Set::Former => coming.check()?,
-            Set::Staged => coming
+            Set::Staged if self.staged.kept_as.is_none() => coming
                 .broken()?
                 .first()
                 .map_or(Ok(()), |tail| Err(tails::truncated(tail)))?,
+            _ => coming.check()?,
         }
         coming.claim(&self.place.live)
     }

@@ -54,7 +54,12 @@ pub(super) struct Anchor {
 impl Anchor {
     pub(super) fn read(mut file: &File, at: u64, end: u64) -> io::Result<Self> {
         file.seek(SeekFrom::Start(at))?;
-        let (_, sha256) = measure(file.take(end.saturating_sub(at)))?;
+        Self::of(file, at, end)
+    }
+
+    /// From a reader that stands at the batch.
+    pub(super) fn of(batch: impl Read, at: u64, end: u64) -> io::Result<Self> {
+        let (_, sha256) = measure(batch.take(end.saturating_sub(at)))?;
         Ok(Self { at, end, sha256 })
     }
 

@@ -27,7 +27,9 @@ pub(super) fn read(path: &Path) -> Result<Restores, StoreError> {
     sealed::unseal(text.as_bytes()).map_err(|why| {
         format(
             path,
-            format!("{why}; note the original retention of its topics, and remove the file"),
+            format!(
+                "{why}; note the original retention of its topics, pin the backups under `bases`, and remove the file"
+            ),
         )
     })
 }

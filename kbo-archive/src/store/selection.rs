@@ -26,6 +26,10 @@ pub(super) fn open(
     name: &str,
     selection: Selection,
 ) -> Result<Option<Box<dyn ByteSource>>, StoreError> {
+    // It takes no key to read the index directly.
+    if selection == Selection::Index {
+        return Ok(None);
+    }
     let dir = layout.find(id)?.dir;
     let manifest = document::read(&dir, id)?;
     let archives = Archives::open(&dir, &manifest)?;

@@ -10,8 +10,8 @@ use super::leases::Leases;
 use crate::planted::{self, Planted};
 use crate::ports::clock::Clock;
 use crate::ports::node::{
-    CleanRequest, ContainerNow, KafkaAnswer, KafkaQuestion, NodeError, StartOutcome, StartedAlone, StopRequest,
-    SwapRequest,
+    CleanRequest, ContainerNow, KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind, StartOutcome, StartedAlone,
+    StopRequest, SwapRequest,
 };
 use crate::whose::disturbance;
 
@@ -322,6 +322,12 @@ where
             Err(error) => error,
         };
         tracing::error!(what, %error, "undoing failed");
+        // Only the centre can repair, and it cannot take the lease over while this goes on.
+        if error.kind == NodeErrorKind::Damaged {
+            return Err(format!(
+                "cannot {what}: {error}; run `kbo recover` on the machine that began the restore"
+            ));
+        }
         if clock.monotonic() > until {
             return Err(format!("cannot {what}: {error}"));
         }

@@ -10,7 +10,6 @@ use super::Orchestrator;
 use super::backup::fence::REST;
 use super::readiness::is_near;
 use super::restore::ServingFacts;
-use super::rotation::backups_of;
 use crate::belonging::Identity;
 use crate::ids::{BackupId, ClusterId, NodeName, RunId};
 use crate::inventory::{Dataset, Node, Role};
@@ -306,7 +305,7 @@ impl Orchestrator {
             dead: runs(false),
             alive: runs(true),
             backups: match with_backups {
-                true => backups_of(&open).await.ok(),
+                true => self.backups_in_use(&open).await.ok(),
                 false => None,
             },
         }

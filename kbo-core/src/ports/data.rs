@@ -63,7 +63,8 @@ pub trait NodeData: Named {
     /// node's container must be stopped or missing.
     async fn format(&self, request: &FormatRequest) -> Result<FormatReport, NodeError>;
 
-    /// Replaces the live directories with the run's staged ones. The container must be stopped.
+    /// Replaces the live directories with the run's staged ones. The container must be stopped. Kept data may need a
+    /// repair first, as in [`Self::swap_back`].
     async fn swap(&self, request: &SwapRequest) -> Result<SwapOutcome, NodeError>;
 
     /// Reverts `swap`: the live directories are those from before it. [`NodeErrorKind::Damaged`] asks for a

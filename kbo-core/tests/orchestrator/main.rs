@@ -30,6 +30,7 @@ mod random;
 mod reformats;
 mod refusals;
 mod refused;
+mod reusing;
 mod rotating;
 mod runbooks;
 mod scene;

@@ -1,9 +1,10 @@
 //! Reads a [`Selection`] of an archive. Chunks that it leaves out are only looked up in the index.
 
-use std::io::Write;
+use std::io::{Cursor, Write};
 
 use kbo_archive::format::chunked::{SelectionWriter, write_catalog};
 use kbo_archive::format::repack::Item;
+use kbo_archive::topics::read_index;
 use kbo_core::ids::BackupId;
 use kbo_core::manifest::{ArchiveRecord, Sha256};
 use kbo_core::ports::data::reuse::{CatalogFile, Selection};
@@ -29,15 +30,24 @@ impl Store {
     ) -> Result<Option<Box<dyn ByteSource>>, StoreError> {
         let (id, name, wait) = (id.clone(), archive.to_owned(), self.wait);
         self.with(move |repository, cluster| {
-            // A lock takes time, and a catalog that a prune breaks off only means that more is fetched.
-            let lock = if selection == Selection::Catalog {
+            // A lock takes time, and a catalog or index that a prune breaks off only means that more is read.
+            let lock = if matches!(selection, Selection::Catalog | Selection::Index) {
                 None
             } else {
                 reading(repository, wait)?
             };
             let backup = find(repository, cluster, &id)?;
             let record = record(repository, &backup, &name)?;
-            let StoredAs::Apart(parts) = backups::find(repository, &backup, &record)? else {
+            let found = backups::find(repository, &backup, &record)?;
+            if selection == Selection::Index {
+                let list = Cursor::new(backups::file_list(repository, &found, &record)?);
+                let Ok(Some(index)) = read_index(list, &record) else {
+                    return Ok(None);
+                };
+                let source = assembling(&record, lock, move |out| out.write_all(&index).map_err(unwritten))?;
+                return Ok(Some(Box::new(source) as Box<dyn ByteSource>));
+            }
+            let StoredAs::Apart(parts) = found else {
                 return Ok(None);
             };
             let (repository, archive) = (std::sync::Arc::clone(repository), record.clone());

@@ -1,6 +1,7 @@
 //! Restores that fetch only what differs, from both kinds of store, against those that fetch everything.
 
 mod full_disk;
+mod seals;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -11,7 +12,7 @@ use std::sync::Arc;
 
 use kbo_archive::node::reuse;
 use kbo_archive::store::DirStore;
-use kbo_archive::{DirSpec, Error, clean, kept, snapshot, stage, swap, writer};
+use kbo_archive::{DirSpec, Error, clean, kept, stage, swap, writer};
 use kbo_core::ids::{BackupId, RunId};
 use kbo_core::inventory::Dataset;
 use kbo_core::manifest::{ArchiveRecord, BackupKind, Manifest};
@@ -151,8 +152,10 @@ impl Node {
         let first = file.metadata().unwrap().len() / BATCH;
         for offset in first..first + batches {
             self.ticks += 1;
-            file.write_all(&batch_of(offset.cast_signed(), &noise(self.ticks, 1000)))
-                .unwrap();
+            let mut batch = batch_of(offset.cast_signed(), &noise(self.ticks, 1000));
+            let crc = crc32c::crc32c(&batch[21..]);
+            batch[17..21].copy_from_slice(&crc.to_be_bytes());
+            file.write_all(&batch).unwrap();
         }
         file.set_modified(std::time::UNIX_EPOCH + std::time::Duration::from_secs(self.ticks.cast_unsigned()))
             .unwrap();
@@ -205,7 +208,7 @@ impl Node {
             return (id, manifest.unwrap().archives.remove(0));
         }
         let (mut bytes, options) = (vec![], writer::Options { level: 1, threads: 1 });
-        snapshot::take(&run, &self.dirs).unwrap();
+        support::snapshot_to_seal(&run, &self.dirs);
         let report = writer::write(&run, &self.dirs, options, &mut bytes, &|_| {}, &|| false).unwrap();
         self.clean(CleanRequest::Run(run));
         let record = report.record("b1".parse().unwrap(), Dataset::Data);
@@ -468,7 +471,7 @@ async fn a_large_archive_gives_single_partitions_and_the_files_that_differ() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn replaced_data_that_kafka_has_cut_are_repaired_before_they_are_kept_or_listed_as_damaged() {
+async fn replaced_data_that_kafka_has_cut_are_repaired_before_they_are_kept_or_when_they_return() {
     for is_repaired in [true, false] {
         let mut node = Node::new(true);
         let backup = node.backup().await;
@@ -487,6 +490,18 @@ async fn replaced_data_that_kafka_has_cut_are_repaired_before_they_are_kept_or_l
             (kept.damage.is_none(), files(kept.path.as_ref()) == before),
             (is_repaired, is_repaired)
         );
+        let back = node.run();
+        kept::stage(&back, &run, &node.dirs).unwrap();
+        if !is_repaired {
+            assert_eq!(
+                swap::swap(&back, &node.dirs).unwrap_err().kind(),
+                NodeErrorKind::Damaged
+            );
+            node.repair(&back, &backup).await;
+        }
+        swap::swap(&back, &node.dirs).unwrap();
+        node.clean(CleanRequest::Run(back));
+        assert!(files(node.live()) == before && node.is_alone());
     }
 }
 

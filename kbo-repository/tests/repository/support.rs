@@ -336,7 +336,7 @@ async fn send(
     };
     let (run, failed) = (run.clone(), name.clone());
     let sending = tokio::task::spawn_blocking(move || {
-        snapshot::take(&run, &specs).unwrap();
+        snapshot_to_seal(&run, &specs);
         let key = way.archive.cut().unwrap();
         let sent = chunked::write(&run, &specs, key, 1, &mut way, &|_| {}, &|| false);
         kbo_archive::clean::remove(&specs, &CleanRequest::Run(run)).unwrap();
@@ -350,6 +350,13 @@ async fn send(
     let stored = archive.finish().await?;
     assert_eq!((stored.size, stored.sha256), (report.size, report.sha256));
     Ok(report.record(node, dataset))
+}
+
+/// The snapshot of a named backup.
+pub(crate) fn snapshot_to_seal(run: &RunId, dirs: &[DirSpec]) {
+    use kbo_core::ports::data::reuse::{ReuseRequest, Scrutiny};
+    snapshot::take(run, dirs).unwrap();
+    kbo_archive::node::reuse::compare(&ReuseRequest::new(run.clone(), vec![], Scrutiny::Seal), dirs).unwrap();
 }
 
 /// Backs both brokers up: `b1` has one log dir, and `b2` is taken for one with two.

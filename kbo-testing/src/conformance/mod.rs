@@ -26,6 +26,7 @@ mod fixtures;
 mod kafka;
 mod leasing;
 mod looking;
+mod reusing;
 mod staging;
 mod store;
 mod swapping;
@@ -189,6 +190,7 @@ pub async fn data(harness: &dyn Harness) {
     staging::an_archive_of_other_directories_is_not_staged(harness).await;
     staging::a_source_that_breaks_stages_nothing(harness).await;
     staging::staging_again_after_damage_works(harness).await;
+    reusing::what_matches_is_reused_and_an_undo_returns_its_tail(harness).await;
     archiving::configuration_is_read_while_the_container_runs(harness).await;
     archiving::a_sink_that_fails_ends_the_archive_and_not_the_transport(harness).await;
     archiving::free_space_is_told_while_an_archive_is_on_its_way(harness).await;

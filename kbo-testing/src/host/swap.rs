@@ -44,6 +44,7 @@ impl FakeHost {
                 folder.staged.insert(*dataset, images);
             }
         }
+        node.check_shared(&request.run)?;
         if node.mount_point {
             node.between = Some(request.run.clone());
             self.did(&mut world, "is half swapped");
@@ -68,6 +69,9 @@ impl FakeHost {
             }
         }
         self.on_topics(&mut world, |topics, id| topics.swap((id, &request.run)));
+        if let Some(restored) = world.serving.restored_producer_id {
+            world.serving.next_producer_id = restored;
+        }
         self.did(&mut world, "is swapped");
     }
 }

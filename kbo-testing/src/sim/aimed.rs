@@ -34,6 +34,12 @@ impl Scenario {
                     ..Self::proven(seed)
                 };
             }
+            Mistake::NothingRepaired => {
+                return Self {
+                    acts: [BACKUP, Job::Produce, RESTORE].map(|job| Act::quiet(job, 60)).into(),
+                    ..Self::reusing(seed)
+                };
+            }
             _ => return Self::of_a_topic(seed),
         };
         let scenario = Self::of(seed);

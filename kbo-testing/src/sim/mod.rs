@@ -25,7 +25,8 @@
 //!    after a format empty log dirs. Any other run leaves the data as it was. If a run died, the data is old or new, never a mixture.
 //!    New key stores are on all nodes or on none, or the nodes that differ are named.
 //! 6. After a run every node is as people want it, or kbo names it. With exit code 4 it names every node that is down and should be
-//!    up. If only the central machine and the connections failed, the leases alone bring the nodes back within an hour.
+//!    up. If only the central machine and the connections failed, the leases alone bring the nodes back within an hour, unless
+//!    Kafka has truncated a shared segment.
 //! 7. Once all faults are over, `kbo recover` repairs what is left, `kbo start` starts everything, and the next backup succeeds. kbo
 //!    leaves nothing behind: no lease, no work folder, no open journal, no unfinished backup.
 //! 8. Every command ends within four hours of simulated time. Without faults, the window is no longer than its nodes take to stop and
@@ -50,6 +51,7 @@ mod invariants;
 mod line;
 mod link;
 mod play;
+mod reuse;
 mod scenario;
 #[cfg(feature = "planted")]
 mod search;

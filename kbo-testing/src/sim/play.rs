@@ -75,6 +75,16 @@ fn played(scenario: &Scenario, is_told: bool) -> Played {
         topic.befall(&cluster, scenario.order);
     }
     let stage = Stage::new(cluster, retention(scenario), tasks.clone(), is_told);
+    if let Some(cuts) = scenario.cuts {
+        stage.store.selects();
+        let mut world = stage.cluster.world();
+        world.serving.links = true;
+        world
+            .nodes
+            .values_mut()
+            .take(cuts)
+            .for_each(|node| node.cuts_shared = true);
+    }
     let mut executor = Executor::new(tasks.clone(), stage.clock(), scenario.order);
     let ended: Arc<Mutex<Option<Result<(), String>>>> = Arc::default();
     let (told, of, acts) = (Arc::clone(&ended), Arc::clone(&stage), scenario.acts.clone());
@@ -290,7 +300,13 @@ async fn finish(
     stage.mend();
     stage.clock().sleep(CALM).await;
     stage.cluster.is_calm(true);
-    if acts.iter().all(Act::leaves_nodes_alone) {
+    let needs_repair = stage
+        .cluster
+        .world()
+        .nodes
+        .values()
+        .any(|node| node.work.keys().any(|run| node.damage_of(run).is_some()));
+    if acts.iter().all(Act::leaves_nodes_alone) && !needs_repair {
         expected.up_as_wanted(stage, "the nodes have had an hour to undo dead runs")?;
     }
     stage.say(format_args!("== the end: all faults are over"));

@@ -28,6 +28,8 @@ pub struct Scenario {
     pub lacks: Option<i64>,
     /// If set, the restore is that of one topic.
     pub topic: Option<SingleTopic>,
+    /// If set, restores link what the nodes have, and Kafka truncates that on so many of them.
+    pub cuts: Option<usize>,
     /// The commands for kbo, in order.
     pub acts: Vec<Act>,
     /// Determines the order of tasks that are ready at the same time.
@@ -259,6 +261,7 @@ impl Scenario {
         Self {
             shape: shape(&mut dice),
             lacks: None,
+            cuts: None,
             topic: None,
             policy: ["no", "no", "unless-stopped", "always"][dice.usize(..4)],
             boots_in: Duration::from_secs([2, 2, 2, 150][dice.usize(..4)]),

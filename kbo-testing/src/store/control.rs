@@ -66,6 +66,10 @@ impl Control for MemoryStore {
     }
 
     async fn restores(&self, cluster: &ClusterName) -> Result<Restores, StoreError> {
+        // Every rotation asks. Counted, it would move the faults of all recorded seeds.
+        if self.content().restores.is_empty() {
+            return Ok(Restores::default());
+        }
         self.around("restores", |content| {
             content.restores.get(cluster).cloned().unwrap_or_default()
         })

@@ -166,6 +166,11 @@ impl Layout {
         self.folder.join("links")
     }
 
+    /// An empty file that asks the archive to seal the segments.
+    pub(crate) fn seals(&self) -> PathBuf {
+        self.folder.join("seals")
+    }
+
     pub(crate) fn index(&self) -> PathBuf {
         self.folder.join("index.jsonl")
     }

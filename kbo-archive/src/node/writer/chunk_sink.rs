@@ -89,8 +89,8 @@ pub(super) struct ChunkSink {
     cutter: Cutter,
     /// Hashes the current file, unless it is a segment: those are nearly all bytes, and their chunks have hashes.
     file: Option<sha2::Sha256>,
-    /// The last chunk of the current file.
-    last: Option<Chunk>,
+    /// The chunks of the current file.
+    pieces: Vec<(u64, Sha256)>,
     outline: Outline,
 }
 
@@ -117,7 +117,7 @@ impl ChunkSink {
             unhashed: vec![],
             cutter: Cutter::new(key, ""),
             file: None,
-            last: None,
+            pieces: vec![],
             outline: Outline::default(),
         }
     }
@@ -153,7 +153,7 @@ impl ChunkSink {
     fn add(&mut self, part: Part) {
         if let Part::Chunk(chunk, _) | Part::Known(chunk) = part {
             self.outline.chunk(chunk);
-            self.last = Some(chunk);
+            self.pieces.push((chunk.length.into(), chunk.id));
         }
         self.batch.parts.push(part);
         self.weight += PART;
@@ -213,6 +213,7 @@ impl EntrySink for ChunkSink {
             true => Cutter::new(self.key, &item.path).hinted(self.next_hints()?),
             false => Cutter::new(self.key, &item.path),
         };
+        self.pieces.clear();
         self.outline.entry(item);
         self.add(Part::Entry(item.clone()));
         Ok(())
@@ -241,9 +242,13 @@ impl EntrySink for ChunkSink {
 
     fn end(&mut self, item: &Item) -> Result<Option<Sha256>, Error> {
         self.cut(true)?;
-        let only = self.last.take().filter(|chunk| u64::from(chunk.length) == item.size());
+        let only = self.pieces.last().filter(|(length, _)| *length == item.size());
         let hashed = self.file.take().map(|file| Sha256(file.finalize().into()));
-        Ok(hashed.or(only.map(|chunk| chunk.id)))
+        Ok(hashed.or(only.map(|(_, id)| *id)))
+    }
+
+    fn pieces(&self) -> &[(u64, Sha256)] {
+        &self.pieces
     }
 
     fn finish(&mut self, _is_whole: bool) -> Result<(), Error> {

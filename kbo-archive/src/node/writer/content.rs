@@ -8,9 +8,13 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::PathBuf;
 use std::rc::Rc;
 
+use kbo_core::manifest::Sha256;
+
 use crate::error::{At, Error};
 use crate::kafka::segment::HEADER;
+use crate::node::reuse::set_seal;
 use crate::node::snapshot::index::{Check, Layout, LinkPart, PackPart};
+use crate::node::tails::Anchor;
 
 /// A link or a pack.
 pub(super) struct OpenFile {
@@ -125,6 +129,15 @@ impl<'a> Content<'a> {
             }
             Check::Private | Check::Unmodified { .. } | Check::Tail { .. } => return Ok(()),
         }))
+    }
+
+    /// Marks the live segment as verified, by its last batch as the snapshot has it.
+    pub(super) fn seal(&self, last: Range<u64>, pieces: &[(u64, Sha256)]) {
+        if let Some((_, open)) = &self.link
+            && let Ok(anchor) = Anchor::of(self.range(last.clone()), last.start, last.end)
+        {
+            set_seal(&open.file, anchor, pieces);
+        }
     }
 
     fn changed(&self, how: &'static str) -> Error {

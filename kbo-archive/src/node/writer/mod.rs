@@ -60,6 +60,11 @@ trait EntrySink {
     /// Ends the entry. Returns the SHA-256 of its bytes, unless it has hashed them in several chunks.
     fn end(&mut self, item: &Item) -> Result<Option<Sha256>, Error>;
 
+    /// Length and hash of each chunk of the entry that has ended, if it has chunks.
+    fn pieces(&self) -> &[(u64, Sha256)] {
+        &[]
+    }
+
     /// No more entries come, because they are all there or because reading has failed.
     fn finish(&mut self, is_whole: bool) -> Result<(), Error>;
 }

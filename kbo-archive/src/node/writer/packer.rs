@@ -78,6 +78,8 @@ pub(super) struct Packer<'a, C> {
     /// Notes which topics pass.
     indexer: Indexer,
     notebook: Option<Notebook>,
+    /// Whether the segments of the current source are sealed.
+    seals: bool,
 }
 
 impl<'a, C: EntrySink> Packer<'a, C> {
@@ -96,6 +98,7 @@ impl<'a, C: EntrySink> Packer<'a, C> {
             segment: None,
             indexer: Indexer::default(),
             notebook,
+            seals: false,
         }
     }
 
@@ -110,6 +113,7 @@ impl<'a, C: EntrySink> Packer<'a, C> {
     }
 
     fn source(&mut self, source: Source) -> Result<(), Error> {
+        self.seals = source.layout.seals().exists();
         let mut size = 0;
         for entry in source.entries {
             let entry = entry?;
@@ -191,6 +195,13 @@ impl<'a, C: EntrySink> Packer<'a, C> {
         self.found.read_size += content.bytes_read();
         let sha256 = self.sink.end(item)?.or(sha256);
         let last = verifier.and_then(|verifier| self.end_segment(&content.name, verifier));
+        if let Some(last) = last.as_ref().filter(|_| self.seals) {
+            let whole = sha256.map(|sha256| [(item.size(), sha256)]);
+            content.seal(
+                last.at..item.size(),
+                whole.as_ref().map_or(self.sink.pieces(), |whole| &whole[..]),
+            );
+        }
         if let (Some(notebook), Some(stamp)) = (&mut self.notebook, stamp) {
             // A damaged segment gets no note. So every backup reads and reports it, until it is repaired or gone.
             let summary = match records {

@@ -13,6 +13,7 @@ use crate::manifest::ArchiveRecord;
 use crate::orchestrator::run::{Halt, StepError, wrong};
 use crate::plan::{PlannedPhase, Step};
 use crate::planted::{self, Planted};
+use crate::ports::data::reuse::{ReuseRequest, Scrutiny};
 use crate::ports::node::{ArchiveRequest, CleanStopProof, NodeError, NodeErrorKind, SnapshotRequest};
 use crate::ports::query::Inquiry;
 use crate::ports::store::{BackupWriter, StoreError};
@@ -123,6 +124,10 @@ impl Backup<'_> {
                 .inquire(Inquiry::WithholdNotes)
                 .await
                 .map_err(StoreError::from)?;
+        }
+        if settings.seals && dataset == Dataset::Data {
+            let request = ReuseRequest::new(self.plan.run.clone(), vec![], Scrutiny::Seal);
+            self.o.transport(node)?.reuse(&request).await?;
         }
         let request = ArchiveRequest {
             run: self.plan.run.clone(),

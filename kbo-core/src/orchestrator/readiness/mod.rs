@@ -196,7 +196,7 @@ impl Orchestrator {
     /// nodes.
     ///
     /// Returns the partitions that are still degraded at the time limit. That is a warning, not a failure.
-    pub(super) async fn await_isr(&self, up: &[&Node], before: Expected<'_>) -> Vec<String> {
+    pub(super) async fn await_isr(&self, up: &[&Node], before: Expected<'_>, may_be_empty: bool) -> Vec<String> {
         let brokers: Vec<&Node> = up.iter().copied().filter(|node| node.role.is_broker()).collect();
         let from = self.clock.monotonic();
         let mut said = from;
@@ -210,7 +210,9 @@ impl Orchestrator {
                 .count();
             let short = match partitions {
                 // A broker may answer before it has caught up with the metadata log. It then knows no topic at all.
-                Some(partitions) if partitions.is_empty() && now.saturating_sub(from) < EMPTY_FOR_GOOD => {
+                Some(partitions)
+                    if partitions.is_empty() && !may_be_empty && now.saturating_sub(from) < EMPTY_FOR_GOOD =>
+                {
                     vec!["no broker knows a partition yet".to_owned()]
                 }
                 Some(partitions) => before.short(&partitions),

@@ -15,6 +15,7 @@ use crate::plan::{Plan, Previous, Step};
 use crate::ports::node::{CleanRequest, ContainerState, KafkaAnswer, KafkaQuestion, NodeError};
 use crate::preflight::{Finding, Purpose};
 use crate::replaced::{Kept, lacking, of_every_node};
+use crate::report::chain;
 use crate::text::some_of;
 use crate::undo::has_served;
 
@@ -61,6 +62,7 @@ impl Orchestrator {
             Ok(())
         });
         let removed = removed.await.into_iter();
+        Box::pin(self.release_bases()).await;
         removed
             .filter_map(|(name, removed)| Some((name, removed.err()?)))
             .collect()
@@ -104,12 +106,10 @@ impl Orchestrator {
                 .node(&node.name)
                 .into_iter()
                 .flat_map(|facts| facts.kept.iter().flatten());
-            for damage in dirs
-                .filter(|dir| dir.run == *chosen)
-                .filter_map(|dir| dir.damage.clone())
-            {
-                let hint = format!("restore a backup instead; `kbo previous discard {chosen}` removes the kept data");
-                look.findings.push(Finding::refusal(damage).on(&node.name).hint(hint));
+            let damage = dirs.filter(|dir| dir.run == *chosen).find_map(|dir| dir.damage.clone());
+            if let Some(damage) = damage {
+                look.findings
+                    .push(self.judge_damage(chosen, damage).await.on(&node.name));
             }
             let lacking = lacking(node, &all);
             let is_told = matches!(look.facts.nodes.get(&node.name), Some(Ok(facts)) if facts.kept.is_ok());
@@ -143,6 +143,19 @@ impl Orchestrator {
         }
         plan.notes.extend(stays(&plan, &look.facts));
         self.prepared(plan, look)
+    }
+
+    /// The finding about kept data from which Kafka has cut a shared part.
+    async fn judge_damage(&self, run: &RunId, damage: String) -> Finding {
+        let instead = format!("restore a backup instead; `kbo previous discard {run}` removes the kept data");
+        let Some(id) = self.base_of(run).await else {
+            return Finding::refusal(format!("{damage}, and this store has no record of it")).hint(instead);
+        };
+        match self.store.manifest(&id).await {
+            Ok(_) => Finding::warning(format!("{damage}: the swap takes them from {id}")),
+            Err(error) => Finding::refusal(format!("{damage}, and backup {id} cannot be read: {}", chain(&error)))
+                .hint(format!("put a sound copy of {id} into the store, or {instead}")),
+        }
     }
 
     /// Data replaced by earlier restores that this run removes once their nodes have proven ready. There are none if

@@ -3,6 +3,7 @@
 //! Done means served: after a restore, a run compares the cluster with the backup, holds retention, and moves the producer ids.
 //! docs/restores.md has the reasons.
 
+mod bases;
 mod coordinators;
 mod groups;
 mod holds;
@@ -74,6 +75,8 @@ pub(crate) struct RestoreState {
     /// The archives of the restored backup that nodes have found whole, by name.
     staged: BTreeSet<String>,
     pub(super) traffic: Option<Traffic>,
+    /// Whether the store has recorded the run's [base](bases).
+    has_base: bool,
 
     expectation: Option<Expectation>,
     /// Of the data on which Kafka starts.
@@ -172,7 +175,9 @@ impl Orchestrator {
     async fn waits(&self, from: Duration, patience: Duration) -> bool {
         let goes_on = self.cancel.urgency() < Urgency::Hurry && self.elapsed(from) < patience;
         if goes_on {
-            self.clock.sleep(self.settings.poll).await;
+            // A broker that has just become ready mostly needs a few milliseconds.
+            let poll = self.settings.poll;
+            self.clock.sleep((self.elapsed(from) / 2).clamp(poll / 8, poll)).await;
         }
         goes_on
     }
@@ -209,6 +214,14 @@ impl Restore<'_> {
         self.state().expectation.clone().unwrap_or_default()
     }
 
+    /// Whether the backup's index says that the restored cluster has no topics and no groups.
+    pub(super) fn is_empty(&self) -> bool {
+        let is_empty = |known: &Expectation| {
+            known.is_counted && known.doubt.is_none() && known.topics.is_empty() && known.groups.is_empty()
+        };
+        self.run.is_restore() && !self.run.is_undoing() && self.state().expectation.as_ref().is_some_and(is_empty)
+    }
+
     /// Performs a task for the whole cluster.
     pub(super) async fn serving_task(&self, task: TopicTask) -> Result<(), StepError> {
         match task {
@@ -240,6 +253,7 @@ impl Restore<'_> {
         };
         let is_whole_restore = self.run.is_restore() && self.planned_serving().is_some();
         match phase {
+            Phase::Staging => self.note_base().await,
             // Staging may have taken hours.
             Phase::Stopping if is_whole_restore => {
                 let next = self.o.cluster_settings().await.next_producer_id;

@@ -13,7 +13,8 @@ use crate::preflight::Finding;
 
 /// How far the counter is moved past the highest id that is known. A cluster that was wiped has issued ids that nobody knows any more: a
 /// block of 1,000 for every start of a broker.
-const MARGIN: i64 = 50_000;
+const MARGIN: i64 = 50 * BLOCK;
+const BLOCK: i64 = 1000;
 
 const REPLAY: &str = "`kbo replay` writes the records with new producer ids; or give kbo's principal CLUSTER_ACTION or IDEMPOTENT_WRITE on the cluster";
 
@@ -75,9 +76,22 @@ impl Restore<'_> {
         planned.max(serving.replaced_producer_id).max(restored)
     }
 
+    /// Where the counter is moved. Each reset has to move it all the way from the backup's, so their margins must not add up. If the replaced
+    /// cluster still has the last one, it was not wiped, and only the blocks that its brokers took during the stop are unknown.
+    fn producer_target(&self) -> i64 {
+        let floor = self.producer_floor();
+        let serving = self.state();
+        let has_margin =
+            serving.replaced_producer_id >= floor.max(serving.settings.next_producer_id.saturating_add(MARGIN));
+        floor.saturating_add(match has_margin && self.facts.serving.options.trusts_verified {
+            true => self.o.cluster.brokers().iter().map(|_| BLOCK).sum(),
+            false => MARGIN,
+        })
+    }
+
     pub(super) fn producer_ids_moved_to(&self) -> Option<i64> {
         let has_moved = self.state().skipped == Some(Ok(()));
-        has_moved.then(|| self.producer_floor().saturating_add(MARGIN))
+        has_moved.then(|| self.producer_target())
     }
 
     /// Moves the cluster's counter at the active controller.
@@ -86,7 +100,7 @@ impl Restore<'_> {
         if floor == 0 || (self.plan.serving.as_ref()).is_none_or(|planned| planned.producer_floor.is_none()) {
             return;
         }
-        let (at, floor) = (Recipient::Controller, floor.saturating_add(MARGIN));
+        let (at, floor) = (Recipient::Controller, self.producer_target());
         let request = ServingRequest::SkipProducerIds { at, floor };
         let skipped = self.o.ask_any(&having(&self.run.up(), at), &request).await;
         self.state().skipped = Some(skipped.map(drop).map_err(|error| error.to_string()));

@@ -155,6 +155,7 @@ impl Restore<'_> {
             };
             let request = ReuseRequest::new(self.plan.run.clone(), archive.dirs.clone(), scrutiny);
             let (mut catalog, offsets) = (self.run.gate(catalog), linkable(self.plan, &archive.node, options));
+            let offsets = offsets.filter(|_| self.state().has_base);
             report = self.o.compare_files(archive, request, &mut catalog, offsets).await?;
             self.state().traffic.get_or_insert_default().sent_bytes += catalog.delivered;
         }

@@ -11,14 +11,16 @@ use crate::journal::StepOutcome;
 use crate::manifest::{ArchiveRecord, Manifest};
 use crate::orchestrator::note;
 use crate::orchestrator::rotation::verification::of_error;
-use crate::orchestrator::run::StepError;
+use crate::orchestrator::run::{StepError, wrong};
 use crate::plan::Step;
+use crate::planted::{self, Mistake};
 use crate::ports::changes::Changes;
 use crate::ports::data::reuse::{Delivery, ReuseReport, ReuseRequest, Scrutiny, Selection};
 use crate::ports::node::{NodeErrorKind, StageRequest, SwapRequest};
 use crate::ports::store::StoreError;
 use crate::ports::stream::StreamError;
 use crate::ports::topics::StagedPartition;
+use crate::report::chain;
 
 impl Restore<'_> {
     /// Stages the archive of `from` on `node`: these partitions, or all of it if there are none.
@@ -128,19 +130,24 @@ impl Restore<'_> {
     where
         F: Future<Output = Result<T, StepError>>,
     {
-        let backup = self
-            .plan
-            .backup
-            .as_ref()
-            .filter(|_| self.run.is_restore() && self.plan.topics.is_none());
-        let id = match (step().await, backup) {
-            (Err(StepError::Node(error)), Some((id, _))) if error.kind == NodeErrorKind::Damaged => {
-                tracing::warn!("{node}: {error}");
-                id
-            }
-            (done, _) => return done,
+        let damage = match step().await {
+            Err(StepError::Node(error)) if error.kind == NodeErrorKind::Damaged => error,
+            done => return done,
         };
-        Box::pin(self.repair(node, id)).await?;
+        let Some(id) = self.base().await.filter(|_| !planted::is(Mistake::NothingRepaired)) else {
+            return Err(damage.into());
+        };
+        tracing::warn!("{node}: {damage}");
+        match Box::pin(self.repair(node, &id)).await {
+            Err(StepError::Store(error)) => {
+                let text = format!("{damage}, and backup {id} cannot be read: {}", chain(&error));
+                return Err(wrong(
+                    text,
+                    format!("put a sound copy of {id} into the store, then run `kbo recover`"),
+                ));
+            }
+            repaired => repaired?,
+        }
         step().await
     }
 
@@ -186,19 +193,12 @@ impl Restore<'_> {
             previous_of,
         };
         let transport = self.o.transport(node)?;
-        let swapped = match step {
-            Step::Swap { .. } => {
-                self.run
-                    .window()
-                    .at_rest_again(step, node, || transport.swap(&request))
-                    .await?
-            }
-            _ => {
-                let window = self.run.window();
-                let swap_back = || window.at_rest_again(step, node, || transport.swap_back(&request));
-                self.repairing(node, swap_back).await?
-            }
+        let window = self.run.window();
+        let ask = || match step {
+            Step::Swap { .. } => transport.swap(&request),
+            _ => transport.swap_back(&request),
         };
+        let swapped = self.repairing(node, || window.at_rest_again(step, node, ask)).await?;
         Ok(StepOutcome::Swap(swapped))
     }
 }

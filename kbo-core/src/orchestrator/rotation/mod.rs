@@ -50,7 +50,9 @@ impl Orchestrator {
         policies: &Policies,
         request: &RotationRequest,
     ) -> Result<(Rotation, Vec<Candidate>), StoreError> {
-        let used = backups_of(&self.control.open_journals(&self.name).await?).await?;
+        let used = self
+            .backups_in_use(&self.control.open_journals(&self.name).await?)
+            .await?;
         let listed = self.store.overview().await?;
         let identity = self.identity(&listed).await?;
         let request = &RotationRequest {
@@ -144,6 +146,13 @@ impl Orchestrator {
         })
     }
 
+    /// Backups that the runs with these journals or replaced data need.
+    pub(super) async fn backups_in_use(&self, open: &[Box<dyn Journal>]) -> Result<BTreeSet<BackupId>, StoreError> {
+        let mut used = backups_of(open).await?;
+        used.extend(self.control.restores(&self.name).await?.bases.into_values());
+        Ok(used)
+    }
+
     /// The identity that selects this cluster's backups among `listed`.
     ///
     /// # Errors
@@ -154,7 +163,7 @@ impl Orchestrator {
 }
 
 /// Backups that runs make or restore which have not ended.
-pub(super) async fn backups_of(open: &[Box<dyn Journal>]) -> Result<BTreeSet<BackupId>, StoreError> {
+async fn backups_of(open: &[Box<dyn Journal>]) -> Result<BTreeSet<BackupId>, StoreError> {
     let mut used = BTreeSet::new();
     for journal in open {
         let entries = journal.entries().await.map_err(|error| match error {

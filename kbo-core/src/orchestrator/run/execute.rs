@@ -344,6 +344,9 @@ impl Run<'_> {
     async fn end(&self, phase: Phase) -> Option<Rotation> {
         self.backup().abandon_unfinished().await;
         self.replaced().discard_or_keep(phase).await;
+        if phase != Phase::Stuck {
+            Box::pin(self.restore().release_bases()).await;
+        }
         self.restore().forget_unproven(phase).await;
         self.warn_of_space_on_nodes(phase).await;
         if phase == Phase::Stuck {

@@ -149,7 +149,7 @@ impl Run<'_> {
             }
             _ => Expected::On(self.node_ids(&up)),
         };
-        let short = self.o.await_isr(&up, expected).await;
+        let short = self.o.await_isr(&up, expected, self.restore().is_empty()).await;
         Box::pin(self.restore().wake_coordinators()).await;
         if !short.is_empty() && !self.is_undoing() && self.o.cancel.urgency() >= Urgency::Hurry {
             // Nobody waited for the result, so it says nothing about the state that the run left behind.

@@ -166,6 +166,9 @@ impl Orchestrator {
         recovered.undone.extend(left);
         recovered.runs.extend(restarted);
         (recovered.swept, recovered.unswept) = self.sweep(&kept).await;
+        if kept.is_empty() {
+            Box::pin(self.release_bases()).await;
+        }
         if !planted::is(Planted::UnfinishedStay) {
             self.store.sweep().await?;
         }

@@ -21,12 +21,14 @@ pub fn undo_reserve(linked: u64, tails: u64) -> u64 {
     (linked / 32).min(256 << 20).max(tails).saturating_add(64 << 10)
 }
 
-/// What is read of an archive. All but the catalog come as an archive in chunks, whose content the store has verified.
+/// What is read of an archive. All but catalog and index come as an archive in chunks, whose content the store has verified.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Selection {
     /// A line of JSON for each [`CatalogFile`].
     Catalog,
+    /// The index of its topics, compressed as it is stored.
+    Index,
     /// All entries. The files with these numbers lack so many of their first bytes.
     Rest(BTreeMap<u64, u64>),
     /// The entries directly in these folders.
@@ -37,7 +39,7 @@ impl Selection {
     /// How many of the first bytes of an entry are left out; `None` if the entry itself is.
     pub fn skipped(&self, number: u64, path: &str) -> Option<u64> {
         match self {
-            Self::Catalog => None,
+            Self::Catalog | Self::Index => None,
             Self::Rest(held) => Some(held.get(&number).copied().unwrap_or(0)),
             Self::Folders(folders) => folders.contains(path.rsplit_once('/')?.0).then_some(0),
         }
@@ -110,6 +112,8 @@ pub enum Scrutiny {
     Estimate,
     /// After a swap: it only names the [broken folders](ReuseReport::broken).
     Broken,
+    /// After a snapshot: it compares nothing, and the segments that the run archives count as verified.
+    Seal,
 }
 
 /// Asks a node to compare files of its data archive with the live ones.

@@ -118,7 +118,7 @@ expand::operations! {
         extension fn reuse(request: &data::reuse::ReuseRequest) -> data::reuse::ReuseReport {
             repeatable: false,
             lease: match request.scrutiny {
-                Scrutiny::Estimate => LeaseRule::Check,
+                Scrutiny::Estimate | Scrutiny::Seal => LeaseRule::Check,
                 _ => LeaseRule::Take(&request.run),
             },
             deadline: (FACTS, "compare its files with the backup"),

@@ -1,5 +1,7 @@
 //! Uses up producer ids, so that Kafka issues higher ones.
 
+use std::sync::atomic::{AtomicI64, Ordering};
+
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{AllocateProducerIdsRequest, BrokerId, DescribeClusterRequest, InitProducerIdRequest};
 use kbo_core::ids::ClusterId;
@@ -10,8 +12,10 @@ use crate::kafka::client::{Attempt, ClientError};
 /// A broker's `node.id` and its epoch.
 pub(crate) type Registration = (i32, i64);
 
-/// Connections on which blocks are requested at once. Each answer waits for a write to the metadata log, which they share.
-const CONNECTIONS: usize = 8;
+/// Most connections on which blocks are requested at once. Each answer waits for a write to the metadata log, which they share.
+const CONNECTIONS: i64 = 32;
+/// Blocks for which another connection is worth its handshake.
+const BLOCKS_EACH: i64 = 6;
 /// The type of endpoint in DescribeCluster.
 const CONTROLLERS: i8 = 2;
 
@@ -53,19 +57,25 @@ impl Broker {
         };
         let first = self.allocate(broker)?;
         let acls = self.acls;
+        // They are counted, because the next restore has to request every surplus block again.
+        let blocks = floor.saturating_sub(first.end) / (first.end - first.start).max(1);
+        let (left, next) = (AtomicI64::new(blocks), AtomicI64::new(first.end));
         let work = || {
             let mut controller = Broker::connect(attempt, acls)?;
-            while controller.allocate(broker)?.end < floor {}
-            Ok(())
+            while left.fetch_sub(1, Ordering::Relaxed) > 0 {
+                next.fetch_max(controller.allocate(broker)?.end, Ordering::Relaxed);
+            }
+            Ok::<_, ClientError>(())
         };
-        if first.end < floor {
-            std::thread::scope(|scope| {
-                let workers: Vec<_> = (0..CONNECTIONS).map(|_| scope.spawn(work)).collect();
-                let ended = workers.into_iter().filter_map(|worker| worker.join().ok());
-                // One that has reached the floor is enough.
-                let ended = ended.reduce(Result::or);
-                ended.unwrap_or_else(|| Err(ClientError::NotYet("no request was made".to_owned())))
-            })?;
+        std::thread::scope(|scope| {
+            for _ in 0..(blocks / BLOCKS_EACH).min(CONNECTIONS) {
+                scope.spawn(work);
+            }
+        });
+        // This makes up for connections that have failed, or meets their error.
+        let mut next = next.into_inner();
+        while next < floor {
+            next = self.allocate(broker)?.end;
         }
         Ok(first.start)
     }
