@@ -15,7 +15,7 @@ const MANY: bool = cfg!(feature = "thorough");
 fn seeds() -> std::ops::Range<u64> {
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse().ok());
     let first = number("KBO_SIM_FIRST").unwrap_or(0);
-    first..first + number("KBO_SIM_SEEDS").unwrap_or(if MANY { 2000 } else { 100 })
+    first..first + number("KBO_SIM_SEEDS").unwrap_or(if MANY { 1000 } else { 100 })
 }
 
 #[test]

@@ -23,7 +23,7 @@ const CASES: &[(&str, &[&str])] = &[
     ("kbo-archive/src/", &["tar_zstd_and_sha256sum", "a_backup_under_load"]),
     (
         "kbo-core/src/orchestrator/restore/",
-        &["restore_killed_in_the_window", "three_resets", "a_reused_segment"],
+        &["restore_killed_in_the_window", "two_resets", "a_reused_segment"],
     ),
     ("kbo-archive/src/node/snapshot/fence.rs", &["an_instant_backup"]),
     (
