@@ -52,6 +52,8 @@ pub struct History<'a> {
     /// Oldest first.
     backups: Vec<(&'a Listed, &'a Manifest)>,
     adopted: Option<Timestamp>,
+    /// Whether the retention counts cold and instant backups apart.
+    pub(crate) by_mode: bool,
 }
 
 impl<'a> History<'a> {
@@ -66,6 +68,7 @@ impl<'a> History<'a> {
         Self {
             backups,
             adopted: acceptance.adopted,
+            by_mode: false,
         }
     }
 
@@ -78,7 +81,8 @@ impl<'a> History<'a> {
         since(own).filter(|_| since(own) > since(previous))
     }
 
-    /// The backups that stay until `kbo adopt`: for each kind and store, the last good one before each reformat.
+    /// The backups that stay until `kbo adopt`: for each kind and store, the last good one before each reformat. Where the
+    /// retention counts cold and instant backups apart, one of each.
     pub fn spared(&self) -> BTreeSet<BackupId> {
         self.spared_with(None)
     }
@@ -88,10 +92,14 @@ impl<'a> History<'a> {
         let histories: BTreeSet<Option<Timestamp>> = self.manifests().map(since).collect();
         let mut spared = BTreeSet::new();
         for began in histories {
-            let groups = BackupKind::ALL.into_iter();
-            for (kind, has) in groups.flat_map(|kind| Place::STORES.map(|has| (kind, has))) {
-                let last = self
-                    .last_good(|backup, manifest| since(manifest) == began && backup.kind == kind && has(backup.place));
+            let groups = BackupKind::ALL
+                .into_iter()
+                .flat_map(|kind| [(kind, false), (kind, true)]);
+            for (group, has) in groups.flat_map(|group| Place::STORES.map(|has| (group, has))) {
+                let last = self.last_good(|backup, manifest| {
+                    let is_instant = self.by_mode && !manifest.consistency.is_cold();
+                    since(manifest) == began && (backup.kind, is_instant) == group && has(backup.place)
+                });
                 let Some(last) = last else { continue };
                 let later = self.manifests().filter(|later| later.created > last.created);
                 let mut reformats = later.map(since).chain([next]);

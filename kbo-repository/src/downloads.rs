@@ -7,31 +7,48 @@
 //! Verifications do not come by here. They ask the bucket each time.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
 
 use kbo_core::manifest::Sha256;
 
 use crate::backend::{Backend, Kind};
+use crate::budget::{Budget, Reservation};
 use crate::format::{Blob, BlobKind};
 use crate::output::is_usual;
 use crate::repository::Repository;
 
-/// What is kept for readers that are behind: bytes, and ranges.
-const KEPT: (usize, usize) = (64 << 20, 1024);
+/// What is in memory, with what is kept for readers that are behind: bytes, and ranges.
+const KEPT: (usize, usize) = (24 << 20, 1024);
+/// Of that, the bytes that are downloaded ahead, for all readers together.
+const AHEAD: usize = 16 << 20;
+/// A node that takes longer for a chunk is busy with something else.
+const PATIENCE: Duration = Duration::from_secs(5);
 /// A reader asks for so many chunks at once, and is twice as many ahead at most.
 const STEP: usize = 4;
 /// Shorter ranges are left to the bucket's own read-ahead, which also finds the files that follow.
 const SHORT: usize = 256 << 10;
 
 /// What the readers of a repository share.
-#[derive(Default)]
-pub(crate) struct Downloads(Mutex<State>);
+pub(crate) struct Downloads {
+    state: Mutex<State>,
+    /// For decrypted chunks, also those of a folder.
+    budget: Budget,
+}
+
+impl Default for Downloads {
+    fn default() -> Self {
+        Self {
+            state: Mutex::default(),
+            budget: Budget::new(PATIENCE),
+        }
+    }
+}
 
 #[derive(Default)]
 struct State {
-    /// Those that are kept, and those that a reader still waits for.
-    all: Vec<Weak<Range>>,
-    kept: VecDeque<Arc<Range>>,
+    /// Oldest first.
+    ranges: Vec<Arc<Range>>,
 }
 
 /// Chunks beside each other in a pack.
@@ -64,8 +81,24 @@ impl Range {
 
 impl State {
     fn find(&self, (pack, blob): &(Sha256, Blob)) -> Option<Arc<Range>> {
-        let mut newest_first = self.all.iter().rev().filter_map(Weak::upgrade);
-        newest_first.find(|range| range.place(*pack, blob).is_some())
+        self.ranges
+            .iter()
+            .rfind(|range| range.place(*pack, blob).is_some())
+            .cloned()
+    }
+
+    /// How many of these chunks a reader may wait for.
+    fn room_for(&self, chunks: &[Option<(Sha256, Blob)>]) -> usize {
+        let awaited = self.ranges.iter().filter(|range| is_awaited(range));
+        let mut bytes: usize = awaited.map(|range| range.length).sum();
+        let mut fits = |chunk: &(Sha256, Blob)| {
+            bytes += chunk.1.length as usize;
+            bytes <= if self.find(chunk).is_some() { KEPT.0 } else { AHEAD }
+        };
+        chunks
+            .iter()
+            .take_while(|chunk| chunk.as_ref().is_none_or(&mut fits))
+            .count()
     }
 
     /// Adds ranges for those of the chunks that are in none yet, and returns them.
@@ -83,19 +116,23 @@ impl State {
             content: OnceLock::new(),
         };
         let new: Vec<Arc<Range>> = neighbours.map(range).map(Arc::new).collect();
-        self.all.extend(new.iter().map(Arc::downgrade));
-        self.kept.extend(new.iter().cloned());
+        self.ranges.extend(new.iter().cloned());
         new
     }
 
-    /// Forgets the oldest ranges. Those that a reader waits for stay with it.
+    /// Forgets the oldest ranges that no reader waits for.
     fn trim(&mut self) {
-        let mut bytes: usize = self.kept.iter().map(|range| range.length).sum();
-        while bytes > KEPT.0 || self.kept.len() > KEPT.1 {
-            bytes -= self.kept.pop_front().map_or(bytes, |range| range.length);
+        let mut bytes: usize = self.ranges.iter().map(|range| range.length).sum();
+        while (bytes > KEPT.0 || self.ranges.len() > KEPT.1)
+            && let Some(oldest) = self.ranges.iter().position(|range| !is_awaited(range))
+        {
+            bytes -= self.ranges.remove(oldest).length;
         }
-        self.all.retain(|range| range.strong_count() > 0);
     }
+}
+
+fn is_awaited(range: &Arc<Range>) -> bool {
+    Arc::strong_count(range) > 1
 }
 
 /// A chunk in a range.
@@ -109,27 +146,49 @@ pub(crate) struct Reader<'a> {
     repository: &'a Repository,
     /// An entry for each of its next chunks; `None` for one that is not downloaded this way.
     expected: VecDeque<Option<Expected>>,
+    /// For the chunk that it has read last.
+    reservation: Option<Reservation<'a>>,
 }
 
 impl<'a> Reader<'a> {
     pub(crate) fn new(repository: &'a Repository) -> Self {
         let expected = VecDeque::new();
-        Self { repository, expected }
+        Self {
+            repository,
+            expected,
+            reservation: None,
+        }
     }
 
     /// These chunks are read next, in this order. It is told before each of them.
     pub(crate) fn expect(&mut self, coming: &[Sha256]) {
+        self.download(coming, 0);
+    }
+
+    fn place(&self, id: Sha256) -> Option<(Sha256, Blob)> {
+        let index = self.repository.index();
+        let found = index.find(BlobKind::Data, id).find(|(_, blob)| is_usual(blob));
+        found.map(|(pack, blob)| (pack.id, blob))
+    }
+
+    /// Begins to download as many chunks as there is room for, and `least` in any case.
+    fn download(&mut self, coming: &[Sha256], least: usize) {
         let (repository, known) = (self.repository, self.expected.len());
         if repository.backend().is_near() || known > STEP {
             return;
         }
-        let place = |id: &Sha256| {
-            let index = repository.index();
-            let found = index.find(BlobKind::Data, *id).find(|(_, blob)| is_usual(blob));
-            found.map(|(pack, blob)| (pack.id, blob))
-        };
-        let places: Vec<_> = coming.iter().take(2 * STEP).skip(known).map(place).collect();
-        let mut state = repository.downloads.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut places: Vec<_> = coming
+            .iter()
+            .take(2 * STEP)
+            .skip(known)
+            .map(|id| self.place(*id))
+            .collect();
+        let mut state = repository
+            .downloads
+            .state
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        places.truncate(state.room_for(&places).max(least));
         let new = state.add(places.iter().flatten().copied());
         self.expected.extend(places.into_iter().map(|place| {
             let (place, range) = place.and_then(|place| Some((place, state.find(&place)?)))?;
@@ -144,11 +203,54 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The next chunk as it is stored, decrypted. `None` if it was not expected, or has not arrived whole.
+    /// Waits for the memory for the next chunk, and returns it as it is stored, decrypted. `None` if it is in a folder, or has not
+    /// arrived whole: the caller reads it then.
     pub(crate) fn next(&mut self, id: Sha256) -> Option<(Blob, Vec<u8>)> {
+        self.reservation = None;
+        self.reservation = self
+            .repository
+            .downloads
+            .budget
+            .reserve(self.place(id).map_or(0, |(_, blob)| blob.length as usize));
+        self.download(&[id], 1);
         let Expected { blob, range } = self.expected.pop_front()?.filter(|next| next.blob.id == id)?;
         let sealed = range.content(&**self.repository.backend())?;
         let sealed = sealed.get(range.place(range.pack, &blob)?)?;
         Some((blob, self.repository.key().open(sealed).ok()??))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sixteen_readers_share_the_room_for_downloads_and_keep_what_they_wait_for() {
+        let chunk = |pack: u8| {
+            let id = Sha256([pack; 32]);
+            (
+                id,
+                Blob {
+                    id,
+                    kind: BlobKind::Data,
+                    offset: 0,
+                    length: 2 << 20,
+                    uncompressed_length: None,
+                },
+            )
+        };
+        let bytes = |state: &State| state.ranges.iter().map(|range| range.length).sum::<usize>();
+        let (mut state, mut awaited) = (State::default(), vec![]);
+        for reader in 0..16 {
+            let coming: Vec<_> = (0..8).map(|at| Some(chunk(reader * 8 + at))).collect();
+            let room = state.room_for(&coming);
+            awaited.extend(state.add(coming.into_iter().take(room).flatten()));
+        }
+        assert_eq!(bytes(&state), AHEAD);
+        assert_eq!(state.room_for(&[Some(chunk(0))]), 1, "a replica joins a download");
+        state.add((128..=255).map(chunk));
+        state.trim();
+        assert_eq!(bytes(&state), KEPT.0);
+        assert!(awaited.iter().all(is_awaited));
     }
 }

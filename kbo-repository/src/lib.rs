@@ -16,6 +16,7 @@
 mod append_only;
 mod backend;
 mod backups;
+mod budget;
 mod cache;
 mod catalog;
 mod check;

@@ -105,8 +105,8 @@ impl Packing {
     }
 
     /// Whether a frame of this length belongs into this pack, and not into the next one.
-    pub(crate) fn has_room(&self, frame: usize) -> bool {
-        self.is_empty() || self.bytes.len() + frame + OVERHEAD <= FULL
+    pub(crate) fn has_room(&self, frame: usize, full: usize) -> bool {
+        self.is_empty() || self.bytes.len() + frame + OVERHEAD <= full
     }
 
     /// Seals a blob that is already compressed, and adds it. `raw` is the length of its content.

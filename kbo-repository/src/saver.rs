@@ -2,12 +2,15 @@
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use kbo_archive::Error as ArchiveError;
 use kbo_archive::format::chunked::{Chunk, check_with, is_common};
 use kbo_core::manifest::Sha256;
 
+use crate::budget::Budget;
 use crate::crypto::hash;
 use crate::dataset::passed;
 use crate::error::Error;
@@ -19,12 +22,19 @@ use crate::uploads::Uploads;
 
 /// Number of packs per index file.
 const INDEXED: usize = 64;
+/// More archives at the same time need half of the packs' memory for themselves.
+const FEW: usize = 6;
+/// So long may a chunk wait for a slow bucket before more are taken from the nodes.
+const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Saves the blobs of one backup.
 pub(crate) struct Saver {
     pub(crate) repository: Arc<Repository>,
     /// Indexed packs that are missing, damaged or out of reach. Their blobs are saved again.
     lost: Lost,
+    pub(crate) budget: Budget,
+    /// The most archives that have arrived at the same time.
+    archives: AtomicUsize,
     uploads: Uploads,
     /// The packs that are being filled.
     data: Mutex<Packing>,
@@ -48,6 +58,8 @@ impl Saver {
         Self {
             repository,
             lost,
+            budget: Budget::new(PATIENCE),
+            archives: AtomicUsize::new(0),
             uploads: Uploads::default(),
             data: Mutex::default(),
             trees: Mutex::default(),
@@ -153,11 +165,30 @@ impl Saver {
         claims.find_map(|((_, id), from)| (from.as_ref() == Some(archive)).then_some(*id))
     }
 
+    /// So many archives are arriving now.
+    pub(crate) fn expect_archives(&self, count: usize) {
+        self.archives.fetch_max(count, Ordering::Relaxed);
+    }
+
+    /// Half for a bucket, where five packs are in memory instead of two.
+    fn pack_size(&self) -> usize {
+        let size = if self.repository.backend().is_near() {
+            pack::FULL
+        } else {
+            pack::FULL / 2
+        };
+        if self.archives.load(Ordering::Relaxed) > FEW {
+            size / 2
+        } else {
+            size
+        }
+    }
+
     /// Puts a compressed blob into a pack.
     fn pack(&self, kind: BlobKind, id: Sha256, length: usize, frame: &[u8]) -> Result<(), Error> {
         loop {
             let mut packing = self.packing(kind);
-            if packing.has_room(frame.len()) {
+            if packing.has_room(frame.len(), self.pack_size()) {
                 return packing.add(self.repository.key(), (kind, id), length, frame);
             }
             self.write(packing)?;

@@ -4,6 +4,7 @@ use serde::Serialize;
 
 use crate::backend::Kind;
 use crate::backups;
+use crate::catalog::overview;
 use crate::error::Error;
 use crate::repository::Repository;
 
@@ -42,8 +43,8 @@ impl Repository {
     /// Fails if the repository cannot be listed.
     pub fn stats(&self) -> Result<Stats, Error> {
         self.refresh()?;
+        let manifests = overview(self)?.into_iter().filter_map(|backup| backup.manifest.ok());
         let backups = backups::list(self)?;
-        let manifests = backups.iter().filter_map(|backup| backups::manifest(self, backup).ok());
         let of_backups: usize = backups.iter().map(|backup| backup.snapshots.len()).sum();
         let mut stats = Stats {
             raw_bytes: manifests.map(|manifest| manifest.raw_bytes()).sum(),

@@ -262,7 +262,8 @@ fn take(saver: &Saver, name: &Arc<str>, pieces: mpsc::Receiver<Option<Bytes>>) -
 fn take_chunks(saver: &Saver, name: &Arc<str>, source: &mut Arriving) -> Result<Arrived, ArchiveError> {
     let (mut saving, mut records) = (Saving::new(saver), Records::new(source));
     loop {
-        match records.read()? {
+        let mut reservation = None;
+        match records.read_with(|frame| reservation = saver.budget.reserve(frame))? {
             Record::Entry(item) => saving.entry(&item)?,
             Record::Chunk(chunk, frame) => {
                 saver.receive(chunk, &frame)?;

@@ -240,6 +240,14 @@ impl BackupWriter for Writer {
         }
         let (backup, name) = (Arc::clone(shared), archive.to_owned());
         let saver = Arc::clone(&shared.saver);
+        saver.expect_archives(
+            shared
+                .state()
+                .archives
+                .values()
+                .filter(|arrived| arrived.is_none())
+                .count(),
+        );
         let notes = Arc::new(Notes::new(Arc::clone(&saver)));
         let hints = Hints::new(Arc::clone(&shared.parent), archive, Arc::clone(&notes));
         let finished = move |(stored, mut kept)| {

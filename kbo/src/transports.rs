@@ -75,6 +75,7 @@ pub(crate) fn transports(
             Access::Ssh(ssh) => {
                 spec.hosts.push(ssh.host.clone());
                 let mut settings = ssh_settings(ssh, passphrases)?;
+                settings.window = settings.window.min(ssh_window(config));
                 if let Some(file) = program.file() {
                     file.clone_into(&mut settings.agent_binary);
                 }
@@ -106,6 +107,17 @@ pub(crate) fn transports(
         nodes.insert(node.name.clone(), transport);
     }
     Ok(nodes)
+}
+
+/// What a node may send ahead waits in this process's memory. So more than three brokers that archive at the same time
+/// share 8 MiB.
+fn ssh_window(config: &Config) -> u32 {
+    let nodes = config.cluster.start_order();
+    let brokers = nodes.iter().filter(|node| node.role.is_broker()).count();
+    match u32::try_from(brokers.min(config.settings.parallel_nodes).min(16)) {
+        Ok(senders @ 4..) => (8 << 20) / senders,
+        _ => u32::MAX,
+    }
 }
 
 fn progress_sink(monitor: &Arc<dyn Monitor>) -> ProgressSink {

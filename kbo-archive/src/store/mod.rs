@@ -43,6 +43,7 @@ mod sealed;
 mod select;
 mod selection;
 mod served;
+mod share;
 mod sweep;
 mod transfer;
 mod verify;

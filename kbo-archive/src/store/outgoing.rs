@@ -7,7 +7,9 @@ use bytes::Bytes;
 use kbo_core::ports::stream::{ByteSource, StreamError};
 use tokio::sync::mpsc;
 
-/// Size of the pieces that the thread passes on, in bytes.
+use super::share::Share;
+
+/// Largest size of the pieces that the thread passes on, in bytes.
 const PIECE: usize = 512 << 10;
 /// Number of pieces in transit.
 const DEPTH: usize = 4;
@@ -33,7 +35,8 @@ impl Outgoing {
         thread.spawn(move || {
             let mut out = Pieces {
                 pieces,
-                full: Vec::with_capacity(PIECE),
+                full: vec![],
+                share: Share::new(),
             };
             let written = write(&mut out).map_err(E::into).and_then(|()| out.flush());
             // The receiver may be gone.
@@ -67,13 +70,17 @@ fn unread(source: io::Error) -> StreamError {
 struct Pieces {
     pieces: mpsc::Sender<Result<Bytes, StreamError>>,
     full: Vec<u8>,
+    share: Share,
 }
 
 impl Write for Pieces {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let taken = bytes.len().min(PIECE - self.full.len());
+        if self.full.is_empty() {
+            self.full.reserve_exact(self.share.of(PIECE));
+        }
+        let taken = bytes.len().min(self.full.capacity() - self.full.len());
         self.full.extend_from_slice(&bytes[..taken]);
-        if self.full.len() == PIECE {
+        if self.full.len() == self.full.capacity() {
             self.flush()?;
         }
         Ok(taken)
@@ -83,7 +90,7 @@ impl Write for Pieces {
         if self.full.is_empty() {
             return Ok(());
         }
-        let full = std::mem::replace(&mut self.full, Vec::with_capacity(PIECE));
+        let full = std::mem::take(&mut self.full);
         let sent = self.pieces.blocking_send(Ok(full.into()));
         sent.map_err(|_| io::ErrorKind::BrokenPipe.into())
     }

@@ -11,13 +11,15 @@ use kbo_core::ports::stream::{ByteSource, StreamError};
 use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::durable::io;
+use super::share::Share;
 
-const CHUNK: u64 = 1024 * 1024;
+const CHUNK: usize = 1024 * 1024;
 
 /// The chunks of a file. The next one is read while the current one is in use, so that disk and consumer work in
 /// parallel.
 pub(super) struct FileSource {
     path: PathBuf,
+    share: Share,
     ahead: Option<JoinHandle<(File, io::Result<Bytes>)>>,
 }
 
@@ -30,9 +32,11 @@ impl FileSource {
 
     /// As above, for a file that is already open.
     pub(super) fn of(file: File, path: PathBuf) -> Self {
+        let share = Share::new();
         Self {
             path,
-            ahead: Some(read_ahead(file)),
+            ahead: Some(read_ahead(file, share.of(CHUNK))),
+            share,
         }
     }
 }
@@ -48,15 +52,15 @@ impl ByteSource for FileSource {
         if chunk.is_empty() {
             return Ok(None);
         }
-        self.ahead = Some(read_ahead(file));
+        self.ahead = Some(read_ahead(file, self.share.of(CHUNK)));
         Ok(Some(chunk))
     }
 }
 
-fn read_ahead(mut file: File) -> JoinHandle<(File, io::Result<Bytes>)> {
+fn read_ahead(mut file: File, length: usize) -> JoinHandle<(File, io::Result<Bytes>)> {
     spawn_blocking(move || {
-        let mut chunk = Vec::with_capacity(CHUNK as usize);
-        let read = (&mut file).take(CHUNK).read_to_end(&mut chunk);
+        let mut chunk = Vec::with_capacity(length);
+        let read = (&mut file).take(length as u64).read_to_end(&mut chunk);
         (file, read.map(|_| Bytes::from(chunk)))
     })
 }

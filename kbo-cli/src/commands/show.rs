@@ -119,7 +119,7 @@ fn fields(label: &str, values: impl IntoIterator<Item = impl std::fmt::Display>)
 async fn show(context: &Context, manifest: &Manifest, rehearsed: Option<&RehearsalRecord>) -> Result<(), Error> {
     let Manifest { id, kind, cluster, .. } = manifest;
     let folder = context.catalog().folder(id).await?;
-    let listed = context.cluster.backups().await?;
+    let listed = context.cluster.overview().await?;
     let identity = context.cluster.identity(&listed).await?;
     let listed = listed.iter().find(|listed| listed.id == *id);
     output::line(&format!("backup {id} ({kind}) of {cluster}"));

@@ -38,7 +38,7 @@ pub(super) async fn import(context: &Context, args: &ImportArgs) -> Ended {
     };
     let (cluster, to) = (&context.cluster, args.to.map(Into::into));
     let manifest = context.catalog().import(from, to, pin.as_ref()).await?;
-    let listed = cluster.backups().await?;
+    let listed = cluster.overview().await?;
     let belonging = cluster.identity(&listed).await?.of(&manifest);
     let name = listed
         .iter()

@@ -54,7 +54,16 @@ impl Orchestrator {
         } else {
             Acceptance::default()
         };
-        History::of(listed, identity, acceptance)
+        self.history_of(listed, identity, acceptance)
+    }
+
+    fn history_of<'a>(&self, listed: &'a [Listed], identity: &Identity, acceptance: Acceptance) -> History<'a> {
+        let mut history = History::of(listed, identity, acceptance);
+        history.by_mode = self
+            .settings
+            .retention
+            .is_some_and(|policies| policies.by_mode.is_some());
+        history
     }
 
     /// Before a backup of data: puts its lineage into `facts`, and returns the finding about a reformat.
@@ -70,7 +79,7 @@ impl Orchestrator {
             return None;
         }
         let acceptance = self.acceptance().await;
-        let history = History::of(listed, identity, acceptance);
+        let history = self.history_of(listed, identity, acceptance);
         let (began, is_new) = match self.kin(&present, &history).await {
             Kin::Of(began) => (began, false),
             Kin::None => (Some(reformat_time(&present, &history, facts.looked_at)), true),
@@ -119,7 +128,7 @@ impl Orchestrator {
             name: backup.cluster.clone(),
             id: backup.cluster_id.clone(),
         };
-        let (listed, acceptance) = (self.store.list().await.unwrap_or_default(), self.acceptance().await);
+        let (listed, acceptance) = (self.store.overview().await.unwrap_or_default(), self.acceptance().await);
         if let Some(last) = History::of(&listed, &identity, acceptance).last_before(reformat) {
             let text = format!(
                 "the cluster was reformatted at {reformat:.0}, before backup {}, which lacks what it held until then",

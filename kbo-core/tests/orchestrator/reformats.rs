@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use kbo_core::config::Config;
 use kbo_core::ids::BackupId;
 use kbo_core::inventory::Dataset;
 use kbo_core::manifest::BackupKind;
 use kbo_core::orchestrator::{Orchestrator, Prepared, RestoreRequest};
-use kbo_core::plan::Previous;
+use kbo_core::plan::{Mode, Previous};
 use kbo_core::ports::control::Control;
 use kbo_core::report::{Outcome, Report};
 use kbo_core::retention::{Policies, Policy};
@@ -131,6 +132,34 @@ async fn with_records_the_backup_warns_and_the_last_one_from_before_stays_until_
         (report.findings, site.store.visible()),
         (vec![], vec![report.id.unwrap()])
     );
+}
+
+#[tokio::test]
+async fn a_reformat_spares_a_cold_and_an_instant_backup_where_they_are_counted_apart() {
+    let raw = serde_json::json!({
+        "cluster": { "name": "dev" },
+        "storage": { "cold": "/store" },
+        "node": [{ "name": "b1", "role": "combined", "transport": "local", "data": "/data" }],
+        "retention": { "days": 1, "instant": { "days": 0, "keep_last": 1 } },
+    });
+    let apart = Config::new(&serde_json::from_value(raw).unwrap(), None)
+        .unwrap()
+        .retention;
+    let mut site = Site::new(Shape::SINGLE).await;
+    let together = site.orchestrator.settings.retention.replace(apart);
+    site.orchestrator.settings.mode = Mode::Instant;
+    let old = [site.first.clone(), site.back_up(Outcome::Done).await.id.unwrap()];
+    format(&site.cluster, "second", |_| true);
+    site.cluster.write_records("new");
+    for mode in [Mode::Cold, Mode::Instant].repeat(3) {
+        site.cluster.clock().advance(Duration::from_hours(24));
+        site.orchestrator.settings.mode = mode;
+        site.back_up(Outcome::Done).await;
+        assert_eq!(site.store.visible()[..2], old);
+    }
+    site.orchestrator.settings.retention = together;
+    site.back_up(Outcome::Done).await;
+    assert_eq!(site.store.visible()[0], old[1]);
 }
 
 #[tokio::test]

@@ -236,3 +236,12 @@ async fn a_backup_is_never_read_through_its_cached_snapshot() {
     assert!(store.manifest(&id(0)).await.is_err());
     assert_eq!(many.damaged().await, 22);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_statistics_count_all_backups_and_read_none() {
+    let many = Many::new(25, false).await;
+    let stats = many.store().opened().unwrap().stats().unwrap();
+    assert_eq!(many.reads(), 0);
+    let one = many.store().manifest(&id(0)).await.unwrap().raw_bytes();
+    assert_eq!((stats.backups, stats.raw_bytes), (25, 25 * one));
+}

@@ -16,6 +16,8 @@ use super::proto::{Frame, ProtoError};
 
 /// Number of frames in a channel: enough to keep both sides busy, without using much of the agent's memory.
 const QUEUE: usize = 4;
+/// The same for frames that have arrived. The centre has them for every node, and its carrier holds more.
+const INBOX: usize = 2;
 
 /// Reads one frame. Allocates memory only after the header has arrived, and no more than the frame's type allows.
 ///
@@ -68,7 +70,7 @@ pub(super) fn spawn_reader<R>(mut reader: R, silence: Duration) -> (Inbox, JoinH
 where
     R: AsyncRead + Send + Unpin + 'static,
 {
-    let (sender, inbox) = mpsc::channel(QUEUE);
+    let (sender, inbox) = mpsc::channel(INBOX);
     let task = tokio::spawn(async move {
         loop {
             let read = match timeout(silence, read_frame(&mut reader)).await {

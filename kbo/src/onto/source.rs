@@ -60,6 +60,10 @@ impl BackupStore for Borrowing {
         self.own.list().await
     }
 
+    async fn overview(&self) -> Result<Vec<Listed>, StoreError> {
+        self.own.overview().await
+    }
+
     async fn pin(&self, id: &BackupId, pin: &Pin) -> Result<bool, StoreError> {
         self.own.pin(id, pin).await
     }

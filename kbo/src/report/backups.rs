@@ -103,10 +103,15 @@ impl Space {
     ) -> Self {
         let unknown = "the size of the backups is unknown";
         // The store is asked by itself: a backup that the repository has too is listed with its size there.
-        let archive_bytes = cluster.store().list().await.or_warn(concerns, unknown).map(|listed| {
-            let ours = listed.iter().filter(|listed| identity.owns(listed));
-            total(ours.filter_map(Listed::stored_bytes))
-        });
+        let archive_bytes = cluster
+            .store()
+            .overview()
+            .await
+            .or_warn(concerns, unknown)
+            .map(|listed| {
+                let ours = listed.iter().filter(|listed| identity.owns(listed));
+                total(ours.filter_map(Listed::stored_bytes))
+            });
         // What each backup has added says nothing of the total once older ones are deleted.
         let (repository_bytes, stored_bytes) = match cluster.config().storage.repository {
             None => (None, archive_bytes),

@@ -13,6 +13,7 @@ use serde::Serialize;
 use super::backups::total;
 use super::counted;
 use crate::backups::replica_warnings;
+use crate::event::OrWarn;
 use crate::transports::blocking;
 use crate::{Cluster, Error};
 
@@ -67,7 +68,14 @@ pub struct Topic {
 }
 
 impl Contents {
-    pub(super) async fn of(cluster: &Cluster, manifest: &Manifest, concerns: &mut Vec<String>) -> Self {
+    pub(super) async fn of(cluster: &Cluster, abridged: &Manifest, concerns: &mut Vec<String>) -> Self {
+        let unread = format!("the manifest of backup {} cannot be read", abridged.id);
+        let whole = cluster
+            .catalog()
+            .manifest(&abridged.id)
+            .await
+            .or_warn(concerns, &unread);
+        let manifest = whole.as_ref().unwrap_or(abridged);
         let picture = indexed(cluster, &manifest.id).await.unwrap_or_else(|error| {
             concerns.push(format!("the topics of backup {} cannot be read: {error}", manifest.id));
             None

@@ -69,7 +69,7 @@ impl Cluster {
     /// Only the list of backups is essential. Whatever else cannot be read becomes a concern of the report.
     pub async fn report(&self, schedules: &Schedules) -> Result<ProtectionReport, Error> {
         let now = kbo_core::ports::clock::now();
-        let listed = self.backups().await?;
+        let listed = self.overview().await?;
         let identity = self.identity(&listed).await?;
         let mut concerns = vec![];
 

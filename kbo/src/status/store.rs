@@ -12,7 +12,7 @@ use crate::{BackupKind, Cluster, Error};
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct StoreStatus {
-    /// Oldest first, including those of other clusters.
+    /// As in [`Cluster::overview`].
     pub backups: Vec<Listed>,
     /// The id that selects the cluster's own backups, if it is known.
     pub cluster_id: Option<ClusterId>,
@@ -31,7 +31,7 @@ impl Cluster {
     /// Fails if the store cannot be read.
     pub async fn store_status(&self) -> Result<StoreStatus, Error> {
         let (store, cluster) = (self.store(), self.name());
-        let backups = self.backups().await?;
+        let backups = self.overview().await?;
         let cluster_id = self.identity(&backups).await?.id;
         let is_dead = |open: Vec<Box<dyn Journal>>| open.iter().any(|journal| !journal.is_alive());
         let mut died = is_dead(store.open_journals(cluster).await?);

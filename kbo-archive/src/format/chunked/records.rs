@@ -154,11 +154,22 @@ impl<R: Read> Records<R> {
     /// # Errors
     /// [`Error::Damaged`] for anything that a [`Writer`] does not write; [`Error::Stream`] if the source fails.
     pub fn read(&mut self) -> Result<Record, Error> {
+        self.read_with(drop)
+    }
+
+    /// Like [`Self::read`]. `admit` gets the length of a chunk's frame before memory is taken for it.
+    ///
+    /// # Errors
+    /// As for [`Self::read`].
+    pub fn read_with(&mut self, admit: impl FnOnce(usize)) -> Result<Record, Error> {
         let [kind] = self.array()?;
         let length = u32::from_be_bytes(self.array()?) as usize;
         match (kind, length) {
             (ENTRY, ..=LONGEST_ENTRY) => self.entry(length),
-            (CHUNK, CHUNK_HEAD..) if length - CHUNK_HEAD <= LONGEST_FRAME => self.chunk(length - CHUNK_HEAD),
+            (CHUNK, CHUNK_HEAD..) if length - CHUNK_HEAD <= LONGEST_FRAME => {
+                admit(length - CHUNK_HEAD);
+                self.chunk(length - CHUNK_HEAD)
+            }
             (LIST, 4) => {
                 let length = u32::from_be_bytes(self.array()?);
                 self.begins(u64::from(length))?;

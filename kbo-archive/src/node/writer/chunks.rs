@@ -122,6 +122,8 @@ impl ChunkSender<'_> {
                 }
                 Job::Send(batch) => {
                     self.send(&batch).map_err(Error::failed_to_write)?;
+                    // The repository holds memory for a chunk until it has all of it.
+                    self.writer.get_mut().flush().map_err(Error::failed_to_write)?;
                     progress(batch.done);
                     drop(sent.send(batch.bytes));
                 }

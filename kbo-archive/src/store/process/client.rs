@@ -308,6 +308,20 @@ pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Settings of glibc's allocator for the process. Each archive has a thread, whose own arena would keep the most that it has ever held.
+/// The downloads from a bucket live long and have all sizes, so in the heap they would leave holes.
+fn allocator(shared: &Shared) -> &'static [(&'static str, &'static str)] {
+    const ONE_ARENA: (&str, &str) = ("MALLOC_ARENA_MAX", "1");
+    match &shared.repository {
+        Some((repository, _)) if repository.bucket.is_some() => &[
+            ONE_ARENA,
+            ("MALLOC_MMAP_THRESHOLD_", "1048576"),
+            ("MALLOC_TRIM_THRESHOLD_", "8388608"),
+        ],
+        _ => &[ONE_ARENA],
+    }
+}
+
 impl Connection {
     async fn start(shared: &Shared) -> Result<Arc<Self>, StoreError> {
         let program = &shared.program;
@@ -318,6 +332,7 @@ impl Connection {
         };
         let mut child = Command::new(&program.program)
             .args(&program.arguments)
+            .envs(allocator(shared).iter().copied())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             // Do not pass on our own standard error: whoever waits for it to close would also wait for a process that

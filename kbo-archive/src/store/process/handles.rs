@@ -16,7 +16,8 @@ use kbo_core::ports::stream::{ByteSink, ByteSource, CutKey, Query, Response, Str
 use serde::de::DeserializeOwned;
 
 use super::client::{Connection, Window, answered};
-use super::wire::{Call, CreateReply, FinishReply, Frame, JournalReply, Kind, LockReply, PIECE, slow};
+use super::wire::{Call, CreateReply, FinishReply, Frame, JournalReply, Kind, LockReply, PIECE, WINDOW, slow};
+use crate::store::share::Share;
 
 /// A handle, released when it is dropped.
 pub(super) struct Handle {
@@ -82,6 +83,7 @@ impl BackupWriter for ProcessWriter {
         Ok(Box::new(ProcessArchive {
             window: connection.window(archive),
             handle: Handle::new(connection, archive),
+            share: Share::new(),
             cut,
         }))
     }
@@ -102,20 +104,22 @@ impl BackupWriter for ProcessWriter {
 struct ProcessArchive {
     handle: Handle,
     window: Arc<Window>,
+    share: Share,
     cut: Option<CutKey>,
 }
 
 impl ProcessArchive {
     async fn piece(&mut self, body: Bytes) -> Result<(), StoreError> {
         let connection = &self.handle.connection;
-        let share = u32::try_from(body.len()).unwrap_or(u32::MAX);
-        let room = self.window.room.acquire_many(share);
+        // What exceeds the archive's share of the window has to stay free.
+        let needed = WINDOW.min(body.len() + WINDOW - self.share.of(WINDOW));
+        let room = self.window.room.acquire_many(u32::try_from(needed).unwrap_or(u32::MAX));
         let granted = connection
             .within(slow(connection.patience), "write an archive", room)
             .await?;
         match granted {
             // The permit returns as credit once the process has written the data.
-            Ok(permit) => permit.forget(),
+            Ok(mut permit) => permit.split(body.len()).unwrap_or(permit).forget(),
             Err(_) => return Err(self.window.failure().unwrap_or_else(|| connection.gone())),
         }
         connection.send(Frame::new(Kind::Data, self.handle.number, body));
@@ -127,7 +131,7 @@ impl ProcessArchive {
 impl ByteSink for ProcessArchive {
     async fn write(&mut self, mut chunk: Bytes) -> Result<(), StreamError> {
         while !chunk.is_empty() {
-            let piece = chunk.split_to(chunk.len().min(PIECE));
+            let piece = chunk.split_to(chunk.len().min(self.share.of(PIECE)));
             self.piece(piece).await.map_err(streamed)?;
         }
         Ok(())

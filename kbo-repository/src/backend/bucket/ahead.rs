@@ -11,6 +11,8 @@ use bytes::Bytes;
 
 /// Bytes of the largest request.
 const MOST: usize = 8 << 20;
+/// The same for a reader of chunks below half of this. A restore has many of them, beside its other downloads.
+const SMALL: usize = 512 << 10;
 /// How many packs are read at the same time.
 const READERS: usize = 8;
 
@@ -55,7 +57,8 @@ impl Ahead {
         let (mut found, mut step) = known.map_or((Bytes::new(), 0), |place| (place.rest, place.step));
         if found.len() < length {
             let lacking = length - found.len();
-            step = lacking.max((step * 2).min(MOST));
+            let most = if length < SMALL / 2 { SMALL } else { MOST };
+            step = lacking.max((step * 2).min(most));
             let more = request(at + found.len() as u64, step)?;
             found = match found.is_empty() {
                 true => more,

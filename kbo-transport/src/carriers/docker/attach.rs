@@ -20,7 +20,7 @@ use crate::carriers::AgentPipe;
 use crate::carriers::complaints::Complaints;
 
 /// Capacity of the reader's queue in entries. The engine sends up to 32 KiB per entry.
-const QUEUE: usize = 64;
+const QUEUE: usize = 16;
 /// Time limit for the exit status after a helper's output has ended.
 const LINGER: Duration = Duration::from_secs(2);
 

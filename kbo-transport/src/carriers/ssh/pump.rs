@@ -28,11 +28,11 @@ use super::stream::{Reader, Writer};
 use super::{Opened, SshSettings};
 use crate::carriers::complaints::Complaints;
 
-/// Maximum number of bytes for one read from the channel.
+/// Maximum number of bytes for one read from the channel. A small window makes it smaller, and both queues with it.
 const READ_CHUNK: usize = 256 * 1024;
-/// Capacity of the reader's queue in entries, 2 MiB in total.
+/// Capacity of the reader's queue in entries, at most 2 MiB in total.
 const READ_QUEUE: usize = 8;
-/// Capacity of the writer's queue in entries, 2 MiB in total.
+/// Capacity of the writer's queue in entries, at most 2 MiB in total.
 const WRITE_QUEUE: usize = 16;
 /// Smaller pieces are joined until they fill a packet of this size.
 const PACKET: usize = 32 * 1024;
@@ -105,8 +105,9 @@ impl Pump {
         sleeper: Sleeper,
         complaints: Complaints,
     ) -> (Self, (Reader, Writer)) {
+        let chunk = (settings.window as usize / (2 * READ_QUEUE)).clamp(PACKET, READ_CHUNK);
         let (to_reader, from_pump) = mpsc::channel(READ_QUEUE);
-        let (to_pump, from_writer) = mpsc::channel(WRITE_QUEUE);
+        let (to_pump, from_writer) = mpsc::channel(WRITE_QUEUE * chunk / READ_CHUNK);
         let ends = (
             Reader::new(from_pump, Arc::clone(&link)),
             Writer::new(to_pump, Arc::clone(&link)),
@@ -131,7 +132,7 @@ impl Pump {
             out: Bytes::new(),
             input: Input::Open,
             to_reader: Some(to_reader),
-            scratch: vec![0; READ_CHUNK],
+            scratch: vec![0; chunk],
             stalled: false,
             heard: Instant::now(),
             asked: None,
