@@ -55,7 +55,11 @@ impl Budget {
         let ticket = state.tickets;
         state.tickets += 1;
         while state.turn != ticket || state.held.iter().map(|(_, bytes, _)| bytes).sum::<usize>() >= LIMIT {
-            let woken = self.changed.wait_timeout(state, self.patience);
+            let oldest = state
+                .held
+                .front()
+                .map_or(Duration::ZERO, |(_, _, since)| since.elapsed());
+            let woken = self.changed.wait_timeout(state, self.patience.saturating_sub(oldest));
             (state, _) = woken.unwrap_or_else(PoisonError::into_inner);
             state.held.retain(|(_, _, since)| since.elapsed() < self.patience);
         }

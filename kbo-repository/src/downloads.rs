@@ -203,10 +203,15 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Gives up the memory for the chunk that it has read last.
+    pub(crate) fn release(&mut self) {
+        self.reservation = None;
+    }
+
     /// Waits for the memory for the next chunk, and returns it as it is stored, decrypted. `None` if it is in a folder, or has not
     /// arrived whole: the caller reads it then.
     pub(crate) fn next(&mut self, id: Sha256) -> Option<(Blob, Vec<u8>)> {
-        self.reservation = None;
+        self.release();
         self.reservation = self
             .repository
             .downloads

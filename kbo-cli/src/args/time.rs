@@ -99,7 +99,7 @@ fn iso_8601(text: &str) -> String {
 
 fn time_of_day(text: &str) -> Option<civil::Time> {
     let mut forms = ["%H:%M", "%H:%M:%S%.f"].iter();
-    forms.find_map(|form| civil::Time::strptime(form, text).ok())
+    forms.find_map(|form| civil::Time::strptime(form, text.replace(',', ".")).ok())
 }
 
 impl FromStr for Time {
@@ -165,6 +165,7 @@ mod tests {
             ("@1795316400", "22T03:00", false),
             ("9:30", "22T09:30", true),
             ("09:30:00", "22T09:30", true),
+            ("09:30:00,000", "22T09:30", true),
             ("09:30:00.000", "22T09:30", true),
             ("1h", "22T11:00", false),
             ("1h30m", "22T10:30", false),

@@ -155,7 +155,9 @@ impl<W: Write> Output for Filter<'_, W> {
     fn chunk(&mut self, id: Sha256) -> Result<u32, Error> {
         if !self.is_in_list && self.out.is_selected() {
             let (chunk, frame) = stored(self.repository, &mut self.reader, id)?;
-            return self.out.chunk(chunk, &frame).map(|()| chunk.length).map_err(unwritten);
+            let sent = self.out.chunk(chunk, &frame);
+            self.reader.release();
+            return sent.map(|()| chunk.length).map_err(unwritten);
         }
         let length = length(self.repository, id)?;
         if !self.is_in_list && !self.out.skip(length.into()) {

@@ -34,7 +34,8 @@ impl Orchestrator {
                 return;
             };
             gone.retain(|run, _| {
-                kept.iter().all(|dir| dir.run != *run) && dirs.iter().all(|dir| !dir.orphans.contains(run))
+                kept.iter().all(|dir| dir.run != *run)
+                    && dirs.iter().all(|dir| dir.error.is_none() && !dir.orphans.contains(run))
             });
         }
         self.forget_bases(|run| gone.contains_key(run)).await;

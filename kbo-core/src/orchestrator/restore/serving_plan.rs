@@ -60,7 +60,10 @@ impl Orchestrator {
                 return;
             }
             let restores = self.control.restores(&self.name).await.unwrap_or_else(|error| {
-                let text = format!("it is unknown whether restores have left holds: {}", chain(&error));
+                let text = format!(
+                    "it is unknown whether restores have left holds, and no backup is rotated: {}",
+                    chain(&error)
+                );
                 prepared.findings.push(Finding::warning(text));
                 Restores::default()
             });
