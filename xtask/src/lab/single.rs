@@ -155,7 +155,8 @@ impl Single {
                 let last = lines[lines.len().saturating_sub(15)..].join("\n");
                 bail!("Kafka does not start in {name}:\n{last}");
             }
-            std::thread::sleep(Duration::from_millis(400));
+            // Each look starts two programs, which take the processors from Kafka.
+            std::thread::sleep(Duration::from_secs(1));
         }
     }
 
