@@ -58,7 +58,6 @@ fn old(scene: &mut Scene) -> Result<()> {
         .node
         .client(&["read-group", "--topic", "forever", "--group", "classic"])?;
     scene.produce("own", 100)?;
-    let written = Instant::now();
     scene.produce("default", 100)?;
     scene
         .node
@@ -103,7 +102,7 @@ fn old(scene: &mut Scene) -> Result<()> {
     scene.has_records("own", 100)?;
     scene.kbo.expect(0, &["restore", &held, "--yes"])?;
     scene.has_records("default", 100)?;
-    let most = i64::try_from(written.elapsed().as_millis())? + 70_000;
+    let most = i64::try_from(taken.elapsed().as_millis())? + 70_000;
     let extended = scene.retention("default")?;
     ensure!(
         extended.is_some_and(|ms| ms < most),
