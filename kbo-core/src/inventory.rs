@@ -1,11 +1,15 @@
 //! The cluster as configured: nodes, roles, and the only permitted start and stop orders.
 
+mod companion;
+
 use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
 use crate::ids::NodeName;
+
+pub use companion::{Companion, Member, Readiness};
 
 /// A node's `process.roles` in KRaft.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -111,10 +115,11 @@ impl Node {
     }
 }
 
-/// The nodes of a cluster in start order: all controllers and combined nodes before all brokers.
+/// The nodes of a cluster in start order: all controllers and combined nodes before all brokers. Its companions follow them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cluster {
     nodes: Vec<Node>,
+    companions: Vec<Companion>,
     /// `restore.keep_config`
     pub(crate) keeps_config: bool,
 }
@@ -213,6 +218,7 @@ impl Cluster {
         };
         Ok(Self {
             nodes,
+            companions: vec![],
             keeps_config: false,
         })
     }

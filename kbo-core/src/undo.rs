@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ids::NodeName;
-use crate::inventory::{Cluster, Dataset, Node};
+use crate::inventory::{Cluster, Companion, Dataset, Member, Node};
 use crate::journal::{Entry, StepOutcome};
 use crate::machine::{Operation, Phase};
 use crate::plan::{Plan, Prior, Step, TopicTask, Undo, starts};
-use crate::planted::{self, Planted};
+use crate::planted::{self, Mistake, Planted};
 use crate::ports::node::StopOutcome;
 
 /// State of a run according to its journal.
@@ -24,6 +24,10 @@ struct History<'a> {
     swapped: Vec<(NodeName, Vec<Dataset>)>,
     /// Nodes that were started on swapped directories or new containers, or may have been.
     started: BTreeSet<NodeName>,
+    /// Those of them that have not been stopped since. A companion remembers what it has read.
+    exposed: BTreeSet<NodeName>,
+    /// Whether single topics have been changed, or may have been, and are not put back yet.
+    has_changed_topics: bool,
     /// Nodes that may have a work folder of the run.
     worked_on: BTreeSet<NodeName>,
     /// Nodes whose containers were replaced, or may have been.
@@ -54,8 +58,17 @@ pub fn forgotten(entries: &[Entry], cluster: &Cluster) -> Vec<NodeName> {
         let state = history.prior.and_then(|prior| prior.get(*name));
         state.is_some_and(|state| state.is_up())
     };
-    let gone = history.stopped.iter().filter(|name| cluster.node(name).is_none());
+    let gone = history.stopped.iter().filter(|name| cluster.member(name).is_none());
     gone.filter(was_up).cloned().collect()
+}
+
+/// Companions whose data the undo has to swap back, and for which `cluster` names no directories.
+pub(crate) fn unconfigured(entries: &[Entry], cluster: &Cluster) -> Vec<NodeName> {
+    let history = History::by(entries);
+    let names = history.plan.iter().flat_map(|plan| &plan.companions);
+    let is_swapped = |name: &NodeName| !history.operational && history.swapped.iter().any(|(node, _)| node == name);
+    let lacking = names.filter(|name| is_swapped(name) && !cluster.companion(name).is_some_and(Companion::has_data));
+    lacking.cloned().collect()
 }
 
 /// Whether all brokers of a restore of whole log dirs have served clients on the restored data, which may have their records.
@@ -89,6 +102,9 @@ impl<'a> History<'a> {
                 }
                 Entry::UndoStarted { .. } => history.undoing = true,
                 Entry::Failed { .. } => history.has_failed = true,
+                Entry::StartedAlone {
+                    node, on_trial: false, ..
+                } => _ = history.exposed.remove(node),
                 Entry::Keeping { .. } | Entry::StartedAlone { .. } | Entry::Topic { .. } | Entry::End { .. } => {}
             }
         }
@@ -121,6 +137,7 @@ impl<'a> History<'a> {
             Undo::Start(node) => _ = self.stopped.insert(node.clone()),
             Undo::Stop(node) if !self.swapped.is_empty() || !self.replaced.is_empty() => {
                 self.started.insert(node.clone());
+                self.exposed.extend((!undoing).then(|| node.clone()));
             }
             Undo::Stop(_) => {}
             Undo::SwapBack(node, datasets) => {
@@ -137,6 +154,9 @@ impl<'a> History<'a> {
         }
         match step {
             Step::Clean { node, until_ready, .. } if !undoing => _ = self.cleaned.insert(node.clone(), *until_ready),
+            Step::Topics {
+                task: TopicTask::Prepare,
+            } => self.has_changed_topics = self.plan.is_some_and(|plan| plan.topics.is_some()),
             // The run was recorded as kept too late: the swap has been reverted.
             Step::SwapBack { .. } => self.operational = false,
             _ => {}
@@ -147,6 +167,7 @@ impl<'a> History<'a> {
         match (step, outcome) {
             (Step::Stop { node }, StepOutcome::Stop(StopOutcome::Stopped)) => {
                 self.ran.insert(node.clone());
+                self.exposed.remove(node);
             }
             (Step::Stop { node }, StepOutcome::Stop(StopOutcome::AlreadyStopped))
                 if !undoing && !self.ran.contains(node) && !planted::is(Planted::StartedThoughDownBefore) =>
@@ -158,15 +179,34 @@ impl<'a> History<'a> {
             }
             (Step::SwapBack { node, .. }, _) => self.swapped.retain(|(swapped, _)| swapped != node),
             (Step::Commit, _) => self.committed = true,
+            (
+                Step::Topics {
+                    task: TopicTask::Revert,
+                },
+                _,
+            ) => self.has_changed_topics = false,
+            (Step::Stop { node }, _) => _ = self.exposed.remove(node),
             _ => {}
         }
+    }
+
+    /// The stops with which an undo begins, and the starts of companions that follow those of the nodes.
+    fn companions(&self, cluster: &Cluster, prior: &Prior) -> (Vec<Step>, Vec<Step>) {
+        let was_up = |name: &NodeName| prior.get(name).is_some_and(|state| state.is_up());
+        let names = cluster.companions().iter().map(|companion| &companion.name);
+        let names = names.filter(|name| self.stopped.contains(*name) && was_up(name));
+        // After a takeover their agents may have started any of them.
+        let are_all_exposed = self.taken_over && (!self.swapped.is_empty() || self.has_changed_topics);
+        let must_stop = |name: &&NodeName| !self.operational && (are_all_exposed || self.exposed.contains(*name));
+        let stops = names.clone().rev().filter(must_stop).map(Step::stop);
+        (stops.collect(), names.map(Step::start).collect())
     }
 }
 
 /// The steps that return the cluster to its state before the run; empty if there is nothing to undo.
 ///
-/// Nodes that run on restored data are stopped first, brokers before controllers, and their data swapped back. Then the
-/// controllers start, then the brokers, each until it is ready. Work folders and an unfinished backup are removed last.
+/// Companions and nodes that run on restored data are stopped first, brokers before controllers, and their data swapped back. Then the
+/// controllers start, then the brokers and the companions, each until it is ready. Work folders and an unfinished backup are removed last.
 ///
 /// A `start` or `stop` is undone only as far as it took nodes down. Containers that replaced others are reverted; other
 /// new containers stay, so that a failed start can be examined. A removal of containers that has begun is not undone.
@@ -175,9 +215,12 @@ pub fn undo_steps(entries: &[Entry], cluster: &Cluster) -> Vec<Step> {
     let (Some(plan), Some(prior)) = (history.plan, history.prior) else {
         return vec![];
     };
-    let mut steps = vec![];
     if history.is_whole_stop {
-        return steps;
+        return vec![];
+    }
+    let (mut steps, companions) = history.companions(cluster, prior);
+    if planted::is(Mistake::UndoneBehindCompanions) {
+        steps.retain(|step| !step.node().is_some_and(|name| plan.is_unswapped_companion(name)));
     }
 
     // Once the cluster is up on restored data, the restore is complete except for cleaning, and is not reverted.
@@ -226,6 +269,9 @@ pub fn undo_steps(entries: &[Entry], cluster: &Cluster) -> Vec<Step> {
         history.stopped.contains(&node.name) && (was_up || planted::is(Planted::StartedThoughDownBefore))
     });
     steps.extend(plan.groups.arranged(started));
+    if !planted::is(Mistake::CompanionsLeftDown) {
+        steps.extend(companions);
+    }
 
     // The new containers work, so the replaced ones are no longer needed. They would block the next replacement.
     if history.operational {
@@ -237,9 +283,9 @@ pub fn undo_steps(entries: &[Entry], cluster: &Cluster) -> Vec<Step> {
         );
     }
     let worked_on = cluster
-        .start_order()
-        .iter()
-        .filter(|node| history.worked_on.contains(&node.name));
+        .members()
+        .map(Member::name)
+        .filter(|name| history.worked_on.contains(*name));
     // Replaced data that the operator asked to keep stay, unless they have been swapped back.
     // So do restored data that are swapped back after they have served clients.
     let keep_previous = if history.operational {
@@ -253,9 +299,9 @@ pub fn undo_steps(entries: &[Entry], cluster: &Cluster) -> Vec<Step> {
         history.operational && plan.operation == Operation::Restore && !plan.discard_previous && !keep_previous;
     let until_ready = |name: &NodeName| is_kept && history.cleaned.get(name).copied().unwrap_or(true);
     steps.extend(worked_on.map(|node| Step::Clean {
-        node: node.name.clone(),
+        node: node.clone(),
         keep_previous,
-        until_ready: until_ready(&node.name),
+        until_ready: until_ready(node),
     }));
     if history.backup_begun && !history.committed {
         steps.push(Step::Abandon);

@@ -22,11 +22,11 @@
 use jiff::{SignedDuration, Timestamp};
 
 use crate::ids::NodeName;
-use crate::inventory::Node;
+use crate::inventory::{Member, Node, Role};
 use crate::journal::{Entry, StepOutcome};
 use crate::plan::Step;
 use crate::planted::{self, Planted};
-use crate::ports::node::{ContainerNow, ContainerState, Incarnation, StartOutcome, StopOutcome};
+use crate::ports::node::{ContainerNow, ContainerState, Incarnation, NodeFacts, StartOutcome, StopOutcome};
 
 /// Clock skew between node and centre up to which their times are not compared.
 const CLOCKS_DIFFER: SignedDuration = SignedDuration::from_secs(60);
@@ -50,6 +50,27 @@ pub enum Whose {
     OursPerhaps(String),
     /// Somebody else. The text says what happened, as a clause about the container.
     Theirs(String),
+}
+
+/// How the process of a container has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Exit {
+    /// By a signal, as after `docker stop`, `docker kill` or Ctrl-C.
+    Signal,
+    /// By itself, with an error.
+    Error,
+    /// Without an error, as far as is known: by itself, or after a signal that it has handled.
+    Quiet,
+}
+
+impl Exit {
+    pub(crate) fn of(facts: Option<&NodeFacts>) -> Self {
+        match facts.and_then(|facts| facts.container.as_ref().ok()?.as_ref()?.exit_code) {
+            Some(130 | 137 | 143) => Self::Signal,
+            Some(0) | None => Self::Quiet,
+            Some(_) => Self::Error,
+        }
+    }
 }
 
 /// How far the run has got with stopping a container.
@@ -85,6 +106,8 @@ struct Trail {
     start: StartState,
     /// A start was requested, but its result is not in the journal.
     starting: bool,
+    /// That result comes only once it is ready, and the run may start it several times until then.
+    awaited: bool,
     /// The run has replaced the node's data and has not passed its point of no return.
     on_trial: bool,
     /// Another process has taken over to undo the run.
@@ -100,15 +123,16 @@ struct Trail {
 }
 
 impl Trail {
-    fn of(entries: &[Entry], node: &Node) -> Self {
+    fn of(entries: &[Entry], node: Member<'_>) -> Self {
         let mut trail = Self::default();
         let mut before_stop = Self::default();
         for entry in entries {
             if let Some(what) = before_stop.doubt_of(entry, node) {
                 trail.found_down.get_or_insert(what);
             }
+            let was_starting = trail.starting;
             match entry {
-                Entry::Intent { step, container, .. } if step.node() == Some(&node.name) => {
+                Entry::Intent { step, container, .. } if step.node() == Some(node.name()) => {
                     if matches!(step, Step::Stop { .. }) && trail.stop != StopState::InDoubt {
                         before_stop.clone_from(&trail);
                     }
@@ -129,7 +153,7 @@ impl Trail {
                     ready,
                     on_trial,
                     ..
-                } if *name == node.name => {
+                } if name == node.name() => {
                     trail.mark = Some(container.clone());
                     trail.end_stop();
                     trail.starting = false;
@@ -142,12 +166,44 @@ impl Trail {
                 Entry::TakenOver { .. } => trail.taken_over = true,
                 _ => {}
             }
+            if let Member::Companion(companion) = node {
+                trail.amend_for_companion(entry, &companion.name, was_starting);
+            }
         }
         trail
     }
 
+    /// The start of a companion includes its wait, so the journal has no container for one that does not become ready.
+    fn amend_for_companion(&mut self, entry: &Entry, name: &NodeName, was_starting: bool) {
+        match entry {
+            // It may end whenever Kafka or another companion goes back.
+            Entry::Intent {
+                step: Step::Swap { .. },
+                ..
+            } => self.on_trial = true,
+            Entry::Intent {
+                step: Step::Start { node },
+                ..
+            } if node == name => self.awaited = true,
+            Entry::Intent {
+                step: Step::Stop { node },
+                ..
+            } if node == name => self.starting = was_starting,
+            Entry::Done {
+                step: Step::SwapBack { .. },
+                ..
+            } => self.on_trial = false,
+            Entry::Done { step, outcome, .. } if step.node() == Some(name) => match outcome {
+                StepOutcome::Start(_) => self.start = StartState::Ready,
+                StepOutcome::Stop(StopOutcome::Stopped) => self.starting = false,
+                _ => {}
+            },
+            _ => {}
+        }
+    }
+
     /// If the entry says that a stop found the container down already: what others may have done to it.
-    fn doubt_of(&self, entry: &Entry, node: &Node) -> Option<String> {
+    fn doubt_of(&self, entry: &Entry, node: Member<'_>) -> Option<String> {
         let Entry::Done {
             step: Step::Stop { node: name },
             outcome: StepOutcome::Stop(StopOutcome::AlreadyStopped),
@@ -157,7 +213,7 @@ impl Trail {
         else {
             return None;
         };
-        match (*name == node.name).then(|| self.judge_container(found))? {
+        match (name == node.name()).then(|| self.judge_container(found))? {
             Whose::Ours => None,
             Whose::OursPerhaps(what) | Whose::Theirs(what) => Some(what),
         }
@@ -189,12 +245,12 @@ impl Trail {
         step: &Step,
         outcome: StepOutcome,
         container: Option<&ContainerNow>,
-        node: &Node,
+        node: Member<'_>,
     ) {
         if is_wait_for(step, node) && self.start != StartState::NotStarted {
             self.start = StartState::Ready;
         }
-        if step.node() != Some(&node.name) {
+        if step.node() != Some(node.name()) {
             return;
         }
         if matches!(step, Step::Stop { .. } | Step::Start { .. }) {
@@ -314,6 +370,9 @@ impl Trail {
             false if now.is_unstarted_since(before) => {
                 Whose::Theirs(format!("ended at {}, after this run had started it", now.finished))
             }
+            false if self.starting && self.awaited && !is_ready && lifetime(now).is_some_and(|ran| ran < COMES_UP) => {
+                Whose::OursPerhaps(format!("ended at {}, before this run had seen it ready", now.finished))
+            }
             false => Whose::Theirs(unrecorded_start(now)),
         }
     }
@@ -339,25 +398,30 @@ fn unrecorded_start(now: &Incarnation) -> String {
 }
 
 /// Whether the step waits until the node is ready.
-fn is_wait_for(step: &Step, node: &Node) -> bool {
+fn is_wait_for(step: &Step, node: Member<'_>) -> bool {
     match step {
-        Step::AwaitBroker { node: name } => *name == node.name,
-        Step::AwaitQuorum => !node.role.is_broker(),
+        Step::AwaitBroker { node: name } => name == node.name(),
+        Step::AwaitQuorum => node.role() == Some(Role::Controller),
         _ => false,
     }
 }
 
 /// Whether a failure of the step may mean that the node did not come up.
-fn is_wait_or_start(step: &Step, node: &Node) -> bool {
+fn is_wait_or_start(step: &Step, node: Member<'_>) -> bool {
     match step {
-        Step::Start { node: name } => *name == node.name,
-        Step::AwaitQuorum => node.role.is_controller(),
+        Step::Start { node: name } => name == node.name(),
+        Step::AwaitQuorum => node.role().is_some_and(Role::is_controller),
         step => is_wait_for(step, node),
     }
 }
 
 /// Decides who stopped the node's container, from the run's journal and the container's current state.
 pub fn whose(entries: &[Entry], node: &Node, now: &ContainerNow) -> Whose {
+    whose_member(entries, node.into(), now)
+}
+
+/// The same for a node or a companion.
+pub(crate) fn whose_member(entries: &[Entry], node: Member<'_>, now: &ContainerNow) -> Whose {
     if planted::is(Planted::OthersStopsIgnored) {
         return Whose::Ours;
     }
@@ -365,27 +429,32 @@ pub fn whose(entries: &[Entry], node: &Node, now: &ContainerNow) -> Whose {
 }
 
 /// The same for a start whose intent is in the journal, but which has not been requested yet.
-pub(crate) fn whose_before_start(entries: &[Entry], node: &Node, now: &ContainerNow) -> Whose {
+pub(crate) fn whose_before_start(entries: &[Entry], node: Member<'_>, now: &ContainerNow) -> Whose {
     let mut trail = Trail::of(entries, node);
     trail.starting &= planted::is(Planted::IntentTakenForStart);
     trail.judge(now)
 }
 
 /// Whether the run has stopped the node, or may have, and has not seen it ready since.
-pub(crate) fn is_not_back(entries: &[Entry], node: &Node) -> bool {
+pub(crate) fn is_not_back(entries: &[Entry], node: Member<'_>) -> bool {
     let trail = Trail::of(entries, node);
     trail.stop != StopState::NotRequested && trail.start != StartState::Ready
 }
 
 /// Whether the journal lacks the result of a stop of this very container. If the container still runs, the engine may be
 /// stopping it; if it is down, only the node's lease tells whether the stop was this run's.
-pub(crate) fn is_stop_in_doubt(entries: &[Entry], node: &Node, now: &ContainerNow) -> bool {
+pub(crate) fn is_stop_in_doubt(entries: &[Entry], node: Member<'_>, now: &ContainerNow) -> bool {
     let trail = Trail::of(entries, node);
     trail.stop == StopState::InDoubt && !trail.mark.is_some_and(|mark| is_started_since(&mark, now))
 }
 
 /// The container as the run last saw it.
 pub fn last_known(entries: &[Entry], node: &Node) -> Option<ContainerNow> {
+    last_known_member(entries, node.into())
+}
+
+/// The same for a node or a companion.
+pub(crate) fn last_known_member(entries: &[Entry], node: Member<'_>) -> Option<ContainerNow> {
     Trail::of(entries, node).mark
 }
 

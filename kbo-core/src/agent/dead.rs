@@ -1,5 +1,6 @@
 //! What dead runs have left on a node. The next run that claims the node undoes it, or only reports it.
 
+use super::companion::Keeper;
 use super::host::Host;
 use super::session::Agent;
 use super::undo::{self, DutyOutcome};
@@ -47,7 +48,14 @@ impl<H: Host> Agent<H> {
         {
             tracing::warn!(run = %duty.run, ?duty, "undoing a dead run");
             let carried = undo::carry_out(&self.node, &mut self.leases, &duty, &self.times.undo, &*self.clock).await;
-            let (error, left_down) = match carried {
+            let keeper = Keeper {
+                node: &self.node,
+                duty: &duty,
+                clock: &*self.clock,
+                limits: &self.times.undo,
+                is_awaited: true,
+            };
+            let (error, left_down) = match keeper.keep_up(&mut self.leases, carried).await {
                 DutyOutcome::Out { left_down, .. } => {
                     self.leases.drop_run(&duty.run);
                     (None, left_down)

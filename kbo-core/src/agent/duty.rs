@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::RunId;
 use crate::inventory::Dataset;
-use crate::ports::node::{ContainerNow, Owner, StartedAlone};
+use crate::ports::node::{ContainerNow, Owner, StartedAlone, Turn};
 
 /// The work that a node owes to one run. It is the content of a lease.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,6 +45,9 @@ pub struct Duty {
     /// Whether the run has just claimed the node and is still checking for a simultaneous claim by another centre.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub claiming: bool,
+    /// For a companion: how it comes back.
+    #[serde(default, skip_serializing_if = "Turn::is_default")]
+    pub turn: Turn,
 }
 
 /// Default for leases of kbo 0.1.0, which lack this value.
@@ -69,6 +72,7 @@ impl Duty {
             fired: false,
             alone: None,
             claiming: false,
+            turn: Turn::default(),
         }
     }
 

@@ -3,14 +3,19 @@
 use async_trait::async_trait;
 
 use crate::ids::RunId;
-use crate::inventory::{Dataset, Role};
+use crate::inventory::{Companion, Dataset, Role};
 use crate::ports::node::{Fence, NodeContainer, NodeData, NodeError, NodeFiles, NodeKafka};
 
 /// A node without a lease, which is what the agent adds, and what else an agent that undoes needs of it.
 #[async_trait]
 pub trait Host: NodeData + NodeContainer + NodeKafka + NodeFiles + Fence {
-    /// Role of the node in its cluster.
+    /// Role of the node in its cluster. A companion is not asked.
     fn role(&self) -> Role;
+
+    /// The companion, if the agent serves one instead of a node of Kafka.
+    fn companion(&self) -> Option<&Companion> {
+        None
+    }
 
     /// Name of the container, for messages.
     fn container_name(&self) -> String;

@@ -278,6 +278,9 @@ impl Leases {
                 if ours.left.is_none() {
                     ours.left = duty.left;
                 }
+                if ours.turn.is_default() {
+                    ours.turn = duty.turn;
+                }
                 if ours.alone.is_none() {
                     ours.alone = duty.alone;
                 }

@@ -27,6 +27,7 @@
 //! while no broker runs (`orchestrator/undo/dead_runs.rs`). An agent that has started a container on its own leaves a note about it beside
 //! the data, until its run has been undone from its journal.
 
+mod companion;
 mod dead;
 mod duty;
 mod host;

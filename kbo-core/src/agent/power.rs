@@ -36,6 +36,7 @@ impl<H: Host> Agent<H> {
             duty.stopping = is_up;
             duty.stop_within = request.timeout;
             duty.grace = lease.grace;
+            duty.turn = lease.turn;
         };
         self.bind(&request.run, lease.grace, noted).await?;
         // Look up the controllers while they still run, and during the stop, so that it does not prolong the window.
@@ -104,10 +105,12 @@ impl<H: Host> Agent<H> {
         self.own(None).await?;
         let outcome = self.node.start().await?;
         let left = self.node.look().await.ok();
+        let is_undoing = self.standing.claim.as_ref().is_some_and(|claim| claim.undoing);
         // If the container stops after this, somebody else has stopped it, and that is not undone. Swapped data may
         // still be reverted: if the client vanishes now, the container has to run again on the previous data.
         self.leases.note_all(|duty| {
-            duty.start &= !duty.swapped.is_empty();
+            duty.turn.on_trial &= !is_undoing;
+            duty.start &= !duty.swapped.is_empty() || duty.turn.on_trial;
             if left.is_some() {
                 duty.left.clone_from(&left);
             }

@@ -51,7 +51,7 @@ pub struct Agent<H> {
     /// The node. Requests that change nothing can go to it directly.
     pub node: H,
     pub(super) leases: Leases,
-    standing: Standing,
+    pub(super) standing: Standing,
     pub(super) times: AgentTimes,
     pub(super) clock: Arc<dyn Clock>,
 }

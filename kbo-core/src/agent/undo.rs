@@ -4,9 +4,11 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use super::companion::Keeper;
 use super::duty::Duty;
 use super::host::Host;
 use super::leases::Leases;
+use crate::ids::RunId;
 use crate::planted::{self, Planted};
 use crate::ports::clock::Clock;
 use crate::ports::node::{
@@ -53,7 +55,7 @@ pub(super) async fn undo(node: &dyn Host, leases: &mut Leases, limits: &UndoLimi
         }
     }
     for duty in leases.duties() {
-        if let Some(alone) = duty.alone.filter(|alone| !alone.on_trial) {
+        if let Some(alone) = duty.alone.filter(|alone| !alone.on_trial && node.companion().is_none()) {
             watch(node, leases, &alone, limits, clock).await;
         }
     }
@@ -91,25 +93,42 @@ async fn is_ready(node: &dyn Host) -> bool {
     }
 }
 
-/// Returns whether the duty is over, because it is done or somebody else has taken it.
-async fn undo_one(node: &dyn Host, leases: &mut Leases, duty: &Duty, limits: &UndoLimits, clock: &dyn Clock) -> bool {
-    let run = &duty.run;
-    tracing::warn!(%run, ?duty, "lost the client; waiting for somebody to take over");
-    let until = clock.monotonic() + duty.grace;
-    while clock.monotonic() < until && !planted::is(Planted::NoGrace) {
+/// Waits for `time`. Returns false as soon as somebody else has taken over the run's lease.
+async fn is_kept_for(time: Duration, leases: &Leases, run: &RunId, limits: &UndoLimits, clock: &dyn Clock) -> bool {
+    let until = clock.monotonic() + time;
+    while clock.monotonic() < until {
         if !leases.is_ours(run) {
-            return true;
+            return false;
         }
         clock
             .sleep(limits.poll.min(until.saturating_sub(clock.monotonic())))
             .await;
     }
+    true
+}
+
+/// Returns whether the duty is over, because it is done or somebody else has taken it.
+async fn undo_one(node: &dyn Host, leases: &mut Leases, duty: &Duty, limits: &UndoLimits, clock: &dyn Clock) -> bool {
+    let run = &duty.run;
+    tracing::warn!(%run, ?duty, "lost the client; waiting for somebody to take over");
+    if !planted::is(Planted::NoGrace) && !is_kept_for(duty.grace, leases, run, limits, clock).await {
+        return true;
+    }
+    let keeper = Keeper {
+        node,
+        duty,
+        clock,
+        limits,
+        is_awaited: false,
+    };
     if duty.agreed {
         // Only the run's journal tells whether all nodes have agreed. This one keeps its data and runs on them.
-        start_again(node, leases, duty, limits, clock).await;
+        let started = start_again(node, leases, duty, limits, clock).await;
+        keeper.keep_up(leases, started).await;
         return !leases.is_ours(run);
     }
-    match carry_out(node, leases, duty, limits, clock).await {
+    let carried = carry_out(node, leases, duty, limits, clock).await;
+    match keeper.keep_up(leases, carried).await {
         DutyOutcome::Out { left_down, started } => {
             match left_down {
                 None => tracing::warn!(%run, "the node is back in its previous state"),
@@ -150,7 +169,8 @@ pub(super) async fn carry_out(
 ) -> DutyOutcome {
     let mut duty = duty.clone();
     let run = &duty.run.clone();
-    if !duty.swapped.is_empty() && !duty.agreed && !planted::is(Planted::NotSwappedBackAlone) {
+    let is_on_trial = !duty.swapped.is_empty() || duty.turn.on_trial && duty.start;
+    if is_on_trial && !duty.agreed && !planted::is(Planted::NotSwappedBackAlone) {
         if !leases.seize(run) {
             return DutyOutcome::BySomebodyElse;
         }
@@ -172,6 +192,7 @@ pub(super) async fn carry_out(
         let left = duty.left.clone();
         let noted = leases.note(run, duty.grace, |duty| {
             duty.swapped.clear();
+            duty.turn.on_trial = false;
             duty.left = left;
         });
         if let Err(error) = noted {
@@ -181,7 +202,7 @@ pub(super) async fn carry_out(
         if !leases.yield_back(run) {
             return DutyOutcome::BySomebodyElse;
         }
-        if duty.start && node.role().is_broker() {
+        if duty.start && node.companion().is_none() && node.role().is_broker() {
             // Controllers and leaders that answer now may be about to swap back as well.
             clock.sleep(limits.settle).await;
         }
@@ -211,6 +232,9 @@ async fn start_again(
     clock: &dyn Clock,
 ) -> DutyOutcome {
     let run = &duty.run;
+    if duty.start && !is_kept_for(duty.turn.delay, leases, run, limits, clock).await {
+        return DutyOutcome::BySomebodyElse;
+    }
     // This may take long, and somebody may take over in the meantime.
     if duty.start && !controllers(node, leases, duty, limits, clock).await {
         return DutyOutcome::BySomebodyElse;
@@ -300,6 +324,9 @@ async fn swap_back(node: &dyn Host, duty: &Duty) -> Result<(), NodeError> {
         lease: None,
     })
     .await?;
+    if duty.swapped.is_empty() {
+        return Ok(());
+    }
     node.swap_back(&SwapRequest {
         run: duty.run.clone(),
         datasets: duty.swapped.clone(),

@@ -10,10 +10,13 @@ use crate::machine::Phase;
 use crate::plan::{Plan, Prior, Step};
 use crate::ports::node::{ContainerNow, StartOutcome, StopOutcome, SwapOutcome};
 
-/// The version of the format that this kbo writes. It reads all before it; the first line says which one a journal has.
+/// The version of the format that this kbo writes without companions. It reads all before it; the first line says which one a journal has.
 ///
 /// 1: kbo 0.1.0, whose first line has no version. 2: the plan holds all that the run decides.
 pub const FORMAT: u32 = 2;
+
+/// The format of a run with companions, which is otherwise the same. kbo 0.2 would undo only Kafka's part of it.
+const WITH_COMPANIONS: u32 = 3;
 
 fn first_format() -> u32 {
     1
@@ -34,9 +37,9 @@ impl Head {
     /// Why this kbo cannot use the journal, and which version can; `None` if it can.
     pub fn refusal(&self) -> Option<String> {
         let Self { format, kbo_version } = self;
-        (*format > FORMAT).then(|| {
+        (*format > WITH_COMPANIONS).then(|| {
             format!(
-                "the journal has format {format}, and this kbo reads up to {FORMAT}: kbo {kbo_version} wrote it; run `kbo recover` of that version"
+                "the journal has format {format}, and this kbo reads up to {WITH_COMPANIONS}: kbo {kbo_version} wrote it; run `kbo recover` of that version"
             )
         })
     }
@@ -154,7 +157,11 @@ impl Entry {
     /// The first entry of a journal in the format of this kbo.
     pub fn begin(at: Timestamp, kbo_version: &str, plan: Plan, prior: Prior) -> Self {
         Entry::Begin {
-            format: FORMAT,
+            format: if plan.companions.is_empty() {
+                FORMAT
+            } else {
+                WITH_COMPANIONS
+            },
             kbo_version: kbo_version.to_owned(),
             at,
             plan: Box::new(plan),

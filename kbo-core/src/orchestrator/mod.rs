@@ -13,7 +13,7 @@
 //! | `replaced/` | the point of no return, and the data that a restore has replaced |
 //! | `undo/` | the undo of a failed run, and the recovery of dead ones |
 //! | `window/` | containers that others start or stop during a run |
-//! | `readiness/` | the waits for Kafka |
+//! | `readiness/` | the waits for Kafka and its companions |
 //! | `rotation/`, `reformats.rs`, `mounts.rs` | which backups expire, which history they belong to, and which mounts they hold |
 //!
 //! The large entry points return boxed futures. The body of an `async fn` is compiled in each crate that awaits it, so
@@ -65,6 +65,7 @@ pub use undo::dead_runs::LeftOnNode;
 pub use undo::recovery::Recovered;
 
 /// A cluster with its store, and everything needed to work on them.
+#[derive(Clone)]
 pub struct Orchestrator {
     /// `cluster.name`. The store keeps locks and journals under it.
     pub name: ClusterName,
@@ -72,7 +73,7 @@ pub struct Orchestrator {
     pub cluster_id: Option<ClusterId>,
     /// The nodes and their order.
     pub cluster: Cluster,
-    /// Connections to the nodes.
+    /// Connections to the nodes and companions.
     pub nodes: BTreeMap<NodeName, Arc<dyn NodeTransport>>,
     /// Locks, journals and results of the last runs.
     pub control: Arc<dyn Control>,
@@ -122,4 +123,6 @@ pub struct RestoreRequest {
     pub other_cluster: bool,
     /// What happens to the replaced data.
     pub previous: Previous,
+    /// Whether the data of companions stay as they are. They are still stopped and started.
+    pub kafka_only: bool,
 }

@@ -5,20 +5,24 @@ use std::collections::BTreeSet;
 use super::facts::{Journals, Look};
 use super::{Facts, Orchestrator, Prepared};
 use crate::ids::{NodeName, RunId};
-use crate::inventory::{Node, Role};
+use crate::inventory::{Member, Node, Role};
 use crate::machine::Operation;
 use crate::plan::{Leftovers, Overlap, Plan, Step};
+use crate::ports::node::ContainerState;
 use crate::preflight::{Finding, Purpose, Topics, in_tmpfs_volumes, refuses, supervised_by_another};
 use crate::text::some_of;
 
 impl Orchestrator {
     /// Completes the plan from the facts: groups, leftovers of earlier runs, and the rotation at the end.
-    pub(super) fn prepared(&self, mut plan: Plan, look: Look) -> Prepared {
+    pub(super) fn prepared(&self, mut plan: Plan, mut look: Look) -> Prepared {
+        look.findings.extend(self.judge_companions(&plan, &look));
+        look.findings.extend(self.untouched_companions(&plan, &look.facts));
         let Look {
             facts,
             mut findings,
             journals,
             backups,
+            ..
         } = look;
         plan.overlapping(&self.overlap(&facts), &self.cluster, &facts.prior);
         if plan.overlaps_starts() {
@@ -39,6 +43,29 @@ impl Orchestrator {
             }
         }
         Prepared { plan, findings, facts }
+    }
+
+    /// The warning about companions that the operator may expect to go with the nodes.
+    fn untouched_companions(&self, plan: &Plan, facts: &Facts) -> Option<Finding> {
+        let is_whole =
+            (self.cluster.brokers().iter()).all(|node| plan.steps().any(|step| step.node() == Some(&node.name)));
+        let (state, what, command) = match plan.operation {
+            Operation::Remove if is_whole => (ContainerState::Running, "keep running without Kafka", "stop"),
+            Operation::Format if is_whole => (
+                ContainerState::Running,
+                "keep running with what they have read of the previous data",
+                "stop",
+            ),
+            Operation::Create if plan.has(&Step::AwaitIsr) => (ContainerState::Stopped, "stay down", "start"),
+            _ => return None,
+        };
+        let names = self.cluster.companions().iter().map(|companion| &companion.name);
+        let names: Vec<&str> = names
+            .filter(|name| facts.prior.get(*name) == Some(&state))
+            .map(NodeName::as_str)
+            .collect();
+        let finding = Finding::warning(format!("these companions {what}: {}", names.join(", ")));
+        (!names.is_empty()).then(|| finding.hint(format!("`kbo {command} {}` {command}s them", names.join(" "))))
     }
 
     /// Groups need the racks of the nodes: from kbo.toml, else from `broker.rack`.
@@ -63,22 +90,30 @@ impl Orchestrator {
 
     /// Findings about others that start, stop or remove the containers of the nodes in `chosen`, or of all if it is
     /// empty.
-    pub(super) fn supervised_by_others(&self, chosen: &[NodeName], facts: &Facts) -> Vec<Finding> {
-        let stopped = self.cluster.chosen(chosen);
-        let finding = |node: &&Node| supervised_by_another(&stopped, node, facts.node(&node.name)?);
-        stopped.iter().filter_map(finding).collect()
+    pub(super) fn supervised_by_others(&self, plan: &Plan, chosen: &[NodeName], facts: &Facts) -> Vec<Finding> {
+        let is_chosen = |member: &Member<'_>| match chosen.is_empty() {
+            true => member.role().is_some() || plan.stops(member.name()),
+            false => chosen.contains(member.name()),
+        };
+        let stopped: Vec<Member<'_>> = self.cluster.members().filter(is_chosen).collect();
+        let finding = |node: &Node| supervised_by_another(&stopped, node.into(), facts.node(&node.name)?);
+        self.cluster.chosen(chosen).into_iter().filter_map(finding).collect()
     }
 
-    /// Prepares a start, stop or restart of the nodes in `chosen`, or of all if it is empty.
+    /// Prepares a start, stop or restart of the nodes and companions in `chosen`, or of all if it is empty.
     ///
     /// `force` allows leaving brokers without a quorum.
     pub async fn prepare_power(&self, operation: Operation, chosen: &[NodeName], force: bool) -> Prepared {
         let mut look = self.look(&Purpose::Power, &[]).await;
         let run = RunId::at(self.clock.now());
         let plan = Plan::power(run, operation, chosen, &self.cluster, &look.facts.prior);
-        look.findings.extend(self.unknown(chosen));
+        look.chosen = chosen.to_vec();
+        let mut nodes = chosen.to_vec();
+        nodes.retain(|name| self.cluster.companion(name).is_none());
+        look.findings.extend(self.unknown(&nodes));
         if operation != Operation::Start {
-            look.findings.extend(self.supervised_by_others(chosen, &look.facts));
+            look.findings
+                .extend(self.supervised_by_others(&plan, chosen, &look.facts));
         }
         look.accepts(self.unsafe_power(operation, chosen, &look.facts), force);
         look.accepts(self.waits_in_vain(&plan, &look.facts), force);

@@ -8,7 +8,7 @@ use futures_util::{StreamExt, stream};
 use super::Orchestrator;
 use crate::cancel::Urgency;
 use crate::ids::NodeName;
-use crate::inventory::Node;
+use crate::inventory::{Companion, Member, Node};
 use crate::plan::Prior;
 use crate::ports::node::{
     FactsRequest, KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind, NodeFacts, NodeTransport,
@@ -32,10 +32,41 @@ impl Orchestrator {
         F: Fn(Node, Arc<dyn NodeTransport>) -> Fut,
         Fut: Future<Output = Result<T, NodeError>>,
     {
+        let nodes = self.cluster.start_order().iter();
+        let nodes = nodes.map(|node| (node.name.clone(), node.clone())).collect();
+        self.on_each(nodes, operation).await
+    }
+
+    /// The same on every node and companion.
+    pub(super) async fn on_members<T, F, Fut>(&self, operation: F) -> Vec<(NodeName, Result<T, NodeError>)>
+    where
+        F: Fn(NodeName, Arc<dyn NodeTransport>) -> Fut,
+        Fut: Future<Output = Result<T, NodeError>>,
+    {
+        self.on_each(self.nodes_and(|_| true), operation).await
+    }
+
+    /// All nodes and the companions that match, for [`Self::on_each`].
+    pub(super) fn nodes_and(&self, matches: impl Fn(&Companion) -> bool) -> Vec<(NodeName, NodeName)> {
+        let names = self.cluster.members().map(Member::name);
+        let names = names.filter(|name| self.cluster.companion(name).is_none_or(&matches));
+        names.map(|name| (name.clone(), name.clone())).collect()
+    }
+
+    /// The same on those that are named, each with its argument.
+    pub(super) async fn on_each<A, T, F, Fut>(
+        &self,
+        named: Vec<(NodeName, A)>,
+        operation: F,
+    ) -> Vec<(NodeName, Result<T, NodeError>)>
+    where
+        F: Fn(A, Arc<dyn NodeTransport>) -> Fut,
+        Fut: Future<Output = Result<T, NodeError>>,
+    {
         let operation = &operation;
-        let work = self.cluster.start_order().iter().map(|node| async move {
-            let answer = async { operation(node.clone(), self.transport(&node.name)?).await };
-            (node.name.clone(), answer.await)
+        let work = named.into_iter().map(|(name, argument)| async move {
+            let answer = async { operation(argument, self.transport(&name)?).await }.await;
+            (name, answer)
         });
         // Requests cost the centre little. Send them to all nodes at once, so that a slow node does not delay the
         // others.
@@ -73,11 +104,14 @@ impl Orchestrator {
         self.transport(name)?.facts(&FactsRequest { datasets: vec![] }).await
     }
 
-    /// Current state of all containers.
+    /// Current state of all containers, those of companions too.
     pub async fn states(&self) -> (Prior, Vec<(NodeName, NodeError)>) {
         let mut states = Prior::new();
         let mut errors = vec![];
-        for (name, state) in self.on_all(|_, transport| async move { transport.state().await }).await {
+        for (name, state) in self
+            .on_members(|_, transport| async move { transport.state().await })
+            .await
+        {
             match state {
                 Ok(state) => drop(states.insert(name, state)),
                 Err(error) => errors.push((name, error)),
@@ -86,10 +120,12 @@ impl Orchestrator {
         (states, errors)
     }
 
-    /// [`Self::log_dirs_now`] of every node.
+    /// [`Self::log_dirs_now`] of every node, and of the companions with data.
     pub(super) async fn brief_facts(&self) -> Vec<(NodeName, Result<NodeFacts, NodeError>)> {
-        self.on_all(|node, _| async move { self.log_dirs_now(&node.name).await })
-            .await
+        self.on_each(self.nodes_and(Companion::has_data), |name, _| async move {
+            self.log_dirs_now(&name).await
+        })
+        .await
     }
 
     pub(super) async fn kafka(&self, node: &Node, question: KafkaQuestion) -> Result<KafkaAnswer, NodeError> {

@@ -24,7 +24,7 @@ impl Plan {
             rolled: runbook::nodes(cluster, |node| is_chosen(node, chosen) && was_up(prior, node)),
             ..Work::new(Operation::RollingRestart, cluster)
         };
-        Self::new(run, Operation::RollingRestart, Self::phases(&work))
+        Self::of(run, &work)
     }
 
     /// Plans the creation of containers, and the start of stopped nodes selected by `started`.
@@ -47,7 +47,7 @@ impl Plan {
             }),
             ..Work::new(Operation::Create, cluster)
         };
-        Self::new(run, Operation::Create, Self::phases(&work))
+        Self::of(run, &work)
     }
 
     /// Plans to stop the nodes in `chosen`, or all if it is empty, and to remove their containers.
@@ -58,7 +58,7 @@ impl Plan {
             removed: runbook::nodes(cluster, |node| is_chosen(node, chosen) && exists(node)),
             ..Work::new(Operation::Remove, cluster)
         };
-        Self::new(run, Operation::Remove, Self::phases(&work))
+        Self::of(run, &work)
     }
 
     /// Plans to format the log dirs of the nodes in `chosen`, or of all if it is empty. They are formatted beside the
@@ -72,7 +72,7 @@ impl Plan {
             formatted: formatted.clone(),
             ..Work::new(Operation::Format, cluster)
         };
-        Self::new(run, Operation::Format, Self::phases(&work))
+        Self::of(run, &work)
     }
 }
 

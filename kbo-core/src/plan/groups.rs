@@ -109,7 +109,7 @@ impl Groups {
 fn spare_voters(cluster: &Cluster, prior: &Prior) -> usize {
     let nodes = cluster.start_order().iter();
     let voters: Vec<&Node> = nodes.filter(|node| node.role.is_controller()).collect();
-    let up = voters.iter().filter(|node| was_up(prior, node)).count();
+    let up = voters.iter().filter(|node| was_up(prior, **node)).count();
     up.saturating_sub(voters.len() / 2 + 1)
 }
 
@@ -158,7 +158,7 @@ impl Plan {
             return BTreeSet::new();
         }
         let combined = cluster.stop_order().filter(|node| node.role == Role::Combined);
-        let (up, down): (Vec<&Node>, Vec<&Node>) = combined.partition(|node| was_up(prior, node));
+        let (up, down): (Vec<&Node>, Vec<&Node>) = combined.partition(|node| was_up(prior, *node));
         let stopping = up.into_iter().filter(|node| self.stops(&node.name));
         let last = stopping.skip(spare_voters(cluster, prior)).chain(down);
         let last: BTreeSet<NodeName> = last.map(|node| node.name.clone()).collect();

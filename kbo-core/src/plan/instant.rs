@@ -16,7 +16,7 @@ impl Plan {
         };
         Self {
             backup: Some((id, kind)),
-            ..Self::new(run, Operation::InstantBackup, Self::phases(&work))
+            ..Self::of(run, &work)
         }
     }
 }

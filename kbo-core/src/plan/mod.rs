@@ -6,6 +6,7 @@
 //! A run may do less than its plan: before it removes something it checks again, and keeps whatever has changed since. It never does
 //! more to nodes or backups, except for its undo. The plan does not list the upkeep of the store: its creation, upgrade and permissions.
 
+mod companions;
 mod containers;
 mod groups;
 mod instant;
@@ -25,7 +26,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{BackupId, NodeName, RunId};
-use crate::inventory::{Cluster, Dataset, Node};
+use crate::inventory::{Cluster, Companion, Dataset, Member};
 use crate::machine::{Operation, Phase};
 use crate::manifest::BackupKind;
 use crate::ports::node::{ContainerState, NodeFacts};
@@ -90,6 +91,9 @@ pub struct Plan {
     pub leftovers: Leftovers,
     /// The phases in order.
     pub phases: Vec<PlannedPhase>,
+    /// The companions that have steps, in start order. The start of one includes the wait until it is ready.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub companions: Vec<NodeName>,
     /// Notes for the operator.
     #[serde(default)]
     pub notes: Vec<String>,
@@ -146,12 +150,12 @@ pub fn prior_of(facts: &BTreeMap<NodeName, NodeFacts>) -> Prior {
         .collect()
 }
 
-fn was_up(prior: &Prior, node: &Node) -> bool {
-    prior.get(&node.name).is_some_and(|state| state.is_up())
+fn was_up<'a>(prior: &Prior, member: impl Into<Member<'a>>) -> bool {
+    prior.get(member.into().name()).is_some_and(|state| state.is_up())
 }
 
 /// The datasets of a node that belong to a backup of `kind`.
-fn datasets_of(node: &Node, kind: BackupKind) -> Vec<Dataset> {
+fn datasets_of(node: Member<'_>, kind: BackupKind) -> Vec<Dataset> {
     kind.datasets()
         .iter()
         .copied()
@@ -169,6 +173,7 @@ impl Plan {
             about: vec![],
             leftovers: Leftovers::default(),
             phases,
+            companions: vec![],
             notes: vec![],
             groups: Groups::default(),
             last_voters: BTreeSet::new(),
@@ -205,27 +210,32 @@ impl Plan {
             stopped: up,
             ..Work::new(operation, cluster)
         };
+        let work = work.restarting(prior, Companion::has_data);
         Self {
             backup: Some((id, kind)),
-            ..Self::new(run, operation, Self::phases(&work))
+            ..Self::of(run, &work)
         }
     }
 
-    /// Plans a start, stop or restart of the nodes in `chosen`, or of all if it is empty.
+    /// Plans a start, stop or restart of the nodes and companions in `chosen`, or of all if it is empty.
     pub fn power(run: RunId, operation: Operation, chosen: &[NodeName], cluster: &Cluster, prior: &Prior) -> Self {
-        let is_chosen = |node: &Node| chosen.is_empty() || chosen.contains(&node.name);
-        let is_started = |node: &Node| match operation {
+        let is_chosen = |node: Member<'_>| chosen.is_empty() || chosen.contains(node.name());
+        let is_started = |node: Member<'_>| match operation {
+            // A companion that is gone or out of reach does not keep Kafka down.
+            Operation::Start if node.role().is_none() && chosen.is_empty() => {
+                prior.get(node.name()) == Some(&ContainerState::Stopped)
+            }
             Operation::Start => !was_up(prior, node),
             // Nodes that were down stay down, unless they were chosen by name.
             Operation::Restart => was_up(prior, node) || !chosen.is_empty(),
             _ => false,
         };
         let work = Work {
-            stopped: runbook::nodes(cluster, |node| is_chosen(node) && was_up(prior, node)),
-            started: runbook::nodes(cluster, |node| is_chosen(node) && is_started(node)),
+            stopped: runbook::members(cluster, |node| is_chosen(node) && was_up(prior, node)),
+            started: runbook::members(cluster, |node| is_chosen(node) && is_started(node)),
             ..Work::new(operation, cluster)
         };
-        Self::new(run, operation, Self::phases(&work))
+        Self::of(run, &work)
     }
 
     /// All steps in order.

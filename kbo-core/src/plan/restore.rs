@@ -3,7 +3,7 @@
 use super::runbook::{self, Replaced, Work};
 use super::{Plan, Prior, was_up};
 use crate::ids::RunId;
-use crate::inventory::{Cluster, Dataset, Node};
+use crate::inventory::{Cluster, Dataset, Member};
 use crate::machine::Operation;
 use crate::manifest::Manifest;
 
@@ -29,23 +29,26 @@ impl Plan {
         cluster: &Cluster,
         prior: &Prior,
     ) -> Self {
-        let held = |node: &Node| -> Vec<Dataset> {
+        let held = |node: Member<'_>| -> Vec<Dataset> {
             let datasets = datasets.iter().copied();
             datasets
-                .filter(|dataset| manifest.archive(&node.name, *dataset).is_some())
+                .filter(|dataset| manifest.archive(node.name(), *dataset).is_some())
+                .filter(|dataset| node.role().is_some() || !node.dirs(*dataset).is_empty())
                 .collect()
         };
-        let replaced = |node: &Node| match previous {
+        let replaced = |node: Member<'_>| match previous {
             Previous::Keep => Replaced::Kept,
             Previous::UntilReady if !was_up(prior, node) && !held(node).is_empty() => Replaced::KeptUntilReady,
             Previous::UntilReady | Previous::Discard => Replaced::Deleted,
         };
-        let up = runbook::nodes(cluster, |node| was_up(prior, node));
-        let nodes = cluster.start_order().iter();
+        let up = runbook::members(cluster, |node| was_up(prior, node));
+        let nodes = cluster
+            .members()
+            .filter(|node| node.role().is_some() || !held(*node).is_empty());
         let work = Work {
             staged: runbook::datasets(cluster, held),
             swapped: runbook::datasets(cluster, held),
-            cleaned: nodes.map(|node| (node.name.clone(), replaced(node))).collect(),
+            cleaned: nodes.map(|node| (node.name().clone(), replaced(node))).collect(),
             started: up.clone(),
             stopped: up,
             ..Work::new(Operation::Restore, cluster)
@@ -53,7 +56,7 @@ impl Plan {
         Self {
             backup: Some((manifest.id.clone(), manifest.kind)),
             discard_previous: previous == Previous::Discard,
-            ..Self::new(run, Operation::Restore, Self::phases(&work))
+            ..Self::of(run, &work)
         }
     }
 
@@ -81,31 +84,33 @@ impl Plan {
     pub(crate) fn go_back_where(
         run: RunId,
         of: &RunId,
-        returns: impl Fn(&Node, Dataset) -> bool,
+        returns: impl Fn(Member<'_>, Dataset) -> bool,
         restart: bool,
         cluster: &Cluster,
         prior: &Prior,
     ) -> Self {
-        let held = |node: &Node| -> Vec<Dataset> {
+        let held = |node: Member<'_>| -> Vec<Dataset> {
             let datasets = [Dataset::Config, Dataset::Data].into_iter();
             datasets
                 .filter(|dataset| returns(node, *dataset) && !node.dirs(*dataset).is_empty())
                 .collect()
         };
-        let replaced = |node: &Node| match restart && was_up(prior, node) {
+        let replaced = |node: Member<'_>| match restart && was_up(prior, node) {
             true => Replaced::Deleted,
             false => Replaced::KeptUntilReady,
         };
-        let nodes = cluster.start_order().iter();
+        let nodes = cluster
+            .members()
+            .filter(|node| node.role().is_some() || !held(*node).is_empty());
         let work = Work {
-            stopped: runbook::nodes(cluster, |node| was_up(prior, node)),
-            started: runbook::nodes(cluster, |node| restart && was_up(prior, node)),
+            stopped: runbook::members(cluster, |node| was_up(prior, node)),
+            started: runbook::members(cluster, |node| restart && was_up(prior, node)),
             swapped: runbook::datasets(cluster, held),
             previous_of: Some(of.clone()),
-            cleaned: nodes.map(|node| (node.name.clone(), replaced(node))).collect(),
+            cleaned: nodes.map(|node| (node.name().clone(), replaced(node))).collect(),
             ..Work::new(Operation::Restore, cluster)
         };
-        Self::new(run, Operation::Restore, Self::phases(&work))
+        Self::of(run, &work)
     }
 
     /// What happens to replaced data; `None` unless the run is a restore.

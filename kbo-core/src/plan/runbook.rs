@@ -4,14 +4,25 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Plan, PlannedPhase, PlannedTopics, Step, TopicTask};
 use crate::ids::{NodeName, RunId};
-use crate::inventory::{Cluster, Dataset, Node};
+use crate::inventory::{Cluster, Dataset, Member, Node};
 use crate::machine::{Operation, Phase};
 use crate::planted::{self, Planted};
 
 impl Plan {
+    /// The plan that does this work.
+    pub(super) fn of(run: RunId, work: &Work<'_>) -> Self {
+        let plan = Self::new(run, work.operation, Self::phases(work));
+        let names = work.cluster.companions().iter().map(|companion| companion.name.clone());
+        let companions = names
+            .filter(|name| plan.steps().any(|step| step.node() == Some(name)))
+            .collect();
+        Self { companions, ..plan }
+    }
+
     /// Everything that a run can do, in the one order in which any run does it. An operation has the phases that
     /// [`Operation::phases`] names.
-    pub(super) fn phases(work: &Work<'_>) -> Vec<PlannedPhase> {
+    fn phases(work: &Work<'_>) -> Vec<PlannedPhase> {
+        let (start, settle) = work.start_companions(work.start(), work.settle());
         let runbook = [
             // Unpack the backup beside the live data, and verify it. The cluster runs.
             (Phase::Staging, work.stage()),
@@ -21,8 +32,11 @@ impl Plan {
             (Phase::Linking, work.link()),
             // Freeze all nodes at one instant, take what has changed since, and thaw them.
             (Phase::Freezing, vec![Step::Fence]),
-            // Stop the brokers, last to first, then the controllers. The cluster is down from here on.
-            (Phase::Stopping, [work.prepare_topics(), work.stop()].concat()),
+            // Stop the companions and then the brokers, last to first, then the controllers. The cluster is down from here on.
+            (
+                Phase::Stopping,
+                [work.stop_companions(), work.prepare_topics(), work.stop()].concat(),
+            ),
             // Make sure that every node has stopped cleanly.
             (Phase::Proving, work.prove()),
             // Take the snapshots: hardlinks, in milliseconds.
@@ -36,9 +50,9 @@ impl Plan {
             // Or restart one node at a time, each ready and every ISR whole before the next.
             (Phase::Rolling, work.roll()),
             // Start the controllers, wait for their quorum, then start the brokers one by one. The cluster is up again.
-            (Phase::Starting, work.start()),
-            // Wait until every partition has its leader and its ISR.
-            (Phase::Settling, work.settle()),
+            (Phase::Starting, start),
+            // Wait until every partition has its leader and its ISR. Then start the companions; those with data have come before.
+            (Phase::Settling, settle),
             // Stream the archives into the store. Each node's snapshot goes as soon as its archives are durable.
             (Phase::Archiving, work.archive()),
             // Write the manifest: from here on there is a backup.
@@ -91,10 +105,18 @@ pub(super) fn nodes(cluster: &Cluster, matches: impl Fn(&Node) -> bool) -> BTree
     nodes.map(|node| node.name.clone()).collect()
 }
 
-/// Datasets of all nodes.
-pub(super) fn datasets(cluster: &Cluster, of: impl Fn(&Node) -> Vec<Dataset>) -> BTreeMap<NodeName, Vec<Dataset>> {
-    let nodes = cluster.start_order().iter();
-    nodes.map(|node| (node.name.clone(), of(node))).collect()
+/// The names of the nodes and companions that match.
+pub(super) fn members(cluster: &Cluster, matches: impl Fn(Member<'_>) -> bool) -> BTreeSet<NodeName> {
+    let members = cluster.members().filter(|member| matches(*member));
+    members.map(|member| member.name().clone()).collect()
+}
+
+/// Datasets of all nodes, and of the companions that have any.
+pub(super) fn datasets(cluster: &Cluster, of: impl Fn(Member<'_>) -> Vec<Dataset>) -> BTreeMap<NodeName, Vec<Dataset>> {
+    let members = cluster
+        .members()
+        .filter(|member| member.role().is_some() || !of(*member).is_empty());
+    members.map(|member| (member.name().clone(), of(member))).collect()
 }
 
 impl<'a> Work<'a> {
@@ -120,8 +142,8 @@ impl<'a> Work<'a> {
 
     /// The values of the nodes that have one, in start order.
     fn each<'s, T>(&'s self, of: &'s BTreeMap<NodeName, T>) -> impl Iterator<Item = (NodeName, &'s T)> {
-        let nodes = self.cluster.start_order().iter();
-        nodes.filter_map(|node| Some((node.name.clone(), of.get(&node.name)?)))
+        let names = self.cluster.members().map(Member::name);
+        names.filter_map(|name| Some((name.clone(), of.get(name)?)))
     }
 
     /// As above, but only if the phase has steps.
@@ -263,7 +285,22 @@ impl<'a> Work<'a> {
     }
 
     fn clean(&self) -> Vec<Step> {
-        let folders = self.each(&self.cleaned).map(|(node, replaced)| clean(node, *replaced));
+        // Kafka's data and those of companions can only go back together, so all stay if some do.
+        let do_all_stay = self
+            .cleaned
+            .values()
+            .any(|replaced| *replaced == Replaced::KeptUntilReady)
+            && self.cleaned.keys().any(|name| self.cluster.companion(name).is_some());
+        let folders = self.each(&self.cleaned).map(|(node, replaced)| {
+            clean(
+                node,
+                if do_all_stay {
+                    Replaced::KeptUntilReady
+                } else {
+                    *replaced
+                },
+            )
+        });
         let containers = self.each(&self.created).filter(|(_, replaces)| **replaces);
         let containers = containers.map(|(node, _)| Step::DropReplaced { node });
         folders.chain(containers).collect()

@@ -41,6 +41,8 @@ impl Plan {
     /// Adds the steps for a whole cluster that runs after this plan, as far as its controllers and brokers do. They change the restored
     /// data only, so swapping back undoes them.
     pub(crate) fn prove(&mut self, has_quorum: bool, has_brokers: bool, has_groups: bool) {
+        let is_of_companion = |step: &Step| step.node().is_some_and(|name| self.companions.contains(name));
+        let mut commit = (has_brokers && has_groups).then_some(Step::from(TopicTask::Commit));
         for planned in self.phases.iter_mut().filter(|_| has_quorum) {
             let steps = &mut planned.steps;
             match planned.phase {
@@ -48,11 +50,20 @@ impl Plan {
                     // Before the first broker starts, unless it is a controller too.
                     let quorum = steps.iter().position(|step| *step == Step::AwaitQuorum);
                     steps.insert(quorum.map_or(0, |at| at + 1), TopicTask::Prepare.into());
-                    // In a restore, the last step before the point of no return.
-                    steps.extend(has_brokers.then_some(Step::from(TopicTask::Verify)));
+                    // As soon as the brokers are ready.
+                    let next = steps
+                        .iter()
+                        .position(|step| *step == Step::AwaitIsr || is_of_companion(step));
+                    let at = next.unwrap_or(steps.len());
+                    steps.splice(at..at, has_brokers.then_some(Step::from(TopicTask::Verify)));
                 }
-                Phase::Settling if has_brokers && has_groups => steps.push(TopicTask::Commit.into()),
-                _ => {}
+                Phase::Settling => {}
+                _ => continue,
+            }
+            // Kafka takes no offsets for a group that has members, so this precedes the first companion.
+            let end = (planned.phase == Phase::Settling).then_some(steps.len());
+            if let Some(at) = steps.iter().position(is_of_companion).or(end) {
+                steps.splice(at..at, commit.take());
             }
         }
     }

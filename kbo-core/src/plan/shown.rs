@@ -38,6 +38,12 @@ impl fmt::Display for Plan {
                     ] if self.topics.is_none() => {
                         "commit the offsets of groups that would expire, and read them back".to_owned()
                     }
+                    [Step::Start { node }] if self.starts_on_trial(node) => {
+                        format!("start {node} and wait until it is ready, or undo the restore")
+                    }
+                    [Step::Start { node }] if self.companions.contains(node) => {
+                        format!("start {node} and wait until it is ready")
+                    }
                     part => shown(part),
                 }),
             )?;

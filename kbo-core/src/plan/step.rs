@@ -23,7 +23,7 @@ pub enum Step {
     Link { node: NodeName, datasets: Vec<Dataset> },
     /// Freeze all nodes, capture the changes since they were linked, and thaw them once all were frozen.
     Fence,
-    /// Start a node's container.
+    /// Start a node's container. For a companion, also wait until it is ready.
     Start { node: NodeName },
     /// Wait until the metadata quorum is operational.
     AwaitQuorum,

@@ -242,19 +242,19 @@ impl Plan {
     /// Plans a restore of single topics.
     pub(crate) fn restore_topics(run: RunId, topics: PlannedTopics, cluster: &Cluster, prior: &Prior) -> Self {
         let holders = runbook::nodes(cluster, |node| !topics.staged_on(&node.name).is_empty());
-        let mut work = Work::swap_partitions(&holders, cluster, prior);
+        let mut work = Work::swap_partitions(&holders, cluster, prior).restarting(prior, |_| !holders.is_empty());
         work.topics = Some(&topics).filter(|_| !holders.is_empty());
-        let phases = Self::phases(&work);
+        let plan = Self::of(run, &work);
         Self {
             topics: Some(topics),
-            ..Self::new(run, Operation::Restore, phases)
+            ..plan
         }
     }
 
     /// Plans the window in which an undo swaps what was set aside into topics that it has created again.
     pub(crate) fn swap_partitions(run: RunId, holders: &BTreeSet<NodeName>, cluster: &Cluster, prior: &Prior) -> Self {
         let work = Work::swap_partitions(holders, cluster, prior);
-        Self::new(run, Operation::Restore, Self::phases(&work))
+        Self::of(run, &work)
     }
 }
 

@@ -111,6 +111,8 @@ pub enum Waiting {
         /// Why it is not ready yet.
         why: String,
     },
+    /// A companion that is not ready yet.
+    Companion { node: NodeName, why: String },
     /// Partitions without their leader or their ISR.
     Partitions {
         /// How many.
@@ -158,7 +160,7 @@ impl fmt::Display for Waiting {
             }
             Waiting::Start { node, why } => write!(f, "{node} to start its container: {why}"),
             Waiting::Quorum { why } => write!(f, "the controllers to be operational: {why}"),
-            Waiting::Broker { node, why } => write!(f, "{node} to be ready: {why}"),
+            Waiting::Broker { node, why } | Waiting::Companion { node, why } => write!(f, "{node} to be ready: {why}"),
             Waiting::Partitions { short, leaderless } => {
                 write!(
                     f,

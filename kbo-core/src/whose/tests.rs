@@ -315,7 +315,11 @@ fn what_others_did_to_a_new_container_is_told_when_the_old_one_is_started() {
 #[test]
 fn a_stop_is_in_doubt_until_its_result_is_recorded_or_the_container_starts_again() {
     let in_doubt = |entries: &[Entry], starts| {
-        is_stop_in_doubt(entries, &node(Role::Broker), &now(ContainerState::Running, "a", starts))
+        is_stop_in_doubt(
+            entries,
+            Member::Node(&node(Role::Broker)),
+            &now(ContainerState::Running, "a", starts),
+        )
     };
     assert!(in_doubt(&stopped()[..1], 1));
     assert!(!in_doubt(&stopped()[..1], 2));

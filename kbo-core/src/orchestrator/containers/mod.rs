@@ -84,7 +84,8 @@ impl Orchestrator {
         let plan = Plan::rolling(RunId::at(self.clock.now()), chosen, &self.cluster, &look.facts.prior);
         let findings = self.unsafe_rolling(chosen, &look.facts);
         look.findings.extend(self.unknown(chosen));
-        look.findings.extend(self.supervised_by_others(chosen, &look.facts));
+        look.findings
+            .extend(self.supervised_by_others(&plan, chosen, &look.facts));
         look.accepts(findings, force);
         self.prepared(plan, look)
     }
@@ -267,9 +268,13 @@ impl Orchestrator {
     /// Findings about names that are not nodes.
     pub(super) fn unknown(&self, chosen: &[NodeName]) -> Vec<Finding> {
         let unknown = chosen.iter().filter(|name| self.cluster.node(name).is_none());
-        unknown
-            .map(|name| Finding::refusal(format!("{name} is not a node of this cluster")).hint("kbo status lists them"))
-            .collect()
+        let refusal = |name: &NodeName| match self.cluster.companion(name) {
+            Some(_) => Finding::refusal(format!("{name} is a companion, and this is only for nodes of Kafka")).hint(
+                format!("`kbo stop {name}`, `kbo start {name}` and `kbo restart {name}` work on it"),
+            ),
+            None => Finding::refusal(format!("{name} is not a node of this cluster")).hint("kbo status lists them"),
+        };
+        unknown.map(refusal).collect()
     }
 }
 

@@ -40,7 +40,7 @@ impl ExitWatch {
             let by_policy = matches!(&facts.container, Ok(Some(container)) if container.restarts > 0);
             self.restarts += u32::from(by_policy || node.unit.is_some());
             let allowed = if is_undoing { RESTARTS_IN_UNDO } else { 0 };
-            return (self.restarts > allowed).then(|| exited(node, Some(facts)));
+            return (self.restarts > allowed).then(|| exited(&node.container, Some(facts)));
         }
         // `systemctl start` may return before the unit has started the container.
         let is_awaited = node.unit.is_some() && self.started.is_none();
@@ -53,13 +53,13 @@ impl ExitWatch {
         if o.elapsed(since) <= patience {
             return None;
         }
-        Some(exited(node, o.log_dirs_now(&node.name).await.ok()))
+        Some(exited(&node.container, o.log_dirs_now(&node.name).await.ok()))
     }
 }
 
-fn exited(node: &Node, facts: Option<NodeFacts>) -> NodeError {
+pub(super) fn exited(container: &str, facts: Option<NodeFacts>) -> NodeError {
     let cause = facts.and_then(|facts| facts.exit_cause);
     let cause = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
     NodeError::new(NodeErrorKind::State, format!("its container has exited{cause}"))
-        .hint(format!("see `docker logs {}`", node.container))
+        .hint(format!("see `docker logs {container}`"))
 }

@@ -1,5 +1,6 @@
 //! Waiting for Kafka: for the quorum, for brokers and for ISRs.
 
+mod companions;
 mod exits;
 mod log_dirs;
 
@@ -316,6 +317,7 @@ struct Wait<'a, F> {
     what: F,
     from: Duration,
     said: Duration,
+    limit: Duration,
     may_hurry: bool,
 }
 
@@ -327,6 +329,7 @@ impl<'a, F: Fn(String) -> Waiting> Wait<'a, F> {
             what,
             from: now,
             said: now,
+            limit: orchestrator.settings.ready_timeout,
             may_hurry: true,
         }
     }
@@ -344,7 +347,7 @@ impl<'a, F: Fn(String) -> Waiting> Wait<'a, F> {
     async fn pause(&mut self, why: &str) -> Result<(), StepError> {
         let now = self.orchestrator.clock.monotonic();
         let waited = now.saturating_sub(self.from);
-        let limit = self.orchestrator.settings.ready_timeout;
+        let limit = self.limit;
         let waiting = (self.what)(why.to_owned());
         if waited >= limit {
             let text = format!("waited {} s for {waiting}", limit.as_secs());

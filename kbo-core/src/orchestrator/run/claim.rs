@@ -69,6 +69,7 @@ impl Run<'_> {
         nodes.map(|(name, node)| (name.clone(), Arc::clone(node))).collect()
     }
 
+    /// Asks those that pass the point of no return. A companion that starts after it needs its lease until then.
     pub(crate) async fn on_concerned<T, Fut>(
         &self,
         ask: impl Fn(NodeName, Arc<dyn NodeTransport>) -> Fut,
@@ -76,7 +77,21 @@ impl Run<'_> {
     where
         Fut: Future<Output = T>,
     {
-        let asked = self.concerned().into_iter().map(|(name, node)| {
+        self.on_claimed(|plan, name| !plan.starts_late(name), ask).await
+    }
+
+    /// Asks those that have steps in the plan and match.
+    pub(crate) async fn on_claimed<T, Fut>(
+        &self,
+        matches: fn(&Plan, &NodeName) -> bool,
+        ask: impl Fn(NodeName, Arc<dyn NodeTransport>) -> Fut,
+    ) -> Vec<(NodeName, T)>
+    where
+        Fut: Future<Output = T>,
+    {
+        let mut nodes = self.concerned();
+        nodes.retain(|name, _| matches(&self.plan, name));
+        let asked = nodes.into_iter().map(|(name, node)| {
             let answer = ask(name.clone(), node);
             async move { (name, answer.await) }
         });

@@ -9,6 +9,7 @@ use super::Run;
 use super::outcome::{refused, report, unstarted};
 use crate::cancel::Urgency;
 use crate::ids::{NodeName, RunId};
+use crate::inventory::Member;
 use crate::journal::Entry;
 use crate::machine::{Event, Operation, Phase, next};
 use crate::orchestrator::{Orchestrator, Prepared};
@@ -172,7 +173,7 @@ impl Run<'_> {
         if matches!(plan.operation, Operation::Stop | Operation::Remove) {
             return;
         }
-        for name in self.o.cluster.start_order().iter().map(|node| &node.name) {
+        for name in self.o.cluster.members().map(Member::name) {
             if self.entries().has_stopped(name) && !plan.starts(name) {
                 self.attend(format!("{name} was stopped and stays down until `kbo start`"));
             }
@@ -319,11 +320,11 @@ impl Run<'_> {
     fn not_back(&self) -> Vec<NodeName> {
         let is_lost =
             |name: &NodeName| self.facts.was_up(name) && self.seen().get(name).is_some_and(|now| !now.state.is_up());
-        let nodes = self.o.cluster.start_order().iter();
+        let nodes = self.o.cluster.members();
         nodes
-            .filter(|node| is_not_back(&self.entries().all(), node) || is_lost(&node.name))
+            .filter(|node| is_not_back(&self.entries().all(), *node) || is_lost(node.name()))
             .filter(|_| !planted::is(Planted::DownUnnamed))
-            .map(|node| node.name.clone())
+            .map(|node| node.name().clone())
             .collect()
     }
 
@@ -342,6 +343,7 @@ impl Run<'_> {
     }
 
     async fn end(&self, phase: Phase) -> Option<Rotation> {
+        Box::pin(self.name_companions_down()).await;
         self.backup().abandon_unfinished().await;
         self.replaced().discard_or_keep(phase).await;
         if phase != Phase::Stuck {

@@ -4,6 +4,7 @@
 //! of its own, in that subject's folder.
 
 pub(super) mod claim;
+mod companions;
 mod entries;
 pub(super) mod execute;
 mod gate;
@@ -12,7 +13,7 @@ mod phases;
 mod space;
 mod steps;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
@@ -143,6 +144,8 @@ pub(super) struct Results {
     pub(super) phases: Vec<PhaseTime>,
     pub(super) first_stop: Option<(Timestamp, Duration)>,
     pub(super) interrupted: bool,
+    /// Companions that have been reported as down or not ready.
+    pub(super) named_down: BTreeSet<NodeName>,
     /// See [`Report::not_back`](crate::report::Report::not_back). It is known at the end of the run.
     pub(super) not_back: Vec<NodeName>,
 }

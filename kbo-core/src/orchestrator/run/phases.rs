@@ -38,6 +38,18 @@ impl Run<'_> {
         if result.is_ok() && self.replaced().is_at_return(phase) {
             result = self.replaced().pass_point_of_no_return().await;
         }
+        if result.is_ok() && phase == Phase::Settling {
+            // Before replaced data are removed, which stay if the run needs attention.
+            Box::pin(self.name_companions_down()).await;
+            // A start has tried all companions, whether or not one has failed.
+            if self.plan.operation == Operation::Start && !self.results().failures.is_empty() {
+                result = Err(Halt::Failed);
+            }
+        }
+        if result.is_err() && phase == Phase::Starting && self.is_restore() && !self.plan.companions.is_empty() {
+            // The brokers stop once more, and the undo ends the window.
+            self.results().window = None;
+        }
         match result {
             Ok(()) => Event::PhaseDone,
             Err(Halt::Interrupted) => Event::Interrupted,
@@ -53,7 +65,10 @@ impl Run<'_> {
                 self.window().all_stay_down().await?;
                 self.window().no_broker_has_come_up().await?;
             }
-            self.together(part).await?;
+            match self.plan.companion_started_by(&part[0]) {
+                Some(name) => Box::pin(self.start_companion(&part[0], name)).await?,
+                None => self.together(part).await?,
+            }
         }
         self.unless_interrupted(planned.phase)
     }
@@ -156,7 +171,7 @@ impl Run<'_> {
         !matches!(step, Step::Clean { .. }) && !self.entries().is_kept()
     }
 
-    async fn intend(&self, step: &Step) -> Result<(), Halt> {
+    pub(super) async fn intend(&self, step: &Step) -> Result<(), Halt> {
         if planted::is(Planted::NoIntents) {
             return Ok(());
         }
@@ -172,14 +187,14 @@ impl Run<'_> {
             }
             tracing::warn!("the journal cannot be written: {}", chain(&error));
         }
-        if matches!(step, Step::Stop { .. }) {
+        if matches!(step, Step::Stop { .. }) && self.plan.companion_of(step).is_none() {
             let now = (self.o.clock.now(), self.o.clock.monotonic());
             self.results().first_stop.get_or_insert(now);
         }
         Ok(())
     }
 
-    async fn carry_out(&self, step: &Step) -> Result<(), Halt> {
+    pub(super) async fn carry_out(&self, step: &Step) -> Result<(), Halt> {
         let text = step.to_string();
         let from = self.o.clock.monotonic();
         let needs_record = self.needs_record(step);

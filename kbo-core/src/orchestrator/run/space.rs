@@ -170,8 +170,8 @@ impl Run<'_> {
         if phase != Phase::Done || self.plan.operation != Operation::Restore {
             return;
         }
-        let looks = self.o.on_all(|node, transport| {
-            let datasets = self.plan.swapped_datasets(&node.name);
+        let looks = self.o.on_members(|name, transport| {
+            let datasets = self.plan.swapped_datasets(&name);
             async move {
                 match datasets.is_empty() {
                     true => Ok(vec![]),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{Run, StepError};
 use crate::cancel::Urgency;
 use crate::ids::NodeName;
-use crate::inventory::Node;
+use crate::inventory::{Companion, Node};
 use crate::journal::StepOutcome;
 use crate::machine::Operation;
 use crate::orchestrator::readiness::Expected;
@@ -25,7 +25,13 @@ impl Run<'_> {
     pub(crate) async fn perform(&self, step: &Step) -> Result<StepOutcome, StepError> {
         match step {
             Step::Stop { node } => self.stop(node).await,
-            Step::Start { node } => Ok(StepOutcome::Start(self.start(node).await?)),
+            Step::Start { node } => {
+                let outcome = self.start(node).await?;
+                if let Some(companion) = self.o.cluster.companion(node) {
+                    Box::pin(self.await_companion(companion)).await?;
+                }
+                Ok(StepOutcome::Start(outcome))
+            }
             Step::AwaitQuorum => self.await_quorum().await.map(done),
             Step::AwaitBroker { node } => self.await_broker(node).await.map(done),
             Step::AwaitIsr => self.await_isr().await,
@@ -70,10 +76,16 @@ impl Run<'_> {
     }
 
     async fn stop(&self, node: &NodeName) -> Result<StepOutcome, StepError> {
+        let own_timeout = |companion: &Companion| {
+            companion
+                .stop_timeout
+                .or((!companion.has_data()).then_some(Companion::STOP_TIMEOUT))
+        };
+        let timeout = self.o.cluster.companion(node).and_then(own_timeout);
         let request = StopRequest {
             run: self.id().clone(),
-            timeout: self.o.settings.stop_timeout,
-            lease: self.lease(),
+            timeout: timeout.unwrap_or(self.o.settings.stop_timeout),
+            lease: self.lease(node),
         };
         Ok(StepOutcome::Stop(self.o.transport(node)?.stop(&request).await?))
     }
@@ -116,11 +128,16 @@ impl Run<'_> {
         let transport = self.o.transport(name)?;
         let from = self.o.clock.monotonic();
         self.window().is_ours_to_start(name).await?;
+        // A node gets its second attempt from the undo.
+        let mut has_spare = self.plan.companions.contains(name);
         loop {
             let error = match transport.start().await {
                 Ok(outcome) => return Ok(outcome),
                 Err(error) => error,
             };
+            if std::mem::take(&mut has_spare) && !error.kind.may_pass() {
+                continue;
+            }
             let is_over = self.o.elapsed(from) >= START_AGAIN;
             if self.is_undoing() || is_over || !error.kind.may_pass() || self.o.cancel.is_asked() {
                 return Err(error.into());
@@ -134,10 +151,11 @@ impl Run<'_> {
     }
 
     /// A stop that is meant to last takes no lease.
-    pub(crate) fn lease(&self) -> Option<Lease> {
+    pub(crate) fn lease(&self, name: &NodeName) -> Option<Lease> {
         let lasting = matches!(self.plan.operation, Operation::Stop | Operation::Remove);
         (!lasting).then_some(Lease {
             grace: self.o.settings.lease_grace,
+            turn: self.plan.turn(name),
         })
     }
 

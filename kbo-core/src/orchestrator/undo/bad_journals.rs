@@ -101,7 +101,8 @@ impl Orchestrator {
             Entry::Begin { plan, prior, .. } => Some((&**plan, prior)),
             _ => None,
         });
-        let mut nodes = self.left_by(journal.run(), begin, &self.brief_facts().await);
+        let looks = self.on_members(|name, _| async move { self.log_dirs_now(&name).await });
+        let mut nodes = self.left_by(journal.run(), begin, &looks.await);
         nodes.sort();
         Ok(RefusedJournal {
             run: journal.run().clone(),

@@ -163,7 +163,7 @@ impl Orchestrator {
     async fn claim_of_the_dead(&self, claim: &Claim) -> Vec<LeftOnNode> {
         let waiting = Unanswered::default();
         let reports =
-            self.on_all(|node, transport| waiting.during(node.name, async move { transport.claim(claim).await }));
+            self.on_members(|name, transport| waiting.during(name, async move { transport.claim(claim).await }));
         let mut left = vec![];
         for (name, report) in self.telling(&waiting, reports).await {
             match report {

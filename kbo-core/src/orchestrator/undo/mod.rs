@@ -15,7 +15,7 @@ use super::run::Part;
 use crate::ids::NodeName;
 use crate::plan::Step;
 use crate::ports::node::{ContainerNow, NodeError, NodeErrorKind};
-use crate::whose::{Whose, called, is_stop_in_doubt, whose};
+use crate::whose::{Whose, called, is_stop_in_doubt, whose_member};
 use takeover::Looks;
 
 /// The part of a run that undoes it.
@@ -25,7 +25,7 @@ pub(crate) type Undo<'a> = Part<'a, UndoState>;
 #[derive(Default)]
 pub(crate) struct UndoState {
     /// Brokers that this run has stopped stay down because somebody else has stopped their controllers. Or topics
-    /// cannot be put back. No recovery would mend either.
+    /// cannot be put back, or a companion exits. No recovery would mend that.
     pub(super) beyond_recovery: bool,
     /// Nodes that had no lease of the run when its undo began.
     unleased: BTreeSet<NodeName>,
@@ -51,12 +51,12 @@ impl Undo<'_> {
     /// Who stopped the container. One that is running counts as ours.
     async fn whose(&self, name: &NodeName) -> Result<Whose, NodeError> {
         let now = self.look_once(name).await?;
-        let Some(node) = self.o.cluster.node(name).filter(|_| !now.state.is_up()) else {
+        let Some(node) = self.o.cluster.member(name).filter(|_| !now.state.is_up()) else {
             return Ok(Whose::Ours);
         };
-        let whose = whose(&self.entries.all(), node, &now);
+        let whose = whose_member(&self.entries.all(), node, &now);
         // An agent that stops a container keeps the lease until it has started it again.
-        let is_unleased = self.state().unleased.contains(name) && self.run.lease().is_some();
+        let is_unleased = self.state().unleased.contains(name) && self.run.lease(name).is_some();
         if whose == Whose::Ours && is_unleased && self.is_stop_in_doubt(name, &now) {
             let doubt = "is down, and neither the journal nor the node has a record of who stopped it";
             return Ok(Whose::OursPerhaps(doubt.to_owned()));
@@ -66,7 +66,7 @@ impl Undo<'_> {
 
     /// See [`is_stop_in_doubt`].
     fn is_stop_in_doubt(&self, name: &NodeName, now: &ContainerNow) -> bool {
-        let node = self.o.cluster.node(name);
+        let node = self.o.cluster.member(name);
         node.is_some_and(|node| is_stop_in_doubt(&self.entries.all(), node, now))
     }
 
@@ -95,6 +95,23 @@ impl Undo<'_> {
             }
             Whose::Ours => false,
         })
+    }
+
+    /// Reports a companion that the undo has started in vain. That does not keep the journal open: a broken application would block every
+    /// later run, also the restore that mends it. Returns false if its host does not answer.
+    async fn tell_unready(&self, start: &Step) -> bool {
+        let Some(name) = start.node() else { return false };
+        let Ok(now) = self.look_once(name).await else {
+            return false;
+        };
+        self.run.results().named_down.insert(name.clone());
+        if !now.state.is_up() {
+            self.state().beyond_recovery = true;
+        } else if let Some(failure) = self.run.withdrawn(start) {
+            self.run
+                .attend(format!("{name} runs again, but is not ready: {}", failure.message));
+        }
+        true
     }
 
     /// Finds the nodes that are down, or that the undo stops, although it does not have to start them: something else has

@@ -19,7 +19,7 @@ use crate::ports::monitor::MonitorEvent;
 use crate::ports::node::{CleanRequest, NodeError};
 use crate::ports::store::StoreError;
 use crate::report::{Outcome, Report};
-use crate::undo::forgotten;
+use crate::undo::{forgotten, unconfigured};
 
 /// Result of a recovery.
 #[derive(Debug, Default)]
@@ -192,7 +192,18 @@ impl Orchestrator {
         }
         let prepared = Prepared::of_dead_run(plan, prior, self.clock.now());
         let forgotten = forgotten(&entries, &self.cluster);
+        let unconfigured = unconfigured(&entries, &self.cluster);
         let run = Run::new(self, prepared, journal, entries, None);
+        for name in &unconfigured {
+            let message =
+                format!("the run has replaced the data of {name}, and the configuration no longer names them");
+            let hint = format!("name them again in kbo.toml, or without one run `kbo recover --with-data {name}`");
+            run.add_failure("undo the run", Some(name), message, Some(hint));
+        }
+        if !unconfigured.is_empty() {
+            // Kafka must not go back alone. All leases stay with their agents, which undo the whole stack.
+            return (run.finish(Phase::Stuck).await, Phase::Stuck);
+        }
         for name in forgotten {
             run.attend(format!(
                 "{name} was stopped by run {} and is no longer in kbo.toml: it may be down, and kbo does not start it",
@@ -243,12 +254,14 @@ impl Orchestrator {
             return (vec![], vec![]);
         }
         let request = &CleanRequest::Orphans { keep: keep.to_vec() };
-        let results = self.on_all(|_, transport| async move { transport.clean(request).await });
+        let results = self.on_members(|_, transport| async move { transport.clean(request).await });
         let mut swept: Vec<RunId> = vec![];
         let mut unswept = vec![];
         for (name, result) in results.await {
             match result {
                 Ok(report) => swept.extend(report.removed),
+                // It has no work folders.
+                Err(_) if self.cluster.companion(&name).is_some_and(|one| !one.has_data()) => {}
                 Err(error) => unswept.push((name, error)),
             }
         }

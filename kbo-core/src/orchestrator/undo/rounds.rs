@@ -19,7 +19,7 @@ use crate::journal::Entry;
 use crate::machine::Event;
 use crate::orchestrator::Orchestrator;
 use crate::orchestrator::run::Halt;
-use crate::plan::{Failing, Step};
+use crate::plan::{Failing, Plan, Step};
 use crate::planted::{self, Planted};
 use crate::ports::monitor::{MonitorEvent, Waiting};
 use crate::ports::node::NodeError;
@@ -30,6 +30,9 @@ use crate::whose::Whose;
 
 /// Longest pause before postponed steps are retried.
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+
+/// How long a companion waits for a broker or an earlier companion that is out of reach.
+const COMPANIONS_WAIT: Duration = Duration::from_secs(30);
 
 /// How often an undo may start over because it was suspended for longer than the nodes' grace period. After that the
 /// operator is called.
@@ -51,6 +54,8 @@ struct UndoProgress {
     failed: bool,
     /// The controllers do not come up, so waiting for brokers is pointless.
     no_quorum: bool,
+    /// Companions no longer wait for those before them that are out of reach.
+    is_overdue: bool,
 }
 
 /// Result of an attempt.
@@ -67,26 +72,37 @@ enum Attempt {
 impl Undo<'_> {
     /// Undoes the run according to its journal.
     pub(crate) async fn execute(&self) -> Event {
-        match self.undo_nodes().await {
-            Event::UndoDone => match self.run.topics() {
-                Ok(topics) => Box::pin(topics.undo_topics()).await,
-                Err(_) => Event::UndoDone,
-            },
-            event => event,
+        let Ok(topics) = self.run.topics() else {
+            return self.undo_where(|_, _| true).await;
+        };
+        let mut event = Box::pin(self.undo_nodes()).await;
+        if event == Event::UndoDone {
+            event = Box::pin(topics.undo_topics()).await;
         }
+        // They must not read topics that are half put back. If that has failed, their leases start them.
+        if event == Event::UndoDone && !self.plan.companions.is_empty() {
+            event = Box::pin(self.undo_where(|plan, step| plan.companion_started_by(step).is_some())).await;
+        }
+        event
     }
 
-    /// Undoes what the run did to the nodes.
+    /// Undoes what the run did to the nodes, and leaves the companions down.
+    pub(crate) async fn undo_nodes(&self) -> Event {
+        self.undo_where(|plan, step| plan.companion_started_by(step).is_none())
+            .await
+    }
+
+    /// Takes those steps of the undo that are due.
     ///
     /// Nodes that do not hear from this process during their grace period undo the run on their own, even while it is
     /// being undone. This process's knowledge is then outdated, and it starts over from the state that the nodes have
     /// reached.
-    pub(crate) async fn undo_nodes(&self) -> Event {
+    async fn undo_where(&self, is_due: fn(&Plan, &Step) -> bool) -> Event {
         self.run.undoing.store(true, Ordering::Relaxed);
         let failures = self.run.results().failures.len();
         let mut tries = 1;
         loop {
-            let event = self.undo_once().await;
+            let event = self.undo_once(is_due).await;
             if event == Event::UndoDone || !self.state().lost || tries == RESTARTS {
                 return event;
             }
@@ -98,7 +114,7 @@ impl Undo<'_> {
         }
     }
 
-    async fn undo_once(&self) -> Event {
+    async fn undo_once(&self, is_due: fn(&Plan, &Step) -> bool) -> Event {
         self.claim_for_undo().await;
         let mut course = UndoProgress::default();
         let has_lost = std::mem::take(&mut self.state().lost);
@@ -123,6 +139,7 @@ impl Undo<'_> {
         };
         self.leave_what_others_stopped(&steps, &looks);
         course.pending = self.run.window().stop_what_is_on_trial(steps, &looks).await;
+        course.pending.retain(|step| is_due(self.plan, step));
         self.run.window().put_in_order(&course.pending, Some(looks)).await;
         // Nodes on which the run failed because they do not answer come last, so that the others need not wait for
         // them.
@@ -130,6 +147,7 @@ impl Undo<'_> {
         let mut pauses = Pauses::new(self.o);
         while !course.pending.is_empty() {
             let left = course.pending.len();
+            course.is_overdue |= self.o.elapsed(pauses.from) >= COMPANIONS_WAIT;
             if self.round(&mut course, &last).await.is_err() {
                 self.give_up(&mut course);
                 return Event::UndoFailed;
@@ -171,7 +189,7 @@ impl Undo<'_> {
             if part.len() > 1 && are_free && self.try_together(part).await {
                 continue;
             }
-            let steps = part.iter().filter(|step| !course.is_vain(step));
+            let steps = part.iter().filter(|step| !course.is_vain(step, self.plan));
             let (due, later): (Vec<&Step>, Vec<&Step>) = steps.partition(|step| self.is_free(step, course, &held));
             course.pending.extend(later.into_iter().cloned());
             self.state().away.clone_from(&held);
@@ -199,7 +217,10 @@ impl Undo<'_> {
                 if let Some(node) = step.node().filter(|node| course.away.remove(*node).is_some()) {
                     self.o.monitor.event(MonitorEvent::Answering { node: node.clone() });
                 }
-                if let Step::Start { node } = step {
+                // The end of every run names the companions that are down.
+                if let Step::Start { node } = step
+                    && self.plan.companion_of(step).is_none()
+                {
                     course.started.insert(node.clone());
                 }
             }
@@ -221,7 +242,9 @@ impl Undo<'_> {
         let is_stop = |step: &Step| matches!(step, Step::Stop { .. });
         // While a node may be running on restored data, all others stay as they are. Old and restored nodes must not
         // run together, and all brokers stop before the first controller.
-        if course.pending.iter().any(is_stop) && !planted::is(Planted::OldBesideNew) {
+        let blocks =
+            |step: &Step| is_stop(step) && !step.node().is_some_and(|name| self.plan.is_unswapped_companion(name));
+        if course.pending.iter().any(blocks) && !planted::is(Planted::OldBesideNew) {
             return false;
         }
         if is_stop(step) {
@@ -236,6 +259,9 @@ impl Undo<'_> {
         };
         match step {
             Step::AwaitQuorum => self.may_have_quorum(held),
+            Step::Start { node } if self.plan.companions.contains(node) => {
+                course.pending.is_empty() || course.is_overdue && !course.pending.contains(&Step::AwaitQuorum)
+            }
             Step::Start { node } | Step::AwaitBroker { node } if is_broker(node) => {
                 !course.pending.contains(&Step::AwaitQuorum)
             }
@@ -288,7 +314,8 @@ impl Undo<'_> {
             if is_silent {
                 return Attempt::Postponed(failures.pop());
             }
-            if is_second || matches!(step, Step::AwaitBroker { .. } | Step::AwaitQuorum) {
+            let has_waited = self.plan.companion_started_by(step).is_some();
+            if is_second || has_waited || matches!(step, Step::AwaitBroker { .. } | Step::AwaitQuorum) {
                 break;
             }
         }
@@ -301,7 +328,13 @@ impl Undo<'_> {
         let is_broker = matches!(step, Step::AwaitBroker { .. });
         match step.reversal().1 {
             Failing::Leftover => {}
+            Failing::EndsUndo if step.node().is_some_and(|name| self.plan.is_unswapped_companion(name)) => {
+                course.failed = true
+            }
             Failing::EndsUndo => return Err(()),
+            Failing::NotStarted if self.plan.companion_of(step).is_some() => {
+                course.failed |= !self.tell_unready(step).await
+            }
             Failing::LeavesNode => {
                 course.given_up.extend(step.node().cloned());
                 course.failed = true;
@@ -457,11 +490,13 @@ impl Undo<'_> {
 
 impl UndoProgress {
     /// Whether the step has become pointless.
-    fn is_vain(&self, step: &Step) -> bool {
+    fn is_vain(&self, step: &Step, plan: &Plan) -> bool {
         let Some(node) = step.node() else { return false };
         self.given_up.contains(node)
             || matches!(step, Step::AwaitBroker { .. }) && self.not_started.contains(node)
-            || self.no_quorum && matches!(step, Step::Start { .. } | Step::AwaitBroker { .. })
+            || self.no_quorum
+                && plan.companion_of(step).is_none()
+                && matches!(step, Step::Start { .. } | Step::AwaitBroker { .. })
     }
 }
 

@@ -11,7 +11,7 @@ use super::Undo;
 use crate::ids::NodeName;
 use crate::journal::Entry;
 use crate::planted::{self, Planted};
-use crate::ports::node::{ContainerNow, NodeError, NodeErrorKind, StartedAlone};
+use crate::ports::node::{Claim, ContainerNow, NodeError, NodeErrorKind, StartedAlone};
 
 /// Deadline for a node that did not answer before.
 const KNOWN_SILENT: Duration = Duration::from_secs(10);
@@ -78,9 +78,17 @@ impl Undo<'_> {
     /// cannot be claimed now will fail in its steps.
     pub(super) async fn claim_for_undo(&self) {
         let claim = &self.run.claim_of(!self.entries.is_kept()).await;
-        let claims = self
-            .run
-            .on_concerned(|name, node| async move { self.in_time(&name, node.claim(claim)).await });
+        let claims = self.run.on_claimed(
+            |_, _| true,
+            |name, node| async move {
+                // A companion that has not agreed to anything may have come back on its own.
+                let claim = Claim {
+                    undoing: claim.undoing || self.plan.starts_late(&name),
+                    ..claim.clone()
+                };
+                self.in_time(&name, node.claim(&claim)).await
+            },
+        );
         for (name, report) in claims.await {
             match report {
                 Ok(report) => {
@@ -138,9 +146,10 @@ impl Undo<'_> {
 
     /// Whether all nodes answer and none holds swapped data of the run.
     async fn holds_nothing(&self) -> bool {
-        let held = self
-            .run
-            .on_concerned(|name, node| async move { self.in_time(&name, node.holds(self.run.id())).await });
+        let held = self.run.on_claimed(
+            |plan, name| !plan.is_unswapped_companion(name),
+            |name, node| async move { self.in_time(&name, node.holds(self.run.id())).await },
+        );
         let mut nothing = true;
         for (name, held) in held.await {
             match held {

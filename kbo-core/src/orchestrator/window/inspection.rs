@@ -33,7 +33,10 @@ impl Orchestrator {
         if !is_both {
             return vec![];
         }
-        let looked = self.on_all(|_, transport| async move { transport.look().await });
+        let plan = &prepared.plan;
+        // A restore would not stop a companion that has come up since.
+        let asked = self.nodes_and(|one| plan.operation == Operation::Restore || plan.companions.contains(&one.name));
+        let looked = self.on_each(asked, |_, transport| async move { transport.look().await });
         let mut moved = vec![];
         for (name, now) in looked.await {
             // If a node does not answer now, the first step that needs it reports the error.
@@ -97,7 +100,7 @@ impl WindowWatch<'_> {
 
     /// Inspects the container of a node that has just answered. The deadline is short, since the cluster may be down
     /// meanwhile.
-    async fn look_briefly(&self, node: &NodeName) -> Result<ContainerNow, NodeError> {
+    pub(crate) async fn look_briefly(&self, node: &NodeName) -> Result<ContainerNow, NodeError> {
         self.o.within(BRIEFLY, self.look(node)).await.ok_or_else(|| {
             let text = format!(
                 "{node} did not report its container's state within {} s",
@@ -125,7 +128,9 @@ impl WindowWatch<'_> {
         let (Step::Stop { node }, StepOutcome::Stop(StopOutcome::AlreadyStopped)) = (step, outcome) else {
             return None;
         };
-        if self.run.is_undoing() || !starts_again || !is_planned || self.entries.has_stopped(node) {
+        // The run does not depend on such a companion. It stays down, and is named at the end.
+        let may_end = self.o.cluster.companion(node).is_some_and(|one| !one.has_data());
+        if self.run.is_undoing() || may_end || !starts_again || !is_planned || self.entries.has_stopped(node) {
             return None;
         }
         let text = format!(
@@ -142,15 +147,15 @@ impl WindowWatch<'_> {
         if planted::is(Planted::BrokersBackUnnoticed) {
             return Ok(());
         }
-        let nodes = self.o.cluster.stop_order();
-        let stopped = nodes.filter(|node| self.entries.has_stopped(&node.name));
+        let nodes = self.o.cluster.members().rev();
+        let stopped = nodes.filter(|node| self.entries.has_stopped(node.name()));
         let looks = stopped.map(|node| async move {
-            let look = match self.run.is_undoing() {
+            let look = match self.run.is_undoing() || node.role().is_none() {
                 // Do not keep the other nodes down because of one that hangs.
-                true => self.look_briefly(&node.name).await,
-                false => self.run.undo().look_once(&node.name).await,
+                true => self.look_briefly(node.name()).await,
+                false => self.run.undo().look_once(node.name()).await,
             };
-            (&node.name, look)
+            (node.name(), look)
         });
         let mut ended = Ok(());
         for (name, look) in join_all(looks).await {
@@ -173,6 +178,7 @@ impl WindowWatch<'_> {
             facts.prior.keys().partition(|name| facts.prior[*name].is_up());
         let is_whole = up
             .into_iter()
+            .filter(|name| self.o.cluster.companion(name).is_none())
             .all(|name| plan.steps().any(|step| step.node() == Some(name)));
         if !is_whole || !matches!(plan.operation, Operation::Stop | Operation::Restart) {
             return Ok(());
@@ -200,8 +206,8 @@ impl WindowWatch<'_> {
         // The start itself says what is wrong with a node that does not answer.
         let now = self.run.undo().look_once(name).await;
         let now = now.ok().filter(|now| !now.state.is_up());
-        let judged =
-            (self.o.cluster.node(name).zip(now)).map(|(node, now)| whose_before_start(&self.entries.all(), node, &now));
+        let judged = (self.o.cluster.member(name).zip(now))
+            .map(|(node, now)| whose_before_start(&self.entries.all(), node, &now));
         let Some(Whose::Theirs(what)) = judged else {
             return Ok(());
         };

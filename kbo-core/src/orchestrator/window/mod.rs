@@ -19,12 +19,13 @@ use futures_util::future::join_all;
 use super::run::{Halt, Part, StepError, wrong};
 use super::undo::takeover::Looks;
 use crate::ids::NodeName;
+use crate::inventory::Member;
 use crate::journal::Entry;
 use crate::machine::{Operation, Phase};
 use crate::plan::Step;
 use crate::planted::{self, Planted};
 use crate::ports::node::{NodeError, NodeErrorKind};
-use crate::whose::{called, disturbance, last_known};
+use crate::whose::{called, disturbance, last_known_member};
 
 /// How long a node is asked again after the snapshots. An engine that restarts is back by then.
 const LOOK_AGAIN: Duration = Duration::from_secs(30);
@@ -58,6 +59,13 @@ impl WindowWatch<'_> {
         };
         match phase {
             Phase::Swapping if self.run.is_restore() => {
+                // Whatever it has read since is about to be replaced.
+                for name in self.plan.companions.iter().rev() {
+                    let is_due = self.plan.is_unswapped_companion(name) && self.plan.stops(name);
+                    if is_due && self.look_briefly(name).await.is_ok_and(|now| now.state.is_up()) {
+                        self.stop_again(name, "before Kafka's data are replaced").await;
+                    }
+                }
                 self.stop_what_runs(&planned.steps).await;
             }
             Phase::Starting => {
@@ -71,6 +79,10 @@ impl WindowWatch<'_> {
     /// After a phase: fails if containers that others have started invalidate its result.
     pub(super) async fn after(&self, phase: Phase) -> Result<(), Halt> {
         let operation = self.plan.operation;
+        if phase == Phase::Swapping && !self.plan.companions.is_empty() {
+            // One without data has no step that would notice a start by its own agent.
+            self.all_stay_down().await?;
+        }
         let looks = match phase {
             Phase::Snapshotting => operation == Operation::ColdBackup,
             // Nodes with old and with restored data may have been in contact.
@@ -117,8 +129,8 @@ impl WindowWatch<'_> {
     async fn disturbed(&self, name: &NodeName) -> Result<Option<String>, NodeError> {
         let transport = self.o.transport(name)?;
         let now = self.o.persistently(LOOK_AGAIN, || transport.look()).await?;
-        let known = self.o.cluster.node(name);
-        let known = known.and_then(|node| last_known(&self.entries.all(), node));
+        let known = self.o.cluster.member(name);
+        let known = known.and_then(|node| last_known_member(&self.entries.all(), node));
         let known = known.or_else(|| self.run.seen().get(name).cloned());
         let early = self.state().early.get(name).cloned();
         Ok(early.or_else(|| known.and_then(|known| disturbance(&known, &now))))
@@ -184,7 +196,7 @@ impl WindowWatch<'_> {
     async fn stop_what_runs(&self, swaps: &[Step]) -> bool {
         let stopping = Arc::clone(&self.state().stopping);
         let _one_at_a_time = stopping.lock().await;
-        let mut nodes: Vec<&NodeName> = self.o.cluster.stop_order().map(|node| &node.name).collect();
+        let mut nodes: Vec<&NodeName> = self.o.cluster.members().rev().map(Member::name).collect();
         nodes.retain(|name| {
             let swap = |step: &Step| matches!(step, Step::Swap { node, .. } if node == *name);
             swaps.iter().any(swap) && self.facts.was_up(name)
@@ -318,16 +330,18 @@ impl WindowWatch<'_> {
     /// Its brokers must not outlive the controllers, and no such node may run beside nodes that have their own data
     /// back.
     pub(super) async fn stop_what_is_on_trial(&self, steps: Vec<Step>, looks: &Looks) -> Vec<Step> {
+        let swaps_back = steps.iter().any(|step| matches!(step, Step::SwapBack { .. }));
         let named = steps.iter().map(|step| async move {
             match step {
                 Step::Stop { node } => Some(node),
+                Step::Start { node } if swaps_back && looks.is_up(node) => self.plan.companion_of(step),
                 Step::SwapBack { node, .. } if looks.is_up(node) && self.is_on_trial(node).await => Some(node),
                 _ => None,
             }
         });
         let stops: BTreeSet<&NodeName> = join_all(named).await.into_iter().flatten().collect();
-        let ordered = self.o.cluster.stop_order().filter(|node| stops.contains(&node.name));
-        let ordered = ordered.map(|node| Step::stop(&node.name));
+        let ordered = self.o.cluster.members().rev().map(Member::name);
+        let ordered = ordered.filter(|name| stops.contains(name)).map(Step::stop);
         let others = steps.iter().filter(|step| !matches!(step, Step::Stop { .. }));
         ordered.chain(others.cloned()).collect()
     }

@@ -1,0 +1,123 @@
+//! Keeps up a companion that its agent has started on its own.
+//!
+//! An agent sees nothing of the rest of the stack, and many applications exit if Kafka or their database is not up yet. So it starts
+//! the container again until it has been ready for a while. It holds the lease meanwhile: whoever takes that over ends this.
+
+use std::time::Duration;
+
+use super::duty::Duty;
+use super::host::Host;
+use super::leases::Leases;
+use super::undo::{DutyOutcome, UndoLimits};
+use crate::ports::clock::Clock;
+use crate::ports::node::{ContainerNow, ContainerState, FactsRequest, Probe, ProbeRequest, StartedAlone};
+use crate::whose::{Exit, is_started_since};
+
+/// The watch over one container.
+pub(super) struct Keeper<'a> {
+    pub(super) node: &'a dyn Host,
+    pub(super) duty: &'a Duty,
+    pub(super) clock: &'a dyn Clock,
+    pub(super) limits: &'a UndoLimits,
+    /// Whether a client waits for the result, which shortens the watch.
+    pub(super) is_awaited: bool,
+}
+
+impl Keeper<'_> {
+    /// Continues a duty that has started a companion. Any other outcome is returned as it is.
+    pub(super) async fn keep_up(&self, leases: &mut Leases, outcome: DutyOutcome) -> DutyOutcome {
+        let mut alone = match outcome {
+            DutyOutcome::Out {
+                started: Some(alone), ..
+            } if self.node.companion().is_some() => alone,
+            other => return other,
+        };
+        let (clock, limits, run) = (self.clock, self.limits, &self.duty.run);
+        // Kafka's Java clients give up after a minute.
+        let (steady, within) = match self.is_awaited {
+            true => (limits.settle / 2, limits.ready / 5),
+            false => (limits.settle * 4, limits.ready),
+        };
+        let until = clock.monotonic() + within;
+        let (mut since, mut ready_for) = (None, Duration::ZERO);
+        self.record(leases, &alone);
+        let left_down = loop {
+            clock.sleep(limits.poll * 4).await;
+            let (now, is_late) = (self.node.look().await, clock.monotonic() > until);
+            if !leases.is_ours(run) {
+                return DutyOutcome::BySomebodyElse;
+            }
+            match now {
+                Ok(now) if now.state.is_up() => {
+                    // A restart policy may have been quicker than this loop.
+                    let is_ready = !is_started_since(&alone.container, &now) && self.is_ready().await;
+                    since = is_ready.then(|| since.unwrap_or_else(|| clock.monotonic()));
+                    ready_for = since.map_or(Duration::ZERO, |since| clock.monotonic().saturating_sub(since));
+                    (alone.container, alone.ready) = (now, is_ready && ready_for >= steady);
+                }
+                Ok(now) if self.is_stopped_by_another(&alone.container, &now, ready_for).await => {
+                    // By this a recovery tells it from a failed start.
+                    alone.ready = true;
+                    break Some("was stopped by something other than kbo");
+                }
+                Ok(_) if is_late => break Some("exits whenever it is started"),
+                Ok(_) if !leases.seize(run) => return DutyOutcome::BySomebodyElse,
+                Ok(_) => {
+                    let started = self.node.start().await;
+                    tracing::warn!(%run, ?started, "the container has exited, and is started again");
+                    alone.container = self.node.look().await.unwrap_or(alone.container);
+                    (since, ready_for) = (None, Duration::ZERO);
+                    self.record(leases, &alone);
+                }
+                Err(error) => tracing::warn!(%run, %error, "cannot inspect the container"),
+            }
+            if alone.ready || is_late {
+                break None;
+            }
+        };
+        if !leases.seize(run) {
+            return DutyOutcome::BySomebodyElse;
+        }
+        if self.duty.agreed {
+            self.record(leases, &alone);
+        }
+        let container = self.node.container_name();
+        DutyOutcome::Out {
+            left_down: left_down.map(|what| format!("the container {container} {what}; it stays down")),
+            started: Some(alone),
+        }
+    }
+
+    /// Tells whoever takes the lease over who has started the container, and lets them take it.
+    fn record(&self, leases: &mut Leases, alone: &StartedAlone) {
+        let run = &self.duty.run;
+        let noted = leases.note(run, self.duty.grace, |duty| {
+            duty.fired |= !duty.agreed;
+            duty.left = Some(alone.container.clone());
+            duty.alone = Some(alone.clone());
+        });
+        if let Err(error) = noted {
+            tracing::warn!(%run, %error, "cannot record the container that was started here");
+        }
+        leases.yield_back(run);
+    }
+
+    async fn is_ready(&self) -> bool {
+        let probe = self.node.probe(&ProbeRequest::default()).await;
+        matches!(probe, Ok(Probe::Ready | Probe::Running))
+    }
+
+    /// For a container that is down. An exit without an error looks like a stop, and counts as one once it has been ready.
+    async fn is_stopped_by_another(&self, before: &ContainerNow, now: &ContainerNow, ready_for: Duration) -> bool {
+        let both = before.incarnation.as_ref().zip(now.incarnation.as_ref());
+        if now.state == ContainerState::Missing || both.is_some_and(|(before, now)| before.container != now.container) {
+            return true;
+        }
+        let facts = self.node.facts(&FactsRequest { datasets: vec![] }).await;
+        match Exit::of(facts.as_ref().ok()) {
+            Exit::Signal => true,
+            Exit::Error => false,
+            Exit::Quiet => !ready_for.is_zero(),
+        }
+    }
+}
