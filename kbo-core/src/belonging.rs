@@ -99,6 +99,7 @@ mod tests {
             damage: None,
             degraded: vec![],
             holds: vec![],
+            companions: vec![],
             nodes: vec![],
             archives: vec![],
         }

@@ -99,6 +99,9 @@ pub struct Restores {
     /// By run: the backup that has what its replaced data may share with the live ones. No rotation deletes it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) bases: BTreeMap<RunId, BackupId>,
+    /// By run: the companions whose data it has replaced with Kafka's. Those data come back together or not at all.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) companions: BTreeMap<RunId, Vec<crate::ids::NodeName>>,
     /// The last restore, if Kafka has not been seen to serve it.
     pub unproven: Option<Unproven>,
     /// The backup of which the cluster is a copy that must not start yet: it may lack its certificates, or follow the original's brokers.

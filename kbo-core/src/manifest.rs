@@ -8,13 +8,17 @@ use crate::inventory::{Dataset, Role};
 use crate::lineage::Lineage;
 
 mod archive;
+mod companion;
 mod dirs;
 
 pub use archive::{ArchiveRecord, FileKind, FileList, FileRecord, Hashed, on_disk};
+pub use companion::CompanionRecord;
 pub use dirs::{DirMismatch, DirRecord, pair};
 
-/// Manifest format that this version writes. In format 1 the manifest itself listed all files.
+/// Manifest format that this version writes for Kafka alone. In format 1 the manifest itself listed all files.
 pub const FORMAT: u32 = 2;
+/// Format of a manifest with companions, which kbo 0.2 would take for nodes. It is the newest that this version reads.
+pub const STACK_FORMAT: u32 = 3;
 /// Oldest manifest format that this version reads.
 pub const OLDEST_FORMAT: u32 = 1;
 
@@ -104,7 +108,10 @@ pub struct Manifest {
     pub holds: Vec<crate::hold::Hold>,
     /// The nodes, in start order.
     pub nodes: Vec<NodeRecord>,
-    /// The archives, ordered by node.
+    /// The companions whose data it holds, in start order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub companions: Vec<CompanionRecord>,
+    /// The archives of the nodes, then those of the companions.
     pub archives: Vec<ArchiveRecord>,
 }
 
@@ -153,7 +160,7 @@ impl Consistency {
 pub struct FenceProof {
     /// Time at which the last node had reported that it was frozen.
     pub barrier: Timestamp,
-    /// The nodes, in start order.
+    /// The nodes, in start order, then the companions with data.
     pub nodes: Vec<FrozenNode>,
 }
 

@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{NodeName, RunId};
-use crate::inventory::{Cluster, Dataset, Node};
+use crate::inventory::{Cluster, Dataset, Member, Node};
 use crate::ports::node::{NodeError, NodeFacts};
 use crate::text::{human, some_of};
 
@@ -78,8 +78,8 @@ impl Kept {
         };
         let is_complete = |run: &RunId| {
             let all = of_every_node(cluster, of_run(run));
-            let nodes = cluster.start_order().iter().filter(|node| told.contains(&node.name));
-            nodes.flat_map(|node| lacking(node, &all)).next().is_none()
+            let nodes = cluster.members().filter(|node| told.contains(node.name()));
+            nodes.flat_map(|node| unkept(node, &all)).next().is_none()
         };
         let gathered = kept.iter().map(|((run, until_ready), dirs)| Self {
             since: run.time(),
@@ -146,9 +146,17 @@ pub(crate) fn of_every_node(cluster: &Cluster, mut kept: Vec<KeptOn>) -> Vec<Kep
 
 /// Directories of the node that are not kept, among the datasets that are kept on any node.
 pub fn lacking(node: &Node, kept: &[KeptOn]) -> Vec<String> {
+    unkept(node.into(), kept)
+}
+
+/// The same for a node or a companion. A companion that keeps nothing may have had no part in the restore.
+pub(crate) fn unkept(node: Member<'_>, kept: &[KeptOn]) -> Vec<String> {
+    if node.role().is_none() && kept.iter().all(|dir| dir.node != *node.name()) {
+        return vec![];
+    }
     let datasets: BTreeSet<Dataset> = kept.iter().map(|dir| dir.dataset).collect();
     let dirs = datasets.iter().flat_map(|dataset| node.dirs(*dataset));
-    dirs.filter(|dir| !kept.iter().any(|kept| kept.node == node.name && kept.dir == *dir))
+    dirs.filter(|dir| !kept.iter().any(|kept| kept.node == *node.name() && kept.dir == *dir))
         .collect()
 }
 

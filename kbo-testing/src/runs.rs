@@ -54,6 +54,7 @@ pub fn manifest(id: &BackupId, kind: BackupKind, cluster: &str) -> Manifest {
         degraded: vec![],
         holds: vec![],
         nodes: vec![],
+        companions: vec![],
         archives: vec![],
     }
 }

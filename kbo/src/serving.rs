@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use kbo_archive::topics::{Opened, Watch, holdings, live, parse_index};
 use kbo_core::hold::{Hold, Restores};
 use kbo_core::ids::BackupId;
-use kbo_core::inventory::Dataset;
 use kbo_core::manifest::Manifest;
 use kbo_core::orchestrator::ServingOptions;
 use kbo_core::ports::data::reuse::{Selection, StableOffsets};
@@ -38,11 +37,7 @@ impl Cluster {
     pub(crate) async fn expectation(&self, id: &BackupId) -> Result<ServingOptions, Error> {
         let directly = self.read_backup(id, |opened, _| {
             let (manifest, mut nodes) = (opened.manifest(), vec![]);
-            for archive in manifest
-                .archives
-                .iter()
-                .filter(|archive| archive.dataset == Dataset::Data)
-            {
+            for archive in manifest.log_archives() {
                 let Some(index) = opened.index(archive)? else {
                     return Ok(None);
                 };
@@ -75,7 +70,7 @@ impl Cluster {
     async fn served_indexes(&self, id: &BackupId) -> Option<(Manifest, Vec<(String, Holdings)>)> {
         let store = &self.0.orchestrator.store;
         let (manifest, mut nodes) = (store.manifest(id).await.ok()?, vec![]);
-        for archive in manifest.archives.iter().filter(|one| one.dataset == Dataset::Data) {
+        for archive in manifest.log_archives() {
             let mut source = store.open_selection(id, &archive.name, Selection::Index).await.ok()??;
             let mut index = vec![];
             while let Some(bytes) = source.next().await.ok()? {

@@ -6,7 +6,8 @@ use std::io::{self, BufReader, Read, Write};
 use std::path::Path;
 
 use kbo_core::ids::BackupId;
-use kbo_core::manifest::{FORMAT, FileRecord, Manifest, OLDEST_FORMAT, Sha256};
+use kbo_core::inventory::Dataset;
+use kbo_core::manifest::{FileRecord, Manifest, OLDEST_FORMAT, STACK_FORMAT, Sha256};
 use kbo_core::ports::store::StoreError;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -147,6 +148,24 @@ pub(super) fn check(manifest: &Manifest, id: &BackupId) -> Result<(), String> {
             ));
         }
     }
+    check_companions(manifest)
+}
+
+/// A companion with a node's name would hide that node's records, and one without an archive would be left behind by a restore.
+fn check_companions(manifest: &Manifest) -> Result<(), String> {
+    let (format, count) = (manifest.format, manifest.companions.len());
+    if (format == STACK_FORMAT) != (count > 0) {
+        return Err(format!("a manifest of format {format} cannot have {count} companions"));
+    }
+    let mut names: HashSet<_> = manifest.nodes.iter().map(|node| &node.name).collect();
+    for name in manifest.companions.iter().map(|companion| &companion.name) {
+        if !names.insert(name) {
+            return Err(format!("the name of the companion {name} is not unique"));
+        }
+        if manifest.archive(name, Dataset::Data).is_none() || manifest.archive(name, Dataset::Config).is_some() {
+            return Err(format!("the companion {name} must have one archive, of its data"));
+        }
+    }
     Ok(())
 }
 
@@ -165,11 +184,13 @@ struct Number {
 }
 
 fn is_known(format: u32) -> bool {
-    (OLDEST_FORMAT..=FORMAT).contains(&format)
+    (OLDEST_FORMAT..=STACK_FORMAT).contains(&format)
 }
 
 fn other_format(number: u32) -> String {
-    format!("the manifest has format {number}, this version of kbo supports formats up to {FORMAT}: use a newer kbo")
+    format!(
+        "the manifest has format {number}, this version of kbo supports formats up to {STACK_FORMAT}: use a newer kbo"
+    )
 }
 
 /// A document with the hash of the bytes it was read from.

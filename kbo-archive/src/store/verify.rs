@@ -10,7 +10,6 @@ use std::thread;
 
 use kbo_core::health::{Check, Verdict};
 use kbo_core::ids::BackupId;
-use kbo_core::inventory::Dataset;
 use kbo_core::manifest::{ArchiveRecord, Manifest, Sha256};
 use kbo_core::ports::store::StoreError;
 use kbo_core::ports::whole::{ArchiveVerdict, Depth, VerifyProgress, VerifyReport};
@@ -266,7 +265,7 @@ fn verify_archives(
         while let Some((index, archive)) =
             Some(next.fetch_add(1, Ordering::Relaxed)).and_then(|i| Some((i, archives.get(i)?)))
         {
-            let is_deep = depth == Depth::Records && archive.dataset == Dataset::Data;
+            let is_deep = depth == Depth::Records && manifest.log_archives().contains(&archive);
             let mut walk = is_deep.then(|| deep::Walk::new(archive, manifest));
             let mut findings = verify_archive(files, archive, walk.as_mut(), progress, cancelled);
             // The files of a damaged archive are not worth checking.

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::io::Cursor;
 
-use kbo_core::inventory::Dataset;
 use kbo_core::manifest::ArchiveRecord;
 use kbo_core::topics::{Holdings, Metadata, Picture};
 
@@ -34,7 +33,7 @@ pub(super) fn count_metadata(bytes: &mut u64, size: u64) -> Result<(), Error> {
 /// Fails if an archive cannot be read.
 pub fn unindexed(backup: &dyn Opened) -> Result<u64, Error> {
     let mut bytes = 0;
-    for archive in data(backup) {
+    for archive in backup.manifest().log_archives() {
         if backup.index(archive)?.is_none() {
             bytes += archive.raw_size;
         }
@@ -59,7 +58,7 @@ pub fn look(backup: &dyn Opened, watch: &Watch<'_>) -> Result<Picture, Error> {
 /// As for [`look`].
 pub fn holdings<'a>(backup: &'a dyn Opened, watch: &Watch<'_>) -> Result<Vec<(&'a ArchiveRecord, Holdings)>, Error> {
     let mut nodes = vec![];
-    for archive in data(backup) {
+    for archive in backup.manifest().log_archives() {
         let holdings = match backup.index(archive)? {
             Some(index) => index::parse(&index).map_err(|error| within(archive, error))?,
             None => scan(backup, archive, watch)?,
@@ -67,11 +66,6 @@ pub fn holdings<'a>(backup: &'a dyn Opened, watch: &Watch<'_>) -> Result<Vec<(&'
         nodes.push((archive, holdings));
     }
     Ok(nodes)
-}
-
-fn data(backup: &dyn Opened) -> impl Iterator<Item = &ArchiveRecord> {
-    let archives = backup.manifest().archives.iter();
-    archives.filter(|archive| archive.dataset == Dataset::Data)
 }
 
 /// Names the archive that is damaged.

@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use kbo_archive::store::{DirStore, verify_backup};
+use kbo_archive::store::{parse_manifest, print_manifest};
 use kbo_core::inventory::{Dataset, Role};
 use kbo_core::manifest::{
-    ArchiveRecord, BackupKind, Consistency, DirRecord, FileKind, FileList, Manifest, NodeRecord, Window,
+    ArchiveRecord, BackupKind, CompanionRecord, Consistency, DirRecord, FileKind, FileList, Manifest, NodeRecord,
+    Window,
 };
 use kbo_core::ports::control::Control;
 use kbo_core::ports::node::{CleanDir, CleanStopProof};
@@ -137,6 +139,7 @@ fn full() -> Manifest {
         damage: None,
         degraded: vec![],
         holds: vec![],
+        companions: vec![],
         nodes: vec![
             node("c1", Role::Controller, None),
             node("b1", Role::Broker, Some(clean_stop)),
@@ -190,4 +193,25 @@ fn a_manifest_of_format_1_says_the_same_but_for_where_its_lists_are() {
     assert_eq!((manifest.format, manifest.archives[0].list), (1, None));
     (manifest.format, manifest.archives[0].list) = (2, full().archives[0].list);
     assert_eq!(manifest, full());
+}
+
+#[test]
+fn a_manifest_with_companions_is_as_format_3_has_it() {
+    let mut db = CompanionRecord::new("db".parse().unwrap(), "shop-db-1", "postgres:17");
+    (db.service, db.killed) = (Some("db".to_owned()), true);
+    let mut manifest = full();
+    (manifest.archives[0].node, manifest.archives[0].name) = (db.name.clone(), "db.data.tar.zst".to_owned());
+    manifest.companions.push(db);
+    manifest.format = manifest.current_format();
+    let golden = std::fs::read_to_string(testdata("companions/manifest.json")).unwrap();
+    assert_eq!(String::from_utf8(print_manifest(&manifest).unwrap()).unwrap(), golden);
+    assert_eq!(parse_manifest(golden.as_bytes(), &id(ID)), Ok(manifest));
+    for (from, to, why) in [
+        (r#""format": 3"#, r#""format": 2"#, "cannot have 1 companions"),
+        (r#""db""#, r#""b1""#, "not unique"),
+        (r#""node": "db""#, r#""node": "b1""#, "must have one archive"),
+    ] {
+        let error = parse_manifest(golden.replace(from, to).as_bytes(), &id(ID)).unwrap_err();
+        assert!(error.contains(why), "{error}");
+    }
 }

@@ -63,8 +63,10 @@ fn show(rows: &[BackupSummary]) {
 fn remarks(row: &BackupSummary, now: Timestamp) -> Vec<String> {
     let spared = "last before the cluster was reformatted: kept until `kbo adopt`";
     let other_id = row.cluster_id.as_ref().filter(|_| row.other_cluster_id);
+    let companions: Vec<&str> = row.companions.iter().map(kbo::types::NodeName::as_str).collect();
     let facts = [
         row.name.as_ref().map(|name| format!("named {name}")),
+        (!companions.is_empty()).then(|| format!("with {}", companions.join(" and "))),
         row.reformatted.map(|at| format!("FIRST AFTER THE REFORMAT of {at:.0}")),
         row.kept_until_adopt.then(|| spared.to_owned()),
         (row.store != Place::Store.as_str()).then(|| format!("in {}", row.store)),

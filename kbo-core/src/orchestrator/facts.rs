@@ -16,7 +16,7 @@ use crate::inventory::{Dataset, Node, Role};
 use crate::lineage::Lineage;
 use crate::machine::Phase;
 use crate::manifest::Manifest;
-use crate::plan::{Mode, Prior};
+use crate::plan::{Mode, Plan, Prior};
 use crate::ports::changes::Changes;
 use crate::ports::journal::Journal;
 use crate::ports::monitor::MonitorEvent;
@@ -25,7 +25,7 @@ use crate::ports::node::{
     NodeFacts, PartitionState,
 };
 use crate::ports::store::{Listed, StoreError};
-use crate::preflight::{Degraded, Finding, FindingKind, Input, Purpose, broken_partitions, judge};
+use crate::preflight::{Degraded, Finding, FindingKind, Input, Purpose, Stack, broken_partitions, judge};
 use crate::report::chain;
 
 /// State of the cluster.
@@ -34,6 +34,8 @@ use crate::report::chain;
 pub struct Facts {
     /// Facts of each node, or the error that prevented them.
     pub nodes: BTreeMap<NodeName, Result<NodeFacts, NodeError>>,
+    /// The same for each companion.
+    pub companions: BTreeMap<NodeName, Result<NodeFacts, NodeError>>,
     /// Time by the centre's clock when the facts were collected.
     pub looked_at: Timestamp,
     /// State of every container.
@@ -65,6 +67,7 @@ impl Facts {
     pub(super) fn of_dead_run(prior: Prior, now: Timestamp) -> Self {
         Self {
             nodes: BTreeMap::new(),
+            companions: BTreeMap::new(),
             looked_at: now,
             prior,
             quorum: None,
@@ -87,9 +90,13 @@ impl Facts {
         metas.find_map(|meta| meta.cluster_id.clone())
     }
 
-    /// The facts of a node; `None` if it was not reached.
+    /// The facts of a node or companion; `None` if it was not reached.
     pub(super) fn node(&self, name: &NodeName) -> Option<&NodeFacts> {
-        self.nodes.get(name)?.as_ref().ok()
+        self.nodes
+            .get(name)
+            .or_else(|| self.companions.get(name))?
+            .as_ref()
+            .ok()
     }
 
     /// The container of a node; `None` if it is missing, or could not be inspected.
@@ -107,9 +114,9 @@ impl Facts {
         self.prior.get(name).is_some_and(|state| state.is_up())
     }
 
-    /// The facts of the nodes that were reached.
+    /// The facts of the nodes and companions that were reached.
     pub(super) fn reached(&self) -> impl Iterator<Item = (&NodeName, &NodeFacts)> {
-        let nodes = self.nodes.iter();
+        let nodes = self.nodes.iter().chain(&self.companions);
         nodes.filter_map(|(name, facts)| Some((name, facts.as_ref().ok()?)))
     }
 }
@@ -119,6 +126,8 @@ pub(crate) struct Look {
     pub(super) facts: Facts,
     pub(super) findings: Vec<Finding>,
     pub(super) journals: Journals,
+    /// What a start, stop or restart is asked for; empty for all.
+    pub(super) chosen: Vec<NodeName>,
     /// The store's backups; listed only for a new backup.
     pub(super) backups: Option<(Vec<Listed>, Identity)>,
 }
@@ -161,8 +170,16 @@ impl Orchestrator {
             self.monitor.event(MonitorEvent::Phase(Phase::Preflight));
             // Brokers that start at once are a risk for some topics, whose settings only come with a look at the data.
             let for_topics = self.settings.overlap.nodes > 1 && matches!(purpose, Purpose::Power | Purpose::Containers);
+            let of_companions: &[Dataset] = match purpose {
+                Purpose::Backup { datasets, .. } | Purpose::Restore { datasets, .. }
+                    if datasets.contains(&Dataset::Data) =>
+                {
+                    &[Dataset::Data]
+                }
+                _ => &[],
+            };
             let (mut nodes, now) = self
-                .nodes_now(if for_topics { &[Dataset::Data] } else { datasets })
+                .nodes_now(if for_topics { &[Dataset::Data] } else { datasets }, of_companions)
                 .await;
             if for_topics {
                 nodes.values_mut().flatten().for_each(|facts| facts.dirs.clear());
@@ -212,9 +229,13 @@ impl Orchestrator {
             };
             let (mut findings, degraded) = (judge(&input), broken_partitions(&input));
             findings.extend(past.speaks_against(purpose, now));
+            let (nodes, companions) = nodes
+                .into_iter()
+                .partition(|(name, _)| self.cluster.node(name).is_some());
             findings.extend(self.unused_for(purpose, &nodes).await);
             let mut facts = Facts {
                 nodes,
+                companions,
                 quorum: kafka.quorum,
                 partitions: kafka.partitions,
                 degraded,
@@ -230,17 +251,37 @@ impl Orchestrator {
                 facts,
                 findings,
                 journals,
+                chosen: vec![],
                 backups: past.backups,
             }
         })
     }
 
-    /// Every node's facts, and the time at which all had told theirs.
-    async fn nodes_now(&self, datasets: &[Dataset]) -> (BTreeMap<NodeName, Result<NodeFacts, NodeError>>, Timestamp) {
-        let datasets = datasets.to_vec();
-        let request = &FactsRequest { datasets };
-        let answers =
-            self.on_all(|_, transport| async move { Ok((transport.facts(request).await?, self.clock.now())) });
+    /// The findings about companions that depend on what the plan does with them.
+    pub(super) fn judge_companions(&self, plan: &Plan, look: &Look) -> Vec<Finding> {
+        let stack = Stack {
+            cluster: &self.cluster,
+            plan,
+            chosen: &look.chosen,
+            facts: look.facts.nodes.iter().chain(&look.facts.companions).collect(),
+        };
+        stack.judge()
+    }
+
+    /// The facts of every node and companion, and the time at which all had told theirs.
+    async fn nodes_now(
+        &self,
+        of_nodes: &[Dataset],
+        of_companions: &[Dataset],
+    ) -> (BTreeMap<NodeName, Result<NodeFacts, NodeError>>, Timestamp) {
+        let answers = self.on_members(|name, transport| async move {
+            let datasets = match self.cluster.companion(&name) {
+                None => of_nodes.to_vec(),
+                Some(companion) if companion.has_data() => of_companions.to_vec(),
+                Some(_) => vec![],
+            };
+            Ok((transport.facts(&FactsRequest { datasets }).await?, self.clock.now()))
+        });
         let answers = answers.await;
         let now = self.clock.now();
         // Each node reports its time when its own examination ends. Adjust it as if all had answered at the end of the

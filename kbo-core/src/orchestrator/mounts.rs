@@ -1,13 +1,13 @@
 //! What a node mounts beside its data: which of it a backup lacks, and which of it a restore puts back.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use super::facts::Look;
 use super::{Facts, Orchestrator};
 use crate::inventory::{Dataset, Node};
 use crate::manifest::{DirRecord, Manifest};
-use crate::ports::node::{ContainerFacts, Presence};
-use crate::preflight::{Finding, copied_once, mounted_at};
+use crate::ports::node::Presence;
+use crate::preflight::{Finding, copied_once, mounted_at, source};
 
 impl Orchestrator {
     /// The paths in the node's container that Kafka may need, and that no directory of kbo.toml contains.
@@ -115,12 +115,4 @@ fn counterpart(held: &DirRecord, all: &[DirRecord], node: &Node) -> Option<usize
     let by_path = node.dirs(Dataset::Config).iter().position(|dir| *dir == held.path);
     let by_path = by_path.filter(|at| all.iter().all(|other| other.name != names[*at]));
     names.iter().position(|name| *name == held.name).or(by_path)
-}
-
-/// Where a path of the container is on its machine.
-fn source(container: &ContainerFacts, path: &str) -> Option<PathBuf> {
-    let mounts = container.mounts.iter().filter(|mount| !mount.source.is_empty());
-    let around = mounts.filter_map(|mount| Some((mount, Path::new(path).strip_prefix(&mount.destination).ok()?)));
-    let (mount, rest) = around.max_by_key(|(mount, _)| mount.destination.len())?;
-    Some(Path::new(&mount.source).join(rest))
 }

@@ -156,7 +156,7 @@ pub(super) async fn export<S: BackupStore + ?Sized>(
     to: &mut dyn ExportSink,
 ) -> Result<Manifest, StoreError> {
     let manifest = store.manifest(id).await?;
-    if manifest.format != FORMAT {
+    if manifest.format < FORMAT {
         let why = format!(
             "its manifest is of format {}, and contains more than this store can provide",
             manifest.format

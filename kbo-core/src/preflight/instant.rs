@@ -5,7 +5,7 @@ use super::degraded::broken_partitions;
 use super::log_dirs::data;
 use super::topics::{Topics, unknown};
 use super::{Judge, Severity};
-use crate::inventory::Node;
+use crate::inventory::{Member, Node};
 use crate::machine::Mode;
 use crate::ports::node::{ContainerState, LinkProbe, NodeFacts, PartitionState};
 use crate::text::some_of;
@@ -26,7 +26,7 @@ impl Judge<'_> {
             // A node without facts is refused elsewhere.
             if let Some(Ok(facts)) = self.input.facts.get(&node.name) {
                 self.restarting(node, facts, broken.fenced.contains(&node.name));
-                self.freezable(node, facts);
+                self.freezable(node.into(), facts);
                 self.all_on_disk(node, facts);
             }
         }
@@ -65,13 +65,13 @@ impl Judge<'_> {
         self.refuse(Some(node), message).advise(hint);
     }
 
-    fn freezable(&mut self, node: &Node, facts: &NodeFacts) {
+    pub(super) fn freezable(&mut self, node: Member<'_>, facts: &NodeFacts) {
         if let Some(Err(error)) = &facts.freezer {
             let hint = error
                 .hint
                 .as_ref()
                 .map_or_else(|| COLD.to_owned(), |hint| format!("{hint}; {COLD}"));
-            self.refuse(Some(node), error.message.clone()).advise(hint);
+            self.refuse(node, error.message.clone()).advise(hint);
         }
         for dir in data(facts) {
             if let LinkProbe::Fails(why) = &dir.link {
@@ -79,7 +79,7 @@ impl Judge<'_> {
                     "files of {} cannot be hardlinked ({why}), and copying them would take longer than a node can be frozen",
                     dir.path
                 );
-                self.refuse(Some(node), message).advise(COLD);
+                self.refuse(node, message).advise(COLD);
             }
         }
     }
@@ -170,12 +170,12 @@ impl Judge<'_> {
     }
 
     /// A node thaws by itself within a second. If even that has failed, the operator has to know.
-    pub(super) fn left_frozen(&mut self, node: &Node, facts: &NodeFacts) {
+    pub(super) fn left_frozen(&mut self, node: Member<'_>, facts: &NodeFacts) {
         let Some(run) = facts.left_frozen() else { return };
         let message = format!(
             "run {run} has frozen the container {} and not thawed it",
-            node.container
+            node.container()
         );
-        self.refuse(Some(node), message).advise("thaw it: kbo recover");
+        self.refuse(node, message).advise("thaw it: kbo recover");
     }
 }

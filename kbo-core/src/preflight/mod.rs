@@ -1,5 +1,6 @@
 //! Preflight: finds everything that speaks against a run, all at once and before anything is changed.
 
+mod companions;
 mod degraded;
 mod identity;
 mod instant;
@@ -17,13 +18,14 @@ mod supervisors;
 mod topics;
 
 pub use crate::finding::{Finding, FindingKind, Severity};
+pub(crate) use companions::Stack;
 pub use degraded::Degraded;
 pub(crate) use degraded::{broken_partitions, is_leaderless};
 pub(crate) use locks::{Unlocked, other_directory};
 pub(crate) use log_dirs::{in_anonymous_volumes, in_tmpfs_volumes};
 pub(crate) use members::retired_partitions;
 pub use mounted::copied_once;
-pub(crate) use mounted::mounted_at;
+pub(crate) use mounted::{mounted_at, source};
 pub(crate) use nodes::{CLOCK_SKEW, COPY_RATE};
 pub(crate) use space::space_with_links;
 pub(crate) use start_ids::replacement_cannot_start;
@@ -36,7 +38,7 @@ use jiff::Timestamp;
 
 use crate::floor::FreeFloor;
 use crate::ids::{ClusterId, NodeName, RunId};
-use crate::inventory::{Cluster, Dataset, Node};
+use crate::inventory::{Cluster, Dataset, Member, Node};
 use crate::machine::Mode;
 use crate::manifest::NodeRecord;
 use crate::ports::node::{BrokerState, Cause, DirFacts, NodeError, NodeFacts, Owner, PartitionState};
@@ -86,7 +88,7 @@ pub struct Input<'a> {
     pub cluster_id: Option<&'a ClusterId>,
     /// The purpose of the run.
     pub purpose: &'a Purpose,
-    /// Facts of each node, or the error that prevented them.
+    /// Facts of each node and companion, or the error that prevented them.
     pub facts: &'a BTreeMap<NodeName, Result<NodeFacts, NodeError>>,
     /// Time by the centre's clock when the facts were collected.
     pub now: Timestamp,
@@ -136,6 +138,7 @@ pub fn judge(input: &Input<'_>) -> Vec<Finding> {
             None => _ = judge.refuse(Some(node), "was not examined"),
         }
     }
+    judge.companions();
     // Log dirs that will be formatted have no identity yet, or lose it.
     if !matches!(input.purpose, Purpose::Format) {
         judge.identities();
@@ -183,23 +186,40 @@ impl Finding {
     }
 }
 
+/// What a finding is about; `None` for the cluster or the store.
+trait Subject {
+    fn named(self) -> Option<NodeName>;
+}
+
+impl Subject for Option<&Node> {
+    fn named(self) -> Option<NodeName> {
+        self.map(|node| node.name.clone())
+    }
+}
+
+impl Subject for Member<'_> {
+    fn named(self) -> Option<NodeName> {
+        Some(self.name().clone())
+    }
+}
+
 impl Judge<'_> {
-    fn find(&mut self, severity: Severity, node: Option<&Node>, message: impl Into<String>) -> &mut Finding {
+    fn find(&mut self, severity: Severity, node: impl Subject, message: impl Into<String>) -> &mut Finding {
         let at = self.findings.len();
         self.findings.push(Finding::new(severity, message));
-        self.findings[at].node = node.map(|node| node.name.clone());
+        self.findings[at].node = node.named();
         &mut self.findings[at]
     }
 
-    fn refuse(&mut self, node: Option<&Node>, message: impl Into<String>) -> &mut Finding {
+    fn refuse(&mut self, node: impl Subject, message: impl Into<String>) -> &mut Finding {
         self.find(Severity::Refusal, node, message)
     }
 
-    fn warn(&mut self, node: Option<&Node>, message: impl Into<String>) -> &mut Finding {
+    fn warn(&mut self, node: impl Subject, message: impl Into<String>) -> &mut Finding {
         self.find(Severity::Warning, node, message)
     }
 
-    fn note(&mut self, node: Option<&Node>, message: impl Into<String>) {
+    fn note(&mut self, node: impl Subject, message: impl Into<String>) {
         self.find(Severity::Note, node, message);
     }
 

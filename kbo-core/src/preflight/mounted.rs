@@ -1,6 +1,6 @@
 //! Where a container sees a directory of its node, and whether Kafka reads new files there.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::container::command_names;
 use crate::finding::Finding;
@@ -19,6 +19,14 @@ pub(crate) fn mounted_at(container: &ContainerFacts, dir: &str) -> Option<String
     let (mount, rest) = within.max_by_key(|(mount, _)| mount.source.len())?;
     let path = Path::new(&mount.destination).join(rest);
     Some(path.to_string_lossy().trim_end_matches('/').to_owned())
+}
+
+/// Where a path of the container is on its machine.
+pub(crate) fn source(container: &ContainerFacts, path: &str) -> Option<PathBuf> {
+    let mounts = container.mounts.iter().filter(|mount| !mount.source.is_empty());
+    let around = mounts.filter_map(|mount| Some((mount, Path::new(path).strip_prefix(&mount.destination).ok()?)));
+    let (mount, rest) = around.max_by_key(|(mount, _)| mount.destination.len())?;
+    Some(Path::new(&mount.source).join(rest))
 }
 
 /// The warning if Kafka does not read new files in `dir` at its next start, because its container has copied them once. `dir` is a path

@@ -5,7 +5,7 @@ use jiff::SignedDuration;
 use super::log_dirs::is_same;
 use super::{Finding, FindingKind, Judge, Purpose, copied_once};
 use crate::ids::RunId;
-use crate::inventory::{Dataset, Node};
+use crate::inventory::{Dataset, Member, Node};
 use crate::machine::Mode;
 use crate::ports::node::{ContainerFacts, ContainerState, DirFacts, EngineMount, LinkProbe, NodeFacts, Presence};
 use crate::text::{human, some_of};
@@ -18,7 +18,7 @@ pub(crate) const COPY_RATE: u64 = 300_000_000;
 
 impl Judge<'_> {
     pub(super) fn node(&mut self, node: &Node, facts: &NodeFacts) {
-        self.owners(node, facts);
+        self.owners(node.into(), facts);
         if let Err(error) = &facts.engine {
             self.findings.push(Finding::of_error(&node.name, error));
             return;
@@ -47,7 +47,7 @@ impl Judge<'_> {
             self.warn(Some(node), message).advise(hint);
         }
         for dir in &facts.dirs {
-            self.dir(node, dir, facts);
+            self.dir(node.into(), dir, facts);
         }
     }
 
@@ -65,7 +65,7 @@ impl Judge<'_> {
     }
 
     fn container(&mut self, node: &Node, container: &ContainerFacts, facts: &NodeFacts) {
-        self.left_frozen(node, facts);
+        self.left_frozen(node.into(), facts);
         if matches!(self.input.purpose, Purpose::Restore { datasets, .. } if datasets.contains(&Dataset::Config)) {
             let dirs = node.dirs(Dataset::Config);
             self.findings
@@ -110,7 +110,7 @@ impl Judge<'_> {
             }
             _ => {}
         }
-        self.engine_mounts(node, container, facts);
+        self.engine_mounts(node.into(), container, facts);
         let is_mounted = |dir: &DirFacts| {
             container.mounts.iter().any(|mount| {
                 within(&dir.path, &mount.source)
@@ -133,13 +133,13 @@ impl Judge<'_> {
         }
     }
 
-    fn dir(&mut self, node: &Node, dir: &DirFacts, facts: &NodeFacts) {
+    pub(super) fn dir(&mut self, node: Member<'_>, dir: &DirFacts, facts: &NodeFacts) {
         if !self.concerns(dir) {
             return;
         }
         if let Some(resolved) = &dir.resolved {
             let text = format!("{} leads to {resolved} through symbolic links", dir.path);
-            self.note(Some(node), text);
+            self.note(node, text);
         }
         let is_replaced = matches!(self.input.purpose, Purpose::Restore { .. } | Purpose::Format);
         self.presence(node, dir, is_replaced);
@@ -150,17 +150,19 @@ impl Judge<'_> {
                 dir.path,
                 some_of(&dir.with_attributes)
             );
-            let hint = "give Kafka access by owner and mode; `getfattr -R -d -m -` saves them, and `setfattr --restore` sets them again";
-            self.warn(Some(node), text).advise(hint);
+            let hint = "give access by owner and mode; `getfattr -R -d -m -` saves them, and `setfattr --restore` sets them again";
+            self.warn(node, text).advise(hint);
         }
         if !is_replaced {
-            for unknown in &dir.unknown_dirs {
-                self.unknown_dir(node, dir, unknown, facts);
+            if let Member::Node(node) = node {
+                for unknown in &dir.unknown_dirs {
+                    self.unknown_dir(node, dir, unknown, facts);
+                }
             }
             for entry in &dir.unsupported {
                 let text = format!("{}: {entry} cannot be archived", dir.path);
                 let hint = "remove it or replace it with a regular file";
-                self.refuse(Some(node), text).advise(hint);
+                self.refuse(node, text).advise(hint);
             }
         }
         let is_dead = |run: &&RunId| !facts.leases.iter().any(|lease| lease.is_alive && lease.run == **run);
@@ -170,25 +172,32 @@ impl Judge<'_> {
                 "{orphans} work folders of earlier runs beside {} will be removed",
                 dir.path
             );
-            self.note(Some(node), text);
+            self.note(node, text);
         }
     }
 
     /// Whether the directory is there, can be read, and holds what the run needs.
-    fn presence(&mut self, node: &Node, dir: &DirFacts, is_replaced: bool) {
+    fn presence(&mut self, node: Member<'_>, dir: &DirFacts, is_replaced: bool) {
         match &dir.error {
             // The directory exists and will be moved away, whatever it contains.
             Some(error) if is_replaced && dir.file.is_some() => {
                 let text = format!("{} cannot be read, and will be replaced: {error}", dir.path);
-                self.warn(Some(node), text);
+                self.warn(node, text);
             }
-            Some(error) => _ = self.refuse(Some(node), format!("{}: {error}", dir.path)),
+            Some(error) => _ = self.refuse(node, format!("{}: {error}", dir.path)),
             None => {}
         }
+        let is_other_config =
+            matches!(node, Member::Node(node) if node.other_config.values().any(|other| *other == dir.path));
         match (self.input.purpose, dir.presence) {
-            (_, Presence::NotADirectory) => _ = self.refuse(Some(node), format!("{} is not a directory", dir.path)),
+            (_, Presence::NotADirectory) => _ = self.refuse(node, format!("{} is not a directory", dir.path)),
             // A directory for plugins may be empty.
-            (Purpose::Backup { .. }, Presence::Empty) if node.other_config.values().any(|other| *other == dir.path) => {
+            (Purpose::Backup { .. }, Presence::Empty) if is_other_config => {}
+            (Purpose::Backup { .. }, Presence::Empty) if node.role().is_none() => {
+                self.note(
+                    node,
+                    format!("{} is empty: a restore of this backup empties it", dir.path),
+                );
             }
             (Purpose::Backup { .. }, Presence::Missing | Presence::Empty) => {
                 let what = if dir.presence == Presence::Missing {
@@ -198,28 +207,28 @@ impl Judge<'_> {
                 };
                 let text = format!("{} {what}: a backup would hold nothing of this node", dir.path);
                 let hint = format!("check `{}` in kbo.toml, or restore the node first", dir.dataset);
-                self.refuse(Some(node), text).advise(hint);
+                self.refuse(node, text).advise(hint);
             }
             (Purpose::Restore { .. } | Purpose::Format, Presence::Filled | Presence::Empty) if dir.is_mount_point => {
                 let text = format!(
                     "{} is a mount point: its contents are replaced entry by entry",
                     dir.path
                 );
-                self.note(Some(node), text);
+                self.note(node, text);
             }
             _ => {}
         }
     }
 
     /// Whether kbo's work folder has a place beside it, and files can be hardlinked into it.
-    fn links(&mut self, node: &Node, dir: &DirFacts, is_replaced: bool) {
+    fn links(&mut self, node: Member<'_>, dir: &DirFacts, is_replaced: bool) {
         if let (true, LinkProbe::NoFolder(why)) = (
             is_replaced || matches!(self.input.purpose, Purpose::Backup { .. }),
             &dir.link,
         ) {
             let text = format!("{}: there is no place for kbo's work folder: {why}", dir.path);
             let hint = "the agent must be able to write beside the directory: as root (`become = true`), or with a rootless engine as that engine's user";
-            self.refuse(Some(node), text).advise(hint);
+            self.refuse(node, text).advise(hint);
         }
         if let (Some(Mode::Cold), LinkProbe::Fails(why)) = (self.mode(), &dir.link) {
             let seconds = dir.bytes.div_ceil(COPY_RATE);
@@ -228,7 +237,7 @@ impl Judge<'_> {
                 dir.path,
                 human(dir.bytes)
             );
-            self.warn(Some(node), text);
+            self.warn(node, text);
         }
     }
 }
@@ -236,7 +245,7 @@ impl Judge<'_> {
 impl Judge<'_> {
     /// Finds directories in volumes that the engine unmounts when their container stops. They could then be neither
     /// read nor replaced.
-    fn engine_mounts(&mut self, node: &Node, container: &ContainerFacts, facts: &NodeFacts) {
+    pub(super) fn engine_mounts(&mut self, node: Member<'_>, container: &ContainerFacts, facts: &NodeFacts) {
         let needs_it =
             self.mode() == Some(Mode::Cold) || matches!(self.input.purpose, Purpose::Restore { .. } | Purpose::Format);
         for dir in &facts.dirs {
@@ -255,7 +264,7 @@ impl Judge<'_> {
                 let hint = format!(
                     "mount {device} on the node itself (/etc/fstab) and give the container that directory, or use transport = \"docker\""
                 );
-                self.refuse(Some(node), text).advise(hint);
+                self.refuse(node, text).advise(hint);
             }
         }
     }

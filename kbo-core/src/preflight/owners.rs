@@ -1,11 +1,11 @@
 //! Findings about ownership: a live run of another centre has the node to itself, and dead runs are undone first.
 
 use super::Judge;
-use crate::inventory::Node;
+use crate::inventory::Member;
 use crate::ports::node::{LeaseFacts, NodeFacts};
 
 impl Judge<'_> {
-    pub(super) fn owners(&mut self, node: &Node, facts: &NodeFacts) {
+    pub(super) fn owners(&mut self, node: Member<'_>, facts: &NodeFacts) {
         for lease in &facts.leases {
             let ours = self.is_ours(lease);
             if lease.is_alive && !ours {
@@ -15,11 +15,11 @@ impl Judge<'_> {
                 };
                 let text = format!("belongs to a living run of another kbo: {}; {what}", lease.holder());
                 let hint = "wait until that run ends, or stop it on the machine where it runs; it uses a different store than this kbo.toml";
-                self.refuse(Some(node), text).advise(hint);
+                self.refuse(node, text).advise(hint);
             } else if !lease.is_alive && lease.window_open && !ours {
                 let text = format!("a dead run has to be undone on it: {}", lease.holder());
                 let hint = "`kbo recover` or the next run does this first";
-                self.warn(Some(node), text).advise(hint);
+                self.warn(node, text).advise(hint);
             }
         }
     }

@@ -12,7 +12,9 @@ impl Judge<'_> {
         for (name, error) in Kept::unknown(facts.iter().copied()) {
             let text = format!("cannot tell whether {name} keeps data replaced by earlier restores: {error}");
             let hint = "make the directory that holds it readable for the user of kbo's agent";
-            let node = self.input.cluster.node(name);
+            let Some(node) = self.input.cluster.member(name) else {
+                continue;
+            };
             match self.input.purpose {
                 Purpose::Restore { .. } | Purpose::Format => self.refuse(node, text).advise(hint),
                 _ => self.warn(node, text).advise(hint),

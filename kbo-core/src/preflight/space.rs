@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{Finding, FindingKind, Judge, Purpose};
 use crate::ids::NodeName;
-use crate::inventory::{Dataset, Node};
+use crate::inventory::{Dataset, Member};
 use crate::ports::node::{DirFacts, LinkProbe, NodeFacts};
 use crate::ports::store::Space;
 use crate::text::human;
@@ -16,12 +16,12 @@ impl Judge<'_> {
     /// Compares required and free space on each filesystem of a node. A snapshot needs space for copied files, a
     /// restore for staged data.
     pub(super) fn node_space(&mut self) {
-        for node in self.input.cluster.start_order() {
-            let Some(Ok(facts)) = self.input.facts.get(&node.name) else {
+        for node in self.input.cluster.members() {
+            let Some(Ok(facts)) = self.input.facts.get(node.name()) else {
                 continue;
             };
             let (purpose, percent) = (self.input.purpose, self.input.warn_free_percent);
-            for (bytes, dir) in needs(purpose, &node.name, facts, &BTreeMap::new()) {
+            for (bytes, dir) in needs(purpose, node.name(), facts, &BTreeMap::new()) {
                 let has_data =
                     |data: &&DirFacts| data.device == dir.device && data.dataset == Dataset::Data && data.size > 0;
                 if let Some(data) = facts.dirs.iter().find(has_data).filter(|_| self.backs_up_data())
@@ -30,13 +30,13 @@ impl Judge<'_> {
                 {
                     continue;
                 }
-                self.findings.extend(on_node(&node.name, facts, (bytes, dir), percent));
+                self.findings.extend(on_node(node.name(), facts, (bytes, dir), percent));
             }
         }
     }
 
     /// Refuses a backup that would fail as soon as archives are made: by then the cluster would have been down for it.
-    fn is_below_floor(&mut self, node: &Node, dir: &DirFacts, need: u64) -> bool {
+    fn is_below_floor(&mut self, node: Member<'_>, dir: &DirFacts, need: u64) -> bool {
         let floor = self.input.node_free_floor;
         let least = floor.of(dir.size);
         if dir.free - need >= least {
@@ -46,15 +46,19 @@ impl Judge<'_> {
             0 => String::new(),
             need => format!(", of which the snapshot needs {}", human(need)),
         };
+        let why = match node {
+            Member::Node(_) => "files that Kafka deletes stay on the disk as long as the snapshot",
+            Member::Companion(_) => "it goes on writing beside its snapshot",
+        };
         let text = format!(
-            "{}: {} free of {}{needs}; {} must stay free while archives are made, because files that Kafka deletes stay on the disk as long as the snapshot",
+            "{}: {} free of {}{needs}; {} must stay free while archives are made, because {why}",
             dir.path,
             human(dir.free),
             human(dir.size),
             human(least)
         );
         let hint = format!("make room there, or lower limits.node_free_floor (now {floor})");
-        self.refuse(Some(node), text).advise(hint);
+        self.refuse(node, text).advise(hint);
         true
     }
 

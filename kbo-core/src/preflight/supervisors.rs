@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::log_dirs::anonymous_log_dirs;
 use super::{Finding, Judge, Purpose, Severity};
 use crate::container::anonymous_volume;
-use crate::inventory::Node;
+use crate::inventory::{Member, Node};
 use crate::machine::Mode;
 use crate::ports::node::{ContainerFacts, NodeFacts, Storage, UnitFacts};
 
@@ -22,12 +22,13 @@ impl Judge<'_> {
             } | Purpose::Restore { .. }
         );
         if stops {
-            let all: Vec<&Node> = self.input.cluster.start_order().iter().collect();
             // What is restored into a stopped container has to outlast its start.
             let restores = matches!(self.input.purpose, Purpose::Restore { .. });
-            let lost = || lost_with_a_stop(node, facts).filter(|_| restores);
+            let lost = || lost_with_a_stop(node.into(), facts).filter(|_| restores);
+            let is_stopped = |one: &Member<'_>| restores || one.role().is_some() || !one.all_dirs().is_empty();
+            let all: Vec<_> = self.input.cluster.members().filter(is_stopped).collect();
             self.findings
-                .extend(supervised_by_another(&all, node, facts).or_else(lost));
+                .extend(supervised_by_another(&all, node.into(), facts).or_else(lost));
             self.hasty_unit(node, facts);
         }
     }
@@ -58,7 +59,7 @@ impl Judge<'_> {
 }
 
 /// The finding if somebody else would react, or something be lost, when the node's running container is stopped.
-pub(crate) fn supervised_by_another(stopped: &[&Node], node: &Node, facts: &NodeFacts) -> Option<Finding> {
+pub(crate) fn supervised_by_another(stopped: &[Member<'_>], node: Member<'_>, facts: &NodeFacts) -> Option<Finding> {
     let Ok(Some(container)) = &facts.container else {
         return None;
     };
@@ -74,7 +75,7 @@ pub(crate) fn supervised_by_another(stopped: &[&Node], node: &Node, facts: &Node
     let (message, hint) = swarm(node, container)
         .or_else(|| auto_remove(node, container))
         .or_else(|| unit(node, container, facts.unit.as_ref()))?;
-    Some(Finding::refusal(message).on(&node.name).hint(hint))
+    Some(Finding::refusal(message).on(node.name()).hint(hint))
 }
 
 /// The steps that carry the records over into a container that is made differently.
@@ -85,7 +86,7 @@ fn move_out(change: &str) -> String {
 }
 
 /// The refusal for a log dir without a volume that would not outlast the stop.
-fn lost_with_a_stop(node: &Node, facts: &NodeFacts) -> Option<Finding> {
+fn lost_with_a_stop(node: Member<'_>, facts: &NodeFacts) -> Option<Finding> {
     let (text, change) = match facts.unmounted().find(|dir| dir.storage == Storage::Memory) {
         Some(dir) => (
             format!("the log dir {} is in memory (tmpfs): a stop empties it", dir.path),
@@ -94,33 +95,33 @@ fn lost_with_a_stop(node: &Node, facts: &NodeFacts) -> Option<Finding> {
         None => {
             let dir = &facts.unmounted().next()?.path;
             let composes = facts.unit.as_ref().filter(|unit| unit.runs_compose && unit.active);
-            let unit = node.unit.as_ref().or(composes.map(|unit| &unit.name))?;
+            let unit = node.unit().or(composes.map(|unit| unit.name.as_str()))?;
             (
                 format!("the log dir {dir} is in no volume, and the systemd unit {unit} may replace its container"),
                 "outside that unit",
             )
         }
     };
-    Some(Finding::refusal(text).on(&node.name).hint(move_out(change)))
+    Some(Finding::refusal(text).on(node.name()).hint(move_out(change)))
 }
 
 /// The refusal for containers in the node's network namespace, which ends with the stop. Of the nodes that are `stopped` with it,
 /// those that start later join the new one.
-fn guests(stopped: &[&Node], node: &Node, facts: &NodeFacts) -> Option<Finding> {
-    let later = || stopped.iter().skip_while(|other| other.name != node.name);
+fn guests(stopped: &[Member<'_>], node: Member<'_>, facts: &NodeFacts) -> Option<Finding> {
+    let later = || stopped.iter().skip_while(|other| other.name() != node.name());
     let guests = facts.guests.iter().map(String::as_str);
     let guests: Vec<&str> = guests
-        .filter(|guest| later().all(|other| other.container != *guest))
+        .filter(|guest| later().all(|other| other.container() != *guest))
         .collect();
     let names = (!guests.is_empty()).then(|| guests.join(" "))?;
     let text = format!(
         "a stop of {} would leave the containers that share its network without one: {names}",
-        node.container
+        node.container()
     );
     let hint = format!(
         "`kbo backup --instant` needs no stop. For all else: `docker stop {names}` before, and `docker start {names}` afterwards"
     );
-    Some(Finding::refusal(text).on(&node.name).hint(hint))
+    Some(Finding::refusal(text).on(node.name()).hint(hint))
 }
 
 fn label<'a>(container: &'a ContainerFacts, name: &str) -> Option<&'a str> {
@@ -128,35 +129,38 @@ fn label<'a>(container: &'a ContainerFacts, name: &str) -> Option<&'a str> {
     labels.get(name)?.as_str().filter(|value| !value.is_empty())
 }
 
-fn swarm(node: &Node, container: &ContainerFacts) -> Option<(String, String)> {
+fn swarm(node: Member<'_>, container: &ContainerFacts) -> Option<(String, String)> {
     label(container, "com.docker.swarm.task.id")?;
     let service = label(container, "com.docker.swarm.service.name").unwrap_or("its service");
     Some((
         format!(
             "the container {} is a task of the Swarm service {service}: once stopped, Swarm replaces it",
-            node.container
+            node.container()
         ),
         format!(
-            "run Kafka's containers outside of Swarm (`kbo run` or Compose); kbo cannot stop a task of {service} for a backup"
+            "run the container outside of Swarm (`kbo run` or Compose); kbo cannot stop a task of {service} for a backup"
         ),
     ))
 }
 
-fn auto_remove(node: &Node, container: &ContainerFacts) -> Option<(String, String)> {
+fn auto_remove(node: Member<'_>, container: &ContainerFacts) -> Option<(String, String)> {
     let removes = container
         .definition
         .pointer("/HostConfig/AutoRemove")
         .and_then(Value::as_bool);
     // If a unit starts the container, it also creates it again.
-    if removes != Some(true) || node.unit.is_some() {
+    if removes != Some(true) || node.unit().is_some() {
         return None;
     }
     Some((
         format!(
             "the container {} was made with --rm: once stopped, the engine removes it",
-            node.container
+            node.container()
         ),
-        move_out("without --rm (`docker update` cannot change that)"),
+        match node {
+            Member::Node(_) => move_out("without --rm (`docker update` cannot change that)"),
+            Member::Companion(_) => "recreate it without --rm, or take its [[companion]] out of kbo.toml".to_owned(),
+        },
     ))
 }
 
@@ -165,9 +169,10 @@ pub(crate) fn lost_with_container(stopped: &[&Node], node: &Node, facts: &NodeFa
     let unlisted = facts.kafka.iter().flatten().flat_map(|setup| &setup.in_container);
     let listed = facts.unmounted().filter(|dir| dir.meta.is_some());
     let Some(dir) = unlisted.chain(listed.map(|dir| &dir.path)).next() else {
+        let stopped: Vec<_> = stopped.iter().copied().map(Member::Node).collect();
         let findings = [
-            guests(stopped, node, facts),
-            under_compose(node, facts),
+            guests(&stopped, node.into(), facts),
+            under_compose(node.into(), facts),
             removed_when_stopped(node, facts),
         ];
         return findings
@@ -185,7 +190,7 @@ pub(crate) fn lost_with_container(stopped: &[&Node], node: &Node, facts: &NodeFa
 
 /// The finding about a unit that runs `compose up` in the foreground. It reacts only once all containers of its project are down,
 /// and a run notices what it does then. So it is refused only if that would lose data.
-fn under_compose(node: &Node, facts: &NodeFacts) -> Option<Finding> {
+fn under_compose(node: Member<'_>, facts: &NodeFacts) -> Option<Finding> {
     let unit = facts.unit.as_ref().filter(|unit| unit.runs_compose && unit.active)?;
     let has = |wanted: &[&str]| {
         let mut words = unit.on_stop.iter().flat_map(|command| command.split([' ', ';']));
@@ -209,12 +214,12 @@ fn under_compose(node: &Node, facts: &NodeFacts) -> Option<Finding> {
         unit.name
     );
     let finding = match loses && has_volumes {
-        true => Finding::refusal(format!("{text} would then discard the volumes of {}", node.container)),
-        false if node.unit.is_some() => return None,
+        true => Finding::refusal(format!("{text} would then discard the volumes of {}", node.container())),
+        false if node.unit().is_some() => return None,
         false => Finding::warning(format!("{text} {}", meddling(unit)?)),
     };
     let hint = "give it Type=oneshot, RemainAfterExit=yes, `up -d` in ExecStart=, `stop` in ExecStop= and no Restart=; run `systemctl daemon-reload`, and only then restart it";
-    Some(finding.on(&node.name).hint(hint))
+    Some(finding.on(node.name()).hint(hint))
 }
 
 /// A loss that cannot be undone when the container is removed or replaced. With `--rm` the engine removes it on stop,
@@ -223,7 +228,7 @@ fn removed_when_stopped(node: &Node, facts: &NodeFacts) -> Option<Finding> {
     let Ok(Some(container)) = &facts.container else {
         return None;
     };
-    let (message, _) = auto_remove(node, container)?;
+    let (message, _) = auto_remove(node.into(), container)?;
     let on_node = node.data.iter().map(String::as_str);
     let in_container = anonymous_log_dirs(facts).into_iter().map(|(dir, _)| dir);
     let lost = on_node
@@ -249,8 +254,8 @@ fn removed_when_stopped(node: &Node, facts: &NodeFacts) -> Option<Finding> {
     })
 }
 
-fn unit(node: &Node, container: &ContainerFacts, found: Option<&UnitFacts>) -> Option<(String, String)> {
-    if node.unit.is_some() {
+fn unit(node: Member<'_>, container: &ContainerFacts, found: Option<&UnitFacts>) -> Option<(String, String)> {
+    if node.unit().is_some() {
         return None;
     }
     let way_out = |unit: &str| {
@@ -264,7 +269,7 @@ fn unit(node: &Node, container: &ContainerFacts, found: Option<&UnitFacts>) -> O
         return Some((
             format!(
                 "the container {} belongs to the systemd unit {unit}, which may start it again",
-                node.container
+                node.container()
             ),
             way_out(unit),
         ));
@@ -273,7 +278,8 @@ fn unit(node: &Node, container: &ContainerFacts, found: Option<&UnitFacts>) -> O
     Some((
         format!(
             "the systemd unit {} runs the container {} and {meddles}",
-            unit.name, node.container
+            unit.name,
+            node.container()
         ),
         way_out(&unit.name),
     ))

@@ -6,7 +6,7 @@ use kbo_archive::store::{ProcessStore, Transfer, recode_into, recode_with_list};
 use kbo_archive::writer::Options;
 use kbo_core::health::{Fault, Verdict};
 use kbo_core::ids::BackupId;
-use kbo_core::manifest::{ArchiveRecord, FORMAT, Manifest};
+use kbo_core::manifest::{ArchiveRecord, Manifest};
 use kbo_core::orchestrator::note;
 use kbo_core::ports::store::{BackupStore, BackupWriter, Place, StoreError};
 use kbo_core::ports::stream::StreamError;
@@ -234,7 +234,7 @@ async fn copy_archives(
     transfer: &Transfer,
 ) -> Result<(), StoreError> {
     let mut copy = Manifest {
-        format: FORMAT,
+        format: manifest.current_format(),
         ..manifest.clone()
     };
     let reading = async {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use jiff::Timestamp;
 use kbo_core::belonging::{Belonging, Identity};
 use kbo_core::health::Fault;
-use kbo_core::ids::{BackupId, BackupName, ClusterId};
+use kbo_core::ids::{BackupId, BackupName, ClusterId, NodeName};
 use kbo_core::manifest::{BackupKind, FileRecord, Manifest};
 use kbo_core::orchestrator::condition;
 use kbo_core::ports::store::{BackupStore, Listed};
@@ -140,6 +140,9 @@ pub struct BackupSummary {
     pub created: Option<Timestamp>,
     /// How many nodes it covers.
     pub nodes: usize,
+    /// The companions whose data it holds.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub companions: Vec<NodeName>,
     /// For a cold backup: from the first stop to the last node that was ready.
     pub window_seconds: Option<f64>,
     /// For an instant backup: how long the cluster was frozen.
@@ -203,6 +206,11 @@ impl BackupSummary {
             state: condition(listed).as_str(),
             created: manifest.map(|manifest| manifest.created),
             nodes: manifest.map_or(0, |manifest| manifest.nodes.len()),
+            companions: manifest
+                .iter()
+                .flat_map(|manifest| &manifest.companions)
+                .map(|one| one.name.clone())
+                .collect(),
             window_seconds: manifest.and_then(|manifest| Some(manifest.window?.seconds)),
             frozen_ms: manifest.and_then(|manifest| Some(manifest.consistency.fence()?.longest_ms())),
             raw_bytes: manifest.map(Manifest::raw_bytes),

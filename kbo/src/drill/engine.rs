@@ -63,8 +63,8 @@ fn login(config: &Config, on: &str) -> Result<Ssh, Error> {
     let mut own = wanted
         .decide(&ssh_config::read(Some(&home))?)
         .map_err(|error| wrong(&error))?;
-    let of_nodes = config.access.values().find_map(|access| match access {
-        Access::Ssh(ssh) => Some(ssh),
+    let of_nodes = config.access.iter().find_map(|(name, access)| match access {
+        Access::Ssh(ssh) if config.cluster.node(name).is_some() => Some(ssh),
         _ => None,
     });
     match of_nodes {

@@ -17,19 +17,22 @@ const BESIDE_HEAP: u64 = 192;
 /// Bytes that a node writes while it runs: its log, and the indexes that it rebuilds.
 const WRITTEN: u64 = 128 << 20;
 
-/// The manifest without the nodes that were broken before the backup, and a warning for each of them.
+/// The manifest without companions and the nodes that were broken before the backup, and a warning for each of them.
 pub(super) fn startable(manifest: &Manifest) -> Result<(Manifest, Vec<String>), Error> {
     if !manifest.kind.datasets().contains(&Dataset::Data) {
         return Err(Error::usage(format!("backup {} has no data to rehearse", manifest.id)));
     }
-    let mut manifest = manifest.clone();
+    let companions = manifest.companions.iter().map(|companion| &companion.name);
+    let unrehearsed = companions
+        .map(|name| format!("the data of the companion {name} are not rehearsed; `kbo verify` checks their bytes"));
+    let mut manifest = manifest.without_companions();
     let broken = manifest
         .nodes
         .extract_if(.., |node| node.degraded && !node.role.is_controller());
     let broken: Vec<NodeName> = broken.map(|node| node.name).collect();
     manifest.archives.retain(|archive| !broken.contains(&archive.node));
     let warning = |name| format!("{name} was degraded before the backup; it is not started");
-    Ok((manifest, broken.iter().map(warning).collect()))
+    Ok((manifest, broken.iter().map(warning).chain(unrehearsed).collect()))
 }
 
 pub(super) fn image(node: &NodeRecord, drill: &Drill) -> Result<String, Error> {

@@ -115,28 +115,32 @@ fn unsupplied(one: &Made<'_>, written: &[String]) -> Option<Finding> {
         .then(|| Finding::warning(text).hint(format!("copy that to {} first", one.pair.machine)))
 }
 
-/// The original's nodes, as they were in the backup and as kbo.toml has them now.
+/// The original's nodes and companions, as they were in the backup and as kbo.toml has them now.
 fn footprints(config: &Config, made: &[Made<'_>]) -> Vec<Footprint> {
-    let nodes = config.cluster.start_order().iter();
+    let nodes = config.cluster.members();
     let footprints = nodes.filter_map(|node| {
-        let access = config.access.get(&node.name)?;
+        let access = config.access.get(node.name())?;
         let then = made
             .iter()
             .map(|one| &one.pair.original)
-            .find(|old| old.node.name == node.name);
+            .find(|old| old.node.name == *node.name());
         let now = config
             .containers
-            .get(&node.name)
+            .get(node.name())
             .map(|definition| definition.body(&Default::default()).0);
         let bodies = then.map(|old| &old.body).into_iter().chain(&now);
         let mut places: Vec<String> = bodies.flat_map(mounts_of).map(|mount| mount.source).collect();
         if !matches!(access, Access::Docker { .. }) {
-            places.extend(node.all_dirs().into_iter().chain(config.certs.dir.clone()));
+            places.extend(
+                node.all_dirs()
+                    .into_iter()
+                    .chain(config.certs.dir.clone().filter(|_| node.role().is_some())),
+            );
         }
         Some(Footprint {
-            who: format!("{} of the original", node.name),
+            who: format!("{} of the original", node.name()),
             machine: then.map_or_else(|| Machine::of(access), |old| old.machine.clone()),
-            container: node.container.clone(),
+            container: node.container().to_owned(),
             places,
             ports: then.map(|old| occupied(&old.body, &old.listening)).unwrap_or_default(),
         })

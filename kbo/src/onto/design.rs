@@ -56,7 +56,7 @@ impl Design {
     /// `config` is the original's. Blocks while names are resolved.
     pub(super) fn of(config: &Config, backup: &Manifest, contents: &Contents, onto: &Onto) -> Result<Self, Error> {
         let new_id = onto.cluster_id(backup)?;
-        let mut findings = vec![];
+        let mut findings = companions(backup, &onto.config);
         // Give every node a partner, and every address another one.
         let pairs = pairs(originals(config, backup, contents)?, onto)?;
         let addresses = Addresses::new(&pairs, &onto.map)?;
@@ -189,8 +189,23 @@ fn with_id(text: String, backup: &Manifest, new: Option<&ClusterId>) -> String {
     }
 }
 
+/// A copy is of Kafka alone: kbo cannot keep a companion from reaching the original, and those in the copy's kbo.toml may be the original's.
+fn companions(backup: &Manifest, copy: &Config) -> Vec<Finding> {
+    let held = backup.companions.iter().map(|one| {
+        Finding::warning("its data in the backup are not copied: a copy is of Kafka alone")
+            .on(&one.name)
+            .hint("docs/restore-by-hand.md shows how to unpack them")
+    });
+    let named = copy.cluster.companions().iter().map(|one| {
+        Finding::warning("this companion of the copy is neither stopped nor changed")
+            .on(&one.name)
+            .hint("restart it afterwards, so that it forgets what it has read")
+    });
+    held.chain(named).collect()
+}
+
 fn renamed(backup: &Manifest, pairs: &[Pair], new_id: Option<ClusterId>) -> Manifest {
-    let mut manifest = backup.clone();
+    let mut manifest = backup.without_companions();
     manifest.cluster_id = new_id.or(manifest.cluster_id);
     let of_nodes = manifest.nodes.iter_mut().map(|node| &mut node.name);
     for name in of_nodes.chain(manifest.archives.iter_mut().map(|archive| &mut archive.node)) {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use kbo_core::health::Verdict;
+use kbo_core::health::{Check, Verdict};
 use kbo_core::ids::BackupId;
 use kbo_core::manifest::{BackupKind, Manifest};
 use kbo_core::ports::store::{BackupStore, BackupWriter, Listed, Pin, Space, StoreError};
@@ -45,6 +45,11 @@ impl BackupStore for Borrowing {
     }
 
     async fn note(&self, id: &BackupId, verdict: &Verdict) -> Result<(), StoreError> {
+        // A copy does not read the archives of companions, so it cannot clear the backup of damage.
+        let clears = verdict.check == Check::Bytes && verdict.finding.is_none() && *id == self.manifest.id;
+        if clears && !self.lender.manifest(id).await?.companions.is_empty() {
+            return Ok(());
+        }
         self.holder(id).note(id, verdict).await
     }
 

@@ -397,3 +397,27 @@ fn a_mount_that_the_backup_does_not_have_is_named() {
         "{findings:?}"
     );
 }
+
+#[test]
+fn a_copy_leaves_companions_out_and_keeps_off_their_directories() {
+    let (mut backup, file) = (backup(), tempfile::NamedTempFile::new().unwrap());
+    let mut archive = backup.manifest.archives[0].clone();
+    archive.node = "db".parse().unwrap();
+    let db = kbo_core::manifest::CompanionRecord::new(archive.node.clone(), "db", "postgres");
+    backup.manifest.companions.push(db);
+    backup.manifest.archives.push(archive);
+    let design = backup.onto(&toml("test", OTHERS, ""));
+    assert_eq!(design.manifest.archives.len() + 1, backup.manifest.archives.len());
+    assert!(design.findings[0].message.contains("are not copied"));
+
+    std::fs::write(&file, toml("test", OTHERS, "")).unwrap();
+    let db = "[[companion]]\nname = 'db'\nhost = '198.51.100.3'\ndata = '/srv/test/b2/data'";
+    let original = crate::config::parse(&toml("prod", ORIGINAL, db)).unwrap();
+    let design = Design::of(
+        &original,
+        &backup.manifest,
+        &backup.contents,
+        &Onto::from_file(&file).unwrap(),
+    );
+    assert_refused(&design.unwrap(), "which db of the original uses");
+}

@@ -59,6 +59,10 @@ impl Backup<'_> {
 
     /// Freezes all nodes at once, and repeats this until it has been proven.
     pub(crate) async fn fence(&self) -> Result<StepOutcome, StepError> {
+        // A companion's first copy may have taken minutes. What the others have written since would not fit into the freeze.
+        if self.linked().len() > self.o.cluster.start_order().len() {
+            self.link_again().await?;
+        }
         let mut attempt = 1;
         loop {
             let (why, hint) = match self.attempt().await? {
@@ -186,9 +190,15 @@ impl Backup<'_> {
         linked.into_iter().try_for_each(|linked| linked.map(drop))
     }
 
+    /// The nodes, and the companions with data.
+    fn linked(&self) -> Vec<&NodeName> {
+        let links = self.plan.steps().filter(|step| matches!(step, Step::Link { .. }));
+        links.filter_map(Step::node).collect()
+    }
+
     /// Waits until every node reports that it is frozen, then tells all to thaw.
     async fn freeze_all(&self) -> Result<Fenced, StepError> {
-        let nodes: Vec<&NodeName> = self.o.cluster.start_order().iter().map(|node| &node.name).collect();
+        let nodes = self.linked();
         let freeze = FenceRequest::Freeze {
             run: self.run.id().clone(),
         };
@@ -221,7 +231,8 @@ impl Backup<'_> {
                 Ok(_) => {}
                 // This may pass: a thread was in a long system call.
                 Err(error) if error.kind == NodeErrorKind::TimedOut => {
-                    void.push(format!("{name}: {error}"));
+                    // It comes first, because it is why the others had to thaw.
+                    void.insert(0, format!("{name}: {error}"));
                     continue;
                 }
                 Err(error) => return Err(error.into()),
@@ -278,7 +289,7 @@ impl Backup<'_> {
 
     /// Turns the captured files into snapshots.
     async fn keep_taken(&self) -> Result<(), StepError> {
-        let nodes: Vec<&NodeName> = self.o.cluster.start_order().iter().map(|node| &node.name).collect();
+        let nodes = self.linked();
         let keep = FenceRequest::Keep {
             run: self.run.id().clone(),
         };

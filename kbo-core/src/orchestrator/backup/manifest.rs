@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 
 use super::Backup;
 use crate::ids::{ClusterId, NodeName};
-use crate::inventory::Node;
+use crate::inventory::{Companion, Node};
 use crate::journal::StepOutcome;
-use crate::manifest::{BackupKind, CleanStopProof, Consistency, FORMAT, Manifest, NodeRecord};
+use crate::manifest::{
+    BackupKind, CleanStopProof, CompanionRecord, Consistency, FORMAT, Manifest, NodeRecord, STACK_FORMAT,
+};
 use crate::orchestrator::run::{StepError, wrong};
 use crate::plan::Step;
 use crate::preflight::retired_partitions;
@@ -57,7 +59,15 @@ impl Backup<'_> {
             )
         });
         let mut caveats = std::mem::take(&mut state.caveats);
-        let down = self.facts.prior.iter().filter(|(_, state)| !state.is_up());
+        let is_held = |name: &NodeName| archives.iter().any(|archive| archive.node == *name);
+        let companions = self.o.cluster.companions().iter().filter(|one| is_held(&one.name));
+        let companions =
+            Vec::from_iter(companions.map(|one| self.companion_record(one, state.killed.contains(&one.name))));
+        let down = self
+            .facts
+            .prior
+            .iter()
+            .filter(|(name, state)| !state.is_up() && is_held(name));
         if kind != BackupKind::Config {
             caveats
                 .extend(down.map(|(name, _)| format!("{name} was stopped before the backup: its data may be older")));
@@ -72,7 +82,7 @@ impl Backup<'_> {
         };
         let nodes = self.o.cluster.start_order().iter();
         Ok(Manifest {
-            format: FORMAT,
+            format: if companions.is_empty() { FORMAT } else { STACK_FORMAT },
             id,
             kind,
             cluster: self.o.name.clone(),
@@ -91,6 +101,7 @@ impl Backup<'_> {
             degraded,
             holds: self.facts.serving.holds.clone(),
             nodes: nodes.map(|node| self.node_record(node, &state.proofs)).collect(),
+            companions,
             archives,
         })
     }
@@ -98,6 +109,19 @@ impl Backup<'_> {
     /// The cluster id reported by the nodes, else the one in kbo.toml.
     pub(super) fn seen_cluster_id(&self) -> Option<ClusterId> {
         self.facts.cluster_id().or_else(|| self.o.cluster_id.clone())
+    }
+
+    fn companion_record(&self, companion: &Companion, killed: bool) -> CompanionRecord {
+        let container = self.facts.container(&companion.name);
+        let labels = container.map(|container| &container.definition["Config"]["Labels"]);
+        let service = labels.and_then(|labels| labels["com.docker.compose.service"].as_str());
+        CompanionRecord {
+            name: companion.name.clone(),
+            container: companion.container.clone(),
+            image: container.map(|container| container.image.clone()).unwrap_or_default(),
+            service: service.map(str::to_owned),
+            killed,
+        }
     }
 
     fn node_record(&self, node: &Node, proofs: &BTreeMap<NodeName, CleanStopProof>) -> NodeRecord {

@@ -28,6 +28,8 @@ pub(crate) struct BackupState {
     proofs: BTreeMap<NodeName, CleanStopProof>,
     /// Nodes without proof of a clean stop that were degraded before the backup, as accepted by the operator.
     accepted: BTreeSet<NodeName>,
+    /// Companions that were killed instead of ending by themselves.
+    killed: BTreeSet<NodeName>,
     snapshots: BTreeMap<NodeName, SnapshotReport>,
     archives: Vec<ArchiveRecord>,
     /// Bytes that each node has read for them.

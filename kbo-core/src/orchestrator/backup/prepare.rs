@@ -1,7 +1,7 @@
 //! The preflight and the plan of a backup.
 
 use crate::belonging::Identity;
-use crate::ids::{BackupId, RunId};
+use crate::ids::{BackupId, NodeName, RunId};
 use crate::inventory::Dataset;
 use crate::manifest::BackupKind;
 use crate::orchestrator::facts::Journals;
@@ -38,6 +38,15 @@ impl Orchestrator {
         if mode == Some(Mode::Cold) {
             plan.notes.extend(copied_window(&look.facts));
         }
+        let companions = self.cluster.companions().iter().filter(|one| one.has_data());
+        for name in companions
+            .map(|one| &one.name)
+            .filter(|name| mode == Some(Mode::Instant) && look.facts.was_up(name))
+        {
+            plan.notes.push(format!(
+                "{name} is frozen with the nodes: its data in the backup are what a power cut leaves"
+            ));
+        }
         self.prepared(plan, look)
     }
 
@@ -66,11 +75,14 @@ impl Orchestrator {
 /// Additional downtime if files have to be copied because they cannot be hardlinked. Nodes copy at the same time, so
 /// the slowest counts.
 fn copied_window(facts: &Facts) -> Option<String> {
-    let copied = |dirs: &[DirFacts]| -> u64 {
-        let copied = dirs.iter().filter(|dir| matches!(dir.link, LinkProbe::Fails(_)));
-        copied.map(|dir| dir.bytes).sum()
+    let copied = |name: &NodeName, dir: &DirFacts| match dir.link {
+        LinkProbe::Fails(_) => dir.bytes,
+        _ if facts.companions.contains_key(name) => dir.copied_bytes,
+        _ => 0,
     };
-    let by_node = facts.reached().map(|(name, facts)| (name, copied(&facts.dirs)));
+    let by_node = facts
+        .reached()
+        .map(|(name, facts)| (name, facts.dirs.iter().map(|dir| copied(name, dir)).sum::<u64>()));
     let (names, bytes): (Vec<String>, Vec<u64>) = by_node
         .filter(|(_, bytes)| *bytes > 0)
         .map(|(name, bytes)| (name.to_string(), bytes))

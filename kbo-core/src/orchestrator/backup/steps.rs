@@ -20,6 +20,9 @@ use crate::ports::store::{BackupWriter, StoreError};
 use crate::report::chain;
 use crate::text::some_of;
 
+/// Exit status of a process that was killed (128 + SIGKILL).
+const KILLED: i64 = 137;
+
 impl Backup<'_> {
     pub(crate) async fn prove_clean(&self, name: &NodeName) -> Result<StepOutcome, StepError> {
         let proof = self.o.transport(name)?.prove_clean().await?;
@@ -91,6 +94,24 @@ impl Backup<'_> {
             self.run.warn(format!("{node}: {warning}"));
         }
         self.state().snapshots.insert(node.clone(), report);
+        match self.o.cluster.companion(node) {
+            Some(_) => self.note_kill(node).await,
+            None => Ok(()),
+        }
+    }
+
+    /// A companion leaves no proof of a clean stop. All that kbo can tell is whether it was killed.
+    async fn note_kill(&self, name: &NodeName) -> Result<(), StepError> {
+        let container = self.o.log_dirs_now(name).await?.container?;
+        if container.and_then(|container| container.exit_code) == Some(KILLED) {
+            let text = format!("{name} was killed before it had stopped: its data are what a power cut leaves");
+            self.run.warn(format!(
+                "{text}; check its stop signal, or raise its stop_timeout_seconds in kbo.toml"
+            ));
+            let mut state = self.state();
+            state.caveats.push(text);
+            state.killed.insert(name.clone());
+        }
         Ok(())
     }
 
@@ -125,7 +146,7 @@ impl Backup<'_> {
                 .await
                 .map_err(StoreError::from)?;
         }
-        if settings.seals && dataset == Dataset::Data {
+        if settings.seals && dataset == Dataset::Data && self.o.cluster.node(node).is_some() {
             let request = ReuseRequest::new(self.plan.run.clone(), vec![], Scrutiny::Seal);
             self.o.transport(node)?.reuse(&request).await?;
         }

@@ -74,6 +74,7 @@ impl Backup<'_> {
         let seen = self.facts;
         let elsewhere: Vec<String> = seen
             .reached()
+            .filter(|(name, _)| seen.nodes.contains_key(name))
             .map(|(name, facts)| (name, facts.clock.duration_since(seen.looked_at)))
             .filter(|(_, ahead)| ahead.abs() > CLOCK_SKEW)
             .map(|(name, ahead)| {

@@ -9,12 +9,12 @@ use super::readiness::Expected;
 use super::run::Part;
 use super::{Facts, Orchestrator, Prepared};
 use crate::ids::{NodeName, RunId};
-use crate::inventory::{Dataset, Node};
+use crate::inventory::{Companion, Dataset, Member, Node};
 use crate::machine::{Operation, Phase};
 use crate::plan::{Plan, Previous, Step};
-use crate::ports::node::{CleanRequest, ContainerState, KafkaAnswer, KafkaQuestion, NodeError};
+use crate::ports::node::{CleanRequest, ContainerState, KafkaAnswer, KafkaQuestion, NodeError, Probe, ProbeRequest};
 use crate::preflight::{Finding, Purpose};
-use crate::replaced::{Kept, lacking, of_every_node};
+use crate::replaced::{Kept, of_every_node, unkept};
 use crate::report::chain;
 use crate::text::some_of;
 use crate::undo::has_served;
@@ -55,8 +55,8 @@ impl Orchestrator {
     /// Removes the replaced data of a run from all nodes. Returns the nodes on which this failed.
     pub async fn discard(&self, kept: &Kept) -> Vec<(NodeName, NodeError)> {
         let (nodes, request) = (&kept.nodes(), &CleanRequest::Kept(kept.run.clone()));
-        let removed = self.on_all(|node, transport| async move {
-            if nodes.contains(&node.name) {
+        let removed = self.on_members(|name, transport| async move {
+            if nodes.contains(&name) {
                 transport.clean(request).await?;
             }
             Ok(())
@@ -100,26 +100,27 @@ impl Orchestrator {
         let datasets: BTreeSet<Dataset> = of_it().map(|dir| dir.dataset).collect();
         let datasets: Vec<Dataset> = datasets.into_iter().collect();
         let all = of_every_node(&self.cluster, of_it().cloned().collect());
-        for node in self.cluster.start_order() {
+        look.findings.extend(self.unkept_companions(chosen, &all).await);
+        for node in self.cluster.members() {
             let dirs = look
                 .facts
-                .node(&node.name)
+                .node(node.name())
                 .into_iter()
                 .flat_map(|facts| facts.kept.iter().flatten());
             let damage = dirs.filter(|dir| dir.run == *chosen).find_map(|dir| dir.damage.clone());
             if let Some(damage) = damage {
                 look.findings
-                    .push(self.judge_damage(chosen, damage).await.on(&node.name));
+                    .push(self.judge_damage(chosen, damage).await.on(node.name()));
             }
-            let lacking = lacking(node, &all);
-            let is_told = matches!(look.facts.nodes.get(&node.name), Some(Ok(facts)) if facts.kept.is_ok());
+            let lacking = unkept(node, &all);
+            let is_told = look.facts.node(node.name()).is_some_and(|facts| facts.kept.is_ok());
             if !lacking.is_empty() && is_told {
                 let text = format!(
                     "no data replaced by run {chosen} are kept of {}: the other nodes alone would not form one state of the cluster",
                     some_of(&lacking)
                 );
                 let hint = "restore a backup instead; the kept data can be copied by hand";
-                look.findings.push(Finding::refusal(text).on(&node.name).hint(hint));
+                look.findings.push(Finding::refusal(text).on(node.name()).hint(hint));
             }
         }
         // Without a quorum the nodes would not become ready, however often they are started. Only the number of running
@@ -128,9 +129,10 @@ impl Orchestrator {
         let prior = &look.facts.prior;
         let is_up = |node: &Node| look.facts.was_up(&node.name);
         let restart = self.cluster.has_majority(is_up) || !self.cluster.start_order().iter().any(is_up);
-        let is_kept = |node: &Node, dataset| of_it().any(|dir| dir.node == node.name && dir.dataset == dataset);
-        let returns = |node: &Node, dataset| {
-            datasets.contains(&dataset) && (!self.cluster.keeps_config || is_kept(node, dataset))
+        let is_kept = |node: Member<'_>, dataset| of_it().any(|dir| dir.node == *node.name() && dir.dataset == dataset);
+        let returns = |node: Member<'_>, dataset| {
+            datasets.contains(&dataset)
+                && (!self.cluster.keeps_config && node.role().is_some() || is_kept(node, dataset))
         };
         let mut plan = Plan::go_back_where(run, chosen, returns, restart, &self.cluster, prior);
         plan.about = of_run()
@@ -163,7 +165,8 @@ impl Orchestrator {
     /// even for one that did not learn of it.
     pub(super) fn discarded_by(&self, plan: &Plan, facts: &Facts) -> Vec<Kept> {
         let waits = |step: &Step| matches!(step, Step::AwaitQuorum | Step::AwaitBroker { .. });
-        if !plan.steps().any(waits) || plan.previous_of().is_some() {
+        let starts_companion = plan.companions.iter().any(|name| plan.starts(name));
+        if !(starts_companion || plan.steps().any(waits)) || plan.previous_of().is_some() {
             return vec![];
         }
         let (waiting, asked): (Vec<Kept>, Vec<Kept>) = Kept::of(&self.cluster, facts.reached())
@@ -209,15 +212,20 @@ pub(super) fn stays(plan: &Plan, facts: &Facts) -> Option<String> {
     let (mut nodes, mut bytes) = (vec![], 0);
     for (name, facts) in facts.reached() {
         if keeps(name) {
-            nodes.push(name.to_string());
+            nodes.extend((!plan.starts(name)).then(|| name.to_string()));
             let swapped = plan.swapped_datasets(name);
             let dirs = facts.dirs.iter().filter(|dir| swapped.contains(&dir.dataset));
             bytes += dirs.map(|dir| dir.bytes).sum::<u64>();
         }
     }
+    let place = if plan.companions.iter().any(keeps) {
+        "in the stack"
+    } else {
+        "there"
+    };
     (!nodes.is_empty()).then(|| {
         format!(
-            "{} are not started by this run: the data replaced there ({}) stay and take up space until the nodes have been ready (`kbo start`) or `kbo previous discard` removes them",
+            "{} are not started by this run: the data replaced {place} ({}) stay and take up space until the nodes have been ready (`kbo start`) or `kbo previous discard` removes them",
             some_of(&nodes),
             crate::text::human(bytes)
         )
@@ -309,7 +317,9 @@ impl ReplacedData<'_> {
     /// The reason why the nodes have not proven to be ready on their new data. The kept data are one state of the
     /// cluster: while one node may have to go back, all of them may.
     async fn unready(&self, kept: &Kept) -> Option<String> {
-        if let Some((name, _)) = self.facts.nodes.iter().find(|(_, facts)| facts.is_err()) {
+        let may_keep = |name: &NodeName| self.o.cluster.companion(name).is_none_or(Companion::has_data);
+        let mut all = self.facts.nodes.iter().chain(&self.facts.companions);
+        if let Some((name, _)) = all.find(|(name, facts)| facts.is_err() && may_keep(name)) {
             return Some(format!("{name} was not reached"));
         }
         if let Some((name, error)) = Kept::unknown(self.facts.reached()).first() {
@@ -327,6 +337,12 @@ impl ReplacedData<'_> {
         let of_it = kept.nodes();
         if let Some(down) = nodes.iter().find(|node| of_it.contains(&node.name) && !up(node)) {
             return Some(format!("{} is not up", down.name));
+        }
+        for Companion { name, .. } in self.o.cluster.companions() {
+            let probe = async { self.o.transport(name)?.probe(&ProbeRequest::default()).await };
+            if of_it.contains(name) && !matches!(probe.await, Ok(Probe::Ready | Probe::Running)) {
+                return Some(format!("{name} is not ready"));
+            }
         }
         let controllers = self.o.cluster.select(|node| node.role.is_controller() && up(&node));
         if let Err(unready) = self.o.quorum_now(&controllers, controllers.len()).await {

@@ -4,6 +4,7 @@
 //! docs/restores.md has the reasons.
 
 mod bases;
+mod companions;
 mod coordinators;
 mod groups;
 mod holds;
@@ -247,6 +248,9 @@ impl Restore<'_> {
 
     /// Reads what the tasks need, at the last moment at which the nodes have it.
     pub(super) async fn look_before(&self, phase: Phase) {
+        if phase == Phase::Staging {
+            self.note_companions().await;
+        }
         let facts = &self.facts.serving;
         let Some(planned) = &self.plan.serving else {
             return;

@@ -22,10 +22,14 @@ impl Orchestrator {
             datasets,
             other_cluster,
             previous,
+            kafka_only,
         } = request;
+        let with_companions = !kafka_only && datasets.contains(&Dataset::Data);
+        let kafka = manifest.without_companions();
+        let mut used = if with_companions { &manifest } else { &kafka }.clone();
         let restored = |archive: &&ArchiveRecord| datasets.contains(&archive.dataset);
-        let need = manifest.archives.iter().filter(restored).map(|archive| {
-            let node = self.cluster.node(&archive.node);
+        let need = used.archives.iter().filter(restored).map(|archive| {
+            let node = self.cluster.member(&archive.node);
             let names = node.map(|node| node.dir_names(archive.dataset)).unwrap_or_default();
             // A mismatch is refused elsewhere.
             let held = pair(&archive.dirs, &names).unwrap_or_default();
@@ -42,12 +46,17 @@ impl Orchestrator {
             starts: true,
         };
         let mut look = self.look(&purpose, &[Dataset::Config, Dataset::Data]).await;
-        let (mut whole, mut used, mut about) = (datasets.clone(), manifest.clone(), vec![]);
+        let (mut whole, mut about) = (datasets.clone(), vec![]);
         if self.cluster.keeps_config && datasets.contains(&Dataset::Config) {
             whole.retain(|dataset| *dataset != Dataset::Config);
             about = self.choose_config(&mut used, replaces_config || whole.is_empty(), &mut look);
         }
-        look.findings.splice(0..0, self.fit(&manifest, &whole));
+        look.findings.splice(0..0, self.fit(&kafka, &whole));
+        if with_companions {
+            look.findings
+                .extend(self.fit_companions(&manifest, other_cluster, &look.facts));
+        }
+        about.extend(super::companions::about(&manifest, with_companions));
         for record in &manifest.nodes {
             if let Some(hint) = record.container.as_ref().and_then(compose_up) {
                 look.hint_if_gone(&record.name, &hint);

@@ -60,6 +60,7 @@ impl Orchestrator {
         let changes = facts.changes.get(&(archive.node.clone(), archive.dataset));
         if self.settings.reads_all
             || archive.dataset != Dataset::Data
+            || self.cluster.companion(&archive.node).is_some()
             || changes.is_some_and(|changes| !changes.is_empty())
         {
             return None;

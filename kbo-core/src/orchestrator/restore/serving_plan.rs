@@ -279,6 +279,12 @@ impl Orchestrator {
             "consumers of the groups {} are connected: after the restore {which} can stall or skip records without an error",
             some_of(&names)
         );
-        (!names.is_empty()).then(|| Finding::warning(text).hint("restart them, and the producers, after the restore"))
+        (!names.is_empty()).then(
+            || match prepared.plan.companions.iter().any(|name| prepared.plan.stops(name)) {
+                true => Finding::warning(format!("{text}, unless they run in companions, which kbo restarts"))
+                    .hint("restart the other consumers and producers after the restore"),
+                false => Finding::warning(text).hint("restart them, and the producers, after the restore"),
+            },
+        )
     }
 }

@@ -6,18 +6,28 @@ use super::brokers::{Brokers, ends};
 use crate::orchestrator::run::{StepError, wrong};
 use crate::plan::{PlannedTopic, PlannedTopics};
 use crate::ports::topics::Admin;
-use crate::preflight::Finding;
+use crate::preflight::{Finding, Severity, refuses};
 use crate::text::some_of;
 
 /// How long the topics must stay without new records.
 const QUIET: Duration = Duration::from_secs(2);
 
+/// How long Kafka remembers a client that was killed: by default 45 s for a member of a group, and up to 70 s for a transaction.
+const LINGER: Duration = Duration::from_secs(75);
+
 impl Brokers<'_> {
     /// Finds the obstacles, and lets Kafka check the changes. Returns the plan with exact first offsets of the topics to
     /// delete: the brokers' files, of which it was made, may be a minute behind.
-    pub(super) async fn preflight(&self) -> Result<(Vec<Finding>, PlannedTopics), StepError> {
-        let (findings, mut plan) = (self.obstacles().await?, self.plan.clone());
-        if !findings.is_empty() {
+    pub(super) async fn preflight(&self, stops_companions: bool) -> Result<(Vec<Finding>, PlannedTopics), StepError> {
+        let (mut findings, mut plan) = (self.obstacles().await?, self.plan.clone());
+        for finding in findings
+            .iter_mut()
+            .filter(|finding| stops_companions && finding.is_of_clients)
+        {
+            finding.severity = Severity::Warning;
+            finding.hint = Some("the restore fails unless these clients are companions, which stop first".to_owned());
+        }
+        if refuses(&findings) {
             return Ok((findings, plan));
         }
         for (name, planned) in &mut plan.topics {
@@ -78,6 +88,21 @@ impl Brokers<'_> {
             found.push((name, &former.id, ends(now)));
         }
         Ok(found)
+    }
+
+    /// Fails if there is an obstacle. The clients of stopped companions get the time to expire.
+    pub(super) async fn check_obstacles(&self, stops_companions: bool) -> Result<(), StepError> {
+        let from = self.o.clock.monotonic();
+        while let Some(finding) = self.obstacles().await?.into_iter().next() {
+            if !(stops_companions
+                && finding.is_of_clients
+                && !self.o.cancel.is_asked()
+                && self.o.waits(from, LINGER).await)
+            {
+                return Err(wrong(finding.message, finding.hint.unwrap_or_default()));
+            }
+        }
+        Ok(())
     }
 
     /// Reasons not to replace the topics now.

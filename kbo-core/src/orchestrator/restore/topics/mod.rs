@@ -107,7 +107,8 @@ impl Orchestrator {
     async fn plan_topics(&self, mut topics: PlannedTopics, backup: Option<&Manifest>, look: &mut Look) -> Plan {
         look.findings.extend(lacking_space(&topics, &look.facts));
         if !refuses(&look.findings) {
-            match Brokers::new(self, &topics, PREFLIGHT).preflight().await {
+            let stops_companions = look.facts.companions.keys().any(|name| look.facts.was_up(name));
+            match Brokers::new(self, &topics, PREFLIGHT).preflight(stops_companions).await {
                 Ok((findings, checked)) => {
                     look.findings.extend(findings);
                     topics = checked;

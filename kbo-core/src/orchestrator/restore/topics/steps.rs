@@ -19,9 +19,9 @@ impl TopicRestore<'_> {
     pub(crate) async fn topic_task(&self, task: TopicTask) -> Result<(), StepError> {
         match task {
             TopicTask::Check => {
-                if let Some(finding) = self.brokers.obstacles().await?.into_iter().next() {
-                    return Err(wrong(finding.message, finding.hint.unwrap_or_default()));
-                }
+                self.brokers
+                    .check_obstacles(!self.run.plan.companions.is_empty())
+                    .await?;
                 for (name, id, ends) in self.brokers.check_unchanged().await? {
                     self.note_topic(name, Some(id), ends).await?;
                 }
