@@ -144,6 +144,7 @@ fn unpack(data: &[u8]) {
         label: number.to_string(),
         path: folder.path().join("node").join(number.to_string()),
         name: None,
+        of_companion: false,
     };
     let request = StageRequest {
         run: RunId::at(jiff::Timestamp::UNIX_EPOCH),

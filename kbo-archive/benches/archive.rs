@@ -117,6 +117,7 @@ fn spec(path: &Path) -> DirSpec {
         dataset: Dataset::Data,
         label: path.display().to_string(),
         path: path.to_owned(),
+        of_companion: false,
     }
 }
 

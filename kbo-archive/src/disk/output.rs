@@ -1,7 +1,7 @@
 //! Writes the content and the attributes of entries that are unpacked or copied.
 
 use std::fs::File;
-use std::io::Write;
+use std::io::{self, Seek, Write};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
@@ -19,6 +19,8 @@ pub(crate) struct Output {
     pub(crate) report: StageReport,
     /// `None` for files that are read again at once.
     pub(crate) behind: Option<WriteBehind>,
+    /// Whether long runs of zeros are skipped.
+    pub(crate) leaves_holes: bool,
 }
 
 impl Output {
@@ -28,7 +30,10 @@ impl Output {
             return Ok(());
         };
         self.report.bytes += bytes.len() as u64;
-        file.write_all(bytes).at("write", path)?;
+        match self.leaves_holes {
+            true => write_sparse(file, bytes).at("write", path)?,
+            false => file.write_all(bytes).at("write", path)?,
+        }
         if let Some(behind) = &mut self.behind {
             behind.wrote(file, bytes.len() as u64);
         }
@@ -47,6 +52,20 @@ impl Output {
         }
         Ok(())
     }
+}
+
+fn write_sparse(file: &mut File, bytes: &[u8]) -> io::Result<()> {
+    static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
+    for block in bytes.chunks(ZEROS.len()) {
+        if ZEROS.starts_with(block) {
+            let end = file.stream_position()? + block.len() as u64;
+            file.set_len(end)?;
+            file.seek(io::SeekFrom::Start(end))?;
+        } else {
+            file.write_all(block)?;
+        }
+    }
+    Ok(())
 }
 
 /// Sets the owner (user, group), then the mode (changing the owner clears setuid), then the time.

@@ -56,6 +56,20 @@ pub(crate) fn check_dirs(dirs: &[DirRecord]) -> Result<(), Error> {
 /// # Errors
 /// [`Error::Damaged`], which names the entry.
 pub(crate) fn placed<'a>(dirs: &[DirRecord], item: &'a Item) -> Result<(usize, &'a str), Error> {
+    let (index, inner) = placed_with_any_link(dirs, item)?;
+    if let ItemKind::Symlink { target } = &item.kind
+        && !link_stays_inside(target, inner.matches('/').count())
+    {
+        return Err(damaged_entry(
+            &item.path,
+            "is a symbolic link that points outside its directory",
+        ));
+    }
+    Ok((index, inner))
+}
+
+/// The same for a companion, whose links mean something in its container alone. The caller must never follow one.
+pub(crate) fn placed_with_any_link<'a>(dirs: &[DirRecord], item: &'a Item) -> Result<(usize, &'a str), Error> {
     let damaged = |what: &str| Err(damaged_entry(&item.path, what));
     let Some((index, inner)) = locate(dirs, &item.path) else {
         return damaged("does not belong to any of its directories");
@@ -69,11 +83,6 @@ pub(crate) fn placed<'a>(dirs: &[DirRecord], item: &'a Item) -> Result<(usize, &
         if !inner.split('/').all(safe) || inner.len() > 4000 {
             return damaged("has a path that leaves its directory");
         }
-    }
-    if let ItemKind::Symlink { target } = &item.kind
-        && !link_stays_inside(target, inner.matches('/').count())
-    {
-        return damaged("is a symbolic link that points outside its directory");
     }
     if item.mode > 0o7777 {
         return damaged("has an invalid mode");

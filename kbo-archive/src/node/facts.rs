@@ -5,11 +5,11 @@ use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use kbo_core::inventory::Dataset;
 use kbo_core::manifest::Sha256;
 use kbo_core::ports::node::{
     DirFacts, DirSpace, FileId, LinkProbe, LogDirFacts, LogDirLock, MetaProperties, NodeError, Presence,
 };
+use rustix::fs::{Mode, OFlags};
 use sha2::Digest;
 
 use crate::disk::tree::{self, DirEntry, is_gone};
@@ -17,14 +17,25 @@ use crate::error::Error;
 use crate::kafka::checkpoint::Offsets;
 use crate::kafka::rules::{self, DirClass, HIGH_WATERMARKS, Rule};
 use crate::kafka::{lock, meta_properties};
+use crate::node::snapshot::{CLONE_FROM, is_left_out};
 use crate::node::work::{self, DirSpec, FOLDER, Place};
 
 /// Maximum number of names listed for each kind of problem.
 const MAX_LISTED: usize = 100;
 
+/// Most links that may lead out of a companion's directory.
+const MAX_LINKS: usize = 10_000;
+
 /// Collects what preflight needs to know about a directory. It changes nothing, except that it creates and removes a
 /// hardlink beside the directory. It never fails: [`DirFacts::error`] says what could not be determined.
 pub fn dir_facts(spec: &DirSpec) -> DirFacts {
+    dir_facts_and_links(spec).0
+}
+
+/// The same with a companion's symbolic links that lead outside the directory, as (path in it, target). Only its container can tell
+/// what they lead to.
+pub fn dir_facts_and_links(spec: &DirSpec) -> (DirFacts, Vec<(PathBuf, PathBuf)>) {
+    let mut links = vec![];
     let mut facts = DirFacts {
         dataset: spec.dataset,
         path: spec.label.clone(),
@@ -53,11 +64,11 @@ pub fn dir_facts(spec: &DirSpec) -> DirFacts {
         has_records: false,
         locked: false,
     };
-    if let Err(error) = Place::of(spec).and_then(|place| look(spec, &place, &mut facts)) {
+    if let Err(error) = Place::of(spec).and_then(|place| look(spec, &place, &mut facts, &mut links)) {
         let NodeError { message, hint, .. } = NodeError::from(error);
         facts.error = Some(hint.map_or_else(|| message.clone(), |hint| format!("{message} ({hint})")));
     }
-    facts
+    (facts, links)
 }
 
 /// The identity of a log dir and the state of its lock. It reads one small file, and changes nothing.
@@ -101,7 +112,7 @@ pub fn dir_space(spec: &DirSpec) -> Result<DirSpace, Error> {
     })
 }
 
-fn look(spec: &DirSpec, place: &Place, facts: &mut DirFacts) -> Result<(), Error> {
+fn look(spec: &DirSpec, place: &Place, facts: &mut DirFacts, links: &mut Vec<(PathBuf, PathBuf)>) -> Result<(), Error> {
     use crate::error::At;
     let beside = nearest_existing(&place.beside);
     let beside_meta = fs::metadata(beside).at("access", beside)?;
@@ -135,15 +146,21 @@ fn look(spec: &DirSpec, place: &Place, facts: &mut DirFacts) -> Result<(), Error
     };
     let mut look = Look {
         live: &place.live,
-        dataset: spec.dataset,
+        place,
+        links,
+        clonable: 0,
+        device: meta.dev(),
         facts,
         sample: None,
     };
     look.attributes(Path::new("."));
     look.top_level(&found).at("read", &place.live)?;
-    let sample = look.sample.take();
-    facts.link = probe_link(place, sample.as_ref().map(|(path, _)| path.as_path()));
-    if spec.dataset == Dataset::Data {
+    let (sample, clonable) = (look.sample.take().map(|(path, _)| path), look.clonable);
+    facts.link = probe_link(place, sample.as_deref().filter(|_| !spec.of_companion));
+    if clonable > 0 && sample.is_some_and(|sample| can_clone(place, &sample)) {
+        facts.copied_bytes -= clonable;
+    }
+    if spec.is_log_dir() {
         let holds = |name: &str| found.iter().any(|found| found.text() == Some(name));
         facts.has_meta = holds("meta.properties");
         facts.clean_marker = holds(rules::CLEAN_SHUTDOWN);
@@ -169,7 +186,11 @@ pub fn meta_properties(spec: &DirSpec) -> Option<MetaProperties> {
 
 struct Look<'a> {
     live: &'a Path,
-    dataset: Dataset,
+    place: &'a Place,
+    links: &'a mut Vec<(PathBuf, PathBuf)>,
+    /// Bytes of a companion's files that are worth a clone.
+    clonable: u64,
+    device: u64,
     facts: &'a mut DirFacts,
     /// The file for the hardlink test: the largest one found, with its size.
     sample: Option<(PathBuf, u64)>,
@@ -177,13 +198,13 @@ struct Look<'a> {
 
 impl Look<'_> {
     fn top_level(&mut self, found: &[DirEntry]) -> io::Result<()> {
-        let high_watermarks = match self.dataset {
-            Dataset::Data => read_small(&self.live.join(HIGH_WATERMARKS)).and_then(|text| Offsets::parse(&text).ok()),
-            Dataset::Config => None,
+        let high_watermarks = match self.place.is_log_dir() {
+            true => read_small(&self.live.join(HIGH_WATERMARKS)).and_then(|text| Offsets::parse(&text).ok()),
+            false => None,
         };
         for found in found {
             let path = PathBuf::from(&found.name);
-            let Some(name) = found.text().filter(|_| self.dataset == Dataset::Data) else {
+            let Some(name) = found.text().filter(|_| self.place.is_log_dir()) else {
                 self.any(&path, found)?;
                 continue;
             };
@@ -233,29 +254,44 @@ impl Look<'_> {
 
     fn any(&mut self, path: &Path, found: &DirEntry) -> io::Result<()> {
         let kind = found.meta.file_type();
+        let of_companion = self.place.of_companion;
+        if of_companion && is_left_out(self.place, path, &found.meta) {
+            return Ok(());
+        }
         let supported = found.text().is_some()
             && if kind.is_symlink() {
-                let depth = path.components().count() - 1;
-                let target = fs::read_link(self.live.join(path));
-                target.is_ok_and(|target| {
-                    target
-                        .to_str()
-                        .is_some_and(|target| tree::link_stays_inside(target, depth))
-                })
+                self.link(path)
             } else {
-                kind.is_file() || kind.is_dir()
+                // A restore would take a filesystem that is mounted here away with the replaced data.
+                kind.is_file() || (kind.is_dir() && (!of_companion || found.meta.dev() == self.device))
             };
         if !supported {
             add(&mut self.facts.unsupported, path.to_string_lossy().into_owned());
         } else if kind.is_file() {
             self.file(path, &found.meta, Rule::Copy);
-        } else if kind.is_dir() && found.name != FOLDER {
+        } else if kind.is_dir() && (of_companion || found.name != FOLDER) {
             self.attributes(path);
             for found in self.list(path)? {
                 self.any(&path.join(&found.name), &found)?;
             }
         }
         Ok(())
+    }
+
+    /// Whether an archive can hold the symbolic link.
+    fn link(&mut self, path: &Path) -> bool {
+        let target = match fs::read_link(self.live.join(path)) {
+            Ok(target) => target,
+            Err(error) => return is_gone(&error),
+        };
+        match target.to_str() {
+            Some(target) if tree::link_stays_inside(target, path.components().count() - 1) => true,
+            Some(_) if self.place.of_companion && self.links.len() < MAX_LINKS => {
+                self.links.push((path.to_owned(), target));
+                true
+            }
+            _ => false,
+        }
     }
 
     fn file(&mut self, path: &Path, meta: &Metadata, rule: Rule) {
@@ -267,7 +303,7 @@ impl Look<'_> {
         let is_index = path
             .extension()
             .is_some_and(|extension| extension == "index" || extension == "timeindex");
-        let bytes = if is_index {
+        let bytes = if is_index || (self.place.of_companion && meta.len() >= CLONE_FROM) {
             meta.len().min(meta.blocks().saturating_mul(512))
         } else {
             meta.len()
@@ -276,6 +312,9 @@ impl Look<'_> {
         self.facts.bytes += bytes;
         if matches!(rule, Rule::Copy | Rule::CopyAndWarn) {
             self.facts.copied_bytes += bytes;
+        }
+        if self.place.of_companion && meta.len() >= CLONE_FROM {
+            self.clonable += bytes;
         }
         if self.sample.as_ref().is_none_or(|(_, best)| meta.len() > *best) {
             self.sample = Some((self.live.join(path), meta.len()));
@@ -366,6 +405,17 @@ fn probe_link(place: &Place, file: Option<&Path>) -> LinkProbe {
         Err(error) if error.kind() == io::ErrorKind::NotFound => LinkProbe::Untried,
         Err(error) => LinkProbe::Fails(error.to_string()),
     }
+}
+
+/// Clones a file into one without a name.
+fn can_clone(place: &Place, file: &Path) -> bool {
+    let clone = rustix::fs::open(
+        &place.live,
+        OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC,
+        Mode::RUSR,
+    );
+    let files = clone.ok().zip(crate::disk::regular::open_unlinked(file).ok());
+    files.is_some_and(|(clone, file)| rustix::fs::ioctl_ficlone(clone, file).is_ok())
 }
 
 /// Removes what a killed probe left behind.

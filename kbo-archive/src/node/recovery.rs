@@ -69,6 +69,7 @@ mod tests {
             dataset: Dataset::Data,
             label: "/data".to_owned(),
             path: folder.path().to_owned(),
+            of_companion: false,
         }];
         let since = before + Duration::from_secs(60);
         assert_eq!(loaded(&dirs, since), (0, 2));

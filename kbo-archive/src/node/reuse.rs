@@ -38,6 +38,9 @@ const MOST_THREADS: usize = 4;
 /// # Errors
 /// Fails if the work folder cannot be used.
 pub fn compare(request: &ReuseRequest, dirs: &[DirSpec]) -> Result<ReuseReport, Error> {
+    if dirs.iter().any(|dir| dir.of_companion) {
+        return Ok(ReuseReport::default());
+    }
     if request.scrutiny == Scrutiny::Broken {
         let mut report = ReuseReport::default();
         let paths = super::repair::broken(&request.run, dirs)?.into_keys();

@@ -286,8 +286,19 @@ struct Unpacker<'a> {
 }
 
 impl Unpacker<'_> {
+    fn is_for_companion(&self) -> bool {
+        self.roots.values().any(|root| root.place.of_companion)
+    }
+
+    fn placed<'i>(&self, item: &'i Item) -> Result<(usize, &'i str), Error> {
+        match self.is_for_companion() {
+            true => paths::placed_with_any_link(self.dirs, item),
+            false => paths::placed(self.dirs, item),
+        }
+    }
+
     fn target<'i>(&self, item: &'i Item) -> Result<(&Root, &'i str), Error> {
-        let (index, path) = paths::placed(self.dirs, item)?;
+        let (index, path) = self.placed(item)?;
         let root = self.roots.get(&index);
         root.map(|root| (root, path))
             .ok_or_else(|| damaged_entry(&item.path, "does not belong to any directory"))
@@ -363,8 +374,9 @@ impl Unpacker<'_> {
 
 impl Handler for Unpacker<'_> {
     fn begin(&mut self, item: &Item) -> Result<(), Error> {
-        let (index, path) = paths::placed(self.dirs, item)?;
-        self.skips = !self.roots.contains_key(&index) || tails::is_reserved(path);
+        let (index, path) = self.placed(item)?;
+        self.skips = !self.roots.contains_key(&index) || (tails::is_reserved(path) && !self.is_for_companion());
+        self.output.leaves_holes = self.is_for_companion() && item.size() > DENSE;
         if self.skips {
             return Ok(());
         }
@@ -416,6 +428,10 @@ impl Handler for Unpacker<'_> {
             .end(|file, path| set_attributes(file, (item.uid, item.gid), item.mode, item.mtime, path))
     }
 }
+
+/// An archive does not record holes, so a companion's larger files get them wherever they have zeros. Up to this size they get none:
+/// PostgreSQL fills the segments of its log with zeros to reserve their room.
+const DENSE: u64 = 16 << 20;
 
 const TWICE: &str = "occurs twice";
 

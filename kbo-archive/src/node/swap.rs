@@ -77,7 +77,7 @@ impl Side {
     /// container. A Kafka that starts in the meantime exits.
     fn lock(&self) -> Result<Vec<DirLock>, Error> {
         let mut locks = vec![];
-        if self.place.dataset != Dataset::Data {
+        if !self.place.is_log_dir() {
             return Ok(locks);
         }
         for dir in [&self.place.live, &self.stage] {
@@ -203,7 +203,9 @@ pub(crate) fn mend(run: &RunId, spec: &DirSpec) -> Result<(), Error> {
         Some(side) if side.set.is_none() || side.is_parked => {
             bring_all(side.set.unwrap_or(Set::Former), &[side]).map(drop)
         }
-        Some(side) if side.live.as_ref().is_some_and(Metadata::is_dir) => LogDir::open(&side.place.live)?.tidy(),
+        Some(side) if !spec.of_companion && side.live.as_ref().is_some_and(Metadata::is_dir) => {
+            LogDir::open(&side.place.live)?.tidy()
+        }
         _ => Ok(()),
     }
 }
@@ -225,6 +227,27 @@ pub fn swapped(run: &RunId, dirs: &[DirSpec]) -> Result<Vec<Dataset>, Error> {
         .into_iter()
         .filter_map(|(dataset, all)| all.then_some(dataset))
         .collect())
+}
+
+/// The run whose interrupted swap has left the directories of one dataset with a mixture of previous and restored data.
+///
+/// # Errors
+/// Fails if a directory cannot be read.
+pub fn torn_by(dirs: &[DirSpec]) -> Result<Option<RunId>, Error> {
+    let mut sets = BTreeMap::new();
+    for spec in dirs {
+        for run in Place::of(spec)?.runs()? {
+            let Some(side) = Side::of(&run, spec)? else { continue };
+            if side.set.is_none()
+                || sets
+                    .insert(run.clone(), side.set)
+                    .is_some_and(|other| other != side.set)
+            {
+                return Ok(Some(run));
+            }
+        }
+    }
+    Ok(None)
 }
 
 fn bring_all(set: Set, sides: &[Side]) -> Result<SwapOutcome, Error> {

@@ -5,33 +5,26 @@
 //! refuses to start with an unknown directory in it.
 //!
 //! A mount point has no place beside it on the same filesystem. There, the work folder is in a subfolder whose name Kafka
-//! ignores: `/data/kafka/__cluster_metadata-0.kbo-stray/.kbo/<run>/d-kafka/`.
+//! ignores: `/data/kafka/__cluster_metadata-0.kbo-stray/.kbo/<run>/d-kafka/`. In other mount points it is named `.kbo`.
 
 use std::ffi::OsString;
 use std::fs::{self, Metadata};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, fchown};
 use std::path::{Component, Path, PathBuf};
 
 use kbo_core::ids::RunId;
 use kbo_core::inventory::Dataset;
 use sha2::{Digest, Sha256};
 
-use crate::disk::tree::is_gone;
+use crate::disk::regular::open_unlinked;
+use crate::disk::tree::{is_gone, optional};
 use crate::error::{At, Error};
 
 pub use crate::kafka::rules::WITHIN_LOG_DIR;
 
 /// The folder beside a directory that contains the work folders of all runs.
 pub const FOLDER: &str = ".kbo";
-
-/// The name of that subfolder in a directory of this dataset.
-pub(crate) fn within(dataset: Dataset) -> &'static str {
-    match dataset {
-        Dataset::Data => WITHIN_LOG_DIR,
-        Dataset::Config => FOLDER,
-    }
-}
 
 /// A directory of a dataset: as configured, and as reached from this process.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,6 +37,20 @@ pub struct DirSpec {
     pub path: PathBuf,
     /// Its name in kbo.toml, for an additional configuration directory without Kafka's properties file.
     pub name: Option<String>,
+    /// Whether it is a companion's. Then no rule for Kafka's files applies, whatever their names.
+    pub of_companion: bool,
+}
+
+impl DirSpec {
+    /// Whether it has Kafka's data.
+    pub fn is_log_dir(&self) -> bool {
+        self.dataset == Dataset::Data && !self.of_companion
+    }
+}
+
+/// The name of kbo's subfolder in a mount point.
+pub(crate) fn within(is_log_dir: bool) -> &'static str {
+    if is_log_dir { WITHIN_LOG_DIR } else { FOLDER }
 }
 
 /// A directory after resolving symbolic links, and the place beside it.
@@ -60,6 +67,8 @@ pub struct Place {
     pub dataset: Dataset,
     /// The directory's name within a run's folder.
     pub slug: String,
+    /// See [`DirSpec::of_companion`].
+    pub of_companion: bool,
 }
 
 impl Place {
@@ -82,13 +91,14 @@ impl Place {
         };
         let is_mount_point = is_mount_point(&live, parent);
         let beside = match is_mount_point {
-            true => live.join(within(spec.dataset)),
+            true => live.join(within(spec.is_log_dir())),
             false => parent.to_owned(),
         };
         let place = Self {
             beside,
             is_mount_point,
             dataset: spec.dataset,
+            of_companion: spec.of_companion,
             slug,
             live,
         };
@@ -96,12 +106,25 @@ impl Place {
         Ok(place)
     }
 
+    pub(crate) fn is_log_dir(&self) -> bool {
+        self.dataset == Dataset::Data && !self.of_companion
+    }
+
     /// Refuses work folders that other users can access.
     fn check(&self) -> Result<(), Error> {
         if self.is_mount_point {
-            check_folder(&self.beside)?;
+            self.check_one(&self.beside, 0)?;
         }
-        check_folder(&self.root())
+        self.check_one(&self.root(), 4)
+    }
+
+    /// A companion may see kbo's folder, and many entrypoints give all that they see to their user. So there it is taken back, with
+    /// `depth` levels of subfolders. Not so in a place like /tmp, where it may be the work of somebody who has no say over the data.
+    fn check_one(&self, folder: &Path, depth: usize) -> Result<(), Error> {
+        let is_public =
+            || !self.is_mount_point && fs::metadata(&self.beside).is_ok_and(|meta| meta.mode() & 0o1002 == 0o1002);
+        let may_reclaim = || self.of_companion && !is_public() && reclaim(folder, depth).is_ok();
+        check_folder(folder).or_else(|error| if may_reclaim() { Ok(()) } else { Err(error) })
     }
 
     /// The folder of all runs, shared by all directories at this place.
@@ -123,7 +146,7 @@ impl Place {
         create_all(&folder)?;
         // Another user may have created it first.
         self.check()?;
-        check_folder(&folder)?;
+        self.check_one(&folder, 2)?;
         Ok(folder)
     }
 
@@ -160,7 +183,7 @@ impl Place {
         };
         for entry in entries {
             let name = entry.at("read", &self.live)?.file_name();
-            if name != within(self.dataset) && name != LOST_AND_FOUND {
+            if name != within(self.is_log_dir()) && name != LOST_AND_FOUND {
                 return Ok(true);
             }
         }
@@ -235,9 +258,7 @@ pub fn tidy(root: &Path) {
 }
 
 fn is_within(folder: &Path) -> bool {
-    [Dataset::Data, Dataset::Config]
-        .iter()
-        .any(|dataset| folder.file_name() == Some(within(*dataset).as_ref()))
+    folder.ends_with(WITHIN_LOG_DIR) || folder.ends_with(FOLDER)
 }
 
 /// The directory that kbo must be able to write to for `dir`: the parent, or `dir` itself if it is a mount point.
@@ -427,8 +448,32 @@ pub(super) fn is_trusted(uid: u32) -> bool {
     uid == 0 || uid == rustix::process::geteuid().as_raw()
 }
 
-/// Refuses a work folder that another user owns or can write to, or that is a symbolic link.
-pub(crate) fn check_folder(folder: &Path) -> Result<(), Error> {
+/// Makes a work folder private again, except for the companion's own trees in it. With a symbolic link among kbo's files it stays as it is.
+fn reclaim(folder: &Path, depth: usize) -> io::Result<()> {
+    let dir = open_unlinked(folder)?;
+    let before = dir.metadata()?;
+    if !before.is_dir() {
+        return Err(io::ErrorKind::NotADirectory.into());
+    }
+    let give = |uid, mode| fchown(&dir, Some(uid), None).and_then(|()| dir.set_permissions(mode));
+    give(rustix::process::geteuid().as_raw(), fs::Permissions::from_mode(0o700))?;
+    let inner = fs::read_dir(folder)?.try_for_each(|entry| {
+        let entry = entry?;
+        let (path, kind) = (entry.path(), entry.file_type()?);
+        let is_own = kind.is_dir() && depth > 0 && !path.ends_with("stage") && !path.ends_with("discarded");
+        if is_own || kind.is_symlink() {
+            optional(reclaim(&path, depth.saturating_sub(1)))?;
+        }
+        Ok(())
+    });
+    inner.inspect_err(|_: &io::Error| drop(give(before.uid(), before.permissions())))
+}
+
+/// Checks that a work folder is private, if it exists.
+///
+/// # Errors
+/// Fails if another user owns it or can write to it, or if it is a symbolic link.
+pub fn check_folder(folder: &Path) -> Result<(), Error> {
     let meta = match fs::symlink_metadata(folder) {
         Ok(meta) => meta,
         Err(error) if is_gone(&error) => return Ok(()),

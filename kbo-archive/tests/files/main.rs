@@ -1,6 +1,7 @@
 //! The files of a node end to end, through the public API: snapshot, archive, verify, stage, swap, clean.
 #![expect(clippy::unwrap_used, reason = "tests panic on failure")]
 
+mod companions;
 mod damage;
 mod hostile;
 mod instant;

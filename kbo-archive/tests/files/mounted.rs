@@ -10,6 +10,7 @@ use kbo_archive::{clean, facts, kept, snapshot, stage, swap};
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{CleanRequest, LinkProbe, Presence, SwapOutcome};
 
+use crate::companions;
 use crate::support::*;
 
 /// The kind of mount.
@@ -265,4 +266,38 @@ fn a_controller_may_have_what_a_broker_refuses_and_no_archive_holds_it() {
             .any(|path| path.contains("lost+found") || path.contains("backup")),
         "{paths:?}"
     );
+}
+
+#[test]
+fn a_companion_that_takes_over_its_whole_disk_can_still_be_swapped_back() {
+    for disk in [Disk::Ext4, Disk::Xfs] {
+        let Some(mut mounted) = Mounted::new(disk) else { return };
+        companions::fill(&mut mounted.machine);
+        let (dirs, large) = (&mounted.machine.dirs, mounted.at.join("t-0/00000000000000000000.log"));
+        let entrypoint = || assert!(ran("chown", &[Path::new("-R"), Path::new("999:999"), &mounted.at]));
+        let own = || {
+            let mut prints = mounted.prints();
+            prints.retain(|path, _| !Path::new(path).starts_with(".kbo"));
+            prints
+        };
+        entrypoint();
+        let clones = facts::dir_facts(&dirs[0]).copied_bytes < 1 << 20;
+        assert_eq!(clones, matches!(disk, Disk::Xfs));
+        let mut mirror = snapshot::Mirror::new(&run(), dirs).unwrap();
+        mirror.catch_up(&|| None).unwrap();
+        companions::scribble(&large, 9, b"before");
+        mirror.take(None).unwrap();
+        mirror.keep().unwrap();
+        let backed_up = own();
+        entrypoint();
+        companions::scribble(&large, 9, b"after");
+        put(&mounted.at, ".lock", b"after");
+        let replaced = own();
+        companions::restore(&mounted.machine);
+        assert_eq!(own(), backed_up);
+        entrypoint();
+        swap::swap_back(&other_run(), dirs).unwrap();
+        clean::remove(dirs, &CleanRequest::Run(other_run())).unwrap();
+        assert_eq!(mounted.prints(), replaced);
+    }
 }

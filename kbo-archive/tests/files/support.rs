@@ -65,6 +65,7 @@ pub(crate) fn spec(dataset: Dataset, path: &Path) -> DirSpec {
         dataset,
         label: format!("/configured/{}", path.file_name().unwrap().display()),
         path: path.to_owned(),
+        of_companion: false,
     }
 }
 

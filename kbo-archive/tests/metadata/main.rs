@@ -321,6 +321,7 @@ fn what_a_snapshot_covers_of_a_segment_is_not_read() {
         label: "/data".to_owned(),
         path: data,
         name: None,
+        of_companion: false,
     };
     let mut fence = kbo_archive::snapshot::Fence::link(&"20261123T030000Z".parse().unwrap(), &[spec]).unwrap();
     fence.take().unwrap();

@@ -75,6 +75,7 @@ fn spec(dataset: kbo_core::inventory::Dataset, label: &str, node: &Path) -> DirS
         dataset,
         label: label.to_owned(),
         path: node.join(label.trim_start_matches('/')),
+        of_companion: false,
     }
 }
 

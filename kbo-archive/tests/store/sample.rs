@@ -115,6 +115,7 @@ async fn real_backup(store: &DirStore, id: &BackupId, dirs: &[NodeDir<'_>]) -> M
                 dataset: *dataset,
                 label,
                 path: path.clone(),
+                of_companion: false,
             }
         };
         let specs: Vec<_> = paths.iter().map(spec).collect();

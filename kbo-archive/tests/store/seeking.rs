@@ -51,6 +51,7 @@ impl Scene {
             dataset: Dataset::Config,
             label: "/data".to_owned(),
             path,
+            of_companion: false,
         }];
         let (run, mut bytes) = (NEWEST.parse().unwrap(), vec![]);
         snapshot::take(&run, &specs).unwrap();

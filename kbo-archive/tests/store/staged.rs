@@ -49,6 +49,7 @@ pub(crate) async fn stage_one(
             dataset: archive.dataset,
             label: archive.dirs[number].path.clone(),
             path: parent.join(number.to_string()),
+            of_companion: false,
         })
         .collect();
     let request = StageRequest {

@@ -59,6 +59,7 @@ fn specs(dataset: Dataset, count: usize, node: &Path) -> Vec<DirSpec> {
         dataset,
         label: format!("/{number}"),
         path: node.join(number.to_string()),
+        of_companion: false,
     };
     (0..count).map(spec).collect()
 }

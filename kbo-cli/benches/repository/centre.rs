@@ -129,12 +129,14 @@ impl Order {
                 dataset: Dataset::Data,
                 label: path.display().to_string(),
                 path,
+                of_companion: false,
             }],
             hosts: vec![],
             kafka: KafkaAccess::default(),
             engine_paths: vec![],
             seen_paths: vec![],
             unit: None,
+            companion: None,
         };
         let data = self.way.node(spec.clone());
         Node { spec, data }

@@ -557,6 +557,7 @@ async fn a_second_backup_sends_next_to_nothing_and_a_node_gets_back_what_it_had(
         label: config.display().to_string(),
         path: config.clone(),
         name: None,
+        of_companion: false,
     }];
     let spec = NodeSpec {
         node: "b1".parse().unwrap(),
@@ -569,6 +570,7 @@ async fn a_second_backup_sends_next_to_nothing_and_a_node_gets_back_what_it_had(
         engine_paths: vec![],
         seen_paths: vec![],
         unit: None,
+        companion: None,
     };
     let node = LocalNode::new(spec, None);
     let (record, first) = backed_up(&node, &store, "20261123T030000Z").await;

@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 use crate::container::{Body, Difference};
 use crate::ids::RunId;
 use crate::ports::facts::{ContainerNow, ContainerState};
-use crate::ports::node::{Named, NodeError};
+use crate::ports::node::{Named, NodeError, NodeErrorKind};
 
-/// The container that a node's Kafka runs in.
+/// The container that a node's Kafka, or a companion, runs in.
 ///
 /// # Contract
 ///
@@ -37,6 +37,30 @@ pub trait NodeContainer: Named {
 
     /// Compares, creates, replaces or removes the container.
     async fn container(&self, request: &ContainerRequest) -> Result<ContainerReport, NodeError>;
+
+    /// Tests once whether a companion is ready, by its [`Readiness`](crate::inventory::Readiness). Not being ready is no error.
+    async fn probe(&self, _request: &ProbeRequest) -> Result<Probe, NodeError> {
+        let text = "its transport cannot tell whether a companion is ready";
+        Err(NodeError::new(NodeErrorKind::State, text))
+    }
+}
+
+/// Asks whether a companion is ready. Its host knows how to find out.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ProbeRequest {}
+
+/// The answer to a [`ProbeRequest`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Probe {
+    /// Its health check or command has passed, or its port is open.
+    Ready,
+    /// It runs, and has none of these.
+    Running,
+    /// It is down or not ready, for this reason.
+    NotYet(String),
 }
 
 /// How to stop a container, and for which run.
@@ -55,6 +79,25 @@ pub struct StopRequest {
 pub struct Lease {
     /// How long to wait for a vanished caller before the undo.
     pub grace: Duration,
+    /// For a companion: how it comes back.
+    #[serde(default, skip_serializing_if = "Turn::is_default")]
+    pub turn: Turn,
+}
+
+/// How the agent of a companion keeps the order of the stack, of which it sees nothing else.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Turn {
+    /// How long it waits after the grace period, so that Kafka and the companions before it come first.
+    pub delay: Duration,
+    /// Whether the run starts it before its point of no return. It may then remember what Kafka loses again, and is restarted.
+    pub on_trial: bool,
+}
+
+impl Turn {
+    pub(crate) fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// What a stop found.

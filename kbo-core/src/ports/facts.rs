@@ -61,6 +61,9 @@ pub struct NodeFacts {
     /// The running containers that live in its container's network namespace.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub guests: Vec<String>,
+    /// Other running containers that can write to a companion's data, as (directory as configured, container). Only if data were requested.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sharers: Vec<(String, String)>,
 }
 
 impl NodeFacts {
@@ -332,6 +335,9 @@ pub struct ContainerFacts {
     /// How often its engine has started it again, by its restart policy, since somebody else did.
     #[serde(default)]
     pub restarts: u32,
+    /// How its process has ended, if it is stopped: 137 if it was killed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exit_code: Option<i64>,
 }
 
 /// Identifies a container and its latest start.

@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 use crate::ids::{NodeName, RunId};
 pub use crate::manifest::{CleanDir, CleanStopProof};
 pub use crate::ports::container::{
-    ContainerReport, ContainerRequest, Lease, NodeContainer, StartOutcome, StopOutcome, StopRequest,
+    ContainerReport, ContainerRequest, Lease, NodeContainer, Probe, ProbeRequest, StartOutcome, StopOutcome,
+    StopRequest, Turn,
 };
 pub use crate::ports::data::{
     ArchiveReport, ArchiveRequest, CleanReport, CleanRequest, FormatReport, FormatRequest, Holders, NodeData,

@@ -47,6 +47,7 @@ fn spec(path: PathBuf) -> Vec<DirSpec> {
         label: path.display().to_string(),
         path,
         name: None,
+        of_companion: false,
     }]
 }
 

@@ -325,6 +325,7 @@ async fn send(
         label: path.display().to_string(),
         path: path.clone(),
         name: None,
+        of_companion: false,
     };
     let specs: Vec<DirSpec> = dirs.iter().map(spec).collect();
     let node = node.parse().unwrap();
@@ -452,6 +453,7 @@ pub(crate) async fn is_restored(store: &Store, id: &BackupId) -> bool {
             label: dir.path.clone(),
             path: node.path().join(number.to_string()),
             name: None,
+            of_companion: false,
         };
         let dirs: Vec<DirSpec> = archive.dirs.iter().enumerate().map(spec).collect();
         dirs.iter().for_each(|dir| fs::create_dir(&dir.path).unwrap());

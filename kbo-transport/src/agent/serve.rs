@@ -122,12 +122,19 @@ impl Session {
         if let Some(engine) = &limits.engine {
             node = node.with_engine(engine.clone());
         }
-        if let Err(error) = node.find_unmounted().await {
-            send_reply(&outbox, Err(error.clone())).await;
-            return Err(error);
-        }
+        let located = async {
+            node.find_unmounted().await?;
+            node.lease_folder().await
+        };
+        let folder = match located.await {
+            Ok(folder) => folder,
+            Err(error) => {
+                send_reply(&outbox, Err(error.clone())).await;
+                return Err(error);
+            }
+        };
         let clock = Arc::new(SystemClock::default());
-        let shelf = DiskShelf::new(node.spec().node.clone(), node.work_root()).recognising(node.spec());
+        let shelf = DiskShelf::new(node.spec().node.clone(), folder).recognising(node.spec());
         let leases = Leases::new(Box::new(shelf), new_holder(), clock.clone());
         let mut agent = Agent::new(node, leases, standing, limits.times, clock);
         let begun = agent.come_again().await;

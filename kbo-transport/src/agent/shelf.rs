@@ -5,6 +5,8 @@
 //!
 //! Another kbo.toml may call the node differently, or list another log dir first. So a line before the duties names the
 //! container and the directory, and agents look for such leases beside all log dirs. Older agents skip that line.
+//!
+//! A companion without directories has a folder of its own in `/var/tmp`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, OpenOptions};
@@ -20,7 +22,7 @@ use kbo_core::ids::{NodeName, RunId};
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 
-use crate::node::NodeSpec;
+use crate::node::{LEASES, NodeSpec};
 
 /// Identifies a lease through the renames of its holder. One that is being taken over is not the new holder's own yet.
 type Key = (RunId, String, bool);
@@ -74,6 +76,11 @@ impl DiskShelf {
             )
         };
         self.marks = log_dirs.flat_map(Place::of).map(mark).collect();
+        if spec.dirs.is_empty() {
+            // Every lease in that folder is about this container.
+            self.marks
+                .extend(self.folder.clone().map(|folder| (folder, String::new())));
+        }
         self
     }
 
@@ -108,6 +115,7 @@ impl DiskShelf {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
             Err(error) => return Err(failed("read", folder, &error)),
         };
+        check_public(folder)?;
         let mut found = Vec::new();
         for entry in entries {
             let entry = entry.map_err(|error| failed("read", folder, &error))?;
@@ -123,6 +131,14 @@ impl DiskShelf {
         }
         Ok(found)
     }
+}
+
+/// Any user may have created a folder in [`LEASES`].
+fn check_public(folder: &Path) -> Result<(), NodeError> {
+    if folder.parent() == Some(Path::new(LEASES)) {
+        work::check_folder(folder)?;
+    }
+    Ok(())
 }
 
 /// Parses the name of a file into a lease and the name of its node.
@@ -174,6 +190,7 @@ impl Shelf for DiskShelf {
                 .mode(0o700)
                 .create(folder)
                 .map_err(|error| failed("create", folder, &error))?;
+            check_public(folder)?;
             match OpenOptions::new()
                 .create(true)
                 .truncate(true)

@@ -155,6 +155,7 @@ fn unpack(node: &NodeName, request: &StageRequest, frames: &Receiver<Bytes>) -> 
         label: dir.path.clone(),
         path: root.join(&dir.prefix).components().collect(),
         name: dir.name.clone(),
+        of_companion: false,
     });
     let dirs: Vec<DirSpec> = dirs.collect();
     let mut archive = Arriving {

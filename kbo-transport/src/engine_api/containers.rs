@@ -5,9 +5,10 @@ use std::collections::HashMap;
 
 use bollard::Docker;
 use bollard::errors::Error;
+use bollard::exec::StartExecResults;
 use bollard::models::{
-    ContainerCreateBody, ContainerCreateResponse, ContainerInspectResponse, ContainerStateStatusEnum, HealthStatusEnum,
-    HostConfigCgroupnsModeEnum, HostConfigIsolationEnum, RestartPolicyNameEnum,
+    ContainerCreateBody, ContainerCreateResponse, ContainerInspectResponse, ContainerStateStatusEnum, ExecConfig,
+    HealthStatusEnum, HostConfigCgroupnsModeEnum, HostConfigIsolationEnum, RestartPolicyNameEnum,
 };
 use bollard::query_parameters::{CreateContainerOptions, CreateImageOptions, RemoveContainerOptions, TopOptions};
 use futures_util::TryStreamExt;
@@ -86,6 +87,32 @@ pub(crate) async fn command_lines(docker: &Docker, container: &str) -> Result<Ve
     let listed = docker.top_processes(container, Some(TopOptions { ps_args })).await?;
     let rows = listed.processes.unwrap_or_default().into_iter();
     Ok(rows.filter_map(|mut columns| columns.pop()).collect())
+}
+
+/// Runs a command in a container until it ends. Returns its exit code and the beginning of its output.
+pub(crate) async fn exec(docker: &Docker, container: &str, command: &[String]) -> Result<(i64, String), Error> {
+    let config = ExecConfig {
+        cmd: Some(command.to_vec()),
+        attach_stdout: Some(true),
+        attach_stderr: Some(true),
+        ..Default::default()
+    };
+    let (id, mut said) = (docker.create_exec(container, config).await?.id, String::new());
+    if let StartExecResults::Attached { mut output, .. } = docker.start_exec(&id, None).await? {
+        while let Some(piece) = output.try_next().await? {
+            if said.len() < 16 << 10 {
+                said.push_str(&piece.to_string());
+            }
+        }
+    }
+    // Its output may end before the engine has its exit code.
+    loop {
+        let now = docker.inspect_exec(&id).await?;
+        if let Some(code) = now.exit_code.filter(|_| now.running != Some(true)) {
+            return Ok((code, said));
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+    }
 }
 
 pub(crate) async fn pull(docker: &Docker, image: &str) -> Result<(), Error> {

@@ -4,7 +4,7 @@ use std::io::Read;
 
 use bollard::Docker;
 use bollard::errors::Error;
-use bollard::query_parameters::DownloadFromContainerOptions;
+use bollard::query_parameters::{ContainerArchiveInfoOptions, DownloadFromContainerOptions};
 use futures_util::StreamExt;
 
 /// Maximum size of a file in bytes. Configuration files are smaller.
@@ -21,6 +21,18 @@ pub(crate) async fn file(docker: &Docker, container: &str, path: &str) -> Option
         }
     }
     None
+}
+
+/// Whether a path of a container is a directory, or a link to one; `None` if the engine does not tell.
+pub(crate) async fn is_dir(docker: &Docker, container: &str, path: &str) -> Option<bool> {
+    /// In Go's `FileMode`.
+    const DIRECTORY: u32 = 1 << 31;
+    let stat = |path| docker.get_container_archive_info(container, Some(ContainerArchiveInfoOptions { path }));
+    let mut found = stat(path.to_owned()).await.ok()?;
+    if !found.link_target.is_empty() {
+        found = stat(found.link_target).await.ok()?;
+    }
+    Some(found.file_mode & DIRECTORY != 0)
 }
 
 enum Entry {

@@ -21,30 +21,37 @@ use super::{LocalNode, SnapshotSize, blocking, format, streams};
 impl NodeData for LocalNode {
     async fn facts(&self, request: &FactsRequest) -> Result<NodeFacts, NodeError> {
         let dirs = self.spec.dirs_of(&request.datasets);
-        let looking = blocking(move || Ok::<_, NodeError>(dirs.iter().map(facts::dir_facts).collect()));
-        let (engine, mut container, kafka_version, dirs, topics) = tokio::join!(
-            self.engine.facts(),
-            self.inspect(),
-            self.kafka_version(),
-            looking,
-            self.topic_settings(&request.datasets)
-        );
+        let looking = blocking(move || Ok::<_, NodeError>(dirs.iter().map(facts::dir_facts_and_links).collect()));
+        let of_kafka = async {
+            match self.is_companion() {
+                true => (None, None),
+                false => tokio::join!(self.kafka_version(), self.topic_settings(&request.datasets)),
+            }
+        };
+        let (engine, mut container, (kafka_version, topics), dirs) =
+            tokio::join!(self.engine.facts(), self.inspect(), of_kafka, looking);
+        let (mut dirs, links): (Vec<_>, Vec<_>) = dirs?;
         let spec = self.spec.clone();
         let kept = blocking(move || spec.kept()).await;
         let (mut kafka, mut unit, mut freezer, mut exit_cause) = (None, None, None, None);
-        let (mut needs, mut guests) = (vec![], Ok(vec![]));
+        let (mut needs, mut guests, mut sharers) = (vec![], Ok(vec![]), vec![]);
         if let Ok(Some(found)) = &mut container {
             if found.facts.state == ContainerState::Running {
                 freezer = Some(self.freezer(&found.facts.id).await);
                 guests = self.engine.guests(&self.spec.container, &found.facts.id).await;
             }
             found.facts.state = self.under_its_unit(found.facts.state).await;
-            let (config, _) = self.kafka_config(found).await;
-            exit_cause = self.exit_cause(found, config.as_ref().ok()).await;
-            if let (Ok(config), true) = (&config, request.datasets.contains(&Dataset::Config)) {
-                needs = self.needs(&found.facts.mounts, config).await;
+            if self.is_companion() {
+                exit_cause = self.exit_cause(found, None).await;
+                sharers = self.judge_dirs(&found.facts, &mut dirs, links).await?;
+            } else {
+                let (config, _) = self.kafka_config(found).await;
+                exit_cause = self.exit_cause(found, config.as_ref().ok()).await;
+                if let (Ok(config), true) = (&config, request.datasets.contains(&Dataset::Config)) {
+                    needs = self.needs(&found.facts.mounts, config).await;
+                }
+                kafka = Some(config.map(|config| self.setup(found, &config)));
             }
-            kafka = Some(config.map(|config| self.setup(found, &config)));
             unit = self.systemctl.unit_of(&self.spec.container, &found.facts).await;
         }
         if let (Ok(None), Some(name)) = (&container, &self.spec.unit) {
@@ -66,7 +73,8 @@ impl NodeData for LocalNode {
             engine,
             container: container.map(|found| found.map(|container| container.facts)),
             kafka_version,
-            dirs: dirs?,
+            dirs,
+            sharers,
             leases: Vec::new(),
             kafka,
             unit,
@@ -87,6 +95,12 @@ impl NodeData for LocalNode {
 
     async fn prove_clean(&self) -> Result<CleanStopProof, NodeError> {
         self.at_rest("proving a clean stop").await?;
+        if self.is_companion() {
+            return Ok(CleanStopProof {
+                clean: true,
+                dirs: vec![],
+            });
+        }
         let (role, dirs) = (self.spec.role, self.spec.dirs_of(&[Dataset::Data]));
         blocking(move || clean::prove(&dirs, role)).await
     }
@@ -191,13 +205,14 @@ impl NodeData for LocalNode {
         self.at_rest("a swap").await?;
         let (run, dirs) = (request.run.clone(), self.spec.dirs_of(&request.datasets));
         let of = request.previous_of.clone();
-        let swapped = blocking(move || {
+        let swapped = self.watched(&request.run, move || {
             if let Some(of) = of {
                 kept::stage(&run, &of, &dirs)?;
             }
             swap::swap(&run, &dirs)
         });
         let swapped = swapped.await?;
+        *self.swapped_for() = self.is_companion().then(|| request.run.clone());
         self.cover_the_image();
         self.unless_started(request, swapped).await
     }
@@ -206,25 +221,32 @@ impl NodeData for LocalNode {
         let (run, dirs) = (request.run.clone(), self.spec.dirs_of(&request.datasets));
         // If the run has no work folder here, it has swapped nothing, so Kafka need not be stopped.
         if !self.has_work(&run, &dirs).await? {
-            return Ok(SwapOutcome::AlreadySwapped);
+            return self.refuse_lost(request).map(|()| SwapOutcome::AlreadySwapped);
         }
         self.at_rest("swapping back").await?;
-        let swapped = blocking(move || swap::swap_back(&run, &dirs)).await?;
+        let swapped = self.watched(&request.run, move || swap::swap_back(&run, &dirs)).await?;
+        *self.swapped_for() = None;
         self.unless_started(request, swapped).await
     }
 
     async fn clean(&self, request: &CleanRequest) -> Result<CleanReport, NodeError> {
         self.thaw_for(request).await;
+        // Cleaning up reverts a half-done exchange.
+        if self.refuse_torn().await.is_err() {
+            self.at_rest("mending its half-replaced data").await?;
+        }
+        *self.swapped_for() = None;
         let (request, dirs) = (request.clone(), self.spec.dirs.clone());
         blocking(move || clean::remove(&dirs, &request)).await
     }
 }
 
 impl LocalNode {
-    /// No lock keeps Kafka away from its configuration or its layer, so a container that has started during the swap may have read old files, or
+    /// No lock keeps Kafka away from its configuration or its layer, and none a companion from its data, so a container that has started during the swap may have read old files, or
     /// some of each. On this error a run stops the container and repeats the request, as if it had been up before.
     async fn unless_started(&self, request: &SwapRequest, outcome: SwapOutcome) -> Result<SwapOutcome, NodeError> {
-        let is_unguarded = request.datasets.contains(&Dataset::Config) || !self.unmounted.is_empty();
+        let is_unguarded =
+            request.datasets.contains(&Dataset::Config) || !self.unmounted.is_empty() || self.is_companion();
         if is_unguarded && self.state().await.is_ok_and(ContainerState::is_up) {
             let text = format!(
                 "the container {} was started while its files were replaced",

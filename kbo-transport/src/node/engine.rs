@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use kbo_core::ports::node::{ContainerFacts, EngineFacts, NodeError, StartOutcome};
+use kbo_core::ports::node::{ContainerFacts, EngineFacts, NodeError, NodeErrorKind, StartOutcome};
 use serde_json::Value;
 
 /// A container engine, reduced to the operations that a node's container needs.
@@ -49,6 +49,21 @@ pub trait Engine: Send + Sync {
     /// The running containers that have joined the network namespace of the one with this name and id, except kbo's helpers.
     async fn guests(&self, _container: &str, _id: &str) -> Result<Vec<String>, NodeError> {
         Ok(Vec::new())
+    }
+
+    /// The names of all running containers, except kbo's helpers.
+    async fn running(&self) -> Result<Vec<String>, NodeError> {
+        Ok(Vec::new())
+    }
+
+    /// Whether a path in the container leads to a directory. In doubt it does.
+    async fn is_dir(&self, _container: &str, _path: &str) -> bool {
+        true
+    }
+
+    /// Runs a command in the running container. Returns its exit code and the beginning of its output, which may contain secrets.
+    async fn exec(&self, _container: &str, _command: &[String]) -> Result<(i64, String), NodeError> {
+        Err(NodeError::new(NodeErrorKind::Engine, "the engine cannot run commands"))
     }
 
     /// The last lines that the container has printed since it was started; empty where the engine cannot tell.

@@ -173,17 +173,27 @@ impl Engine for EngineSocket {
     }
 
     async fn guests(&self, container: &str, id: &str) -> Result<Vec<String>, NodeError> {
-        let all = containers::list(self.client().await?, &[]).await;
-        let all = all.map_err(|error| self.failed("list its containers", &error))?;
-        let guests = all.iter().filter_map(|other| {
-            let host = other.host_config["NetworkMode"].as_str()?.strip_prefix("container:")?;
-            let is_guest = (host == container || id.starts_with(host))
-                && matches!(other.state.as_str(), "running" | "paused")
-                && other.labels[containers::HELPER_LABEL].is_null();
-            let name = other.names[0].as_str().unwrap_or(&other.id);
-            is_guest.then(|| name.trim_start_matches('/').to_owned())
-        });
-        Ok(guests.collect())
+        self.running_where(|other| {
+            let host = other.host_config["NetworkMode"]
+                .as_str()
+                .and_then(|mode| mode.strip_prefix("container:"));
+            host.is_some_and(|host| host == container || id.starts_with(host))
+        })
+        .await
+    }
+
+    async fn running(&self) -> Result<Vec<String>, NodeError> {
+        self.running_where(|_| true).await
+    }
+
+    async fn is_dir(&self, container: &str, path: &str) -> bool {
+        let told = async { files::is_dir(self.client().await.ok()?, checked(container).ok()?, path).await };
+        told.await.unwrap_or(true)
+    }
+
+    async fn exec(&self, container: &str, command: &[String]) -> Result<(i64, String), NodeError> {
+        let ran = containers::exec(self.client().await?, checked(container)?, command).await;
+        ran.map_err(|error| self.failed(&format!("run a command in {container}"), &error))
     }
 
     async fn stop(&self, container: &str, timeout: Duration) -> Result<(), NodeError> {
@@ -335,6 +345,18 @@ impl Engine for EngineSocket {
 }
 
 impl EngineSocket {
+    async fn running_where(&self, holds: impl Fn(&containers::Summary) -> bool) -> Result<Vec<String>, NodeError> {
+        let all = containers::list(self.client().await?, &[]).await;
+        let mut all = all.map_err(|error| self.failed("list its containers", &error))?;
+        all.retain(|one| {
+            matches!(one.state.as_str(), "running" | "paused")
+                && one.labels[containers::HELPER_LABEL].is_null()
+                && holds(one)
+        });
+        let names = all.iter().map(|one| one.names[0].as_str().unwrap_or(&one.id));
+        Ok(names.map(|name| name.trim_start_matches('/').to_owned()).collect())
+    }
+
     async fn start_now(&self, container: &str) -> Result<(), NodeError> {
         let client = self.client().await?;
         let started = client.start_container(container, None::<StartContainerOptions>).await;
@@ -456,6 +478,7 @@ fn inspected(response: ContainerInspectResponse) -> Inspected {
             definition,
             mounts,
             restarts,
+            exit_code: times.exit_code.filter(|_| state == ContainerState::Stopped),
         },
         env,
         command,

@@ -89,7 +89,7 @@ fn is_exception(line: &str) -> bool {
 
 /// Removes the values of the settings that may be secret. Kafka quotes single words of a JAAS entry that it cannot parse, so these go
 /// one by one. Whatever follows an assignment to a suspect name goes too.
-fn without_secrets<'a>(mut text: String, settings: impl Iterator<Item = (&'a str, &'a str)>) -> String {
+pub(super) fn without_secrets<'a>(mut text: String, settings: impl Iterator<Item = (&'a str, &'a str)>) -> String {
     let is_secret = |name: &str| is_suspect(name) && !HARMLESS.iter().any(|end| name.to_lowercase().ends_with(end));
     let values = settings.filter(|(name, _)| is_secret(name)).map(|(_, value)| value);
     let parts = |value: &'a str| {

@@ -1,14 +1,14 @@
 //! An in-memory container engine for tests. It has one container, records the requests, and can be told to fail.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use kbo_archive::rules::CLEAN_SHUTDOWN;
 use kbo_core::ports::node::{
-    ContainerFacts, ContainerState, EngineFacts, Incarnation, NodeError, NodeErrorKind, StartOutcome,
+    ContainerFacts, ContainerState, EngineFacts, Incarnation, Mount, NodeError, NodeErrorKind, StartOutcome,
 };
 
 use serde_json::Value;
@@ -30,6 +30,7 @@ struct Inner {
     bodies: BTreeMap<String, Value>,
     has_image: bool,
     broker: Option<PathBuf>,
+    mounts: BTreeMap<String, Vec<Mount>>,
 }
 
 impl FakeEngine {
@@ -44,6 +45,7 @@ impl FakeEngine {
             bodies: BTreeMap::new(),
             has_image: true,
             broker: None,
+            mounts: BTreeMap::new(),
         };
         Self {
             inner: Mutex::new(inner),
@@ -92,6 +94,22 @@ impl FakeEngine {
         self.inner.lock().unwrap().starts_after_a_look = true;
     }
 
+    pub(crate) fn mount(&self, container: &str, source: &Path, destination: &str) {
+        let mount = Mount {
+            source: source.display().to_string(),
+            destination: destination.to_owned(),
+            writable: true,
+            by_engine: None,
+        };
+        self.inner
+            .lock()
+            .unwrap()
+            .mounts
+            .entry(container.to_owned())
+            .or_default()
+            .push(mount);
+    }
+
     pub(crate) fn fail_starts(&self, times: u32) {
         self.inner.lock().unwrap().failing_starts = times;
     }
@@ -123,6 +141,14 @@ impl Engine for FakeEngine {
         if state == ContainerState::Missing {
             return Ok(None);
         }
+        let mounts = self
+            .inner
+            .lock()
+            .unwrap()
+            .mounts
+            .get(container)
+            .cloned()
+            .unwrap_or_default();
         Ok(Some(Inspected {
             facts: ContainerFacts {
                 id: format!("id-of-{container}"),
@@ -130,19 +156,40 @@ impl Engine for FakeEngine {
                 state,
                 restart_policy: "always".to_owned(),
                 definition: serde_json::json!({}),
-                mounts: Vec::new(),
+                mounts,
                 incarnation: Some(Incarnation {
                     container: format!("id-of-{container}"),
                     started: format!("start {}", self.inner.lock().unwrap().starts),
                     finished: String::new(),
                 }),
                 restarts: 0,
+                exit_code: None,
             },
             env: Vec::new(),
             command: Vec::new(),
             working_dir: String::new(),
             addresses: Vec::new(),
         }))
+    }
+
+    async fn running(&self) -> Result<Vec<String>, NodeError> {
+        Ok(self.inner.lock().unwrap().mounts.keys().cloned().collect())
+    }
+
+    async fn is_filled(&self, container: &str, path: &str) -> bool {
+        let mounts = self.inner.lock().unwrap().mounts.get(container).cloned();
+        super::paths::on_node(&mounts.unwrap_or_default(), path).is_some_and(|path| path.exists())
+    }
+
+    async fn exec(&self, _container: &str, command: &[String]) -> Result<(i64, String), NodeError> {
+        let ran = std::process::Command::new(&command[0])
+            .args(&command[1..])
+            .output()
+            .unwrap();
+        Ok((
+            ran.status.code().unwrap().into(),
+            String::from_utf8(ran.stdout).unwrap(),
+        ))
     }
 
     async fn stop(&self, _container: &str, timeout: Duration) -> Result<(), NodeError> {

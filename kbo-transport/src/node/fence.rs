@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 use std::sync::PoisonError;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use kbo_archive::work::Place;
@@ -16,6 +16,7 @@ use kbo_core::ports::node::{
 };
 
 use super::freezer::{Freezer, ROOTS};
+use super::processes::Processes;
 use super::switch::{Switch, SwitchProgram};
 use super::{LocalNode, blocking};
 
@@ -45,9 +46,31 @@ pub(super) struct FenceState {
     run: RunId,
     /// What is a snapshot already: all but the data, and these too where the container was down.
     taken: SnapshotReport,
-    /// The data's files, linked while Kafka ran.
-    files: Option<snapshot::Fence>,
+    files: Option<Files>,
     container: Container,
+}
+
+/// The data's files, as they were captured while the container ran.
+enum Files {
+    Linked(snapshot::Fence),
+    /// With the limit of the freeze.
+    Copied(snapshot::Mirror, Duration),
+}
+
+impl Files {
+    fn take_stopped(&mut self) -> Result<(), kbo_archive::Error> {
+        match self {
+            Self::Linked(fence) => fence.take_stopped(),
+            Self::Copied(mirror, _) => mirror.take(None),
+        }
+    }
+
+    fn keep(self) -> Result<SnapshotReport, kbo_archive::Error> {
+        match self {
+            Self::Linked(fence) => fence.keep(),
+            Self::Copied(mirror, _) => mirror.keep(),
+        }
+    }
 }
 
 enum Container {
@@ -62,10 +85,16 @@ impl Fence for LocalNode {
     async fn fence(&self, request: &FenceRequest) -> Result<FenceReport, NodeError> {
         match request {
             FenceRequest::Link { run, datasets, limit } => {
-                // This ends an earlier, failed fence of the same run.
-                drop(self.held());
+                // This ends an earlier, failed fence of the same run. Its copies only have to catch up.
+                let earlier = match self.held_for(run) {
+                    Ok(held) if self.is_still_copied(&held).await => {
+                        self.hold(held);
+                        return Ok(FenceReport::Linked);
+                    }
+                    held => held.ok().and_then(|held| held.files),
+                };
                 self.thaw_for(&CleanRequest::Run(run.clone())).await;
-                let held = self.link(run, datasets, *limit).await?;
+                let held = self.link(run, datasets, *limit, earlier).await?;
                 self.hold(held);
                 Ok(FenceReport::Linked)
             }
@@ -126,15 +155,33 @@ impl LocalNode {
         self.held().filter(|held| held.run == *run).ok_or_else(nothing)
     }
 
-    async fn link(&self, run: &RunId, datasets: &[Dataset], limit: Duration) -> Result<FenceState, NodeError> {
+    /// Whether a companion has stayed down since its files were copied.
+    async fn is_still_copied(&self, held: &FenceState) -> bool {
+        let Container::Down(before) = &held.container else {
+            return false;
+        };
+        self.is_companion() && self.look().await.is_ok_and(|now| now == *before)
+    }
+
+    async fn link(
+        &self,
+        run: &RunId,
+        datasets: &[Dataset],
+        limit: Duration,
+        earlier: Option<Files>,
+    ) -> Result<FenceState, NodeError> {
         let now = self.look().await?;
         let run = run.clone();
         let others: Vec<Dataset> = datasets.iter().copied().filter(|set| *set != Dataset::Data).collect();
         let (others, data) = (self.spec.dirs_of(&others), self.spec.dirs_of(&[Dataset::Data]));
+        let is_companion = self.is_companion();
         if now.state == ContainerState::Stopped {
             let (dirs, of) = (self.spec.dirs_of(datasets), run.clone());
             let role = self.spec.role;
             let taken = blocking(move || {
+                if is_companion {
+                    return snapshot::take(&of, &dirs);
+                }
                 // Such as one in a container of another name. It would not be frozen with the others.
                 if let Some(dir) = clean::prove(&data, role)?.dirs.iter().find(|dir| dir.locked) {
                     let what = format!(
@@ -182,9 +229,18 @@ impl LocalNode {
         let Freezing { roots, switch } = self.freezing.clone();
         blocking(move || {
             let freezer = Freezer::find(&roots, &found.facts.id)?;
-            data.iter().try_for_each(|dir| stops_its_kafka(&freezer, dir))?;
             let taken = snapshot::take(&run, &others)?;
-            let files = snapshot::Fence::link(&run, &data)?;
+            let files = if is_companion {
+                let mut mirror = match earlier {
+                    Some(Files::Copied(mirror, _)) => mirror,
+                    _ => snapshot::Mirror::new(&run, &data)?,
+                };
+                mirror.catch_up(&|| Processes::of(&found.facts.id).mapped())?;
+                Files::Copied(mirror, limit)
+            } else {
+                data.iter().try_for_each(|dir| stops_its_kafka(&freezer, dir))?;
+                Files::Linked(snapshot::Fence::link(&run, &data)?)
+            };
             let noted = data.first().map(|first| note(&Place::of(first)?, &run, &freezer));
             let noted = noted.transpose()?;
             let switch = Switch::arm(&switch, freezer, limit)?;
@@ -217,7 +273,12 @@ impl LocalNode {
         match frozen {
             Ok(()) => Ok(held),
             Err(_) if has_ended => self.take_ended(held).await,
-            Err(error) => Err(error),
+            Err(error) => {
+                if self.is_companion() {
+                    self.hold(held);
+                }
+                Err(error)
+            }
         }
     }
 
@@ -228,14 +289,16 @@ impl LocalNode {
         if now.state != ContainerState::Stopped {
             // Its engine has not noticed yet, or is about to start it again: the next fence finds it in one state or the other.
             let text = format!(
-                "its Kafka has just ended, and the container {} is {}",
-                self.spec.container, now.state
+                "its {} has just ended, and the container {} is {}",
+                if self.is_companion() { "process" } else { "Kafka" },
+                self.spec.container,
+                now.state
             );
             return Err(NodeError::new(NodeErrorKind::TimedOut, text));
         }
         held.container = Container::Down(now);
         blocking(move || {
-            held.files.iter_mut().try_for_each(snapshot::Fence::take_stopped)?;
+            held.files.iter_mut().try_for_each(Files::take_stopped)?;
             Ok::<_, kbo_archive::Error>(held)
         })
         .await
@@ -348,10 +411,26 @@ fn stops_its_kafka(freezer: &Freezer, dir: &DirSpec) -> Result<(), NodeError> {
 }
 
 /// Freezes the container, and takes what has changed since its files were linked.
-fn take_frozen(switch: &mut Switch, files: &mut snapshot::Fence) -> Result<(), NodeError> {
+fn take_frozen(switch: &mut Switch, files: &mut Files) -> Result<(), NodeError> {
+    let began = Instant::now();
     switch.freeze()?;
+    let taken = match files {
+        Files::Linked(fence) => fence.take(),
+        Files::Copied(mirror, limit) => match mirror.take(began.checked_add(*limit)) {
+            Err(kbo_archive::Error::Io { path, source, .. }) if source.kind() == std::io::ErrorKind::TimedOut => {
+                switch.thaw();
+                let (limit, path) = (limit.as_millis(), path.display());
+                let text =
+                    format!("its files change too much to be copied in a freeze of {limit} ms: time ran out at {path}");
+                return Err(
+                    NodeError::new(NodeErrorKind::TimedOut, text).hint("stop it for the backup: kbo backup --cold")
+                );
+            }
+            taken => taken,
+        },
+    };
     // Where it fails because the switch has thawed meanwhile, nobody but Kafka has changed anything: it is only late.
-    files.take().map_err(|error| match switch.thaw().held {
+    taken.map_err(|error| match switch.thaw().held {
         true => error.into(),
         false => NodeError::new(
             NodeErrorKind::TimedOut,

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use kbo_archive::swap;
 use kbo_core::agent::Host;
 use kbo_core::ids::RunId;
-use kbo_core::inventory::{Dataset, Role};
+use kbo_core::inventory::{Companion, Dataset, Role};
 use kbo_core::ports::node::NodeError;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -23,6 +23,10 @@ impl Host for LocalNode {
         self.spec().role
     }
 
+    fn companion(&self) -> Option<&Companion> {
+        self.spec.companion.as_ref()
+    }
+
     fn container_name(&self) -> String {
         self.spec().container.clone()
     }
@@ -30,6 +34,9 @@ impl Host for LocalNode {
     /// From `controller.quorum.voters`, otherwise `controller.quorum.bootstrap.servers`. Empty if the configuration
     /// cannot be read.
     async fn controllers(&self) -> Vec<String> {
+        if self.is_companion() {
+            return Vec::new();
+        }
         match self.kafka_now().await {
             Ok((config, ..)) => config.quorum(),
             Err(error) => {

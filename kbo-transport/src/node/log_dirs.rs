@@ -1,14 +1,13 @@
 //! The identity of the node's log dirs, and whether Kafka has locked them.
 
 use kbo_archive::{DirSpec, facts};
-use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{ContainerState, KafkaSetup, LogDirFacts, LogDirLock, NodeError};
 
 use super::{Inspected, LocalNode, blocking};
 
 impl LocalNode {
     pub(super) async fn log_dirs(&self, container: Option<&Inspected>) -> Result<Vec<LogDirFacts>, NodeError> {
-        let dirs = self.spec.dirs_of(&[Dataset::Data]);
+        let dirs = self.spec.log_dirs();
         let looked_at = dirs.clone();
         let look = move || Ok::<_, NodeError>(looked_at.iter().map(facts::log_dir_facts).collect());
         let mut found: Vec<LogDirFacts> = blocking(look).await?;

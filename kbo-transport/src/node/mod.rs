@@ -1,6 +1,7 @@
 //! The node on this machine. This is the only code that accesses a node's files and its container engine.
 
 mod bridge;
+mod companion;
 mod container;
 mod data;
 mod engine;
@@ -40,13 +41,15 @@ use kbo_core::ids::{NodeName, RunId};
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{
     ContainerNow, ContainerReport, ContainerRequest, ContainerState, EngineMount, FilesReport, FilesRequest, Named,
-    NodeContainer, NodeError, NodeErrorKind, NodeFiles, SnapshotReport, StartOutcome, StopOutcome, StopRequest,
+    NodeContainer, NodeError, NodeErrorKind, NodeFiles, Probe, ProbeRequest, SnapshotReport, StartOutcome, StopOutcome,
+    StopRequest,
 };
 
 use crate::kafka::Answered;
 
 use container::Container;
 
+pub(crate) use companion::LEASES;
 pub use engine::{Engine, Inspected};
 pub use engine_socket::EngineSocket;
 pub(crate) use engine_socket::environment;
@@ -92,6 +95,8 @@ pub struct LocalNode {
     freezing: Freezing,
     /// The state of an instant backup between its steps.
     fence: Mutex<Option<fence::FenceState>>,
+    /// The run for which this agent has swapped a companion's data, until it swaps them back or cleans up.
+    swapped_for: Mutex<Option<RunId>>,
     unmounted: Vec<unmounted::Unmounted>,
     /// There was no container in which to look for log dirs without a volume.
     was_missing: bool,
@@ -116,6 +121,7 @@ impl LocalNode {
             snapshot: Mutex::default(),
             freezing: Freezing::default(),
             fence: Mutex::default(),
+            swapped_for: Mutex::default(),
             unmounted: Vec::new(),
             was_missing: false,
         }
@@ -157,7 +163,11 @@ impl LocalNode {
     }
 
     async fn inspect(&self) -> Result<Option<Inspected>, NodeError> {
-        let mut found = self.engine.inspect(&self.spec.container).await?;
+        self.inspect_named(&self.spec.container).await
+    }
+
+    async fn inspect_named(&self, container: &str) -> Result<Option<Inspected>, NodeError> {
+        let mut found = self.engine.inspect(container).await?;
         // A helper container mounts the volume itself. From anywhere else, the volume's folder is empty while the
         // container is stopped.
         let mounts = found.iter_mut().flat_map(|container| &mut container.facts.mounts);
@@ -313,7 +323,9 @@ impl NodeContainer for LocalNode {
                 Err(NodeError::new(NodeErrorKind::State, text).hint("unpause it first"))
             }
             ContainerState::Running | ContainerState::Restarting => {
-                let is_new = self.is_new().await;
+                // A companion gets its own stop signal, once: many programs take a second one as the order to end at once.
+                let is_kafka = !self.is_companion();
+                let is_new = is_kafka && self.is_new().await;
                 let id = now.incarnation.map(|now| now.container);
                 let relay = async {
                     if self.spec.unit.is_some() {
@@ -330,7 +342,7 @@ impl NodeContainer for LocalNode {
                 };
                 tokio::select! {
                     biased;
-                    never = relay => match never {},
+                    never = relay, if is_kafka => match never {},
                     stopped = stop => stopped.map(|()| StopOutcome::Stopped),
                     never = self.keep_asking(), if is_new => match never {},
                 }
@@ -340,6 +352,9 @@ impl NodeContainer for LocalNode {
 
     async fn start(&self) -> Result<StartOutcome, NodeError> {
         let state = self.state().await?;
+        if !state.is_up() {
+            self.refuse_torn().await?;
+        }
         match &self.spec.unit {
             Some(_) if state.is_up() => Ok(StartOutcome::AlreadyRunning),
             // The unit's command may recreate the container.
@@ -358,6 +373,10 @@ impl NodeContainer for LocalNode {
             name: &self.spec.container,
         };
         container.ask(request).await
+    }
+
+    async fn probe(&self, _request: &ProbeRequest) -> Result<Probe, NodeError> {
+        self.readiness().await
     }
 }
 

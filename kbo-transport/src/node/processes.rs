@@ -3,6 +3,7 @@
 //! `/proc` gives Kafka's arguments, its files, and the network namespace for probes. If Kafka is not PID 1, the agent signals it during the
 //! engine's stop, so that no restart policy acts; a shell that is PID 1 is suspended meanwhile.
 
+use std::collections::HashSet;
 use std::convert::Infallible;
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read};
@@ -63,13 +64,46 @@ impl Processes {
         servers.next().filter(|_| servers.next().is_none())
     }
 
+    /// The inodes that they have mapped shared and writable; `None` if that cannot be seen.
+    pub(super) fn mapped(&self) -> Option<HashSet<u64>> {
+        let mut inodes = HashSet::new();
+        for member in &self.0 {
+            match fs::read(member.path("maps")) {
+                Ok(maps) => inodes.extend(String::from_utf8_lossy(&maps).lines().filter_map(written_inode)),
+                Err(_) if member.text("cmdline").is_empty() => {}
+                Err(_) => return None,
+            }
+        }
+        (!self.0.is_empty()).then_some(inodes)
+    }
+
     /// A process that lasts as long as the container, through which its files and its network are reached.
     pub(super) fn entrance(&self) -> Option<Member> {
         self.first().or_else(|| Some(self.kafka()?.0))
     }
 }
 
+/// Of a line in `maps`: `7f2c1000-7f2c9000 rw-s 00000000 fe:00 1311 /data/db-shm`.
+fn written_inode(line: &str) -> Option<u64> {
+    let mut fields = line.split_whitespace();
+    fields
+        .nth(1)
+        .filter(|access| access.contains('w') && access.ends_with('s'))?;
+    fields.nth(2)?.parse().ok()
+}
+
 impl Member {
+    /// Whether anything listens on this TCP port in its network; `None` if that cannot be seen.
+    pub(super) fn listens_on(self, port: u16) -> Option<bool> {
+        const LISTEN: &str = "0A";
+        let (sockets, port) = (self.text("net/tcp") + &self.text("net/tcp6"), format!(":{port:04X}"));
+        let listens = |line: &str| {
+            let mut fields = line.split_whitespace();
+            fields.nth(1).is_some_and(|local| local.ends_with(&port)) && fields.nth(1) == Some(LISTEN)
+        };
+        (!sockets.is_empty()).then(|| sockets.lines().any(listens))
+    }
+
     pub(super) fn path(self, name: &str) -> PathBuf {
         format!("/proc/{}/{name}", self.0.as_raw_nonzero()).into()
     }
@@ -206,5 +240,32 @@ async fn end_the_rest(id: &str, first: Member) {
             }
         }
         sleep(LOOK).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    #[test]
+    fn a_port_counts_only_if_something_listens_on_it() {
+        let (own, listener) = (
+            Member(rustix::process::getpid()),
+            TcpListener::bind("127.0.0.1:0").unwrap(),
+        );
+        let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        assert_eq!(own.listens_on(client.peer_addr().unwrap().port()), Some(true));
+        assert_eq!(own.listens_on(client.local_addr().unwrap().port()), Some(false));
+    }
+
+    #[test]
+    fn only_shared_writable_mappings_hide_changes_and_unseen_processes_may_have_any() {
+        let inodes = ["rw-s", "r--s", "rw-p"]
+            .map(|access| written_inode(&format!("7f1000-7f9000 {access} 00000000 fe:00 1311   /a b")));
+        assert_eq!(inodes, [Some(1311), None, None]);
+        assert_eq!(Processes(vec![]).mapped(), None);
+        assert!(Processes(vec![Member(rustix::process::getpid())]).mapped().is_some());
     }
 }

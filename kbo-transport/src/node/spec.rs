@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use kbo_archive::DirSpec;
 use kbo_core::ids::NodeName;
-use kbo_core::inventory::{Dataset, Node, Role};
+use kbo_core::inventory::{Companion, Dataset, Member, Node, Role};
 
 use crate::kafka::KafkaAccess;
 
@@ -16,7 +16,7 @@ pub const DOCKER_SOCKET: &str = "/var/run/docker.sock";
 pub struct NodeSpec {
     /// The `name` of its `[[node]]` in kbo.toml.
     pub node: NodeName,
-    /// Role of the node.
+    /// Role of the node. It means nothing for a companion.
     pub role: Role,
     /// Name of the container.
     pub container: String,
@@ -36,12 +36,26 @@ pub struct NodeSpec {
     pub seen_paths: Vec<(String, String)>,
     /// The systemd unit that stops and starts the container.
     pub unit: Option<String>,
+    /// Set if the container runs a companion instead of Kafka.
+    pub companion: Option<Companion>,
 }
 
 impl NodeSpec {
     /// Describes a node of the inventory: its directories have their configured paths, the engine its default socket,
     /// and Kafka no TLS.
     pub fn of(node: &Node) -> Self {
+        Self::of_member(node.into())
+    }
+
+    /// The same for a companion.
+    pub fn of_companion(companion: &Companion) -> Self {
+        Self {
+            companion: Some(companion.clone()),
+            ..Self::of_member(companion.into())
+        }
+    }
+
+    fn of_member(node: Member<'_>) -> Self {
         let dirs = [Dataset::Config, Dataset::Data].into_iter().flat_map(|dataset| {
             let named = node.dirs(dataset).into_iter().zip(node.dir_names(dataset));
             named.map(move |(path, name)| DirSpec {
@@ -49,19 +63,21 @@ impl NodeSpec {
                 path: PathBuf::from(&path),
                 label: path,
                 name,
+                of_companion: node.role().is_none(),
             })
         });
         Self {
-            node: node.name.clone(),
-            role: node.role,
-            container: node.container.clone(),
+            node: node.name().clone(),
+            role: node.role().unwrap_or(Role::Broker),
+            container: node.container().to_owned(),
             engine_socket: DOCKER_SOCKET.to_owned(),
             dirs: dirs.collect(),
             hosts: Vec::new(),
             kafka: KafkaAccess::default(),
             engine_paths: Vec::new(),
             seen_paths: Vec::new(),
-            unit: node.unit.clone(),
+            unit: node.unit().map(str::to_owned),
+            companion: None,
         }
     }
 
@@ -88,6 +104,10 @@ impl NodeSpec {
             .iter()
             .find_map(|(seen, there)| Some((path.strip_prefix(seen).ok()?, there)));
         there.map_or_else(|| path.to_owned(), |(rest, there)| Path::new(there).join(rest))
+    }
+
+    pub(super) fn log_dirs(&self) -> Vec<DirSpec> {
+        self.dirs.iter().filter(|dir| dir.is_log_dir()).cloned().collect()
     }
 
     /// The directories of these datasets.

@@ -24,8 +24,8 @@ pub(super) async fn archive(
     let writing = blocking(move || {
         // Check completeness first. An incomplete node must not be backed up, so there is no need to read it.
         let Whole { caveats, holders } = match request.dataset {
-            Dataset::Data => snapshot::prove_whole(&request.run, &dirs, role)?,
-            Dataset::Config => Whole::default(),
+            Dataset::Data if dirs.iter().all(DirSpec::is_log_dir) => snapshot::prove_whole(&request.run, &dirs, role)?,
+            _ => Whole::default(),
         };
         let options = writer::Options {
             level: request.level,

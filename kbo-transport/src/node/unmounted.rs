@@ -31,7 +31,7 @@ pub(super) struct Unmounted {
 }
 
 /// Whether a path of the container is in a tmpfs.
-fn is_in_memory(container: &ContainerFacts, path: &str) -> bool {
+pub(super) fn is_in_memory(container: &ContainerFacts, path: &str) -> bool {
     let by_option = container.definition["HostConfig"]["Tmpfs"].as_object();
     let by_option = by_option.into_iter().flatten().map(|(at, _)| (at.as_str(), true));
     let mounts = container.mounts.iter();
@@ -58,7 +58,7 @@ impl LocalNode {
         let is_own = |(seen, _): &(String, String)| self.spec.dirs.iter().any(|dir| dir.label == *seen);
         let is_helper = self.spec.seen_paths.iter().any(is_own);
         let may_be = |dir: &DirSpec| is_helper || (dir.dataset == Dataset::Data && !dir.path.exists());
-        if !self.spec.dirs.iter().any(may_be) {
+        if self.is_companion() || !self.spec.dirs.iter().any(may_be) {
             return Ok(());
         }
         let Some(container) = self.inspect().await? else {

@@ -137,10 +137,12 @@ impl Place {
             dataset,
             label: self.written(name),
             path: self.written(name).into(),
+            of_companion: false,
         };
         let container = self.container.as_ref();
         NodeSpec {
             unit: None,
+            companion: None,
             engine_paths: Vec::new(),
             seen_paths: Vec::new(),
             node: "b1".parse().unwrap(),

@@ -74,6 +74,7 @@ impl Engine for FileEngine {
             definition: serde_json::Value::Null,
             mounts: Vec::new(),
             restarts: 0,
+            exit_code: None,
             incarnation: Some(Incarnation {
                 container: "a file".to_owned(),
                 started: format!("start {starts}"),

@@ -101,6 +101,7 @@ fn spec(dir: &Path, container: &str, socket: &str) -> NodeSpec {
     let data = dir.join("node/data");
     NodeSpec {
         unit: None,
+        companion: None,
         engine_paths: Vec::new(),
         seen_paths: Vec::new(),
         node: "b1".parse().unwrap(),
@@ -112,6 +113,7 @@ fn spec(dir: &Path, container: &str, socket: &str) -> NodeSpec {
             dataset: Dataset::Data,
             label: data.to_string_lossy().into_owned(),
             path: data,
+            of_companion: false,
         }],
         hosts: Vec::new(),
         kafka: KafkaAccess::default(),
@@ -122,7 +124,10 @@ fn stop_request(grace: Duration) -> StopRequest {
     StopRequest {
         run: "20261122T030000Z".parse().unwrap(),
         timeout: Duration::from_secs(30),
-        lease: Some(Lease { grace }),
+        lease: Some(Lease {
+            turn: Default::default(),
+            grace,
+        }),
     }
 }
 

@@ -5,6 +5,8 @@
 //! `kafka-storage format` compare it with their configuration before they write anything, and exit. The last step
 //! installs the right `meta.properties`.
 //!
+//! No file stops a companion. Its directory is closed to all but kbo's user meanwhile, and the node watches the container.
+//!
 //! A record, written first, says by inode which entry belongs to which side. After a crash in the middle, the exchange
 //! can be finished in either direction.
 
@@ -14,7 +16,6 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use kbo_core::inventory::Dataset;
 use serde::{Deserialize, Serialize};
 
 use crate::disk::folder::Folder;
@@ -140,7 +141,9 @@ impl<'a> Contents<'a> {
         }
         self.live.give(coming.owner, coming.mode)?;
         // Up to 3.7, Kafka leaves the lock file behind. If it cannot open that file, it loses its clean-shutdown marker.
-        self.live.give_file(lock::NAME, coming.owner)?;
+        if !self.place.of_companion {
+            self.live.give_file(lock::NAME, coming.owner)?;
+        }
         stage.give(going.owner, going.mode)?;
         if self.has_gate() {
             self.give_meta(set.other(), &stage)?;
@@ -183,8 +186,9 @@ impl<'a> Contents<'a> {
     fn side(&self, folder: &Folder) -> Result<Side, Error> {
         let mut entries = folder.entries()?;
         // Kbo's own folder and the lock file stay in the directory, whichever set it holds.
-        for name in [within(self.place.dataset), lock::NAME] {
-            entries.remove(name);
+        entries.remove(within(self.place.is_log_dir()));
+        if !self.place.of_companion {
+            entries.remove(lock::NAME);
         }
         if self.has_gate() {
             entries.remove(META);
@@ -229,7 +233,7 @@ impl<'a> Contents<'a> {
 
     /// Whether the dataset has a gate: only log dirs need one.
     fn has_gate(&self) -> bool {
-        self.place.dataset == Dataset::Data
+        self.place.is_log_dir()
     }
 
     fn is_gated(&self) -> Result<bool, Error> {
@@ -246,6 +250,10 @@ impl<'a> Contents<'a> {
     }
 
     fn shut_gate(&self) -> Result<(), Error> {
+        if self.place.of_companion {
+            let owner = (rustix::process::geteuid().as_raw(), self.live.stat()?.st_gid);
+            return self.live.give(owner, 0o700);
+        }
         if !self.has_gate() || self.is_gated()? {
             return Ok(());
         }

@@ -4,6 +4,8 @@
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
+use kbo_core::inventory::Dataset;
+
 use super::*;
 use crate::disk::folder::strike;
 use crate::node::work::WITHIN_LOG_DIR;
@@ -18,14 +20,19 @@ struct Scene {
 
 impl Scene {
     fn new() -> Self {
+        Self::of(false)
+    }
+
+    fn of(of_companion: bool) -> Self {
         // In memory: the test makes hundreds of exchanges, with several syncs each.
         let root = tempfile::tempdir_in("/dev/shm").unwrap();
         let live = root.path().join("live");
         let place = Place {
-            beside: live.join(WITHIN_LOG_DIR),
+            beside: live.join(within(!of_companion)),
             live,
             is_mount_point: true,
             dataset: Dataset::Data,
+            of_companion,
             slug: "d-live".to_owned(),
         };
         let scene = Self { root, place };
@@ -80,7 +87,7 @@ fn state(dir: &Path) -> State {
         for entry in fs::read_dir(dir).unwrap() {
             let path = entry.unwrap().path();
             match path.is_dir() {
-                true if path.ends_with(WITHIN_LOG_DIR) => {}
+                true if path.ends_with(WITHIN_LOG_DIR) || path.ends_with(".kbo") => {}
                 true => collect(root, &path, files),
                 false => {
                     let name = path.strip_prefix(root).unwrap().to_str().unwrap().to_owned();
@@ -196,4 +203,26 @@ fn what_somebody_has_changed_in_the_middle_is_not_moved() {
         );
         assert!(strange.exists());
     }
+}
+
+#[test]
+fn a_half_exchanged_directory_of_a_companion_is_closed_and_known_as_such() {
+    for (at, next) in (0..200).flat_map(|at| [(at, Set::Former), (at, Set::Staged)]) {
+        let scene = Scene::of(true);
+        fill(&scene.place.live, "old", &[".lock"]);
+        let (old, new) = (scene.live(), state(&scene.stage()));
+        strike::plan(Some(at), true);
+        let is_over = scene.contents().bring(Set::Staged).is_ok();
+        strike::plan(None, false);
+        let now = scene.live();
+        if now != old && now != new {
+            assert_eq!((now.1, scene.contents().live().unwrap()), (0o700, None), "step {at}");
+        }
+        scene.contents().bring(next).unwrap();
+        assert_eq!(scene.live(), if next == Set::Former { old } else { new }, "step {at}");
+        if is_over {
+            return assert!(at > 6);
+        }
+    }
+    panic!("the exchange does not end");
 }

@@ -12,7 +12,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use kbo_core::ids::RunId;
-use kbo_core::inventory::Dataset;
 use kbo_core::ports::topics::PartitionName;
 use kbo_core::topics::is_internal;
 
@@ -213,7 +212,7 @@ pub(super) fn keep_copy(dir: &LogDir, run: &RunId, name: &str, start: i64) -> Re
 /// Keeps the partitions that were written to in a whole log dir that was swapped back. They are linked, because the log dir may be one that
 /// an earlier run keeps for a while.
 pub(crate) fn keep_written(place: &Place, run: &RunId) -> Result<(), Error> {
-    let Some(undone) = swap::undone(run, place)?.filter(|_| place.dataset == Dataset::Data) else {
+    let Some(undone) = swap::undone(run, place)?.filter(|_| place.is_log_dir()) else {
         return Ok(());
     };
     let (parked, work, marker) = (

@@ -74,6 +74,7 @@ fn log_dir(root: &Path, id: &str, start: i64) -> DirSpec {
         label: id.to_owned(),
         path,
         name: None,
+        of_companion: false,
     }
 }
 

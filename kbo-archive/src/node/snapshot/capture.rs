@@ -22,7 +22,7 @@ use crate::node::work::FOLDER;
 const COPY_BELOW: u64 = 16 << 10;
 
 /// Files of at least this size are cloned rather than copied, if the filesystem supports it.
-const CLONE_FROM: u64 = 1 << 20;
+pub(crate) const CLONE_FROM: u64 = 1 << 20;
 
 /// One worker's part of a snapshot.
 pub(crate) struct Collector<'a> {
@@ -333,7 +333,7 @@ impl<'a> Collector<'a> {
     }
 }
 
-fn unsupported(live: &Path, path: &str, what: &str) -> Error {
+pub(super) fn unsupported(live: &Path, path: &str, what: &str) -> Error {
     Error::State {
         what: format!("{} is {what}", live.join(path).display()),
         hint: Some("an archive cannot contain it: remove it, or move it out of the directory"),

@@ -2,17 +2,22 @@
 //!
 //! A snapshot is in the directory's work folder. `snapshot/links/<n>` are hardlinks to files that Kafka does not change
 //! in place. `snapshot/pack-<n>` contain copies of everything else, concatenated. `snapshot/index.jsonl` is written last.
+//! A companion's files are never linked: see [`Mirror`].
 
 mod capture;
 mod completeness;
 mod fence;
 pub(crate) mod index;
+mod mirror;
 mod pack;
 mod sorter;
 
+pub(crate) use capture::CLONE_FROM;
 pub(crate) use completeness::metadata_in;
 pub use completeness::{Whole, prove_whole};
 pub use fence::Fence;
+pub use mirror::Mirror;
+pub(crate) use mirror::is_left_out;
 
 use std::fs;
 use std::io;
@@ -44,6 +49,11 @@ const DIRS_PER_WORKER: usize = 32;
 /// [`Error::State`] if a directory is missing, contains something that an archive cannot, or is locked by a running
 /// Kafka. After an error, no snapshot exists, but remains may be in the work folder.
 pub fn take(run: &RunId, dirs: &[DirSpec]) -> Result<SnapshotReport, Error> {
+    if dirs.iter().any(|dir| dir.of_companion) {
+        let mut mirror = Mirror::new(run, dirs)?;
+        mirror.take(None)?;
+        return mirror.keep();
+    }
     work::check_apart(dirs)?;
     let mut total = Collector::empty_report();
     // Lock every log dir first and keep the locks to the end, so that no broker can start in between.

@@ -46,6 +46,7 @@ impl Scene {
             label: "live".to_owned(),
             path: live.clone(),
             name: None,
+            of_companion: false,
         }];
         let (place, run) = (Place::of(&dirs[0]).unwrap(), "20260101T000000Z".parse().unwrap());
         let scene = Self {

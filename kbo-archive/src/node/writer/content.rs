@@ -59,6 +59,12 @@ impl<'a> Content<'a> {
         (link, pack): (Option<&'a LinkPart>, Option<&'a PackPart>),
         last: &mut Option<Rc<OpenFile>>,
     ) -> Result<Self, Error> {
+        // A companion may have had access to the index.
+        if link.is_some_and(|link| link.name.contains('/')) || pack.is_some_and(|pack| pack.name.contains('/')) {
+            return Err(Error::Damaged(format!(
+                "the snapshot's index has {name} outside the snapshot"
+            )));
+        }
         let linked = link.map(|link| OpenFile::new(layout.links().join(&link.name)));
         let pack = pack.filter(|pack| pack.len > 0);
         if let Some(path) = pack.map(|pack| layout.folder.join(&pack.name))

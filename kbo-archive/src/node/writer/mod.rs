@@ -120,7 +120,11 @@ pub(crate) struct Snapshots {
 
 impl Snapshots {
     pub(crate) fn open(run: &RunId, dirs: &[DirSpec]) -> Result<Self, Error> {
-        let metadata = metadata_in(run, dirs);
+        let metadata = dirs
+            .iter()
+            .all(|dir| !dir.of_companion)
+            .then(|| metadata_in(run, dirs))
+            .flatten();
         let sources = sources(run, dirs)?;
         let Some(first) = sources.first() else {
             return Err(Error::state("no directory is configured for this dataset"));
@@ -160,7 +164,12 @@ fn sources(run: &RunId, dirs: &[DirSpec]) -> Result<Vec<Source>, Error> {
             prefix: paths::prefix(position, dirs.len()),
             name: spec.name.clone(),
         };
-        Ok(Source { dir, layout, entries })
+        Ok(Source {
+            dir,
+            layout,
+            entries,
+            of_companion: spec.of_companion,
+        })
     };
     dirs.iter().enumerate().map(source).collect()
 }

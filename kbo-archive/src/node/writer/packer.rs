@@ -26,6 +26,7 @@ pub(super) struct Source {
     pub(super) dir: DirRecord,
     pub(super) layout: Layout,
     pub(super) entries: index::Entries,
+    pub(super) of_companion: bool,
 }
 
 /// What was found out on the way.
@@ -80,6 +81,7 @@ pub(super) struct Packer<'a, C> {
     notebook: Option<Notebook>,
     /// Whether the segments of the current source are sealed.
     seals: bool,
+    of_companion: bool,
 }
 
 impl<'a, C: EntrySink> Packer<'a, C> {
@@ -99,6 +101,7 @@ impl<'a, C: EntrySink> Packer<'a, C> {
             indexer: Indexer::default(),
             notebook,
             seals: false,
+            of_companion: false,
         }
     }
 
@@ -114,6 +117,7 @@ impl<'a, C: EntrySink> Packer<'a, C> {
 
     fn source(&mut self, source: Source) -> Result<(), Error> {
         self.seals = source.layout.seals().exists();
+        self.of_companion = source.of_companion;
         let mut size = 0;
         for entry in source.entries {
             let entry = entry?;
@@ -161,7 +165,9 @@ impl<'a, C: EntrySink> Packer<'a, C> {
         content: &Content<'_>,
         records: bool,
     ) -> Result<Option<Sha256>, Error> {
-        self.indexer.begin(&item.path, item.size());
+        if !self.of_companion {
+            self.indexer.begin(&item.path, item.size());
+        }
         self.indexer.modified(item.mtime.as_millisecond());
         let mut verifier = records.then(|| self.verifier(&content.name));
         let (stamp, known) = match &mut self.notebook {

@@ -343,6 +343,7 @@ fn the_end_of_a_live_partition_is_that_of_its_log_and_not_of_the_checkpoint() {
         label: "data".to_owned(),
         path: dir.path().to_owned(),
         name: None,
+        of_companion: false,
     };
     let now = live::parse(&live::gather(&[spec]).unwrap()).unwrap().replicas.remove(0);
     let then = LogDir::new().segment("t-0", 0, &log).picture();

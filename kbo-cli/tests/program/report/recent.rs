@@ -48,6 +48,7 @@ async fn archive_again(scene: &Scene, id: &BackupId) {
             label: dir.path.clone(),
             path: node.join(&dir.prefix).components().collect(),
             name: None,
+            of_companion: false,
         };
         let specs: Vec<DirSpec> = record.dirs.iter().map(spec).collect();
         snapshot::take(&run, &specs).unwrap();

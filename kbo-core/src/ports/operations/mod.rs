@@ -154,6 +154,12 @@ expand::operations! {
                 (if may_pull { CONTAINER } else { TwicePatiencePlus(START) }, "change or compare its container")
             },
         }
+        extension fn probe(request: &container::ProbeRequest) -> container::Probe {
+            repeatable: true,
+            lease: LeaseRule::Check,
+            deadline: (PatiencePlus(START), "tell whether it is ready"),
+            decorators_see: Asked::Look,
+        }
     }
 
     NodeKafka {

@@ -190,6 +190,7 @@ impl Broker {
             label: format!("/data-{number}"),
             path: self.log_dir(number),
             name: None,
+            of_companion: false,
         };
         let dirs: Vec<DirSpec> = (0..self.log_dirs).map(spec).collect();
         if self.is_instant {

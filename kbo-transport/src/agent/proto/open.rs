@@ -4,7 +4,7 @@ use kbo_archive::DirSpec;
 use kbo_core::agent::Standing;
 use kbo_core::config::Mechanism;
 use kbo_core::ids::NodeName;
-use kbo_core::inventory::{Dataset, Role};
+use kbo_core::inventory::{Companion, Dataset, Role};
 use kbo_core::secret::Secret;
 use serde::{Deserialize, Serialize};
 
@@ -32,6 +32,8 @@ pub struct Open {
     seen_paths: Vec<(String, String)>,
     #[serde(default)]
     unit: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    companion: Option<Companion>,
     standing: Standing,
 }
 
@@ -55,6 +57,8 @@ struct DirForm {
     path: std::path::PathBuf,
     #[serde(default)]
     name: Option<String>,
+    #[serde(default)]
+    of_companion: bool,
 }
 
 impl std::fmt::Debug for Open {
@@ -90,6 +94,7 @@ impl From<&NodeSpec> for Open {
             seen_paths: spec.seen_paths.clone(),
             standing: Standing::default(),
             unit: spec.unit.clone(),
+            companion: spec.companion.clone(),
         }
     }
 }
@@ -135,6 +140,7 @@ impl From<Open> for NodeSpec {
             engine_paths: open.engine_paths,
             seen_paths: open.seen_paths,
             unit: open.unit,
+            companion: open.companion,
         }
     }
 }

@@ -2,6 +2,7 @@
 
 mod certs;
 mod claims;
+mod companions;
 mod conforming;
 mod fencing;
 mod hostile;
@@ -160,11 +161,13 @@ impl Lab {
             dataset,
             label: path.to_string_lossy().into_owned(),
             path,
+            of_companion: false,
         };
         NodeSpec {
             engine_paths: Vec::new(),
             seen_paths: Vec::new(),
             unit: None,
+            companion: None,
             node: "b1".parse().unwrap(),
             role: Role::Broker,
             container: "b1".to_owned(),
@@ -243,6 +246,7 @@ impl Lab {
     /// A stop request whose lease has this grace period.
     pub(super) fn stop(&self, grace_ms: u64) -> StopRequest {
         let lease = Lease {
+            turn: Default::default(),
             grace: Duration::from_millis(grace_ms),
         };
         StopRequest {

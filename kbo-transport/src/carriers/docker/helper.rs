@@ -15,7 +15,7 @@ use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use super::mounts::{Layout, target};
 use super::{DockerSettings, HELPER_LABEL, NODE_LABEL};
 use crate::engine_api::containers;
-use crate::node::CGROUPS_IN_HELPER;
+use crate::node::{CGROUPS_IN_HELPER, LEASES};
 
 /// Path of the engine's socket in the helper.
 pub(super) const SOCKET: &str = "/var/run/docker.sock";
@@ -34,6 +34,14 @@ pub(super) struct Network {
 }
 
 impl Network {
+    /// A companion is reached while the others are down, and the network of a container that is down cannot be joined.
+    pub(super) fn usable_for(mut self, settings: &DockerSettings) -> Self {
+        if settings.is_companion && self.mode.starts_with("container:") {
+            "none".clone_into(&mut self.mode);
+        }
+        self
+    }
+
     pub(super) fn of(node: &ContainerInspectResponse) -> Self {
         let mode = node
             .host_config
@@ -186,6 +194,8 @@ fn host_config(
     let (made, found): (Vec<_>, Vec<_>) =
         (layout.sources.iter().enumerate()).partition(|(_, source)| settings.make_volumes && !source.contains(':'));
     let made = made.into_iter().map(|(n, source)| format!("{source}:{}", target(n)));
+    let leases = (settings.is_companion && settings.dirs.is_empty()).then(|| format!("{LEASES}:{LEASES}"));
+    let binds: Vec<String> = made.chain(leases).collect();
     let folders = found
         .into_iter()
         .map(|(n, source)| mount(MountType::BIND, source, target(n)));
@@ -202,10 +212,11 @@ fn host_config(
     let of_the_machine = settings.freezes.then(|| "host".to_owned());
     let of_node = node.host_config.as_ref();
     HostConfig {
-        binds: settings.make_volumes.then(|| made.collect()),
+        binds: (!binds.is_empty()).then_some(binds),
         mounts: Some(folders.chain(volumes).chain([socket, cgroups]).collect()),
         pid_mode: of_the_machine,
-        cpu_shares: settings.yields.then_some(BESIDE_KAFKA),
+        // That of a companion copies while the cluster is frozen.
+        cpu_shares: (settings.yields && !settings.is_companion).then_some(BESIDE_KAFKA),
         cgroupns_mode: settings.freezes.then_some(HostConfigCgroupnsModeEnum::HOST),
         auto_remove: Some(true),
         network_mode: Some(network.mode.clone()),

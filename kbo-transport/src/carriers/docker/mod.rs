@@ -83,6 +83,8 @@ pub struct DockerSettings {
     pub freezes: bool,
     /// Whether the helper leaves the processors to Kafka when they are all busy.
     pub yields: bool,
+    /// Whether the container runs a companion instead of Kafka.
+    pub is_companion: bool,
     /// Time limit for each request to the engine.
     pub timeout: Duration,
 }
@@ -103,6 +105,7 @@ impl DockerSettings {
             make_volumes: false,
             freezes: false,
             yields: false,
+            is_companion: false,
             timeout: Duration::from_secs(60),
         }
     }
@@ -274,7 +277,7 @@ impl DockerCarrier {
         offer: Option<&Offer>,
         socket: &str,
     ) -> Result<String, NodeError> {
-        let network = helper::Network::of(node);
+        let network = helper::Network::of(node).usable_for(&self.settings);
         let mut body = helper::body(&self.settings, node, layout, &network, socket)?;
         if self.looks_inside {
             helper::let_look_inside(&mut body);
@@ -437,6 +440,7 @@ impl DockerCarrier {
     ) -> Result<Layout, NodeError> {
         let placed = self.placed(dirs, node);
         if placed != dirs
+            && !self.settings.is_companion
             && let Some(upper) = layer::upper(docker, node).await
         {
             let mut mounts = node.mounts.clone().unwrap_or_default();

@@ -30,6 +30,7 @@ pub(crate) fn snapshotted(root: &Path) -> (RunId, [DirSpec; 2]) {
         label: path.display().to_string(),
         path: path.clone(),
         name: None,
+        of_companion: false,
     };
     let specs = dirs.each_ref().map(spec);
     let run = RunId::at(jiff::Timestamp::UNIX_EPOCH);

@@ -1,0 +1,179 @@
+//! A companion on its host.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+
+use kbo_archive::{stage, swap};
+use kbo_core::inventory::{Companion, Readiness};
+use kbo_core::ports::node::{
+    CleanRequest, FactsRequest, FenceReport, FenceRequest, NodeFacts, Probe, ProbeRequest, SwapRequest,
+};
+use serde_json::json;
+
+use super::*;
+use crate::node::{Engine, Frozen, LEASES, LocalNode};
+
+fn companion(data: &[PathBuf]) -> Companion {
+    let mut companion = Companion::new("db".parse().unwrap(), "b1");
+    companion.data = data.iter().map(|dir| dir.display().to_string()).collect();
+    companion
+}
+
+fn remote(lab: &Lab, companion: &Companion) -> RemoteNode<TaskCarrier> {
+    RemoteNode::new(NodeSpec::of_companion(companion), lab.carrier())
+}
+
+async fn facts(lab: &Lab, data: &[PathBuf]) -> NodeFacts {
+    let datasets = vec![Dataset::Data];
+    remote(lab, &companion(data))
+        .facts(&FactsRequest { datasets })
+        .await
+        .unwrap()
+}
+
+/// A stopped companion with empty directories staged.
+fn staged(lab: &Lab, data: &[PathBuf]) -> (LocalNode, SwapRequest) {
+    lab.engine.meddle(ContainerState::Stopped);
+    let spec = NodeSpec::of_companion(&companion(data));
+    stage::fresh(&run(), &spec.dirs, (0, 0)).unwrap();
+    stage::seal(&run(), &spec.dirs).unwrap();
+    let request = SwapRequest {
+        run: run(),
+        datasets: vec![Dataset::Data],
+        previous_of: None,
+    };
+    (LocalNode::new(spec, None).with_engine(lab.engine.clone()), request)
+}
+
+#[tokio::test]
+async fn a_companion_is_ready_by_its_command_or_else_its_health_check() {
+    let lab = Lab::new();
+    let probe = async |ready: Readiness| {
+        let mut companion = companion(&[]);
+        companion.ready = ready;
+        remote(&lab, &companion).probe(&ProbeRequest::default()).await.unwrap()
+    };
+    assert_eq!(probe(Readiness::Health).await, Probe::Running);
+    let script = format!("echo loading password=hunter2; test -e {}/up", lab.data().display());
+    lab.engine.meddle(ContainerState::Missing);
+    lab.engine
+        .create("b1", &json!({ "Healthcheck": { "Test": ["CMD-SHELL", script] } }))
+        .await
+        .unwrap();
+    let command = Readiness::Command(vec!["true".to_owned()]);
+    assert!(matches!(probe(command.clone()).await, Probe::NotYet(why) if why.contains("stopped")));
+    lab.engine.meddle(ContainerState::Running);
+    assert_eq!(probe(command).await, Probe::Ready);
+    assert!(
+        matches!(probe(Readiness::Health).await, Probe::NotYet(why) if why.contains("loading") && !why.contains("hunter2"))
+    );
+    fs::write(lab.data().join("up"), "").unwrap();
+    assert_eq!(probe(Readiness::Health).await, Probe::Ready);
+}
+
+#[tokio::test]
+async fn a_companion_without_directories_has_a_lease_that_others_see() {
+    let (lab, container) = (Lab::new(), format!("app-{}", std::process::id()));
+    let [node, other] = ["app", "renamed"].map(|name| remote(&lab, &Companion::new(name.parse().unwrap(), &container)));
+    node.stop(&lab.stop(60_000)).await.unwrap();
+    let folder = Path::new(LEASES).join(format!(".kbo-id-of-{container}"));
+    let seen = other.facts(&FactsRequest { datasets: vec![] }).await.unwrap();
+    assert_eq!((seen.leases.len(), exists(&folder)), (1, true));
+    node.start().await.unwrap();
+    node.clean(&CleanRequest::Run(run())).await.unwrap();
+    node.release().await.unwrap();
+    assert!(!exists(&folder));
+}
+
+#[tokio::test]
+async fn a_directory_that_is_not_all_that_the_companion_sees_is_refused() {
+    for (destination, link) in [
+        ("/pg/inner", "/run/absent.sock"),
+        ("/space", "/space"),
+        ("/space", "../../space"),
+    ] {
+        let lab = Lab::new();
+        let error = async |data: &[PathBuf]| facts(&lab, data).await.dirs.remove(0).error.unwrap_or_default();
+        assert!(error(&[lab.data()]).await.contains("in no volume"));
+        symlink(link, lab.data().join("t-0/link")).unwrap();
+        lab.engine.mount("b1", &lab.data(), "/pg");
+        assert_eq!(error(&[lab.data()]).await, "");
+        lab.engine.mount("b1", &lab.config(), destination);
+        assert!(
+            error(&[lab.data()])
+                .await
+                .contains(&format!("add {}", lab.config().display()))
+        );
+        assert_eq!(error(&[lab.data(), lab.config()]).await, "");
+    }
+}
+
+#[tokio::test]
+async fn the_facts_of_a_companion_name_other_writers_and_nothing_of_kafka() {
+    let lab = Lab::new();
+    lab.engine.mount("b1", &lab.data(), "/pg");
+    lab.engine.mount("sidecar", &lab.data().join("t-0"), "/wal");
+    lab.engine.mount("editor", lab.dir.path(), "/project");
+    let facts = facts(&lab, &[lab.data()]).await;
+    assert_eq!(
+        facts.sharers,
+        [(lab.data().display().to_string(), "sidecar".to_owned())]
+    );
+    assert_eq!(
+        (facts.kafka, facts.topics, facts.log_dirs, facts.dirs[0].has_meta),
+        (None, None, vec![], false)
+    );
+}
+
+#[tokio::test]
+async fn a_companion_is_not_started_on_half_of_a_swap() {
+    let lab = Lab::new();
+    let (node, request) = staged(&lab, &[lab.data(), lab.config()]);
+    swap::swap(&run(), &node.spec().dirs[..1]).unwrap();
+    assert_kind(node.start().await, NodeErrorKind::State);
+    node.swap_back(&request).await.unwrap();
+    node.start().await.unwrap();
+}
+
+#[tokio::test]
+async fn previous_data_that_a_companion_has_removed_do_not_pass_for_swapped_back() {
+    let lab = Lab::new();
+    let (node, request) = staged(&lab, &[lab.data()]);
+    node.swap(&request).await.unwrap();
+    fs::remove_dir_all(lab.work()).unwrap();
+    assert_kind(node.swap_back(&request).await, NodeErrorKind::Io);
+}
+
+#[tokio::test]
+async fn a_companion_is_captured_while_it_is_frozen_also_after_a_late_attempt() {
+    for container in Frozen::each("companion") {
+        let mut lab = Lab::new();
+        lab.limits.freezing = Freezing {
+            roots: container.roots(),
+            switch: crate::node::switch::tests::program(),
+        };
+        let node = remote(&lab, &companion(&[lab.config()]));
+        let link = |limit| FenceRequest::Link {
+            run: run(),
+            datasets: vec![Dataset::Data],
+            limit,
+        };
+        node.fence(&link(Duration::from_micros(1))).await.unwrap();
+        assert_kind(
+            node.fence(&FenceRequest::Freeze { run: run() }).await,
+            NodeErrorKind::TimedOut,
+        );
+        assert!(container.runs());
+        node.fence(&link(Duration::from_secs(3600))).await.unwrap();
+        fs::write(lab.config().join("server.properties"), "frozen").unwrap();
+        node.fence(&FenceRequest::Freeze { run: run() }).await.unwrap();
+        assert!(container.stands());
+        node.fence(&FenceRequest::Thaw { run: run() }).await.unwrap();
+        lab.fill(100);
+        let kept = node.fence(&FenceRequest::Keep { run: run() }).await.unwrap();
+        assert!(
+            matches!(&kept, FenceReport::Kept(kept) if kept.copied_bytes == 6),
+            "{kept:?}"
+        );
+    }
+}

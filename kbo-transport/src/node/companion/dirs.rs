@@ -1,0 +1,184 @@
+//! Whether a companion's directories on its host are what its container sees, and all of that. Kafka names its log dirs; here only the
+//! mounts can tell that a backup would be incomplete, or that a restore would replace somebody else's data.
+
+use std::path::{Component, Path, PathBuf};
+
+use kbo_archive::DirSpec;
+use kbo_core::ports::node::{ContainerFacts, DirFacts, EngineMount, Mount, NodeError};
+
+use crate::node::LocalNode;
+use crate::node::paths::on_node;
+use crate::node::unmounted::is_in_memory;
+
+impl LocalNode {
+    /// Adds to the facts of the directories, each with its links that lead outside. Returns the other containers that can write to them.
+    pub(in crate::node) async fn judge_dirs(
+        &self,
+        container: &ContainerFacts,
+        facts: &mut [DirFacts],
+        links: Vec<Vec<(PathBuf, PathBuf)>>,
+    ) -> Result<Vec<(String, String)>, NodeError> {
+        if facts.is_empty() {
+            return Ok(vec![]);
+        }
+        for ((dir, facts), links) in self.spec.dirs.iter().zip(facts).zip(links) {
+            facts.error = self.misplaced(container, dir).await.or(facts.error.take());
+            for (link, target) in links {
+                let seen = self.seen_inside(container, &self.on_host(dir).join(&link)).pop();
+                let Some((_, inside)) = seen else { continue };
+                let target = without_dots(&inside.with_file_name(target));
+                if self.has_other_data(container, &target).await {
+                    let (link, path) = (link.display(), self.as_configured(container, &target));
+                    facts.error.get_or_insert(format!(
+                        "its symbolic link {link} leads to data that a backup would lack (add {path} to `data`)"
+                    ));
+                    break;
+                }
+            }
+        }
+        self.sharers(container).await
+    }
+
+    async fn misplaced(&self, container: &ContainerFacts, dir: &DirSpec) -> Option<String> {
+        let (name, here) = (&self.spec.container, self.on_host(dir));
+        let seen = self.seen_inside(container, &here);
+        let has_mounts = container
+            .mounts
+            .iter()
+            .any(|mount| self.source(mount).starts_with(&here));
+        if (seen.is_empty() && !has_mounts) || (self.is_helper() && is_in_memory(container, &dir.label)) {
+            let hint = match on_node(&container.mounts, &dir.label).filter(|_| !self.is_helper()) {
+                Some(path) => format!(
+                    "with this transport, `data` has the path on the host: {}",
+                    path.display()
+                ),
+                None => "mount a volume there, or take it out of `data`".to_owned(),
+            };
+            return Some(format!(
+                "it is in no volume or bind mount of the container {name} ({hint})"
+            ));
+        }
+        for (mount, inside) in seen {
+            if matches!(mount.by_engine, Some(EngineMount::Device(_))) && !self.is_helper() {
+                return Some(format!(
+                    "its volume is mounted only while {name} runs (use transport = \"docker\")"
+                ));
+            }
+            for inner in &container.mounts {
+                let at = Path::new(&inner.destination);
+                // A single file that is mounted there is configuration.
+                if at.starts_with(&inside)
+                    && self.has_other_data(container, at).await
+                    && self.engine.is_dir(name, &inner.destination).await
+                {
+                    let path = self.as_configured(container, at);
+                    return Some(format!(
+                        "{name} has another mount at {}, which a backup would lack (add {path} to `data`)",
+                        at.display()
+                    ));
+                }
+            }
+        }
+        None
+    }
+
+    /// Whether a path of the container has data that no directory covers. A socket has none, and nor has a program of the image.
+    async fn has_other_data(&self, container: &ContainerFacts, inside: &Path) -> bool {
+        let (name, path) = (&self.spec.container, inside.to_string_lossy());
+        let mount = innermost(container, inside);
+        let there = on_node(&container.mounts, &path).map(|there| self.resolved(&there));
+        let is_covered =
+            there.is_some_and(|there| self.spec.dirs.iter().any(|dir| there.starts_with(self.on_host(dir))));
+        if is_covered || is_in_memory(container, &path) || mount.is_some_and(|mount| !mount.writable) {
+            return false;
+        }
+        (mount.is_some() || self.engine.is_dir(name, &path).await) && self.engine.is_filled(name, &path).await
+    }
+
+    /// One that mounts a whole project, or the machine's root, does not count.
+    async fn sharers(&self, container: &ContainerFacts) -> Result<Vec<(String, String)>, NodeError> {
+        let mut sharers = vec![];
+        for name in self.engine.running().await? {
+            let other = self
+                .inspect_named(&name)
+                .await?
+                .filter(|other| other.facts.id != container.id);
+            let mounts = other.map(|other| other.facts.mounts).unwrap_or_default();
+            for dir in &self.spec.dirs {
+                let here = self.on_host(dir);
+                let own = self.seen_inside(container, &here);
+                let shares = |source: PathBuf| {
+                    source.starts_with(&here)
+                        || (here.starts_with(&source)
+                            && own.iter().any(|(own, _)| source.starts_with(self.source(own))))
+                };
+                if mounts.iter().any(|mount| mount.writable && shares(self.source(mount))) {
+                    sharers.push((dir.label.clone(), name.clone()));
+                }
+            }
+        }
+        Ok(sharers)
+    }
+
+    /// Where the container sees a path of its host, and by which mounts.
+    fn seen_inside<'a>(&self, container: &'a ContainerFacts, path: &Path) -> Vec<(&'a Mount, PathBuf)> {
+        let seen = |mount: &'a Mount| {
+            Some((
+                mount,
+                Path::new(&mount.destination).join(path.strip_prefix(self.source(mount)).ok()?),
+            ))
+        };
+        container
+            .mounts
+            .iter()
+            .filter(|mount| mount.source.starts_with('/'))
+            .filter_map(seen)
+            .collect()
+    }
+
+    /// How kbo.toml would name a path of the container.
+    fn as_configured(&self, container: &ContainerFacts, inside: &Path) -> String {
+        let there = on_node(&container.mounts, &inside.to_string_lossy()).filter(|_| !self.is_helper());
+        there.as_deref().unwrap_or(inside).display().to_string()
+    }
+
+    fn is_helper(&self) -> bool {
+        !self.spec.seen_paths.is_empty()
+    }
+
+    fn on_host(&self, dir: &DirSpec) -> PathBuf {
+        self.resolved(&self.spec.on_engine(&dir.path))
+    }
+
+    fn source(&self, mount: &Mount) -> PathBuf {
+        self.resolved(Path::new(&mount.source))
+    }
+
+    /// A helper does not see the links of its host.
+    fn resolved(&self, path: &Path) -> PathBuf {
+        path.canonicalize()
+            .ok()
+            .filter(|_| !self.is_helper())
+            .unwrap_or_else(|| path.to_owned())
+    }
+}
+
+fn innermost<'a>(container: &'a ContainerFacts, path: &Path) -> Option<&'a Mount> {
+    let around = container
+        .mounts
+        .iter()
+        .filter(|mount| path.starts_with(&mount.destination));
+    around.max_by_key(|mount| mount.destination.len())
+}
+
+fn without_dots(path: &Path) -> PathBuf {
+    let mut plain = PathBuf::new();
+    for part in path.components() {
+        if part == Component::ParentDir {
+            plain.pop();
+        } else {
+            plain.push(part);
+        }
+    }
+    plain
+}

@@ -1,0 +1,107 @@
+//! Whether a companion is ready.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::time::Duration;
+
+use kbo_core::agent::Host;
+use kbo_core::inventory::Readiness;
+use kbo_core::ports::node::{ContainerState, NodeError, Probe};
+use kbo_core::text::{clip, one_line};
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::node::exit::without_secrets;
+use crate::node::processes::Processes;
+use crate::node::{Inspected, LocalNode};
+
+/// Time for one run of a command, as Docker gives it to a health check.
+const COMMAND: Duration = Duration::from_secs(30);
+
+/// Characters of its output that are shown.
+const SHOWN: usize = 200;
+
+impl LocalNode {
+    pub(in crate::node) async fn readiness(&self) -> Result<Probe, NodeError> {
+        let found = self.inspect().await?;
+        let state = found
+            .as_ref()
+            .map_or(ContainerState::Missing, |found| found.facts.state);
+        let Some(found) = found.filter(|_| state == ContainerState::Running) else {
+            return Ok(Probe::NotYet(format!(
+                "the container {} is {state}",
+                self.spec.container
+            )));
+        };
+        Ok(match self.companion().map(|companion| &companion.ready) {
+            Some(Readiness::Port(port)) if self.listens(&found, *port).await => Probe::Ready,
+            Some(Readiness::Port(port)) => Probe::NotYet(format!("nothing listens on port {port} in its container")),
+            Some(Readiness::Command(command)) => self.passes(&found, "its ready_command", command).await,
+            _ => {
+                let raw = self.engine.raw(&self.spec.container).await?.unwrap_or_default();
+                match health_check(&raw["Config"]) {
+                    _ if is_healthy(&raw["State"]) => Probe::Ready,
+                    // Docker runs the first check only after its interval, and Podman without systemd runs none.
+                    Some(command) => self.passes(&found, "its health check", &command).await,
+                    None => Probe::Running,
+                }
+            }
+        })
+    }
+
+    /// A published port would prove nothing: the engine's proxy accepts connections from the start.
+    async fn listens(&self, container: &Inspected, port: u16) -> bool {
+        let entrance = Processes::of(&container.facts.id).entrance();
+        if let Some(listens) = entrance.and_then(|entrance| entrance.listens_on(port)) {
+            return listens;
+        }
+        let is_on_host = container.facts.definition["HostConfig"]["NetworkMode"] == "host";
+        let own = container
+            .addresses
+            .iter()
+            .copied()
+            .chain(is_on_host.then_some(Ipv4Addr::LOCALHOST.into()));
+        let addresses: Vec<String> = own.map(|ip| SocketAddr::new(ip, port).to_string()).collect();
+        !self.reachable(&addresses).await.is_empty()
+    }
+
+    /// The command may contain a password, so it is called `what`.
+    async fn passes(&self, container: &Inspected, what: &str, command: &[String]) -> Probe {
+        let patience = self.companion().and_then(|companion| companion.ready_timeout);
+        let limit = patience.map_or(COMMAND, |patience| patience.min(COMMAND));
+        let why = match tokio::time::timeout(limit, self.engine.exec(&self.spec.container, command)).await {
+            Ok(Ok((0, _))) => return Probe::Ready,
+            Ok(Ok((code, said))) => match said.trim().lines().next_back() {
+                Some(last) => format!("{what} ends with exit code {code}: {last}"),
+                None => format!("{what} ends with exit code {code}"),
+            },
+            Ok(Err(error)) => format!("{what} cannot be run: {error}"),
+            Err(_) => format!("{what} did not end within {} s", limit.as_secs()),
+        };
+        let variables = container
+            .env
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_str()));
+        Probe::NotYet(clip(&one_line(&without_secrets(why, variables)), SHOWN).into_owned())
+    }
+}
+
+/// The engine's verdict, unless it is from before the container's last start.
+fn is_healthy(state: &Value) -> bool {
+    let time = |time: &Value| time.as_str()?.parse::<jiff::Timestamp>().ok();
+    let checked = state["Health"]["Log"]
+        .as_array()
+        .and_then(|log| time(&log.last()?["Start"]));
+    state["Health"]["Status"] == "healthy" && (checked.is_none() || checked >= time(&state["StartedAt"]))
+}
+
+/// The command of a container's health check.
+fn health_check(config: &Value) -> Option<Vec<String>> {
+    let words = |list: &Value| Vec::<String>::deserialize(list).ok().filter(|words| !words.is_empty());
+    let test = words(&config["Healthcheck"]["Test"])?;
+    let shell = words(&config["Shell"]).unwrap_or_else(|| vec!["/bin/sh".to_owned(), "-c".to_owned()]);
+    match test[0].as_str() {
+        "CMD" => Some(test[1..].to_vec()),
+        "CMD-SHELL" => Some([&shell[..], &test[1..]].concat()),
+        _ => None,
+    }
+}
