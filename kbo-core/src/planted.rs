@@ -118,6 +118,10 @@ mistakes! {
     LateRecordsDropped: "records written during a topic's restore are removed without a word",
     RetentionStaysOff: "an undo leaves a topic without its retention",
     NothingRepaired: "replaced data do not get back what Kafka has cut from a shared segment",
+    CompanionsRunOn: "companions without data run on through a restore",
+    CompanionUnawaited: "nobody waits for a companion",
+    CompanionsLeftDown: "an undo does not start the companions",
+    UndoneBehindCompanions: "a companion that has read restored data runs on through the undo",
 }
 
 impl From<Planted> for Mistake {

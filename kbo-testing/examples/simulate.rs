@@ -1,6 +1,6 @@
 //! Plays seeds of the simulation. `cargo xtask sim` runs this program.
 //!
-//! - `simulate seeds FIRST COUNT [KIND]...` plays a range, as scenarios of all kinds or of these: plain, proven, topic, reuse.
+//! - `simulate seeds FIRST COUNT [KIND]...` plays a range, as scenarios of all kinds or of these: plain, proven, topic, reuse, stack.
 //! - `simulate faults COUNT [NAME]...` prints a table of the planted faults and the seeds that find them.
 //! - `simulate nodes COUNT` measures runs on a large cluster.
 //! - `simulate digest COUNT` prints a hash of all that happens in the first plays. It shows whether a faster simulation
@@ -58,8 +58,11 @@ fn seeds(first: u64, count: u64, kinds: &[&str]) -> ExitCode {
         Scenario::proven,
         Scenario::of_a_topic,
         Scenario::reusing,
+        Scenario::of_a_stack,
     ];
-    let all = ["plain", "proven", "topic", "reuse"].into_iter().zip(scenarios);
+    let all = ["plain", "proven", "topic", "reuse", "stack"]
+        .into_iter()
+        .zip(scenarios);
     for (kind, scenario) in all.filter(|(kind, _)| kinds.is_empty() || kinds.contains(kind)) {
         let found = search(first..first + count, scenario, None, ENOUGH, |found| {
             eprintln!("{kind} seed {}: {}", found.seed, found.broken);

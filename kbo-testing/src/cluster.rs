@@ -16,8 +16,8 @@ use super::shape::Shape;
 use super::state::{Files, Image, NodeState};
 use super::store::MemoryStore;
 use kbo_core::cancel::Cancel;
-use kbo_core::ids::{ClusterId, NodeName};
-use kbo_core::inventory::{Cluster, Dataset, Node};
+use kbo_core::ids::{ClusterId, NodeName, RunId};
+use kbo_core::inventory::{Cluster, Dataset, Member, Role};
 use kbo_core::manifest::BackupKind;
 use kbo_core::orchestrator::{Orchestrator, Settings};
 use kbo_core::plan::{Mode, Prior};
@@ -28,7 +28,7 @@ use kbo_core::ports::node::{BrokerState, ContainerState, LinkProbe, NodeTranspor
 const CLUSTER_ID: &str = "AkU3OEVBNTcwNTJENDM2Qk";
 
 /// The state behind all nodes.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct World {
     pub(super) nodes: BTreeMap<NodeName, NodeState>,
     /// Topic, partition, replicas.
@@ -47,6 +47,10 @@ pub(super) struct World {
     pub(super) may_start: bool,
     /// Whether kbo must neither stop nor start a container.
     pub(super) stays_up: bool,
+    /// Whether that holds for the companions without data.
+    pub(super) is_backing_up: bool,
+    /// The last run that has formatted log dirs.
+    pub(super) format: Option<RunId>,
     pub(super) piecemeal: bool,
     /// How many nodes kbo should stop and start at once. `is_calm` tells whether nothing prevents it from doing so.
     pub(super) parallel: usize,
@@ -75,12 +79,12 @@ impl FakeCluster {
 
     fn on(shape: Shape, clock: FakeClock) -> Self {
         let cluster = shape.cluster();
-        let nodes = cluster.start_order().iter().zip(1..);
-        let nodes = nodes.map(|(node, id)| (node.name.clone(), running(node, id, shape)));
+        let nodes = cluster.members().zip(1..);
+        let nodes = nodes.map(|(node, id)| (node.name().clone(), running(node, id, shape)));
         let nodes: BTreeMap<NodeName, NodeState> = nodes.collect();
         let brokers: Vec<i32> = nodes
             .values()
-            .filter(|node| node.role.is_broker())
+            .filter(|node| node.is_broker())
             .map(|node| node.node_id)
             .collect();
         let partitions = (0..3).map(|n| ("orders".to_owned(), n, brokers.clone())).collect();
@@ -97,6 +101,8 @@ impl FakeCluster {
             settles_at: Duration::MAX,
             may_start: false,
             stays_up: false,
+            is_backing_up: false,
+            format: None,
             piecemeal: false,
             parallel: shape.parallel,
             is_calm: false,
@@ -124,6 +130,18 @@ impl FakeCluster {
     /// Creates a cluster on a clock that only its driver moves.
     pub fn driven(shape: Shape) -> Self {
         Self::on(shape, FakeClock::driven())
+    }
+
+    /// An independent copy, on a clock of its own that is not driven.
+    #[must_use]
+    pub fn fork(&self) -> Self {
+        let clock = FakeClock::default();
+        clock.advance(self.clock.elapsed());
+        Self {
+            world: Arc::new(Mutex::new(self.world().clone())),
+            clock,
+            cluster: self.cluster.clone(),
+        }
     }
 
     /// The cluster's clock.
@@ -215,6 +233,7 @@ impl FakeCluster {
     /// container.
     pub(super) fn is_making(&self, kind: Option<BackupKind>) {
         let mut world = self.world();
+        world.is_backing_up = kind.is_some();
         world.stays_up = match kind {
             Some(BackupKind::Config) => true,
             Some(_) => world.mode == Mode::Instant,
@@ -336,6 +355,7 @@ impl FakeCluster {
     /// else.
     pub fn as_found(&self) {
         self.with_all(|node| (node.stopped_by_kbo, node.fell, node.ran_on_restored) = Default::default());
+        self.with_all(|node| (node.is_stale, node.started_alone) = (false, false));
     }
 
     /// Discards the violations so far, because the test expects them.
@@ -361,14 +381,21 @@ impl FakeCluster {
 }
 
 /// A node that has been running for an hour.
-fn running(node: &Node, id: i32, shape: Shape) -> NodeState {
-    let dirs = [Dataset::Config, Dataset::Data];
-    let paths: BTreeMap<Dataset, Vec<String>> = dirs.into_iter().map(|set| (set, node.dirs(set))).collect();
+fn running(node: Member<'_>, id: i32, shape: Shape) -> NodeState {
+    let dirs = [Dataset::Config, Dataset::Data].map(|set| (set, node.dirs(set)));
+    let paths: BTreeMap<Dataset, Vec<String>> = dirs.into_iter().filter(|(_, dirs)| !dirs.is_empty()).collect();
     let live = paths
         .iter()
-        .map(|(set, paths)| (*set, images(&node.name, *set, paths.len(), id)));
+        .map(|(set, paths)| (*set, images(node.name(), *set, paths.len(), id)));
     NodeState {
-        role: node.role,
+        role: node.role().unwrap_or(Role::Broker),
+        companion: node.role().is_none().then_some(id),
+        sharers: vec![],
+        guests: vec![],
+        exit_code: None,
+        no_health_check: false,
+        is_stale: false,
+        started_alone: false,
         node_id: id,
         strange_disk: None,
         unclean_elections: false,
@@ -381,7 +408,7 @@ fn running(node: &Node, id: i32, shape: Shape) -> NodeState {
         container: ContainerState::Running,
         live: live.collect(),
         paths,
-        stop_takes: Duration::from_secs(if node.role.is_broker() { 8 } else { 1 }),
+        stop_takes: Duration::from_secs(if node.role().is_some_and(Role::is_broker) { 8 } else { 1 }),
         boots_in: Duration::from_secs(2),
         tells_progress: false,
         in_sync_after: Some(Duration::from_secs(3)),

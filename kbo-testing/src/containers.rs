@@ -98,6 +98,7 @@ pub(super) fn format(world: &mut World, name: &NodeName, request: &FormatRequest
     if !world.check_at_rest(name, "a format", false) {
         return Err(state(format!("the container of {name} is up")));
     }
+    world.format = Some(request.run.clone());
     let node = node(world, name);
     // Whoever formats a node has accepted that it is down.
     node.stopped_by_kbo = false;

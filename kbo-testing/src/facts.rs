@@ -7,8 +7,8 @@ use super::state::{Image, NodeState};
 use kbo_core::ids::NodeName;
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{
-    ContainerFacts, ContainerState, DirFacts, EngineFacts, FactsRequest, KafkaDir, KafkaSetup, LeaseFacts, LogDirFacts,
-    LogDirLock, MetaProperties, Mount, NodeError, NodeErrorKind, NodeFacts, Presence, TopicSettings,
+    ContainerFacts, ContainerState, DirFacts, EngineFacts, FactsRequest, KafkaDir, KafkaSetup, LeaseFacts, LinkProbe,
+    LogDirFacts, LogDirLock, MetaProperties, Mount, NodeError, NodeErrorKind, NodeFacts, Presence, TopicSettings,
 };
 
 /// Collects the requested facts about `node`.
@@ -20,6 +20,7 @@ pub(super) fn of(
     leases: Vec<LeaseFacts>,
 ) -> NodeFacts {
     let source = if node.unmounted { "/elsewhere" } else { "/srv/kafka" };
+    let exit_code = node.exit_code.unwrap_or(if node.fell { 1 } else { 143 });
     let container = ContainerFacts {
         id: format!("id-{name}-{}", node.made),
         image: "apache/kafka:4.1.1".to_owned(),
@@ -37,6 +38,7 @@ pub(super) fn of(
         }],
         incarnation: node.incarnation(name),
         restarts: 0,
+        exit_code: (node.container == ContainerState::Stopped).then_some(exit_code),
     };
     let dirs = request.datasets.iter().flat_map(|dataset| {
         let paths = node.paths.get(dataset).into_iter().flatten().enumerate();
@@ -44,7 +46,8 @@ pub(super) fn of(
             .map(|(index, path)| dir_facts(node, *dataset, index, path))
             .collect::<Vec<_>>()
     });
-    let log_dirs = node.paths.get(&Dataset::Data).into_iter().flatten().enumerate();
+    let log_dirs = node.paths.get(&Dataset::Data).filter(|_| node.is_kafka());
+    let log_dirs = log_dirs.into_iter().flatten().enumerate();
     NodeFacts {
         clock: now.saturating_add(node.skew).unwrap_or(now),
         cpus: 4,
@@ -52,11 +55,11 @@ pub(super) fn of(
             version: "29.0".to_owned(),
             api: "1.52".to_owned(),
         }),
-        kafka_version: node.container.is_up().then(|| "4.1.1".to_owned()),
+        kafka_version: (node.is_kafka() && node.container.is_up()).then(|| "4.1.1".to_owned()),
         container: Ok((node.container != ContainerState::Missing).then_some(container)),
         dirs: dirs.collect(),
         leases,
-        kafka: (node.container != ContainerState::Missing).then(|| Ok(setup(node))),
+        kafka: (node.is_kafka() && node.container != ContainerState::Missing).then(|| Ok(setup(node))),
         unit: None,
         kept: match node.kept_unknown {
             true => Err(NodeError::new(
@@ -70,7 +73,7 @@ pub(super) fn of(
             false => Ok(()),
         }),
         frozen_by: node.frozen_by.clone(),
-        topics: request.datasets.contains(&Dataset::Data).then(|| {
+        topics: (node.is_kafka() && request.datasets.contains(&Dataset::Data)).then(|| {
             Ok(TopicSettings {
                 end: 1000,
                 topics: node.topics.clone(),
@@ -79,7 +82,8 @@ pub(super) fn of(
             })
         }),
         log_dirs: log_dirs.map(|(index, path)| log_dir_facts(node, index, path)).collect(),
-        guests: vec![],
+        guests: node.guests.clone(),
+        sharers: node.sharers.clone(),
         exit_cause: node.fell.then(|| "java.lang.RuntimeException: injected".to_owned()),
     }
 }
@@ -106,9 +110,8 @@ fn dir_facts(node: &NodeState, dataset: Dataset, index: usize, path: &str) -> Di
         .and_then(|images| images.get(index))
         .and_then(Option::as_ref);
     let bytes = image.map_or(0, |image| size_of(&image.files));
-    let is_data = dataset == Dataset::Data;
-    let only_data = |names: &[String]| if is_data { names.to_vec() } else { vec![] };
-    let has_meta = is_data && image.is_some_and(|image| image.files.contains_key("meta.properties"));
+    let is_log_dir = dataset == Dataset::Data && node.is_kafka();
+    let has_meta = is_log_dir && image.is_some_and(|image| image.files.contains_key("meta.properties"));
     DirFacts {
         dataset,
         path: path.to_owned(),
@@ -117,21 +120,29 @@ fn dir_facts(node: &NodeState, dataset: Dataset, index: usize, path: &str) -> Di
             Some(image) if image.files.is_empty() => Presence::Empty,
             Some(_) => Presence::Filled,
         },
-        is_mount_point: is_data && node.mount_point,
+        is_mount_point: dataset == Dataset::Data && node.mount_point,
         files: image.map_or(0, |image| image.files.len() as u64),
         bytes,
         copied_bytes: bytes / 10,
         device: 1,
         free: node.free,
         size: node.size,
-        link: node.link.clone(),
+        link: if node.is_kafka() {
+            node.link.clone()
+        } else {
+            LinkProbe::Untried
+        },
         meta: has_meta.then(|| MetaProperties {
             cluster_id: Some(node.cluster_id.clone()),
             node_id: Some(node.strange_disk.unwrap_or(node.node_id)),
             directory_id: image.and_then(directory_id),
         }),
-        unknown_dirs: only_data(&node.unknown_dirs),
-        unsupported: only_data(&node.unsupported),
+        unknown_dirs: if is_log_dir { node.unknown_dirs.clone() } else { vec![] },
+        unsupported: if dataset == Dataset::Data {
+            node.unsupported.clone()
+        } else {
+            vec![]
+        },
         with_attributes: vec![],
         orphans: node.work.keys().cloned().collect(),
         error: None,
@@ -139,11 +150,11 @@ fn dir_facts(node: &NodeState, dataset: Dataset, index: usize, path: &str) -> Di
         resolved: None,
         read_only: false,
         has_meta,
-        clean_marker: is_data && image.is_some_and(|image| image.clean),
-        has_metadata_log: is_data && index == 0,
-        has_partitions: is_data && node.role.is_broker(),
-        has_records: is_data && image.is_some_and(|image| image.files.keys().any(|name| name.ends_with(".log"))),
-        locked: is_data && node.container.is_up() && !node.writes_elsewhere(),
+        clean_marker: is_log_dir && image.is_some_and(|image| image.clean),
+        has_metadata_log: is_log_dir && index == 0,
+        has_partitions: is_log_dir && node.is_broker(),
+        has_records: is_log_dir && image.is_some_and(|image| image.files.keys().any(|name| name.ends_with(".log"))),
+        locked: is_log_dir && node.container.is_up() && !node.writes_elsewhere(),
     }
 }
 

@@ -75,7 +75,9 @@ impl Fence for FakeHost {
                 let mut world = self.world();
                 world.check_frozen(&self.name, self.cluster.clock().elapsed());
                 let node = self.node(&mut world);
-                if let LinkProbe::Fails(why) = &node.link {
+                if let LinkProbe::Fails(why) = &node.link
+                    && node.is_kafka()
+                {
                     return Err(state(format!("files cannot be linked: {why}")));
                 }
                 unless_paused(node)?;
@@ -192,7 +194,7 @@ impl FakeHost {
             ..TopicSettings::default()
         };
         let taken = SnapshotReport {
-            replication: (!node.metadata_unreadable).then_some(Replication { settings, short }),
+            replication: (node.is_kafka() && !node.metadata_unreadable).then_some(Replication { settings, short }),
             ..take(node, run, &fencing.datasets)?
         };
         node.frozen_at = Some((run.clone(), now));
@@ -256,7 +258,7 @@ impl FakeHost {
 
 /// Copies the current datasets to the run's work folder.
 pub(super) fn take(node: &mut NodeState, run: &RunId, datasets: &[Dataset]) -> Result<SnapshotReport, NodeError> {
-    let must_copy = matches!(node.link, LinkProbe::Fails(_));
+    let must_copy = !node.is_kafka() || matches!(node.link, LinkProbe::Fails(_));
     let mut report = SnapshotReport {
         linked_files: 0,
         linked_bytes: 0,

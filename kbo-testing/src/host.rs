@@ -24,7 +24,7 @@ use super::state::{NodeState, Work};
 use super::stream::CHUNK;
 use kbo_core::agent::Host;
 use kbo_core::ids::{NodeName, RunId};
-use kbo_core::inventory::{Dataset, Role};
+use kbo_core::inventory::{Companion, Dataset, Role};
 use kbo_core::ports::clock::Clock;
 use kbo_core::ports::data::reuse::{Delivery, ReuseReport, ReuseRequest};
 use kbo_core::ports::listener::ListenerFacts;
@@ -151,7 +151,7 @@ impl NodeData for FakeHost {
         let mut world = self.world();
         self.at_rest(&mut world, "a proof")?;
         let node = self.node(&mut world);
-        let is_broker = node.role.is_broker();
+        let is_broker = node.is_broker();
         let paths = node.paths.get(&Dataset::Data).into_iter().flatten();
         let images = node.live.get(&Dataset::Data).into_iter().flatten();
         let dirs: Vec<CleanDir> = paths
@@ -188,7 +188,7 @@ impl NodeData for FakeHost {
                 brokers: brokers.collect(),
             };
             let node = self.node(&mut world);
-            let tells = request.dataset == Dataset::Data && node.role.is_broker();
+            let tells = request.dataset == Dataset::Data && node.is_broker();
             let snapshot = node
                 .work
                 .get(&request.run)
@@ -326,6 +326,7 @@ impl NodeData for FakeHost {
         node.between = None;
         if swap_back(node, &request.run, &request.datasets) || is_between {
             self.on_topics(&mut world, |topics, id| topics.swap_back((id, &request.run)));
+            world.outdate_companions(&self.name, &request.run);
             self.did(&mut world, "is swapped back");
             Ok(SwapOutcome::Swapped)
         } else {
@@ -374,6 +375,9 @@ impl NodeData for FakeHost {
             {
                 self.node(&mut world).check_shared(&run)?;
             }
+            if keep == Keep::Nothing {
+                world.check_companions_ready(&self.name, &run, self.cluster.clock().elapsed());
+            }
             self.node(&mut world).forget_fence(&run);
             if let Some(kept) = world.drop_work(&self.name, &run, keep) {
                 report.kept.extend(kept);
@@ -387,7 +391,10 @@ impl NodeData for FakeHost {
 #[async_trait]
 impl NodeKafka for FakeHost {
     async fn kafka(&self, question: KafkaQuestion) -> Result<KafkaAnswer, NodeError> {
-        let world = self.world();
+        let mut world = self.world();
+        if self.companion().is_some() {
+            world.violate(format!("the companion {} was taken for Kafka", self.name));
+        }
         world.answer(&self.name, question, self.cluster.clock().elapsed())
     }
 
@@ -442,13 +449,17 @@ impl Host for FakeHost {
         self.world().nodes[&self.name].role
     }
 
+    fn companion(&self) -> Option<&Companion> {
+        self.cluster.cluster().companion(&self.name)
+    }
+
     fn container_name(&self) -> String {
         self.name.to_string()
     }
 
     async fn controllers(&self) -> Vec<String> {
         let world = self.world();
-        if world.nodes[&self.name].role.is_controller() {
+        if !world.nodes[&self.name].is_only_broker() {
             return Vec::new();
         }
         let controllers = world.nodes.iter().filter(|(_, node)| node.role.is_controller());

@@ -22,7 +22,7 @@ impl World {
     }
 
     pub(super) fn serves(&self, node: &NodeState, now: Duration) -> bool {
-        node.role.is_broker() && node.listens(now) && self.is_operational(now)
+        node.is_broker() && node.listens(now) && self.is_operational(now)
     }
 
     pub(super) fn answer(
@@ -52,7 +52,7 @@ impl World {
                 NodeErrorKind::State,
                 format!("{name} is not a controller"),
             )),
-            _ if !node.role.is_broker() => Err(NodeError::new(NodeErrorKind::State, format!("{name} is not a broker"))),
+            _ if !node.is_broker() => Err(NodeError::new(NodeErrorKind::State, format!("{name} is not a broker"))),
             _ if !self.serves(node, now) => Ok(KafkaAnswer::NotYet("fenced".to_owned())),
             KafkaQuestion::Alive | KafkaQuestion::Topics => Ok(KafkaAnswer::Alive),
             KafkaQuestion::Entrances => Ok(KafkaAnswer::Entrances(Default::default())),
@@ -82,7 +82,7 @@ impl World {
     }
 
     fn brokers(&self, now: Duration) -> Vec<BrokerState> {
-        let nodes = self.nodes.values().filter(|node| node.role.is_broker());
+        let nodes = self.nodes.values().filter(|node| node.is_broker());
         let own = nodes.map(|node| BrokerState {
             id: node.node_id,
             address: format!("10.0.0.{}:9092", node.node_id),

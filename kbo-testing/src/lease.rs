@@ -93,7 +93,7 @@ impl FakeCluster {
         else {
             return;
         };
-        if node.is_swapped(&run) {
+        if node.is_swapped(&run) || node.lease.as_ref().is_some_and(|lease| lease.on_trial && lease.start) {
             if node.container.is_up() {
                 node.end(now);
                 node.stopped_by_kbo = true;
@@ -118,6 +118,7 @@ impl FakeCluster {
 
 /// The agent starts the container, and leaves a note about this for the next claim.
 fn run_alone(node: &mut NodeState, name: &NodeName, now: std::time::Duration) {
+    node.started_alone = true;
     run_container(node, now);
     let container = node.look(name);
     node.alone = node.lease.as_ref().map(|lease| StartedAlone {

@@ -3,6 +3,7 @@
 
 mod clock;
 mod cluster;
+mod companions;
 pub mod conformance;
 mod containers;
 mod facts;

@@ -105,6 +105,7 @@ impl FakeNode {
             owner,
             start: false,
             agreed: false,
+            on_trial: false,
             grace: GRACE,
         };
         if node.lease.as_ref().is_none_or(|lease| lease.run != *run) {
@@ -258,6 +259,7 @@ impl NodeContainer for FakeNode {
                 let node = self.bind(&mut world, &request.run)?;
                 if let Some(promise) = &mut node.lease {
                     promise.grace = lease.grace;
+                    promise.on_trial = lease.turn.on_trial;
                     promise.start |= container.is_up();
                 }
             }
@@ -281,7 +283,8 @@ impl NodeContainer for FakeNode {
             && !node.is_swapped(&run)
             && let Some(held) = &mut node.lease
         {
-            held.start = false;
+            held.on_trial &= !self.session().claim.as_ref().is_some_and(|claim| claim.undoing);
+            held.start &= held.on_trial;
         }
         Ok(outcome)
     }

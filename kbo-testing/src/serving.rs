@@ -107,7 +107,13 @@ impl FakeCluster {
                     },
                 )
             };
-            let nodes: Vec<_> = self.world().nodes.values().map(|node| of(node.node_id)).collect();
+            let nodes: Vec<_> = self
+                .world()
+                .nodes
+                .values()
+                .filter(|node| node.is_kafka())
+                .map(|node| of(node.node_id))
+                .collect();
             options.stable_offsets = StableOffsets::of(manifest, &nodes);
         }
         options.expectation = Some(Expectation::of(manifest, vec![("data".to_owned(), holdings)]));
@@ -152,7 +158,7 @@ impl World {
                     self.serving.retentions.remove(topic);
                     self.serving.retentions.extend(value.map(|ms| (topic.clone(), ms)));
                 }
-                let is_up = |node: &super::NodeState| !node.role.is_controller() && node.container.is_up();
+                let is_up = |node: &super::NodeState| node.is_only_broker() && node.container.is_up();
                 self.serving.was_late |= !dry_run && self.nodes.values().any(is_up);
                 ServingAnswer::Retained(BTreeMap::new())
             }

@@ -1,6 +1,6 @@
 //! Shapes of clusters: numbers of nodes by role.
 
-use kbo_core::inventory::{Cluster, Node, Role};
+use kbo_core::inventory::{Cluster, Companion, Node, Role};
 
 /// The number of nodes by role, of their data directories, and of nodes that kbo should stop and start at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,6 +17,8 @@ pub struct Shape {
     pub parallel: usize,
     /// Number of racks, to which the nodes are assigned in turn; 0 if racks are unknown.
     pub racks: usize,
+    /// The companions in start order, each by the number of its directories.
+    pub companions: &'static [usize],
 }
 
 impl Shape {
@@ -38,6 +40,7 @@ impl Shape {
             data_dirs: 1,
             parallel: 1,
             racks: 0,
+            companions: &[],
         }
     }
 
@@ -45,6 +48,12 @@ impl Shape {
     #[must_use]
     pub const fn overlapping(self, parallel: usize) -> Self {
         Self { parallel, ..self }
+    }
+
+    /// The same shape with these companions. They are named by their place: `db1` with directories, `app2` without.
+    #[must_use]
+    pub const fn with_companions(self, companions: &'static [usize]) -> Self {
+        Self { companions, ..self }
     }
 
     /// Creates the inventory, with the nodes `c1..`, `x1..` and `b1..`.
@@ -67,6 +76,14 @@ impl Shape {
                 unit: None,
             })
             .collect();
-        Cluster::new(nodes, None).expect("a shape with a valid cluster")
+        let companions = self.companions.iter().zip(1..).map(|(&dirs, place)| {
+            let name = format!("{}{place}", if dirs > 0 { "db" } else { "app" });
+            let mut companion = Companion::new(name.parse().expect("a plain name"), name);
+            companion.data = (0..dirs).map(|n| format!("/srv/kafka/tables{n}")).collect();
+            companion
+        });
+        Cluster::new(nodes, None)
+            .and_then(|cluster| cluster.with_companions(companions.collect()))
+            .expect("a shape with a valid cluster")
     }
 }

@@ -64,6 +64,8 @@ pub(super) struct Lease {
     pub(super) start: bool,
     /// Whether swapped data stay in place if the client disappears.
     pub(super) agreed: bool,
+    /// Whether a companion has to restart if the client disappears, because Kafka's data go back.
+    pub(super) on_trial: bool,
     pub(super) grace: Duration,
 }
 
@@ -76,8 +78,22 @@ const SEEN: Duration = Duration::from_secs(60);
 /// The state of a node.
 #[derive(Debug, Clone)]
 pub struct NodeState {
-    /// Role of the node.
+    /// Role of the node. It means nothing for a companion.
     pub role: Role,
+    /// A companion's place in the start order; `None` for a node of Kafka.
+    pub(super) companion: Option<i32>,
+    /// Other containers that write to a companion's directories, as (directory, container).
+    pub sharers: Vec<(String, String)>,
+    /// Containers in its network namespace.
+    pub guests: Vec<String>,
+    /// The exit code of its container while that is stopped. By default 1 if it has ended by itself, else 143.
+    pub exit_code: Option<i64>,
+    /// Whether a companion has no way to show that it is ready.
+    pub no_health_check: bool,
+    /// Whether data of Kafka were exchanged while this process of a companion ran.
+    pub(super) is_stale: bool,
+    /// Whether its agent has made the last start without a client.
+    pub(super) started_alone: bool,
     /// `node.id` in its `meta.properties`.
     pub node_id: i32,
     /// The `node.id` of a foreign disk that is mounted here by mistake, until a restore replaces the data.
@@ -216,6 +232,22 @@ fn engine_time(at: Duration, count: u32) -> String {
 }
 
 impl NodeState {
+    pub(super) fn is_kafka(&self) -> bool {
+        self.companion.is_none()
+    }
+
+    pub(super) fn is_broker(&self) -> bool {
+        self.is_kafka() && self.role.is_broker()
+    }
+
+    pub(super) fn is_only_broker(&self) -> bool {
+        self.is_kafka() && self.role == Role::Broker
+    }
+
+    pub(super) fn has_data(&self) -> bool {
+        self.paths.contains_key(&Dataset::Data)
+    }
+
     /// The container is down after a clean stop that nobody has seen.
     pub fn was_stopped_cleanly(&mut self) {
         self.container = ContainerState::Stopped;
@@ -306,7 +338,7 @@ impl NodeState {
 
     /// Whether its controller takes part in the quorum. In a combined node, it does so until the broker has stopped.
     pub(super) fn votes(&self, now: Duration) -> bool {
-        let goes = self.stopping.is_some() && !self.role.is_broker();
+        let goes = self.stopping.is_some() && !self.is_broker();
         self.role.is_controller()
             && self.container == ContainerState::Running
             && !goes
@@ -318,6 +350,7 @@ impl NodeState {
         self.watch_alone(now);
         self.container = ContainerState::Stopped;
         self.stopping = None;
+        (self.is_stale, self.started_alone) = (false, false);
         self.ends += 1;
         (self.since, self.ended_at) = (now, now);
     }

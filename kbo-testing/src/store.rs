@@ -29,7 +29,7 @@ pub use self::lock::Uncontested;
 
 const SIZE: u64 = 1 << 40;
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 struct Backup {
     kind: Option<BackupKind>,
     /// The owner of the writer, if it is still alive.
@@ -49,7 +49,7 @@ impl Backup {
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 struct Content {
     backups: BTreeMap<BackupId, Backup>,
     journals: BTreeMap<RunId, JournalState>,
@@ -81,6 +81,15 @@ impl MemoryStore {
         Self {
             content: Arc::clone(&self.content),
             faults: Some(faults.clone()),
+        }
+    }
+
+    /// An independent copy without faults.
+    #[must_use]
+    pub fn fork(&self) -> Self {
+        Self {
+            content: Arc::new(Mutex::new(self.content().clone())),
+            faults: None,
         }
     }
 

@@ -18,13 +18,16 @@ impl World {
     /// provided that a quorum remains.
     pub(super) fn check_stop(&mut self, name: &NodeName, now: Duration) {
         self.check_touch(name, "stopped");
+        if !self.nodes[name].is_kafka() {
+            return self.check_companion_stop(name);
+        }
         // The last combined nodes of a quorum have to stop together.
         if self.nodes[name].role != Role::Combined {
             self.check_overlap(name, "was stopped", |other| other.stopping.is_some());
         }
         let is_controller = self.nodes[name].role.is_controller();
         let broker = self.nodes.iter().find(|(other, node)| {
-            *other != name && !node.role.is_controller() && node.container.is_up() && !node.started_by_another
+            *other != name && node.is_only_broker() && node.container.is_up() && !node.started_by_another
         });
         let Some((broker, _)) = broker.filter(|_| is_controller) else {
             return;
@@ -47,13 +50,15 @@ impl World {
     pub(super) fn check_start(&mut self, name: &NodeName, now: Duration) {
         self.check_touch(name, "started");
         let node = &self.nodes[name];
-        if !node.role.is_controller() && !self.was_operational(now) {
+        if node.is_only_broker() && !self.was_operational(now) {
             self.violate(format!("the broker {name} was started without an operational quorum"));
         }
-        if self.nodes[name].role == Role::Broker {
-            let boots =
-                |other: &NodeState| other.role == Role::Broker && other.container.is_up() && !other.listens(now);
+        if self.nodes[name].is_only_broker() {
+            let boots = |other: &NodeState| other.is_only_broker() && other.container.is_up() && !other.listens(now);
             self.check_overlap(name, "was started", boots);
+        }
+        if !self.nodes[name].is_kafka() {
+            self.check_companion_start(name, now);
         }
         self.check_whose(name, now);
         self.check_mix(name, |other| other.container.is_up());

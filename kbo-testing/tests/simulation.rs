@@ -39,6 +39,11 @@ fn nor_is_it_found_where_restores_reuse_segments_that_kafka_may_cut() {
 }
 
 #[test]
+fn nor_is_it_found_with_companions() {
+    play_some(Scenario::of_a_stack, seeds().step_by(if MANY { 3 } else { 1 }));
+}
+
+#[test]
 fn a_node_that_cannot_undo_its_reuse_alone_is_repaired_by_the_recovery() {
     let (who, what) = (Who::OfTheOperation, FaultKind::CentreDies);
     let restore = act(RESTORE, vec![(When::Nth(Operation::Start, 4), Fault { who, what })]);

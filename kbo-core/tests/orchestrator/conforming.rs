@@ -11,6 +11,7 @@ use kbo_testing::{FakeCluster, Faults, Files, Image, MockNodeTransport, Shape};
 
 struct Fake {
     cluster: Mutex<FakeCluster>,
+    name: &'static str,
     decorated: bool,
     /// What stands in for its lease.
     lease: Option<Arc<dyn NodeLease>>,
@@ -20,6 +21,7 @@ impl Fake {
     fn new(decorated: bool) -> Self {
         Self {
             cluster: Mutex::new(FakeCluster::new(Shape::SINGLE)),
+            name: "x1",
             decorated,
             lease: None,
         }
@@ -33,7 +35,7 @@ impl Fake {
 #[async_trait]
 impl Harness for Fake {
     async fn node(&self) -> Ports {
-        *self.cluster.lock().expect("no panic elsewhere") = FakeCluster::new(Shape::SINGLE);
+        *self.cluster.lock().expect("no panic elsewhere") = FakeCluster::new(Shape::SINGLE.with_companions(&[1]));
         self.again().await
     }
 
@@ -43,15 +45,15 @@ impl Harness for Fake {
             clean: false,
         };
         self.cluster()
-            .with("x1", |node| node.live.insert(dataset, vec![Some(image)]));
+            .with(self.name, |node| node.live.insert(dataset, vec![Some(image)]));
     }
 
     async fn live(&self, dataset: Dataset) -> Files {
-        self.cluster().with("x1", |node| node.files(dataset).remove(0))
+        self.cluster().with(self.name, |node| node.files(dataset).remove(0))
     }
 
     async fn container(&self) -> ContainerState {
-        self.cluster().with("x1", |node| node.container)
+        self.cluster().with(self.name, |node| node.container)
     }
 
     fn certs(&self) -> String {
@@ -59,7 +61,7 @@ impl Harness for Fake {
     }
 
     async fn placed(&self) -> Files {
-        self.cluster().with("x1", |node| {
+        self.cluster().with(self.name, |node| {
             let dir = node.certs.get("/srv/kafka/certs").cloned().unwrap_or_default();
             dir.live.into_iter().map(|(name, file)| (name, file.bytes)).collect()
         })
@@ -77,9 +79,9 @@ impl Leasing for Fake {
         let node: Arc<dyn NodeTransport> = match self.decorated {
             true => cluster
                 .nodes(Some(&Faults::none(cluster.clock())))
-                .remove(&x1())
+                .remove(&self.name.parse::<NodeName>().expect("a plain name"))
                 .expect("a node"),
-            false => cluster.node("x1"),
+            false => cluster.node(self.name),
         };
         let ports = Ports::of(node);
         Ports {
@@ -93,8 +95,13 @@ impl Leasing for Fake {
     }
 }
 
-fn x1() -> NodeName {
-    "x1".parse().expect("a plain name")
+#[tokio::test]
+async fn the_fake_companion_conforms() {
+    conformance::companion(&Fake {
+        name: "db1",
+        ..Fake::new(true)
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -13,7 +13,8 @@ use serde_json::{Value, json};
 
 use crate::scene::{Alone, SHAPES};
 
-const MOMENTS: [Moment; 3] = [Moment::Before, Moment::During, Moment::After];
+/// These jobs have no streams, so `During` would be the same as `Before`.
+const MOMENTS: [Moment; 2] = [Moment::Before, Moment::After];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Job {

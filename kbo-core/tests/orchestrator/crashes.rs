@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use kbo_testing::{Effect, Faults, Moment, Shape};
 
-use crate::scene::{BACKUP, GROUPS, Job, RESTORE, SHAPES, Scene};
+use crate::scene::{BACKUP, GROUPS, Job, RESTORE, SHAPES, STACK, Scene};
 
 async fn crash(shape: Shape, job: Job, at: usize, moment: Moment) -> Scene {
     let scene = Scene::new(shape, job).await;
@@ -49,6 +49,14 @@ async fn crash_everywhere(shape: Shape, job: Job, leases_run_off: bool) {
 async fn a_restore_killed_at_any_operation_of_holds_and_proof_is_recovered_from() {
     for leases_run_off in [false, true] {
         crash_everywhere(Shape::new(1, 0, 2), Job::ProvenRestore, leases_run_off).await;
+    }
+}
+
+#[tokio::test]
+async fn a_kill_at_any_operation_with_companions_ends_with_the_whole_stack_up() {
+    for leases_run_off in [false, true] {
+        crash_everywhere(STACK, BACKUP, leases_run_off).await;
+        crash_everywhere(STACK, Job::ProvenRestore, leases_run_off).await;
     }
 }
 

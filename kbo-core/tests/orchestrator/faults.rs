@@ -7,15 +7,21 @@ use kbo_core::ports::node::NodeErrorKind;
 use kbo_core::report::Outcome;
 use kbo_testing::{Effect, Faults, Moment, Shape};
 
-use crate::scene::{Alone, BACKUP, GROUPS, Job, RESTORE, SHAPES, Scene};
+use crate::scene::{Alone, BACKUP, GROUPS, Job, RESTORE, SHAPES, STACK, Scene};
 
-const MOMENTS: [Moment; 3] = [Moment::Before, Moment::During, Moment::After];
+/// Only for a stream does `During` differ from `Before`.
+fn moments(operation: &str) -> &'static [Moment] {
+    match operation.ends_with(": archive") || operation.ends_with(": stage") {
+        true => &[Moment::Before, Moment::During, Moment::After],
+        false => &[Moment::Before, Moment::After],
+    }
+}
 
 /// Makes each operation fail in turn. Returns the number of cases.
 async fn fail_everywhere(shape: Shape, job: Job, effect: Effect) -> usize {
     let operations = Scene::operations(shape, job).await;
     for (at, operation) in operations.iter().enumerate() {
-        for moment in MOMENTS {
+        for &moment in moments(operation) {
             let label = format!("{job:?} of {shape:?}: {effect:?} {moment:?} operation {at}, {operation}");
             let scene = Scene::new(shape, job).await;
             let faults = Faults::none(scene.cluster.clock()).and(at, moment, effect.clone());
@@ -34,7 +40,7 @@ async fn fail_everywhere(shape: Shape, job: Job, effect: Effect) -> usize {
             }
         }
     }
-    operations.len() * MOMENTS.len()
+    operations.iter().map(|operation| moments(operation).len()).sum()
 }
 
 #[tokio::test]
@@ -67,6 +73,14 @@ async fn a_fault_at_any_operation_of_nodes_that_go_at_once_leaves_the_cluster_as
 }
 
 #[tokio::test]
+async fn a_fault_at_any_operation_with_companions_leaves_the_whole_stack_up() {
+    for job in [BACKUP, Job::ProvenRestore] {
+        fail_everywhere(STACK, job, Effect::Fail(NodeErrorKind::Io)).await;
+        fail_everywhere(STACK, job, Effect::Fail(NodeErrorKind::Unreachable)).await;
+    }
+}
+
+#[tokio::test]
 async fn a_lost_connection_at_any_operation_is_no_worse() {
     for job in [BACKUP, RESTORE] {
         let slow = Effect::SlowFail(Duration::from_secs(60), NodeErrorKind::Unreachable);
@@ -95,6 +109,7 @@ async fn a_fault_at_any_operation_spares_what_is_to_be_kept() {
 #[tokio::test]
 async fn a_node_or_a_store_that_dies_at_any_operation_is_told_truthfully_and_recovered_from() {
     for (shape, job) in [
+        (STACK, RESTORE),
         (Shape::THREE_AND_THREE, BACKUP),
         (Shape::THREE_AND_THREE, RESTORE),
         (GROUPS, BACKUP),

@@ -40,10 +40,10 @@ async fn an_operation_that_never_returns_is_given_up_and_the_cluster_is_as_found
 #[tokio::test]
 async fn a_slow_look_at_a_container_undoes_no_run() {
     let (job, shape) = (BACKUP, Shape::THREE_AND_THREE);
-    for (at, what) in of_nodes(shape, job).await {
-        if !what.ends_with(": state") {
-            continue;
-        }
+    let mut looks = of_nodes(shape, job).await;
+    looks.retain(|(_, what)| what.ends_with(": look"));
+    assert!(!looks.is_empty());
+    for (at, what) in looks {
         let scene = Scene::new(shape, job).await;
         let faults = Faults::none(scene.cluster.clock()).and(at, Moment::Before, Effect::Hang);
         let report = scene.run(&scene.orchestrator(Some(&faults))).await;

@@ -9,7 +9,7 @@ use kbo_core::ports::node::{ContainerState, NodeErrorKind, TopicSetup};
 use kbo_core::report::{Outcome, Report};
 use kbo_testing::{Effect, Faults, Moment, Shape};
 
-use crate::scene::{Alone, Job, SHAPES, Scene};
+use crate::scene::{Alone, Job, SHAPES, STACK, Scene};
 
 const INSTANT: Job = Job::Instant(BackupKind::Cluster);
 
@@ -345,7 +345,7 @@ async fn a_node_that_a_dead_run_has_left_frozen_is_named_and_refuses_the_next_ba
 #[tokio::test]
 #[cfg_attr(not(feature = "thorough"), ignore = "every operation in turn")]
 async fn a_failure_at_any_operation_leaves_the_cluster_running_and_no_backup_or_a_whole_one() {
-    for shape in [Shape::THREE_AND_THREE, Shape::SINGLE] {
+    for shape in [STACK, Shape::THREE_AND_THREE, Shape::SINGLE] {
         for (at, operation) in Scene::operations(shape, INSTANT).await.iter().enumerate() {
             for (moment, effect) in [
                 (Moment::Before, Effect::Fail(NodeErrorKind::Io)),
@@ -370,7 +370,7 @@ async fn a_failure_at_any_operation_leaves_the_cluster_running_and_no_backup_or_
 #[tokio::test]
 #[cfg_attr(not(feature = "thorough"), ignore = "every operation in turn")]
 async fn a_centre_that_dies_at_any_operation_leaves_nothing_frozen() {
-    let shape = Shape::THREE_AND_THREE;
+    let shape = Shape::THREE_AND_THREE.with_companions(&[1, 0]);
     for (at, operation) in Scene::operations(shape, INSTANT).await.iter().enumerate() {
         for moment in [Moment::Before, Moment::After] {
             let label = format!("killed {moment:?} operation {at}, {operation}");

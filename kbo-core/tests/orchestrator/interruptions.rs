@@ -7,7 +7,7 @@ use kbo_core::ports::clock::Clock;
 use kbo_core::report::Outcome;
 use kbo_testing::{Effect, Faults, Moment, Shape};
 
-use crate::scene::{BACKUP, GROUPS, Job, RESTORE, SHAPES, Scene};
+use crate::scene::{BACKUP, GROUPS, Job, RESTORE, SHAPES, STACK, Scene};
 
 /// Interrupts the run at each operation in `at`. Returns its outcome.
 async fn ask(shape: Shape, job: Job, at: &[usize]) -> Outcome {
@@ -57,6 +57,16 @@ async fn an_interruption_at_any_operation_leaves_the_cluster_as_found() {
                     assert_eq!(outcome, expected, "{job:?} of {shape:?} asked at {at}, {operation}");
                 }
             }
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_interruption_at_any_operation_with_companions_leaves_the_whole_stack_up() {
+    for job in [BACKUP, RESTORE] {
+        for at in 0..Scene::operations(STACK, job).await.len() {
+            ask(STACK, job, &[at]).await;
+            ask(STACK, job, &[at, at + 2]).await;
         }
     }
 }

@@ -73,6 +73,7 @@ impl Kept {
             datasets: vec![Dataset::Config, Dataset::Data],
             other_cluster: false,
             previous,
+            kafka_only: false,
         };
         let prepared = orchestrator.prepare_restore(request).await;
         (orchestrator, prepared)
@@ -310,6 +311,7 @@ async fn partitions_are_proven_on_the_restored_nodes_also_where_one_had_another_
         datasets: vec![Dataset::Config, Dataset::Data],
         other_cluster: true,
         previous: Previous::UntilReady,
+        kafka_only: false,
     };
     let report = orchestrator
         .execute_alone(orchestrator.prepare_restore(request).await)

@@ -3,6 +3,8 @@
 //! What tries every operation in turn takes minutes, and is left to `cargo xtask test`; the simulation plays some of it in a quick run.
 
 mod beside;
+mod companion_data;
+mod companions;
 mod conforming;
 mod containers;
 #[cfg(feature = "thorough")]

@@ -19,6 +19,7 @@ fn shape() -> impl Strategy<Value = Shape> {
             data_dirs,
             parallel,
             racks: 0,
+            companions: &[],
         })
 }
 

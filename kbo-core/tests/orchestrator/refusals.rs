@@ -257,6 +257,7 @@ async fn preflight_finds_what_speaks_against_a_run() {
                         datasets: vec![Dataset::Config, Dataset::Data],
                         other_cluster: false,
                         previous: kbo_core::plan::Previous::UntilReady,
+                        kafka_only: false,
                     };
                     orchestrator.prepare_restore(request).await
                 }
@@ -364,6 +365,7 @@ async fn a_backup_of_another_cluster_is_refused_unless_that_is_wanted() {
         datasets: vec![Dataset::Config, Dataset::Data],
         other_cluster: true,
         previous: kbo_core::plan::Previous::UntilReady,
+        kafka_only: false,
     };
     let report = orchestrator
         .execute_alone(orchestrator.prepare_restore(request).await)
@@ -385,6 +387,7 @@ async fn another_nodes_data_are_replaced_if_the_operator_says_so() {
             datasets: vec![Dataset::Config, Dataset::Data],
             other_cluster,
             previous: kbo_core::plan::Previous::UntilReady,
+            kafka_only: false,
         };
         let report = orchestrator
             .execute_alone(orchestrator.prepare_restore(request).await)

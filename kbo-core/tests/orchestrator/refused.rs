@@ -8,17 +8,21 @@ use kbo_core::orchestrator::Recovered;
 use kbo_core::ports::node::ContainerState;
 use kbo_core::report::Outcome;
 use kbo_core::undo::undo_steps;
-use kbo_testing::{Effect, FakeCluster, Faults, Moment, Shape, Unreadable};
+use kbo_testing::{Effect, Faults, Moment, Shape, Unreadable};
 
-use crate::scene::{BACKUP, Job, RESTORE, Scene};
+use crate::scene::{BACKUP, Job, RESTORE, STACK, Scene};
 
 const SHAPE: Shape = Shape::new(1, 0, 2);
 
 /// A scene whose run dies before this operation, and that run.
 async fn killed(job: Job, operation: &str) -> (Scene, RunId) {
-    let operations = Scene::operations(SHAPE, job).await;
+    killed_on(SHAPE, job, operation).await
+}
+
+async fn killed_on(shape: Shape, job: Job, operation: &str) -> (Scene, RunId) {
+    let operations = Scene::operations(shape, job).await;
     let at = operations.iter().rposition(|what| what == operation);
-    let scene = Scene::new(SHAPE, job).await;
+    let scene = Scene::new(shape, job).await;
     let faults = Faults::none(scene.cluster.clock()).and(at.expect("the operation"), Moment::Before, Effect::Hang);
     let orchestrator = scene.orchestrator(Some(&faults));
     tokio::select! {
@@ -128,16 +132,20 @@ fn golden(format: u32) -> String {
     format!("{}/testdata/journal-{format}.jsonl", env!("CARGO_MANIFEST_DIR"))
 }
 
-#[test]
-fn a_restore_of_format_2_that_was_killed_at_its_first_start_is_swapped_back() {
-    let text = std::fs::read_to_string(golden(2)).expect("a journal");
-    assert!(text.starts_with("{\"entry\":\"begin\",\"format\":2,"), "{text}");
+fn undo_of_golden(format: u32, shape: Shape) -> Vec<String> {
+    let text = std::fs::read_to_string(golden(format)).expect("a journal");
+    let head = format!("{{\"entry\":\"begin\",\"format\":{format},");
+    assert!(text.starts_with(&head), "{text}");
     let entries = text.lines().map(|line| serde_json::from_str(line).expect("an entry"));
     let entries: Vec<Entry> = entries.collect();
     assert_eq!(order::check(&entries), Ok(()));
-    let cluster = FakeCluster::new(SHAPE);
-    let steps = undo_steps(&entries, cluster.cluster());
-    let steps: Vec<String> = steps.iter().map(ToString::to_string).collect();
+    let steps = undo_steps(&entries, &shape.cluster());
+    steps.iter().map(ToString::to_string).collect()
+}
+
+#[test]
+fn a_restore_of_format_2_that_was_killed_at_its_first_start_is_swapped_back() {
+    let steps = undo_of_golden(2, SHAPE);
     assert_eq!(
         steps[..5],
         [
@@ -150,17 +158,33 @@ fn a_restore_of_format_2_that_was_killed_at_its_first_start_is_swapped_back() {
     );
 }
 
+#[test]
+fn a_journal_of_format_3_is_undone_with_its_companions() {
+    let steps = undo_of_golden(3, STACK).join(", ");
+    for part in [
+        "stop db2, stop app1, stop b1, stop c1, swap back",
+        "swap back data of db2, start c1",
+        "start app1, start db2, start app3",
+    ] {
+        assert!(steps.contains(part), "{steps}");
+    }
+}
+
 /// The file is written once for each format, by the first run of this test that misses it, and never replaced.
 #[tokio::test]
 async fn the_format_that_is_written_has_a_golden_journal() {
-    let path = golden(FORMAT);
-    if std::fs::exists(&path).expect("testdata") {
-        return;
+    for (shape, operation) in [(SHAPE, "c1: start"), (STACK, "db2: start")] {
+        let (scene, run) = killed_on(shape, RESTORE, operation).await;
+        let entries = scene.store.journal_of(&run);
+        let Entry::Begin { format, .. } = entries[0] else {
+            panic!("{entries:?}")
+        };
+        assert_eq!(format == FORMAT, shape == SHAPE, "kbo 0.2 would undo half a stack");
+        let path = golden(format);
+        if !std::fs::exists(&path).expect("testdata") {
+            let line = |entry| serde_json::to_string(entry).expect("a line") + "\n";
+            std::fs::write(&path, entries.iter().map(line).collect::<String>()).expect("a file");
+            panic!("{path} was missing and has been written: commit it, and test how a later kbo undoes it");
+        }
     }
-    let (scene, run) = killed(RESTORE, "c1: start").await;
-    let entries = scene.store.journal_of(&run);
-    let line = |entry| serde_json::to_string(entry).expect("a line") + "\n";
-    let text: String = entries.iter().map(line).collect();
-    std::fs::write(&path, text).expect("a file");
-    panic!("{path} was missing and has been written: commit it, and test how a later kbo undoes it");
 }

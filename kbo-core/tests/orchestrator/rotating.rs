@@ -224,6 +224,7 @@ async fn what_a_run_that_has_not_ended_restores_stays() {
             datasets: vec![kbo_core::inventory::Dataset::Data],
             other_cluster: false,
             previous: kbo_core::plan::Previous::UntilReady,
+            kafka_only: false,
         })
         .await;
     let restore = orchestrator.execute_alone(prepared).await;

@@ -1,5 +1,6 @@
 //! A cluster with a store and its initial state, and the conditions that hold after any run.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -55,13 +56,12 @@ impl Scene {
 
     /// Like [`Self::new`]. `turn` changes the cluster before the run, but after the backup that a restore needs.
     pub(crate) async fn with(shape: Shape, job: Job, turn: impl FnOnce(&FakeCluster)) -> Self {
-        let cluster = FakeCluster::new(shape);
-        let store = MemoryStore::default();
+        let (cluster, store) = match job.restores() {
+            true => backed_up(shape).await,
+            false => (FakeCluster::new(shape), MemoryStore::default()),
+        };
         let restored = cluster.content();
         if job.restores() {
-            let orchestrator = cluster.orchestrator(&store, None);
-            let report = backup(&orchestrator, BackupKind::Cluster).await;
-            assert_eq!(report.outcome, Outcome::Done, "{report:?}");
             cluster.write_records("later");
             cluster.clock().advance(Duration::from_secs(3600));
         }
@@ -160,7 +160,8 @@ impl Scene {
             "containers are as found: {}",
             context()
         );
-        self.check_content(done, &context());
+        assert_eq!(self.cluster.stale(), [], "{}", context());
+        self.check_content(done, context);
         if matches!(report.outcome, Outcome::Failed | Outcome::NeedsPerson) {
             assert!(!report.failures.is_empty(), "a failure has a reason: {}", context());
         }
@@ -174,11 +175,11 @@ impl Scene {
         }
     }
 
-    fn check_content(&self, done: bool, context: &str) {
+    fn check_content(&self, done: bool, context: impl Fn() -> String) {
         let now = self.cluster.content();
         match self.job {
-            job if job.restores() && done => assert_eq!(now, self.restored, "restored: {context}"),
-            _ => assert_eq!(now, self.original, "untouched: {context}"),
+            job if job.restores() && done => assert_eq!(now, self.restored, "restored: {}", context()),
+            _ => assert_eq!(now, self.original, "untouched: {}", context()),
         }
     }
 
@@ -221,6 +222,7 @@ impl Scene {
         assert_eq!(self.cluster.violations(), Vec::<String>::new(), "{label}");
         assert_eq!(self.cluster.states(), self.found, "{label}");
         assert_eq!(self.cluster.leftovers(), Vec::<String>::new(), "{label}");
+        assert_eq!(self.cluster.stale(), [], "{label}");
         assert_eq!(self.store.unfinished(), vec![], "{label}");
         let now = self.cluster.content();
         let is_restored = self.job.restores() && now == self.restored;
@@ -249,6 +251,22 @@ impl Scene {
     }
 }
 
+/// A cluster after its first backup. A test needs thousands of them, so they are copies of one.
+async fn backed_up(shape: Shape) -> (FakeCluster, MemoryStore) {
+    thread_local! {
+        static LAST: Cell<Option<(Shape, FakeCluster, MemoryStore)>> = const { Cell::new(None) };
+    }
+    let known = LAST.take().filter(|(known, ..)| *known == shape);
+    let (_, cluster, store) = known.unwrap_or_else(|| (shape, FakeCluster::new(shape), MemoryStore::default()));
+    if store.visible().is_empty() {
+        let report = backup(&cluster.orchestrator(&store, None), BackupKind::Cluster).await;
+        assert_eq!(report.outcome, Outcome::Done, "{report:?}");
+    }
+    let copy = (cluster.fork(), store.fork());
+    LAST.set(Some((shape, cluster, store)));
+    copy
+}
+
 /// Runs of a cluster that nobody else works on.
 pub(crate) trait Alone {
     async fn execute_alone(&self, prepared: Prepared) -> Report;
@@ -267,6 +285,7 @@ pub(crate) fn restoring(manifest: Manifest, datasets: Vec<Dataset>) -> RestoreRe
         datasets,
         other_cluster: false,
         previous: Previous::UntilReady,
+        kafka_only: false,
     }
 }
 
@@ -277,6 +296,9 @@ pub(crate) async fn backup(orchestrator: &Orchestrator, kind: BackupKind) -> Rep
 
 /// A cluster whose nodes stop and start in groups: three controllers and four brokers.
 pub(crate) const GROUPS: Shape = Shape::new(3, 0, 4).overlapping(3);
+
+/// Kafka with `app1`, which starts before a restore's point of no return, `db2`, and `app3`, which starts after it.
+pub(crate) const STACK: Shape = Shape::new(1, 0, 1).with_companions(&[0, 1, 0]);
 
 /// The shapes that the exhaustive tests cover.
 pub(crate) const SHAPES: [Shape; 4] = [Shape::THREE_AND_THREE, Shape::SINGLE, Shape::COMBINED, Shape::MIXED];

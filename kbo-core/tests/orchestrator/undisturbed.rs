@@ -66,6 +66,7 @@ async fn one_dataset_alone_is_restored_alone() {
             datasets: vec![dataset],
             other_cluster: false,
             previous: kbo_core::plan::Previous::UntilReady,
+            kafka_only: false,
         };
         let report = orchestrator
             .execute_alone(orchestrator.prepare_restore(request).await)

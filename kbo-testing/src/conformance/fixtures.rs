@@ -100,6 +100,7 @@ pub(super) async fn stop(node: &Ports, run: &RunId) -> StopOutcome {
         timeout: Duration::from_secs(360),
         lease: Some(Lease {
             grace: Duration::from_secs(120),
+            turn: Turn::default(),
         }),
     };
     node.container.stop(&request).await.expect("a stop")

@@ -107,6 +107,7 @@ pub(super) async fn a_node_whose_caller_vanishes_is_as_it_was_found(harness: &dy
         timeout: Duration::from_secs(360),
         lease: Some(Lease {
             grace: Duration::from_millis(300),
+            turn: Turn::default(),
         }),
     };
     node.container.stop(&request).await.expect("a stop");

@@ -9,6 +9,8 @@
 //! | [`lease`] | yes | has none | yes | yes | yes | yes |
 //! | tests | `kbo-core/tests/orchestrator/conforming.rs` | `kbo-transport/src/agent/tests/conforming.rs` | the same | `kbo-transport/tests/agent_process/` | the same | the same |
 //!
+//! [`companion()`] is for a harness whose node is a companion.
+//!
 //! A fence needs a cgroup of its own. Through Docker it freezes a real container; on the other real nodes, a process in a cgroup.
 //!
 //! | Suite | in memory | a directory | a directory, through a separate process | a repository |
@@ -19,6 +21,7 @@
 
 mod archiving;
 mod certs;
+mod companion;
 mod container;
 mod control;
 mod fencing;
@@ -31,6 +34,7 @@ mod staging;
 mod store;
 mod swapping;
 
+pub use companion::companion;
 pub use control::control;
 pub use store::store;
 

@@ -73,8 +73,14 @@ impl NodeContainer for FakeHost {
             world.violate(format!("{} was started on a mixture of old and new data", self.name));
         }
         self.did(&mut world, "is started");
+        self.node(&mut world).started_alone = self.alone.load(Ordering::Relaxed);
         run_container(self.node(&mut world), now);
         Ok(StartOutcome::Started)
+    }
+
+    async fn probe(&self, _request: &ProbeRequest) -> Result<Probe, NodeError> {
+        self.engine()?;
+        Ok(self.world().nodes[&self.name].probe(self.cluster.clock().elapsed()))
     }
 
     async fn container(&self, request: &ContainerRequest) -> Result<ContainerReport, NodeError> {
@@ -89,12 +95,12 @@ fn begin_stop(world: &mut World, name: &NodeName, timeout: Duration, now: Durati
     // Without a quorum, a broker waits five minutes for permission to shut down, unless it has not found a quorum since
     // its start.
     let node = &world.nodes[name];
-    let lacks_quorum = !node.started_by_another && node.role.is_broker() && !world.is_operational(now);
+    let lacks_quorum = !node.started_by_another && node.is_broker() && !world.is_operational(now);
     let takes = match lacks_quorum {
         true => node.stop_takes + WITHOUT_QUORUM,
         false => node.stop_takes,
     };
-    let clean = takes <= timeout && node.container == ContainerState::Running && node.role.is_broker();
+    let clean = takes <= timeout && node.container == ContainerState::Running && node.is_broker();
     let takes = takes.min(timeout);
     world.settles_at = world.settles_at.min(now + takes);
     if let Some(node) = world.nodes.get_mut(name) {

@@ -72,6 +72,7 @@ impl FakeHost {
         if let Some(restored) = world.serving.restored_producer_id {
             world.serving.next_producer_id = restored;
         }
+        world.outdate_companions(&self.name, &request.run);
         self.did(&mut world, "is swapped");
     }
 }

@@ -40,6 +40,16 @@ impl Scenario {
                     ..Self::reusing(seed)
                 };
             }
+            Mistake::CompanionsRunOn | Mistake::CompanionUnawaited | Mistake::CompanionsLeftDown => {
+                return Self::of_a_stack(seed);
+            }
+            Mistake::UndoneBehindCompanions => {
+                let restore = Aim(fastrand::Rng::with_seed(!seed)).act(RESTORE, &[(At::Start, FaultKind::Interrupt)]);
+                return Self {
+                    acts: vec![Act::quiet(BACKUP, 60), restore],
+                    ..Self::of_a_stack(seed)
+                };
+            }
             _ => return Self::of_a_topic(seed),
         };
         let scenario = Self::of(seed);

@@ -199,6 +199,7 @@ async fn ordered(orchestrator: &Orchestrator, job: Job, lock: Under<'_>) -> Ende
                 manifest: manifest.clone(),
                 datasets: vec![Dataset::Config, Dataset::Data],
                 other_cluster: false,
+                kafka_only: false,
                 previous: match keep {
                     true => Previous::Keep,
                     false => Previous::UntilReady,

@@ -85,7 +85,9 @@ fn kept(stage: &Stage) -> Option<Content> {
     let mut content = stage.cluster.content();
     let world = stage.cluster.world();
     let run = world.nodes.values().flat_map(|node| node.previous.keys()).max()?;
-    for (name, node) in &world.nodes {
+    // A format replaces nothing of a companion.
+    let nodes = world.nodes.iter();
+    for (name, node) in nodes.filter(|(_, node)| node.is_kafka() || node.previous.contains_key(run)) {
         for (dataset, images) in &node.previous.get(run)?.images {
             let files = images
                 .iter()
@@ -100,7 +102,7 @@ fn kept(stage: &Stage) -> Option<Content> {
 fn formatted(stage: &Stage) -> Content {
     let mut content = stage.cluster.content();
     let world = stage.cluster.world();
-    for (name, node) in &world.nodes {
+    for (name, node) in world.nodes.iter().filter(|(_, node)| node.is_kafka()) {
         let fresh = containers::formatted(node, &FakeCluster::cluster_id());
         if let Some(dirs) = content.get_mut(&(name.clone(), Dataset::Data)) {
             dirs.fill(fresh);
@@ -126,7 +128,7 @@ fn is_whole(store: &MemoryStore, id: &BackupId, content: &Content) -> Result<(),
     let Some(manifest) = store.manifest_of(id) else {
         return Err(format!("{id} has no manifest"));
     };
-    let mut due = (content.keys()).filter(|(_, dataset)| manifest.kind.datasets().contains(dataset));
+    let mut due = (content.keys()).filter(|key| manifest.kind.datasets().contains(&key.1) && !content[key].is_empty());
     if let Some((node, dataset)) = due.find(|(node, dataset)| manifest.archive(node, *dataset).is_none()) {
         return Err(format!("{id} lacks the {dataset} of {node}"));
     }
@@ -260,7 +262,7 @@ impl Expected {
         let without = world
             .nodes
             .iter()
-            .find(|(_, node)| !node.previous.contains_key(run) && !node.is_swapped(run));
+            .find(|(_, node)| node.has_data() && !node.previous.contains_key(run) && !node.is_swapped(run));
         match (job, without) {
             (Job::Restore { keep: true }, Some((name, _))) => Err(format!("{name} has not kept the replaced data")),
             _ => Ok(()),
@@ -282,11 +284,15 @@ impl Expected {
             (Job::Remove, Some(Outcome::Failed | Outcome::Interrupted)) => Some(None),
             _ => None,
         };
+        // kbo neither creates nor removes companions.
+        let is_concerned =
+            |name: &NodeName| matches!(job, Job::Power(_)) || stage.cluster.cluster().node(name).is_some();
+        let concerned = self.wanted.iter_mut().filter(|(name, _)| is_concerned(name));
         if let Some(wanted) = wanted {
-            self.wanted.values_mut().for_each(|node| *node = wanted);
+            concerned.for_each(|(_, node)| *node = wanted);
         } else if job.starts_what_is_down() {
             // Nodes that came up before the failure may stay up.
-            self.wanted.values_mut().for_each(|node| *node = node.filter(|up| *up));
+            concerned.for_each(|(_, node)| *node = node.filter(|up| *up));
         }
         if self.beside == Some(true) {
             // As after a run of the first centre, nodes that are down stay down until somebody recovers.
@@ -319,8 +325,11 @@ impl Expected {
         }
     }
 
-    /// Checks that every node is up or down as expected.
+    /// Checks that every node is up or down as expected, and that no companion has run through an exchange of Kafka's data.
     pub(super) fn up_as_wanted(&self, stage: &Stage, when: &str) -> Result<(), String> {
+        if let Some(name) = stage.cluster.stale().iter().find(|name| self.wanted[name].is_some()) {
+            return Err(format!("{when}, and {name} holds a state that Kafka no longer has"));
+        }
         let now = up(stage);
         let unlike = self
             .wanted

@@ -39,6 +39,9 @@
 //!     move on, and a start proves a restore onto stopped nodes (`sim/served.rs`).
 //! 12. The restore of a topic loses no acknowledged record but those that it has found. Each is in the topic, or kbo has named
 //!     `kbo previous restore`, and that brings it back. Settings and offsets are the backup's or those found, or kbo says so (`sim/topic.rs`).
+//! 13. Rules 2 to 10 hold for companions as for nodes. None runs on with what it has read before Kafka's data were exchanged, unless
+//!     kbo names it or its own agent has started it. A backup stops none without data. Without faults they stop last to first, each starts
+//!     once Kafka and those before it are ready, and those with data are ready before replaced data go (`kbo-testing/src/companions.rs`).
 //!
 //! Rules 2 and 7 have exceptions, and with two central machines also 1 and 3: the manual lists what kbo does not survive.
 
@@ -57,6 +60,7 @@ mod scenario;
 mod search;
 mod served;
 mod shelf;
+mod stack;
 mod stage;
 mod topic;
 mod window;

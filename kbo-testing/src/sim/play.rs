@@ -360,6 +360,9 @@ async fn finish(
         Some(Outcome::Attention) if stage.cluster.serving(|kafka| kafka.lacks > 0) => {}
         other => return Err(format!("without any faults, {start:?} ends with {other:?}")),
     }
+    if start != Job::Power(Operation::Start) && !stage.cluster.cluster().companions().is_empty() {
+        commanded(stage, 104, &Act::quiet(Job::Power(Operation::Start), 0)).await?;
+    }
     expected.started();
     stage.clock().sleep(CALM).await;
     if let Some(ledger) = ledger {

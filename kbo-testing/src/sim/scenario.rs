@@ -437,12 +437,8 @@ fn shape(dice: &mut fastrand::Rng) -> Shape {
         _ => (3, 0, 3),
     };
     Shape {
-        controllers,
-        combined,
-        brokers,
         data_dirs: dice.usize(1..3),
-        parallel: 1,
-        racks: 0,
+        ..Shape::new(controllers, combined, brokers)
     }
 }
 

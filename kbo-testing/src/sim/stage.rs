@@ -433,7 +433,7 @@ impl Stage {
             node.in_sync_after = Some(Duration::from_secs(3));
             node.skew = SignedDuration::ZERO;
             node.link = LinkProbe::Works;
-            node.stop_takes = Duration::from_secs(if node.role.is_broker() { 8 } else { 1 });
+            node.stop_takes = Duration::from_secs(if node.is_broker() { 8 } else { 1 });
         });
         self.store.full_after(1 << 40);
         locked(&self.planned).clear();

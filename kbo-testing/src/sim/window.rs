@@ -24,6 +24,9 @@ impl Running {
     pub(super) fn were_back_in_time(&self, stage: &Stage) -> Result<(), String> {
         let world = stage.cluster.world();
         let nodes = self.0.iter().map(|(name, starts)| (&world.nodes[name], *starts));
+        // Nodes record only their last stop, and a companion stays down through both of a restore that is undone.
+        let is_undone = nodes.clone().any(|(node, starts)| node.starts > starts + 1);
+        let nodes = nodes.filter(|(node, _)| node.is_kafka() || !is_undone);
         let (mut from, mut to, mut bound) = (Duration::MAX, Duration::ZERO, Duration::ZERO);
         for (node, _) in nodes.filter(|(node, starts)| node.starts > *starts) {
             from = from.min(node.ended_at.saturating_sub(node.stop_takes));

@@ -14,7 +14,7 @@ use kbo_core::ports::store::StoreError;
 
 use super::MemoryStore;
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct JournalState {
     pub(super) cluster: String,
     /// The owner of the journal, if it is still alive.

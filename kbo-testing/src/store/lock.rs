@@ -8,7 +8,7 @@ use kbo_core::ports::control::{LockOwner, StoreLock};
 use kbo_core::ports::store::StoreError;
 
 /// The lock of a cluster, and the place beside it.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Locks {
     whole: Option<LockOwner>,
     beside: Option<LockOwner>,

@@ -11,7 +11,7 @@ use super::{Log, Replica, Topics, backed_up, end};
 const DELETED: &str = "deleted";
 
 /// A run's work folder.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Work {
     /// Each with whether it is the only replica.
     staged: BTreeMap<PartitionName, (Replica, bool)>,
@@ -19,7 +19,7 @@ pub(super) struct Work {
 }
 
 /// A replica that outlives its run.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Kept {
     broker: i32,
     run: RunId,

@@ -42,7 +42,7 @@ struct Replica {
 }
 
 /// The topics, and the files that brokers and runs have of them.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Topics {
     pub(crate) topics: BTreeMap<String, Topic>,
     /// The records that the producer was told are written.

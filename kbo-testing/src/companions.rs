@@ -1,0 +1,80 @@
+//! The companions of the fake cluster, and what kbo must never do to them.
+
+use std::time::Duration;
+
+use super::cluster::{FakeCluster, World};
+use super::state::NodeState;
+use kbo_core::ids::{NodeName, RunId};
+use kbo_core::ports::node::{ContainerState, Probe};
+
+impl FakeCluster {
+    /// The companions that have run on while Kafka's data were exchanged, and so hold a state that Kafka no longer has.
+    pub fn stale(&self) -> Vec<NodeName> {
+        let world = self.world();
+        let stale = world.nodes.iter().filter(|(_, node)| node.is_stale);
+        stale.map(|(name, _)| name.clone()).collect()
+    }
+}
+
+impl NodeState {
+    pub(super) fn probe(&self, now: Duration) -> Probe {
+        match self.container {
+            ContainerState::Running if self.no_health_check => Probe::Running,
+            _ if self.listens(now) => Probe::Ready,
+            _ => Probe::NotYet("its health check fails".to_owned()),
+        }
+    }
+
+    fn is_booting(&self, now: Duration) -> bool {
+        self.container.is_up() && !self.listens(now)
+    }
+}
+
+impl World {
+    /// The data of `name` were swapped, or swapped back. Agents that act alone cannot wait for each other, so what they
+    /// have started is exempt. So is a format, which stops nothing and warns of running companions.
+    pub(super) fn outdate_companions(&mut self, name: &NodeName, run: &RunId) {
+        if self.nodes[name].is_kafka() && self.format.as_ref() != Some(run) {
+            for companion in self.nodes.values_mut().filter(|node| !node.is_kafka()) {
+                companion.is_stale |= companion.container.is_up() && !companion.started_alone;
+            }
+        }
+    }
+
+    /// Companions stop last to first. A backup stops only those with data.
+    pub(super) fn check_companion_stop(&mut self, name: &NodeName) {
+        let (place, has_data) = (self.nodes[name].companion, self.nodes[name].has_data());
+        if self.is_backing_up && !has_data {
+            self.violate(format!("{name} has no data, and was stopped by a backup"));
+        }
+        self.forbid_when_calm(name, "was stopped before", |other| {
+            // An undo need not stop again what has been restarted on the previous data.
+            let is_untouched = other.container.is_up() && !other.stopped_by_kbo;
+            other.companion > place && is_untouched && (other.has_data() || !has_data)
+        });
+    }
+
+    /// A companion starts once Kafka and the companions before it are ready.
+    pub(super) fn check_companion_start(&mut self, name: &NodeName, now: Duration) {
+        let place = self.nodes[name].companion;
+        self.forbid_when_calm(name, "was started without waiting for", |other| {
+            other.companion < place && other.stopped_by_kbo && !other.listens(now)
+        });
+    }
+
+    /// The point of no return follows the readiness of all companions with restored data.
+    pub(super) fn check_companions_ready(&mut self, name: &NodeName, run: &RunId, now: Duration) {
+        self.forbid_when_calm(name, "lost its replaced data without waiting for", |other| {
+            !other.is_kafka() && other.is_swapped(run) && other.is_booting(now)
+        });
+    }
+
+    /// A companion that fails must not keep the others down, so their order binds only where nothing obstructs kbo.
+    fn forbid_when_calm(&mut self, name: &NodeName, what: &str, is_in_the_way: impl Fn(&NodeState) -> bool) {
+        if self.is_calm
+            && let Some((other, _)) = self.nodes.iter().find(|(_, other)| is_in_the_way(other))
+        {
+            self.violate(format!("{name} {what} {other}"));
+        }
+    }
+}
