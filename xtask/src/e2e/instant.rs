@@ -3,13 +3,14 @@
 
 use anyhow::{Context, Result, bail};
 
+use super::kbo::Kbo;
 use super::world::text;
-use super::{Case, World, data, nodes};
+use super::{Case, World, companion, data, nodes};
 use crate::faults::frozen::{Cgroup, LIMIT_MS};
 
 pub(super) const SSH_CASES: &[Case] = &[Case::new(
     "an_instant_backup_restarts_no_node_and_holds_what_was_acknowledged",
-    under_load,
+    |world| companion::with(world, under_load),
 )
 .small()];
 
@@ -33,7 +34,7 @@ const CATCHES: usize = 5;
 /// second.
 const LONGEST_WAIT: u64 = 2000;
 
-fn under_load(world: &mut World) -> Result<()> {
+fn under_load(world: &mut World, kbo: &Kbo) -> Result<()> {
     let digest = world.seeded()?;
     let before = nodes::containers(&world.lab)?;
     world
@@ -41,10 +42,11 @@ fn under_load(world: &mut World) -> Result<()> {
         .expect(0, &["backup", "--instant", "--dry-run"])?
         .says("freeze all nodes at once")?;
 
+    companion::write(world, "saved")?;
     let probe = world.lab.probe(data::LOADED)?;
     let acked = data::count(&world.lab, data::LOADED)?.unwrap_or(0);
     // This case also shows that the lab's sudoers rule is enough for a backup and a restore.
-    let by_sudo = world.kbo.with("KBO_SSH_USER", "ops").with("KBO_SSH_BECOME", "true");
+    let by_sudo = kbo.with("KBO_SSH_USER", "ops").with("KBO_SSH_BECOME", "true");
     let report = by_sudo.json(&["backup", "--instant"])?;
     let probed = probe.finish()?;
     nodes::untouched(&world.lab, &before).context("an instant backup must not restart nodes")?;
@@ -65,9 +67,12 @@ fn under_load(world: &mut World) -> Result<()> {
         .says("all running nodes frozen at")?;
     let written = data::count(&world.lab, data::LOADED)?.unwrap_or(0);
 
+    companion::has_read(world, "first")?;
+    companion::write(world, "later")?;
     data::write_since(&world.lab, 1_000_000)?;
     let report = by_sudo.json(&["restore", &id, "--yes"])?;
     world.note_window("restore", &report);
+    companion::has_read(world, "saved")?;
     world.lab.wait_ready(super::WHOLE)?;
     data::unchanged(&world.lab, &digest).context("after the restore")?;
     if data::count(&world.lab, data::SINCE)?.is_some() {
@@ -129,14 +134,14 @@ fn preallocated(world: &mut World) -> Result<()> {
     nodes::untouched(&world.lab, &before)
 }
 
-/// Checks that the manifest has the freeze time of every node.
+/// Checks that the manifest has the freeze time of every node, and of the companion.
 fn proven(world: &World, id: &str) -> Result<()> {
     let manifest = world.manifest(id)?;
     let proof = &manifest["consistency"]["instant"];
     let frozen = proof["nodes"]
         .as_array()
         .context("the manifest has no proof of consistency")?;
-    if frozen.len() != world.lab.nodes().len() || frozen.iter().any(|node| node["frozen_ms"].is_null()) {
+    if frozen.len() != world.lab.nodes().len() + 1 || frozen.iter().any(|node| node["frozen_ms"].is_null()) {
         bail!("the manifest does not prove that all nodes were frozen at the same time: {proof}");
     }
     Ok(())

@@ -6,6 +6,7 @@ pub(crate) mod beside;
 mod by_hand;
 mod centre;
 mod combined;
+mod companion;
 mod containers;
 mod crash;
 pub(crate) mod data;

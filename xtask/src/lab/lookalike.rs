@@ -63,15 +63,37 @@ impl Image {
             let tag = tag.with_context(|| format!("there is no {} with Kafka {version}", self.name))?;
             return docker().args(["pull", "--quiet", &tag]).run().map(|()| tag);
         }
-        let _lock = paths::lock()?;
-        let (tag, context) = (format!("kbo-lab/{}:{version}", self.name), paths::source("images")?);
-        docker()
-            .env("DOCKER_BUILDKIT", "0")
-            .args(["build", "--quiet", "--force-rm", "--network=none", "--tag", &tag])
-            .arg(format!("--build-arg=BASE={}", image::load(version)?))
-            .arg("--file")
-            .args([context.join(self.maker).join("Dockerfile"), context])
-            .run()
-            .map(|()| tag)
+        let tag = format!("kbo-lab/{}:{version}", self.name);
+        build(self.maker, &tag, version, "none").map(|()| tag)
     }
+}
+
+/// Brings PostgreSQL into the running engine, and returns its tag. The look-alike shares the layers of this version of Kafka.
+pub(crate) fn postgres(version: &str) -> Result<&'static str> {
+    let (real, tag) = ("postgres:15", "kbo-lab/postgres:15");
+    // Where Kafka's image was pulled it is no Debian, and this one can be pulled too.
+    let base = docker().args([
+        "run",
+        "--rm",
+        "--network=none",
+        "--entrypoint=dpkg",
+        &image::tag(version),
+    ]);
+    if REAL.load(Ordering::Relaxed) || !base.arg("--version").succeeds() {
+        return docker().args(["pull", "--quiet", real]).run().map(|()| real);
+    }
+    build("postgres", tag, version, "host").map(|()| tag)
+}
+
+/// Builds a folder of `xtask/lab/images` on the lab's image with this version of Kafka.
+fn build(folder: &str, tag: &str, version: &str, network: &str) -> Result<()> {
+    let _lock = paths::lock()?;
+    let context = paths::source("images")?;
+    docker()
+        .env("DOCKER_BUILDKIT", "0")
+        .args(["build", "--quiet", "--force-rm", "--network", network, "--tag", tag])
+        .arg(format!("--build-arg=BASE={}", image::load(version)?))
+        .arg("--file")
+        .args([context.join(folder).join("Dockerfile"), context])
+        .run()
 }

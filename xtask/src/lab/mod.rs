@@ -25,6 +25,7 @@ mod shape;
 mod shell;
 mod single;
 mod ssh_cluster;
+mod stack;
 mod state;
 mod vm;
 
@@ -43,12 +44,13 @@ pub(crate) use compose::compose;
 pub(crate) use engine::weigh_like_a_service;
 pub(crate) use kafka::with_values;
 pub use kafka::{Node, Role};
-pub(crate) use lookalike::Image;
+pub(crate) use lookalike::{Image, postgres};
 pub use node::Lab;
 pub(crate) use paths::workspace;
 pub use shape::Shape;
 pub use shell::Output;
 pub(crate) use single::Single;
+pub(crate) use stack::stack_programs;
 pub(crate) use vm::sent_to_vms;
 
 /// Domain of the host names of all nodes.

@@ -82,6 +82,8 @@ const CASES: &[(&str, &[&str])] = &[
         "kbo-transport/src/node/",
         &["removed_containers", "a_stopped_node_stays_stopped"],
     ),
+    ("kbo-transport/src/node/companion/", &["a_stack_goes_back"]),
+    ("kbo-core/src/plan/companions.rs", &["a_stack_goes_back"]),
     (
         "kbo-transport/src/carriers/ssh/",
         &["an_unknown_host_key", "only_a_jump_host"],

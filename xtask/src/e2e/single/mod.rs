@@ -16,6 +16,7 @@ mod release;
 mod reset;
 mod rewind;
 mod served;
+mod stack;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -42,6 +43,7 @@ pub(super) type Case = super::Case<Scene>;
 pub(super) fn cases() -> Vec<Case> {
     [
         // One line for each file of cases.
+        stack::CASES,
         records::CASES,
         rewind::CASES,
         increments::CASES,

@@ -1,6 +1,6 @@
 //! A test suite goes back to a named backup, in a Compose folder without a kbo.toml.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
@@ -116,18 +116,19 @@ fn resets(scene: &mut Scene, rounds: u32, has_volume: bool) -> Result<()> {
     Ok(())
 }
 
-/// What kbo has left in the log dir and beside it, on the engine, and in the store below `home`.
-fn leftovers(project: &Project<'_>, home: &Path, has_volume: bool) -> Result<Vec<String>> {
+/// What kbo has left in the data directories and beside them, on the engine, and in the store below `home`.
+pub(super) fn leftovers(project: &Project<'_>, home: &Path, has_volume: bool) -> Result<Vec<String>> {
     let (node, name) = (project.node, &project.node.name);
+    let of_project = format!("--filter=label=com.docker.compose.project={name}");
     let around = if has_volume {
-        let volume = node.docker(&["volume", "inspect", "--format={{.Mountpoint}}", &format!("{name}_data")])?;
-        Path::new(volume.trim()).join("..")
+        let volumes = node.docker(&["volume", "ls", "--format={{.Mountpoint}}", &of_project])?;
+        volumes.lines().map(|volume| format!("{volume}/..")).collect()
     } else {
-        PathBuf::from(format!("/proc/{}/root/tmp", project.state("Pid")?))
+        vec![format!("/proc/{}/root/tmp", project.state("Pid")?)]
     };
     let files = project.run(
         Command::new("find")
-            .arg(around)
+            .args(around)
             .args(["-ignore_readdir_race", "-printf", "%P\n"]),
     )?;
     ensure!(files.contains(super::SEGMENT), "the log dir is elsewhere");
@@ -136,9 +137,10 @@ fn leftovers(project: &Project<'_>, home: &Path, has_volume: bool) -> Result<Vec
         .lines()
         .filter(|file| marks.iter().any(|mark| file.contains(mark)));
     let containers = node.docker(&["ps", "--all", "--format={{.Names}}"])?;
+    let services = node.docker(&["ps", "--all", "--format={{.Names}}", &of_project])?;
     let helpers = containers
         .lines()
-        .filter(|other| other.contains(name) && *other != project.container);
+        .filter(|other| other.contains(name) && !services.lines().any(|service| service == *other));
     let store = find(home, ".kbo").context("there is no store")?.join("..");
     Ok(files
         .chain(helpers)
