@@ -123,6 +123,18 @@ impl DraftNode {
     }
 }
 
+/// One `[[companion]]` of the draft.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct DraftCompanion {
+    pub(crate) name: String,
+    pub(crate) host: Option<String>,
+    pub(crate) container: Option<String>,
+    pub(crate) data: Vec<String>,
+    pub(crate) ready_port: Option<u16>,
+    pub(crate) stop_timeout_seconds: Option<u32>,
+    pub(crate) access: DraftAccess,
+}
+
 /// The whole file.
 ///
 /// ```
@@ -167,6 +179,8 @@ pub struct Draft {
     pub containers: Vec<(String, Vec<Line>)>,
     /// The nodes in start order.
     pub nodes: Vec<DraftNode>,
+    /// The companions in start order.
+    pub(crate) companions: Vec<DraftCompanion>,
 }
 
 /// Sorts nodes into start order: controllers, combined nodes, brokers.
@@ -223,6 +237,7 @@ impl Draft {
             docker: None,
             containers: vec![],
             nodes,
+            companions: vec![],
         }
     }
 
@@ -277,6 +292,9 @@ impl Draft {
         for node in &self.nodes {
             self.node(&mut page, node);
         }
+        for companion in &self.companions {
+            self.companion(&mut page, companion);
+        }
         page.text
     }
 
@@ -289,13 +307,22 @@ impl Draft {
             .then_some(first)
     }
 
+    /// The setting that all nodes and companions share, since `[ssh]` applies to both.
+    fn shared<T: PartialEq + Clone>(&self, of: impl Fn(&DraftAccess) -> Option<T>) -> Option<T> {
+        self.common(|node| of(&node.access)).filter(|value| {
+            self.companions
+                .iter()
+                .all(|one| of(&one.access).as_ref() == Some(value))
+        })
+    }
+
     fn common_access(&self) -> DraftAccess {
         DraftAccess {
-            user: self.common(|node| node.access.user.clone()),
-            port: self.common(|node| node.access.port),
-            key: self.common(|node| node.access.key.clone()),
-            jump: self.common(|node| node.access.jump.clone()),
-            r#become: self.common(|node| node.access.r#become),
+            user: self.shared(|access| access.user.clone()),
+            port: self.shared(|access| access.port),
+            key: self.shared(|access| access.key.clone()),
+            jump: self.shared(|access| access.jump.clone()),
+            r#become: self.shared(|access| access.r#become),
         }
     }
 
@@ -385,6 +412,27 @@ impl Draft {
             page.line("data", &one_or_many(&node.data.value), node.data.remark.as_deref());
         }
         access_lines(page, &node.access, &self.common_access());
+    }
+
+    fn companion(&self, page: &mut Page, companion: &DraftCompanion) {
+        page.list("companion");
+        page.line("name", &quoted(&companion.name), None);
+        if let Some(host) = &companion.host {
+            page.line("host", &quoted(host), None);
+        }
+        if let Some(container) = companion.container.as_ref().filter(|name| **name != companion.name) {
+            page.line("container", &quoted(container), None);
+        }
+        if !companion.data.is_empty() {
+            page.line("data", &one_or_many(&companion.data), Some("a restore replaces them"));
+        }
+        if let Some(port) = companion.ready_port {
+            page.line("ready_port", &port.to_string(), None);
+        }
+        if let Some(seconds) = companion.stop_timeout_seconds {
+            page.line("stop_timeout_seconds", &seconds.to_string(), None);
+        }
+        access_lines(page, &companion.access, &self.common_access());
     }
 }
 

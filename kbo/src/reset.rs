@@ -40,7 +40,12 @@ impl Plan {
     /// Refuses a restore that would leave nodes down, since kbo does not start what it did not stop.
     pub(crate) fn require_proof(&mut self) {
         self.requires_proof = true;
-        let down = self.prepared.facts.prior.iter().filter(|(_, state)| !state.is_up());
+        let down = self
+            .prepared
+            .facts
+            .prior
+            .iter()
+            .filter(|(name, state)| !state.is_up() && self.stack.companion(name).is_none());
         let refusals = down.map(|(node, _)| {
             Finding::refusal("it is down, so the cluster would not serve after the reset")
                 .on(node)

@@ -137,7 +137,9 @@ impl Session {
         if self.beside_archives && plan.steps().operation != Operation::HotBackup {
             plan.refuse("only configuration backups are allowed while another run is archiving");
         }
-        let mut report = self.0.orchestrator.execute(plan.prepared, &*self.lock).await;
+        let (orchestrator, marks) = (self.orchestrator_of(&plan), self.mark_companions(&mut plan));
+        let mut report = orchestrator.execute(plan.prepared, &*self.lock).await;
+        Box::pin(marks.clear(&self, &report)).await;
         if let Some(id) = report.id.as_ref().filter(|_| report.operation.makes_backup())
             && let Some(added) = self.stores().added(id).await
         {

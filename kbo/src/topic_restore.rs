@@ -62,8 +62,9 @@ impl Cluster {
             topics,
             groups,
         };
+        let orchestrator = self.orchestrator_with(&[]);
         let mut plan = self
-            .planned_with(self.0.orchestrator.prepare_topic_restore(request), serving)
+            .planned_with(&orchestrator, orchestrator.prepare_topic_restore(request), serving)
             .await?;
         plan.prepared.findings.append(&mut rewound.findings);
         plan.prepared

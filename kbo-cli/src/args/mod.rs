@@ -61,6 +61,9 @@ pub(crate) struct Global {
     /// Work on the cluster of this Kafka container, without a kbo.toml
     #[arg(long, global = true, value_name = "NAME", conflicts_with = "compose")]
     pub(crate) container: Option<String>,
+    /// Also back up the volumes of this Compose service, such as a database; a restore of that backup replaces them
+    #[arg(long, global = true, value_name = "SERVICE", value_delimiter = ',')]
+    pub(crate) with_data: Vec<String>,
     /// Work on the backups of the second repository
     // `kbo diff` has an argument with the id `second`.
     #[arg(id = "on_second", long = "second", global = true)]
@@ -168,11 +171,11 @@ pub(crate) enum Command {
     Copy(CopyArgs),
     /// Create, check and maintain the deduplicating repository
     Repository(RepositoryArgs),
-    /// Start nodes in order, waiting until each is operational
+    /// Start nodes and then companions in order, waiting until each is operational
     Start(PowerArgs),
-    /// Stop nodes in order
+    /// Stop companions and then nodes in order
     Stop(PowerArgs),
-    /// Restart nodes in order
+    /// Restart nodes and companions in order
     Restart(RestartArgs),
     /// Create missing containers and start them in order
     #[command(name = "run")]
@@ -239,6 +242,7 @@ impl Command {
                 dry_run: args.dry_run,
                 replace_config: args.replace_config,
                 other_cluster: args.other_cluster,
+                kafka_only: args.kafka_only,
                 let_expire: args.let_expire,
                 wait: args.wait,
                 order: args.order,
@@ -397,6 +401,9 @@ pub(crate) struct ResetArgs {
     /// Allow a backup of another cluster id, or replacing another node's data
     #[arg(long)]
     other_cluster: bool,
+    /// Leave the data of companions as they are; they still stop and start
+    #[arg(long)]
+    kafka_only: bool,
     /// Let Kafka delete the records and offsets that have expired since the backup, instead of holding their retention
     #[arg(long)]
     let_expire: bool,
@@ -459,6 +466,9 @@ pub(crate) struct RestoreArgs {
     /// Allow a backup of another cluster id, or replacing another node's data
     #[arg(long)]
     pub(crate) other_cluster: bool,
+    /// Leave the data of companions as they are; they still stop and start
+    #[arg(long)]
+    pub(crate) kafka_only: bool,
     /// Wait this long if another run holds the lock
     #[arg(long, value_name = "SECONDS", default_value_t = 0, conflicts_with = "onto")]
     pub(crate) wait: u32,

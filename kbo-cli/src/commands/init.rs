@@ -21,10 +21,15 @@ pub(super) async fn run(args: &InitArgs, global: &Global) -> Ended {
     }
     (init.name, init.cluster, init.cold) = (args.name.clone(), args.cluster.clone(), args.cold.clone());
     (init.known_hosts, init.engine_socket) = (args.known_hosts.clone(), args.engine_socket.clone());
+    init.with_data.clone_from(&global.with_data);
     let dialogue = Dialogue { args, global };
     let Some(place) = &args.from else {
         return terminal::interruptible(dialogue.survey(init)).await;
     };
+    if !init.with_data.is_empty() {
+        let hint = "leave out --with-data: the repository says which data its backups have";
+        return Err(Error::new(Outcome::Usage, "--with-data cannot be used with --from").hint(hint));
+    }
     let report = terminal::interruptible(init.recover(place, args.password_file.clone(), &dialogue)).await?;
     let answer = dialogue.answer(Outcome::Done, &report, &report.toml);
     Ok(answer.verdict(report.verdict))

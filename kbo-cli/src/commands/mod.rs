@@ -40,7 +40,7 @@ mod verify;
 
 use std::path::PathBuf;
 
-use kbo::discovery::{Located, is_note, locate};
+use kbo::discovery::{Located, is_note, locate_with_data};
 use kbo::hooks::RunHooks;
 use kbo::schedule::{Mode, Schedules, mount_failure};
 use kbo::text::quoted;
@@ -48,7 +48,7 @@ use kbo::types::Config;
 use kbo::{Accepts, BackupKind, Cancel, Cluster, Locking};
 
 use crate::answer::Answer;
-use crate::args::{BackupArgs, Cli, Command, Global, Only, RestoreArgs, ScheduleRoot};
+use crate::args::{BackupArgs, Cli, Command, Global, Only, RestoreArgs, ScheduleAction, ScheduleRoot};
 use crate::paint::Tone;
 use crate::progress::Progress;
 use crate::{interrupt, logging, open, output, terminal};
@@ -232,7 +232,7 @@ async fn begin(cli: &Cli, needs: Needs) -> Result<Context, Box<Answer>> {
         Some(Ok(None)) => return Err(Box::new(Answer::silent(Outcome::Done))),
         Some(Err(error)) => return Err(Box::new(error.into())),
     };
-    let located = match locate(&cli.global.choice()).await {
+    let located = match locate_with_data(&cli.global.choice(), &cli.global.with_data).await {
         Ok(located) => located,
         Err(error) => return Err(Box::new(hooks::failed(hooks::without_config(cli), error).await)),
     };
@@ -281,6 +281,17 @@ async fn vet(cli: &Cli, needs: Needs, located: &Located) -> Option<Error> {
     };
     match (&located.absent, &cli.command) {
         (Some(error), _) if needs_containers => Some(error.clone()),
+        (_, Command::Schedule(args))
+            if matches!(args.action, ScheduleAction::Install(_))
+                && !cli.global.with_data.is_empty()
+                && is_note(&located.file) =>
+        {
+            let hint = format!(
+                "write a kbo.toml first: kbo init --with-data {}",
+                cli.global.with_data.join(",")
+            );
+            Some(Error::new(Outcome::Usage, "a schedule does not keep --with-data").hint(hint))
+        }
         (_, Command::Check | Command::Backup(_) | Command::Import(_)) => located.fleeting_store().await,
         _ => None,
     }

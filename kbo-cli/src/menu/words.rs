@@ -61,6 +61,7 @@ pub(super) fn inherited(global: &Global, environment: Option<&Path>) -> Vec<Stri
     }
     words.extend(global.compose.iter().map(|project| format!("--compose={project}")));
     words.extend(global.container.iter().map(|name| format!("--container={name}")));
+    words.extend(global.with_data.iter().map(|name| format!("--with-data={name}")));
     match (global.quiet, global.verbose) {
         (true, _) => words.push("-q".to_owned()),
         (false, 0) => {}
@@ -127,6 +128,7 @@ mod tests {
             config: config.map(Into::into),
             compose: None,
             container: None,
+            with_data: vec![],
             second: false,
             json: false,
             verbose,

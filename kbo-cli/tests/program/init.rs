@@ -1,5 +1,7 @@
 //! `kbo init`, and commands without a kbo.toml, with a fake container engine.
 
+mod companions;
+
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -85,8 +87,10 @@ impl Engine {
             Some(body) => ("200 OK", body),
             None => ("404 Not Found", b"{\"message\":\"there is none\"}".to_vec()),
         };
+        // {"name":"f","size":0,"mode":420,"linkTarget":""}
+        let stat = "X-Docker-Container-Path-Stat: eyJuYW1lIjoiZiIsInNpemUiOjAsIm1vZGUiOjQyMCwibGlua1RhcmdldCI6IiJ9";
         let head = format!(
-            "HTTP/1.1 {status}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n",
+            "HTTP/1.1 {status}\r\n{stat}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n",
             body.len()
         );
         // The client may have closed the connection.

@@ -8,6 +8,7 @@ mod judge;
 mod mounts;
 mod placed;
 mod read;
+mod services;
 
 use std::time::Duration;
 
@@ -20,6 +21,7 @@ use crate::carriers::Carrier;
 use crate::carriers::ssh::{SshCarrier, SshSettings};
 use crate::kafka::EngineFiles;
 pub use placed::{OwnMount, Placed, placed};
+pub use services::{MountContent, Service, ServiceMount};
 
 /// Maximum number of passes to fetch missing files. A script may refer to a file, and that file to one of a config
 /// provider.
@@ -32,6 +34,9 @@ pub struct Survey {
     pub nodes: Vec<Surveyed>,
     /// Containers that are not Kafka nodes, or about which too little is known.
     pub ignored: Vec<Ignored>,
+    /// All containers of the nodes' Compose projects.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub services: Vec<Service>,
 }
 
 /// A container that runs Kafka, with what was found out about it.
@@ -104,11 +109,13 @@ pub async fn of_engine(host: &str) -> Result<Survey, NodeError> {
 /// Fails if the engine does not answer.
 pub async fn of_containers(host: &str, is_wanted: impl Fn(&str) -> bool) -> Result<Survey, NodeError> {
     let docker = read::connect(host).await?;
+    let (containers, services) = read::containers(&docker, host).await?;
     let mut survey = Survey {
         nodes: vec![],
         ignored: vec![],
+        services,
     };
-    for mut seen in read::containers(&docker, host).await? {
+    for mut seen in containers {
         if !is_wanted(&seen.name) {
             continue;
         }
@@ -135,6 +142,7 @@ pub async fn of_containers(host: &str, is_wanted: impl Fn(&str) -> bool) -> Resu
     }
     judge::keep_apart(&mut survey.nodes);
     mounts::choose(&docker, &mut survey.nodes).await;
+    services::keep_around(&mut survey.services, &survey.nodes);
     Ok(survey)
 }
 
@@ -153,9 +161,17 @@ const LONGEST: u64 = 16 * 1024 * 1024;
 
 /// Surveys a local engine and returns the line to print.
 pub async fn answer(host: &str) -> String {
+    let surveying = async {
+        let mut survey = of_engine(host).await?;
+        // The centre cannot ask this engine later.
+        for service in survey.services.iter_mut().filter(|service| !service.is_node) {
+            service.examine_mounts(host).await?;
+        }
+        Ok(survey)
+    };
     let answer = Answer {
         kbo_survey: VERSION,
-        result: of_engine(host).await,
+        result: surveying.await,
     };
     serde_json::to_string(&answer).unwrap_or_default()
 }

@@ -49,10 +49,7 @@ pub struct OwnMount {
 pub async fn placed(host: &str) -> Result<Vec<Placed>, NodeError> {
     let docker = read::connect(host).await?;
     let all = read::inspected(&docker, host).await?;
-    let own = own(
-        &all,
-        &std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default(),
-    );
+    let own = own(&all);
     let mut placed = vec![];
     for (at, container) in all.into_iter().enumerate() {
         let seen = read::seen(container.clone());
@@ -91,7 +88,8 @@ pub async fn placed(host: &str) -> Result<Vec<Placed>, NodeError> {
 
 /// Finds this program's container. The engine mounts /etc/hostname from a folder that has the id in its path. Containers that share
 /// a network share that file too, and are told apart by their mounts.
-fn own(all: &[ContainerInspectResponse], mountinfo: &str) -> Option<usize> {
+pub(super) fn own(all: &[ContainerInspectResponse]) -> Option<usize> {
+    let mountinfo = std::fs::read_to_string("/proc/self/mountinfo").ok()?;
     let mounts = mountinfo.lines().filter_map(|line| {
         let mut fields = line.split(' ');
         Some((fields.nth(3)?, fields.next()?.replace("\\040", " ")))

@@ -4,6 +4,7 @@ use bollard::Docker;
 use bollard::models::ContainerInspectResponse;
 use kbo_core::ports::node::{EngineMount, MetaProperties, NodeError};
 
+use super::Service;
 use super::judge::{InspectedContainer, InspectedMount};
 use crate::carriers::docker::{DockerSettings, engine};
 use crate::engine_api::{containers, files, volumes};
@@ -36,20 +37,26 @@ pub(super) async fn inspected(docker: &Docker, host: &str) -> Result<Vec<Contain
 }
 
 /// What the survey needs of all containers.
-pub(super) async fn containers(docker: &Docker, host: &str) -> Result<Vec<InspectedContainer>, NodeError> {
-    let mut seen = vec![];
-    for inspected in inspected(docker, host).await? {
+pub(super) async fn containers(
+    docker: &Docker,
+    host: &str,
+) -> Result<(Vec<InspectedContainer>, Vec<Service>), NodeError> {
+    let (mut seen, mut services) = (vec![], vec![]);
+    let all = inspected(docker, host).await?;
+    let own = super::placed::own(&all);
+    for (at, inspected) in all.into_iter().enumerate() {
         let by_engine = volumes::by_engine(docker, inspected.mounts.as_deref().unwrap_or_default()).await;
-        let mut container = self::seen(inspected);
+        let mut container = self::seen(inspected.clone());
         for mount in &mut container.mounts {
             // The path of the folder itself, which also exists while the container is stopped.
             if let Some(EngineMount::Folder(folder)) = by_engine.get(&mount.target) {
                 mount.source.clone_from(folder);
             }
         }
+        services.extend(Service::of(inspected, &container, own == Some(at)));
         seen.push(container);
     }
-    Ok(seen)
+    Ok((seen, services))
 }
 
 /// Extracts the relevant fields from an inspected container.

@@ -29,11 +29,14 @@ pub struct CheckReport {
     pub not_followed: BTreeSet<String>,
     /// Sorted by name.
     pub nodes: Vec<NodeCheck>,
+    /// Sorted by name.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub companions: Vec<NodeCheck>,
     /// The result in one sentence.
     pub verdict: &'static str,
 }
 
-/// What a node has answered.
+/// What a node or a companion has answered.
 #[derive(Debug, Serialize)]
 #[non_exhaustive]
 pub struct NodeCheck {
@@ -66,8 +69,11 @@ impl Cluster {
             _ if refuses(&findings) => (Outcome::Refused, "a backup would be refused"),
             _ => (Outcome::Done, "a backup would run; see the warnings"),
         };
+        // Leaving something out is no problem, so it does not change the verdict.
+        let left_out = crate::discovery::left_out(self.config(), &plan.stack);
+        findings.extend(self.unless_interrupted(Box::pin(left_out)).await?);
         let (mut not_followed, mut nodes) = (BTreeSet::new(), vec![]);
-        for (name, facts) in plan.nodes() {
+        for (name, facts) in plan.nodes().iter().chain(&plan.prepared.facts.companions) {
             let mut reached_at = None;
             if let Some(Access::Ssh(ssh)) = self.config().access.get(name) {
                 not_followed.extend(ssh.way().flat_map(|host| host.unfollowed.iter().cloned()));
@@ -82,11 +88,13 @@ impl Cluster {
                 error: facts.as_ref().err().map(ToString::to_string),
             });
         }
+        let companions = nodes.split_off(plan.nodes().len());
         Ok(CheckReport {
             outcome,
             findings,
             not_followed,
             nodes,
+            companions,
             verdict,
         })
     }

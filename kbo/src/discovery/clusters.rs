@@ -272,6 +272,7 @@ mod tests {
         Survey {
             nodes: nodes.iter().map(node).collect(),
             ignored: vec![],
+            services: vec![],
         }
     }
 

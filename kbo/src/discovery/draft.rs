@@ -7,7 +7,8 @@ use kbo_transport::survey::{Survey, Surveyed};
 use serde::Serialize;
 
 use super::LOCAL_ENGINE;
-use crate::draft::{Commented, Draft, DraftAccess, DraftNode, Line, one_or_many, quoted, start_rank};
+use super::stack::Neighbour;
+use crate::draft::{Commented, Draft, DraftAccess, DraftCompanion, DraftNode, Line, one_or_many, quoted, start_rank};
 use crate::{Error, Outcome};
 
 /// Where a survey was made.
@@ -37,6 +38,20 @@ pub struct DiscoveredNode {
     node: Surveyed,
 }
 
+/// A companion that was found.
+#[derive(Debug, Clone, Serialize)]
+#[non_exhaustive]
+pub struct DiscoveredCompanion {
+    /// Its name in kbo.toml.
+    pub name: String,
+    /// Name of its container.
+    pub container: String,
+    /// Its Compose service.
+    pub service: String,
+    /// Its directories that are backed up.
+    pub data: Vec<String>,
+}
+
 /// A kbo.toml that was made from surveys.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
@@ -45,6 +60,8 @@ pub struct Drafted {
     pub toml: String,
     /// Its nodes, in start order.
     pub found: Vec<DiscoveredNode>,
+    /// Its companions, in start order.
+    pub companions: Vec<DiscoveredCompanion>,
     /// What the operator should check.
     pub warnings: Vec<String>,
 }
@@ -63,6 +80,8 @@ pub struct Drafting {
     pub engine_socket: Option<String>,
     /// Leaves `cluster.id` to the store's record. A recreated container may have a new one, under which no backup would be found.
     pub(super) leaves_id_open: bool,
+    /// In start order.
+    pub(crate) companions: Vec<Neighbour>,
 }
 
 impl Drafting {
@@ -119,6 +138,11 @@ impl Drafting {
         draft.containers = containers(&found, is_docker);
         draft.engine_socket = engine.map(str::to_owned);
         draft.keep_config = true;
+        let companions = self
+            .companions
+            .iter()
+            .map(|one| add_companion(&mut draft, one))
+            .collect();
         let toml = draft.to_toml();
         for (_, found) in &found {
             let warned = found.node.warnings.iter();
@@ -133,6 +157,7 @@ impl Drafting {
         }
         Ok(Drafted {
             toml,
+            companions,
             found: found.into_iter().map(|(_, found)| found).collect(),
             warnings,
         })
@@ -241,6 +266,38 @@ fn node(place: &Site, found: &DiscoveredNode, is_docker: bool) -> DraftNode {
     drafted.config = config.map(Commented::plain);
     drafted.node_id = node.node_id;
     drafted
+}
+
+fn add_companion(draft: &mut Draft, neighbour: &Neighbour) -> DiscoveredCompanion {
+    let service = &neighbour.service;
+    let mut drafted = DraftCompanion {
+        name: service.container.clone(),
+        container: Some(service.container.clone()),
+        data: neighbour.data.clone(),
+        stop_timeout_seconds: service.stop_timeout.map(|seconds| seconds.max(1)),
+        ..DraftCompanion::default()
+    };
+    if let Site::Ssh(host, access) = &neighbour.site {
+        (drafted.host, drafted.access) = (Some(host.clone()), access.clone());
+        drafted.data = neighbour
+            .data
+            .iter()
+            .map(|target| service.mounts[target].source.clone())
+            .collect();
+    }
+    // Several hosts may have a container of this name.
+    let mut number = 1;
+    while draft.companions.iter().any(|other| other.name == drafted.name) {
+        number += 1;
+        drafted.name = format!("{}.{number}", service.container);
+    }
+    draft.companions.push(drafted.clone());
+    DiscoveredCompanion {
+        name: drafted.name,
+        container: service.container.clone(),
+        service: service.name.clone(),
+        data: drafted.data,
+    }
 }
 
 /// The container definition for `kbo run`, if all nodes agree. With direct access to an engine it would need the

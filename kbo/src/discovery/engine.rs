@@ -9,6 +9,7 @@ use kbo_core::ports::node::NodeError;
 use kbo_transport::survey::{self, Placed, Survey, Surveyed};
 use sha2::Digest;
 
+use super::marks::Mark;
 use super::origin::{Origin, store};
 use super::{Choice, Drafting, Found, LOCAL_ENGINE, Site, clusters, is_this_folder, leads_to, option, several};
 use crate::{Error, Outcome, config};
@@ -57,9 +58,21 @@ pub(super) fn is_meant(choice: &Choice, placed: &Placed) -> bool {
     }
 }
 
-fn refused(error: NodeError) -> Error {
+pub(super) fn refused(error: NodeError) -> Error {
     let hint = error.hint.map(|hint| hint.replace("[docker] host", "DOCKER_HOST"));
     Error::new(Outcome::Refused, error.message).maybe_hint(hint)
+}
+
+/// A worker with the image and the environment of a node differs from one only by its processes, which it lacks while kbo has it stopped.
+fn drop_companions(survey: &mut Survey) {
+    for service in survey.services.iter_mut().filter(|service| service.is_node) {
+        let is_it = |node: &Surveyed| node.container == service.container && !node.is_running;
+        let has_stopped = |known: &Origin| Mark::Stopped.file(&known.store, &service.container).exists();
+        if survey.nodes.iter().any(is_it) && Origin::all().iter().any(has_stopped) {
+            survey.nodes.retain(|node| !is_it(node));
+            service.is_node = false;
+        }
+    }
 }
 
 pub(super) struct Engine {
@@ -155,6 +168,7 @@ impl Engine {
             })
         };
         let mut survey = self.survey(is_near).await?;
+        drop_companions(&mut survey);
         let groups = clusters::apart(&survey);
         let whole_project = |nodes: &[Surveyed]| {
             let is_alone = groups
@@ -232,6 +246,7 @@ impl Engine {
                 .iter()
                 .map(|placed| (placed.id.clone(), placed.name.clone()))
                 .collect(),
+            companions: vec![],
         };
         survey.nodes.clone_from(nodes);
         let surveys = vec![(Site::Engine(self.host.clone()), survey)];

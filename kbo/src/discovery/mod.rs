@@ -11,9 +11,13 @@
 //! ```
 
 pub(crate) mod clusters;
+mod dependencies;
 mod draft;
 mod engine;
+mod left_out;
+mod marks;
 mod origin;
+mod stack;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -28,9 +32,11 @@ use tokio::time::timeout;
 
 use crate::{Cluster, Error, Event, Outcome, config};
 pub(crate) use draft::absolute;
-pub use draft::{DiscoveredNode, Drafted, Drafting, Site};
+pub use draft::{DiscoveredCompanion, DiscoveredNode, Drafted, Drafting, Site};
 use engine::Engine;
+pub(crate) use left_out::left_out;
 use origin::Origin;
+pub(crate) use stack::Search;
 
 /// Docker's usual address.
 pub const LOCAL_ENGINE: &str = "unix:///var/run/docker.sock";
@@ -97,20 +103,19 @@ pub struct Found {
 /// # Errors
 /// Fails if the file is not valid, or if the choice names no cluster or several.
 pub async fn locate(choice: &Choice) -> Result<Located, Error> {
-    let loaded = |file: Option<&Path>, absent| {
-        let (config, file) = config::load(file)?;
-        Ok(Located {
-            config,
-            file,
-            absent,
-            warning: None,
-            started: None,
-        })
-    };
+    locate_with_data(choice, &[]).await
+}
+
+/// Like [`locate`], and backups also take the data of these services of the Compose project, as with `--with-data`. A restore of such a
+/// backup replaces those data without being told again.
+///
+/// # Errors
+/// Also fails if a service does not exist or has no data, or if there is a kbo.toml that does not name them.
+pub async fn locate_with_data(choice: &Choice, with_data: &[String]) -> Result<Located, Error> {
     let given = match choice {
-        Choice::File(file) if !is_note(file) => return loaded(Some(file), None),
+        Choice::File(file) if !is_note(file) => return of_file(Some(file), with_data).await,
         Choice::File(file) => Origin::read(file),
-        Choice::Here if config::is_anywhere(None) => return loaded(None, None),
+        Choice::Here if config::is_anywhere(None) => return of_file(None, with_data).await,
         _ => None,
     };
     let mut choice = given.as_ref().map_or_else(|| choice.clone(), |origin| origin.choice());
@@ -131,32 +136,74 @@ pub async fn locate(choice: &Choice) -> Result<Located, Error> {
         Ok(engine) => engine.lacks(known).map(|name| known.gone(name)),
         Err(error) => Some(error.clone()),
     };
-    let Some(found) = found else {
+    let Some(mut found) = found else {
         let Some(known) = given.map_or_else(|| Origin::recall(&choice), |given| Ok(Some(given)))? else {
             return Err(nothing(&choice, engine).await);
         };
-        return loaded(Some(&known.file()), absent(&known));
+        return of_note(&known, absent(&known), with_data);
     };
     let file = found.origin.file();
     let known = Origin::read(&file);
     // A node cannot always be recognised while it is stopped, set aside by a run, or removed. It is still a node.
     if let Some(known) = known.as_ref().filter(|known| known.exceeds(&found.origin)) {
-        return loaded(Some(&file), absent(known));
+        return of_note(known, absent(known), with_data);
     }
+    let search = Search {
+        with_data,
+        store: Some(&found.origin.store),
+        recalls_data: true,
+    };
+    let mut companions = search.neighbours(&found.surveys).await?;
+    companions.retain(|one| one.left_out.is_none());
+    let mut warnings = Vec::from_iter(found.origin.news(known.as_ref()));
+    warnings.extend(companions.iter().flat_map(|one| one.warnings.clone()));
+    found.origin.companions = companions.iter().map(Into::into).collect();
+    found.drafting.companions = companions;
     let toml = found.drafting.draft(&found.surveys)?.toml;
-    let mut warning = found.origin.news(known.as_ref());
+    let mut config = config::of_text(&toml, &file)?;
+    found.origin.annotate(&mut config, with_data);
     if let Err(error) = found.origin.write(&toml) {
         // A full or read-only disk must not prevent a look into the backups.
-        warning = Some(format!("cannot write {}: {error}", file.display()));
+        warnings.push(format!("cannot write {}: {error}", file.display()));
     }
-    let config = config::of_text(&toml, &file)?;
     Ok(Located {
         config,
         file,
         absent: None,
         started: found.started,
-        warning,
+        warning: (!warnings.is_empty()).then(|| warnings.join("; ")),
     })
+}
+
+fn loaded(file: Option<&Path>) -> Result<Located, Error> {
+    let (config, file) = config::load(file)?;
+    Ok(Located {
+        config,
+        file,
+        absent: None,
+        warning: None,
+        started: None,
+    })
+}
+
+async fn of_file(file: Option<&Path>, with_data: &[String]) -> Result<Located, Error> {
+    let located = loaded(file)?;
+    left_out::require_in_file(&located.config, &located.file, with_data).await?;
+    Ok(located)
+}
+
+fn of_note(known: &Origin, absent: Option<Error>, with_data: &[String]) -> Result<Located, Error> {
+    let mut located = Located {
+        absent,
+        ..loaded(Some(&known.file()))?
+    };
+    match known.annotate(&mut located.config, with_data) {
+        Some(name) if located.absent.is_none() => {
+            let text = format!("--with-data {name}: kbo looks for new data only while it recognises all nodes");
+            Err(Error::new(Outcome::Refused, text).hint("run `kbo start` first"))
+        }
+        _ => Ok(located),
+    }
 }
 
 /// Finds the containers of a choice, whatever kbo.toml there is. Nothing is written. Only [`Choice::Here`] may find nothing.

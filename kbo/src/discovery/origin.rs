@@ -7,9 +7,11 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 
+use kbo_core::config::{Config, Discovered};
 use kbo_core::text::quoted;
 use serde::{Deserialize, Serialize};
 
+use super::stack::Neighbour;
 use super::{Choice, is_this_folder, option, several};
 use crate::{Error, Outcome, config};
 
@@ -55,9 +57,65 @@ pub(super) struct Origin {
     pub(super) up: Option<String>,
     /// Names by id.
     pub(super) containers: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) companions: Vec<NotedCompanion>,
+}
+
+/// What the note's `[[companion]]` does not say.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct NotedCompanion {
+    container: String,
+    service: String,
+    only_with: Vec<String>,
+}
+
+impl From<&Neighbour> for NotedCompanion {
+    fn from(neighbour: &Neighbour) -> Self {
+        Self {
+            container: neighbour.service.container.clone(),
+            service: neighbour.service.name.clone(),
+            only_with: neighbour.only_with.clone(),
+        }
+    }
 }
 
 impl Origin {
+    /// Tells the note's configuration which data are asked for. Returns the first of those names of which it has none.
+    pub(super) fn annotate<'a>(&self, config: &mut Config, with_data: &'a [String]) -> Option<&'a String> {
+        let (mut discovered, mut lacking) = (Discovered::default(), Vec::from_iter(with_data));
+        discovered.folder.clone_from(&self.store);
+        let of = |container: &String| {
+            config
+                .cluster
+                .companions()
+                .iter()
+                .find(|one| one.container == *container)
+        };
+        for noted in &self.companions {
+            let Some(companion) = of(&noted.container) else {
+                continue;
+            };
+            let is_called = |name: &String| *name == noted.service || *name == noted.container;
+            if companion.has_data() {
+                lacking.retain(|name| !is_called(name));
+                if !with_data.iter().any(is_called) {
+                    discovered.unasked.insert(companion.name.clone(), noted.service.clone());
+                }
+            }
+            if !noted.only_with.is_empty() {
+                let with = noted
+                    .only_with
+                    .iter()
+                    .filter_map(of)
+                    .filter(|one| one.has_data())
+                    .map(|one| one.name.clone());
+                discovered.only_with.insert(companion.name.clone(), with.collect());
+            }
+        }
+        config.discovered = Some(discovered);
+        lacking.first().copied()
+    }
+
     pub(super) fn file(&self) -> PathBuf {
         self.store.join(NOTE)
     }

@@ -8,6 +8,7 @@ use kbo_core::ids::NodeName;
 use kbo_core::inventory::Role;
 use kbo_core::ssh_config::{HostText, Route, way_in_arguments};
 
+use super::companions::{self, Kind};
 use super::inventory::{Host, Inventory};
 use super::keys::{guess, is_beside_kafka, role_of, role_said, role_with};
 use super::yaml::Value;
@@ -67,7 +68,7 @@ const DATA: &[&str] = &[
 const META: &[&str] = &["node_meta_path", "metadata_log_dir", "kafka_metadata_log_dir"];
 const IMAGE: &[&str] = &["image", "kafka_image", "docker_image", "container_image"];
 
-/// A host that is a Kafka node, with its variables.
+/// A host that is a Kafka node or a companion, with its variables.
 pub(super) struct Member<'a> {
     pub(super) host: &'a Host,
     pub(super) role: Role,
@@ -162,10 +163,14 @@ pub(super) fn map(inventory: &Inventory, ledger: &mut Ledger, parts: &mut Parts)
         let hint = "import the files separately, each into its own kbo.toml";
         return Err(ImportError::new(file, None, "a second list of nodes", hint));
     }
-    let members = members(inventory, ledger)?;
+    let mut neighbours = vec![];
+    let members = members(inventory, ledger, &mut neighbours)?;
     for (member, role) in &members {
         let node = node(member, role.clone(), ledger, parts)?;
         parts.nodes.push(node);
+    }
+    for (kind, member) in &neighbours {
+        companions::add(*kind, member, ledger, parts)?;
     }
     // This comes before the containers, whose mounts depend on the nodes' directories.
     classic::defaults(ledger, parts);
@@ -177,13 +182,16 @@ pub(super) fn map(inventory: &Inventory, ledger: &mut Ledger, parts: &mut Parts)
     Ok(())
 }
 
-/// The hosts that are Kafka nodes, with their roles.
+/// The hosts that are Kafka nodes, with their roles. `neighbours` receives those that become companions.
 fn members<'a>(
     inventory: &'a Inventory,
     ledger: &mut Ledger,
+    neighbours: &mut Vec<(Kind, Member<'a>)>,
 ) -> Result<Vec<(Member<'a>, Commented<Role>)>, ImportError> {
     let mut known = vec![];
     let mut silent = vec![];
+    // A word in all names is that of the cluster.
+    let names_tell = inventory.hosts.iter().any(|host| Kind::of(&host.name).is_none());
     for host in &inventory.hosts {
         let groups = inventory.groups_of(&host.name);
         let mut member = Member {
@@ -200,9 +208,13 @@ fn members<'a>(
         if let Some(role) = stated.map(Commented::plain).or(guessed) {
             member.role = role.value;
             known.push((member, role));
+        } else if let Some(kind) = groups.iter().rev().find_map(|name| Kind::of(name)) {
+            neighbours.push((kind, member));
         } else if let Some(group) = groups.iter().find(|name| is_beside_kafka(name)) {
             let why = format!("the host {} is not a Kafka node: it is in the group {group}", host.name);
             host.variables.iter().for_each(|id| ledger.leave(*id, why.clone()));
+        } else if let Some(kind) = Kind::of(&host.name).filter(|_| names_tell) {
+            neighbours.push((kind, member));
         } else {
             silent.push(member);
         }
@@ -239,32 +251,15 @@ fn node(
     ledger: &mut Ledger,
     parts: &mut Parts,
 ) -> Result<DraftNode, ImportError> {
-    let host = member.host;
-    host.name.parse::<NodeName>().map_err(|error| {
-        let hint = "rename the host and set its address as ansible_host";
-        ImportError::new(&host.file, Some(host.line), error.to_string(), hint)
-    })?;
-    let (address, address_port) = address(member, ledger, parts)?;
-    let user = carry(member, ledger, USER, "ssh.user", values::user);
-    let key = carry(member, ledger, KEY, "ssh.key", |key| Ok(key.to_owned()));
-    let port = carry(member, ledger, PORT, "ssh.port", |text| number(text, 1)).or(address_port);
+    let (address, access, container) = whereabouts(member, "node", ledger, parts)?;
     let node_id = carry(member, ledger, NODE_ID, "node.node_id", |text| number(text, 0));
-    let sudo = carry(member, ledger, BECOME, "ssh.become", |text| {
-        truth(text).ok_or("neither yes nor no".to_owned())
-    });
-    let jump = jump(member, ledger);
-    let container = carry(member, ledger, CONTAINER, "node.container", |text| {
-        let name = text.parse::<NodeName>();
-        name.map(|_| text.to_owned())
-            .map_err(|error| format!("not a valid container name: {}", error.why))
-    });
     let config = directories(member, ledger, CONFIG, "config")?.into_iter().next();
     let mut data = directories(member, ledger, DATA, "data")?;
     let meta = directories(member, ledger, META, "data (the metadata log's directory)")?;
     data.extend(meta.into_iter().filter(|dir| !data.contains(dir)).collect::<Vec<_>>());
     let other_config = other_config(member, ledger, config.as_deref(), &data)?;
     Ok(DraftNode {
-        name: host.name.clone(),
+        name: member.host.name.clone(),
         role,
         host: Some(address),
         container,
@@ -272,14 +267,43 @@ fn node(
         other_config,
         data: Commented::plain(data),
         node_id,
-        access: DraftAccess {
-            user,
-            port,
-            key,
-            jump,
-            r#become: sudo,
-        },
+        access,
     })
+}
+
+/// The address of a host, how it is reached, and its container. They go to this `table` of kbo.toml.
+pub(super) fn whereabouts(
+    member: &Member<'_>,
+    table: &str,
+    ledger: &mut Ledger,
+    parts: &mut Parts,
+) -> Result<(String, DraftAccess, Option<String>), ImportError> {
+    let host = member.host;
+    host.name.parse::<NodeName>().map_err(|error| {
+        let hint = "rename the host and set its address as ansible_host";
+        ImportError::new(&host.file, Some(host.line), error.to_string(), hint)
+    })?;
+    let (address, address_port) = address(member, table, ledger, parts)?;
+    let user = carry(member, ledger, USER, "ssh.user", values::user);
+    let key = carry(member, ledger, KEY, "ssh.key", |key| Ok(key.to_owned()));
+    let port = carry(member, ledger, PORT, "ssh.port", |text| number(text, 1)).or(address_port);
+    let sudo = carry(member, ledger, BECOME, "ssh.become", |text| {
+        truth(text).ok_or("neither yes nor no".to_owned())
+    });
+    let jump = jump(member, ledger);
+    let container = carry(member, ledger, CONTAINER, &format!("{table}.container"), |text| {
+        let name = text.parse::<NodeName>();
+        name.map(|_| text.to_owned())
+            .map_err(|error| format!("not a valid container name: {}", error.why))
+    });
+    let access = DraftAccess {
+        user,
+        port,
+        key,
+        jump,
+        r#become: sudo,
+    };
+    Ok((address, access, container))
 }
 
 /// Jump hosts in the arguments for ssh.
@@ -313,12 +337,17 @@ fn jump(member: &Member<'_>, ledger: &mut Ledger) -> Option<String> {
 }
 
 /// The address of a host, and the port if it contains one.
-fn address(member: &Member<'_>, ledger: &mut Ledger, parts: &mut Parts) -> Result<(String, Option<u16>), ImportError> {
+fn address(
+    member: &Member<'_>,
+    table: &str,
+    ledger: &mut Ledger,
+    parts: &mut Parts,
+) -> Result<(String, Option<u16>), ImportError> {
     let host = member.host;
     let Some((id, text)) = member.text(ledger, HOST) else {
         if let Some(id) = member.find(ledger, HOST) {
             parts.assumed.push(Assumed {
-                key: format!("node.{}.host", host.name),
+                key: format!("{table}.{}.host", host.name),
                 value: host.name.clone(),
                 why: format!(
                     "the host's name, because its {} cannot be resolved",
@@ -329,7 +358,7 @@ fn address(member: &Member<'_>, ledger: &mut Ledger, parts: &mut Parts) -> Resul
         return Ok((host.name.clone(), None));
     };
     let (address, port) = values::address(&text).map_err(|why| ledger.error(id, why, values::ADDRESSES))?;
-    ledger.carry(id, "node.host");
+    ledger.carry(id, format!("{table}.host"));
     if port.is_some() {
         ledger.carry(id, "ssh.port");
     }
@@ -337,7 +366,7 @@ fn address(member: &Member<'_>, ledger: &mut Ledger, parts: &mut Parts) -> Resul
 }
 
 /// Carries a variable over to the key `to`, if `parse` accepts its value.
-fn carry<T>(
+pub(super) fn carry<T>(
     member: &Member<'_>,
     ledger: &mut Ledger,
     keys: &[&str],
@@ -350,12 +379,12 @@ fn carry<T>(
     Some(value)
 }
 
-fn number<T: std::str::FromStr + PartialOrd>(text: &str, least: T) -> Result<T, String> {
+pub(super) fn number<T: std::str::FromStr + PartialOrd>(text: &str, least: T) -> Result<T, String> {
     let number = text.parse().ok().filter(|number| *number >= least);
     number.ok_or_else(|| format!("`{text}` is not a valid number"))
 }
 
-pub(super) fn truth(text: &str) -> Option<bool> {
+pub(crate) fn truth(text: &str) -> Option<bool> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "yes" | "on" | "1" | "y" => Some(true),
         "false" | "no" | "off" | "0" | "n" => Some(false),
@@ -393,7 +422,7 @@ fn other_config(
     config: Option<&str>,
     data: &[String],
 ) -> Result<BTreeMap<String, String>, ImportError> {
-    let volumes = services::volumes(member, ledger);
+    let volumes = services::volumes(member, ledger, |role| role_said(role) == Some(member.role));
     let mut others: BTreeMap<String, String> = BTreeMap::new();
     for (name, keys) in OTHER_CONFIG {
         let Some(id) = member.find(ledger, keys) else { continue };

@@ -3,11 +3,12 @@
 use kbo_core::ids::NodeName;
 use kbo_core::inventory::Role;
 
+use super::companions::Kind;
 use super::ini::{self, IniLine};
 use super::keys::guess;
 use super::yaml::Value;
 use super::{Assumed, ImportError, Ledger, Parts, SECTIONS, Source, line, values};
-use crate::draft::{Commented, DraftNode, quoted};
+use crate::draft::{Commented, DraftCompanion, DraftNode, quoted};
 
 /// Keys without a counterpart in kbo.toml, with the reason.
 const USELESS: &[(&str, &str)] = &[
@@ -189,8 +190,6 @@ fn take(ledger: &mut Ledger, parts: &mut Parts, read: &mut Read, id: usize, text
             key.parse::<NodeName>()
                 .map_err(|error| ledger.error(id, error.to_string(), "give the node another name"))?;
             let (host, port) = values::address(text).map_err(|why| ledger.error(id, why, values::ADDRESSES))?;
-            let port_too = if port.is_some() { ", port" } else { "" };
-            ledger.carry(id, format!("node {key}: name, role, host{port_too}"));
             read.nodes.push((id, key, host, port));
         }
         _ if !SECTIONS.contains(&section.as_str()) => {
@@ -206,12 +205,29 @@ fn no_directory(ledger: &Ledger, id: usize, why: &str) -> ImportError {
     ledger.error(id, why, "use a path such as /data/cluster/data")
 }
 
-fn nodes(source: &Source, ledger: &Ledger, parts: &mut Parts, mut read: Read) -> Result<(), ImportError> {
+fn nodes(source: &Source, ledger: &mut Ledger, parts: &mut Parts, mut read: Read) -> Result<(), ImportError> {
     // The config.ini of later versions has no nodes; they are in the inventory.
     if !read.nodes.is_empty() && !parts.nodes.is_empty() {
         let hint = "import the files separately, each into its own kbo.toml";
         return Err(ImportError::new(&source.name, None, "a second list of nodes", hint));
     }
+    // A word in all names is that of the cluster.
+    let names_tell = read.nodes.iter().any(|(_, name, ..)| Kind::of(name).is_none());
+    read.nodes.retain(|(id, name, host, port)| {
+        let port_too = if port.is_some() { ", port" } else { "" };
+        let Some(kind) = Kind::of(name).filter(|_| names_tell) else {
+            ledger.carry(*id, format!("node {name}: name, role, host{port_too}"));
+            return true;
+        };
+        ledger.carry(
+            *id,
+            format!("companion {name}: name, host{port_too} (no directories: name them as `data`)"),
+        );
+        let mut companion = DraftCompanion::default();
+        (companion.name, companion.host, companion.access.port) = (name.clone(), Some(host.clone()), *port);
+        parts.companions.push((kind, companion));
+        false
+    });
     let names: Vec<&str> = read.nodes.iter().map(|(_, name, ..)| name.as_str()).collect();
     let roles = guess(&names);
     for ((id, name, host, port), role) in read.nodes.iter().zip(roles) {
@@ -239,6 +255,15 @@ pub(super) fn defaults(ledger: &mut Ledger, parts: &mut Parts) {
         ..
     } in &parts.defaults
     {
+        for (_, companion) in &mut parts.companions {
+            let access = &mut companion.access;
+            for (said, place, to) in [(user, &mut access.user, "ssh.user"), (key, &mut access.key, "ssh.key")] {
+                if let Some((id, value)) = said.as_ref().filter(|_| place.is_none()) {
+                    *place = Some(value.clone());
+                    ledger.carry(*id, to);
+                }
+            }
+        }
         let nodes = &mut parts.nodes;
         for_all(ledger, nodes, user, "ssh.user", |node| &mut node.access.user);
         for_all(ledger, nodes, key, "ssh.key", |node| &mut node.access.key);

@@ -3,7 +3,7 @@
 use kbo_core::ids::ClusterName;
 
 use super::{Assumed, ImportError, Ledger, Overrides, Parts};
-use crate::draft::{Commented, Draft, DraftNode, start_rank};
+use crate::draft::{Commented, Draft, DraftCompanion, DraftNode, start_rank};
 
 /// Data directory in the sample configuration of the Bash tool.
 const USUAL_DATA: &str = "/data/cluster/data";
@@ -67,7 +67,12 @@ pub(super) fn finish(
     }
     let startup = parts.startup.map(|(_, names)| names).unwrap_or_default();
     let nodes = ordered(parts.nodes, &startup);
+    parts.companions.sort_by_key(|(kind, companion)| {
+        let place = startup.iter().position(|name| is_companion(companion, name));
+        (place.unwrap_or(usize::MAX), *kind)
+    });
     let draft = Draft {
+        companions: parts.companions.into_iter().map(|(_, companion)| companion).collect(),
         head: head(file, &nodes),
         id: parts.id.map(Commented::plain),
         warn_free_percent: parts.warn_free_percent,
@@ -105,6 +110,10 @@ fn is_called(node: &DraftNode, name: &str) -> bool {
     node.name == name || node.container.as_deref() == Some(name)
 }
 
+fn is_companion(companion: &DraftCompanion, name: &str) -> bool {
+    companion.name == name || companion.container.as_deref() == Some(name)
+}
+
 /// Records where the start order went, and in which respects it was changed.
 pub(super) fn startup(ledger: &mut Ledger, parts: &Parts) {
     let Some((id, names)) = &parts.startup else { return };
@@ -112,7 +121,7 @@ pub(super) fn startup(ledger: &mut Ledger, parts: &Parts) {
     let mut to = "the order of [[node]]".to_owned();
     let strangers: Vec<&str> = names
         .iter()
-        .filter(|name| find(name).is_none())
+        .filter(|name| find(name).is_none() && !parts.companions.iter().any(|(_, one)| is_companion(one, name)))
         .map(String::as_str)
         .collect();
     if !strangers.is_empty() {

@@ -11,7 +11,7 @@ pub(super) enum IniLine<'a> {
 
 /// A line that cannot be parsed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Unreadable {
+pub(crate) struct Unreadable {
     pub(super) line: usize,
     pub(super) why: String,
 }

@@ -7,6 +7,7 @@
 mod ansible;
 mod classic;
 mod cluster;
+mod companions;
 mod files;
 mod finish;
 mod ini;
@@ -18,13 +19,16 @@ mod template;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
+mod tests_companions;
+#[cfg(test)]
 mod tests_pair;
 mod values;
-mod yaml;
+pub(crate) mod yaml;
 
 use serde::Serialize;
 
-use crate::draft::{Commented, DraftNode, Line};
+use crate::draft::{Commented, DraftCompanion, DraftNode, Line};
+pub(crate) use ansible::truth;
 pub use files::import_files;
 use ini::{IniLine, Unreadable};
 use yaml::Value;
@@ -324,6 +328,7 @@ struct Parts {
     log_file: Option<String>,
     containers: Vec<(String, Vec<Line>)>,
     nodes: Vec<DraftNode>,
+    companions: Vec<(companions::Kind, DraftCompanion)>,
     /// Values that files of the Bash tool set for all nodes. Nodes may override them.
     defaults: Vec<classic::Defaults>,
     /// Whether nodes of one role have different images, which a default must not hide.

@@ -47,7 +47,7 @@ pub(super) fn map(members: &[Member<'_>], ledger: &mut Ledger, parts: &mut Parts
             let mounts: String = left.iter().map(|volume| format!(", the mount {volume}")).collect();
             ledger.carry(
                 id,
-                format!("{to} (not: environment, published ports, services beside Kafka{mounts})"),
+                format!("{to} (not: environment, published ports, the containers of companions{mounts})"),
             );
         }
     }
@@ -55,13 +55,17 @@ pub(super) fn map(members: &[Member<'_>], ledger: &mut Ledger, parts: &mut Parts
 
 /// `SOURCE` and `TARGET[:MODE]` of the mounts of a host's role, as far as they can be resolved; `None` if no list
 /// describes its containers.
-pub(super) fn volumes(member: &Member<'_>, ledger: &Ledger) -> Option<Vec<(String, String)>> {
+pub(super) fn volumes(
+    member: &Member<'_>,
+    ledger: &Ledger,
+    is_its_role: impl Fn(&str) -> bool,
+) -> Option<Vec<(String, String)>> {
     let lists = ledger.settings.iter().filter(|setting| setting.key == "kafka_services");
     let services = lists.filter_map(|setting| match &setting.value {
         Value::List(services) => Some(services),
         _ => None,
     });
-    let is_its = |service: &&Value| service.get("role").and_then(Value::text).and_then(role_said) == Some(member.role);
+    let is_its = |service: &&Value| service.get("role").and_then(Value::text).is_some_and(&is_its_role);
     let service = services.flatten().find(is_its)?;
     Some(resolved(service, member, ledger).into_iter().flatten().collect())
 }

@@ -14,7 +14,7 @@ const DEEPEST: usize = 64;
 const MOST: usize = 100_000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Value {
+pub(crate) enum Value {
     /// A text. Numbers and booleans are kept as written.
     Text(String),
     /// Nothing.
@@ -29,7 +29,7 @@ pub(super) enum Value {
 
 impl Value {
     /// The text; `None` for any other kind of value.
-    pub(super) fn text(&self) -> Option<&str> {
+    pub(crate) fn text(&self) -> Option<&str> {
         match self {
             Value::Text(text) => Some(text),
             _ => None,
@@ -37,7 +37,7 @@ impl Value {
     }
 
     /// The texts of a list, or the parts into which `split` cuts a single text.
-    pub(super) fn texts<'a, I: Iterator<Item = &'a str>>(&'a self, split: impl Fn(&'a str) -> I) -> Vec<String> {
+    pub(crate) fn texts<'a, I: Iterator<Item = &'a str>>(&'a self, split: impl Fn(&'a str) -> I) -> Vec<String> {
         match self {
             Value::List(list) => list.iter().filter_map(Value::text).map(str::to_owned).collect(),
             one => one.text().into_iter().flat_map(split).map(str::to_owned).collect(),
@@ -45,7 +45,7 @@ impl Value {
     }
 
     /// The value of a key.
-    pub(super) fn get(&self, key: &str) -> Option<&Value> {
+    pub(crate) fn get(&self, key: &str) -> Option<&Value> {
         match self {
             Value::Table(table) => table.iter().find(|(name, ..)| name == key).map(|(.., value)| value),
             _ => None,
@@ -59,7 +59,7 @@ enum Open {
 }
 
 /// Parses a file, which must contain a single document.
-pub(super) fn parse(text: &str) -> Result<Value, Unreadable> {
+pub(crate) fn parse(text: &str) -> Result<Value, Unreadable> {
     let mut parser = Parser::new_from_str(text.strip_prefix('\u{feff}').unwrap_or(text));
     let mut tree = TreeBuilder::default();
     loop {

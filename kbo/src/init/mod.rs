@@ -29,6 +29,8 @@ pub struct Init {
     pub known_hosts: Option<PathBuf>,
     /// The socket of the engine on the nodes, for a survey; `None` for Docker's usual one.
     pub engine_socket: Option<String>,
+    /// The services of the Compose project whose data are backed up too, for a survey.
+    pub with_data: Vec<String>,
 }
 
 /// Answers what the request leaves open. `None` means that nobody can be asked.

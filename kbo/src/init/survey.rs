@@ -1,5 +1,7 @@
 //! Examines the containers on the nodes, and drafts their kbo.toml.
 
+use std::path::Path;
+
 use kbo_core::config::clear_tcp;
 use kbo_core::ids::ClusterName;
 use kbo_transport::ssh::SshSettings;
@@ -7,7 +9,9 @@ use kbo_transport::survey::{self, Survey};
 use serde::Serialize;
 
 use super::{Hosts, Ignored, Init, Operator};
-use crate::discovery::{DiscoveredNode, Drafting, Found, LOCAL_ENGINE, Site, absolute, clusters};
+use crate::discovery::{
+    DiscoveredCompanion, DiscoveredNode, Drafting, Found, LOCAL_ENGINE, Search, Site, absolute, clusters,
+};
 use crate::draft::DraftAccess;
 use crate::ssh_setup::{add_key, usual_key};
 use crate::{Error, Outcome, Passphrases, config, files, ssh_settings};
@@ -31,6 +35,9 @@ pub struct SurveyReport {
     pub toml: String,
     /// Its nodes, in start order.
     pub nodes: Vec<DiscoveredNode>,
+    /// Its companions, in start order.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub companions: Vec<DiscoveredCompanion>,
     /// The containers that were left out.
     pub ignored: Vec<OtherContainer>,
     /// What the operator should check.
@@ -93,6 +100,28 @@ impl Init {
                 drafting.name = project.map(str::to_owned);
             }
         }
+        let search = Search {
+            with_data: &self.with_data,
+            store: drafting.cold.as_deref().map(Path::new),
+            recalls_data: false,
+        };
+        for neighbour in search.neighbours(&surveys).await? {
+            let (host, name) = (neighbour.site.shown(), &neighbour.service.container);
+            for (_, survey) in surveys.iter_mut().filter(|(site, _)| site.shown() == host) {
+                survey.ignored.retain_mut(|left| match neighbour.left_out {
+                    Some(why) if left.container == *name => {
+                        left.why = format!("{}; no companion: {why}", left.why);
+                        true
+                    }
+                    _ => left.container != *name,
+                });
+            }
+            if neighbour.left_out.is_none() {
+                operator.notice(&format!("{host}: {name} is a companion"));
+                warnings.extend_from_slice(&neighbour.warnings);
+                drafting.companions.push(neighbour);
+            }
+        }
         let mut ignored = vec![];
         for (site, survey) in &surveys {
             for container in survey.ignored.iter().cloned() {
@@ -119,6 +148,7 @@ impl Init {
         Ok(SurveyReport {
             toml: draft.toml,
             nodes: draft.found,
+            companions: draft.companions,
             ignored,
             warnings,
             invalid,

@@ -1,5 +1,6 @@
 //! Sessions over an in-memory cluster and store: what each lock permits.
 
+mod discovered;
 mod names;
 
 use std::sync::{Mutex, PoisonError};
@@ -48,6 +49,7 @@ fn opened_with(config: &str, orchestrator: Orchestrator, watch: impl Fn(Event) +
     let config = config::parse(config).unwrap();
     let nowhere = ProcessStore::new("/nowhere", program, Duration::from_secs(1), Cancel::default());
     Cluster(Arc::new(Inner {
+        nodes: orchestrator.nodes.clone(),
         program: crate::program::Program::This,
         stores: Stores::new(nowhere.clone(), &config.storage, &config.cluster_name),
         config,

@@ -1,0 +1,132 @@
+//! What runs without a kbo.toml leave for the next search for companions. Each mark is an empty file beside the note, which every
+//! command rewrites without a lock.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use kbo_core::ids::NodeName;
+use kbo_core::inventory::Companion;
+use kbo_core::machine::Operation;
+use kbo_core::orchestrator::Orchestrator;
+use kbo_core::plan::Step;
+use kbo_core::preflight::Finding;
+
+use crate::{Cluster, Outcome, Plan, Report};
+
+#[derive(Clone, Copy)]
+pub(super) enum Mark {
+    /// If the container is down, a run may be the cause. The engine cannot tell it from a job that has ended.
+    Stopped,
+    /// A run has asked for its data.
+    WithData,
+}
+
+impl Mark {
+    pub(super) fn file(self, folder: &Path, container: &str) -> PathBuf {
+        folder.join(match self {
+            Self::Stopped => format!(".stopped.{container}"),
+            Self::WithData => format!(".with-data.{container}"),
+        })
+    }
+}
+
+/// The marks that a run does not need once its companions are up again.
+#[derive(Default)]
+pub(crate) struct RunMarks(Vec<(NodeName, PathBuf)>);
+
+impl RunMarks {
+    /// After trouble, those that are down keep their marks, so that `kbo start` finds them.
+    pub(crate) async fn clear(mut self, cluster: &Cluster, report: &Report) {
+        let is_smooth = report.outcome == Outcome::Done && report.attention.is_empty();
+        if !is_smooth && !self.0.is_empty() {
+            let asking = tokio::time::timeout(super::GLANCE, cluster.0.orchestrator.states());
+            let Ok(Ok((states, _))) = cluster.unless_interrupted(asking).await else {
+                return;
+            };
+            self.0
+                .retain(|(name, _)| states.get(name).is_some_and(|state| state.is_up()));
+        }
+        // Recovery needs every companion of a journal that stays open.
+        if report.outcome != Outcome::NeedsPerson {
+            self.0.iter().for_each(|(_, file)| drop(fs::remove_file(file)));
+        }
+    }
+}
+
+impl Cluster {
+    /// The orchestrator of a run that needs these companions with their data, beside those that the configuration asks for.
+    pub(crate) fn orchestrator_with(&self, needed: &[NodeName]) -> Orchestrator {
+        let mut orchestrator = self.0.orchestrator.clone();
+        if let Some(discovered) = &self.config().discovered {
+            orchestrator.cluster = discovered.narrow(&orchestrator.cluster, needed);
+        }
+        orchestrator
+    }
+
+    /// The orchestrator that has made a plan.
+    pub(crate) fn orchestrator_of(&self, plan: &Plan) -> Orchestrator {
+        Orchestrator {
+            cluster: plan.stack.clone(),
+            ..self.0.orchestrator.clone()
+        }
+    }
+
+    /// Warns if a backup or a restore lacks data that an earlier run has asked for.
+    pub(crate) fn warn_of_unasked(&self, plan: &mut Plan) {
+        for (name, service) in self
+            .config()
+            .discovered
+            .iter()
+            .flat_map(|discovered| &discovered.unasked)
+        {
+            if !plan.stack.companion(name).is_some_and(Companion::has_data) {
+                let warning = Finding::warning("its data are not in this backup, so they do not go back with Kafka's");
+                let hint = format!("`kbo backup --with-data {service}` takes them");
+                plan.prepared.findings.push(warning.on(name).hint(hint));
+                plan.prepared
+                    .findings
+                    .sort_by_key(|finding| std::cmp::Reverse(finding.severity));
+            }
+        }
+    }
+
+    /// Marks the companions before a run. If that fails it refuses the plan, since no later command could undo the run.
+    pub(crate) fn mark_companions(&self, plan: &mut Plan) -> RunMarks {
+        let Some(discovered) = self.config().discovered.as_ref().filter(|_| !plan.is_refused()) else {
+            return RunMarks::default();
+        };
+        let (folder, steps) = (&discovered.folder, plan.steps());
+        let (mut lasting, mut passing) = (vec![], vec![]);
+        for companion in plan.stack.companions() {
+            let file = |mark: Mark| mark.file(folder, &companion.container);
+            lasting.extend(companion.has_data().then(|| file(Mark::WithData)));
+            let (name, prior) = (&companion.name, &plan.prepared.facts.prior);
+            let stays_down = matches!(steps.operation, Operation::Stop | Operation::Remove | Operation::Format);
+            let starts = steps
+                .steps()
+                .any(|step| matches!(step, Step::Start { node } if node == name));
+            if stays_down && steps.companions.contains(name) {
+                lasting.push(file(Mark::Stopped));
+            } else if starts || prior.get(name).is_some_and(|state| state.is_up()) {
+                passing.push((name.clone(), file(Mark::Stopped)));
+            }
+        }
+        if let Err(error) = create(folder, lasting.iter().chain(passing.iter().map(|(_, file)| file))) {
+            plan.refuse(&format!("cannot note the companions in {}: {error}", folder.display()));
+        }
+        RunMarks(passing)
+    }
+}
+
+fn create<'a>(folder: &Path, files: impl Iterator<Item = &'a PathBuf>) -> io::Result<()> {
+    let new: Vec<_> = files.filter(|file| !file.exists()).collect();
+    if new.is_empty() {
+        return Ok(());
+    }
+    for file in new {
+        File::options().write(true).create_new(true).mode(0o600).open(file)?;
+    }
+    File::open(folder)?.sync_all()
+}

@@ -1,0 +1,79 @@
+//! Runs without a kbo.toml, whose companions have data only if they are asked for.
+
+use std::path::Path;
+
+use kbo_core::config::Discovered;
+
+use super::*;
+use crate::Power;
+
+fn stack() -> (FakeCluster, MemoryStore, tempfile::TempDir) {
+    let fake = FakeCluster::new(Shape::SINGLE.with_companions(&[1, 0]));
+    (fake, MemoryStore::default(), tempfile::tempdir().unwrap())
+}
+
+/// `app2` depends on Kafka, and `db1` does not.
+fn found(fake: &FakeCluster, store: &MemoryStore, folder: &Path, is_asked: bool) -> Cluster {
+    let (mut discovered, db): (_, NodeName) = (Discovered::default(), "db1".parse().unwrap());
+    discovered.folder = folder.to_owned();
+    discovered.only_with.insert(db.clone(), [db.clone()].into());
+    discovered.unasked.extend((!is_asked).then(|| (db, "db".to_owned())));
+    let (mut cluster, _) = opened(fake, store);
+    Arc::get_mut(&mut cluster.0).unwrap().config.discovered = Some(discovered);
+    cluster
+}
+
+/// Returns the plan's text.
+async fn done(cluster: &Cluster, plan: Result<Plan, Error>) -> String {
+    let plan = plan.unwrap();
+    let text = format!("{plan} {:?}", plan.findings());
+    let report = cluster.lock("test").await.unwrap().run(plan).await;
+    assert_eq!(report.outcome, Outcome::Done, "{report:#?}");
+    text
+}
+
+fn marks(folder: &Path) -> Vec<String> {
+    let entries = std::fs::read_dir(folder).unwrap().flatten();
+    entries.map(|entry| entry.file_name().into_string().unwrap()).collect()
+}
+
+#[tokio::test]
+async fn a_restore_replaces_the_data_that_its_backup_was_asked_for_and_no_others() {
+    let (fake, store, folder) = stack();
+    let plain = found(&fake, &store, folder.path(), false);
+    let database = || {
+        Vec::from_iter(
+            fake.content()
+                .into_iter()
+                .filter(|((name, _), _)| name.as_str() == "db1"),
+        )
+    };
+    for is_asked in [true, false] {
+        let (cluster, before) = (found(&fake, &store, folder.path(), is_asked), database());
+        done(&cluster, cluster.plan_backup(BackupKind::Cluster).await).await;
+        assert_eq!(marks(folder.path()), [".with-data.db1"]);
+        fake.write_records("later");
+        let backup = plain.find("latest", Wanted::Whole).await.unwrap();
+        let said = done(&plain, plain.plan_restore(backup).await).await;
+        assert_eq!(database() == before, is_asked, "{said}");
+        assert_eq!(said.contains("--with-data db"), !is_asked, "{said}");
+        fake.clock().advance(Duration::from_secs(86_400));
+    }
+}
+
+#[tokio::test]
+async fn a_companion_is_stopped_only_once_the_next_command_can_find_it() {
+    let (fake, store, folder) = stack();
+    let homeless = found(&fake, &store, &folder.path().join("gone"), false);
+    let plan = homeless.plan_power(Power::stop()).await.unwrap();
+    assert_eq!(
+        homeless.lock("stop").await.unwrap().run(plan).await.outcome,
+        Outcome::Refused
+    );
+
+    let cluster = found(&fake, &store, folder.path(), false);
+    done(&cluster, cluster.plan_power(Power::stop()).await).await;
+    assert_eq!(marks(folder.path()), [".stopped.app2"]);
+    done(&cluster, cluster.plan_power(Power::start()).await).await;
+    assert_eq!(marks(folder.path()), [".with-data.db1"]);
+}
