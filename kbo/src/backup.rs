@@ -220,6 +220,9 @@ fn about(manifest: &Manifest) -> String {
     let (kind, id, created, now) = (manifest.kind, &manifest.id, manifest.created, Timestamp::now());
     let (cluster, age, nodes) = (&manifest.cluster, ago(created, now), manifest.nodes.len());
     let mut line = format!("{kind} backup {id} of {cluster}, {age} ({created}), {nodes} nodes");
+    for companion in &manifest.companions {
+        line += &format!(" and {}", companion.name);
+    }
     if manifest.consistency.fence().is_some() {
         line += ", of one instant of the running cluster";
     }
@@ -257,6 +260,7 @@ pub struct Restore {
     pub(crate) groups: bool,
     pub(crate) lets_expire: bool,
     pub(crate) replaces_config: bool,
+    pub(crate) kafka_only: bool,
     pub(crate) is_reset: bool,
     pub(crate) wait: Duration,
 }
@@ -274,6 +278,7 @@ impl Restore {
             groups: false,
             lets_expire: false,
             replaces_config: false,
+            kafka_only: false,
             is_reset: false,
             wait: Duration::ZERO,
         }
@@ -337,6 +342,13 @@ impl Restore {
     #[must_use]
     pub fn replace_config(mut self, is_replaced: bool) -> Self {
         self.replaces_config = is_replaced;
+        self
+    }
+
+    /// Whether companions keep their present data, which then no longer match Kafka's. They still stop and start.
+    #[must_use]
+    pub fn kafka_only(mut self, is_only: bool) -> Self {
+        self.kafka_only = is_only;
         self
     }
 

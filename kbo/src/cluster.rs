@@ -30,6 +30,7 @@ use crate::error::Error;
 use crate::event::{Event, Watch};
 use crate::plan::Plan;
 use crate::program::Program;
+use crate::serving::of_files;
 use crate::stores::Stores;
 
 /// A cluster and its store, opened by [`Kbo::open`](crate::Kbo::open). Clones refer to the same cluster.
@@ -42,6 +43,8 @@ pub struct Cluster(pub(crate) Arc<Inner>);
 pub(crate) struct Inner {
     pub(crate) config: Config,
     pub(crate) orchestrator: Orchestrator,
+    /// Those of the orchestrator, without the companions.
+    pub(crate) nodes: BTreeMap<NodeName, Arc<dyn NodeTransport>>,
     /// The orchestrator's store, for calls that the port does not offer.
     pub(crate) store: ProcessStore,
     /// The store and the repository, if there is one: the orchestrator's store of backups.
@@ -67,7 +70,7 @@ impl Cluster {
 
     /// The transports to its nodes, for operations that this crate does not offer.
     pub fn nodes(&self) -> &BTreeMap<NodeName, Arc<dyn NodeTransport>> {
-        &self.0.orchestrator.nodes
+        &self.0.nodes
     }
 
     /// The store and the repository as one port, for what [`Self::catalog`] has no function for.
@@ -171,7 +174,7 @@ impl Cluster {
         self.0.orchestrator.history(listed, identity).await
     }
 
-    /// The state of every container, and the nodes that could not be queried.
+    /// The state of every node, and those that could not be queried. [`Self::status`] has the companions too.
     ///
     /// ```no_run
     /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
@@ -185,7 +188,10 @@ impl Cluster {
     /// # Ok(()) }
     /// ```
     pub async fn states(&self) -> (Prior, Vec<(NodeName, NodeError)>) {
-        self.0.orchestrator.states().await
+        let (mut states, mut errors) = self.0.orchestrator.states().await;
+        states.retain(|name, _| self.nodes().contains_key(name));
+        errors.retain(|(name, _)| self.nodes().contains_key(name));
+        (states, errors)
     }
 
     /// The nodes that a dead run has frozen and not thawed, with that run. [`Cluster::recover`] thaws them.
@@ -269,8 +275,12 @@ impl Cluster {
     /// Fails only if it was interrupted, like all plans below. Reasons against the run are findings of the plan.
     pub async fn plan_backup(&self, kind: BackupKind) -> Result<Plan, Error> {
         let request = BackupRequest { kind };
-        let orchestrator = &self.0.orchestrator;
-        let mut plan = self.planned(orchestrator.prepare_backup(request)).await?;
+        let orchestrator = &self.orchestrator_with(&[]);
+        let preparing = orchestrator.prepare_backup(request);
+        let mut plan = self.planned_with(orchestrator, preparing, of_files()).await?;
+        if kind != BackupKind::Config {
+            self.warn_of_unasked(&mut plan);
+        }
         // If the record cannot be read, the run does not write it either.
         if !plan.is_refused()
             && let Ok(recorded) = self
@@ -366,6 +376,7 @@ impl Cluster {
         let archives = manifest.archives.iter();
         let bytes = archives
             .filter(|archive| datasets.contains(&archive.dataset))
+            .filter(|archive| !restore.kafka_only || manifest.companion(&archive.node).is_none())
             .map(|archive| archive.raw_size);
         let replaces_by = format!(
             "{names} of {} as of {} ({})",
@@ -376,13 +387,15 @@ impl Cluster {
         let has_data = datasets.contains(&Dataset::Data);
         let brings_id = restore.other_cluster && has_data;
         let adopts = manifest.cluster_id.clone().filter(|_| brings_id);
+        let with_data: Vec<NodeName> = manifest.companions.iter().map(|one| one.name.clone()).collect();
         let request = RestoreRequest {
             manifest,
             datasets,
             other_cluster: restore.other_cluster,
             previous: restore.previous,
+            kafka_only: restore.kafka_only,
         };
-        let orchestrator = &self.0.orchestrator;
+        let orchestrator = &self.orchestrator_with(&with_data);
         let preparing = orchestrator.prepare_restore_with(request, restore.replaces_config);
         let reading = async {
             match known {
@@ -393,7 +406,11 @@ impl Cluster {
         // Both mostly wait: one for the agents to start, the other for the key and the index of a repository.
         let (prepared, mut serving) = tokio::try_join!(self.unless_interrupted(Box::pin(preparing)), reading)?;
         (serving.lets_expire, serving.trusts_verified) = (restore.lets_expire, restore.is_reset);
-        let mut plan = self.planned_with(std::future::ready(prepared), serving).await?;
+        let prepared = std::future::ready(prepared);
+        let mut plan = self.planned_with(orchestrator, prepared, serving).await?;
+        if has_data {
+            self.warn_of_unasked(&mut plan);
+        }
         if restore.is_reset {
             plan.require_proof();
         }
@@ -489,7 +506,8 @@ impl Cluster {
     /// # Errors
     /// Fails if it was interrupted.
     pub async fn moved(&self, plan: &Plan) -> Result<Vec<Finding>, Error> {
-        self.unless_interrupted(self.0.orchestrator.moved(&plan.prepared)).await
+        let orchestrator = self.orchestrator_of(plan);
+        self.unless_interrupted(orchestrator.moved(&plan.prepared)).await
     }
 
     /// Awaits an operation that changes nothing. Since there is nothing to undo, [`Self::cancel`] ends it at once.
@@ -506,19 +524,26 @@ impl Cluster {
     }
 
     pub(crate) async fn planned(&self, preparing: impl Future<Output = Prepared>) -> Result<Plan, Error> {
-        self.planned_with(preparing, crate::serving::of_files()).await
+        self.planned_with(&self.0.orchestrator, preparing, of_files()).await
     }
 
     pub(crate) async fn planned_with(
         &self,
+        orchestrator: &Orchestrator,
         preparing: impl Future<Output = Prepared>,
         serving: ServingOptions,
     ) -> Result<Plan, Error> {
         self.reaches_nodes()?;
         let mut prepared = self.unless_interrupted(preparing).await?;
-        self.unless_interrupted(self.0.orchestrator.plan_serving(&mut prepared, serving))
+        self.unless_interrupted(orchestrator.plan_serving(&mut prepared, serving))
             .await?;
-        let mut plan = Plan::new(self, prepared);
+        let discards = &mut prepared.plan.discards;
+        if !discards.is_empty() && orchestrator.cluster.companions() != self.0.orchestrator.cluster.companions() {
+            // Replaced data go as a whole, and a companion that this run leaves out may keep a part.
+            let (whole, unknown) = self.unless_interrupted(self.kept()).await?;
+            discards.retain(|kept| unknown.is_empty() && whole.contains(kept));
+        }
+        let mut plan = Plan::new(self, orchestrator.cluster.clone(), prepared);
         self.unless_interrupted(self.guard_unfinished_copy(&mut plan)).await?;
         Ok(plan)
     }

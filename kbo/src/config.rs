@@ -115,7 +115,8 @@ pub(crate) fn load_with_raw(file: &Path, home: Option<&Path>) -> Result<(Config,
 fn checked(raw: &Raw, home: Option<&Path>) -> Result<Config, Error> {
     let is_over_ssh =
         |node: &RawNode| node.transport.or(raw.defaults.transport).unwrap_or_default() == TransportKind::Ssh;
-    let ssh_config = match raw.ssh.ssh_config.unwrap_or(true) && raw.node.iter().any(is_over_ssh) {
+    let uses_ssh = raw.node.iter().any(is_over_ssh) || raw.companion.iter().any(|table| table.host.is_some());
+    let ssh_config = match raw.ssh.ssh_config.unwrap_or(true) && uses_ssh {
         true => ssh_config::read(home)?,
         false => SshConfig::default(),
     };
@@ -144,9 +145,15 @@ fn checked(raw: &Raw, home: Option<&Path>) -> Result<Config, Error> {
 fn with_stand_in(raw: &Raw, key: &str) -> Option<Raw> {
     let mut tables = serde_json::to_value(raw).ok()?;
     let (table, name) = key.rsplit_once('.')?;
-    let table = match table.strip_prefix("node.") {
-        Some(node) => format!("/node/{}", raw.node.iter().position(|known| known.name == node)?),
-        None => format!("/{}", table.replace('.', "/")),
+    let table = match table.split_once('.') {
+        Some((list @ ("node" | "companion"), name)) => {
+            let at = tables[list]
+                .as_array()?
+                .iter()
+                .position(|known| known["name"] == name)?;
+            format!("/{list}/{at}")
+        }
+        _ => format!("/{}", table.replace('.', "/")),
     };
     let value = if name == "host" || name.ends_with("name") {
         name.to_owned()
@@ -241,7 +248,7 @@ pub const SECTIONS: [&str; 16] = [
 ];
 
 /// Sections that describe the second repository or the nodes. Environment variables cannot set their keys.
-const OF_THE_FILE: [&str; 5] = ["second", "defaults", "order", "map", "node"];
+const OF_THE_FILE: [&str; 6] = ["second", "defaults", "order", "map", "node", "companion"];
 
 /// Whether a text has the header of a section of kbo.toml, such as `[storage]`.
 pub fn names_section(text: &str) -> bool {

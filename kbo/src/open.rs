@@ -260,9 +260,12 @@ impl Kbo {
             kbo_version: env!("CARGO_PKG_VERSION").to_owned(),
             owner: this_process(),
         };
+        let mut nodes = orchestrator.nodes.clone();
+        nodes.retain(|name, _| config.cluster.node(name).is_some());
         Ok(Cluster(Arc::new(Inner {
             config,
             orchestrator,
+            nodes,
             store,
             stores,
             watch: self.watch,

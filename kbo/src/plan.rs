@@ -7,7 +7,7 @@ use std::sync::Weak;
 use kbo_core::ids::{ClusterId, NodeName};
 use kbo_core::manifest::Manifest;
 use kbo_core::orchestrator::Prepared;
-use kbo_core::plan::Plan as Steps;
+use kbo_core::plan::{Plan as Steps, Step};
 use kbo_core::ports::node::{NodeError, NodeFacts};
 use kbo_core::preflight::{Finding, Severity, refuses};
 
@@ -31,6 +31,8 @@ pub struct Plan {
     pub(crate) prepared: Prepared,
     /// The cluster it was made for.
     of: Weak<Inner>,
+    /// The nodes, and those companions and directories that take part.
+    pub(crate) stack: kbo_core::inventory::Cluster,
     /// The cluster id of the nodes after the run, if the run changes it.
     pub(crate) adopts: Option<ClusterId>,
     /// What replaces live data, for the confirmation prompt.
@@ -42,7 +44,7 @@ pub struct Plan {
 }
 
 impl Plan {
-    pub(crate) fn new(cluster: &Cluster, mut prepared: Prepared) -> Self {
+    pub(crate) fn new(cluster: &Cluster, stack: kbo_core::inventory::Cluster, mut prepared: Prepared) -> Self {
         if may_prune(cluster, &prepared.plan) {
             let note = "after the run, the repository is pruned if a deleted backup was in it";
             prepared.plan.notes.push(note.to_owned());
@@ -50,6 +52,7 @@ impl Plan {
         Self {
             prepared,
             of: std::sync::Arc::downgrade(&cluster.0),
+            stack,
             adopts: None,
             replaces_by: None,
             finishes_copy: false,
@@ -101,6 +104,16 @@ impl Plan {
     /// The facts about each node, or why they are unknown.
     pub fn nodes(&self) -> &BTreeMap<NodeName, Result<NodeFacts, NodeError>> {
         &self.prepared.facts.nodes
+    }
+
+    /// The companions whose data the run replaces, in start order.
+    pub fn replaced_companions(&self) -> Vec<&NodeName> {
+        let plan = self.steps();
+        let is_swapped = |name: &&NodeName| {
+            plan.steps()
+                .any(|step| matches!(step, Step::Swap { node, .. } if node == *name))
+        };
+        plan.companions.iter().filter(is_swapped).collect()
     }
 
     /// The manifest of the backup to restore.

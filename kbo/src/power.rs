@@ -7,7 +7,7 @@ use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::plan::Plan;
 
-/// A start, stop or restart to be planned. By default it covers all nodes, in their order.
+/// A start, stop or restart to be planned. By default it covers all nodes and companions, in their order.
 ///
 /// ```no_run
 /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
@@ -51,12 +51,12 @@ impl Power {
         Self::of(Operation::Restart)
     }
 
-    /// Restarts one node after the other while the cluster keeps serving.
+    /// Restarts one node after the other while the cluster keeps serving. Companions keep running.
     pub fn rolling_restart() -> Self {
         Self::of(Operation::RollingRestart)
     }
 
-    /// Only these nodes; all if empty.
+    /// Only these nodes and companions; all if empty.
     #[must_use]
     pub fn only(mut self, nodes: &[NodeName]) -> Self {
         self.nodes = nodes.to_vec();
@@ -72,6 +72,36 @@ impl Power {
 }
 
 impl Cluster {
+    /// The nodes with these names, as an operator has typed them.
+    ///
+    /// # Errors
+    /// Fails if one is not a node of this cluster.
+    pub fn node_names(&self, names: &[String]) -> Result<Vec<NodeName>, Error> {
+        let chosen = self.member_names(names)?;
+        if let Some(name) = chosen.iter().find(|name| self.config().cluster.node(name).is_none()) {
+            let text = format!("{name} is a companion, and this works only on the nodes of Kafka");
+            return Err(Error::usage(text).hint("`kbo stop`, `kbo start` and a plain `kbo restart` take companions"));
+        }
+        Ok(chosen)
+    }
+
+    /// Like [`Self::node_names`], for nodes and companions.
+    ///
+    /// # Errors
+    /// Fails if one is neither.
+    pub fn member_names(&self, names: &[String]) -> Result<Vec<NodeName>, Error> {
+        let cluster = &self.config().cluster;
+        let names = crate::discovery::expand_services(self.config(), names);
+        let chosen: Result<Vec<NodeName>, _> = names.iter().map(|name| name.parse()).collect();
+        let chosen = chosen.map_err(|error| Error::usage(error.to_string()))?;
+        if let Some(unknown) = chosen.iter().find(|name| cluster.member(name).is_none()) {
+            let known: Vec<&str> = cluster.members().map(|member| member.name().as_str()).collect();
+            let text = format!("{unknown} is not a node of this cluster; it has {}", known.join(", "));
+            return Err(Error::usage(text));
+        }
+        Ok(chosen)
+    }
+
     /// Plans to start, stop or restart nodes.
     ///
     /// ```no_run
@@ -83,12 +113,20 @@ impl Cluster {
     /// # Errors
     /// As for [`Self::plan_backup`].
     pub async fn plan_power(&self, power: Power) -> Result<Plan, Error> {
-        let orchestrator = &self.0.orchestrator;
         let (nodes, force) = (&power.nodes, power.force);
-        let mut plan = match power.operation {
-            Operation::RollingRestart => self.planned(orchestrator.prepare_rolling(nodes, force)).await,
-            operation => self.planned(orchestrator.prepare_power(operation, nodes, force)).await,
-        }?;
+        let orchestrator = &match power.operation {
+            // It does not know which data the stop has asked for.
+            Operation::Start => self.0.orchestrator.clone(),
+            _ => self.orchestrator_with(nodes),
+        };
+        let preparing = async {
+            match power.operation {
+                Operation::RollingRestart => orchestrator.prepare_rolling(nodes, force).await,
+                operation => orchestrator.prepare_power(operation, nodes, force).await,
+            }
+        };
+        let serving = crate::serving::of_files();
+        let mut plan = self.planned_with(orchestrator, preparing, serving).await?;
         if force {
             plan.force_unfinished_copy();
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use kbo_core::config::{Access, Config, Ssh};
 use kbo_core::container::Body;
 use kbo_core::ids::NodeName;
-use kbo_core::inventory::Node;
+use kbo_core::inventory::Member;
 use kbo_core::plan::Mode;
 use kbo_core::ports::monitor::{Monitor, MonitorEvent};
 use kbo_core::ports::node::{NodeTransport, Owner};
@@ -49,7 +49,7 @@ pub(crate) fn this_process() -> Owner {
     }
 }
 
-/// Creates the transport to every node. Nothing is contacted yet.
+/// Creates the transport to every node and companion. Nothing is contacted yet.
 pub(crate) fn transports(
     config: &Config,
     reach: &Reach,
@@ -62,14 +62,20 @@ pub(crate) fn transports(
     };
     let kafka = kafka_access(config)?;
     let mut nodes: BTreeMap<NodeName, Arc<dyn NodeTransport>> = BTreeMap::new();
-    for node in config.cluster.start_order() {
-        let access = config.access.get(&node.name);
-        let access = access.ok_or_else(|| Error::usage(format!("{} has no access", node.name)))?;
+    let of_nodes = config.cluster.start_order().iter().map(|node| {
         let mut spec = NodeSpec::of(node);
+        spec.kafka = kafka.clone();
+        (Member::from(node), spec)
+    });
+    // The host of a companion does not get Kafka's credentials.
+    let companions = config.cluster.companions().iter();
+    for (member, mut spec) in of_nodes.chain(companions.map(|one| (one.into(), NodeSpec::of_companion(one)))) {
+        let name = member.name();
+        let access = config.access.get(name);
+        let access = access.ok_or_else(|| Error::usage(format!("{name} has no access")))?;
         if let Some(socket) = &config.engine_socket {
             spec.engine_socket.clone_from(socket);
         }
-        spec.kafka = kafka.clone();
         let sink = progress_sink(monitor);
         let transport: Arc<dyn NodeTransport> = match access {
             Access::Ssh(ssh) => {
@@ -89,13 +95,13 @@ pub(crate) fn transports(
             }
             Access::Docker { host, helper_image } => {
                 let mut settings =
-                    docker_settings(node, host, helper_image.as_deref(), config.engine_socket.as_deref());
+                    docker_settings(member, host, helper_image.as_deref(), config.engine_socket.as_deref());
                 if let Some(file) = program.file() {
                     file.clone_into(&mut settings.agent_binary);
                 }
-                settings.planned = planned.get(&node.name).cloned();
+                settings.planned = planned.get(name).cloned();
                 settings.make_volumes = *makes_volumes;
-                settings.freezes = config.settings.mode == Mode::Instant;
+                settings.freezes = config.settings.mode == Mode::Instant && !member.all_dirs().is_empty();
                 settings.yields = settings.freezes;
                 let node = RemoteNode::new(spec, DockerCarrier::new(settings)).with_progress(sink);
                 // There the agent runs in its own container, without access to the systemd that may manage the node.
@@ -104,17 +110,18 @@ pub(crate) fn transports(
             }
             Access::Local => Arc::new(RemoteNode::new(spec, program.agent()?).with_progress(sink)),
         };
-        nodes.insert(node.name.clone(), transport);
+        nodes.insert(name.clone(), transport);
     }
     Ok(nodes)
 }
 
-/// What a node may send ahead waits in this process's memory. So more than three brokers that archive at the same time
-/// share 8 MiB.
+/// What a node may send ahead waits in this process's memory. So more than three brokers and companions that archive at
+/// the same time share 8 MiB.
 fn ssh_window(config: &Config) -> u32 {
     let nodes = config.cluster.start_order();
     let brokers = nodes.iter().filter(|node| node.role.is_broker()).count();
-    match u32::try_from(brokers.min(config.settings.parallel_nodes).min(16)) {
+    let companions = config.cluster.companions().iter().filter(|one| one.has_data()).count();
+    match u32::try_from((brokers + companions).min(config.settings.parallel_nodes).min(16)) {
         Ok(senders @ 4..) => (8 << 20) / senders,
         _ => u32::MAX,
     }
@@ -168,8 +175,9 @@ pub fn ssh_settings(ssh: &Ssh, passphrases: &mut Passphrases) -> Result<SshSetti
     Ok(settings)
 }
 
-fn docker_settings(node: &Node, host: &str, helper_image: Option<&str>, socket: Option<&str>) -> DockerSettings {
-    let mut settings = DockerSettings::new(host, &node.container, node.all_dirs());
+fn docker_settings(member: Member<'_>, host: &str, helper_image: Option<&str>, socket: Option<&str>) -> DockerSettings {
+    let mut settings = DockerSettings::new(host, member.container(), member.all_dirs());
+    settings.is_companion = member.role().is_none();
     settings.helper_image = helper_image.map(str::to_owned);
     settings.socket_on_engine = socket.map(str::to_owned);
     settings

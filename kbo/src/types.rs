@@ -8,13 +8,14 @@ pub use kbo_core::container::{Body, Definition};
 pub use kbo_core::health::{Check, Fault, Health};
 pub use kbo_core::hold::Hold;
 pub use kbo_core::ids::{BackupId, BackupName, ClusterId, ClusterName, NodeName, RunId, ScheduleName};
-pub use kbo_core::inventory::{Dataset, Role};
+pub use kbo_core::inventory::{Companion, Dataset, Member, Readiness, Role};
 pub use kbo_core::kept::{Kept, KeptOn};
 pub use kbo_core::last_run::RunRecord;
 pub use kbo_core::lineage::Lineage;
 pub use kbo_core::machine::{Operation, Phase};
 pub use kbo_core::manifest::{
-    ArchiveRecord, Consistency, FenceProof, FileKind, FileRecord, FrozenNode, Manifest, NodeRecord, Sha256, Window,
+    ArchiveRecord, CompanionRecord, Consistency, FenceProof, FileKind, FileRecord, FrozenNode, Manifest, NodeRecord,
+    Sha256, Window,
 };
 pub use kbo_core::orchestrator::{
     CreateRequest, Formatting, Quorum, Recovered, RefusedJournal, RotationRequest, Settings,

@@ -2,6 +2,7 @@
 
 use kbo::check::CheckReport;
 use kbo::schedule::Schedules;
+use kbo::status::role_of;
 use kbo::text::human;
 
 use super::{Context, Ended, Error, show};
@@ -26,21 +27,23 @@ pub(super) async fn report(context: &Context) -> Result<CheckReport, Error> {
 /// Prints everything but the verdict.
 pub(super) fn print(context: &Context, report: &CheckReport) -> Answer {
     let head = ["NODE", "ROLE", "ENGINE", "CONTAINER", "FILES", "DATA", "FREE"];
-    let rows = context.config().cluster.start_order().iter().filter_map(|node| {
-        let facts = report.nodes.iter().find(|one| one.node == node.name)?.facts.as_ref()?;
+    let checked = || report.nodes.iter().chain(&report.companions);
+    let rows = context.config().cluster.members().filter_map(|member| {
+        let facts = checked().find(|one| one.node == *member.name())?.facts.as_ref()?;
         let container = facts.container.as_ref().ok().and_then(Option::as_ref);
+        let of_dirs = |text: String| if facts.dirs.is_empty() { "-".to_owned() } else { text };
         Some(vec![
-            node.name.to_string(),
-            node.role.to_string(),
+            member.name().to_string(),
+            role_of(member),
             facts.engine.as_ref().map_or("-", |engine| &engine.version).to_owned(),
             container.map_or_else(|| "-".to_owned(), |container| container.state.to_string()),
-            facts.dirs.iter().map(|dir| dir.files).sum::<u64>().to_string(),
-            human(facts.dirs.iter().map(|dir| dir.bytes).sum()),
-            human(facts.dirs.iter().map(|dir| dir.free).min().unwrap_or(0)),
+            of_dirs(facts.dirs.iter().map(|dir| dir.files).sum::<u64>().to_string()),
+            of_dirs(human(facts.dirs.iter().map(|dir| dir.bytes).sum())),
+            of_dirs(human(facts.dirs.iter().map(|dir| dir.free).min().unwrap_or(0))),
         ])
     });
     show::table(&head, rows, &[4, 5, 6]);
-    for one in &report.nodes {
+    for one in checked() {
         if let (node, Some(address)) = (&one.node, &one.reached_at) {
             output::line(&format!("{node} is reached at {address}, according to ~/.ssh/config"));
         }

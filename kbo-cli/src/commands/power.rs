@@ -15,13 +15,18 @@ pub(super) async fn stop(context: &Context, args: &PowerArgs) -> Ended {
 
 pub(super) async fn restart(context: &Context, args: &RestartArgs) -> Ended {
     match args.rolling {
-        true => run(context, "rolling restart", Power::rolling_restart(), &args.power).await,
+        true => {
+            context.cluster.node_names(&args.power.nodes)?;
+            run(context, "rolling restart", Power::rolling_restart(), &args.power).await
+        }
         false => run(context, "restart", Power::restart(), &args.power).await,
     }
 }
 
 async fn run(context: &Context, purpose: &str, power: Power, args: &PowerArgs) -> Ended {
-    let power = power.only(&context.cluster.node_names(&args.nodes)?).force(args.force);
+    let power = power
+        .only(&context.cluster.member_names(&args.nodes)?)
+        .force(args.force);
     let plan = async |cluster: &Cluster| cluster.plan_power(power).await;
     conducted(context, purpose, args.dry_run, plan).await
 }

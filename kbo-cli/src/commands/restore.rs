@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kbo::hooks::{Confirm, plan_before_hooks};
-use kbo::types::{Dataset, Previous};
+use kbo::types::{Dataset, NodeName, Previous};
 use kbo::{Backup, Plan, Restore, Wanted};
 
 use super::{Context, Ended, Error, conduct, hooks};
@@ -36,6 +36,7 @@ pub(super) async fn run(context: &Context, args: &RestoreArgs) -> Ended {
         .only(datasets)
         .other_cluster(args.other_cluster)
         .replace_config(args.replace_config)
+        .kafka_only(args.kafka_only)
         .let_expire(args.let_expire)
         .wait(Duration::from_secs(args.wait.into()))
         .previous(match (args.keep_previous, args.discard_previous) {
@@ -84,6 +85,11 @@ fn agreed<'a>(context: &'a Context, plan: &Plan) -> impl Future<Output = Result<
         Some(_) => "these topics",
         None => "what is on the nodes",
     };
-    let question = format!("Replace {what} with {}?", plan.replaces_by().unwrap_or_default());
+    let companions: Vec<&str> = plan.replaced_companions().into_iter().map(NodeName::as_str).collect();
+    let also = match companions.is_empty() {
+        true => String::new(),
+        false => format!(", and the data of {},", companions.join(", ")),
+    };
+    let question = format!("Replace {what}{also} with {}?", plan.replaces_by().unwrap_or_default());
     conduct::confirm_restore(context, "a restore replaces live data", plan.to_string(), question)
 }

@@ -194,6 +194,26 @@ fn show_contents(manifest: &Manifest) {
         vec![node.name.to_string(), node.role.to_string(), id, kafka, proof]
     });
     table(&["NODE", "ROLE", "NODE.ID", "KAFKA", "PROOF"], nodes, &[2]);
+    let companions = manifest.companions.iter().map(|companion| {
+        let state = match manifest.consistency.fence() {
+            Some(proof) => frozen(proof, &companion.name).unwrap_or_else(|| "was down".to_owned()),
+            None if companion.killed => "KILLED".to_owned(),
+            None => "stopped".to_owned(),
+        };
+        let archives = manifest
+            .archives
+            .iter()
+            .filter(|archive| archive.node == companion.name);
+        let dirs: Vec<&str> = archives
+            .flat_map(|archive| &archive.dirs)
+            .map(|dir| dir.path.as_str())
+            .collect();
+        let cells = [companion.name.as_str(), &companion.image, &dirs.join(", "), &state];
+        cells.map(|cell| one_line(cell).into_owned()).into()
+    });
+    if !manifest.companions.is_empty() {
+        table(&["COMPANION", "IMAGE", "DATA", "STATE"], companions, &[]);
+    }
     let archives = manifest.archives.iter().map(|archive| {
         vec![
             archive.name.clone(),

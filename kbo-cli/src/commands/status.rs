@@ -34,7 +34,7 @@ fn rehearsal(last: Option<&RehearsalRecord>, now: Timestamp) -> Span {
 /// Prints a table of the nodes, the last backup and the next one, and what nodes keep of restores.
 fn show(status: &Status) {
     let head = ["NODE", "ROLE", "CONTAINER"].map(str::to_owned).to_vec();
-    let rows = status.nodes.iter().map(|node| {
+    let rows = status.nodes.iter().chain(&status.companions).map(|node| {
         let state = node.state.as_ref().map(ToString::to_string);
         let state = state.or_else(|| node.error.clone()).unwrap_or_default();
         vec![node.node.to_string(), node.role.clone(), state]

@@ -1,7 +1,7 @@
 //! Asks the questions of a menu entry, one by one. Esc returns to the previous question.
 
 use jiff::Timestamp;
-use kbo::status::Listed;
+use kbo::status::{Listed, role_of};
 use kbo::types::Dataset;
 
 use super::entries::{Ask, Entry, Text, Which};
@@ -41,7 +41,8 @@ pub(super) fn answers(menu: &mut Menu<'_>, entry: &Entry) -> Result<Asked, Gone>
         let one = match ask {
             Ask::Backup(which) => one_backup(menu, entry, *which, &mut backup)?,
             Ask::Part => part(menu, entry, backup.as_ref())?,
-            Ask::Nodes => nodes(menu, entry)?,
+            Ask::Nodes => nodes(menu, entry, false)?,
+            Ask::Members => nodes(menu, entry, true)?,
             Ask::Text(text) => typed(menu, entry, text, backup.as_ref())?,
             Ask::Choice(label, choices) => {
                 let titles = choices.iter().map(|(title, _)| (*title).to_owned()).collect();
@@ -185,18 +186,25 @@ fn part(menu: &mut Menu<'_>, entry: &Entry, backup: Option<&Listed>) -> Result<O
     })
 }
 
-fn nodes(menu: &mut Menu<'_>, entry: &Entry) -> Result<One, Gone> {
-    let nodes = match &menu.config {
-        Some(config) => config.cluster.start_order(),
-        None => return Ok(One::Impossible("no configuration found".to_owned())),
+fn nodes(menu: &mut Menu<'_>, entry: &Entry, has_companions: bool) -> Result<One, Gone> {
+    let Some(config) = &menu.config else {
+        return Ok(One::Impossible("no configuration found".to_owned()));
     };
-    let names: Vec<String> = nodes.iter().map(|node| node.name.to_string()).collect();
-    let table: Vec<Vec<String>> = nodes
-        .iter()
-        .map(|node| vec![node.name.to_string(), node.role.to_string()])
+    let members = config
+        .cluster
+        .members()
+        .filter(|member| has_companions || member.role().is_some());
+    let table: Vec<Vec<String>> = members
+        .map(|member| vec![member.name().to_string(), role_of(member)])
         .collect();
+    let nodes = config.cluster.start_order().len();
+    let others = if table.len() > nodes {
+        " and their companions"
+    } else {
+        ""
+    };
     loop {
-        let all = format!("All {} nodes", names.len());
+        let all = format!("All {nodes} nodes{others}");
         match one_of(
             menu,
             format!("{}: which nodes?", entry.title),
@@ -214,7 +222,7 @@ fn nodes(menu: &mut Menu<'_>, entry: &Entry) -> Result<One, Gone> {
         };
         let look = &menu.look;
         if let Some(marked) = choose_several(&mut menu.screen, &mut list, || look.seen())? {
-            let chosen = marked.into_iter().map(|row| names[row].clone()).collect();
+            let chosen = marked.into_iter().map(|row| table[row][0].clone()).collect();
             return Ok(One::Answer(Answer::Several(chosen)));
         }
     }

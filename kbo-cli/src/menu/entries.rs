@@ -27,6 +27,8 @@ pub(super) enum Ask {
     Part,
     /// All nodes, or some.
     Nodes,
+    /// All nodes and companions, or some.
+    Members,
     /// A line of text.
     Text(Text),
     /// One of several options: its label, and the arguments it stands for.
@@ -179,9 +181,9 @@ pub(super) const ENTRIES: &[Entry] = &[
 
     entry(Group::Restore, "Reset", "the data go back to a named backup", &["reset"], &[Ask::Backup(Which::Pinned)], Consent::Plan),
     entry(Group::Containers, "Status", "every container, and the last backup", &["status"], &[], Consent::Free),
-    entry(Group::Containers, "Start", "in start order, each ready before the next", &["start"], &[Ask::Nodes], Consent::Plan),
-    entry(Group::Containers, "Stop", "in stop order", &["stop"], &[Ask::Nodes], Consent::Plan),
-    entry(Group::Containers, "Restart", "stop, then start", &["restart"], &[Ask::Nodes], Consent::Plan),
+    entry(Group::Containers, "Start", "in start order, each ready before the next", &["start"], &[Ask::Members], Consent::Plan),
+    entry(Group::Containers, "Stop", "in stop order", &["stop"], &[Ask::Members], Consent::Plan),
+    entry(Group::Containers, "Restart", "stop, then start", &["restart"], &[Ask::Members], Consent::Plan),
     entry(Group::Containers, "Rolling restart", "one node at a time; the cluster keeps serving", &["restart", "--rolling"], &[Ask::Nodes], Consent::Plan),
     entry(Group::Containers, "Run", "create and start what is missing", &["run"], &[Ask::Nodes], Consent::Plan),
     entry(Group::Containers, "Recreate", "replace containers that differ from their definition", &["run", "--recreate"], &[Ask::Nodes], Consent::Plan),

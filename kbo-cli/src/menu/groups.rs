@@ -107,7 +107,7 @@ mod tests {
                 Answer::Words(&["--only", "config"]),
                 Answer::Words(&["--only", "data"]),
             ],
-            Ask::Nodes => vec![
+            Ask::Nodes | Ask::Members => vec![
                 Answer::Nothing,
                 Answer::Several(vec!["kafka-broker-1".to_owned(), "kafka-broker-2".to_owned()]),
             ],

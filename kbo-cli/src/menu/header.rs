@@ -22,7 +22,7 @@ const OLD_DAYS: i64 = 7;
 pub(super) struct Overview {
     /// The configuration's file and cluster name, or its error.
     pub(super) configuration: Configuration,
-    /// The nodes, in start order.
+    /// The nodes and companions, in start order.
     pub(super) nodes: Vec<NodeRow>,
     /// Whether a node reports that the passphrase does not open its key.
     pub(super) has_wrong_passphrase: bool,
@@ -54,11 +54,12 @@ pub(super) enum NextBackup {
     Unknown,
 }
 
-/// A node of the cluster.
+/// A node or a companion.
 #[derive(Debug, Clone)]
 pub(super) struct NodeRow {
     pub(super) name: String,
     pub(super) role: String,
+    pub(super) is_companion: bool,
     pub(super) seen: NodeOverview,
 }
 
@@ -147,7 +148,15 @@ impl Overview {
         const RUNS: NodeOverview = NodeOverview::State(ContainerState::Running);
         let count = |wanted: &NodeOverview| self.nodes.iter().filter(|node| node.seen == *wanted).count();
         let (up, asked) = (count(&RUNS), count(&NodeOverview::Asked));
-        let mut text = format!("{up} of {} nodes running", self.nodes.len());
+        let share = |rows: &[&NodeRow]| {
+            let up = rows.iter().filter(|row| row.seen == RUNS).count();
+            format!("{up} of {}", rows.len())
+        };
+        let (companions, nodes): (Vec<_>, Vec<_>) = self.nodes.iter().partition(|row| row.is_companion);
+        let mut text = format!("{} nodes running", share(&nodes));
+        if !companions.is_empty() {
+            text.push_str(&format!(", {} companions", share(&companions)));
+        }
         if asked > 0 {
             text.push_str(&format!("; asking {asked} ..."));
         }
@@ -306,6 +315,7 @@ mod tests {
         let name = |(number, seen): (usize, &NodeOverview)| NodeRow {
             name: format!("k{number}"),
             role: "broker".to_owned(),
+            is_companion: false,
             seen: seen.clone(),
         };
         Overview {

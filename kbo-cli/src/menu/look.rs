@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use kbo::discovery::{Choice, Located, locate};
 use kbo::schedule::Schedules;
-use kbo::status::Cause;
+use kbo::status::{Cause, role_of};
 use kbo::types::Config;
 use kbo::{Kbo, Passphrases, config};
 use tokio::runtime::Handle;
@@ -45,10 +45,11 @@ pub(super) async fn configuration(choice: &Choice) -> (Configuration, Option<Con
 impl Look {
     /// Creates the state in which nothing is known yet.
     pub(super) fn new(configuration: Configuration, config: Option<&Config>) -> Self {
-        let nodes = config.map(|config| config.cluster.start_order()).unwrap_or_default();
-        let nodes = nodes.iter().map(|node| NodeRow {
-            name: node.name.to_string(),
-            role: node.role.to_string(),
+        let members = config.into_iter().flat_map(|config| config.cluster.members());
+        let nodes = members.map(|member| NodeRow {
+            name: member.name().to_string(),
+            role: role_of(member),
+            is_companion: member.role().is_none(),
             seen: NodeOverview::Asked,
         });
         let seen = Overview {
@@ -103,8 +104,8 @@ impl Look {
                 return;
             }
         };
-        for (number, node) in config.cluster.start_order().iter().enumerate() {
-            let (cluster, name, seen) = (cluster.clone(), node.name.clone(), Arc::clone(&self.seen));
+        for (number, member) in config.cluster.members().enumerate() {
+            let (cluster, name, seen) = (cluster.clone(), member.name().clone(), Arc::clone(&self.seen));
             self.tasks.push(runtime.spawn(async move {
                 let answer = timeout(LIMIT, cluster.node_state(&name)).await;
                 let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);

@@ -15,6 +15,7 @@ pub(super) struct RunProgress {
     plan: Vec<PlannedPhase>,
     /// Whether the run stops the whole cluster.
     has_window: bool,
+    companions: Vec<NodeName>,
     down_since: Option<Duration>,
     chapter: Option<Chapter>,
     /// Transfers of the current phase, by node.
@@ -50,6 +51,7 @@ impl RunProgress {
     pub(super) fn begins(&mut self, plan: &Plan) {
         self.has_window = matches!(plan.operation, Operation::ColdBackup | Operation::Restore);
         self.plan.clone_from(&plan.phases);
+        self.companions.clone_from(&plan.companions);
     }
 
     /// Enters the next phase. Returns the line of the previous one.
@@ -75,8 +77,13 @@ impl RunProgress {
     }
 
     pub(super) fn starts(&mut self, step: Step, now: Duration) {
-        if self.has_window && matches!(step, Step::Stop { .. }) {
-            self.down_since.get_or_insert(now);
+        // Kafka serves while its companions stop and start.
+        match &step {
+            Step::Stop { node } if self.has_window && !self.companions.contains(node) => {
+                self.down_since.get_or_insert(now);
+            }
+            Step::Start { node } if self.companions.contains(node) => self.down_since = None,
+            _ => {}
         }
         if let Some(chapter) = &mut self.chapter {
             chapter.running.push(step);
@@ -323,6 +330,17 @@ mod tests {
         assert_eq!(seen(&story, seconds(22))[1], "the cluster is down for 20 s");
         story.enters(Phase::Archiving, seconds(30));
         assert_eq!(seen(&story, seconds(32)).len(), 1);
+    }
+
+    #[test]
+    fn the_cluster_is_not_down_while_only_companions_are() {
+        let (mut story, node) = (backup(), "db".parse::<NodeName>().unwrap());
+        story.companions.push(node.clone());
+        story.starts(stop("db"), seconds(0));
+        story.starts(stop("b2"), seconds(10));
+        assert_eq!(seen(&story, seconds(12)), ["the cluster is down for 2 s"]);
+        story.starts(Step::Start { node }, seconds(20));
+        assert!(seen(&story, seconds(21)).is_empty());
     }
 
     #[test]

@@ -7,6 +7,8 @@
 mod bucket;
 mod catalog;
 mod certs;
+mod companion_data;
+mod companions;
 mod damage;
 mod embedding;
 mod endings;

@@ -2,7 +2,9 @@
 
 pub mod bucket;
 pub mod certs;
+mod companion;
 pub mod container;
+mod discovered;
 mod files;
 pub mod hooks;
 mod kafka;
@@ -28,6 +30,7 @@ use crate::retention::Policies;
 use crate::settings::Settings;
 
 pub use crate::sasl::{Mechanism, UnknownMechanism};
+pub use discovered::Discovered;
 pub use kafka::{Kafka, Login};
 pub use ssh::{InvalidJump, Ssh, WantedSsh};
 pub use validate::clear_tcp;
@@ -39,9 +42,9 @@ pub struct Config {
     pub cluster_name: ClusterName,
     /// `cluster.id`
     pub cluster_id: Option<ClusterId>,
-    /// The nodes, in start order.
+    /// The nodes and their companions, in start order.
     pub cluster: Cluster,
-    /// How to reach each node.
+    /// How to reach each node and each companion.
     pub access: BTreeMap<NodeName, Access>,
     /// Files of `~/.ssh/config` that were read.
     pub ssh_config_files: Vec<PathBuf>,
@@ -69,6 +72,8 @@ pub struct Config {
     pub drill: Drill,
     /// `certs`
     pub certs: Certs,
+    /// Set if it was worked out from containers, without a kbo.toml.
+    pub discovered: Option<Discovered>,
 }
 
 /// How backups are rehearsed unless the command line says otherwise.

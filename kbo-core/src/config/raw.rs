@@ -85,6 +85,9 @@ pub struct Raw {
     /// `[[node]]`: one table for each node
     #[serde(default)]
     pub node: Vec<RawNode>,
+    /// `[[companion]]`: one table for each container that stops and starts with Kafka, in start order
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub companion: Vec<RawCompanion>,
 }
 
 /// `[cluster]`
@@ -358,7 +361,7 @@ pub enum TransportKind {
 /// One path or several.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(untagged)]
+#[serde(untagged, expecting = "expected a string, or a list of strings")]
 pub enum OneOrMany {
     /// One.
     One(String),
@@ -447,4 +450,46 @@ pub struct RawNode {
     pub agent_dir: Option<String>,
     /// Host names that the node's certificate must cover. Default: those that its listeners advertise.
     pub certs_hosts: Option<Vec<String>>,
+}
+
+/// `[[companion]]`
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct RawCompanion {
+    /// Name of the companion, which no node may have. Required.
+    pub name: String,
+    /// Name of the container. Default: the companion's name.
+    pub container: Option<String>,
+    /// Host name, address, or a `Host` in `~/.ssh/config`. Required for SSH.
+    pub host: Option<String>,
+    /// How kbo reaches the companion. Default: `ssh` for a `host` that no node has, else that of `[defaults]`.
+    pub transport: Option<TransportKind>,
+    /// Directories that are backed up and restored with Kafka's data, as one path or a list. With the Docker transport
+    /// these are paths in the container. Default: none, whatever `[defaults]` says.
+    pub data: Option<OneOrMany>,
+    /// It is ready once it listens on this TCP port in its container. Default: its health check, else that it stays running.
+    pub ready_port: Option<u16>,
+    /// It is ready once this command succeeds in its container: a list of arguments, or a line for `sh -c`. Default: as
+    /// for `ready_port`.
+    pub ready_command: Option<OneOrMany>,
+    /// Time to become ready. Default: `kafka.ready_timeout_seconds`.
+    pub ready_timeout_seconds: Option<u64>,
+    /// Time to stop before the engine kills it. Default: 10, or 30 with `data`.
+    pub stop_timeout_seconds: Option<u64>,
+    /// systemd service that stops and starts the container. Default: kbo asks the container engine.
+    pub unit: Option<String>,
+    /// Login name. Default: that of `[ssh]`.
+    pub user: Option<String>,
+    /// Port of the SSH server. Default: that of `[ssh]`.
+    pub port: Option<u16>,
+    /// Private key file. Default: that of `[ssh]`.
+    pub key: Option<PathBuf>,
+    /// Jump hosts to its host; `none` for a direct connection. Default: those of `[ssh]`.
+    pub jump: Option<String>,
+    /// Run the agent with `sudo -n`. Default: that of `[ssh]`.
+    pub r#become: Option<bool>,
+    /// Directory on its host for the agent's program. Default: that of `[ssh]`.
+    pub agent_dir: Option<String>,
 }

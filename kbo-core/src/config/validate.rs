@@ -58,7 +58,10 @@ impl Config {
                 .rev()
                 .find_map(|level| level.environment_file.as_ref());
             environment_files.extend(file.map(|file| (checked.name.clone(), expand(file, home))));
-            access.insert(checked.name.clone(), self::access(raw, node, home, ssh_config)?);
+            access.insert(
+                checked.name.clone(),
+                self::access(raw, &Route::of_node(node), home, ssh_config)?,
+            );
             if let Some(container) = container(raw, node, checked, settings.stop_timeout, home)? {
                 containers.insert(checked.name.clone(), container);
             }
@@ -66,7 +69,7 @@ impl Config {
         let names: Vec<NodeName> = nodes.iter().map(|node| node.name.clone()).collect();
         let certs = super::certs::certs(raw, &names, home)?;
         let repository = super::repository::repository(raw, home)?;
-        Ok(Self {
+        let config = Self {
             cluster_name: id::<ClusterName>("cluster.name", name)?,
             cluster_id: raw
                 .cluster
@@ -98,6 +101,10 @@ impl Config {
                 sample: raw.drill.sample.unwrap_or(false),
             },
             certs,
+            discovered: None,
+        };
+        (raw.companion.iter()).try_fold(config, |config, table| {
+            config.with_companion(raw, table, home, ssh_config)
         })
     }
 }
@@ -118,7 +125,7 @@ pub(super) fn value(key: &str, value: impl ToString, why: &str, instead: &str) -
     }
 }
 
-fn id<T: FromStr<Err = InvalidId>>(key: &str, text: &str) -> Result<T, ConfigError> {
+pub(super) fn id<T: FromStr<Err = InvalidId>>(key: &str, text: &str) -> Result<T, ConfigError> {
     text.parse().map_err(|error: InvalidId| {
         let why = format!("not a valid {}", error.what);
         value(key, format!("{text:?}"), &why, error.why)
@@ -311,19 +318,7 @@ fn node(raw: &Raw, node: &RawNode) -> Result<Node, ConfigError> {
     let dirs: Vec<(&str, &String)> = (data.iter().map(|dir| ("data", dir)))
         .chain(config.iter().chain(other_config.values()).map(|dir| ("config", dir)))
         .collect();
-    for (at, (inner_key, inner)) in dirs.iter().enumerate() {
-        let holds = |(other, (_, outer)): (usize, &(&str, &String))| {
-            (other != at && Path::new(inner).starts_with(outer.as_str())).then(|| outer.to_string())
-        };
-        if let Some(outer) = dirs.iter().enumerate().find_map(holds) {
-            return Err(value(
-                &key(inner_key),
-                format!("{inner:?}"),
-                &format!("lies within {outer:?}"),
-                "directories that do not contain each other",
-            ));
-        }
-    }
+    disjoint(key, &dirs)?;
     let container = node
         .container
         .as_ref()
@@ -338,8 +333,26 @@ fn node(raw: &Raw, node: &RawNode) -> Result<Node, ConfigError> {
         other_config,
         data,
         node_id: node.node_id,
-        unit: unit(&key("unit"), node)?,
+        unit: unit(&key("unit"), node.unit.as_deref())?,
     })
+}
+
+/// Refuses a directory that lies within another. Each comes with the name of its key.
+pub(super) fn disjoint(key: impl Fn(&str) -> String, dirs: &[(&str, &String)]) -> Result<(), ConfigError> {
+    for (at, (inner_key, inner)) in dirs.iter().enumerate() {
+        let holds = |(other, (_, outer)): (usize, &(&str, &String))| {
+            (other != at && Path::new(inner).starts_with(outer.as_str())).then(|| outer.to_string())
+        };
+        if let Some(outer) = dirs.iter().enumerate().find_map(holds) {
+            return Err(value(
+                &key(inner_key),
+                format!("{inner:?}"),
+                &format!("lies within {outer:?}"),
+                "directories that do not contain each other",
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Name of the configuration directory with Kafka's properties.
@@ -364,8 +377,8 @@ fn config_dirs(key: &str, given: Option<&ConfigDirs>) -> Result<BTreeMap<String,
 }
 
 /// Validates the name of a systemd service. It must not be an option or a pattern to systemctl.
-fn unit(key: &str, node: &RawNode) -> Result<Option<String>, ConfigError> {
-    let Some(unit) = &node.unit else { return Ok(None) };
+pub(super) fn unit(key: &str, unit: Option<&str>) -> Result<Option<String>, ConfigError> {
+    let Some(unit) = unit else { return Ok(None) };
     let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, ':' | '-' | '_' | '.' | '\\' | '@');
     let is_service = unit.strip_suffix(".service").is_some_and(|name| !name.is_empty());
     if !is_service || unit.starts_with('-') || unit.len() > 255 || !unit.chars().all(plain) {
@@ -376,7 +389,7 @@ fn unit(key: &str, node: &RawNode) -> Result<Option<String>, ConfigError> {
             "a name such as \"kafka.service\"",
         ));
     }
-    Ok(Some(unit.clone()))
+    Ok(Some(unit.to_owned()))
 }
 
 /// The container's definition, merged from the general tables to the node's own.
@@ -466,12 +479,49 @@ pub fn clear_tcp(host: &str, is_accepted: bool) -> Result<(), ConfigError> {
     ))
 }
 
-fn access(raw: &Raw, node: &RawNode, home: Option<&Path>, ssh_config: &SshConfig) -> Result<Access, ConfigError> {
-    let key = |key: &str| format!("node.{}.{key}", node.name);
-    match node.transport.or(raw.defaults.transport).unwrap_or_default() {
+/// The keys that say how a node or a companion is reached.
+pub(super) struct Route {
+    /// Such as `node.kafka-1`.
+    pub(super) table: String,
+    pub(super) transport: Option<TransportKind>,
+    pub(super) host: Option<String>,
+    pub(super) unit: Option<String>,
+    pub(super) user: Option<String>,
+    pub(super) port: Option<u16>,
+    pub(super) key: Option<PathBuf>,
+    pub(super) jump: Option<String>,
+    pub(super) r#become: Option<bool>,
+    pub(super) agent_dir: Option<String>,
+}
+
+impl Route {
+    fn of_node(node: &RawNode) -> Self {
+        Self {
+            table: format!("node.{}", node.name),
+            transport: node.transport,
+            host: node.host.clone(),
+            unit: node.unit.clone(),
+            user: node.user.clone(),
+            port: node.port,
+            key: node.key.clone(),
+            jump: node.jump.clone(),
+            r#become: node.r#become,
+            agent_dir: node.agent_dir.clone(),
+        }
+    }
+}
+
+pub(super) fn access(
+    raw: &Raw,
+    route: &Route,
+    home: Option<&Path>,
+    ssh_config: &SshConfig,
+) -> Result<Access, ConfigError> {
+    let key = |key: &str| format!("{}.{key}", route.table);
+    match route.transport.or(raw.defaults.transport).unwrap_or_default() {
         TransportKind::Local => Ok(Access::Local),
         TransportKind::Docker => {
-            if let Some(unit) = &node.unit {
+            if let Some(unit) = &route.unit {
                 let why = "kbo reaches this node through its container engine, which cannot control systemd";
                 let instead = "transport = \"local\" if it is this machine, else \"ssh\"";
                 return Err(value(&key("unit"), format!("{unit:?}"), why, instead));
@@ -500,18 +550,18 @@ fn access(raw: &Raw, node: &RawNode, home: Option<&Path>, ssh_config: &SshConfig
             })
         }
         TransportKind::Ssh => {
-            let host = node.host.clone().filter(|host| !host.is_empty());
+            let host = route.host.clone().filter(|host| !host.is_empty());
             let host = host.ok_or_else(|| missing(&key("host"), "host = \"10.0.0.1\", or transport = \"docker\""))?;
             let (ssh, path) = (&raw.ssh, |path: &Path| expand(path, home));
             let wanted = WantedSsh {
-                port: node.port.or(ssh.port),
-                user: node.user.clone().or_else(|| ssh.user.clone()),
-                key: node.key.as_deref().or(ssh.key.as_deref()).map(path),
+                port: route.port.or(ssh.port),
+                user: route.user.clone().or_else(|| ssh.user.clone()),
+                key: route.key.as_deref().or(ssh.key.as_deref()).map(path),
                 passphrase_file: ssh.passphrase_file.as_deref().map(path),
                 known_hosts: ssh.known_hosts.as_deref().map(path),
-                jump: node.jump.clone().or_else(|| ssh.jump.clone()),
-                r#become: node.r#become.or(ssh.r#become).unwrap_or(false),
-                agent_dir: node.agent_dir.clone().or_else(|| ssh.agent_dir.clone()),
+                jump: route.jump.clone().or_else(|| ssh.jump.clone()),
+                r#become: route.r#become.or(ssh.r#become).unwrap_or(false),
+                agent_dir: route.agent_dir.clone().or_else(|| ssh.agent_dir.clone()),
                 connect_timeout_seconds: ssh.connect_timeout_seconds.unwrap_or(10).max(1),
                 idle_timeout_seconds: ssh.idle_timeout_seconds.unwrap_or(60).max(10),
                 retries: ssh.retries.unwrap_or(2),

@@ -81,22 +81,6 @@ struct Rollout<'a> {
 }
 
 impl Cluster {
-    /// The nodes with these names, as an operator has typed them.
-    ///
-    /// # Errors
-    /// Fails if one is not a node of this cluster.
-    pub fn node_names(&self, names: &[String]) -> Result<Vec<NodeName>, Error> {
-        let cluster = &self.config().cluster;
-        let chosen: Result<Vec<NodeName>, _> = names.iter().map(|name| name.parse()).collect();
-        let chosen = chosen.map_err(|error| Error::usage(error.to_string()))?;
-        if let Some(unknown) = chosen.iter().find(|name| cluster.node(name).is_none()) {
-            let known: Vec<&str> = cluster.start_order().iter().map(|node| node.name.as_str()).collect();
-            let text = format!("{unknown} is not a node of this cluster; it has {}", known.join(", "));
-            return Err(Error::usage(text));
-        }
-        Ok(chosen)
-    }
-
     /// Stages the stores of `certs.output` on all nodes, then activates them on all or none. It takes the cluster's lock.
     ///
     /// # Errors

@@ -114,7 +114,12 @@ pub async fn plan_before_hooks(cluster: &Cluster, restore: &Restore) -> Result<P
 
 /// The plan of a restore after the hooks have run; `None` if `plan` still holds. Clients write and commit until they stop, and an undo needs their last state.
 async fn plan_after_hooks(cluster: &Cluster, restore: &Restore, plan: &Plan) -> Result<Option<Plan>, Error> {
-    if plan.steps().topics.is_none() || !has_hooks(cluster) {
+    if !has_hooks(cluster) {
+        return Ok(None);
+    }
+    // A client that a hook has stopped may be a companion, which the run then neither stops nor starts.
+    let steps = plan.steps();
+    if steps.topics.is_none() && (steps.companions.is_empty() || cluster.moved(plan).await?.is_empty()) {
         return Ok(None);
     }
     let (begun, mut is_told) = (Instant::now(), false);

@@ -33,6 +33,9 @@ pub struct Contents {
     pub raw_bytes: u64,
     /// In the order of the manifest.
     pub nodes: Vec<Node>,
+    /// Those of kbo.toml in start order, then those that only the backup has.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub companions: Vec<Companion>,
     /// Largest first, without Kafka's own; null if the backup has no index of them.
     pub topics: Option<Vec<Topic>>,
     /// The number of consumer groups; null without an index.
@@ -51,6 +54,16 @@ pub struct Node {
     pub kafka_version: Option<String>,
     /// Mounts that Kafka may need and the backup lacks.
     pub left_out: Vec<String>,
+}
+
+/// What a backup holds of a companion.
+#[derive(Debug, Serialize)]
+#[non_exhaustive]
+pub struct Companion {
+    /// Its name in kbo.toml.
+    pub name: NodeName,
+    /// Whether its directories are in the backup.
+    pub has_data: bool,
 }
 
 /// The size of a topic in a backup.
@@ -94,6 +107,7 @@ impl Contents {
             instant: !manifest.consistency.is_cold(),
             raw_bytes: manifest.raw_bytes(),
             nodes: nodes.collect(),
+            companions: companions(cluster, manifest, concerns),
             topics: picture.as_ref().map(by_size),
             groups: picture.map(|picture| picture.groups.len()),
         }
@@ -106,6 +120,15 @@ impl Contents {
             .map(|node| format!("{} of {}", node.left_out.join(", "), node.name))
             .collect();
         (!parts.is_empty()).then(|| parts.join("; "))
+    }
+
+    /// Each companion, and whether the backup has its data.
+    pub(super) fn companion_list(&self) -> Option<String> {
+        let parts = self.companions.iter().map(|companion| match companion.has_data {
+            true => format!("{} (with its data)", companion.name),
+            false => format!("{} (no data in the backup)", companion.name),
+        });
+        (!self.companions.is_empty()).then(|| parts.collect::<Vec<_>>().join(", "))
     }
 
     /// `6 nodes, 2 topics, 5 partitions, 1,200 records, 1 consumer group`, as far as that is known.
@@ -122,6 +145,26 @@ impl Contents {
         parts.extend(self.groups.map(|groups| counted(groups, "consumer group")));
         parts.join(", ")
     }
+}
+
+fn companions(cluster: &Cluster, manifest: &Manifest, concerns: &mut Vec<String>) -> Vec<Companion> {
+    let stack = &cluster.config().cluster;
+    for companion in stack.companions() {
+        if companion.has_data() && manifest.companion(&companion.name).is_none() {
+            concerns.push(format!(
+                "backup {} lacks the data of companion {}",
+                manifest.id, companion.name
+            ));
+        }
+    }
+    let configured = stack.companions().iter().map(|companion| &companion.name);
+    let recorded = manifest.companions.iter().map(|record| &record.name);
+    let names = configured.chain(recorded.filter(|name| stack.companion(name).is_none()));
+    let companion = |name: &NodeName| Companion {
+        name: name.clone(),
+        has_data: manifest.companion(name).is_some(),
+    };
+    names.map(companion).collect()
 }
 
 /// The topics of a backup; `None` without indexes, because a report must not take the hours of reading it all.

@@ -27,7 +27,7 @@ use crate::status::{self, health};
 use crate::{Cluster, Error, Outcome};
 
 pub use backups::{Backup, Space};
-pub use contents::{Contents, Node, Topic};
+pub use contents::{Companion, Contents, Node, Topic};
 pub use runs::{Failure, Pause, Pauses};
 pub use summary::SummaryLine;
 pub use verdict::{Level, Verdict};

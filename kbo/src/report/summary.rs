@@ -33,6 +33,9 @@ impl ProtectionReport {
             let (age, size) = (ago(protected.created, now), human(protected.raw_bytes));
             line("last good backup", None, &format!("{}, {age}, {size}", protected.id));
             line("it holds", None, &protected.extent());
+            if let Some(list) = protected.companion_list() {
+                line("companions", None, &list);
+            }
             if let Some(paths) = protected.left_out() {
                 line("left out", Some(Level::Attention), &paths);
             }

@@ -7,7 +7,7 @@ use kbo_archive::work::written_for;
 use kbo_core::config::bucket::{Bucket, Credentials};
 use kbo_core::config::repository::Repository;
 use kbo_core::config::{Access, Config};
-use kbo_core::inventory::Node;
+use kbo_core::inventory::Member;
 use kbo_core::last_run::RunKind;
 
 /// The repositories that the runs open. A backup must not depend on the second one's disk.
@@ -16,11 +16,11 @@ pub(super) fn repositories(config: &Config, kind: RunKind) -> impl Iterator<Item
     config.storage.repositories().take(count)
 }
 
-/// The nodes on this machine that the runs work on.
-pub(super) fn local_nodes(config: &Config, kind: RunKind) -> impl Iterator<Item = &Node> {
+/// The nodes and companions on this machine that the runs work on.
+pub(super) fn local_nodes(config: &Config, kind: RunKind) -> impl Iterator<Item = Member<'_>> {
     let is_local =
-        move |node: &&Node| kind.backup().is_some() && matches!(config.access.get(&node.name), Some(Access::Local));
-    config.cluster.start_order().iter().filter(is_local)
+        move |member: &Member<'_>| kind.backup().is_some() && config.access.get(member.name()) == Some(&Access::Local);
+    config.cluster.members().filter(is_local)
 }
 
 /// The folders that the runs write to, as absolute paths. `/` is left out, with a warning.
@@ -33,6 +33,8 @@ pub(super) fn folders(config: &Config, kind: RunKind, warnings: &mut Vec<String>
         folders.push(std::path::absolute(file)?.parent().unwrap_or(Path::new("/")).to_owned());
     }
     for node in local_nodes(config, kind) {
+        // Without directories its leases are there, and a backup first undoes a restore that has died.
+        folders.extend(node.all_dirs().is_empty().then(|| "/var/tmp".into()));
         // kbo's work folder on a node lies beside the directory it belongs to, or inside it if that is a mount point.
         for dir in node.all_dirs().into_iter().map(PathBuf::from) {
             match written_for(&dir).filter(|beside| *beside != Path::new("/")) {
@@ -40,7 +42,7 @@ pub(super) fn folders(config: &Config, kind: RunKind, warnings: &mut Vec<String>
                 None => warnings.push(format!(
                     "node {}: kbo has to write beside {}, which is / and not writable for a systemd service, so its backups fail: \
                      move the directory further down, or install with --writable /",
-                    node.name,
+                    node.name(),
                     dir.display()
                 )),
             }

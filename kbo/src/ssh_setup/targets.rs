@@ -62,21 +62,21 @@ impl Hosts {
     }
 }
 
-/// The hosts of these nodes, or of all if none is named. `file` is the kbo.toml, for messages.
+/// The hosts of these nodes and companions, or of all if none is named. `file` is the kbo.toml, for messages.
 ///
 /// # Errors
 /// Fails if a node is unknown, or if none is reached over SSH.
 pub fn hosts_of(config: &Config, file: &Path, nodes: &[String]) -> Result<Vec<Ssh>, Error> {
-    let (order, file) = (config.cluster.start_order(), file.display());
-    let is_known = |name: &str| order.iter().any(|node| node.name.as_str() == name);
+    let file = file.display();
+    let is_known = |name: &str| config.cluster.members().any(|member| member.name().as_str() == name);
     if let Some(stranger) = nodes.iter().find(|name| !is_known(name)) {
         let text = format!("{file} has no node {stranger}");
         return Err(Error::usage(text).hint("use --host for a host that is not in it"));
     }
     let mut hosts = vec![];
-    for node in order {
-        let is_meant = nodes.is_empty() || nodes.contains(&node.name.to_string());
-        if is_meant && let Some(Access::Ssh(ssh)) = config.access.get(&node.name) {
+    for member in config.cluster.members() {
+        let is_meant = nodes.is_empty() || nodes.contains(&member.name().to_string());
+        if is_meant && let Some(Access::Ssh(ssh)) = config.access.get(member.name()) {
             hosts.push((**ssh).clone());
         }
     }

@@ -18,6 +18,7 @@ use std::fmt;
 use jiff::Timestamp;
 use kbo_core::hold::Hold;
 use kbo_core::ids::{NodeName, RunId};
+use kbo_core::inventory::Member;
 use kbo_core::kept::Kept;
 use kbo_core::retention::Condition;
 use kbo_core::text::ago;
@@ -41,6 +42,9 @@ pub struct Status {
     pub cluster: String,
     /// In start order.
     pub nodes: Vec<NodeStatus>,
+    /// In start order.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub companions: Vec<NodeStatus>,
     /// The last good backup.
     pub last_backup: Option<BackupSummary>,
     /// Counted from the moment whose data it holds.
@@ -75,13 +79,13 @@ pub struct Status {
     pub now: Timestamp,
 }
 
-/// What a node has answered.
+/// What a node or a companion has answered.
 #[derive(Debug, Serialize)]
 #[non_exhaustive]
 pub struct NodeStatus {
     /// Its name in kbo.toml.
     pub node: NodeName,
-    /// As in kbo.toml.
+    /// As in kbo.toml, or `companion`.
     pub role: String,
     /// Absent if it did not answer.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -89,6 +93,13 @@ pub struct NodeStatus {
     /// Why it did not answer, with a hint.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+}
+
+/// The role of a node, or `companion`.
+pub fn role_of(member: Member<'_>) -> String {
+    member
+        .role()
+        .map_or_else(|| "companion".to_owned(), |role| role.to_string())
 }
 
 /// Whether a node runs.
@@ -122,10 +133,11 @@ impl Cluster {
     /// # Errors
     /// Fails if the store cannot be read. Whatever else does not answer is part of the status.
     pub async fn status(&self, schedules: &Schedules) -> Result<Status, Error> {
-        let (nodes, kept, mut warnings) = nodes(self).await;
+        let (mut nodes, kept, mut warnings) = nodes(self).await;
         let listed = self.overview().await?;
         let identity = self.identity(&listed).await?;
         let is_frozen = nodes.iter().any(|node| node.state == Some(NodeState::Frozen));
+        let companions = nodes.split_off(self.config().cluster.start_order().len());
         let needs_recovery = self.needs_recovery().await? || is_frozen;
         let now = Timestamp::now();
         let scheduled = schedules.status_with(self, Some(&listed)).await;
@@ -151,6 +163,7 @@ impl Cluster {
         Ok(Status {
             cluster: self.name().to_string(),
             nodes,
+            companions,
             last_backup: last.map(|backup| BackupSummary::of(backup, &identity, &rehearsals)),
             last_backup_age_seconds: created.map(|created| now.duration_since(created).as_secs()),
             late: scheduled.is_late(),
@@ -170,7 +183,7 @@ impl Cluster {
 
     /// The state of one container, without waiting for other nodes. `None` if there is no such node.
     pub async fn node_state(&self, node: &NodeName) -> Option<Result<ContainerState, NodeError>> {
-        Some(self.nodes().get(node)?.state().await)
+        Some(self.0.orchestrator.nodes.get(node)?.state().await)
     }
 }
 
@@ -197,20 +210,23 @@ pub(crate) async fn second(cluster: &Cluster, now: Timestamp, warnings: &mut Vec
     cluster.catalog().second_status(now, warnings).await
 }
 
-/// Every node's state, what the nodes keep of restores, and a warning for each of which the latter is not known.
+/// The states of the nodes and then the companions, what they keep of restores, and a warning for each of which the latter is not known.
 async fn nodes(cluster: &Cluster) -> (Vec<NodeStatus>, Vec<Kept>, Vec<String>) {
-    let _query = Query::begin(cluster, format!("asking {} nodes", cluster.nodes().len()));
+    let _query = Query::begin(
+        cluster,
+        format!("asking {} nodes", cluster.config().cluster.start_order().len()),
+    );
     let ((states, errors), frozen, (kept, unknown)) =
-        tokio::join!(cluster.states(), cluster.left_frozen(), cluster.kept());
+        tokio::join!(cluster.0.orchestrator.states(), cluster.left_frozen(), cluster.kept());
     let errors = BTreeMap::from_iter(errors);
-    let nodes = cluster.config().cluster.start_order().iter().map(|node| NodeStatus {
-        node: node.name.clone(),
-        role: node.role.to_string(),
-        state: match frozen.get(&node.name) {
+    let nodes = cluster.config().cluster.members().map(|member| NodeStatus {
+        node: member.name().clone(),
+        role: role_of(member),
+        state: match frozen.get(member.name()) {
             Some(_) => Some(NodeState::Frozen),
-            None => states.get(&node.name).cloned().map(NodeState::Container),
+            None => states.get(member.name()).cloned().map(NodeState::Container),
         },
-        error: errors.get(&node.name).map(|error| match &error.hint {
+        error: errors.get(member.name()).map(|error| match &error.hint {
             Some(hint) => format!("{error} ({hint})"),
             None => error.to_string(),
         }),
@@ -224,9 +240,14 @@ async fn nodes(cluster: &Cluster) -> (Vec<NodeStatus>, Vec<Kept>, Vec<String>) {
 }
 
 impl Status {
-    /// [`Outcome::Failed`] if a node does not answer or a run has died, else [`Outcome::Done`].
+    /// [`Outcome::Failed`] if a node or a companion does not answer, or a run has died, else [`Outcome::Done`].
     pub fn outcome(&self) -> Outcome {
-        let has_failed = self.needs_recovery || self.nodes.iter().any(|node| node.error.is_some());
+        let has_failed = self.needs_recovery
+            || self
+                .nodes
+                .iter()
+                .chain(&self.companions)
+                .any(|node| node.error.is_some());
         if has_failed { Outcome::Failed } else { Outcome::Done }
     }
 
@@ -248,6 +269,10 @@ impl Status {
     pub fn verdict(&self) -> String {
         let is_up = |node: &&NodeStatus| node.state == Some(NodeState::Container(ContainerState::Running));
         let (up, all) = (self.nodes.iter().filter(is_up).count(), self.nodes.len());
+        let companions = match (self.companions.iter().filter(is_up).count(), self.companions.len()) {
+            (_, 0) => String::new(),
+            (up, all) => format!("; {up} of {all} companions run"),
+        };
         let last = match (self.last_good(), self.bad_newer) {
             (None, 0) => "no backup yet".to_owned(),
             (None, bad) => format!("NO GOOD BACKUP, {bad} THAT ARE NOT GOOD (see `kbo list`)"),
@@ -272,6 +297,6 @@ impl Status {
             .second
             .as_ref()
             .map_or_else(String::new, |second| format!("; {}", second.summary()));
-        format!("{up} of {all} nodes run; {last}; {next}{second}{recovery}{warned}")
+        format!("{up} of {all} nodes run{companions}; {last}; {next}{second}{recovery}{warned}")
     }
 }

@@ -90,7 +90,8 @@ fn nodes(backup: &Contents) -> Html {
         true => String::new(),
         false => format!(", with Kafka {}", Vec::from_iter(versions).join(", ")),
     };
-    note(&format!("Nodes: {}{versions}.", names.join(", ")))
+    let companions = (backup.companion_list()).map_or_else(String::new, |list| format!(" Companions: {list}."));
+    note(&format!("Nodes: {}{versions}.{companions}", names.join(", ")))
 }
 
 pub(super) fn pauses(report: &ProtectionReport) -> Html {

@@ -25,6 +25,9 @@ image = "apache/kafka:4.1.1"
 name = "k1"
 role = "combined"
 host = "10.0.0.1"
+[[companion]]
+name = "connect"
+host = "10.0.0.1"
 "#;
 
 const THROUGH_AN_ENGINE: &str = r#"
@@ -148,7 +151,7 @@ fn a_required_key_that_is_left_out_is_named_by_the_error() {
 fn every_key_has_its_sentence_and_every_section_its_place_in_the_environment() {
     let schema = schemars::schema_for!(Raw);
     for (name, _) in properties(schema.as_value()) {
-        let elsewhere = ["second", "defaults", "order", "map", "node"].contains(&name.as_str());
+        let elsewhere = ["second", "defaults", "order", "map", "node", "companion"].contains(&name.as_str());
         assert_ne!(sections().any(|section| section == name), elsewhere, "[{name}]");
     }
     let document = document(schema.as_value());
