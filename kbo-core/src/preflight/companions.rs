@@ -147,7 +147,7 @@ impl Stack<'_> {
             .then(|| Finding::warning("its data stay as they are, and may not fit what Kafka holds afterwards"))
     }
 
-    /// A directory that is read or replaced must belong to one archive, and all who write to it must be stopped or frozen.
+    /// A directory that is read or replaced must belong to one archive, and all who write to it beside its companion must be stopped.
     fn dir(&self, dir: &DirFacts, facts: &NodeFacts, container: &ContainerFacts) -> Option<Finding> {
         let path = &dir.path;
         if let Some(error) = &dir.error {
@@ -178,7 +178,8 @@ impl Stack<'_> {
             let text = format!("{path} shares its files with {twin}: a restore would replace them twice");
             return Some(Finding::refusal(text).hint("take these data with only one of the two"));
         }
-        let is_at_rest = |one: &Member<'_>| self.plan.stops(one.name()) || self.moves_data(one.name());
+        // A freeze is not enough: each agent copies once its own container is frozen, when others may still run.
+        let is_at_rest = |one: &Member<'_>| self.plan.stops(one.name());
         writers.retain(|writer| {
             self.cluster
                 .members()
@@ -186,10 +187,8 @@ impl Stack<'_> {
                 .all(|one| one.container() != *writer)
         });
         let names = (!writers.is_empty()).then(|| writers.join(" "))?;
-        let text = format!("{path} is writable for containers that this run neither stops nor freezes: {names}");
-        let hint = format!(
-            "mount it read-only there, or run `docker stop {names}` before and `docker start {names}` afterwards"
-        );
+        let text = format!("{path} is writable for containers that this run does not stop: {names}");
+        let hint = format!("run `docker stop {names}` before and `docker start {names}` afterwards");
         Some(Finding::refusal(text).hint(hint))
     }
 }

@@ -119,12 +119,10 @@ async fn the_manifest_says_which_companion_was_killed() {
     scene.cluster.with("db1", |node| node.exit_code = Some(137));
     scene.cluster.with("db2", |node| node.exit_code = Some(143));
     scene.cluster.with("app3", |node| node.container = Stopped);
-    assert_ends(
-        &scene.run(&scene.orchestrator(None)).await,
-        Outcome::Done,
-        "db1 was killed",
-    );
+    let report = scene.run(&scene.orchestrator(None)).await;
+    assert_ends(&report, Outcome::Done, "db1 was killed");
     let manifest = manifest(&scene);
+    assert_eq!(report.raw_bytes, manifest.raw_bytes());
     assert_eq!(
         Vec::from_iter(manifest.companions.iter().map(|one| one.killed)),
         [true, false]
@@ -178,7 +176,12 @@ async fn kafka_goes_back_alone_only_on_request() {
             assert_ends(&restore(false).await, Outcome::Refused, "--kafka-only");
         }
         assert_ends(&restore(true).await, Outcome::Done, "its data stay as they are");
-        for (key, now) in scene.cluster.content().iter().filter(|(key, _)| key.1 == Dataset::Data) {
+        for (key, now) in scene
+            .cluster
+            .content()
+            .iter()
+            .filter(|(key, now)| key.1 == Dataset::Data && !now.is_empty())
+        {
             let is_kafka = orchestrator.cluster.node(&key.0).is_some();
             assert_eq!(
                 (*now == scene.restored[key], *now == scene.original[key]),
@@ -212,11 +215,33 @@ async fn a_companion_that_was_down_keeps_its_replaced_data_until_it_is_ready() {
     .await;
     let orchestrator = scene.orchestrator(None);
     assert_ends(&scene.run(&orchestrator).await, Outcome::Done, "stays down");
+    let mut alone = scene.orchestrator(None);
+    alone.cluster = alone.cluster.with_companions(vec![]).unwrap();
+    let restart = alone.prepare_power(Operation::Restart, &[], false).await;
+    assert_ends(
+        &alone.execute_alone(restart).await,
+        Outcome::Done,
+        "the data of db1 were restored too",
+    );
     for (operation, kept) in [(Operation::Restart, 1), (Operation::Start, 0)] {
         let report = orchestrator
             .execute_alone(orchestrator.prepare_power(operation, &[], false).await)
             .await;
         assert_ends(&report, Outcome::Done, "");
         assert_eq!(orchestrator.kept().await.0.len(), kept, "{operation:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_second_writer_has_to_be_stopped_and_not_only_frozen() {
+    for (job, outcome, why) in [
+        (BACKUP, Outcome::Done, ""),
+        (INSTANT, Outcome::Refused, "docker stop db2"),
+    ] {
+        let scene = Scene::new(STACK, job).await;
+        scene.cluster.with("db1", |node| {
+            node.sharers = vec![(node.paths[&Dataset::Data][1].clone(), "db2".to_owned())]
+        });
+        assert_ends(&scene.run(&scene.orchestrator(None)).await, outcome, why);
     }
 }

@@ -48,6 +48,8 @@ impl Backup<'_> {
                 run: self.run.id().clone(),
                 datasets: datasets.clone(),
                 limit: match planted::is(Planted::SwitchNeverFires) {
+                    // A companion only copies ahead of its stop.
+                    _ if !self.plan.has(&Step::Fence) => Duration::ZERO,
                     true => Duration::MAX / 2,
                     false => self.o.settings.freeze_limit,
                 },
@@ -73,7 +75,7 @@ impl Backup<'_> {
                 }
                 Fenced::Void(why) => (
                     why,
-                    "a busy node is slow to freeze: retry under less load, raise limits.freeze_ms (at most 1000), or stop the cluster for it: kbo backup --cold",
+                    "a busy node or companion is slow to freeze: retry under less load, raise limits.freeze_ms (at most 1000), or stop the cluster for it: kbo backup --cold",
                 ),
                 Fenced::AtRisk(partitions) => (
                     format!(

@@ -322,6 +322,11 @@ impl ReplacedData<'_> {
         if let Some((name, _)) = all.find(|(name, facts)| facts.is_err() && may_keep(name)) {
             return Some(format!("{name} was not reached"));
         }
+        if let Some(name) = self.o.unseen_companion(&kept.run).await {
+            return Some(format!(
+                "the data of {name} were restored too, and this run does not look at them"
+            ));
+        }
         if let Some((name, error)) = Kept::unknown(self.facts.reached()).first() {
             return Some(format!("what {name} keeps of it is not known: {error}"));
         }

@@ -93,6 +93,14 @@ impl Orchestrator {
         findings
     }
 
+    /// A companion whose data `run` has replaced, and that has none in this configuration.
+    pub(crate) async fn unseen_companion(&self, run: &RunId) -> Option<NodeName> {
+        let swapped = self.control.restores(&self.name).await.ok()?.companions.remove(run)?;
+        swapped
+            .into_iter()
+            .find(|name| !self.cluster.companion(name).is_some_and(Companion::has_data))
+    }
+
     /// Refusals for the companions whose data `run` has replaced, and that have nothing among the `kept`.
     pub(crate) async fn unkept_companions(&self, run: &RunId, kept: &[KeptOn]) -> Vec<Finding> {
         let restores = self.control.restores(&self.name).await.unwrap_or_default();

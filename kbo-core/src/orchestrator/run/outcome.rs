@@ -54,6 +54,8 @@ pub(super) fn report(prepared: Prepared, states: &States, phase: Phase) -> Repor
         .collect();
     let unclean = backup.unclean();
     let id = prepared.plan.backup.as_ref().map(|(id, _)| id.clone());
+    let members = prepared.facts.nodes.keys().chain(prepared.facts.companions.keys());
+    let members = Vec::from_iter(members.map(|name| backup.node_report(name)));
     let mut report = Report {
         run: prepared.plan.run.clone(),
         operation: prepared.plan.operation,
@@ -64,9 +66,9 @@ pub(super) fn report(prepared: Prepared, states: &States, phase: Phase) -> Repor
         window_seconds: results.window.map(|window| window.seconds),
         frozen_ms: backup.fence.as_ref().map(FenceProof::longest_ms),
         phases: results.phases,
-        raw_bytes: nodes.iter().map(|node| node.raw_bytes).sum(),
-        read_bytes: nodes.iter().map(|node| node.read_bytes).fold(0, u64::saturating_add),
-        stored_bytes: nodes.iter().map(|node| node.stored_bytes).sum(),
+        raw_bytes: members.iter().map(|node| node.raw_bytes).sum(),
+        read_bytes: members.iter().map(|node| node.read_bytes).fold(0, u64::saturating_add),
+        stored_bytes: members.iter().map(|node| node.stored_bytes).sum(),
         nodes,
         rotation: None,
         traffic: restore.traffic,
