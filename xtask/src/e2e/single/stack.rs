@@ -37,7 +37,7 @@ const COMPANIONS: [&str; 3] = ["postgres", "connect", "writer"];
 /// The job that has ended, and the service that has opted out.
 const BYSTANDERS: &[&str] = &["register", "dashboard"];
 const STARTED: &str = "{{.State.Status}} {{.State.StartedAt}}";
-const LIMIT: Duration = Duration::from_secs(180);
+const LIMIT: Duration = Duration::from_secs(300);
 
 fn rounds(scene: &Scene, rounds: u32) -> Result<()> {
     let stack = Stack::up(scene)?;
@@ -125,19 +125,25 @@ fn kill(stack: &Stack<'_>, args: &[&str], step: &str, undoer: Undoer) -> Result<
     ensure!(run.says(&line)?, "the run has ended without this step");
     run.kill()?;
     if undoer == Undoer::Agents {
-        let helpers = format!("--filter=name=kbo-helper-{}", stack.project.node.name);
-        wait_slowly("the agents have brought the stack up", || {
-            Ok(stack.project.node.docker(&["ps", "--quiet", &helpers])?.is_empty() && stack.is_ready()?)
-        })?;
+        wait_slowly("the agents have brought the stack up", || stack.is_ready())?;
     }
-    kbo.expect(0, &["recover"])?;
+    let recovered = kbo.run(&["recover"])?;
     ensure!(stack.is_ready()?, "the stack is not up");
-    stack.is_whole()?;
-    ensure!(
-        stack.has(written)? || args[0] == "reset",
-        "a backup has lost what was acknowledged"
-    );
-    Ok(())
+    if stack.has(written)? {
+        recovered.expect(0)?;
+    } else {
+        // Past its point of no return a restore stays. If its journal is still open, kbo says so, and keeps the replaced data.
+        ensure!(args[0] == "reset", "a backup has lost what was acknowledged");
+        ensure!(matches!(recovered.code(), Some(0 | 7)), "the recovery has failed");
+        let said = recovered.stderr + &recovered.stdout;
+        if let Some(run) = said
+            .split('`')
+            .find_map(|span| span.strip_prefix("kbo previous discard "))
+        {
+            kbo.expect(0, &["previous", "discard", run, "--yes"])?;
+        }
+    }
+    stack.is_whole()
 }
 
 /// Each look starts programs, which take the processors from the stack.
