@@ -132,16 +132,13 @@ fn kill(stack: &Stack<'_>, args: &[&str], step: &str, undoer: Undoer) -> Result<
     if stack.has(written)? {
         recovered.expect(0)?;
     } else {
-        // Past its point of no return a restore stays. If its journal is still open, kbo says so, and keeps the replaced data.
+        // Past its point of no return a restore stays. If its journal is still open, kbo says so.
         ensure!(args[0] == "reset", "a backup has lost what was acknowledged");
         ensure!(matches!(recovered.code(), Some(0 | 7)), "the recovery has failed");
-        let said = recovered.stderr + &recovered.stdout;
-        if let Some(run) = said
-            .split('`')
-            .find_map(|span| span.strip_prefix("kbo previous discard "))
-        {
-            kbo.expect(0, &["previous", "discard", run, "--yes"])?;
-        }
+    }
+    // A recovery keeps the data that it did not leave live, if Kafka has served them.
+    if kbo.run(&["status"])?.tells("kbo previous") {
+        kbo.expect(0, &["previous", "discard", "--yes"])?;
     }
     stack.is_whole()
 }
