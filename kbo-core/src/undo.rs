@@ -219,9 +219,6 @@ pub fn undo_steps(entries: &[Entry], cluster: &Cluster) -> Vec<Step> {
         return vec![];
     }
     let (mut steps, companions) = history.companions(cluster, prior);
-    if planted::is(Mistake::UndoneBehindCompanions) {
-        steps.retain(|step| !step.node().is_some_and(|name| plan.is_unswapped_companion(name)));
-    }
 
     // Once the cluster is up on restored data, the restore is complete except for cleaning, and is not reverted.
     let replaces_data = matches!(plan.operation, Operation::Restore | Operation::Format);

@@ -80,7 +80,10 @@ impl Fence for FakeHost {
                 {
                     return Err(state(format!("files cannot be linked: {why}")));
                 }
-                unless_paused(node)?;
+                // Without a limit, a companion only copies ahead of a cold backup.
+                if !limit.is_zero() {
+                    unless_paused(node)?;
+                }
                 work(node, run);
                 node.fencing = Some(Fencing {
                     run: run.clone(),

@@ -10,6 +10,7 @@ use kbo_core::manifest::BackupKind;
 use kbo_core::planted::{Mistake, Planted};
 
 use super::scenario::{Act, Beside, Fault, FaultKind, Job, Scenario, StoreFault, When, Who};
+use crate::Shape;
 
 const BACKUP: Job = Job::Backup(BackupKind::Cluster);
 const RESTORE: Job = Job::Restore { keep: false };
@@ -44,10 +45,16 @@ impl Scenario {
                 return Self::of_a_stack(seed);
             }
             Mistake::UndoneBehindCompanions => {
-                let restore = Aim(fastrand::Rng::with_seed(!seed)).act(RESTORE, &[(At::Start, FaultKind::Interrupt)]);
+                // The third start is that of the database, so the application runs already.
+                let (who, what) = (Who::OfTheOperation, FaultKind::Interrupt);
+                let restore = Act {
+                    troubles: vec![(When::Nth(At::Start, 2), Fault { who, what })],
+                    ..Act::quiet(RESTORE, 30)
+                };
                 return Self {
+                    shape: Shape::SINGLE.with_companions(&[0, 1]),
                     acts: vec![Act::quiet(BACKUP, 60), restore],
-                    ..Self::of_a_stack(seed)
+                    ..Self::of(seed)
                 };
             }
             _ => return Self::of_a_topic(seed),

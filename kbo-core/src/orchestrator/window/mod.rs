@@ -23,7 +23,7 @@ use crate::inventory::Member;
 use crate::journal::Entry;
 use crate::machine::{Operation, Phase};
 use crate::plan::Step;
-use crate::planted::{self, Planted};
+use crate::planted::{self, Mistake, Planted};
 use crate::ports::node::{NodeError, NodeErrorKind};
 use crate::whose::{called, disturbance, last_known_member};
 
@@ -339,7 +339,10 @@ impl WindowWatch<'_> {
                 _ => None,
             }
         });
-        let stops: BTreeSet<&NodeName> = join_all(named).await.into_iter().flatten().collect();
+        let mut stops: BTreeSet<&NodeName> = join_all(named).await.into_iter().flatten().collect();
+        if planted::is(Mistake::UndoneBehindCompanions) {
+            stops.retain(|name| !self.plan.is_unswapped_companion(name));
+        }
         let ordered = self.o.cluster.members().rev().map(Member::name);
         let ordered = ordered.filter(|name| stops.contains(name)).map(Step::stop);
         let others = steps.iter().filter(|step| !matches!(step, Step::Stop { .. }));
