@@ -474,7 +474,7 @@ pub struct RawCompanion {
     /// It is ready once this command succeeds in its container: a list of arguments, or a line for `sh -c`. Default: as
     /// for `ready_port`.
     pub ready_command: Option<OneOrMany>,
-    /// Time to become ready. Default: `kafka.ready_timeout_seconds`.
+    /// Time to become ready. Default: that of `[kafka]`.
     pub ready_timeout_seconds: Option<u64>,
     /// Time to stop before the engine kills it. Default: 10, or 30 with `data`.
     pub stop_timeout_seconds: Option<u64>,
