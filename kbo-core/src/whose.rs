@@ -52,6 +52,14 @@ pub enum Whose {
     Theirs(String),
 }
 
+/// The exit code after SIGKILL.
+pub(crate) const KILLED: i64 = 137;
+
+/// Whether a container with this exit code was ended by SIGINT, SIGKILL or SIGTERM.
+pub fn is_signal(exit_code: i64) -> bool {
+    matches!(exit_code, 130 | KILLED | 143)
+}
+
 /// How the process of a container has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Exit {
@@ -66,7 +74,7 @@ pub(crate) enum Exit {
 impl Exit {
     pub(crate) fn of(facts: Option<&NodeFacts>) -> Self {
         match facts.and_then(|facts| facts.container.as_ref().ok()?.as_ref()?.exit_code) {
-            Some(130 | 137 | 143) => Self::Signal,
+            Some(code) if is_signal(code) => Self::Signal,
             Some(0) | None => Self::Quiet,
             Some(_) => Self::Error,
         }

@@ -20,7 +20,9 @@ pub(super) fn of(
     leases: Vec<LeaseFacts>,
 ) -> NodeFacts {
     let source = if node.unmounted { "/elsewhere" } else { "/srv/kafka" };
-    let exit_code = node.exit_code.unwrap_or(if node.fell { 1 } else { 143 });
+    let exit_code = node
+        .exit_code
+        .unwrap_or(if node.fell && !node.stopped_by_hand { 1 } else { 143 });
     let container = ContainerFacts {
         id: format!("id-{name}-{}", node.made),
         image: "apache/kafka:4.1.1".to_owned(),

@@ -73,5 +73,7 @@ fn a_companion_that_exits_is_started_until_it_stays_up() {
 fn a_companion_that_somebody_stops_is_not_started_again() {
     let trace = killed(START_OF_DB2, Some((200, FaultKind::OperatorStops)));
     let (_, after) = trace.split_once("app1 is started alone").expect("a start");
-    assert!(!after.contains("app1 is started"), "{trace}");
+    // Every play ends with a `kbo start`.
+    let (until_recovered, _) = after.split_once("== Recover: Attention").expect(&trace);
+    assert!(!until_recovered.contains("app1 is started"), "{trace}");
 }

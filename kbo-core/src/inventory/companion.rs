@@ -23,14 +23,16 @@ pub struct Companion {
     pub ready: Readiness,
     /// How long a start waits; `None` for as long as for a broker.
     pub ready_timeout: Option<Duration>,
-    /// Time to stop before it is killed; `None` for [`Companion::STOP_TIMEOUT`].
+    /// Time to stop before it is killed; `None` for 10 s, or 30 s with data.
     pub stop_timeout: Option<Duration>,
 }
 
 impl Companion {
-    /// The default of `stop_timeout` without data. It is Docker's, since many applications ignore the signal. A companion with
-    /// data gets as long as a node.
-    pub const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+    /// Time to stop before it is killed. Many applications ignore the signal, and a database may wait for clients that keep running.
+    pub(crate) fn time_to_stop(&self) -> Duration {
+        let default = if self.has_data() { 30 } else { 10 };
+        self.stop_timeout.unwrap_or(Duration::from_secs(default))
+    }
 
     /// A companion without data, with all defaults.
     pub fn new(name: NodeName, container: impl Into<String>) -> Self {

@@ -35,7 +35,13 @@ impl Plan {
             // Stop the companions and then the brokers, last to first, then the controllers. The cluster is down from here on.
             (
                 Phase::Stopping,
-                [work.stop_companions(), work.prepare_topics(), work.stop()].concat(),
+                [
+                    work.copy_ahead(),
+                    work.stop_companions(),
+                    work.prepare_topics(),
+                    work.stop(),
+                ]
+                .concat(),
             ),
             // Make sure that every node has stopped cleanly.
             (Phase::Proving, work.prove()),
@@ -195,6 +201,13 @@ impl<'a> Work<'a> {
             datasets: datasets.clone(),
         };
         linked.map(link).collect()
+    }
+
+    /// The files of companions cannot be linked, so a cold backup copies them while all still runs. Their snapshots only catch up.
+    fn copy_ahead(&self) -> Vec<Step> {
+        let mut links = self.link();
+        links.retain(|step| step.node().is_some_and(|name| self.cluster.companion(name).is_some()));
+        links
     }
 
     fn stop(&self) -> Vec<Step> {

@@ -38,11 +38,14 @@ impl fmt::Display for Plan {
                     ] if self.topics.is_none() => {
                         "commit the offsets of groups that would expire, and read them back".to_owned()
                     }
-                    [Step::Start { node }] if self.starts_on_trial(node) => {
+                    [Step::Start { node }] if self.starts_on_trial(node) && !self.is_unswapped_companion(node) => {
                         format!("start {node} and wait until it is ready, or undo the restore")
                     }
                     [Step::Start { node }] if self.companions.contains(node) => {
                         format!("start {node} and wait until it is ready")
+                    }
+                    [Step::Link { node, .. }] if self.companions.contains(node) => {
+                        format!("copy data of {node} beforehand")
                     }
                     part => shown(part),
                 }),

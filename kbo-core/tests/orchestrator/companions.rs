@@ -253,3 +253,21 @@ async fn a_database_that_ends_while_the_next_is_awaited_takes_the_stack_back_eve
     assert_named(&report, "db1");
     scene.check(&report, "it has ended");
 }
+
+#[tokio::test]
+async fn a_cold_backup_copies_the_data_of_companions_before_anything_stops() {
+    let operations = Scene::operations(STACK, BACKUP).await;
+    assert!(
+        last(&operations, "db2: link") < first(&operations, ": stop"),
+        "{operations:?}"
+    );
+}
+
+#[tokio::test]
+async fn a_broken_application_before_the_database_does_not_undo_a_restore() {
+    let (scene, report) = run(RESTORE, |cluster| cluster.with("app1", |app| app.exits = true)).await;
+    assert_eq!(report.outcome, Outcome::Attention, "{report:#?}");
+    assert_named(&report, "app1");
+    assert_eq!(down(&scene), ["app1"]);
+    assert_eq!(scene.cluster.content(), scene.restored);
+}

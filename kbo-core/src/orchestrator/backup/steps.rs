@@ -19,9 +19,7 @@ use crate::ports::query::Inquiry;
 use crate::ports::store::{BackupWriter, StoreError};
 use crate::report::chain;
 use crate::text::some_of;
-
-/// Exit status of a process that was killed (128 + SIGKILL).
-const KILLED: i64 = 137;
+use crate::whose::KILLED;
 
 impl Backup<'_> {
     pub(crate) async fn prove_clean(&self, name: &NodeName) -> Result<StepOutcome, StepError> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::exits::exited;
 use super::{Wait, is_for_now};
 use crate::cancel::Urgency;
-use crate::inventory::Companion;
+use crate::inventory::{Companion, Readiness};
 use crate::orchestrator::run::{Run, StepError, wrong};
 use crate::planted::{self, Mistake};
 use crate::ports::monitor::Waiting;
@@ -80,7 +80,7 @@ impl Run<'_> {
                 StepError::Other(text) => wrong(
                     text,
                     format!(
-                        "see `docker logs {}`; if it needs longer, set its ready_timeout_seconds",
+                        "see `docker logs {}`; in kbo.toml, ready_timeout_seconds gives it longer and ready_port another test; without kbo.toml, the label kbo.companion=false leaves it out",
                         companion.container
                     ),
                 ),
@@ -102,9 +102,11 @@ impl Run<'_> {
         let now = self.window().look(&companion.name).await?;
         let lasted = seen.note(&now, self.o.clock.monotonic());
         if matches!(now.state, ContainerState::Running | ContainerState::Paused) {
+            // A database listens before it has recovered its data, and may still fail at that.
+            let may_fail = matches!(companion.ready, Readiness::Port(_)) && steady > STEADY && lasted < STEADY;
             return Ok(match transport.probe(&ProbeRequest::default()).await? {
-                Probe::Ready => None,
-                Probe::Running => (lasted < steady).then(|| "it has only just started".to_owned()),
+                Probe::Ready if !may_fail => None,
+                Probe::Ready | Probe::Running => (lasted < steady).then(|| "it has only just started".to_owned()),
                 Probe::NotYet(why) => Some(why),
             });
         }

@@ -2,13 +2,16 @@
 
 use futures_util::future::join_all;
 
-use super::{Halt, Run};
+use super::{Halt, Run, wrong};
 use crate::ids::NodeName;
+use crate::inventory::Companion;
 use crate::machine::Operation;
 use crate::plan::Step;
+use crate::ports::node::{Cause, ContainerNow, ContainerState};
+use crate::whose::{is_started_since, last_known_member};
 
 impl Run<'_> {
-    /// Performs the planned start of a companion. Unless a restore depends on it, its failure is reported and the run goes on.
+    /// Performs the planned start of a companion. Unless it runs on restored data, its failure is reported and the run goes on.
     pub(super) async fn start_companion(&self, step: &Step, name: &NodeName) -> Result<(), Halt> {
         if self.plan.stops(name) && !self.entries().has_stopped(name) {
             // It was down when its turn to stop came.
@@ -21,7 +24,7 @@ impl Run<'_> {
         let started = self.carry_out(step).await;
         // If its host does not answer, the undo keeps trying.
         if started != Err(Halt::Failed)
-            || self.plan.starts_on_trial(name)
+            || self.runs_on_restored(name)
             || self.window().look_briefly(name).await.is_err()
         {
             return started;
@@ -30,9 +33,65 @@ impl Run<'_> {
         if self.plan.operation != Operation::Start
             && let Some(failure) = self.withdrawn(step)
         {
-            self.attend(format!("{failure}; `kbo restart {name}` tries again"));
+            let text = format!("{failure}; `kbo restart {name}` tries again");
+            self.results().failed_starts.push(text.clone());
+            self.attend(text);
         }
         Ok(())
+    }
+
+    /// For a restore that fails while it starts. The undo stops and starts all once more, ends the window, and reports how that went.
+    pub(super) fn forget_starts(&self) {
+        let results = &mut *self.results();
+        results.window = None;
+        results.named_down.clear();
+        results.attention.retain(|text| !results.failed_starts.contains(text));
+    }
+
+    /// Before the point of no return: fails if a companion has ended on its restored data since it was ready.
+    pub(super) async fn confirm_companions(&self) -> Result<(), Halt> {
+        for companion in self.o.cluster.companions() {
+            let name = &companion.name;
+            if !self.runs_on_restored(name) {
+                continue;
+            }
+            let look = self.window().look_briefly(name).await;
+            if look.is_ok_and(|now| self.has_ended(companion, &now)) {
+                let text = format!("{name} has ended on its restored data since it was ready");
+                let error = wrong(text, format!("see `docker logs {}`", companion.container));
+                return Err(self.fail("keep the new data", Some(name), &error));
+            }
+        }
+        Ok(())
+    }
+
+    fn runs_on_restored(&self, name: &NodeName) -> bool {
+        self.plan.starts_on_trial(name) && !self.plan.is_unswapped_companion(name) && !self.is_undoing()
+    }
+
+    /// Whether the process that this run has started is gone, even if a restart policy has started another.
+    fn has_ended(&self, companion: &Companion, now: &ContainerNow) -> bool {
+        let started = last_known_member(&self.entries().all(), companion.into());
+        now.state != ContainerState::Running || started.is_some_and(|started| is_started_since(&started, now))
+    }
+
+    /// A start of all that is down goes on without companions that are out of reach, but it is no plain success.
+    pub(super) fn name_companions_unreached(&self) {
+        let (plan, prior) = (&self.plan, &self.facts.prior);
+        let is_whole = prior
+            .iter()
+            .all(|(name, state)| *state != ContainerState::Stopped || plan.starts(name));
+        if plan.operation != Operation::Start || !is_whole {
+            return;
+        }
+        for (name, facts) in &self.facts.companions {
+            let container = facts.as_ref().and_then(|facts| facts.container.as_ref());
+            if container.is_err_and(|error| error.cause != Some(Cause::NoContainer)) {
+                self.attend(format!(
+                    "{name} was not reached and may be down; run `kbo start {name}` once it answers"
+                ));
+            }
+        }
     }
 
     /// Names each companion once that should be running and is down. An application may exit while Kafka or its database is away.
@@ -61,7 +120,17 @@ impl Run<'_> {
         for (companion, look) in due.into_iter().zip(looks) {
             let (name, container) = (&companion.name, &companion.container);
             match look {
-                Ok(now) if now.state.is_up() => continue,
+                Ok(now) if now.state.is_up() => {
+                    let restarts = now.state == ContainerState::Restarting && plan.starts(name);
+                    if !(restarts || self.runs_on_restored(name) && self.has_ended(companion, &now)) {
+                        continue;
+                    }
+                    self.attend(format!("{name} has ended since it was ready, and restarts: see `docker logs {container}`"));
+                }
+                // Nothing was away for it. It may be a job that is done.
+                Ok(_) if plan.operation == Operation::InstantBackup && !plan.companions.contains(name) => {
+                    self.warn(format!("{name} has ended during this run"));
+                }
                 Ok(_) => self.attend(format!(
                     "{name} has ended during this run and is down: see `docker logs {container}`; `kbo start {name}` starts it"
                 )),

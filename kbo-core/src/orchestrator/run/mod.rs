@@ -144,6 +144,8 @@ pub(super) struct Results {
     pub(super) phases: Vec<PhaseTime>,
     pub(super) first_stop: Option<(Timestamp, Duration)>,
     pub(super) interrupted: bool,
+    /// The lines of `attention` about companions that did not become ready.
+    failed_starts: Vec<String>,
     /// Companions that have been reported as down or not ready.
     pub(super) named_down: BTreeSet<NodeName>,
     /// See [`Report::not_back`](crate::report::Report::not_back). It is known at the end of the run.

@@ -32,6 +32,9 @@ impl Run<'_> {
         if result.is_ok() {
             result = self.window().after(phase).await;
         }
+        if result.is_ok() && phase == Phase::Starting {
+            result = Box::pin(self.confirm_companions()).await;
+        }
         if result.is_ok() {
             Box::pin(self.restore().note_unproven(phase)).await;
         }
@@ -39,6 +42,7 @@ impl Run<'_> {
             result = self.replaced().pass_point_of_no_return().await;
         }
         if result.is_ok() && phase == Phase::Settling {
+            self.name_companions_unreached();
             // Before replaced data are removed, which stay if the run needs attention.
             Box::pin(self.name_companions_down()).await;
             // A start has tried all companions, whether or not one has failed.
@@ -47,8 +51,7 @@ impl Run<'_> {
             }
         }
         if result.is_err() && phase == Phase::Starting && self.is_restore() && !self.plan.companions.is_empty() {
-            // The brokers stop once more, and the undo ends the window.
-            self.results().window = None;
+            self.forget_starts();
         }
         match result {
             Ok(()) => Event::PhaseDone,

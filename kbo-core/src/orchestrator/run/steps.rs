@@ -76,12 +76,7 @@ impl Run<'_> {
     }
 
     async fn stop(&self, node: &NodeName) -> Result<StepOutcome, StepError> {
-        let own_timeout = |companion: &Companion| {
-            companion
-                .stop_timeout
-                .or((!companion.has_data()).then_some(Companion::STOP_TIMEOUT))
-        };
-        let timeout = self.o.cluster.companion(node).and_then(own_timeout);
+        let timeout = self.o.cluster.companion(node).map(Companion::time_to_stop);
         let request = StopRequest {
             run: self.id().clone(),
             timeout: timeout.unwrap_or(self.o.settings.stop_timeout),
