@@ -110,7 +110,12 @@ impl NodeData for LocalNode {
             self.at_rest("a snapshot of its data").await?;
         }
         let (run, dirs) = (request.run.clone(), self.spec.dirs_of(&request.datasets));
-        let report = blocking(move || snapshot::take(&run, &dirs)).await?;
+        let copies = self.copies().take_if(|(of, _)| *of == run && !dirs.is_empty());
+        let report = blocking(move || match copies {
+            Some((_, mut mirror)) => mirror.take(None).and_then(|()| mirror.keep()),
+            None => snapshot::take(&run, &dirs),
+        })
+        .await?;
         self.knows_size(&request.run, &report);
         Ok(report)
     }
@@ -236,6 +241,7 @@ impl NodeData for LocalNode {
             self.at_rest("mending its half-replaced data").await?;
         }
         *self.swapped_for() = None;
+        *self.copies() = None;
         let (request, dirs) = (request.clone(), self.spec.dirs.clone());
         blocking(move || clean::remove(&dirs, &request)).await
     }

@@ -84,6 +84,9 @@ enum Container {
 impl Fence for LocalNode {
     async fn fence(&self, request: &FenceRequest) -> Result<FenceReport, NodeError> {
         match request {
+            FenceRequest::Link { run, limit, .. } if limit.is_zero() && self.is_companion() => {
+                self.copy_ahead(run).await.map(|()| FenceReport::Linked)
+            }
             FenceRequest::Link { run, datasets, limit } => {
                 // This ends an earlier, failed fence of the same run. Its copies only have to catch up.
                 let earlier = match self.held_for(run) {

@@ -97,6 +97,8 @@ pub struct LocalNode {
     fence: Mutex<Option<fence::FenceState>>,
     /// The run for which this agent has swapped a companion's data, until it swaps them back or cleans up.
     swapped_for: Mutex<Option<RunId>>,
+    /// What a cold backup has copied of a companion before its stop.
+    copies: Mutex<Option<(RunId, kbo_archive::snapshot::Mirror)>>,
     unmounted: Vec<unmounted::Unmounted>,
     /// There was no container in which to look for log dirs without a volume.
     was_missing: bool,
@@ -122,6 +124,7 @@ impl LocalNode {
             freezing: Freezing::default(),
             fence: Mutex::default(),
             swapped_for: Mutex::default(),
+            copies: Mutex::default(),
             unmounted: Vec::new(),
             was_missing: false,
         }

@@ -13,15 +13,19 @@ use super::NodeSpec;
 /// Symbolic links are not resolved, because they may have a different target inside the container.
 pub fn on_node(mounts: &[Mount], path_in_container: &str) -> Option<PathBuf> {
     let path = normal(Path::new(path_in_container))?;
-    let candidates = mounts.iter().filter_map(|mount| {
-        let destination = normal(Path::new(&mount.destination))?;
-        let rest = path.strip_prefix(&destination).ok()?.to_owned();
-        Some((destination.components().count(), mount, rest))
-    });
-    let (_, mount, rest) = candidates.max_by_key(|(depth, ..)| *depth)?;
+    let mount = innermost(mounts, &path)?;
+    let rest = path.strip_prefix(&mount.destination).ok()?;
     let source = normal(Path::new(&mount.source))?;
     // `join` with an empty path would add a trailing slash.
     Some(source.components().chain(rest.components()).collect())
+}
+
+/// The mount that a path of the container is in.
+pub(super) fn innermost<'a>(mounts: &'a [Mount], path: &Path) -> Option<&'a Mount> {
+    let around = mounts
+        .iter()
+        .filter(|mount| mount.destination.starts_with('/') && path.starts_with(&mount.destination));
+    around.max_by_key(|mount| Path::new(&mount.destination).components().count())
 }
 
 /// Removes `.`, duplicate slashes and trailing slashes.

@@ -35,6 +35,9 @@ const SETTLED: Duration = Duration::from_secs(1);
 const PASSES: usize = 6;
 const BRIEF: Duration = Duration::from_millis(40);
 
+/// Most files that are copied beforehand: some 50 MB of memory. No freeze is long enough to look at many more.
+const MOST_COPIES: usize = 200_000;
+
 /// The magic numbers of ext4, XFS, Btrfs and F2FS.
 const RELIABLE: [i128; 4] = [0xEF53, 0x5846_5342, 0x9123_683E, 0xF2F5_2010];
 
@@ -98,11 +101,22 @@ impl Mirror {
             .try_for_each(|dir| dir.walk(&Pass::Still { until }))
     }
 
+    /// Writes the copies to disk, by one flush for each filesystem instead of one per file.
+    ///
+    /// # Errors
+    /// Fails if writing fails.
+    pub fn sync(&self) -> Result<(), Error> {
+        self.dirs
+            .iter()
+            .try_for_each(|dir| rustix::fs::syncfs(&dir.folder).at("sync", &dir.layout.folder))
+    }
+
     /// Turns what was taken into a snapshot. The companion may run again.
     ///
     /// # Errors
     /// Fails if [`Self::take`] has not succeeded, or if writing fails.
     pub fn keep(self) -> Result<SnapshotReport, Error> {
+        self.sync()?;
         let mut total = Collector::empty_report();
         for dir in self.dirs {
             let DirSpec { dataset, label, .. } = dir.spec;
@@ -110,8 +124,6 @@ impl Mirror {
                 .taken
                 .ok_or_else(|| Error::state(format!("{label} was not captured")))?;
             super::merge(&mut total, report);
-            // One flush for the whole filesystem instead of one per file.
-            rustix::fs::syncfs(&dir.folder).at("sync", &dir.layout.folder)?;
             index::write(&dir.layout, &self.run, dataset, &label, entries)?;
         }
         Ok(total)
@@ -261,6 +273,8 @@ impl Dir {
             if copy.stamp.is_some() {
                 return Ok(Some(copy.part.clone()));
             }
+        } else if self.copies.len() >= MOST_COPIES && !pass.is_still() {
+            return Ok(None);
         }
         let source = open_unlinked(live)?;
         let opened = source.metadata()?;

@@ -177,3 +177,24 @@ async fn a_companion_is_captured_while_it_is_frozen_also_after_a_late_attempt() 
         );
     }
 }
+
+#[tokio::test]
+async fn a_cold_snapshot_completes_the_copies_from_before_the_stop() {
+    let lab = Lab::new();
+    let node = remote(&lab, &companion(&[lab.config()]));
+    let link = FenceRequest::Link {
+        run: run(),
+        datasets: vec![Dataset::Data],
+        limit: Duration::ZERO,
+    };
+    node.fence(&link).await.unwrap();
+    let copies = lab
+        .dir
+        .path()
+        .join(format!("etc/.kbo/{}/d-config/snapshot/links", run()));
+    let copy = fs::File::open(copies.read_dir().unwrap().next().unwrap().unwrap().path()).unwrap();
+    fs::write(lab.config().join("server.properties"), "stopped").unwrap();
+    lab.engine.meddle(ContainerState::Stopped);
+    node.snapshot(&snapshot_of(&[Dataset::Data])).await.unwrap();
+    assert_eq!(std::io::read_to_string(copy).unwrap(), "stopped");
+}

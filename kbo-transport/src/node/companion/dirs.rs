@@ -7,7 +7,7 @@ use kbo_archive::DirSpec;
 use kbo_core::ports::node::{ContainerFacts, DirFacts, EngineMount, Mount, NodeError};
 
 use crate::node::LocalNode;
-use crate::node::paths::on_node;
+use crate::node::paths::{innermost, on_node};
 use crate::node::unmounted::is_in_memory;
 
 impl LocalNode {
@@ -85,7 +85,7 @@ impl LocalNode {
     /// Whether a path of the container has data that no directory covers. A socket has none, and nor has a program of the image.
     async fn has_other_data(&self, container: &ContainerFacts, inside: &Path) -> bool {
         let (name, path) = (&self.spec.container, inside.to_string_lossy());
-        let mount = innermost(container, inside);
+        let mount = innermost(&container.mounts, inside);
         let there = on_node(&container.mounts, &path).map(|there| self.resolved(&there));
         let is_covered =
             there.is_some_and(|there| self.spec.dirs.iter().any(|dir| there.starts_with(self.on_host(dir))));
@@ -161,14 +161,6 @@ impl LocalNode {
             .filter(|_| !self.is_helper())
             .unwrap_or_else(|| path.to_owned())
     }
-}
-
-fn innermost<'a>(container: &'a ContainerFacts, path: &Path) -> Option<&'a Mount> {
-    let around = container
-        .mounts
-        .iter()
-        .filter(|mount| path.starts_with(&mount.destination));
-    around.max_by_key(|mount| mount.destination.len())
 }
 
 fn without_dots(path: &Path) -> PathBuf {

@@ -7,11 +7,13 @@ use std::path::{Path, PathBuf};
 use std::sync::{MutexGuard, PoisonError};
 
 use jiff::Timestamp;
+use kbo_archive::snapshot::Mirror;
 use kbo_archive::swap;
 use kbo_archive::work::Place;
 use kbo_core::ids::RunId;
 use kbo_core::ports::node::{ContainerNow, NodeContainer, NodeError, NodeErrorKind, SwapOutcome, SwapRequest};
 
+use super::processes::Processes;
 use super::{LocalNode, blocking};
 
 /// Has the folders for the leases of companions without directories. Every user can write to it, and it outlasts a reboot.
@@ -33,6 +35,24 @@ impl LocalNode {
             None => self.inspect().await?.map(|found| found.facts.id),
         };
         Ok(key.map(|key| Path::new(LEASES).join(format!(".kbo-{}", key.replace('/', "-")))))
+    }
+
+    /// Copies its data in whatever state it is, so that the run's snapshot only has to catch up.
+    pub(super) async fn copy_ahead(&self, run: &RunId) -> Result<(), NodeError> {
+        *self.copies() = None;
+        let (now, run, dirs) = (self.look().await?, run.clone(), self.spec.dirs.clone());
+        let copies = blocking(move || {
+            let mut mirror = Mirror::new(&run, &dirs)?;
+            mirror.catch_up(&|| Processes::of(&now.incarnation.as_ref()?.container).mapped())?;
+            mirror.sync().map(|()| (run, mirror))
+        });
+        let copies = copies.await?;
+        *self.copies() = Some(copies);
+        Ok(())
+    }
+
+    pub(super) fn copies(&self) -> MutexGuard<'_, Option<(RunId, Mirror)>> {
+        self.copies.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Fails if an interrupted swap has left a companion with a mixture of previous and restored data.

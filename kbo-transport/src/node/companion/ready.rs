@@ -3,6 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
+use jiff::{SignedDuration, Timestamp};
 use kbo_core::agent::Host;
 use kbo_core::inventory::Readiness;
 use kbo_core::ports::node::{ContainerState, NodeError, Probe};
@@ -41,7 +42,12 @@ impl LocalNode {
                 match health_check(&raw["Config"]) {
                     _ if is_healthy(&raw["State"]) => Probe::Ready,
                     // Docker runs the first check only after its interval, and Podman without systemd runs none.
-                    Some(command) => self.passes(&found, "its health check", &command).await,
+                    Some(command) => match self.passes(&found, "its health check", &command).await {
+                        Probe::Ready if is_checked_soon(&raw, Timestamp::now()) => {
+                            Probe::NotYet("its engine does not report it as healthy yet".to_owned())
+                        }
+                        probe => probe,
+                    },
                     None => Probe::Running,
                 }
             }
@@ -87,11 +93,26 @@ impl LocalNode {
 
 /// The engine's verdict, unless it is from before the container's last start.
 fn is_healthy(state: &Value) -> bool {
-    let time = |time: &Value| time.as_str()?.parse::<jiff::Timestamp>().ok();
+    let (started, checked) = times(state);
+    state["Health"]["Status"] == "healthy" && (checked.is_none() || checked >= started)
+}
+
+/// Whether the engine checks often, and has lately. Then its verdict is worth the wait: scripts and Compose go by it.
+fn is_checked_soon(raw: &Value, now: Timestamp) -> bool {
+    const SOON: SignedDuration = SignedDuration::from_secs(5);
+    let interval = SignedDuration::from_nanos(raw["Config"]["Healthcheck"]["Interval"].as_i64().unwrap_or(0));
+    let (started, checked) = times(&raw["State"]);
+    let is_due = |last| now.duration_since(last).abs() < interval + SOON;
+    interval.is_positive() && interval <= SOON && started.max(checked).is_some_and(is_due)
+}
+
+/// When the container was last started, and last checked.
+fn times(state: &Value) -> (Option<Timestamp>, Option<Timestamp>) {
+    let time = |time: &Value| time.as_str()?.parse().ok();
     let checked = state["Health"]["Log"]
         .as_array()
         .and_then(|log| time(&log.last()?["Start"]));
-    state["Health"]["Status"] == "healthy" && (checked.is_none() || checked >= time(&state["StartedAt"]))
+    (time(&state["StartedAt"]), checked)
 }
 
 /// The command of a container's health check.
@@ -103,5 +124,35 @@ fn health_check(config: &Value) -> Option<Vec<String>> {
         "CMD" => Some(test[1..].to_vec()),
         "CMD-SHELL" => Some([&shell[..], &test[1..]].concat()),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_old_verdict_does_not_count_and_a_new_one_is_awaited_only_if_it_is_near() {
+        let at = |second| Timestamp::from_second(second).unwrap();
+        let raw = |interval: i64, checked| {
+            serde_json::json!({
+                "Config": { "Healthcheck": { "Interval": interval * 1_000_000_000 } },
+                "State": { "StartedAt": at(100), "Health": { "Status": "healthy", "Log": [{ "Start": at(checked) }] } },
+            })
+        };
+        assert!(is_healthy(&raw(2, 101)["State"]) && !is_healthy(&raw(2, 99)["State"]));
+        for (interval, checked, now, waits) in [
+            (2, 0, 101, true),
+            (2, 0, 120, false),
+            (2, 119, 120, true),
+            (30, 0, 101, false),
+            (0, 0, 101, false),
+        ] {
+            assert_eq!(
+                is_checked_soon(&raw(interval, checked), at(now)),
+                waits,
+                "{interval} {checked} {now}"
+            );
+        }
     }
 }
