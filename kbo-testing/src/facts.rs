@@ -86,6 +86,7 @@ pub(super) fn of(
         log_dirs: log_dirs.map(|(index, path)| log_dir_facts(node, index, path)).collect(),
         guests: node.guests.clone(),
         sharers: node.sharers.clone(),
+        readers: vec![],
         exit_cause: node.fell.then(|| "java.lang.RuntimeException: injected".to_owned()),
     }
 }

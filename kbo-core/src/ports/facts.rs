@@ -64,6 +64,9 @@ pub struct NodeFacts {
     /// Other running containers that can write to a companion's data, as (directory as configured, container). Only if data were requested.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sharers: Vec<(String, String)>,
+    /// The same for those that mount them, or a part of them, read-only. After a swap they go on seeing what it has replaced.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub readers: Vec<(String, String)>,
 }
 
 impl NodeFacts {

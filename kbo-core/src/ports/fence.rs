@@ -52,7 +52,8 @@ pub enum FenceRequest {
         run: RunId,
         /// Datasets to capture.
         datasets: Vec<Dataset>,
-        /// Time after which a frozen node thaws by itself.
+        /// Time after which a frozen node thaws by itself. For a companion, zero says that no freeze follows: its files are only
+        /// copied, so that the snapshot after its stop has little to do.
         limit: Duration,
     },
     /// Freeze the container and capture the data that have changed since the first step.

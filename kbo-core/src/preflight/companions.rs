@@ -63,6 +63,12 @@ impl Stack<'_> {
                     }
                     let dirs = facts.dirs.iter().filter(|_| self.moves_data(name));
                     findings.extend(dirs.filter_map(|dir| self.dir(dir, facts, container)));
+                    findings.extend(
+                        facts
+                            .readers
+                            .iter()
+                            .filter_map(|(dir, reader)| self.reader(name, dir, reader)),
+                    );
                 }
                 Err(error) if error.cause != Some(Cause::NoContainer) => findings.push(self.unreached(name, error)),
                 // Its unit creates it again.
@@ -90,6 +96,21 @@ impl Stack<'_> {
     fn moves_data(&self, name: &NodeName) -> bool {
         let mut steps = self.plan.steps();
         steps.any(|step| matches!(step, Step::Archive { node, .. } | Step::Swap { node, .. } if node == name))
+    }
+
+    /// A mount follows its directory through a rename.
+    fn reader(&self, name: &NodeName, dir: &str, reader: &str) -> Option<Finding> {
+        let swaps = self
+            .plan
+            .steps()
+            .any(|step| matches!(step, Step::Swap { node, .. } if node == name));
+        let restarts = self
+            .cluster
+            .members()
+            .any(|one| one.container() == reader && self.plan.stops(one.name()));
+        let text =
+            format!("{reader} mounts {dir} too, and sees the restored files only after `docker restart {reader}`");
+        (swaps && !restarts).then(|| Finding::warning(text))
     }
 
     /// It may be running, so a run that has to stop it cannot go on.

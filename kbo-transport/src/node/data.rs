@@ -15,6 +15,7 @@ use kbo_core::ports::node::{
 };
 use kbo_core::ports::stream::{ByteSink, ByteSource};
 
+use super::companion::Sharers;
 use super::{LocalNode, SnapshotSize, blocking, format, streams};
 
 #[async_trait]
@@ -34,7 +35,7 @@ impl NodeData for LocalNode {
         let spec = self.spec.clone();
         let kept = blocking(move || spec.kept()).await;
         let (mut kafka, mut unit, mut freezer, mut exit_cause) = (None, None, None, None);
-        let (mut needs, mut guests, mut sharers) = (vec![], Ok(vec![]), vec![]);
+        let (mut needs, mut guests, mut sharers) = (vec![], Ok(vec![]), Sharers::default());
         if let Ok(Some(found)) = &mut container {
             if found.facts.state == ContainerState::Running {
                 freezer = Some(self.freezer(&found.facts.id).await);
@@ -74,7 +75,8 @@ impl NodeData for LocalNode {
             container: container.map(|found| found.map(|container| container.facts)),
             kafka_version,
             dirs,
-            sharers,
+            sharers: sharers.writers,
+            readers: sharers.readers,
             leases: Vec::new(),
             kafka,
             unit,

@@ -97,8 +97,8 @@ impl FakeEngine {
     pub(crate) fn mount(&self, container: &str, source: &Path, destination: &str) {
         let mount = Mount {
             source: source.display().to_string(),
-            destination: destination.to_owned(),
-            writable: true,
+            destination: destination.trim_end_matches(":ro").to_owned(),
+            writable: !destination.ends_with(":ro"),
             by_engine: None,
         };
         self.inner

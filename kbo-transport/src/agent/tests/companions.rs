@@ -114,7 +114,9 @@ async fn the_facts_of_a_companion_name_other_writers_and_nothing_of_kafka() {
     lab.engine.mount("b1", &lab.data(), "/pg");
     lab.engine.mount("sidecar", &lab.data().join("t-0"), "/wal");
     lab.engine.mount("editor", lab.dir.path(), "/project");
+    lab.engine.mount("viewer", &lab.data(), "/view:ro");
     let facts = facts(&lab, &[lab.data()]).await;
+    assert_eq!(facts.readers, [(lab.data().display().to_string(), "viewer".to_owned())]);
     assert_eq!(
         facts.sharers,
         [(lab.data().display().to_string(), "sidecar".to_owned())]

@@ -10,16 +10,23 @@ use crate::node::LocalNode;
 use crate::node::paths::{innermost, on_node};
 use crate::node::unmounted::is_in_memory;
 
+/// Other running containers, as (directory, container).
+#[derive(Default)]
+pub(in crate::node) struct Sharers {
+    pub(in crate::node) writers: Vec<(String, String)>,
+    pub(in crate::node) readers: Vec<(String, String)>,
+}
+
 impl LocalNode {
-    /// Adds to the facts of the directories, each with its links that lead outside. Returns the other containers that can write to them.
+    /// Adds to the facts of the directories, each with its links that lead outside. Returns the other containers that mount them.
     pub(in crate::node) async fn judge_dirs(
         &self,
         container: &ContainerFacts,
         facts: &mut [DirFacts],
         links: Vec<Vec<(PathBuf, PathBuf)>>,
-    ) -> Result<Vec<(String, String)>, NodeError> {
+    ) -> Result<Sharers, NodeError> {
         if facts.is_empty() {
-            return Ok(vec![]);
+            return Ok(Sharers::default());
         }
         for ((dir, facts), links) in self.spec.dirs.iter().zip(facts).zip(links) {
             facts.error = self.misplaced(container, dir).await.or(facts.error.take());
@@ -96,8 +103,8 @@ impl LocalNode {
     }
 
     /// One that mounts a whole project, or the machine's root, does not count.
-    async fn sharers(&self, container: &ContainerFacts) -> Result<Vec<(String, String)>, NodeError> {
-        let mut sharers = vec![];
+    async fn sharers(&self, container: &ContainerFacts) -> Result<Sharers, NodeError> {
+        let mut sharers = Sharers::default();
         for name in self.engine.running().await? {
             let other = self
                 .inspect_named(&name)
@@ -113,7 +120,9 @@ impl LocalNode {
                             && own.iter().any(|(own, _)| source.starts_with(self.source(own))))
                 };
                 if mounts.iter().any(|mount| mount.writable && shares(self.source(mount))) {
-                    sharers.push((dir.label.clone(), name.clone()));
+                    sharers.writers.push((dir.label.clone(), name.clone()));
+                } else if mounts.iter().any(|mount| self.source(mount).starts_with(&here)) {
+                    sharers.readers.push((dir.label.clone(), name.clone()));
                 }
             }
         }

@@ -13,6 +13,7 @@ use kbo_archive::work::Place;
 use kbo_core::ids::RunId;
 use kbo_core::ports::node::{ContainerNow, NodeContainer, NodeError, NodeErrorKind, SwapOutcome, SwapRequest};
 
+pub(super) use self::dirs::Sharers;
 use super::processes::Processes;
 use super::{LocalNode, blocking};
 
