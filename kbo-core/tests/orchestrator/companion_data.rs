@@ -18,7 +18,7 @@ const STACK: Shape = Shape::SINGLE.with_companions(&[2, 1, 0]);
 const INSTANT: Job = Job::Instant(BackupKind::Cluster);
 
 fn manifest(scene: &Scene) -> Manifest {
-    scene.store.manifest_of(&scene.store.visible()[0]).unwrap()
+    scene.store.manifest_of(&scene.store.visible()[0]).expect("a backup")
 }
 
 /// An orchestrator whose configuration has another `db1`.
@@ -26,7 +26,7 @@ fn configured(scene: &Scene, change: impl Fn(&mut Companion)) -> Orchestrator {
     let mut orchestrator = scene.orchestrator(None);
     let mut companions = orchestrator.cluster.companions().to_vec();
     change(&mut companions[0]);
-    orchestrator.cluster = orchestrator.cluster.with_companions(companions).unwrap();
+    orchestrator.cluster = orchestrator.cluster.with_companions(companions).expect("unique names");
     orchestrator
 }
 
