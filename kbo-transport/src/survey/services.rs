@@ -74,8 +74,10 @@ impl Service {
                 host.restart_policy.and_then(|policy| policy.name),
                 Some(RestartPolicyNameEnum::ALWAYS | RestartPolicyNameEnum::UNLESS_STOPPED)
             )
-            // SIGINT, SIGKILL, SIGTERM
-            || matches!(inspected.state.and_then(|state| state.exit_code), Some(130 | 137 | 143));
+            || inspected
+                .state
+                .and_then(|state| state.exit_code)
+                .is_some_and(kbo_core::whose::is_signal);
         let writable = inspected
             .mounts
             .into_iter()

@@ -36,6 +36,7 @@ pub use draft::{DiscoveredCompanion, DiscoveredNode, Drafted, Drafting, Site};
 use engine::Engine;
 pub(crate) use left_out::left_out;
 use origin::Origin;
+pub(crate) use origin::expand_services;
 pub(crate) use stack::Search;
 
 /// Docker's usual address.

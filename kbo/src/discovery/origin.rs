@@ -243,6 +243,21 @@ impl Origin {
     }
 }
 
+/// Replaces the name of a Compose service with those of its companions, if they were found without a kbo.toml.
+pub(crate) fn expand_services(config: &Config, names: &[String]) -> Vec<String> {
+    let note = (config.discovered.as_ref()).and_then(|found| Origin::read(&found.folder.join(NOTE)));
+    let noted = note.map(|note| note.companions).unwrap_or_default();
+    let expand = |name: &String| {
+        let its = noted.iter().filter(|one| one.service == *name);
+        let its: Vec<String> = its.map(|one| one.container.clone()).collect();
+        match its.is_empty() || config.cluster.members().any(|one| one.name().as_str() == name) {
+            true => vec![name.clone()],
+            false => its,
+        }
+    };
+    names.iter().flat_map(expand).collect()
+}
+
 fn shown(path: &Path) -> String {
     quoted(&path.display().to_string())
 }

@@ -182,6 +182,8 @@ fn data_that_a_run_has_asked_for_stay_known_but_a_new_backup_takes_them_only_if_
     fs::write(store.join(".with-data.db-1"), "").unwrap();
     assert_eq!(shop().companions(home, "check"), "worker-1");
     assert!(is_known());
+    let here = shop().started_in("shop", home);
+    here.says(home, "restart --rolling worker", 2, "worker-1 is a companion");
 }
 
 #[test]
@@ -200,7 +202,7 @@ fn data_that_would_not_be_taken_are_refused() {
     nested.says(home, "backup --with-data pg", 2, "/pg/wal is mounted within");
     here().says(
         home,
-        "schedule install --kind cluster --print --with-data db",
+        "schedule install --kind cluster --at 03:00 --print --with-data db",
         2,
         "kbo init --with-data db",
     );
