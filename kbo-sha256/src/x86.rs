@@ -47,9 +47,18 @@ fn interleave(states: [&mut State; 2], blocks: [&[Block]; 2]) {
     let mut sums = [load(states[0]), load(states[1])];
     for (ours, theirs) in blocks[0].iter().zip(blocks[1]) {
         let (mut one, mut other) = (Lane::new(sums[0], ours), Lane::new(sums[1], theirs));
-        for constants in CONSTANTS {
-            one.rounds(register(constants));
-            other.rounds(register(constants));
+        // After sixteen rounds the schedule is back in the same registers. If the compiler unrolls further, it puts one lane after the
+        // other, so it must not know how often the loop runs.
+        for sixteen in std::hint::black_box(CONSTANTS[..12].as_chunks::<4>().0) {
+            for constants in sixteen {
+                one.rounds(register(*constants));
+                other.rounds(register(*constants));
+            }
+        }
+        // Outside the loop, the compiler sees that the last rounds need no further words.
+        for constants in &CONSTANTS[12..] {
+            one.rounds(register(*constants));
+            other.rounds(register(*constants));
         }
         for (sum, lane) in sums.iter_mut().zip([one, other]) {
             *sum = [_mm_add_epi32(sum[0], lane.abef), _mm_add_epi32(sum[1], lane.cdgh)];
