@@ -6,6 +6,8 @@
 
 use kbo_core::manifest::ArchiveRecord;
 use kbo_core::ports::topics::PartitionName;
+use kbo_core::preflight::Finding;
+use kbo_core::text::some_of;
 use kbo_core::topics::Picture;
 
 use super::scan::{Scan, Scans};
@@ -57,6 +59,17 @@ pub(super) fn suspects(
     };
     doubts.retain(|(name, scan, from)| is_safe(name, scan, *from) != Some(true));
     Ok(doubts.into_iter().map(|(name, ..)| name.clone()).collect())
+}
+
+/// The warning for cuts that [`suspects`] has accepted on the word of the metadata log, which does not show everything.
+pub(super) fn proviso(backup: &dyn Opened, scans: &Scans) -> Option<Finding> {
+    let taken = backup.manifest().created.as_millisecond();
+    let doubts = scans.iter().filter(|(_, scan)| scan.doubtful_from(taken).is_some());
+    let names: Vec<String> = doubts.map(|(name, _)| name.to_string()).collect();
+    let text = "keys may have no value after the cut if, since the first record that it takes back, a replica's folder was \
+                deleted by hand or the topic was restored; kbo cannot see either. Compacted";
+    let hint = "in that case, cut a backup from before";
+    (!names.is_empty()).then(|| Finding::warning(format!("{text}: {}", some_of(&names))).hint(hint))
 }
 
 /// Reads the segments of a metadata log.

@@ -42,6 +42,7 @@ pub fn rewind(
     findings.extend(transactions::align(backup, picture, &mut scans, watch)?);
     findings.extend(stragglers(&scans));
     let compacted = compaction::suspects(backup, picture, &scans, watch)?;
+    findings.extend(compaction::proviso(backup, &scans).filter(|_| compacted.is_empty()));
     for (name, scan) in scans {
         let topic = picture.topics.get_mut(&name.topic);
         if let Some(held) = topic.and_then(|topic| topic.partitions.get_mut(&name.number)?.held.as_mut()) {

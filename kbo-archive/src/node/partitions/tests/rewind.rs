@@ -297,7 +297,9 @@ fn changed(leader: &[u8], brokers: &[u8], dirs: &[u8]) -> Vec<u8> {
 fn is_tail_refused(backup: Backup, epoch: i32, time: i64) -> bool {
     let tail = with(three(9, time), 12, &epoch.to_be_bytes());
     let backup = backup.segment("t-0", 0, &[three(6, 0)]).segment("t-0", 9, &[tail]);
-    cut(&backup, 0, &Until::Offset(9)).is_refused
+    let cut = cut(&backup, 0, &Until::Offset(9));
+    assert_eq!(cut.told.contains("deleted by hand"), !cut.is_refused, "{}", cut.told);
+    cut.is_refused
 }
 
 #[test]
