@@ -111,7 +111,11 @@ impl Site {
         if !matches!(store, Store::Archives) {
             kbo.run(&["repository", "init"])?;
         }
-        kbo.run(&["check"])?;
+        // Many uploads of the agent at once can starve the brokers of a small machine.
+        if kbo.run(&["check"]).is_err() {
+            self.lab.wait_ready(crate::e2e::WHOLE)?;
+            kbo.run(&["check"])?;
+        }
         Ok(kbo)
     }
 
@@ -143,7 +147,8 @@ impl Site {
     /// Gives each command the same start: nothing waits to be written, and the records are in the page cache.
     pub(super) fn settle(&self) -> Result<()> {
         rustix::fs::syncfs(File::open(self.lab.dir())?)?;
-        for segment in self.segments()? {
+        // Twice, because a kernel that reclaims idle pages may have dropped some while the disk was read.
+        for segment in [self.segments()?, self.segments()?].concat() {
             io::copy(
                 &mut BufReader::with_capacity(1 << 18, File::open(segment)?),
                 &mut io::sink(),
