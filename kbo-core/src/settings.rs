@@ -57,6 +57,8 @@ pub struct Settings {
     pub reads_all: bool,
     /// Whether a backup marks its segments as verified on the nodes, so that a reset to it need not hash them.
     pub seals: bool,
+    /// Whether the cluster is opened for backups alone. Instant ones then reach the nodes of a local engine faster.
+    pub only_backs_up: bool,
 }
 
 impl Default for Settings {
@@ -85,6 +87,7 @@ impl Default for Settings {
             append_only: false,
             reads_all: false,
             seals: false,
+            only_backs_up: false,
         }
     }
 }

@@ -97,6 +97,7 @@ pub(crate) fn transports(
                 settings.make_volumes = *makes_volumes;
                 settings.freezes = config.settings.mode == Mode::Instant;
                 settings.yields = settings.freezes;
+                settings.stays_up = settings.freezes && config.settings.only_backs_up;
                 let node = RemoteNode::new(spec, DockerCarrier::new(settings)).with_progress(sink);
                 // There the agent runs in its own container, without access to the systemd that may manage the node.
                 let is_here = host.starts_with("unix://");

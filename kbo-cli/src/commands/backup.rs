@@ -16,6 +16,7 @@ pub(super) fn configured(mut kbo: Kbo, args: &BackupArgs) -> Kbo {
         kbo = kbo.backup_name(name.clone());
     }
     kbo.configure(|config| {
+        config.settings.only_backs_up = true;
         config.settings.allow_unclean = args.allow_unclean;
         config.settings.allow_degraded |= args.allow_degraded;
         config.settings.mode = mode_of(args.instant, args.cold).unwrap_or(config.settings.mode);

@@ -13,11 +13,13 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 pub(crate) struct Network(Option<Arc<File>>);
 
 impl Network {
-    /// The namespace at a path in `/proc`; `None` if it is this process's own, or may not be entered.
+    /// The namespace at a path in `/proc`; `None` if it may not be entered.
     pub(crate) fn at(path: &Path) -> Option<Self> {
         let namespace = File::open(path).ok()?;
-        let is_own = namespace.metadata().ok()?.ino() == fs::metadata("/proc/self/ns/net").ok()?.ino();
-        (!is_own && on_a_thread(|| enter(&namespace))).then(|| Self(Some(Arc::new(namespace))))
+        if namespace.metadata().ok()?.ino() == fs::metadata("/proc/self/ns/net").ok()?.ino() {
+            return Some(Self::default());
+        }
+        on_a_thread(|| enter(&namespace)).then(|| Self(Some(Arc::new(namespace))))
     }
 
     /// Does blocking work there; `None` if the namespace cannot be entered any more.

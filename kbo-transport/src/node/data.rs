@@ -42,7 +42,7 @@ impl NodeData for LocalNode {
             let (config, _) = self.kafka_config(found).await;
             exit_cause = self.exit_cause(found, config.as_ref().ok()).await;
             if let (Ok(config), true) = (&config, request.datasets.contains(&Dataset::Config)) {
-                needs = self.needs(&found.facts.mounts, config).await;
+                needs = self.needs(&found.facts, config).await;
             }
             kafka = Some(config.map(|config| self.setup(found, &config)));
             unit = self.systemctl.unit_of(&self.spec.container, &found.facts).await;

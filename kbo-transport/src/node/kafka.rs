@@ -30,6 +30,12 @@ const LOOKS: u32 = 6;
 impl LocalNode {
     /// Version of the Kafka in the container. This is only informative, so errors result in `None`.
     pub(super) async fn kafka_version(&self) -> Option<String> {
+        let id = self.inspect().await.ok()??.facts.id;
+        let own = Processes::of(&id).kafka().map(|(kafka, _)| kafka.words("cmdline"));
+        if let Some(words) = own {
+            return version_in(&words.join(" "));
+        }
+        // The engine starts two programs for this.
         let lines = self.engine.command_lines(&self.spec.container).await;
         let lines = lines.inspect_err(|error| tracing::debug!(%error, "Kafka's version is unknown"));
         lines.ok()?.iter().find_map(|line| version_in(line))
@@ -179,7 +185,7 @@ impl LocalNode {
         let credentials = blocking(move || credentials(around)).await?;
         let entrance = Processes::of(&container.facts.id).entrance();
         let network = entrance.and_then(|entrance| Network::at(&entrance.path("ns/net")));
-        if network.is_some() {
+        if network.is_some() && container.facts.definition["HostConfig"]["NetworkMode"] != "host" {
             let bound = config
                 .listeners
                 .iter()

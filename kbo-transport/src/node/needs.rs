@@ -2,9 +2,10 @@
 
 use std::path::Path;
 
-use kbo_core::ports::node::Mount;
+use kbo_core::ports::node::{ContainerFacts, Mount};
 
 use super::LocalNode;
+use super::processes::Processes;
 use crate::engine_api::mounted::{may_be_needed, overlap};
 use crate::kafka::NodeKafkaConfig;
 
@@ -13,7 +14,8 @@ const BITNAMI: &str = "/bitnami/kafka/config";
 
 impl LocalNode {
     /// Paths in the container: the mounts that are not empty, and the stores in mounts that are there for another purpose.
-    pub(super) async fn needs(&self, mounts: &[Mount], config: &NodeKafkaConfig) -> Vec<String> {
+    pub(super) async fn needs(&self, container: &ContainerFacts, config: &NodeKafkaConfig) -> Vec<String> {
+        let (mounts, entrance) = (&container.mounts, Processes::of(&container.id).entrance());
         let data = || {
             config
                 .log_dirs
@@ -40,7 +42,11 @@ impl LocalNode {
         paths.dedup();
         let mut needs = vec![];
         for path in paths {
-            if self.engine.is_filled(&self.spec.container, path).await {
+            let is_filled = match entrance.and_then(|entrance| entrance.is_filled(path)) {
+                Some(is_filled) => is_filled,
+                None => self.engine.is_filled(&self.spec.container, path).await,
+            };
+            if is_filled {
                 needs.push(path.to_owned());
             }
         }

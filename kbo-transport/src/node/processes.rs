@@ -6,6 +6,7 @@
 use std::convert::Infallible;
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read};
+use std::os::fd::AsRawFd;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -105,6 +106,22 @@ impl Member {
         Ok(Some(bytes))
     }
 
+    /// Whether a path of the container is a directory with a file in it. `None` if its own entries do not tell.
+    pub(super) fn is_filled(self, path: &str) -> Option<bool> {
+        let dir = match self.open(path, OFlags::DIRECTORY) {
+            Err(error) if error.kind() == ErrorKind::NotFound && self.path("root").is_dir() => return Some(false),
+            dir => dir.ok()?,
+        };
+        let mut verdict = Some(false);
+        for entry in fs::read_dir(format!("/proc/self/fd/{}", dir.as_raw_fd())).ok()? {
+            if entry.ok()?.file_type().ok()?.is_file() {
+                return Some(true);
+            }
+            verdict = None;
+        }
+        verdict
+    }
+
     /// Its variables as `NAME=value`, with its JAAS file where a start script would have taken it from. Empty if they cannot be read.
     pub(super) fn environment(self) -> Vec<String> {
         let mut pairs = self.words("environ");
@@ -120,7 +137,7 @@ impl Member {
         String::from_utf8_lossy(&fs::read(self.path(name)).unwrap_or_default()).into_owned()
     }
 
-    fn words(self, name: &str) -> Vec<String> {
+    pub(super) fn words(self, name: &str) -> Vec<String> {
         self.text(name).split_terminator('\0').map(str::to_owned).collect()
     }
 

@@ -34,14 +34,28 @@ pub(super) struct Network {
 }
 
 impl Network {
+    /// The namespace of the running container itself, for which the engine has nothing to set up. Only under Docker's usual runtime and
+    /// profile can the agent enter the next one; and Podman would not remove a container that a helper depends on.
+    pub(super) fn shared_with(node: &ContainerInspectResponse) -> Self {
+        let own = Self::of(node);
+        let is_usual = node.host_config.as_ref().and_then(|host| host.runtime.as_deref()) == Some("runc")
+            && matches!(node.app_armor_profile.as_deref(), None | Some("" | "docker-default"));
+        match &node.id {
+            Some(id) if is_usual && !is_special(&own.mode) => Self {
+                mode: format!("container:{id}"),
+                others: Vec::new(),
+            },
+            _ => own,
+        }
+    }
+
     pub(super) fn of(node: &ContainerInspectResponse) -> Self {
         let mode = node
             .host_config
             .as_ref()
             .and_then(|host| host.network_mode.clone())
             .unwrap_or_default();
-        // These modes can only be used by their name. Everything else is defined by the list of networks.
-        if mode == "host" || mode == "none" || mode.starts_with("container:") {
+        if is_special(&mode) {
             return Self {
                 mode,
                 others: Vec::new(),
@@ -62,6 +76,11 @@ impl Network {
             others: names.collect(),
         }
     }
+}
+
+/// These modes can only be used by their name. Everything else is defined by the list of networks.
+fn is_special(mode: &str) -> bool {
+    mode == "host" || mode == "none" || mode.starts_with("container:")
 }
 
 /// Generates a name that shows which container the helper belongs to.
@@ -289,6 +308,21 @@ mod tests {
                 others: vec![]
             }
         );
+    }
+
+    #[test]
+    fn a_network_is_only_shared_if_the_agent_can_enter_the_next_one() {
+        for (mode, runtime, profile, expected) in [
+            ("shop", "runc", "docker-default", "container:1d"),
+            ("host", "runc", "", "host"),
+            ("shop", "runsc", "", "shop"),
+            ("shop", "runc", "unconfined", "shop"),
+        ] {
+            let mut node = node(mode, &[mode]);
+            (node.id, node.app_armor_profile) = (Some("1d".into()), Some(profile.into()));
+            node.host_config.as_mut().unwrap().runtime = Some(runtime.into());
+            assert_eq!(Network::shared_with(&node).mode, expected);
+        }
     }
 
     #[test]

@@ -27,6 +27,7 @@ use bollard::models::{ContainerInspectResponse, EndpointSettings, MountPoint, Ne
 use bollard::query_parameters::{AttachContainerOptions, StartContainerOptions, UploadToContainerOptions};
 use kbo_core::container::Body;
 use kbo_core::ports::node::{Cause, NodeError, NodeErrorKind};
+use tokio::sync::Semaphore;
 
 use crate::carriers::binary::AgentBinary;
 use crate::carriers::{AgentPipe, Carrier};
@@ -83,6 +84,8 @@ pub struct DockerSettings {
     pub freezes: bool,
     /// Whether the helper leaves the processors to Kafka when they are all busy.
     pub yields: bool,
+    /// Whether the node's container is expected to keep running. The helper may then share its network, and starts in half the time.
+    pub stays_up: bool,
     /// Time limit for each request to the engine.
     pub timeout: Duration,
 }
@@ -103,6 +106,7 @@ impl DockerSettings {
             make_volumes: false,
             freezes: false,
             yields: false,
+            stays_up: false,
             timeout: Duration::from_secs(60),
         }
     }
@@ -274,7 +278,11 @@ impl DockerCarrier {
         offer: Option<&Offer>,
         socket: &str,
     ) -> Result<String, NodeError> {
-        let network = helper::Network::of(node);
+        // If the container restarts all the same, the agent has to enter its new network.
+        let network = match self.settings.stays_up && self.mounted.is_some() && self.looks_inside {
+            true => helper::Network::shared_with(node),
+            false => helper::Network::of(node),
+        };
         let mut body = helper::body(&self.settings, node, layout, &network, socket)?;
         if self.looks_inside {
             helper::let_look_inside(&mut body);
@@ -312,6 +320,9 @@ impl DockerCarrier {
 
     /// Copies the program into a container that has not been started.
     async fn upload(&self, docker: &Docker, id: &str, binary: &AgentBinary) -> Result<(), NodeError> {
+        /// Each has its buffers, and more do not make the engine faster.
+        static UPLOADS: Semaphore = Semaphore::const_new(3);
+        let _turn = UPLOADS.acquire().await;
         let options = UploadToContainerOptions {
             path: "/".into(),
             ..Default::default()

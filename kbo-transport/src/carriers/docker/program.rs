@@ -11,7 +11,7 @@ use crate::carriers::binary::AgentBinary;
 use crate::linked::LOADER;
 
 /// Bytes that are read at a time.
-const CHUNK: usize = 256 * 1024;
+const CHUNK: usize = 64 * 1024;
 /// Folder of the program's libraries in the container's root directory.
 const LIBRARIES: &str = "kbo-agent.lib";
 

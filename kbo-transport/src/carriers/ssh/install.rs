@@ -305,7 +305,8 @@ impl Node<'_> {
 }
 
 /// A shell function that prints the SHA-256 digest of a file, or nothing if the node has no tool for it.
-const HASH: &str = "hash() { for c in sha256sum 'shasum -a 256' 'openssl dgst -sha256 -r'; do \
+/// Every connection waits for it. OpenSSL uses the processor's SHA instructions, and many builds of sha256sum do not.
+const HASH: &str = "hash() { for c in 'openssl dgst -sha256 -r' sha256sum 'shasum -a 256'; do \
     h=$($c < \"$1\" 2> /dev/null) || continue; h=${h%% *}; [ ${#h} -eq 64 ] && { echo \"$h\"; return; }; done; }";
 
 /// A shell function: whether a directory belongs to our user. Links in /var/tmp are rejected, since their owner could
