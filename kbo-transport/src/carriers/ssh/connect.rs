@@ -54,7 +54,6 @@ pub(super) fn handshake(settings: &SshSettings, link: &Link, known: &[&KnownHost
     let mut session = Session::new().map_err(|error| lost("cannot start libssh2", &error))?;
     session.set_timeout(millis(settings.connect_timeout));
     session.set_tcp_stream(twin()?);
-    prefer_fast_ciphers(&session);
     prefer_known_keys(&session, settings, known);
     if let Err(error) = session.handshake() {
         if let Some(failure) = socket.failure() {
@@ -167,23 +166,6 @@ pub(super) fn read_known_hosts(path: &Path) -> Result<KnownHosts, NodeError> {
             NodeErrorKind::Refused,
             format!("the known_hosts file {} cannot be read: {error}", path.display()),
         )),
-    }
-}
-
-/// Prefers AES-GCM, which CPUs accelerate. libssh2's default is ChaCha20, which it implements in plain C.
-fn prefer_fast_ciphers(session: &Session) {
-    const FAST: [&str; 2] = ["aes128-gcm@openssh.com", "aes256-gcm@openssh.com"];
-    for way in [MethodType::CryptCs, MethodType::CryptSc] {
-        let supported = session.supported_algs(way).unwrap_or_default();
-        let others = supported.iter().copied().filter(|name| !FAST.contains(name));
-        let wanted: Vec<&str> = FAST
-            .into_iter()
-            .filter(|name| supported.contains(name))
-            .chain(others)
-            .collect();
-        if let Err(error) = session.method_pref(way, &wanted.join(",")) {
-            tracing::debug!(%error, "cipher preference");
-        }
     }
 }
 
