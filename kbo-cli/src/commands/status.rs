@@ -79,7 +79,7 @@ fn show(status: &Status) {
     for kept in &status.kept {
         let until = match kept.until_ready {
             true => "kept until all its nodes have been ready",
-            false => "kept on request",
+            false => "kept until you discard them",
         };
         let (since, commands) = (kept.since, kept.commands());
         output::line(&format!("{kept} since {since:.0}, {until}; {commands}:"));
