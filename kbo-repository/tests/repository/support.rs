@@ -345,7 +345,7 @@ async fn send(
     });
     let sent = sending.await.unwrap().map_err(|error| StoreError::Format {
         path: failed,
-        why: error.to_string(),
+        why: kbo_core::report::chain(&error),
     });
     let (report, archive) = sent?;
     let stored = archive.finish().await?;
