@@ -80,8 +80,14 @@ services:
       KAFKA_AUTHORIZER_CLASS_NAME: org.apache.kafka.metadata.authorizer.StandardAuthorizer
       KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND: 'true'";
 
-const SHARED_NETWORK: &str =
-    "services: {sidecar: {image: '${IMAGE}', network_mode: 'service:kafka', command: [sleep, infinity]}}";
+/// Without the label it would be a companion, which a restore stops and starts.
+const SHARED_NETWORK: &str = "
+services:
+  sidecar:
+    image: ${IMAGE}
+    network_mode: service:kafka
+    command: [sleep, infinity]
+    labels: [kbo.companion=false]";
 
 const SSL_SECRETS: &str = "
 services:
