@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::floor::FreeFloor;
-use crate::ids::NodeName;
 use crate::plan::{Mode, Overlap};
 use crate::retention::Policies;
 
@@ -60,8 +59,6 @@ pub struct Settings {
     pub seals: bool,
     /// Whether the cluster is opened for backups alone. Instant ones then reach the nodes of a local engine faster.
     pub only_backs_up: bool,
-    /// Each companion with each node or companion on its machine, as far as kbo.toml shows that.
-    pub same_machine: BTreeSet<(NodeName, NodeName)>,
 }
 
 impl Default for Settings {
@@ -91,7 +88,6 @@ impl Default for Settings {
             reads_all: false,
             seals: false,
             only_backs_up: false,
-            same_machine: BTreeSet::new(),
         }
     }
 }

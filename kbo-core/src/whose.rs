@@ -252,7 +252,7 @@ impl Trail {
         at: Timestamp,
         step: &Step,
         outcome: StepOutcome,
-        mut container: Option<&ContainerNow>,
+        container: Option<&ContainerNow>,
         node: Member<'_>,
     ) {
         if is_wait_for(step, node) && self.start != StartState::NotStarted {
@@ -263,8 +263,6 @@ impl Trail {
         }
         if matches!(step, Step::Stop { .. } | Step::Start { .. }) {
             self.end_stop();
-            // Neither removes a container: somebody has been quicker than the look after the step.
-            container = container.filter(|left| left.state != ContainerState::Missing);
         }
         match (step, outcome) {
             // The container was already down: left that way, or ended since the run last saw it.
@@ -498,9 +496,6 @@ pub(crate) fn is_started_since(before: &ContainerNow, now: &ContainerNow) -> boo
         _ => false,
     }
 }
-
-/// What to do about a container that somebody has removed.
-pub(crate) const RECREATE: &str = "create it again, as with `docker compose up -d` or `kbo run`";
 
 /// How messages refer to the container of a node.
 pub(crate) fn called(node: &NodeName) -> String {

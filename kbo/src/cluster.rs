@@ -51,8 +51,6 @@ pub(crate) struct Inner {
     pub(crate) stores: Stores,
     pub(crate) watch: Watch,
     pub(crate) program: Program,
-    /// For further logins to the nodes.
-    pub(crate) passphrases: crate::Passphrases,
     /// False if only the store was opened.
     pub(crate) has_nodes: bool,
     /// The name that new backups get.
@@ -546,7 +544,6 @@ impl Cluster {
             discards.retain(|kept| unknown.is_empty() && whole.contains(kept));
         }
         let mut plan = Plan::new(self, orchestrator.cluster.clone(), prepared);
-        plan.spare_own_container(&std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default());
         self.unless_interrupted(self.guard_unfinished_copy(&mut plan)).await?;
         Ok(plan)
     }

@@ -270,7 +270,6 @@ impl Kbo {
             stores,
             watch: self.watch,
             program,
-            passphrases: self.passphrases,
             backup_name: self.backup_name,
             has_nodes: !matches!(self.reach, Reach::Nothing),
         })))

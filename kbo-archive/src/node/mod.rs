@@ -12,7 +12,6 @@
 
 mod changes;
 pub mod clean;
-pub mod companion;
 mod copy;
 pub mod facts;
 pub mod files;

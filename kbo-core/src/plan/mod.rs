@@ -123,9 +123,6 @@ pub struct Plan {
     /// this state, so neither the run nor its undo waits for them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub fenced: BTreeSet<NodeName>,
-    /// Companions that are unhealthy when the run begins. Unless they get restored data, they are waited for only briefly.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub unhealthy: BTreeSet<NodeName>,
     /// For a restore of single topics: what happens to them. Its swaps exchange partitions instead of log dirs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topics: Option<PlannedTopics>,
@@ -186,7 +183,6 @@ impl Plan {
             discards: vec![],
             rotation: None,
             fenced: BTreeSet::new(),
-            unhealthy: BTreeSet::new(),
             topics: None,
             serving: None,
         }

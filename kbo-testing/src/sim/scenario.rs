@@ -144,7 +144,6 @@ pub enum FaultKind {
     EngineHangs(Duration),
     ContainerDies,
     RefusesToStart(Duration),
-    EndsLikeAJob(Duration),
     StopsSlowly,
     DiskFull(Duration),
     DiskHangs(Duration),

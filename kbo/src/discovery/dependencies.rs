@@ -34,11 +34,7 @@ impl Dependencies {
                 .split_terminator(',');
             files.extend(names.map(|name| folder.join(name)));
         }
-        // A label without conditions does not tell of jobs.
-        let is_labelled = |name: &str| {
-            let mut its = services.iter().filter(|one| one.name == name);
-            its.any(|one| one.label("depends_on").is_some_and(|label| label.contains(':')))
-        };
+        let labelled = all.direct.clone();
         // `docker compose -f /dev/stdin` names no file.
         for file in files
             .iter()
@@ -49,7 +45,7 @@ impl Dependencies {
                 continue;
             };
             for (name, _, service) in services {
-                if !is_labelled(name) {
+                if labelled.get(name).is_none_or(BTreeSet::is_empty) {
                     all.add(name, entries(service).iter().map(String::as_str));
                 }
             }

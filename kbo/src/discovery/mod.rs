@@ -17,7 +17,6 @@ mod engine;
 mod left_out;
 mod marks;
 mod origin;
-mod own;
 mod stack;
 
 use std::path::{Path, PathBuf};

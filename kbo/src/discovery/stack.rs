@@ -38,8 +38,6 @@ pub(crate) struct Neighbour {
     pub(crate) left_out: Option<&'static str>,
     /// Whether it must not become one.
     pub(super) is_barred: bool,
-    /// Whether it has ended, or is meant to.
-    pub(super) is_job: bool,
     /// The mounts that are backed up, by their paths in the container.
     pub(super) data: Vec<String>,
     /// The containers with data for whose sake it is a companion; empty if it is one in any case.
@@ -135,14 +133,13 @@ impl Search<'_> {
             let (name, wants_data) = (service.name.as_str(), self.wants_data(service));
             let needs = graph.closure(name);
             let is_wished = wish(service) == Some(true);
-            let has_ended = service.has_ended && !self.is_marked(Mark::Stopped, service);
             let obstacle = if is_wished {
                 None
             } else if wish(service) == Some(false) {
                 Some("it has the label kbo.companion=false")
             } else if below.contains(name) {
                 Some("Kafka depends on it")
-            } else if has_ended {
+            } else if service.has_ended && !self.is_marked(Mark::Stopped, service) {
                 Some("it has ended, or was never started")
             } else {
                 graph
@@ -168,7 +165,6 @@ impl Search<'_> {
                 service: service.clone(),
                 left_out: bar(service).or((!follows_kafka && only_with.is_empty()).then_some(why)),
                 is_barred: bar(service).is_some(),
-                is_job: has_ended || graph.jobs.contains(name),
                 data: vec![],
                 only_with,
                 warnings: Vec::from_iter(is_needed_by_kafka.then(|| {

@@ -74,7 +74,7 @@ impl TopicRestore<'_> {
     /// Sees to the groups of a run that has ended between its point of no return and their commit. Their consumers may have been running since.
     async fn commit_late(&self) {
         let brokers = Brokers::new(self.o, self.plan, super::PREFLIGHT);
-        let is_due = self.plan.rewinds() && !self.plan.groups.is_empty() && brokers.are_groups_unmoved(self).await;
+        let is_due = self.plan.rewinds() && !self.plan.groups.is_empty() && brokers.are_groups_unmoved().await;
         if !is_due || self.run.step(&TopicTask::Commit.into()).await.is_err() {
             for group in self.plan.groups.keys() {
                 self.tell_uncommitted(group, "the run ended before");
@@ -138,7 +138,7 @@ impl TopicRestore<'_> {
             // What a consumer has committed while the topic was empty does not fit its records.
             let overwrites = filled.iter().all(|(other, _)| *other != name);
             self.brokers.configure(name, &former.shape).await?;
-            for (group, offsets) in &self.last_offsets(name, former) {
+            for (group, offsets) in &former.groups {
                 if let Err(error) = self.brokers.commit(group, offsets, overwrites).await {
                     self.run.attend(format!(
                         "the group {group} has lost its offsets in {name}: {}",
@@ -146,7 +146,7 @@ impl TopicRestore<'_> {
                     ));
                 }
             }
-            self.run.warn(format!("{name} is back under a new topic id, with the records that were set aside and the groups' offsets from before its deletion"));
+            self.run.warn(format!("{name} is back under a new topic id, with the records that were set aside and the groups' offsets from the start of the run"));
             if !is_linked {
                 self.run.attend(format!("{name} may lack the records written just before its deletion; `kbo status` shows what was set aside"));
             }

@@ -88,10 +88,7 @@ impl Orchestrator {
             topic.partitions.push((node.clone(), staged));
         }
         if lines.is_empty() {
-            let mut hint = format!("`kbo previous discard {}` removes the files", kept.run);
-            if kept.dirs.iter().any(|dir| !dir.partitions_only) {
-                hint += ", also the whole directories that `kbo status` shows: copy what you need of them first";
-            }
+            let hint = format!("`kbo previous discard {}` removes the files", kept.run);
             return Err(wrong(format!("the topics have all records of the {kept}"), hint));
         }
         let brokers = Brokers::new(self, plan, PREFLIGHT);
