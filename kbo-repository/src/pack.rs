@@ -96,7 +96,7 @@ impl Packing {
     /// Adds a piece to another hash, and advances the pack's own in the second lane, where it costs little.
     pub(crate) fn hash_beside(&mut self, other: &mut Hasher, piece: &[u8]) {
         let end = self.bytes.len().min(self.hashed + piece.len());
-        self.hasher.update_both(&self.bytes[self.hashed..end], other, piece);
+        Hasher::update_each([(&mut self.hasher, &self.bytes[self.hashed..end]), (other, piece)]);
         self.hashed = end;
     }
 

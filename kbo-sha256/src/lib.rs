@@ -1,7 +1,8 @@
-//! SHA-256 of two messages at once.
+//! SHA-256 of several messages at once.
 //!
 //! Each round of SHA-256 waits for the one before, which leaves the SHA unit of an x86 processor idle for up to half of the time. The
-//! rounds of a second message fill the gaps. On other processors, and for a single message, `sha2` does the rounds.
+//! rounds of a second message fill the gaps. Without that unit, as on Intel's processors before Ice Lake, the vector unit does the rounds
+//! of four messages: with AVX-512 in the time of one, with AVX2 in that of two and a half. Elsewhere `sha2` does them.
 //!
 //! This is a crate of its own so that every profile can optimise it: the tests run the code that is released.
 
@@ -9,6 +10,8 @@
 mod x86;
 
 use sha2::block_api::compress256;
+#[cfg(target_arch = "x86_64")]
+use x86::Unit;
 
 const BLOCK: usize = 64;
 
@@ -56,19 +59,13 @@ impl Hasher {
 
     /// Adds a piece.
     pub fn update(&mut self, piece: &[u8]) {
-        let blocks = self.take(piece);
-        compress256(&mut self.state, blocks);
+        compress(Unit::available().next(), &mut [self.take(piece)]);
     }
 
-    /// Adds a piece to each of two messages. The shorter piece costs a fraction of its usual time.
-    pub fn update_both(&mut self, piece: &[u8], other: &mut Self, other_piece: &[u8]) {
-        let (ours, theirs) = (self.take(piece), other.take(other_piece));
-        #[cfg(target_arch = "x86_64")]
-        let done = x86::compress([&mut self.state, &mut other.state], [ours, theirs]);
-        #[cfg(not(target_arch = "x86_64"))]
-        let done = 0;
-        compress256(&mut self.state, &ours[done..]);
-        compress256(&mut other.state, &theirs[done..]);
+    /// Adds a piece to each message. It is fastest with [`lanes`] pieces of the same length.
+    pub fn update_each<'a>(pieces: impl IntoIterator<Item = (&'a mut Self, &'a [u8])>) {
+        let mut lanes = Vec::from_iter(pieces.into_iter().map(|(hasher, piece)| hasher.take(piece)));
+        compress(Unit::available().next(), &mut lanes);
     }
 
     /// Ends the message.
@@ -81,7 +78,7 @@ impl Hasher {
     }
 
     /// Deals with both ends of a piece. Returns the whole blocks between them, which the caller has to compress.
-    fn take<'a>(&mut self, piece: &'a [u8]) -> &'a [Block] {
+    fn take<'a>(&'a mut self, piece: &'a [u8]) -> Lane<'a> {
         self.size += piece.len() as u64;
         let (head, rest) = piece.split_at(piece.len().min((BLOCK - self.filled) % BLOCK));
         let (blocks, tail) = rest.as_chunks();
@@ -93,7 +90,55 @@ impl Hasher {
                 self.filled = 0;
             }
         }
-        blocks
+        let state = &mut self.state;
+        Lane { state, blocks }
+    }
+}
+
+/// How many messages this processor hashes at once.
+pub fn lanes() -> usize {
+    Unit::available().next().map_or(1, Unit::lanes)
+}
+
+/// A message, and the blocks that are still to be compressed.
+struct Lane<'a> {
+    state: &'a mut State,
+    blocks: &'a [Block],
+}
+
+fn compress(unit: Option<Unit>, mut lanes: &mut [Lane<'_>]) {
+    lanes.sort_unstable_by_key(|lane| lane.blocks.len());
+    while let Some(shortest) = lanes.first() {
+        let (count, width) = (shortest.blocks.len(), unit.map_or(1, Unit::lanes).min(lanes.len()));
+        let group = &mut lanes[..width];
+        let is_done = count == 0 || unit.is_some_and(|unit| unit.compress(group, count));
+        for lane in group {
+            if !is_done {
+                compress256(lane.state, &lane.blocks[..count]);
+            }
+            lane.blocks = &lane.blocks[count..];
+        }
+        lanes = &mut lanes[1..];
+    }
+}
+
+/// Other architectures have none.
+#[cfg(not(target_arch = "x86_64"))]
+#[derive(Clone, Copy, Debug)]
+enum Unit {}
+
+#[cfg(not(target_arch = "x86_64"))]
+impl Unit {
+    fn available() -> impl Iterator<Item = Self> {
+        std::iter::empty()
+    }
+
+    fn lanes(self) -> usize {
+        match self {}
+    }
+
+    fn compress(self, _: &mut [Lane<'_>], _: usize) -> bool {
+        match self {}
     }
 }
 
@@ -103,9 +148,13 @@ mod tests {
 
     use super::*;
 
+    fn noise() -> Vec<u8> {
+        (0..=255_u8).flat_map(|seed| Sha256::digest([seed])).collect()
+    }
+
     #[test]
     fn two_messages_have_the_hashes_of_sha2_whatever_their_lengths_and_pieces() {
-        let noise: Vec<u8> = (0..=255_u8).flat_map(|seed| Sha256::digest([seed])).collect();
+        let noise = noise();
         let lengths = || (0..200).chain([1000, 4000]);
         for (ours, theirs) in lengths().flat_map(|ours| lengths().map(move |theirs| (ours, theirs))) {
             let messages = [&noise[..ours], &noise[4001..][..theirs]];
@@ -113,10 +162,35 @@ mod tests {
                 let (head, tail) = messages[0].split_at(cut.min(ours));
                 let (other_head, other_tail) = messages[1].split_at((2 * cut).min(theirs));
                 let (mut one, mut other) = (Hasher::default(), Hasher::default());
-                one.update_both(head, &mut other, other_head);
-                other.update_both(other_tail, &mut one, tail);
+                Hasher::update_each([(&mut one, head), (&mut other, other_head)]);
+                Hasher::update_each([(&mut other, other_tail), (&mut one, tail)]);
                 let expected: [[u8; 32]; 2] = messages.map(|message| Sha256::digest(message).into());
                 assert_eq!([one.finish(), other.finish()], expected, "{ours}, {theirs}, {cut}");
+            }
+        }
+    }
+
+    #[test]
+    fn every_unit_of_this_processor_agrees_with_sha2_on_up_to_six_messages() {
+        let noise = noise();
+        for unit in Unit::available().map(Some).chain([None]) {
+            // The digits of the number are the lengths in blocks.
+            for number in 0..4_usize.pow(6) {
+                let digits = (0..6).map(|at| number >> (2 * at)).take_while(|rest| *rest > 0);
+                let messages = Vec::from_iter(
+                    digits
+                        .zip(noise.chunks(1000))
+                        .map(|(rest, noise)| &noise[..rest % 4 * BLOCK]),
+                );
+                let mut hashers = vec![Hasher::default(); messages.len()];
+                let lanes = hashers
+                    .iter_mut()
+                    .zip(&messages)
+                    .map(|(hasher, message)| hasher.take(message));
+                compress(unit, &mut Vec::from_iter(lanes));
+                for (hasher, message) in hashers.into_iter().zip(messages) {
+                    assert_eq!(hasher.finish(), *Sha256::digest(message), "{unit:?}, {number}");
+                }
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Hashes and counts bytes while they are read or written, and hashes several contents in two lanes.
+//! Hashes and counts bytes while they are read or written, and hashes several contents at once.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 
@@ -65,9 +65,9 @@ pub(crate) fn measure_with(
     Ok((hasher.size(), Sha256(hasher.finish())))
 }
 
-/// The hash of each content, in their order. Two are hashed at a time, so the more there are, the less time a lane is empty.
+/// The hash of each content, in their order. Several are hashed at a time, so the more there are, the less time a lane is empty.
 pub(crate) fn each(contents: &[&[u8]]) -> Vec<Sha256> {
-    // With the shortest at the end, both lanes end at nearly the same time.
+    // With the shortest at the end, the lanes end at nearly the same time.
     let mut longest_first: Vec<_> = contents.iter().copied().enumerate().collect();
     longest_first.sort_by_key(|(_, content)| std::cmp::Reverse(content.len()));
     // Reading from memory cannot fail.
@@ -77,7 +77,7 @@ pub(crate) fn each(contents: &[&[u8]]) -> Vec<Sha256> {
         .collect()
 }
 
-/// Reads each source to its end, two at a time. Returns their sizes and hashes, in their order.
+/// Reads each source to its end, several at a time. Returns their sizes and hashes, in their order.
 pub(crate) fn measure_each<R: Read>(sources: impl IntoIterator<Item = R>) -> Vec<io::Result<(u64, Sha256)>> {
     let buffered = sources.into_iter().map(|source| BufReader::with_capacity(READ, source));
     in_lanes(buffered.enumerate()).collect()
@@ -99,11 +99,11 @@ fn in_lanes<R: BufRead>(sources: impl Iterator<Item = (usize, R)>) -> impl Itera
     });
     let (mut lanes, mut results) = (vec![], std::collections::BTreeMap::new());
     loop {
-        lanes.extend(waiting.by_ref().take(2 - lanes.len()));
-        let Some((one, rest)) = lanes.split_first_mut() else {
+        lanes.extend(waiting.by_ref().take(kbo_sha256::lanes() - lanes.len()));
+        if lanes.is_empty() {
             return results.into_values();
-        };
-        let (at, ended) = advance(one, rest.first_mut());
+        }
+        let (at, ended) = advance(&mut lanes);
         if !ended
             .as_ref()
             .is_err_and(|error| error.kind() == io::ErrorKind::Interrupted)
@@ -114,26 +114,19 @@ fn in_lanes<R: BufRead>(sources: impl Iterator<Item = (usize, R)>) -> impl Itera
     }
 }
 
-/// Hashes until a source ends or fails. Returns which of the two that was, as 0 or 1.
-fn advance<R: BufRead>(one: &mut Lane<R>, mut other: Option<&mut Lane<R>>) -> (usize, io::Result<()>) {
+/// Hashes until a source ends or fails. Returns its position among the lanes.
+fn advance<R: BufRead>(lanes: &mut [Lane<R>]) -> (usize, io::Result<()>) {
     loop {
-        let mut ours = match one.source.fill_buf() {
-            Ok(piece @ [_, ..]) => piece,
-            ended => return (0, ended.map(drop)),
-        };
-        if let Some(other) = &mut other {
-            let theirs = match other.source.fill_buf() {
-                Ok(piece @ [_, ..]) => &piece[..piece.len().min(ours.len())],
-                ended => return (1, ended.map(drop)),
-            };
-            ours = &ours[..theirs.len()];
-            one.hasher.update_both(ours, &mut other.hasher, theirs);
-            other.source.consume(ours.len());
-        } else {
-            one.hasher.update(ours);
+        let mut pieces = Vec::with_capacity(lanes.len());
+        for (at, lane) in lanes.iter_mut().enumerate() {
+            match lane.source.fill_buf() {
+                Ok(piece @ [_, ..]) => pieces.push((&mut lane.hasher, piece)),
+                ended => return (at, ended.map(drop)),
+            }
         }
-        let count = ours.len();
-        one.source.consume(count);
+        let count = pieces.iter().map(|(_, piece)| piece.len()).min().unwrap_or_default();
+        Hasher::update_each(pieces.into_iter().map(|(hasher, piece)| (hasher, &piece[..count])));
+        lanes.iter_mut().for_each(|lane| lane.source.consume(count));
     }
 }
 
@@ -147,7 +140,7 @@ mod tests {
     proptest! {
         #[test]
         fn contents_keep_their_order_and_a_source_that_fails_harms_no_other(
-            cases in vec((vec(any::<u8>(), 0..400), any::<bool>()), 0..6),
+            cases in vec((vec(any::<u8>(), 0..400), any::<bool>()), 0..9),
         ) {
             let contents: Vec<&[u8]> = cases.iter().map(|(content, _)| &content[..]).collect();
             let singly = contents.iter().map(|content| measure(*content).unwrap());
