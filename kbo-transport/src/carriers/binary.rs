@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, Read};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
@@ -11,17 +11,19 @@ use sha2::{Digest, Sha256};
 
 /// An agent program on this machine.
 #[derive(Debug, Clone)]
-pub(crate) struct AgentBinary {
+pub(crate) struct AgentBinary<D = ()> {
     pub(crate) path: PathBuf,
     /// Size in bytes.
     pub(crate) size: u64,
-    /// SHA-256 digest in hex.
-    pub(crate) sha256: String,
+    pub(crate) sha256: D,
     /// The architecture as `uname -m` prints it; `None` for a script or an architecture that is not in the table.
     pub(crate) machine: Option<&'static str>,
     /// Its loader and libraries, by their names on a node. Empty unless it is linked dynamically.
     pub(crate) libraries: Vec<(String, Self)>,
 }
+
+/// The same with the SHA-256 digest of each file in hex. That takes a large part of a short run, and only a node that keeps the program needs it.
+pub(crate) type HashedBinary = AgentBinary<String>;
 
 /// Identifies one version of a file. It changes whenever the file is replaced or modified.
 #[derive(Debug, PartialEq, Eq)]
@@ -34,7 +36,7 @@ struct Version {
 
 /// The program that was hashed last. All nodes get the same one, so a cluster of a hundred nodes needs one digest, not
 /// a hundred.
-static LAST: Mutex<Option<(Version, AgentBinary)>> = Mutex::new(None);
+static LAST: Mutex<Option<(Version, HashedBinary)>> = Mutex::new(None);
 
 impl AgentBinary {
     /// The program for a node.
@@ -42,10 +44,18 @@ impl AgentBinary {
     /// # Errors
     /// [`NodeErrorKind::Agent`] if it cannot be read.
     pub(crate) fn of(path: &Path) -> Result<Self, NodeError> {
-        Self::open(path).map_err(|error| {
-            let text = format!("the agent's program {} cannot be read: {error}", path.display());
-            NodeError::new(NodeErrorKind::Agent, text)
-        })
+        let opened = kbo_archive::regular::open(path).and_then(|file| Self::linked(path, &file, |_| Ok(())));
+        opened.map_err(|error| unreadable(path, &error))
+    }
+}
+
+impl HashedBinary {
+    /// The program for a node that keeps it.
+    ///
+    /// # Errors
+    /// [`NodeErrorKind::Agent`] if it cannot be read.
+    pub(crate) fn hashed(path: &Path) -> Result<Self, NodeError> {
+        Self::open(path).map_err(|error| unreadable(path, &error))
     }
 
     /// Reads and hashes the file, unless this process has already hashed this version.
@@ -65,37 +75,39 @@ impl AgentBinary {
         {
             return Ok(binary.clone());
         }
-        let mut binary = Self::read(path, &file)?;
-        for (name, path) in crate::linked::libraries(path, &file)? {
-            binary.libraries.push((name, Self::read(&path, &File::open(&path)?)?));
-        }
+        let binary = Self::linked(path, &file, sha256)?;
         *last = Some((version, binary.clone()));
         Ok(binary)
     }
 
-    fn read(path: &Path, mut file: &File) -> io::Result<Self> {
-        let mut hash = Sha256::new();
-        let mut head = Vec::new();
-        let mut size = 0u64;
-        let mut buffer = vec![0; 256 * 1024];
-        loop {
-            let read = file.read(&mut buffer)?;
-            if read == 0 {
-                break;
-            }
-            if head.is_empty() {
-                head = buffer[..read.min(32)].to_vec();
-            }
-            hash.update(&buffer[..read]);
-            size += read as u64;
+    /// Its file name on a node, unique for each version, build and set of libraries.
+    pub(crate) fn name(&self) -> String {
+        let digest = self.libraries.iter().fold(self.sha256.clone(), |digest, (_, library)| {
+            hex::encode(Sha256::digest(digest + &library.sha256))
+        });
+        format!("kbo-agent-{}-{}", env!("CARGO_PKG_VERSION"), &digest[..16])
+    }
+}
+
+impl<D> AgentBinary<D> {
+    /// A program with its libraries.
+    fn linked(path: &Path, file: &File, digest: fn(&File) -> io::Result<D>) -> io::Result<Self> {
+        let read = |path: &Path, file: &File| {
+            let mut head = [0; 32];
+            let length = file.read_at(&mut head, 0)?;
+            io::Result::Ok(Self {
+                path: path.to_owned(),
+                size: file.metadata()?.size(),
+                sha256: digest(file)?,
+                machine: elf_machine(&head[..length]),
+                libraries: vec![],
+            })
+        };
+        let mut binary = read(path, file)?;
+        for (name, path) in crate::linked::libraries(path, file)? {
+            binary.libraries.push((name, read(&path, &File::open(&path)?)?));
         }
-        Ok(Self {
-            path: path.to_owned(),
-            size,
-            sha256: hex::encode(hash.finalize()),
-            machine: elf_machine(&head),
-            libraries: vec![],
-        })
+        Ok(binary)
     }
 
     /// The architecture that it was built for, if it cannot run on `machine`.
@@ -107,14 +119,19 @@ impl AgentBinary {
     pub(crate) fn reader(&self) -> io::Result<File> {
         kbo_archive::regular::open(&self.path)
     }
+}
 
-    /// Its file name on a node, unique for each version, build and set of libraries.
-    pub(crate) fn name(&self) -> String {
-        let digest = self.libraries.iter().fold(self.sha256.clone(), |digest, (_, library)| {
-            hex::encode(Sha256::digest(digest + &library.sha256))
-        });
-        format!("kbo-agent-{}-{}", env!("CARGO_PKG_VERSION"), &digest[..16])
+fn unreadable(path: &Path, error: &io::Error) -> NodeError {
+    let text = format!("the agent's program {} cannot be read: {error}", path.display());
+    NodeError::new(NodeErrorKind::Agent, text)
+}
+
+fn sha256(mut file: &File) -> io::Result<String> {
+    let (mut hash, mut buffer) = (Sha256::new(), vec![0; 256 * 1024]);
+    while let count @ 1.. = file.read(&mut buffer)? {
+        hash.update(&buffer[..count]);
     }
+    Ok(hex::encode(hash.finalize()))
 }
 
 /// The target architecture of an ELF file, as `uname -m` prints it.
@@ -156,7 +173,7 @@ mod tests {
 
     #[test]
     fn this_very_program_is_made_for_this_machine() {
-        let binary = AgentBinary::open(Path::new("/proc/self/exe")).unwrap();
+        let binary = HashedBinary::open(Path::new("/proc/self/exe")).unwrap();
         assert!(
             machines(binary.machine.unwrap()).contains(&std::env::consts::ARCH),
             "{binary:?}"

@@ -12,13 +12,13 @@ use ssh2::Session;
 use super::SshSettings;
 use super::command::{self, Ended};
 use super::quote::{quote, sh};
-use crate::carriers::binary::{AgentBinary, machines};
+use crate::carriers::binary::{HashedBinary, machines};
 use crate::carriers::complaints::printable;
 use crate::linked::{LIBRARY_PATH, LOADER};
 
 /// The words that start `file`, which is installed as `path` or is about to be. Both are quoted for a shell. The loader and the libraries
 /// of a program are in the folder `path.lib`.
-pub(super) fn launch(binary: &AgentBinary, path: &str, file: &str) -> String {
+pub(super) fn launch(binary: &HashedBinary, path: &str, file: &str) -> String {
     match binary.libraries.is_empty() {
         true => file.to_owned(),
         false => format!("{path}.lib/{LOADER} {LIBRARY_PATH} {path}.lib {file}"),
@@ -26,7 +26,7 @@ pub(super) fn launch(binary: &AgentBinary, path: &str, file: &str) -> String {
 }
 
 /// Finds the agent's program on the node, or uploads it. Returns its path on the node.
-pub(super) fn install(session: &Session, settings: &SshSettings, binary: &AgentBinary) -> Result<String, NodeError> {
+pub(super) fn install(session: &Session, settings: &SshSettings, binary: &HashedBinary) -> Result<String, NodeError> {
     let node = Node {
         session,
         settings,
@@ -98,7 +98,7 @@ struct Survey {
 struct Node<'a> {
     session: &'a Session,
     settings: &'a SshSettings,
-    binary: &'a AgentBinary,
+    binary: &'a HashedBinary,
     /// Makes temporary names unique, since several connections may install at the same time.
     tag: String,
 }
@@ -160,7 +160,7 @@ impl Node<'_> {
         let skip: Vec<String> = skip.iter().map(|folder| quote(folder)).collect();
         let skip = skip.join(" ");
         let probe = self.probe(r#""$f""#);
-        let files = self.files().map(|(suffix, AgentBinary { size, sha256, .. })| {
+        let files = self.files().map(|(suffix, HashedBinary { size, sha256, .. })| {
             format!(r#"has "$f"{} {size} {sha256} || continue"#, quote(&suffix))
         });
         let temporary = quote(&format!(".kbo-probe-{}", self.tag));
@@ -203,7 +203,7 @@ impl Node<'_> {
     }
 
     /// The libraries and then the program, each with what its path has after that of the program.
-    fn files(&self) -> impl Iterator<Item = (String, &AgentBinary)> {
+    fn files(&self) -> impl Iterator<Item = (String, &HashedBinary)> {
         let libraries = self.binary.libraries.iter();
         let libraries = libraries.map(|(name, file)| (format!(".lib/{name}"), file));
         libraries.chain([(String::new(), self.binary)])
@@ -264,7 +264,7 @@ impl Node<'_> {
     }
 
     /// Uploads a file, and compares its size and digest. Returns the difference, or `None` if there is none.
-    fn upload(&self, binary: &AgentBinary, path: &str) -> Result<Option<String>, NodeError> {
+    fn upload(&self, binary: &HashedBinary, path: &str) -> Result<Option<String>, NodeError> {
         let file = binary.reader().map_err(|error| {
             NodeError::new(
                 NodeErrorKind::Agent,

@@ -49,7 +49,7 @@ use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::secret::Secret;
 use tokio::sync::oneshot;
 
-use crate::carriers::binary::AgentBinary;
+use crate::carriers::binary::HashedBinary;
 use crate::carriers::complaints::Complaints;
 use crate::carriers::{AgentPipe, Carrier};
 pub use agent_keys::agent_has;
@@ -260,7 +260,7 @@ impl Job {
     fn prepare(&self) -> Result<Opened, NodeError> {
         let settings = &*self.settings;
         // Read the program first. If that fails, there is no need to connect.
-        let binary = AgentBinary::of(&self.settings.agent_binary)?;
+        let binary = HashedBinary::hashed(&self.settings.agent_binary)?;
         let mut connection = self.connect()?;
         login::log_in(&connection, settings)?;
         let session = &connection.session;
