@@ -1,12 +1,16 @@
 //! Prompts that Ctrl-C can end, leaving the terminal as it was.
 
 use std::future::Future;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use kbo::{Error, Outcome, Secret};
-use rustix::termios::{OptionalActions, Termios, tcgetattr, tcsetattr};
+use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{canvas, output};
+
+static ASKS_SECRET: AtomicBool = AtomicBool::new(false);
 
 /// The terminal's settings before a prompt; `None` without a terminal.
 struct Before(Option<Termios>);
@@ -18,6 +22,12 @@ impl Before {
 
     fn restore(&self) {
         if let Some(before) = &self.0 {
+            // rpassword turns the echo off only after it has shown its prompt, and must not do so after us.
+            let has_echo = || tcgetattr(std::io::stdin()).is_ok_and(|now| now.local_modes.contains(LocalModes::ECHO));
+            let until = Instant::now() + Duration::from_secs(5);
+            while ASKS_SECRET.load(Ordering::SeqCst) && has_echo() && Instant::now() < until {
+                std::thread::sleep(Duration::from_millis(5));
+            }
             let _ = tcsetattr(std::io::stdin(), OptionalActions::Now, before);
         }
     }
@@ -89,7 +99,10 @@ pub(crate) fn secret(question: &str) -> Result<Option<Secret>, Interrupted> {
 
 fn typed(question: &str) -> Result<Option<Secret>, Interrupted> {
     let _question = canvas::Question::begin();
-    match rpassword::prompt_password(question) {
+    ASKS_SECRET.store(true, Ordering::SeqCst);
+    let typed = rpassword::prompt_password(question);
+    ASKS_SECRET.store(false, Ordering::SeqCst);
+    match typed {
         Ok(typed) => Ok(Some(Secret::new(typed))),
         Err(error) if error.kind() == std::io::ErrorKind::Interrupted => Err(Interrupted),
         Err(_) => Ok(None),
