@@ -108,10 +108,10 @@ fn more_than_ten_million_iterations_in_sum_are_not_begun() {
 
 #[test]
 fn secrets_count_among_the_iterations_as_keys_do() {
+    let (few, many) = (secrets_of_a_million_each(3), secrets_of_a_million_each(12));
     let begun = std::time::Instant::now();
-    let few = Pkcs12::read(&secrets_of_a_million_each(3), &password());
-    assert_eq!(few, Err(StoreError::WrongPassword));
-    let many = Pkcs12::read(&secrets_of_a_million_each(12), &password());
+    assert_eq!(Pkcs12::read(&few, &password()), Err(StoreError::WrongPassword));
+    let many = Pkcs12::read(&many, &password());
     assert!(
         matches!(&many, Err(StoreError::Malformed { why, .. }) if why.contains("iterations, more than the maximum of 10000000")),
         "{many:?}"
