@@ -15,6 +15,7 @@ pub mod health;
 pub mod hold;
 pub mod ids;
 pub mod inventory;
+mod job;
 pub mod journal;
 pub mod last_run;
 pub mod lineage;

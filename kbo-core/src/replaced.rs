@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::ids::{NodeName, RunId};
 use crate::inventory::{Cluster, Dataset, Member, Node};
 use crate::ports::node::{NodeError, NodeFacts};
+use crate::preflight::Finding;
 use crate::text::{human, some_of};
 
 /// Precedes the log dir in [`KeptOn::dir`] if only some of its partitions are kept.
@@ -50,6 +51,9 @@ pub struct KeptOn {
     /// Whether it has only some partitions of a log dir. They can never take its place.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub partitions_only: bool,
+    /// Whether a companion was started on a mixture of these data and the live ones, which may have damaged both.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub mixed: bool,
 }
 
 impl Kept {
@@ -68,6 +72,7 @@ impl Kept {
                     path: dir.path.clone(),
                     bytes: dir.bytes,
                     partitions_only: dir.partitions_only,
+                    mixed: dir.damage.is_some() && cluster.companion(node).is_some(),
                 };
                 kept.entry((dir.run.clone(), dir.until_ready)).or_default().push(on);
             }
@@ -84,7 +89,7 @@ impl Kept {
         let gathered = kept.iter().map(|((run, until_ready), dirs)| Self {
             since: run.time(),
             bytes: dirs.iter().map(|dir| dir.bytes).sum(),
-            complete: is_complete(run),
+            complete: is_complete(run) && !dirs.iter().any(|dir| dir.mixed),
             run: run.clone(),
             until_ready: *until_ready,
             dirs: dirs.clone(),
@@ -108,6 +113,7 @@ impl Kept {
     /// One line for each directory: node, path and size.
     pub fn lines(&self) -> Vec<String> {
         let line = |dir: &KeptOn| match dir.bytes {
+            _ if dir.mixed => format!("{}: {} (these and its live data may be damaged)", dir.node, dir.path),
             0 => format!("{}: {} (empty: there was nothing to replace)", dir.node, dir.path),
             bytes => format!("{}: {} ({})", dir.node, dir.path, human(bytes)),
         };
@@ -119,12 +125,36 @@ impl Kept {
         self.dirs.iter().any(|kept| kept.partitions_only)
     }
 
+    /// A warning for each companion that has run on a mixture.
+    pub(crate) fn mixtures(&self) -> Vec<Finding> {
+        let names = BTreeSet::from_iter(self.dirs.iter().filter(|dir| dir.mixed).map(|dir| &dir.node));
+        let text =
+            |name| format!("the data of {name} may be damaged: it was started when only a part of them was replaced");
+        let hint = format!(
+            "check them, or restore a backup; then `kbo previous discard {}` ends this warning",
+            self.run
+        );
+        names
+            .into_iter()
+            .map(|name| Finding::warning(text(name)).on(name).hint(hint.clone()))
+            .collect()
+    }
+
     /// Commands that restore the data, where possible, and remove them.
     pub fn commands(&self) -> String {
         let run = &self.run;
         match self.complete {
             true => format!("`kbo previous restore {run}` brings it back, `kbo previous discard {run}` removes it"),
+            false if self.has_partitions() && self.dirs.iter().any(|dir| !dir.partitions_only) => {
+                format!(
+                    "copy what you need of the whole directories by hand; {}",
+                    commands_for_partitions(run)
+                )
+            }
             false if self.has_partitions() => commands_for_partitions(run),
+            false if self.dirs.iter().any(|dir| dir.mixed) => {
+                format!("copy what you need by hand; `kbo previous discard {run}` removes it")
+            }
             false => format!(
                 "kbo cannot bring it back because some nodes no longer keep their part; copy it by hand, or remove it with `kbo previous discard {run}`"
             ),

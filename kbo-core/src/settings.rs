@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::floor::FreeFloor;
+use crate::ids::NodeName;
 use crate::plan::{Mode, Overlap};
 use crate::retention::Policies;
 
@@ -55,10 +56,12 @@ pub struct Settings {
     pub append_only: bool,
     /// Whether a backup to a repository also reads what the previous backup has.
     pub reads_all: bool,
-    /// Whether a backup marks its segments as verified on the nodes, so that a reset to it need not hash them.
-    pub seals: bool,
+    /// Whether a backup is the seed of a test suite. It marks its segments as verified on the nodes, so that a reset need not hash them.
+    pub is_seed: bool,
     /// Whether the cluster is opened for backups alone. Instant ones then reach the nodes of a local engine faster.
     pub only_backs_up: bool,
+    /// Each companion with each node or companion on its machine, as far as kbo.toml shows that.
+    pub same_machine: BTreeSet<(NodeName, NodeName)>,
 }
 
 impl Default for Settings {
@@ -86,8 +89,9 @@ impl Default for Settings {
             has_repository: false,
             append_only: false,
             reads_all: false,
-            seals: false,
+            is_seed: false,
             only_backs_up: false,
+            same_machine: BTreeSet::new(),
         }
     }
 }

@@ -252,7 +252,7 @@ impl Trail {
         at: Timestamp,
         step: &Step,
         outcome: StepOutcome,
-        container: Option<&ContainerNow>,
+        mut container: Option<&ContainerNow>,
         node: Member<'_>,
     ) {
         if is_wait_for(step, node) && self.start != StartState::NotStarted {
@@ -263,6 +263,8 @@ impl Trail {
         }
         if matches!(step, Step::Stop { .. } | Step::Start { .. }) {
             self.end_stop();
+            // Without a unit neither removes a container: somebody has been quicker than the look after the step.
+            container = container.filter(|left| left.state != ContainerState::Missing || node.unit().is_some());
         }
         match (step, outcome) {
             // The container was already down: left that way, or ended since the run last saw it.
@@ -496,6 +498,9 @@ pub(crate) fn is_started_since(before: &ContainerNow, now: &ContainerNow) -> boo
         _ => false,
     }
 }
+
+/// What to do about a container that somebody has removed.
+pub(crate) const RECREATE: &str = "create it again, as with `docker compose up -d` or `kbo run`";
 
 /// How messages refer to the container of a node.
 pub(crate) fn called(node: &NodeName) -> String {

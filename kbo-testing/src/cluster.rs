@@ -453,6 +453,7 @@ fn running(node: Member<'_>, id: i32, shape: Shape) -> NodeState {
         disk_full: Duration::ZERO,
         disk_hangs: Duration::ZERO,
         freezes_late: Duration::ZERO,
+        changes_too_much: false,
         cannot_freeze: false,
         no_freezer: false,
         metadata_unreadable: false,

@@ -21,6 +21,9 @@ impl NodeState {
         match self.container {
             ContainerState::Running if self.no_health_check => Probe::Running,
             _ if self.listens(now) => Probe::Ready,
+            ContainerState::Running if now > self.since + Duration::from_secs(60) => {
+                Probe::Unhealthy("its health check fails".to_owned())
+            }
             _ => Probe::NotYet("its health check fails".to_owned()),
         }
     }

@@ -10,8 +10,8 @@ use super::state::{Image, NodeState};
 use kbo_core::ids::{NodeName, RunId};
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{
-    ContainerState, Fence, FenceReport, FenceRequest, LinkProbe, NodeError, NodeErrorKind, Replication, SnapshotReport,
-    Thawed, TopicSettings,
+    Cause, ContainerState, Fence, FenceReport, FenceRequest, LinkProbe, NodeError, NodeErrorKind, Replication,
+    SnapshotReport, Thawed, TopicSettings,
 };
 
 /// Minimum pause between two freezes of the cluster by the same run.
@@ -184,6 +184,11 @@ impl FakeHost {
             return Err(state(format!("no files of {} were linked for run {run}", self.name)));
         };
         unless_paused(node)?;
+        if node.changes_too_much {
+            return Err(
+                NodeError::new(NodeErrorKind::TimedOut, "its files change too much").caused_by(Cause::TooManyChanges)
+            );
+        }
         if node.cannot_freeze {
             let text = format!("the container of {} has threads that cannot be frozen", self.name);
             return Err(NodeError::new(NodeErrorKind::TimedOut, text));

@@ -139,6 +139,7 @@ pub(super) fn swap_back(node: &mut NodeState, run: &RunId, datasets: &[Dataset])
             let restored = node.live.insert(*dataset, replaced).unwrap_or_default();
             if let Some(work) = node.work.get_mut(run) {
                 work.staged.insert(*dataset, restored);
+                work.is_written |= node.ran_on_restored && node.companion.is_some();
             }
         }
     }

@@ -32,6 +32,11 @@ impl World {
             topics.clean((node.node_id, run), keep != Keep::Nothing);
             return Some(vec![]);
         }
+        let keep = if work.is_written && work.replaced.is_empty() {
+            Keep::Previous
+        } else {
+            keep
+        };
         match &work.previous_of {
             Some(of) if !work.replaced.is_empty() => drop(node.previous.remove(of)),
             // After a swap back, the restored data are kept on request.
@@ -79,7 +84,11 @@ pub(super) fn kept_dirs(node: &NodeState) -> Vec<KeptDir> {
         for (dataset, images) in &previous.images {
             for (dir, image) in node.paths[dataset].iter().zip(images) {
                 kept.push(KeptDir {
-                    damage: node.damage_of(run),
+                    damage: if node.is_kafka() {
+                        node.damage_of(run)
+                    } else {
+                        node.damage.first().cloned()
+                    },
                     partitions_only: false,
                     run: run.clone(),
                     dataset: *dataset,

@@ -37,6 +37,8 @@ pub struct Work {
     pub replaced: BTreeMap<Dataset, Vec<Option<Image>>>,
     /// If replaced data are staged: the run that replaced them.
     pub previous_of: Option<RunId>,
+    /// Whether a companion has run on the staged data.
+    pub is_written: bool,
 }
 
 /// Data that a run has replaced and that are kept.
@@ -205,6 +207,8 @@ pub struct NodeState {
     pub disk_hangs: Duration,
     /// Time until the container is frozen. It keeps running meanwhile.
     pub freezes_late: Duration,
+    /// Whether a companion's changes never fit into a freeze.
+    pub changes_too_much: bool,
     /// Whether the container has threads that cannot be frozen.
     pub cannot_freeze: bool,
     /// Whether the agent has no access to a freezer.

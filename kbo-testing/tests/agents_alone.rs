@@ -6,13 +6,17 @@ use kbo_core::agent::Operation;
 use kbo_core::manifest::BackupKind;
 use kbo_core::plan::Mode;
 use kbo_testing::Shape;
-use kbo_testing::sim::{Act, Fault, FaultKind, Job, Scenario, When, Who, play};
+use kbo_testing::sim::{Act, Fault, FaultKind, Job, Mishap, Scenario, SingleTopic, When, Who, play};
 
 /// The starts of Kafka, app1, db2 and app3 are counted from 0.
 const START_OF_DB2: When = When::Nth(Operation::Start, 2);
 
 /// The trace of a restore in which kbo dies, and something befalls app1 after so many seconds.
 fn killed(at: When, later: Option<(u64, FaultKind)>) -> String {
+    killed_in(None, at, later)
+}
+
+fn killed_in(topic: Option<SingleTopic>, at: When, later: Option<(u64, FaultKind)>) -> String {
     let act = |job, after, troubles| Act {
         job,
         after,
@@ -29,9 +33,9 @@ fn killed(at: When, later: Option<(u64, FaultKind)>) -> String {
     let played = play(&Scenario {
         shape: Shape::new(0, 1, 0).with_companions(&[0, 1, 0]),
         policy: "no",
-        lacks: None,
+        lacks: topic.map(|_| 0),
         cuts: None,
-        topic: None,
+        topic,
         boots_in: Duration::from_secs(2),
         on_mounts: false,
         expires: false,
@@ -76,4 +80,24 @@ fn a_companion_that_somebody_stops_is_not_started_again() {
     // Every play ends with a `kbo start`.
     let (until_recovered, _) = after.split_once("== Recover: Attention").expect(&trace);
     assert!(!until_recovered.contains("app1 is started"), "{trace}");
+}
+
+#[test]
+fn a_job_is_not_run_over_and_over() {
+    let trace = killed(
+        START_OF_DB2,
+        Some((1, FaultKind::EndsLikeAJob(Duration::from_secs(600)))),
+    );
+    assert_eq!(trace.matches("app1 is started alone").count(), 2, "{trace}");
+}
+
+/// The simulation's group commits after the plan is made, and its ledger objects to the older offset.
+#[test]
+fn a_topic_that_is_put_back_has_the_last_commits_of_its_groups() {
+    let topic = SingleTopic {
+        mishap: Mishap::Recreated,
+        rate: 0,
+    };
+    let trace = killed_in(Some(topic), When::Nth(Operation::Start, 0), None);
+    assert_eq!(trace.matches("x1 is swapped\n").count(), 2, "{trace}");
 }

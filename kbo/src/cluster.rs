@@ -51,6 +51,8 @@ pub(crate) struct Inner {
     pub(crate) stores: Stores,
     pub(crate) watch: Watch,
     pub(crate) program: Program,
+    /// For further logins to the nodes.
+    pub(crate) passphrases: crate::Passphrases,
     /// False if only the store was opened.
     pub(crate) has_nodes: bool,
     /// The name that new backups get.
@@ -544,6 +546,8 @@ impl Cluster {
             discards.retain(|kept| unknown.is_empty() && whole.contains(kept));
         }
         let mut plan = Plan::new(self, orchestrator.cluster.clone(), prepared);
+        let mountinfo = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+        plan.spare_own_container(&mountinfo, self.config().discovered.is_some());
         self.unless_interrupted(self.guard_unfinished_copy(&mut plan)).await?;
         Ok(plan)
     }

@@ -116,7 +116,7 @@ impl Kbo {
     #[must_use]
     pub fn backup_name(mut self, name: BackupName) -> Self {
         self.backup_name = Some(name);
-        self.config.settings.seals = true;
+        self.config.settings.is_seed = true;
         self.configure(|config| config.settings.mode = Mode::Cold)
     }
 
@@ -270,6 +270,7 @@ impl Kbo {
             stores,
             watch: self.watch,
             program,
+            passphrases: self.passphrases,
             backup_name: self.backup_name,
             has_nodes: !matches!(self.reach, Reach::Nothing),
         })))

@@ -55,6 +55,7 @@ impl Cluster {
         let about = format!("restore {}{cut}: {}", some_of(&topics), backup.about);
         let replaces_by =
             format!("their state as of {}", manifest.created) + if cut.is_empty() { "" } else { ", cut as shown" };
+        let with_data = Vec::from_iter(manifest.companions.iter().map(|one| one.name.clone()));
         let request = TopicRestoreRequest {
             manifest,
             then,
@@ -62,7 +63,7 @@ impl Cluster {
             topics,
             groups,
         };
-        let orchestrator = self.orchestrator_with(&[]);
+        let orchestrator = self.orchestrator_with(&with_data);
         let mut plan = self
             .planned_with(&orchestrator, orchestrator.prepare_topic_restore(request), serving)
             .await?;

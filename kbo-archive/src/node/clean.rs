@@ -16,7 +16,7 @@ use crate::node::previous_name::Why;
 use crate::node::stage_marker::Marker;
 use crate::node::tails::LogDir;
 use crate::node::work::{DirSpec, Place};
-use crate::node::{previous_data, swap};
+use crate::node::{companion, previous_data, swap};
 
 /// Checks the log dirs for a clean stop. A broker must have left a marker in each, all with the same broker epoch.
 /// Whatever the role, no lock may be held. The container must be stopped.
@@ -93,7 +93,7 @@ pub fn remove(dirs: &[DirSpec], request: &CleanRequest) -> Result<CleanReport, E
     };
     let mut first_error = None;
     for spec in dirs {
-        if let Err(error) = remove_one(spec, request, &mut report) {
+        if let Err(error) = remove_one(spec, dirs, request, &mut report) {
             first_error.get_or_insert(error);
         }
     }
@@ -102,7 +102,7 @@ pub fn remove(dirs: &[DirSpec], request: &CleanRequest) -> Result<CleanReport, E
     first_error.map_or(Ok(report), Err)
 }
 
-fn remove_one(spec: &DirSpec, request: &CleanRequest, report: &mut CleanReport) -> Result<(), Error> {
+fn remove_one(spec: &DirSpec, all: &[DirSpec], request: &CleanRequest, report: &mut CleanReport) -> Result<(), Error> {
     let place = Place::of(spec)?;
     crate::node::facts::remove_probes(&place);
     let named: Vec<RunId> = match request {
@@ -116,6 +116,10 @@ fn remove_one(spec: &DirSpec, request: &CleanRequest, report: &mut CleanReport) 
         // An interrupted swap has part of the live data in this folder: finish or revert it first.
         swap::mend(run, spec)?;
         separate(&place, run, request)?;
+        if spec.of_companion && !matches!(request, CleanRequest::Kept(_)) {
+            let kept = companion::keep_written(run, all)?;
+            report.kept.extend(kept.iter().map(|to| to.display().to_string()));
+        }
     }
     let runs: Vec<RunId> = match request {
         CleanRequest::Run(run) => {

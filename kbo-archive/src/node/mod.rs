@@ -12,6 +12,7 @@
 
 mod changes;
 pub mod clean;
+pub mod companion;
 mod copy;
 pub mod facts;
 pub mod files;

@@ -16,7 +16,7 @@ use crate::node::previous_name::{Why, parse, path};
 use crate::node::stage_marker::Marker;
 use crate::node::tails::LogDir;
 use crate::node::work::{DirSpec, Place};
-use crate::node::{partitions, swap};
+use crate::node::{companion, partitions, swap};
 
 /// The data that `run` replaced, whatever the reason they are kept.
 fn found(place: &Place, run: &RunId) -> Option<PathBuf> {
@@ -47,6 +47,7 @@ pub fn list(dirs: &[DirSpec]) -> Result<Vec<KeptDir>, Error> {
                 continue;
             };
             if kind.is_dir() {
+                let is_mixed = companion::mark(&entry.path(), &run).exists();
                 kept.push(KeptDir {
                     run,
                     dataset: spec.dataset,
@@ -58,10 +59,13 @@ pub fn list(dirs: &[DirSpec]) -> Result<Vec<KeptDir>, Error> {
                     bytes: bytes(&entry.path()),
                     partitions_only: why == Why::Partitions,
                     until_ready: why == Why::NotReady,
-                    damage: LogDir::parked(&entry.path())
-                        .ok()
-                        .flatten()
-                        .and_then(|dir| Some(dir.check().err()?.to_string())),
+                    damage: match spec.of_companion {
+                        true => is_mixed.then(|| "the companion was started in the middle of a swap".to_owned()),
+                        false => LogDir::parked(&entry.path())
+                            .ok()
+                            .flatten()
+                            .and_then(|dir| Some(dir.check().err()?.to_string())),
+                    },
                 });
             }
         }

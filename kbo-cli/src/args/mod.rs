@@ -275,9 +275,11 @@ impl Command {
         }
     }
 
-    /// Whether test suites run it. It restarts a cluster, and nobody would read a warning that it is the wrong one.
+    /// Whether test suites run it. They restart a cluster or decide by its answer, and nobody would read a warning that it is the wrong one.
     pub(crate) fn is_for_suites(&self) -> bool {
         match self {
+            Command::Show { backup, .. } | Command::Unpin(UnpinArgs { backup }) => backup.parse::<BackupName>().is_ok(),
+            Command::Pin(args) => args.name.is_some(),
             Command::Backup(args) => args.name.is_some(),
             Command::Restore(args) => args.is_reset,
             _ => false,

@@ -12,7 +12,10 @@ pub(super) async fn pin(context: &Context, args: &PinArgs) -> Ended {
     let Backup { id, name, .. } = show::found(context, &args.backup, Wanted::WholeOrAny).await?;
     let changed = context.catalog().pin(&id, &pin).await?;
     let verdict = match (&pin.name, &pin.reason) {
-        (Some(name), _) => format!("{id} is pinned under the name {name}"),
+        (Some(new), _) => match name.as_ref().filter(|old| *old != new) {
+            Some(old) => format!("{id} is pinned under the name {new}, and no longer named {old}"),
+            None => format!("{id} is pinned under the name {new}"),
+        },
         _ if changed => format!("{id} is pinned until `kbo unpin {id}`"),
         (_, Some(_)) => format!("{id} was already pinned; its reason was updated"),
         _ if name.is_some() => format!("{id} now stays pinned even if another backup takes its name"),

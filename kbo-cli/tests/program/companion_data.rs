@@ -123,3 +123,45 @@ async fn the_files_of_a_companion_are_neither_dropped_nor_taken_for_kafkas() {
         assert_unpacked(&home.join("out/nodes/db/data"));
     }
 }
+
+#[tokio::test]
+async fn without_a_kbo_toml_the_restore_of_a_topic_looks_at_the_companions_of_its_backup() {
+    let scene = Scene::of("lists");
+    add_stack(&scene).await;
+    let (cold, [socket, log, rows]) = (
+        scene.store(),
+        ["engine", "k1", "db"].map(|name| scene.temp.path().join(name)),
+    );
+    fs::create_dir(&log).unwrap();
+    let stopped = json!({
+        "Id": "k1", "Name": "/k1", "State": { "Status": "exited" },
+        "Config": {
+            "Image": "apache/kafka:4.1.1", "Cmd": ["/etc/kafka/docker/run"],
+            "Env": ["KAFKA_PROCESS_ROLES=broker,controller", "KAFKA_NODE_ID=1", "KAFKA_LISTENERS=PLAINTEXT://127.0.0.1:1"],
+        },
+    });
+    let _engine = crate::engines::engine(&socket, stopped);
+    let text = format!(
+        "[cluster]\nname = 'dev'\n[storage]\ncold = {cold:?}\n[engine]\nsocket = {socket:?}\n[defaults]\ntransport = 'local'\n\
+         [[node]]\nname = 'k1'\nrole = 'combined'\ndata = {log:?}\n[[companion]]\nname = 'db'\ndata = {rows:?}"
+    );
+    let mut config = kbo::config::parse(&text).unwrap();
+    let db = config.cluster.companions()[0].name.clone();
+    let found = config.discovered.get_or_insert_default();
+    found.unasked.insert(db.clone(), "db".to_owned());
+    found.only_with.insert(db.clone(), [db.clone()].into());
+    let cluster = kbo::Kbo::new(config)
+        .program(env!("CARGO_BIN_EXE_kbo"))
+        .open()
+        .await
+        .unwrap();
+    for id in [ID, STACK] {
+        let backup = cluster.find(id, kbo::Wanted::Whole).await.unwrap();
+        let plan = cluster
+            .plan_restore(kbo::Restore::of(backup).topics(["orders"]))
+            .await
+            .unwrap();
+        let is_named = plan.findings().iter().any(|finding| finding.node.as_ref() == Some(&db));
+        assert_eq!(is_named, id == STACK, "{:?}", plan.findings());
+    }
+}

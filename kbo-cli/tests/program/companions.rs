@@ -47,6 +47,23 @@ fn companions_keep_their_order_and_inherit_no_directories() {
 }
 
 #[test]
+fn a_companion_has_the_keys_of_a_node_for_its_route_and_they_show_who_shares_its_machine() {
+    let keys = "transport = 'ssh'\nhost = 'db.invalid'\nuser = 'u'\nport = 2222\nkey = '/k'\njump = 'gate.invalid'\nbecome = true\nagent_dir = '/a'";
+    let config = parsed(&format!(
+        "{keys}\n[[node]]\nname = 'k2'\nrole = 'broker'\n{keys}\n[[companion]]\nname = 'app'\ntransport = 'docker'"
+    ));
+    let config = config.unwrap();
+    let [db, k2] = ["db", "k2"].map(|name| name.parse::<kbo::types::NodeName>().unwrap());
+    assert_eq!(config.access[&db], config.access[&k2]);
+    let pairs = config
+        .settings
+        .same_machine
+        .iter()
+        .map(|(one, other)| format!("{one} {other}"));
+    assert_eq!(Vec::from_iter(pairs), ["app k1", "db k2", "k1 app", "k2 db"]);
+}
+
+#[test]
 fn a_wrong_companion_is_refused_with_its_key() {
     for (keys, expected) in [
         ("[[companion]]\nname = 'k1'", "companion.name = \"k1\": a node or"),

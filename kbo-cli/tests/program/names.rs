@@ -230,7 +230,18 @@ fn below_a_compose_file_a_suite_leaves_the_cluster_of_the_environment_and_its_re
     let (scene, folder) = (Scene::new(), tempfile::tempdir().unwrap());
     fs::write(folder.path().join("compose.yaml"), "services: {kafka: {}}").unwrap();
     let below = tempfile::tempdir_in(&folder).unwrap();
-    for command in [["reset", "latest"], ["backup", "--name=seeded"]] {
+    says(&scene, "pin latest --name seeded", 0, "pinned under the name seeded");
+    says(&scene, "pin latest --name v1", 0, "no longer named seeded");
+    let shown = isolated(&scene, &["show", "latest"]).current_dir(&below).output();
+    assert!(shown.unwrap().status.success());
+    for command in [
+        "reset latest",
+        "backup --name=seeded",
+        "show seeded",
+        "unpin v1",
+        "pin latest --name seeded",
+    ] {
+        let command = Vec::from_iter(command.split(' '));
         let output = isolated(&scene, &command).current_dir(&below).output().unwrap();
         assert!(
             String::from_utf8_lossy(&output.stderr).contains("could be meant"),

@@ -9,6 +9,7 @@ use super::duty::Duty;
 use super::host::Host;
 use super::leases::Leases;
 use super::undo::{DutyOutcome, UndoLimits};
+use crate::job::has_completed;
 use crate::ports::clock::Clock;
 use crate::ports::node::{ContainerNow, ContainerState, FactsRequest, Probe, ProbeRequest, StartedAlone};
 use crate::whose::{Exit, is_started_since};
@@ -40,6 +41,9 @@ impl Keeper<'_> {
         };
         let until = clock.monotonic() + within;
         let (mut since, mut ready_for) = (None, Duration::ZERO);
+        // A job must not run over and over. It gets one more start, late enough for Kafka to be back.
+        let (last_try, mut has_had_last_try) = (clock.monotonic() + steady, false);
+        let mut has_passed_its_test = false;
         self.record(leases, &alone);
         let left_down = loop {
             clock.sleep(limits.poll * 4).await;
@@ -47,22 +51,34 @@ impl Keeper<'_> {
             if !leases.is_ours(run) {
                 return DutyOutcome::BySomebodyElse;
             }
+            // An exit without an error looks like a stop. But many programs end so after they have waited for Kafka in vain.
+            let has_been_well = !ready_for.is_zero() && (has_passed_its_test || has_had_last_try);
             match now {
                 Ok(now) if now.state.is_up() => {
+                    let probe = self.node.probe(&ProbeRequest::default()).await;
+                    has_passed_its_test |= probe == Ok(Probe::Ready);
                     // A restart policy may have been quicker than this loop.
-                    let is_ready = !is_started_since(&alone.container, &now) && self.is_ready().await;
+                    let is_ready =
+                        !is_started_since(&alone.container, &now) && matches!(probe, Ok(Probe::Ready | Probe::Running));
                     since = is_ready.then(|| since.unwrap_or_else(|| clock.monotonic()));
                     ready_for = since.map_or(Duration::ZERO, |since| clock.monotonic().saturating_sub(since));
                     (alone.container, alone.ready) = (now, is_ready && ready_for >= steady);
                 }
-                Ok(now) if self.is_stopped_by_another(&alone.container, &now, ready_for).await => {
+                Ok(now) if self.is_stopped_by_another(&alone.container, &now, has_been_well).await => {
                     // By this a recovery tells it from a failed start.
                     alone.ready = true;
                     break Some("was stopped by something other than kbo");
                 }
+                Ok(_) if (has_had_last_try || clock.monotonic() < last_try) && self.has_completed().await => {
+                    if has_had_last_try || is_late {
+                        break Some("has ended without an error, as a job does");
+                    }
+                }
                 Ok(_) if is_late => break Some("exits whenever it is started"),
+                Ok(_) if !ready_for.is_zero() && clock.monotonic() < last_try && self.exit().await == Exit::Quiet => {}
                 Ok(_) if !leases.seize(run) => return DutyOutcome::BySomebodyElse,
                 Ok(_) => {
+                    has_had_last_try = clock.monotonic() >= last_try;
                     let started = self.node.start().await;
                     tracing::warn!(%run, ?started, "the container has exited, and is started again");
                     alone.container = self.node.look().await.unwrap_or(alone.container);
@@ -102,22 +118,28 @@ impl Keeper<'_> {
         leases.yield_back(run);
     }
 
-    async fn is_ready(&self) -> bool {
-        let probe = self.node.probe(&ProbeRequest::default()).await;
-        matches!(probe, Ok(Probe::Ready | Probe::Running))
+    async fn has_completed(&self) -> bool {
+        let facts = self.node.facts(&FactsRequest { datasets: vec![] }).await.ok();
+        self.node
+            .companion()
+            .is_some_and(|one| has_completed(one, facts.as_ref()))
     }
 
-    /// For a container that is down. An exit without an error looks like a stop, and counts as one once it has been ready.
-    async fn is_stopped_by_another(&self, before: &ContainerNow, now: &ContainerNow, ready_for: Duration) -> bool {
+    async fn exit(&self) -> Exit {
+        let facts = self.node.facts(&FactsRequest { datasets: vec![] }).await;
+        Exit::of(facts.as_ref().ok())
+    }
+
+    /// For a container that is down.
+    async fn is_stopped_by_another(&self, before: &ContainerNow, now: &ContainerNow, has_been_well: bool) -> bool {
         let both = before.incarnation.as_ref().zip(now.incarnation.as_ref());
         if now.state == ContainerState::Missing || both.is_some_and(|(before, now)| before.container != now.container) {
             return true;
         }
-        let facts = self.node.facts(&FactsRequest { datasets: vec![] }).await;
-        match Exit::of(facts.as_ref().ok()) {
+        match self.exit().await {
             Exit::Signal => true,
             Exit::Error => false,
-            Exit::Quiet => !ready_for.is_zero(),
+            Exit::Quiet => has_been_well,
         }
     }
 }

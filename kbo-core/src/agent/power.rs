@@ -6,7 +6,7 @@ use super::host::Host;
 use super::leases::STOP_MARGIN;
 use super::session::Agent;
 use crate::planted::{self, Planted};
-use crate::ports::node::{ContainerNow, NodeError, StartOutcome, StopOutcome, StopRequest};
+use crate::ports::node::{ContainerNow, ContainerState, NodeError, StartOutcome, StopOutcome, StopRequest};
 use crate::whose::is_started_since;
 
 impl<H: Host> Agent<H> {
@@ -45,7 +45,7 @@ impl<H: Host> Agent<H> {
             self.node.reachable(&all).await
         });
         let left = match outcome {
-            Ok(StopOutcome::Stopped) => self.node.look().await.ok(),
+            Ok(StopOutcome::Stopped) => self.left().await,
             _ => None,
         };
         self.leases.note(&request.run, lease.grace, |duty| {
@@ -60,6 +60,12 @@ impl<H: Host> Agent<H> {
             }
         })?;
         outcome
+    }
+
+    /// The container after a stop or a start. If it is gone already, that is not how kbo has left it.
+    async fn left(&self) -> Option<ContainerNow> {
+        let now = self.node.look().await.ok();
+        now.filter(|now| now.state != ContainerState::Missing)
     }
 
     /// A stop after which the agent starts nothing. The run may still be undone, so its lease tells that the stop is under way.
@@ -104,7 +110,7 @@ impl<H: Host> Agent<H> {
     pub async fn start(&mut self) -> Result<StartOutcome, NodeError> {
         self.own(None).await?;
         let outcome = self.node.start().await?;
-        let left = self.node.look().await.ok();
+        let left = self.left().await;
         let is_undoing = self.standing.claim.as_ref().is_some_and(|claim| claim.undoing);
         // If the container stops after this, somebody else has stopped it, and that is not undone. Swapped data may
         // still be reverted: if the client vanishes now, the container has to run again on the previous data.

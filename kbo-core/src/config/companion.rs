@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::raw::{OneOrMany, Raw, RawCompanion, TransportKind};
-use super::validate::{Route, absolute, access, disjoint, id, seconds, unit, value};
+use super::validate::{Route, absolute, access, disjoint, id, route, seconds, unit, value};
 use super::{Access, Config, ConfigError};
 use crate::ids::NodeName;
 use crate::inventory::{Companion, Readiness};
@@ -37,6 +37,12 @@ impl Config {
             ));
         }
         self.refuse_overlap(table, &companion, &access)?;
+        for (other, _) in self.access.iter().filter(|(_, its)| is_same_machine(&access, its)) {
+            let pairs = [(&companion.name, other), (other, &companion.name)];
+            self.settings
+                .same_machine
+                .extend(pairs.map(|(one, two)| (one.clone(), two.clone())));
+        }
         self.access.insert(companion.name.clone(), access);
         let companions = [self.cluster.companions(), &[companion]].concat();
         self.cluster = self.cluster.with_companions(companions)?;
@@ -96,6 +102,16 @@ fn is_same_host(one: &Access, other: &Access) -> bool {
             (one.way().map(|hop| (&hop.host, hop.port))).eq(other.way().map(|hop| (&hop.host, hop.port)))
         }
         _ => one == other,
+    }
+}
+
+/// Unlike [`is_same_host`], whatever the paths of the two mean.
+fn is_same_machine(one: &Access, other: &Access) -> bool {
+    match (one, other) {
+        (Access::Local, Access::Docker { host, .. }) | (Access::Docker { host, .. }, Access::Local) => {
+            host.starts_with("unix://")
+        }
+        _ => is_same_host(one, other),
     }
 }
 
@@ -161,16 +177,8 @@ impl RawCompanion {
         // The other transports ignore `host`, and would take a container of the same name beside the nodes.
         let is_elsewhere = self.host.is_some() && raw.node.iter().all(|node| node.host != self.host);
         Route {
-            table: format!("companion.{}", self.name),
             transport: self.transport.or(is_elsewhere.then_some(TransportKind::Ssh)),
-            host: self.host.clone(),
-            unit: self.unit.clone(),
-            user: self.user.clone(),
-            port: self.port,
-            key: self.key.clone(),
-            jump: self.jump.clone(),
-            r#become: self.r#become,
-            agent_dir: self.agent_dir.clone(),
+            ..route!("companion", self)
         }
     }
 }

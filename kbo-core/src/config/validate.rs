@@ -60,7 +60,7 @@ impl Config {
             environment_files.extend(file.map(|file| (checked.name.clone(), expand(file, home))));
             access.insert(
                 checked.name.clone(),
-                self::access(raw, &Route::of_node(node), home, ssh_config)?,
+                self::access(raw, &route!("node", node), home, ssh_config)?,
             );
             if let Some(container) = container(raw, node, checked, settings.stop_timeout, home)? {
                 containers.insert(checked.name.clone(), container);
@@ -494,22 +494,24 @@ pub(super) struct Route {
     pub(super) agent_dir: Option<String>,
 }
 
-impl Route {
-    fn of_node(node: &RawNode) -> Self {
-        Self {
-            table: format!("node.{}", node.name),
-            transport: node.transport,
-            host: node.host.clone(),
-            unit: node.unit.clone(),
-            user: node.user.clone(),
-            port: node.port,
-            key: node.key.clone(),
-            jump: node.jump.clone(),
-            r#become: node.r#become,
-            agent_dir: node.agent_dir.clone(),
+/// The route of a `[[node]]` or a `[[companion]]`. They cannot share a struct: serde's `flatten` does not go with `deny_unknown_fields`.
+macro_rules! route {
+    ($kind:literal, $table:expr) => {
+        Route {
+            table: format!("{}.{}", $kind, $table.name),
+            transport: $table.transport,
+            host: $table.host.clone(),
+            unit: $table.unit.clone(),
+            user: $table.user.clone(),
+            port: $table.port,
+            key: $table.key.clone(),
+            jump: $table.jump.clone(),
+            r#become: $table.r#become,
+            agent_dir: $table.agent_dir.clone(),
         }
-    }
+    };
 }
+pub(super) use route;
 
 pub(super) fn access(
     raw: &Raw,

@@ -129,6 +129,9 @@ pub enum Entry {
         on_trial: bool,
     },
     /// A restore of topics is about to delete or create a topic, or has created it. Its undo changes only topics that it knows.
+    ///
+    /// With the name `TOPIC/GROUP`, which no topic can have, `ends` are the offsets that the group has committed since the plan, or -1.
+    /// kbo 0.2 passes over such an entry.
     Topic {
         /// Time of the entry.
         at: Timestamp,

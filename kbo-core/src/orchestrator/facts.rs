@@ -263,6 +263,7 @@ impl Orchestrator {
             cluster: &self.cluster,
             plan,
             chosen: &look.chosen,
+            same_machine: &self.settings.same_machine,
             facts: look.facts.nodes.iter().chain(&look.facts.companions).collect(),
         };
         stack.judge()

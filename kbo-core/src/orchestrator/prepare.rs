@@ -10,12 +10,15 @@ use crate::machine::Operation;
 use crate::plan::{Leftovers, Overlap, Plan, Step};
 use crate::ports::node::ContainerState;
 use crate::preflight::{Finding, Purpose, Topics, in_tmpfs_volumes, refuses, supervised_by_another};
+use crate::replaced::Kept;
 use crate::text::some_of;
 
 impl Orchestrator {
     /// Completes the plan from the facts: groups, leftovers of earlier runs, and the rotation at the end.
     pub(super) fn prepared(&self, mut plan: Plan, mut look: Look) -> Prepared {
         look.findings.extend(self.judge_companions(&plan, &look));
+        let kept = Kept::of(&self.cluster, look.facts.reached());
+        look.findings.extend(kept.iter().flat_map(Kept::mixtures));
         look.findings.extend(self.untouched_companions(&plan, &look.facts));
         let Look {
             facts,

@@ -123,6 +123,9 @@ pub struct Plan {
     /// this state, so neither the run nor its undo waits for them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub fenced: BTreeSet<NodeName>,
+    /// Companions that are unhealthy when the run begins. Unless they get restored data, they are waited for only briefly.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unhealthy: BTreeSet<NodeName>,
     /// For a restore of single topics: what happens to them. Its swaps exchange partitions instead of log dirs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topics: Option<PlannedTopics>,
@@ -183,6 +186,7 @@ impl Plan {
             discards: vec![],
             rotation: None,
             fenced: BTreeSet::new(),
+            unhealthy: BTreeSet::new(),
             topics: None,
             serving: None,
         }
@@ -221,10 +225,11 @@ impl Plan {
     pub fn power(run: RunId, operation: Operation, chosen: &[NodeName], cluster: &Cluster, prior: &Prior) -> Self {
         let is_chosen = |node: Member<'_>| chosen.is_empty() || chosen.contains(node.name());
         let is_started = |node: Member<'_>| match operation {
-            // A companion that is gone or out of reach does not keep Kafka down.
-            Operation::Start if node.role().is_none() && chosen.is_empty() => {
-                prior.get(node.name()) == Some(&ContainerState::Stopped)
-            }
+            // A companion that is gone or out of reach does not keep Kafka down. A unit may remove its container at every stop.
+            Operation::Start if node.role().is_none() && chosen.is_empty() => match prior.get(node.name()) {
+                Some(ContainerState::Missing) => node.unit().is_some(),
+                state => state == Some(&ContainerState::Stopped),
+            },
             Operation::Start => !was_up(prior, node),
             // Nodes that were down stay down, unless they were chosen by name.
             Operation::Restart => was_up(prior, node) || !chosen.is_empty(),

@@ -61,6 +61,8 @@ pub enum Probe {
     Running,
     /// It is down or not ready, for this reason.
     NotYet(String),
+    /// The same, although it has had the time to start.
+    Unhealthy(String),
 }
 
 /// How to stop a container, and for which run.

@@ -190,7 +190,7 @@ pub struct KeptDir {
     /// Whether it has only some partitions of a log dir. They can never take its place.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub partitions_only: bool,
-    /// Why it cannot be restored, if it shares segments with the live data.
+    /// Why it cannot be restored: a segment shared with the live data was cut, or a companion has run on a mixture of the two.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub damage: Option<String>,
 }

@@ -60,19 +60,22 @@ pub struct NodeError {
     pub message: String,
     /// What to do next.
     pub hint: Option<String>,
-    /// The exact cause, if a caller reacts to it. An agent does not send it, so only errors of this process have one.
-    #[serde(skip)]
+    /// The exact cause, if a caller reacts to it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<Cause>,
 }
 
 /// Causes of a [`NodeError`] that its kind does not tell apart.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Cause {
     /// The passphrase does not decrypt the SSH key. Another one may.
     WrongPassphrase,
     /// The node is reached through its container, which does not exist.
     NoContainer,
+    /// The changes of a companion's files cannot be copied within the freeze.
+    TooManyChanges,
 }
 
 /// Kinds of failure on a node.

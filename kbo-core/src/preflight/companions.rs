@@ -1,6 +1,6 @@
 //! Findings about companions. One stands in the way of a run only as far as the run needs it, which the plan shows.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use super::{Finding, FindingKind, Judge, Purpose, Severity, mounted_at, source, supervised_by_another};
@@ -45,6 +45,7 @@ pub(crate) struct Stack<'a> {
     pub(crate) plan: &'a Plan,
     /// What a stop or restart is asked for; empty for all.
     pub(crate) chosen: &'a [NodeName],
+    pub(crate) same_machine: &'a BTreeSet<(NodeName, NodeName)>,
     pub(crate) facts: BTreeMap<&'a NodeName, &'a Result<NodeFacts, NodeError>>,
 }
 
@@ -62,7 +63,7 @@ impl Stack<'_> {
                         findings.extend(supervised_by_another(&stopped, companion.into(), facts));
                     }
                     let dirs = facts.dirs.iter().filter(|_| self.moves_data(name));
-                    findings.extend(dirs.filter_map(|dir| self.dir(dir, facts, container)));
+                    findings.extend(dirs.filter_map(|dir| self.dir(name, dir, facts, container)));
                     findings.extend(
                         facts
                             .readers
@@ -157,8 +158,19 @@ impl Stack<'_> {
                 Finding::warning(format!("the container {container} is stopped and stays down"))
                     .of_kind(FindingKind::StaysDown)
             }
+            _ if self.starts_on_restored_data_alone(&companion.name) => {
+                Finding::warning("no broker runs: if it needs Kafka to become ready, the restore is undone")
+                    .hint("run `kbo stop` before the restore, and `kbo start` after it")
+            }
             _ => return None,
         })
+    }
+
+    fn starts_on_restored_data_alone(&self, name: &NodeName) -> bool {
+        let mut brokers = self.cluster.start_order().iter().filter(|node| node.role.is_broker());
+        self.plan.starts(name)
+            && !self.plan.swapped_datasets(name).is_empty()
+            && !brokers.any(|node| self.plan.starts(&node.name))
     }
 
     /// The warning if Kafka's data go back without those of the companion.
@@ -169,7 +181,7 @@ impl Stack<'_> {
     }
 
     /// A directory that is read or replaced must belong to one archive, and all who write to it beside its companion must be stopped.
-    fn dir(&self, dir: &DirFacts, facts: &NodeFacts, container: &ContainerFacts) -> Option<Finding> {
+    fn dir(&self, name: &NodeName, dir: &DirFacts, facts: &NodeFacts, container: &ContainerFacts) -> Option<Finding> {
         let path = &dir.path;
         if let Some(error) = &dir.error {
             return Some(
@@ -181,11 +193,14 @@ impl Stack<'_> {
         let own = on_host(container, path);
         let twin = self.cluster.members().find_map(|other| {
             let (facts, theirs) = self.found(other.name()).ok()??;
+            let is_beside = self.same_machine.contains(&(name.clone(), other.name().clone()));
             let overlaps = |one: &&DirFacts| {
-                // Paths and inodes repeat on other hosts, and the engine names only writers that run. Directories that are
-                // given as paths of their hosts were compared when kbo.toml was read.
+                // Paths and inodes repeat on other hosts. Where kbo.toml reaches one host in two ways, only the engine tells, and
+                // it names only writers that run.
                 let is_same = one.file.is_some() && one.file == dir.file && mounted_at(theirs, &one.path).is_none();
-                let is_neighbour = writers.contains(&other.container()) || is_same && !theirs.state.is_up();
+                let is_neighbour = is_beside && is_mounted(container, path) && is_mounted(theirs, &one.path)
+                    || writers.contains(&other.container())
+                    || is_same && !theirs.state.is_up();
                 let place = on_host(theirs, &one.path);
                 theirs.id != container.id && is_neighbour && (place.starts_with(&own) || own.starts_with(&place))
             };
@@ -212,6 +227,11 @@ impl Stack<'_> {
         let hint = format!("run `docker stop {names}` before and `docker start {names}` afterwards");
         Some(Finding::refusal(text).hint(hint))
     }
+}
+
+/// A directory in the container's own layer, or in a plugin's volume, has no path on its host.
+fn is_mounted(container: &ContainerFacts, dir: &str) -> bool {
+    source(container, dir).is_some() || mounted_at(container, dir).is_some()
 }
 
 /// Where a directory of kbo.toml is on its host.

@@ -251,7 +251,7 @@ mod tests {
     use crate::ports::node::NodeErrorKind;
 
     #[test]
-    fn a_missing_container_is_known_by_its_cause_which_is_not_serialised() {
+    fn a_missing_container_is_known_by_its_cause_which_only_the_error_serialises() {
         let node = "b1".parse().unwrap();
         let plain = NodeError::new(NodeErrorKind::State, "there is no container b1");
         let missing = plain.clone().caused_by(Cause::NoContainer);
@@ -260,9 +260,8 @@ mod tests {
             [findings[0].kind, findings[1].kind],
             [FindingKind::Other, FindingKind::NoContainer]
         );
-        assert_eq!(
-            serde_json::json!([plain, findings[0]]),
-            serde_json::json!([missing, findings[1]])
-        );
+        assert_eq!(serde_json::json!(findings[0]), serde_json::json!(findings[1]));
+        assert_eq!(serde_json::json!(plain).get("cause"), None);
+        assert_eq!(serde_json::from_value(serde_json::json!(missing)).ok(), Some(missing));
     }
 }

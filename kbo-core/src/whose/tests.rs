@@ -112,7 +112,13 @@ fn what_was_removed_or_recreated_is_told_as_that() {
     assert!(matches!(told, Whose::Theirs(what) if what.contains("recreated")));
     // A unit that removes its container on stop.
     let by_unit = [intent(stop(), Some(down(1))), done(stop(), Some(gone.clone()))];
-    assert!(is_ours(&by_unit, &gone));
+    let mut with_unit = node(Role::Broker);
+    with_unit.unit = Some("kafka.service".parse().unwrap());
+    assert_eq!(whose(&by_unit, &with_unit, &gone), Whose::Ours);
+    assert!(
+        !is_ours(&by_unit, &gone),
+        "without a unit, somebody else has removed it"
+    );
     // A unit that does so after the stop has ended: the node reports that the container is stopped, not missing.
     let down = ContainerNow {
         state: ContainerState::Stopped,

@@ -245,3 +245,70 @@ async fn a_second_writer_has_to_be_stopped_and_not_only_frozen() {
         assert_ends(&scene.run(&scene.orchestrator(None)).await, outcome, why);
     }
 }
+
+#[tokio::test]
+async fn nested_data_of_stopped_companions_are_refused_if_they_are_on_one_machine() {
+    for (inner, is_beside, outcome, why) in [
+        (
+            "/var/lib/kafka/tables0/wal",
+            true,
+            Outcome::Refused,
+            "replace them twice",
+        ),
+        ("/var/lib/kafka/tables0/wal", false, Outcome::Done, ""),
+        ("/var/lib/kafka/tables0-wal", true, Outcome::Done, ""),
+    ] {
+        let scene = Scene::new(STACK, BACKUP).await;
+        scene.cluster.with("db1", |node| node.container = Stopped);
+        scene.cluster.with("db2", |node| {
+            node.container = Stopped;
+            node.paths.insert(Dataset::Data, vec![inner.to_owned()]);
+        });
+        let mut orchestrator = scene.orchestrator(None);
+        let pair = ("db1".parse().unwrap(), "db2".parse().unwrap());
+        orchestrator.settings.same_machine.extend(is_beside.then_some(pair));
+        assert_ends(&scene.run(&orchestrator).await, outcome, why);
+    }
+}
+
+#[tokio::test]
+async fn a_companion_that_exits_with_0_is_a_job_unless_something_shows_a_service() {
+    let ends = async |name, turn: fn(&mut NodeState)| {
+        let scene = Scene::new(STACK, RESTORE).await;
+        scene.cluster.with(name, |node| {
+            (node.exits, node.exit_code, node.restart_policy) = (true, Some(0), "no");
+            turn(node);
+        });
+        scene.run(&scene.orchestrator(None)).await
+    };
+    assert_ends(
+        &ends("app3", |_| ()).await,
+        Outcome::Done,
+        "app3 has ended without an error",
+    );
+    assert!(!ends("db2", |_| ()).await.outcome.is_done());
+    let signs: [fn(&mut NodeState); 4] = [
+        |node| node.exit_code = Some(137),
+        |node| node.restart_policy = "unless-stopped",
+        |node| node.defined = Some(json!({"Config": {"Healthcheck": {"Test": ["CMD", "true"]}}})),
+        |node| node.defined = Some(json!({"HostConfig": {"PortBindings": {"80/tcp": []}}})),
+    ];
+    for sign in signs {
+        assert_ends(&ends("app3", sign).await, Outcome::Attention, "");
+    }
+}
+
+#[tokio::test]
+async fn a_restore_without_brokers_warns_of_a_companion_that_has_to_become_ready() {
+    for (broker, is_told) in [(Stopped, true), (kbo_core::ports::node::ContainerState::Running, false)] {
+        let scene = Scene::new(STACK, RESTORE).await;
+        scene.cluster.with("x1", |node| node.container = broker);
+        let report = scene.run(&scene.orchestrator(None)).await;
+        let told = report
+            .findings
+            .iter()
+            .filter(|one| one.message.contains("if it needs Kafka"));
+        let names = Vec::from_iter(told.filter_map(|one| Some(one.node.as_ref()?.as_str())));
+        assert_eq!(names, if is_told { &["db1", "db2"][..] } else { &[] }, "{report:#?}");
+    }
+}

@@ -271,3 +271,82 @@ async fn a_broken_application_before_the_database_does_not_undo_a_restore() {
     assert_eq!(down(&scene), ["app1"]);
     assert_eq!(scene.cluster.content(), scene.restored);
 }
+
+#[tokio::test]
+async fn a_container_that_is_removed_at_any_moment_of_the_window_is_reported_as_removed() {
+    let operations = Scene::operations(STACK, BACKUP).await;
+    for name in ["c1", "b1", "db2"] {
+        let [stop, start] = ["stop", "start"].map(|what| first(&operations, &format!("{name}: {what}")));
+        for at in stop..=start + 1 {
+            let scene = Scene::new(STACK, BACKUP).await;
+            let cluster = scene.cluster.clone();
+            let removal = Effect::Call(Arc::new(move || cluster.operator_removes(name)));
+            let faults = Faults::none(scene.cluster.clock()).and(at, Moment::Before, removal);
+            let report = scene.run(&scene.orchestrator(Some(&faults))).await;
+            let said = format!("{:?} {:?}", report.failures, report.attention);
+            let misleads = said.contains("no container") || said.contains("has exited");
+            assert!(said.contains("was removed") && !misleads, "{name} at {at}: {said}");
+            assert_eq!(scene.store.open_runs(), [], "{name} at {at}: {said}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_companion_that_was_unhealthy_before_gets_its_whole_timeout_only_on_restored_data() {
+    for (name, job, outcome, timeouts) in [
+        ("app3", RESTORE, Outcome::Attention, 0),
+        ("db2", BACKUP, Outcome::Attention, 0),
+        ("db2", RESTORE, Outcome::Failed, 1),
+    ] {
+        let scene = Scene::new(STACK, job).await;
+        scene
+            .cluster
+            .with(name, |one| one.boots_in = Duration::from_secs(1 << 30));
+        scene.cluster.clock().advance(Duration::from_secs(100));
+        let (orchestrator, from) = (scene.orchestrator(None), scene.cluster.clock().elapsed());
+        let report = scene.run(&orchestrator).await;
+        let took = scene.cluster.clock().elapsed().saturating_sub(from).as_secs();
+        assert_eq!(
+            (report.outcome, took / orchestrator.settings.ready_timeout.as_secs()),
+            (outcome, timeouts),
+            "{report:#?}"
+        );
+        assert_named(&report, "unhealthy before");
+        assert_eq!(down(&scene), [""; 0]);
+    }
+}
+
+#[tokio::test]
+async fn changes_that_do_not_fit_into_the_freeze_are_refused() {
+    let (scene, report) = run(INSTANT, |cluster| cluster.with("db2", |db| db.changes_too_much = true)).await;
+    assert_eq!(report.outcome, Outcome::Refused, "{report:#?}");
+    assert!(report.verdict.contains("--cold"), "{report:#?}");
+    scene.check_whole("too many changes");
+}
+
+#[tokio::test]
+async fn an_undo_says_what_a_companion_has_written_and_what_it_may_have_damaged() {
+    for (damage, outcome) in [
+        (vec![], Outcome::Failed),
+        (vec!["mixed".to_owned()], Outcome::NeedsPerson),
+    ] {
+        let (scene, report) = run(RESTORE, |cluster| {
+            cluster.with("db2", |db| (db.exits_on_restored, db.damage) = (true, damage.clone()))
+        })
+        .await;
+        assert_eq!(report.outcome, outcome, "{report:#?}");
+        assert!(
+            report.warnings.concat().contains(&report.kept[0].dirs[0].path),
+            "{report:#?}"
+        );
+        // The restore that mends it must be possible.
+        assert_eq!(scene.store.open_runs(), []);
+        let next = scene
+            .orchestrator(None)
+            .prepare_power(Operation::Restart, &[], false)
+            .await;
+        for said in [report.verdict, format!("{:?}", next.findings)] {
+            assert_eq!(said.contains("db2 may be damaged"), !damage.is_empty(), "{said}");
+        }
+    }
+}

@@ -119,3 +119,23 @@ async fn a_container_that_its_unit_is_about_to_create_again_counts_as_restarting
         assert_eq!(prior_of(&[(name.clone(), facts.clone())].into())[name], state);
     }
 }
+
+#[test]
+fn a_start_includes_a_companion_whose_unit_has_removed_its_container() {
+    let cluster = Shape::SINGLE.with_companions(&[0, 0]).cluster();
+    let mut companions = cluster.companions().to_vec();
+    companions[0].unit = Some("app.service".to_owned());
+    let cluster = cluster.with_companions(companions).unwrap();
+    let prior = cluster
+        .members()
+        .map(|one| (one.name().clone(), ContainerState::Missing));
+    let run = kbo_core::ids::RunId::at(jiff::Timestamp::UNIX_EPOCH);
+    let plan = kbo_core::plan::Plan::power(
+        run,
+        kbo_core::machine::Operation::Start,
+        &[],
+        &cluster,
+        &prior.collect(),
+    );
+    assert_eq!(plan.companions, ["app1".parse().unwrap()]);
+}

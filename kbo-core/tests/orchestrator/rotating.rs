@@ -133,6 +133,18 @@ async fn a_clock_in_doubt_withholds_the_rotation_and_is_something_to_look_at() {
     }
 }
 
+#[tokio::test]
+async fn a_withheld_rotation_does_not_fail_the_suite_that_takes_a_new_seed() {
+    let (scene, ids) = with_backups(1).await;
+    scene.cluster.clock().advance(Duration::from_secs(40 * 86_400));
+    let mut orchestrator = scene.orchestrator(None);
+    (orchestrator.settings.retention, orchestrator.settings.is_seed) = (two_days(), true);
+    let report = backup(&orchestrator, BackupKind::Cluster).await;
+    assert_eq!(report.outcome, Outcome::Done, "{report:#?}");
+    assert!(report.warnings.concat().contains("clock jumped"), "{report:#?}");
+    assert!(ids.iter().all(|id| scene.store.visible().contains(id)));
+}
+
 /// The nodes share the clock, as those of one engine do, so they reveal nothing.
 #[tokio::test]
 async fn after_a_jump_of_some_days_backups_expire_when_they_would_have_without_it() {

@@ -144,6 +144,7 @@ pub enum FaultKind {
     EngineHangs(Duration),
     ContainerDies,
     RefusesToStart(Duration),
+    EndsLikeAJob(Duration),
     StopsSlowly,
     DiskFull(Duration),
     DiskHangs(Duration),

@@ -346,6 +346,9 @@ impl Stage {
                     }
                 });
             }
+            FaultKind::EndsLikeAJob(time) => self.for_a_while(&node, time, |node, on| {
+                (node.exits, node.exit_code) = (on, on.then_some(0))
+            }),
             FaultKind::RefusesToStart(time) => self.for_a_while(&node, time, |node, on| node.exits = on),
             FaultKind::StopsSlowly => self
                 .cluster

@@ -20,6 +20,8 @@ const GROUP: &str = "billing";
 const RETENTION: &str = "retention.ms";
 /// A group at this offset has read records that pollute the topic. The backup has them too, and the restore cuts them off.
 const BEYOND: i64 = 5;
+/// Where the plan finds the group, which commits once more before the run.
+const OUTDATED: i64 = 0;
 
 /// Makes the restore of a scenario that of one topic, with its groups.
 #[derive(Debug, Clone, Copy)]
@@ -149,7 +151,7 @@ pub(super) fn request(cluster: &FakeCluster, manifest: &Manifest) -> Option<Topi
         manifest: manifest.clone(),
         then,
         today: today
-            .map(|today| picture(&today.id, &today.shape, "", if is_cut { BEYOND } else { 2 }))
+            .map(|today| picture(&today.id, &today.shape, "", if is_cut { BEYOND } else { OUTDATED }))
             .unwrap_or_default(),
         topics: vec![TOPIC.to_owned()],
         groups: !is_cut,
@@ -252,6 +254,9 @@ impl Ledger {
         let offsets = now.as_ref().and_then(|(_, offsets)| offsets.as_ref());
         if is_replaced && offsets == Some(&at(BEYOND)) && !self.has_told("it may skip new records") {
             return Err("the group is beyond the cut, and kbo has not said so".to_owned());
+        }
+        if offsets == Some(&at(OUTDATED)) && !self.has_told("an undo would give groups") {
+            return Err("the group has lost its last commit, and kbo has not said so".to_owned());
         }
         // A topic that is created gets the brokers that run.
         let [now, wanted] =

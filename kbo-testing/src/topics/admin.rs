@@ -2,6 +2,7 @@
 
 use kbo_core::ports::serving::{GroupState, ServingAnswer};
 use kbo_core::ports::topics::{Admin, Described, Extent, LiveGroup, PartitionName, TopicsAnswer};
+use kbo_core::topics::Committed;
 
 use super::{Topics, end};
 
@@ -79,7 +80,9 @@ impl Topics {
             } => {
                 let groups = &mut self.topics.get_mut(&offsets.first()?.topic)?.groups;
                 if *overwrites || !groups.contains_key(group) {
-                    groups.insert(group.clone(), offsets.clone());
+                    // The time of a commit is the coordinator's.
+                    let timeless = offsets.iter().map(|one| Committed { time: 0, ..one.clone() });
+                    groups.insert(group.clone(), timeless.collect());
                 }
             }
         }

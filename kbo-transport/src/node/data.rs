@@ -220,6 +220,7 @@ impl NodeData for LocalNode {
         });
         let swapped = swapped.await?;
         *self.swapped_for() = self.is_companion().then(|| request.run.clone());
+        self.refuse_mixed(&request.run)?;
         self.cover_the_image();
         self.unless_started(request, swapped).await
     }
@@ -242,6 +243,7 @@ impl NodeData for LocalNode {
         if self.refuse_torn().await.is_err() {
             self.at_rest("mending its half-replaced data").await?;
         }
+        self.end_watch().await?;
         *self.swapped_for() = None;
         *self.copies() = None;
         let (request, dirs) = (request.clone(), self.spec.dirs.clone());

@@ -11,7 +11,7 @@ use kbo_archive::{DirSpec, clean, rules, snapshot};
 use kbo_core::ids::RunId;
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{
-    CleanRequest, ContainerNow, ContainerState, Fence, FenceReport, FenceRequest, NodeContainer, NodeError,
+    Cause, CleanRequest, ContainerNow, ContainerState, Fence, FenceReport, FenceRequest, NodeContainer, NodeError,
     NodeErrorKind, SnapshotReport, Thawed,
 };
 
@@ -425,9 +425,9 @@ fn take_frozen(switch: &mut Switch, files: &mut Files) -> Result<(), NodeError> 
                 let (limit, path) = (limit.as_millis(), path.display());
                 let text =
                     format!("its files change too much to be copied in a freeze of {limit} ms: time ran out at {path}");
-                return Err(
-                    NodeError::new(NodeErrorKind::TimedOut, text).hint("stop it for the backup: kbo backup --cold")
-                );
+                return Err(NodeError::new(NodeErrorKind::TimedOut, text)
+                    .hint("stop it for the backup: kbo backup --cold")
+                    .caused_by(Cause::TooManyChanges));
             }
             taken => taken,
         },
@@ -435,10 +435,13 @@ fn take_frozen(switch: &mut Switch, files: &mut Files) -> Result<(), NodeError> 
     // Where it fails because the switch has thawed meanwhile, nobody but Kafka has changed anything: it is only late.
     taken.map_err(|error| match switch.thaw().held {
         true => error.into(),
-        false => NodeError::new(
-            NodeErrorKind::TimedOut,
-            "its container was thawed before all changes had been captured",
-        ),
+        false => NodeError {
+            cause: matches!(files, Files::Copied(..)).then_some(Cause::TooManyChanges),
+            ..NodeError::new(
+                NodeErrorKind::TimedOut,
+                "its container was thawed before all changes had been captured",
+            )
+        },
     })
 }
 

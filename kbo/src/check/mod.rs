@@ -70,7 +70,7 @@ impl Cluster {
             _ => (Outcome::Done, "a backup would run; see the warnings"),
         };
         // Leaving something out is no problem, so it does not change the verdict.
-        let left_out = crate::discovery::left_out(self.config(), &plan.stack);
+        let left_out = crate::discovery::left_out(self, &plan);
         findings.extend(self.unless_interrupted(Box::pin(left_out)).await?);
         let (mut not_followed, mut nodes) = (BTreeSet::new(), vec![]);
         for (name, facts) in plan.nodes().iter().chain(&plan.prepared.facts.companions) {

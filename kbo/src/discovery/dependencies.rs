@@ -34,7 +34,11 @@ impl Dependencies {
                 .split_terminator(',');
             files.extend(names.map(|name| folder.join(name)));
         }
-        let labelled = all.direct.clone();
+        // A label without conditions does not tell of jobs.
+        let is_labelled = |name: &str| {
+            let mut its = services.iter().filter(|one| one.name == name);
+            its.any(|one| one.label("depends_on").is_some_and(|label| label.contains(':')))
+        };
         // `docker compose -f /dev/stdin` names no file.
         for file in files
             .iter()
@@ -45,7 +49,7 @@ impl Dependencies {
                 continue;
             };
             for (name, _, service) in services {
-                if labelled.get(name).is_none_or(BTreeSet::is_empty) {
+                if !is_labelled(name) {
                     all.add(name, entries(service).iter().map(String::as_str));
                 }
             }

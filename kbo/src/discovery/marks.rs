@@ -6,6 +6,7 @@ use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use kbo_core::cancel::Urgency;
 use kbo_core::ids::NodeName;
 use kbo_core::inventory::Companion;
 use kbo_core::machine::Operation;
@@ -42,9 +43,12 @@ impl RunMarks {
         let is_smooth = report.outcome == Outcome::Done && report.attention.is_empty();
         if !is_smooth && !self.0.is_empty() {
             let asking = tokio::time::timeout(super::GLANCE, cluster.0.orchestrator.states());
-            let Ok(Ok((states, _))) = cluster.unless_interrupted(asking).await else {
-                return;
+            // Also after a Ctrl-C, whose undo has brought them back.
+            let answer = tokio::select! {
+                answer = asking => answer.ok(),
+                () = cluster.cancel().reached(Urgency::Hurry) => None,
             };
+            let Some((states, _)) = answer else { return };
             self.0
                 .retain(|(name, _)| states.get(name).is_some_and(|state| state.is_up()));
         }

@@ -17,6 +17,7 @@ mod engine;
 mod left_out;
 mod marks;
 mod origin;
+mod own;
 mod stack;
 
 use std::path::{Path, PathBuf};

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::time::SystemTime;
 
 use kbo_transport::survey::{MountContent, Service, ServiceMount, Survey};
 
@@ -17,6 +18,9 @@ const OF_RUNTIME: &str = "/proc /sys /dev /run /var/run /var/log";
 const OF_SETUP: &str = "/etc /docker-entrypoint-initdb.d /docker-entrypoint.d /usr/share/zoneinfo";
 /// Nor one with such a name.
 const SETUP_NAMES: &str = "src conf conf.d config scripts migrations";
+
+/// Nor one that has files with these extensions.
+const OF_SOURCES: &str = "c cpp cs go ipynb java js jsx kt php py rb rs scala ts tsx";
 
 /// What decides beside the containers.
 #[derive(Clone, Copy, Default)]
@@ -38,6 +42,8 @@ pub(crate) struct Neighbour {
     pub(crate) left_out: Option<&'static str>,
     /// Whether it must not become one.
     pub(super) is_barred: bool,
+    /// Whether it has ended, or is meant to.
+    pub(super) is_job: bool,
     /// The mounts that are backed up, by their paths in the container.
     pub(super) data: Vec<String>,
     /// The containers with data for whose sake it is a companion; empty if it is one in any case.
@@ -133,13 +139,14 @@ impl Search<'_> {
             let (name, wants_data) = (service.name.as_str(), self.wants_data(service));
             let needs = graph.closure(name);
             let is_wished = wish(service) == Some(true);
+            let has_ended = service.has_ended && !self.is_marked(Mark::Stopped, service);
             let obstacle = if is_wished {
                 None
             } else if wish(service) == Some(false) {
                 Some("it has the label kbo.companion=false")
             } else if below.contains(name) {
                 Some("Kafka depends on it")
-            } else if service.has_ended && !self.is_marked(Mark::Stopped, service) {
+            } else if has_ended {
                 Some("it has ended, or was never started")
             } else {
                 graph
@@ -165,6 +172,7 @@ impl Search<'_> {
                 service: service.clone(),
                 left_out: bar(service).or((!follows_kafka && only_with.is_empty()).then_some(why)),
                 is_barred: bar(service).is_some(),
+                is_job: has_ended || graph.jobs.contains(name),
                 data: vec![],
                 only_with,
                 warnings: Vec::from_iter(is_needed_by_kafka.then(|| {
@@ -186,10 +194,19 @@ impl Search<'_> {
     ) -> Result<(), Error> {
         if let Site::Engine(host) = &neighbour.site {
             neighbour.service.examine_mounts(host).await.map_err(refused)?;
+            // The engine cannot list a folder. On a laptop, kbo can.
+            let mark = self
+                .store
+                .map(|store| Mark::WithData.file(store, &neighbour.service.container));
+            let first_taken = mark.and_then(|mark| birth(&mark)).unwrap_or_else(SystemTime::now);
+            let mounts = neighbour.service.mounts.values_mut();
+            for mount in mounts.filter(|mount| mount.is_bind && has_sources(Path::new(&mount.source), 1, first_taken)) {
+                mount.content = Some(MountContent::Sources);
+            }
         }
         let service = &neighbour.service;
         for (target, mount) in &service.mounts {
-            if is_below(target, OF_RUNTIME) || mount.content == Some(MountContent::File) {
+            if is_below(target, OF_RUNTIME) || mount.content == Some(MountContent::File) && is_below(target, OF_SETUP) {
                 continue;
             }
             let shared = taken.iter().find(|(dir, _)| Path::new(&mount.source).starts_with(dir));
@@ -214,6 +231,15 @@ impl Search<'_> {
                             .then(|| (mount.source.clone(), service.container.clone())),
                     );
                     neighbour.data.push(target.clone());
+                    // No rule tells all of a user's own files from data.
+                    neighbour
+                        .warnings
+                        .extend((mount.is_bind && self.is_asked(service)).then(|| {
+                            format!(
+                                "a restore replaces the folder {}, which is {target} of {}",
+                                mount.source, service.container
+                            )
+                        }));
                 }
             }
         }
@@ -248,6 +274,8 @@ impl Search<'_> {
             Some("it holds the backups")
         } else if of_kafka.any(|dir| holds(dir) || Path::new(&mount.source).starts_with(dir)) {
             Some("Kafka uses it too")
+        } else if mount.content == Some(MountContent::File) {
+            Some("a single file cannot be replaced; if it holds data, mount its folder")
         } else if mount.content == Some(MountContent::Sources) || mount.is_bind && is_setup {
             Some("it seems to hold sources or settings")
         } else {
@@ -257,6 +285,27 @@ impl Search<'_> {
             is_shadowed.then_some("the data are in another volume below it")
         }
     }
+}
+
+/// Looks at the first entries of a folder on this machine, and `depth` levels below it. What was created after `until` does not
+/// count: a file that a test uploads must not turn the data of its seed into sources.
+fn has_sources(folder: &Path, depth: u8, until: SystemTime) -> bool {
+    let mut entries = std::fs::read_dir(folder).into_iter().flatten().flatten().take(100);
+    entries.any(|entry| match entry.file_type() {
+        Ok(kind) if kind.is_dir() => depth > 0 && has_sources(&entry.path(), depth - 1, until),
+        _ => {
+            let path = entry.path();
+            let is_source = path
+                .extension()
+                .is_some_and(|end| OF_SOURCES.split(' ').any(|known| end == known));
+            is_source && birth(&path).is_some_and(|born| born <= until)
+        }
+    })
+}
+
+fn birth(file: &Path) -> Option<SystemTime> {
+    let facts = file.metadata().ok()?;
+    facts.created().or_else(|_| facts.modified()).ok()
 }
 
 fn is_below(path: &str, folders: &str) -> bool {
@@ -299,4 +348,18 @@ fn require_data(name: &str, all: &[Neighbour]) -> Result<(), Error> {
             "mount a volume where it keeps its data; or run `kbo init`, and name its mounted directories as `data` of a [[companion]]",
         ),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_that_is_newer_than_the_first_backup_does_not_turn_data_into_sources() {
+        let folder = tempfile::tempdir().unwrap();
+        let before = SystemTime::now() - std::time::Duration::from_secs(60);
+        std::fs::write(folder.path().join("upload.js"), "").unwrap();
+        assert!(!has_sources(folder.path(), 1, before));
+        assert!(has_sources(folder.path(), 1, SystemTime::now()));
+    }
 }

@@ -172,6 +172,19 @@ pub(super) fn map(inventory: &Inventory, ledger: &mut Ledger, parts: &mut Parts)
     for (kind, member) in &neighbours {
         companions::add(*kind, member, ledger, parts)?;
     }
+    let roles = members.iter().map(|(member, _)| (None, member));
+    for (taken, member) in roles.chain(neighbours.iter().map(|(kind, member)| (Some(*kind), member))) {
+        let host = &member.host.name;
+        let mut groups = inventory.groups_of(host);
+        groups.retain(|group| Kind::of(group).is_some_and(|kind| Some(kind) != taken));
+        parts.assumed.extend(groups.into_iter().map(|group| Assumed {
+            key: format!("containers on {host}"),
+            value: "one".to_owned(),
+            why: format!(
+                "the host is in the group {group} too; if that is another container, add a [[companion]] for it"
+            ),
+        }));
+    }
     // This comes before the containers, whose mounts depend on the nodes' directories.
     classic::defaults(ledger, parts);
     let members: Vec<Member<'_>> = members.into_iter().map(|(member, _)| member).collect();

@@ -43,3 +43,14 @@ fn config_ini_tells_companions_by_name_and_keeps_their_start_order() {
     assert_eq!(destination(&found, "startup"), "the order of [[node]]");
     assert!(companions(&imported(&[main("config.ini", "[nodes]\nconnected-cars-1=a\n")])).is_empty());
 }
+
+#[test]
+fn a_second_service_on_a_host_is_named() {
+    let hosts = "[combined]\nk\n[connect]\nk\ns\n[schema]\ns\n[ksql]\nq\n";
+    let imported = imported(&[main("hosts", hosts)]);
+    let lacking = imported
+        .assumed
+        .iter()
+        .filter(|one| one.why.contains("add a [[companion]]"));
+    assert_eq!(lacking.count(), 2, "{:?}", imported.assumed);
+}

@@ -56,6 +56,7 @@ fn opened_with(config: &str, orchestrator: Orchestrator, watch: impl Fn(Event) +
         orchestrator,
         store: nowhere,
         watch: Arc::new(watch),
+        passphrases: crate::Passphrases::default(),
         has_nodes: true,
         backup_name: None,
     }))

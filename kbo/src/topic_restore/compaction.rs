@@ -49,7 +49,8 @@ impl Request<'_> {
         let command = format!("`kbo restore {id} --topic {topics} --until {until}{groups}`");
         let short = self.short(&earlier);
         Ok(refusal.hint(match short.is_empty() {
-            true => format!("the backup {id} has them: {command}"),
+            // A restore keeps the topic's id, and its offsets are then used a second time.
+            true => format!("the backup {id} has them, unless the topic has been restored or cut since: {command}"),
             false => format!(
                 "the backup {id} has the values of its own time, but lacks whatever was written between then and the cut ({}): {command}",
                 some_of(&short)

@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use crate::disk::folder::Folder;
 use crate::error::Error;
 use crate::kafka::lock;
+use crate::node::companion::MIXED;
 use crate::node::work::{Place, within};
 
 const RECORD: &str = "exchange.json";
@@ -207,6 +208,16 @@ impl<'a> Contents<'a> {
         let (coming, going) = (coming.copied(), going.copied());
         if now == (coming, going) {
             return Ok(());
+        }
+        if now != (going, coming) && self.place.of_companion && [coming, going].contains(&now.1) {
+            // A companion has run meanwhile. It sees only the live entry, so the other one tells whether the two are exchanged.
+            if self.work.look(MIXED)?.is_none() {
+                self.work.write_json(MIXED, TEMPORARY, &name)?;
+            }
+            return match now.1 == going {
+                true => Ok(()),
+                false => self.put(name, stage, coming.as_ref(), now.0.as_ref()),
+            };
         }
         if now != (going, coming) {
             return Err(Error::State {

@@ -226,3 +226,34 @@ fn a_half_exchanged_directory_of_a_companion_is_closed_and_known_as_such() {
     }
     panic!("the exchange does not end");
 }
+
+#[test]
+fn what_a_companion_writes_in_the_middle_is_marked_and_does_not_block_the_way_back() {
+    let mut torn = 0;
+    for at in 0..40 {
+        let scene = Scene::of(true);
+        let mut old = scene.live();
+        strike::plan(Some(at), true);
+        let _ = scene.contents().bring(Set::Staged);
+        strike::plan(None, false);
+        if scene.contents().live().unwrap().is_some() {
+            continue;
+        }
+        torn += 1;
+        let live = &scene.place.live;
+        let was_old = scene.live().0["checkpoint"] == old.0["checkpoint"];
+        fs::write(live.join("new"), "rewritten").unwrap();
+        fs::rename(live.join("new"), live.join("checkpoint")).unwrap();
+        scene.contents().bring(Set::Former).unwrap();
+        match was_old {
+            true => drop(old.0.insert("checkpoint".to_owned(), b"rewritten".to_vec())),
+            false => assert_eq!(state(&scene.stage()).0["checkpoint"], b"rewritten"),
+        }
+        assert_eq!(
+            (scene.live(), scene.work().join(MIXED).exists()),
+            (old, true),
+            "step {at}"
+        );
+    }
+    assert!(torn > 4);
+}

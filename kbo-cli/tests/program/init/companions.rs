@@ -53,6 +53,17 @@ impl Engine {
     }
 }
 
+/// Users have such files in their stores, so they are never changed.
+fn copy_golden_marks(store: &Path, container: &str) {
+    let golden = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/companions/marks")).unwrap();
+    for mark in golden
+        .flatten()
+        .filter(|mark| mark.path().extension().unwrap() == container)
+    {
+        fs::copy(mark.path(), store.join(mark.file_name())).unwrap();
+    }
+}
+
 fn kafka() -> Engine {
     Engine::default()
         .with("kafka-1", "shop", RUN, NODE, &["/srv/kafka:/data"])
@@ -72,9 +83,9 @@ fn services_that_depend_on_kafka_are_companions_in_their_order_and_check_names_t
     let home = tempfile::tempdir().unwrap();
     let engine = || {
         shop()
-            .service("topics-1", "worker", &[])
+            .service("topics-1", "worker", &["/srv/topics:/out"])
             .exited(0)
-            .service("seed-1", "topics", &[])
+            .service("seed-1", "topics", &["/srv/seed:/out"])
             .service("app-10", "seed:service_completed_successfully:false", &[])
             .service("app-2", "seed:service_completed_successfully:false", &[])
             .exited(143)
@@ -106,6 +117,9 @@ fn services_that_depend_on_kafka_are_companions_in_their_order_and_check_names_t
         );
     }
     assert!(said.contains("the data of db-1 are left out: /var/lib/db"), "{said}");
+    for job in ["topics", "seed"] {
+        assert!(!said.contains(&format!("--with-data {job}")), "{said}");
+    }
 }
 
 #[test]
@@ -124,7 +138,7 @@ fn the_files_of_the_project_stand_in_for_missing_labels_and_removed_jobs() {
 fn a_worker_that_kbo_has_stopped_is_neither_a_job_nor_a_node() {
     let home = tempfile::tempdir().unwrap();
     kafka().document(home.path(), "list");
-    fs::write(home.path().join(STORE).join(".stopped.worker-1"), "").unwrap();
+    copy_golden_marks(&home.path().join(STORE), "worker-1");
     let engine = kafka()
         .with("worker-1", "shop", &["/own-program"], NODE, &[])
         .of_compose("worker-1", "kafka")
@@ -139,6 +153,9 @@ fn data_are_the_mounts_that_hold_no_sources_settings_backups_or_files_of_kafka()
         format!("{}:/work", home.path().display()),
         format!("{}/.local:/b", home.path().display()),
     );
+    fs::create_dir_all(home.path().join("dags/daily")).unwrap();
+    fs::write(home.path().join("dags/daily/load.py"), "").unwrap();
+    let sources = format!("{}/dags:/dags", home.path().display());
     let mounts = [
         "/v/a:/db/data",
         "/v/b:/db/log",
@@ -149,6 +166,7 @@ fn data_are_the_mounts_that_hold_no_sources_settings_backups_or_files_of_kafka()
         "/srv/kafka:/k",
         &project,
         &store,
+        &sources,
     ];
     let engine = kafka()
         .service("db-1", "", &mounts)
@@ -161,10 +179,14 @@ fn data_are_the_mounts_that_hold_no_sources_settings_backups_or_files_of_kafka()
     let config = kbo::config::parse(document["data"]["toml"].as_str().unwrap()).unwrap();
     let data = Vec::from_iter(config.cluster.companions().iter().map(|one| one.data.join(" ")));
     assert_eq!(data, ["/db/data /db/log", ""]);
-    assert!(
-        document["warnings"].to_string().contains("/app of db-1 is left out"),
-        "{document}"
-    );
+    for warning in [
+        "/app of db-1 is left out",
+        "/dags of db-1 is left out",
+        "/one.sql of db-1 is left out",
+        "a restore replaces the folder /v/a",
+    ] {
+        assert!(document["warnings"].to_string().contains(warning), "{document}");
+    }
 }
 
 #[test]
@@ -179,7 +201,7 @@ fn data_that_a_run_has_asked_for_stay_known_but_a_new_backup_takes_them_only_if_
     assert_eq!(shop().companions(home, "check --with-data db"), "admin-1 db-1 worker-1");
     shop().document(home, "list");
     assert!(!is_known());
-    fs::write(store.join(".with-data.db-1"), "").unwrap();
+    copy_golden_marks(&store, "db-1");
     assert_eq!(shop().companions(home, "check"), "worker-1");
     assert!(is_known());
     let here = shop().started_in("shop", home);
@@ -218,4 +240,76 @@ fn data_that_would_not_be_taken_are_refused() {
     write("init --dry-run").unwrap();
     here().says(home, "backup --with-data db", 2, "names no data of it");
     assert!(!shop().document(home, "check").to_string().contains("worker-1"));
+}
+
+#[test]
+fn check_names_what_is_left_out_on_a_host_by_the_paths_of_that_host() {
+    let temp = tempfile::tempdir().unwrap();
+    let (home, sshd) = (temp.path(), crate::sshd::Sshd::start(""));
+    let over_ssh = sshd.as_ref().map(|sshd| {
+        let (port, user, agent) = (sshd.port, crate::sshd::user(), home.join("agent"));
+        let [key, known] = ["key", "known_hosts"].map(|name| sshd.path(name));
+        format!("[ssh]\nport = {port}\nuser = '{user}'\nkey = {key:?}\nknown_hosts = {known:?}\nagent_dir = {agent:?}")
+    });
+    for route in over_ssh
+        .into_iter()
+        .chain(["[defaults]\ntransport = 'local'".to_owned()])
+    {
+        let [cold, socket, log, taken, other] =
+            ["cold", "engine.sock", "log", "taken", "other"].map(|name| home.join(name).display().to_string());
+        let text = format!(
+            "[cluster]\nname = 'shop'\n[storage]\ncold = '{cold}'\n[engine]\nsocket = '{socket}'\n{route}\n\
+             [[node]]\nname = 'kafka-1'\nrole = 'combined'\nhost = '127.0.0.1'\ndata = '{log}'\n\
+             [[companion]]\nname = 'pg-1'\nhost = '127.0.0.1'\ndata = '{taken}'"
+        );
+        fs::write(home.join("kbo.toml"), text).unwrap();
+        let engine = shop().service("pg-1", "", &[&format!("{taken}:/a"), &format!("{other}:/b")]);
+        let said = engine.document(home, "check").to_string();
+        assert!(said.contains("worker-1 is left out of the companions"), "{said}");
+        assert!(
+            said.contains(&format!("the data of pg-1 are left out: {other}\"")),
+            "{said}"
+        );
+    }
+}
+
+#[test]
+fn the_files_of_the_project_tell_of_a_running_or_killed_job_if_the_labels_have_no_conditions() {
+    let home = tempfile::tempdir().unwrap();
+    let text = "services:\n  app: {depends_on: {job: {condition: service_completed_successfully}}}";
+    fs::write(home.path().join("stack.yml"), text).unwrap();
+    let engine = kafka()
+        .label("com.docker.compose.project.config_files", "stack.yml")
+        .service("job-1", "kafka", &[])
+        .service("job-2", "kafka", &[])
+        .exited(137)
+        .service("app-1", "job", &[]);
+    assert_eq!(engine.companions(home.path(), "init --dry-run"), "app-1");
+}
+
+#[tokio::test]
+async fn the_note_with_companions_is_written_and_read_as_its_golden_file() {
+    let temp = tempfile::tempdir().unwrap();
+    let (home, note) = (temp.path(), temp.path().join(STORE).join("found.toml"));
+    let golden = include_str!("../../../testdata/companions/found.toml").replace("/HOME", home.to_str().unwrap());
+    shop().document(home, "list --with-data db");
+    assert_eq!(fs::read_to_string(&note).unwrap(), golden);
+
+    // The engine is gone, so the note is all that there is.
+    let located = kbo::discovery::locate(&kbo::discovery::Choice::File(note))
+        .await
+        .unwrap();
+    let (cluster, found) = (located.config.cluster, located.config.discovered.unwrap());
+    assert_eq!(Vec::from_iter(found.unasked.values()), ["db"]);
+    for (needed, expected) in [(None, "worker-1"), (Some("db-1"), "admin-1 db-1/var/lib/db worker-1")] {
+        let stack = found.narrow(&cluster, needed.map(|name| name.parse().unwrap()).as_slice());
+        let mut shown = Vec::from_iter(
+            stack
+                .companions()
+                .iter()
+                .map(|one| format!("{}{}", one.name, one.data.concat())),
+        );
+        shown.sort();
+        assert_eq!(shown.join(" "), expected);
+    }
 }

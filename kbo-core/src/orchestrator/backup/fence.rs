@@ -18,7 +18,7 @@ use crate::orchestrator::run::StepError;
 use crate::plan::Step;
 use crate::planted::{self, Planted};
 use crate::ports::monitor::{MonitorEvent, Waiting};
-use crate::ports::node::{FenceReport, FenceRequest, NodeError, NodeErrorKind, Thawed};
+use crate::ports::node::{Cause, FenceReport, FenceRequest, NodeError, NodeErrorKind, Thawed};
 use crate::preflight::{Topics, is_leaderless};
 use crate::text::some_of;
 
@@ -36,6 +36,8 @@ enum Fenced {
     Proven(FenceProof),
     /// The nodes may not all have been frozen at the same time, or a follower has truncated a log since.
     Void(String),
+    /// A companion's changes did not fit into the freeze.
+    Overrun(String),
     /// At that instant, these partitions had a replica outside their ISR that an unclean election could make their leader.
     AtRisk(Vec<String>),
 }
@@ -67,7 +69,9 @@ impl Backup<'_> {
         }
         let mut attempt = 1;
         loop {
-            let (why, hint) = match self.attempt().await? {
+            let fenced = self.attempt().await?;
+            let has_overrun = matches!(fenced, Fenced::Overrun(_));
+            let (why, hint) = match fenced {
                 Fenced::Proven(proof) => {
                     self.tell_who_went_down(&proof);
                     self.state().fence = Some(proof);
@@ -76,6 +80,10 @@ impl Backup<'_> {
                 Fenced::Void(why) => (
                     why,
                     "a busy node or companion is slow to freeze: retry under less load, raise limits.freeze_ms (at most 1000), or stop the cluster for it: kbo backup --cold",
+                ),
+                Fenced::Overrun(why) => (
+                    why,
+                    "stop the stack for it: kbo backup --cold; or raise limits.freeze_ms (at most 1000), or keep the data on XFS or Btrfs, where they are cloned",
                 ),
                 Fenced::AtRisk(partitions) => (
                     format!(
@@ -86,6 +94,7 @@ impl Backup<'_> {
                 ),
             };
             if attempt == TRIES {
+                self.state().is_refused = has_overrun;
                 let text = format!("the nodes could not be frozen at one instant in {TRIES} tries: {why}");
                 return Err(NodeError::new(NodeErrorKind::TimedOut, text).hint(hint).into());
             }
@@ -227,12 +236,13 @@ impl Backup<'_> {
         join_all(cut_off.map(|(name, _)| self.request(name, &thaw))).await;
         self.state().last_thaw = Some(self.o.clock.monotonic());
 
-        let (mut proof, mut void) = (vec![], vec![]);
+        let (mut proof, mut void, mut has_overrun) = (vec![], vec![], false);
         for ((name, (frozen, frozen_at)), (thawed, thawed_at)) in nodes.into_iter().zip(frozen).zip(thawed) {
             match frozen {
                 Ok(_) => {}
                 // This may pass: a thread was in a long system call.
                 Err(error) if error.kind == NodeErrorKind::TimedOut => {
+                    has_overrun |= error.cause == Some(Cause::TooManyChanges);
                     // It comes first, because it is why the others had to thaw.
                     void.insert(0, format!("{name}: {error}"));
                     continue;
@@ -254,6 +264,7 @@ impl Backup<'_> {
         }
         Ok(match void.is_empty() {
             true => Fenced::Proven(FenceProof { barrier, nodes: proof }),
+            false if has_overrun => Fenced::Overrun(some_of(&void)),
             false => Fenced::Void(some_of(&void)),
         })
     }

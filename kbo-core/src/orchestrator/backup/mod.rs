@@ -30,6 +30,8 @@ pub(crate) struct BackupState {
     accepted: BTreeSet<NodeName>,
     /// Companions that were killed instead of ending by themselves.
     killed: BTreeSet<NodeName>,
+    /// Whether kbo has given up because a companion's changes do not fit into the freeze.
+    pub(super) is_refused: bool,
     snapshots: BTreeMap<NodeName, SnapshotReport>,
     archives: Vec<ArchiveRecord>,
     /// Bytes that each node has read for them.

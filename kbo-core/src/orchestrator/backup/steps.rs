@@ -144,7 +144,7 @@ impl Backup<'_> {
                 .await
                 .map_err(StoreError::from)?;
         }
-        if settings.seals && dataset == Dataset::Data && self.o.cluster.node(node).is_some() {
+        if settings.is_seed && dataset == Dataset::Data && self.o.cluster.node(node).is_some() {
             let request = ReuseRequest::new(self.plan.run.clone(), vec![], Scrutiny::Seal);
             self.o.transport(node)?.reuse(&request).await?;
         }

@@ -39,7 +39,13 @@ impl Backup<'_> {
             tracing::info!("rotation: {} {verdict}: {}", decision.id, decision.reasons.join(", "));
         }
         if rotation.withheld.is_some() {
-            self.run.attend(format!("rotation {}", rotation.summary()));
+            let text = format!("rotation {}", rotation.summary());
+            // Months may lie between two seeds, and their suite must not fail for it.
+            if self.o.settings.is_seed {
+                self.run.warn(text);
+            } else {
+                self.run.attend(text);
+            }
         }
         rotation.alarms().for_each(|text| self.run.attend(text));
         for (id, why) in &rotation.failed {

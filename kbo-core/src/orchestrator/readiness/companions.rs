@@ -6,6 +6,7 @@ use super::exits::exited;
 use super::{Wait, is_for_now};
 use crate::cancel::Urgency;
 use crate::inventory::{Companion, Readiness};
+use crate::job::has_completed;
 use crate::orchestrator::run::{Run, StepError, wrong};
 use crate::planted::{self, Mistake};
 use crate::ports::monitor::Waiting;
@@ -23,6 +24,9 @@ const PAUSES: [u64; 3] = [2, 4, 8];
 
 /// A restart policy gets this long, and as many attempts as kbo makes. An engine's first pauses are fractions of a second.
 const POLICY_TRIES: Duration = Duration::from_secs(30);
+
+/// The time for one that was unhealthy before the run. A restart may cure it, but the others should not wait long for that.
+const UNHEALTHY: Duration = Duration::from_secs(30);
 
 /// What a wait has seen of the container.
 #[derive(Default)]
@@ -65,6 +69,11 @@ impl Run<'_> {
             true => STEADY,
             false => STEADY_ON_RESTORED,
         };
+        let is_brief =
+            self.plan.unhealthy.contains(name) && (self.is_undoing() || self.plan.is_unswapped_companion(name));
+        if is_brief {
+            wait.limit = wait.limit.min(UNHEALTHY);
+        }
         let (steady, mut seen) = (steady.min(wait.limit / 2), Sighting::default());
         let mut has_failed = false;
         // After a second Ctrl-C an undo starts all without waiting.
@@ -77,6 +86,10 @@ impl Run<'_> {
                 Err(error) => error.to_string(),
             };
             wait.pause(&why).await.map_err(|error| match error {
+                StepError::Other(text) if is_brief => wrong(
+                    format!("{text}; it was unhealthy before the run too"),
+                    format!("see `docker logs {}`", companion.container),
+                ),
                 StepError::Other(text) => wrong(
                     text,
                     format!(
@@ -107,7 +120,7 @@ impl Run<'_> {
             return Ok(match transport.probe(&ProbeRequest::default()).await? {
                 Probe::Ready if !may_fail => None,
                 Probe::Ready | Probe::Running => (lasted < steady).then(|| "it has only just started".to_owned()),
-                Probe::NotYet(why) => Some(why),
+                Probe::NotYet(why) | Probe::Unhealthy(why) => Some(why),
             });
         }
         let pause = PAUSES.get(seen.retries).copied().map(Duration::from_secs);
@@ -117,6 +130,10 @@ impl Run<'_> {
         };
         if is_due {
             let facts = self.o.log_dirs_now(&companion.name).await.ok();
+            if has_completed(companion, facts.as_ref()) {
+                // The end of the run names it.
+                return Ok(None);
+            }
             if now.state != ContainerState::Stopped || pause.is_none() || Exit::of(facts.as_ref()) != Exit::Error {
                 return Err(exited(&companion.container, facts));
             }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::inventory::Node;
 use crate::orchestrator::Orchestrator;
 use crate::ports::node::{ContainerState, NodeError, NodeErrorKind, NodeFacts};
+use crate::whose::RECREATE;
 
 /// A container that is down for longer has ended. `docker restart` takes less.
 pub(super) const MOMENT: Duration = Duration::from_secs(2);
@@ -58,6 +59,13 @@ impl ExitWatch {
 }
 
 pub(super) fn exited(container: &str, facts: Option<NodeFacts>) -> NodeError {
+    // A unit may remove a container that has exited.
+    if facts
+        .as_ref()
+        .is_some_and(|facts| matches!(facts.container, Ok(None)) && facts.unit.is_none())
+    {
+        return NodeError::new(NodeErrorKind::State, "its container was removed").hint(RECREATE);
+    }
     let cause = facts.and_then(|facts| facts.exit_cause);
     let cause = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
     NodeError::new(NodeErrorKind::State, format!("its container has exited{cause}"))

@@ -110,7 +110,7 @@ impl Orchestrator {
             let damage = dirs.filter(|dir| dir.run == *chosen).find_map(|dir| dir.damage.clone());
             if let Some(damage) = damage {
                 look.findings
-                    .push(self.judge_damage(chosen, damage).await.on(node.name()));
+                    .push(self.judge_damage(node, chosen, damage).await.on(node.name()));
             }
             let lacking = unkept(node, &all);
             let is_told = look.facts.node(node.name()).is_some_and(|facts| facts.kept.is_ok());
@@ -147,9 +147,12 @@ impl Orchestrator {
         self.prepared(plan, look)
     }
 
-    /// The finding about kept data from which Kafka has cut a shared part.
-    async fn judge_damage(&self, run: &RunId, damage: String) -> Finding {
+    /// The finding about kept data from which Kafka has cut a shared part, or that a companion may have damaged.
+    async fn judge_damage(&self, node: Member<'_>, run: &RunId, damage: String) -> Finding {
         let instead = format!("restore a backup instead; `kbo previous discard {run}` removes the kept data");
+        if node.role().is_none() {
+            return Finding::refusal(damage).hint(instead);
+        }
         let Some(id) = self.base_of(run).await else {
             return Finding::refusal(format!("{damage}, and this store has no record of it")).hint(instead);
         };
@@ -274,14 +277,54 @@ impl ReplacedData<'_> {
                 tracing::warn!("{name}: cannot tell whether it keeps replaced data: {error}");
             }
             let is_own = |kept: &Kept| kept.run == *self.run.id() && kept.has_partitions();
-            if let Some(at) = now.iter().position(is_own).filter(|_| self.plan.topics.is_none())
-                && !Box::pin(self.keeps_written(&now[at])).await
+            if let Some(own) = now
+                .iter_mut()
+                .find(|kept| is_own(kept))
+                .filter(|_| self.plan.topics.is_none())
             {
-                now.remove(at);
+                // What the topics have says nothing about the data of companions.
+                let (dirs, of_companions) = own
+                    .dirs
+                    .iter()
+                    .cloned()
+                    .partition(|dir| self.o.cluster.node(&dir.node).is_some());
+                let of_kafka = Kept { dirs, ..own.clone() };
+                if !Box::pin(self.keeps_written(&of_kafka)).await {
+                    own.dirs = of_companions;
+                    own.bytes = own.dirs.iter().map(|dir| dir.bytes).sum();
+                }
+            }
+            now.retain(|kept| !kept.dirs.is_empty());
+            if is_undone && !self.entries.is_kept() {
+                now.iter().for_each(|kept| self.tell_of_companions(kept));
             }
             staying = now;
         }
         self.state().kept = staying;
+    }
+
+    /// After an undo: says what companions have done to the data that the run had swapped.
+    fn tell_of_companions(&self, kept: &Kept) {
+        let is_own = kept.run == *self.run.id();
+        if is_own || Some(&kept.run) == self.plan.previous_of() {
+            for Finding {
+                node, message, hint, ..
+            } in kept.mixtures()
+            {
+                self.run.add_failure("undo the swap", node.as_ref(), message, hint);
+                self.run.undo().state().beyond_recovery = true;
+            }
+        }
+        for dir in kept
+            .dirs
+            .iter()
+            .filter(|dir| is_own && !kept.complete && self.plan.companions.contains(&dir.node))
+        {
+            self.run.warn(format!(
+                "what {} wrote before the undo is kept with the restored data in {}",
+                dir.node, dir.path
+            ));
+        }
     }
 
     /// After the undo of a whole restore: asks for attention if the partitions that were written to have records that the topics lack.

@@ -5,6 +5,7 @@ use futures_util::future::join_all;
 use super::{Halt, Run, wrong};
 use crate::ids::NodeName;
 use crate::inventory::Companion;
+use crate::job::has_completed;
 use crate::machine::Operation;
 use crate::plan::Step;
 use crate::ports::node::{Cause, ContainerNow, ContainerState};
@@ -130,6 +131,12 @@ impl Run<'_> {
                 // Nothing was away for it. It may be a job that is done.
                 Ok(_) if plan.operation == Operation::InstantBackup && !plan.companions.contains(name) => {
                     self.warn(format!("{name} has ended during this run"));
+                }
+                // One that ran on while Kafka was away may have given up, whatever its exit code.
+                Ok(_) if plan.starts(name) && has_completed(companion, self.o.log_dirs_now(name).await.ok().as_ref()) => {
+                    self.warn(format!(
+                        "{name} has ended without an error, as a job does, and stays down, also in later runs; `docker start {container}` runs it again"
+                    ));
                 }
                 Ok(_) => self.attend(format!(
                     "{name} has ended during this run and is down: see `docker logs {container}`; `kbo start {name}` starts it"

@@ -34,6 +34,7 @@ impl Orchestrator {
             if refuses(&prepared.findings) {
                 return refused(prepared);
             }
+            prepared.plan.unhealthy = Box::pin(self.unhealthy(&prepared)).await;
             if self.cancel.is_asked() {
                 return unstarted(prepared, Outcome::Interrupted, INTERRUPTED, None);
             }

@@ -40,6 +40,7 @@ pub(super) fn report(prepared: Prepared, states: &States, phase: Phase) -> Repor
         Phase::RolledBack if kept => Outcome::Attention,
         Phase::RolledBack if results.interrupted && results.failures.is_empty() => Outcome::Interrupted,
         Phase::RolledBack if planted::is(Planted::DoneThoughFailed) => Outcome::Done,
+        Phase::RolledBack if backup.is_refused && results.failures.len() == 1 => Outcome::Refused,
         Phase::RolledBack => Outcome::Failed,
         // The run has not begun, since its journal cannot be written.
         Phase::Refused if !results.failures.is_empty() => Outcome::Failed,
@@ -235,6 +236,9 @@ fn verdict(report: &Report, plan: &Plan, damage: &[String], kept: bool, beyond_r
             format!(
                 "{what} failed and THE CLUSTER NEEDS MANUAL INTERVENTION: {last}; run `kbo status`, then `kbo recover`"
             )
+        }
+        Outcome::Refused if !first.is_empty() => {
+            format!("{what} refused, nothing was stopped: {first}{}", attention(report))
         }
         Outcome::Refused => format!("{what} refused, nothing was touched"),
         Outcome::Usage | Outcome::Locked => what,

@@ -202,7 +202,12 @@ impl Run<'_> {
         let from = self.o.clock.monotonic();
         let needs_record = self.needs_record(step);
         self.o.monitor.event(MonitorEvent::StepStarted { step: step.clone() });
-        let result = self.perform(step).await;
+        let result = match self.perform(step).await {
+            Err(error) => Err(Box::pin(self.window().removal_behind(step, &error))
+                .await
+                .unwrap_or(error)),
+            done => done,
+        };
         let seconds = self.o.elapsed(from).as_secs_f64();
         self.o.monitor.event(MonitorEvent::StepFinished {
             step: step.clone(),

@@ -14,8 +14,8 @@ use std::collections::BTreeSet;
 use super::run::Part;
 use crate::ids::NodeName;
 use crate::plan::Step;
-use crate::ports::node::{ContainerNow, NodeError, NodeErrorKind};
-use crate::whose::{Whose, called, is_stop_in_doubt, whose_member};
+use crate::ports::node::{ContainerNow, ContainerState, NodeError, NodeErrorKind};
+use crate::whose::{RECREATE, Whose, called, is_stop_in_doubt, whose_member};
 use takeover::Looks;
 
 /// The part of a run that undoes it.
@@ -74,15 +74,19 @@ impl Undo<'_> {
     ///
     /// # Errors
     /// Fails if the container cannot be inspected.
-    async fn is_stopped_by_another(&self, name: &NodeName) -> Result<bool, NodeError> {
+    pub(super) async fn is_stopped_by_another(&self, name: &NodeName) -> Result<bool, NodeError> {
         if self.state().left_alone.contains(name) {
             return Ok(true);
         }
         Ok(match self.whose(name).await? {
             Whose::Theirs(what) => {
                 self.state().left_alone.insert(name.clone());
+                let remedy = match self.run.seen().get(name).map(|now| now.state) {
+                    Some(ContainerState::Missing) => RECREATE.to_owned(),
+                    _ => format!("`kbo start {name}` starts it"),
+                };
                 self.run.attend(format!(
-                    "{} {what} since run {} stopped it: it stays down; `kbo start {name}` starts it",
+                    "{} {what} since run {} stopped it: it stays down; {remedy}",
                     called(name),
                     self.run.id()
                 ));

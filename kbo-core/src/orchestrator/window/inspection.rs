@@ -3,6 +3,7 @@
 //!
 //! A container that somebody else has stopped stays down. The parent module deals with those that somebody else has started.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -15,9 +16,9 @@ use crate::orchestrator::run::{Halt, StepError, wrong};
 use crate::orchestrator::{Orchestrator, Prepared};
 use crate::plan::Step;
 use crate::planted::{self, Planted};
-use crate::ports::node::{ContainerNow, NodeError, NodeErrorKind, StopOutcome};
+use crate::ports::node::{ContainerNow, ContainerState, NodeError, NodeErrorKind, Probe, ProbeRequest, StopOutcome};
 use crate::preflight::Finding;
-use crate::whose::{Whose, called, disturbance, is_started_since, whose_before_start};
+use crate::whose::{RECREATE, Whose, called, disturbance, is_started_since, whose_before_start};
 
 /// Deadline for an inspection that only provides information.
 const BRIEFLY: Duration = Duration::from_secs(10);
@@ -60,6 +61,26 @@ impl Orchestrator {
         }
         moved.sort_by(|one, other| one.node.cmp(&other.node));
         moved
+    }
+
+    /// See [`Plan::unhealthy`](crate::plan::Plan::unhealthy).
+    pub(crate) async fn unhealthy(&self, Prepared { plan, facts, .. }: &Prepared) -> BTreeSet<NodeName> {
+        // The run may be the cure: if Kafka does not serve, or if it only restarts companions.
+        if facts.partitions.is_none() || plan.steps().all(|step| plan.companion_of(step).is_some()) {
+            return BTreeSet::new();
+        }
+        let restarted = plan
+            .companions
+            .iter()
+            .filter(|name| plan.stops(name) && plan.starts(name));
+        let asked = restarted.map(|name| (name.clone(), ())).collect();
+        let probes = self.on_each(asked, |(), transport| async move {
+            transport.probe(&ProbeRequest::default()).await
+        });
+        let probes = probes.await.into_iter();
+        probes
+            .filter_map(|(name, probe)| matches!(probe, Ok(Probe::Unhealthy(_))).then_some(name))
+            .collect()
     }
 }
 
@@ -195,6 +216,24 @@ impl WindowWatch<'_> {
             }
         }
         Ok(())
+    }
+
+    /// The better explanation of a failed step, if its container has gone since preflight. The node would blame kbo.toml.
+    pub(crate) async fn removal_behind(&self, step: &Step, error: &StepError) -> Option<StepError> {
+        let (Step::Stop { node: name }
+        | Step::Start { node: name }
+        | Step::AwaitBroker { node: name }
+        | Step::Link { node: name, .. }) = step
+        else {
+            return None;
+        };
+        let is_of_state = matches!(error, StepError::Node(error) if error.kind == NodeErrorKind::State);
+        let is_own = matches!(self.plan.operation, Operation::Create | Operation::Remove);
+        if !is_of_state || is_own || *self.facts.prior.get(name)? == ContainerState::Missing {
+            return None;
+        }
+        let text = format!("{} was removed by something other than kbo", called(name));
+        (self.look_briefly(name).await.ok()?.state == ContainerState::Missing).then(|| wrong(text, RECREATE))
     }
 
     /// Checked before a planned start: if somebody else has started and stopped the container since this run stopped

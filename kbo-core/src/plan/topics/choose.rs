@@ -183,9 +183,23 @@ impl Choice<'_> {
         Ok((node.clone(), staged))
     }
 
+    /// The lines of a cut count only the records in the backup, which may be the smaller part of what goes.
+    fn written_since(&self, name: &str, then: &Topic) -> Option<Finding> {
+        let today = self.today.topics.get(name).filter(|today| today.id == then.id)?;
+        let grown = then.partitions.iter().filter_map(|(number, partition)| {
+            let from = partition.held.as_ref()?.replica.cut?.backup_end;
+            let to = today.partitions.get(number)?.held.as_ref()?.replica.end;
+            (from < to).then(|| format!("{name}-{number} from offset {from} to {to}"))
+        });
+        let grown = Vec::from_iter(grown);
+        let text = format!("the records written since the backup are lost too: {}", some_of(&grown));
+        (!grown.is_empty()).then(|| Finding::warning(text).hint("stop the producers, and cut a new backup"))
+    }
+
     /// What the operator should know before the topic is restored.
     fn remarks(&self, name: &str, then: &Topic, topic: &PlannedTopic) -> Vec<Finding> {
         let mut findings = doubts(name, then);
+        findings.extend(self.written_since(name, then));
         let (had, gets) = (then.replication(), topic.shape.replicas.first().map_or(0, Vec::len));
         if gets < had {
             let finding = Finding::warning(format!("{name} had {had} replicas and gets {gets}"));

@@ -390,3 +390,20 @@ fn no_group_stays_beyond_a_cut_and_the_plan_names_every_offset() {
     let deleted = Picture::default();
     assert_eq!(restored(&deleted), groups(&[("fast", 20), ("gone", 61)]));
 }
+
+#[test]
+fn a_cut_names_the_records_that_are_lost_because_the_backup_ends_before_them() {
+    let then = changed(|topic| {
+        let replica = &mut held(topic).replica;
+        replica.cut = Some(crate::topics::Cut {
+            offset: 60,
+            backup_end: 100,
+            records: 40,
+        });
+        replica.end = 60;
+    });
+    for (end, is_told) in [(100, false), (9000, true)] {
+        let (_, told) = chosen(&then, &changed(|topic| held(topic).replica.end = end));
+        assert_eq!(told.contains("t-0 from offset 100 to 9000"), is_told, "{told}");
+    }
+}

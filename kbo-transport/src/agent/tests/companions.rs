@@ -6,7 +6,7 @@ use std::os::unix::fs::symlink;
 use kbo_archive::{stage, swap};
 use kbo_core::inventory::{Companion, Readiness};
 use kbo_core::ports::node::{
-    CleanRequest, FactsRequest, FenceReport, FenceRequest, NodeFacts, Probe, ProbeRequest, SwapRequest,
+    Cause, CleanRequest, FactsRequest, FenceReport, FenceRequest, NodeFacts, Probe, ProbeRequest, SwapRequest,
 };
 use serde_json::json;
 
@@ -199,4 +199,107 @@ async fn a_cold_snapshot_completes_the_copies_from_before_the_stop() {
     lab.engine.meddle(ContainerState::Stopped);
     node.snapshot(&snapshot_of(&[Dataset::Data])).await.unwrap();
     assert_eq!(std::io::read_to_string(copy).unwrap(), "stopped");
+}
+
+#[tokio::test]
+async fn changes_that_outlast_the_freeze_are_named_as_the_cause() {
+    for container in Frozen::each("overrun") {
+        let mut lab = Lab::new();
+        lab.limits.freezing = Freezing {
+            roots: container.roots(),
+            switch: crate::node::switch::tests::program(),
+        };
+        let node = remote(&lab, &companion(&[lab.config()]));
+        let link = FenceRequest::Link {
+            run: run(),
+            datasets: vec![Dataset::Data],
+            limit: Duration::from_secs(1),
+        };
+        node.fence(&link).await.unwrap();
+        // Even skipping these holes takes a minute.
+        for name in 0..100 {
+            fs::File::create(lab.config().join(name.to_string()))
+                .unwrap()
+                .set_len(8 << 40)
+                .unwrap();
+        }
+        let late = node.fence(&FenceRequest::Freeze { run: run() }).await.unwrap_err();
+        assert_eq!(late.cause, Some(Cause::TooManyChanges), "{late}");
+    }
+}
+
+#[tokio::test]
+async fn a_start_on_half_of_a_swap_is_remembered_whatever_follows() {
+    for (is_started, requests) in [(false, 2), (true, 2), (true, 1), (true, 0)] {
+        let lab = Lab::new();
+        let (node, request) = staged(&lab, &[lab.data(), lab.config()]);
+        let dirs = &node.spec().dirs;
+        // As an agent has left it that died. Later versions have to read this note, and the mark below.
+        fs::write(
+            lab.work().join(format!("{}/d-data/swapping.json", run())),
+            r#""start 1""#,
+        )
+        .unwrap();
+        swap::swap(&run(), &dirs[..1]).unwrap();
+        if is_started {
+            lab.engine.meddle(ContainerState::Running);
+            lab.engine.meddle(ContainerState::Stopped);
+        }
+        for _ in (0..2).filter(|_| requests > 1) {
+            assert_eq!(node.swap(&request).await.is_err(), is_started);
+        }
+        if requests > 0 {
+            node.swap_back(&request).await.unwrap();
+            node.start().await.unwrap();
+            assert!(exists(&lab.data().join("t-0")));
+        } else {
+            swap::swap_back(&run(), dirs).unwrap();
+        }
+        node.clean(&CleanRequest::Run(run())).await.unwrap();
+        let kept = kbo_archive::kept::list(dirs).unwrap();
+        assert_eq!(kept.is_empty(), !is_started, "{requests}");
+        for dir in kept {
+            assert!(dir.damage.is_some() && exists(&Path::new(&dir.path).join(format!(".kbo-mixed-{}", run()))));
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_agent_alone_keeps_all_restored_directories_if_the_companion_has_written_to_one() {
+    let lab = Lab::new();
+    let data = [lab.data(), lab.config()];
+    let node = remote(&lab, &companion(&data));
+    node.stop(&lab.stop(1)).await.unwrap();
+    let (local, request) = staged(&lab, &data);
+    node.swap(&request).await.unwrap();
+    node.start().await.unwrap();
+    let row = fs::File::create(lab.config().join("row")).unwrap();
+    // File times are coarser than this test is long.
+    row.set_modified(std::time::SystemTime::now() + Duration::from_secs(1))
+        .unwrap();
+    drop(node);
+    lab.agents_ended().await;
+    assert!(lab.engine.state().is_up() && !exists(&lab.config().join("row")));
+    let kept = kbo_archive::kept::list(&local.spec().dirs).unwrap();
+    let rows = Vec::from_iter(kept.iter().map(|dir| exists(&Path::new(&dir.path).join("row"))));
+    assert_eq!(rows, [true, false]);
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "thorough"), ignore = "waits for real grace periods")]
+async fn an_agent_alone_gives_a_companion_that_ends_without_an_error_one_more_start() {
+    let mut lab = Lab::new();
+    let undo = &mut lab.limits.times.undo;
+    [undo.poll, undo.settle, undo.ready] = [2, 1000, 600_000].map(Duration::from_millis);
+    let node = remote(&lab, &companion(&[lab.data()]));
+    node.stop(&lab.stop(1)).await.unwrap();
+    drop(node);
+    for _ in 0..2 {
+        until("it is started", || lab.engine.state().is_up()).await;
+        // So that the agent sees it running.
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        lab.engine.meddle(ContainerState::Stopped);
+    }
+    lab.agents_ended().await;
+    assert!(!lab.engine.state().is_up());
 }

@@ -6,12 +6,12 @@ mod ready;
 use std::path::{Path, PathBuf};
 use std::sync::{MutexGuard, PoisonError};
 
-use jiff::Timestamp;
+use kbo_archive::node::companion;
 use kbo_archive::snapshot::Mirror;
 use kbo_archive::swap;
 use kbo_archive::work::Place;
 use kbo_core::ids::RunId;
-use kbo_core::ports::node::{ContainerNow, NodeContainer, NodeError, NodeErrorKind, SwapOutcome, SwapRequest};
+use kbo_core::ports::node::{NodeContainer, NodeError, NodeErrorKind, SwapOutcome, SwapRequest};
 
 pub(super) use self::dirs::Sharers;
 use super::processes::Processes;
@@ -70,8 +70,8 @@ impl LocalNode {
         Err(NodeError::new(NodeErrorKind::State, text).hint("restore a backup, then start it"))
     }
 
-    /// Performs a swap. If that takes a companion several renames, a start meanwhile may have damaged both sets of data, and another stop
-    /// does not make up for it.
+    /// Performs a swap, in either direction. If that takes a companion several renames, a start meanwhile may damage both sets of data,
+    /// and is recorded.
     pub(super) async fn watched(
         &self,
         run: &RunId,
@@ -82,34 +82,53 @@ impl LocalNode {
         if !self.is_companion() || is_atomic() {
             return blocking(swap).await;
         }
-        let before = self.look().await?;
+        let (run, dirs, before) = (run.clone(), self.spec.dirs.clone(), self.last_start().await?);
         self.at_rest("a swap").await?;
-        let has_run_torn = self.refuse_torn().await.is_err() && self.has_started_since_exchange(run, &before);
-        let outcome = blocking(swap).await?;
-        if has_run_torn || (outcome == SwapOutcome::Swapped && self.look().await? != before) {
-            let name = &self.spec.container;
-            let text = format!(
-                "the container {name} was started while its data were replaced: it may have run on a mixture, and damaged them"
-            );
-            return Err(NodeError::new(NodeErrorKind::Io, text).hint("stop whatever starts it, then restore a backup"));
-        }
-        Ok(outcome)
+        let outcome = blocking(move || {
+            match companion::begin_watch(&run, &dirs, &before) {
+                // A full disk must not prevent the undo.
+                Err(error) if error.kind() == NodeErrorKind::NoSpace && !swap::swapped(&run, &dirs)?.is_empty() => {}
+                begun => begun?,
+            }
+            let outcome = swap()?;
+            if outcome == SwapOutcome::AlreadySwapped {
+                companion::end_watch(&dirs, &before)?;
+            }
+            Ok::<_, kbo_archive::Error>(outcome)
+        });
+        let outcome = outcome.await;
+        self.end_watch().await.and(outcome)
     }
 
-    /// The exchange of a mount point begins with a record in the work folder.
-    fn has_started_since_exchange(&self, run: &RunId, now: &ContainerNow) -> bool {
-        let started = now
+    /// Records whether a companion was started since a swap began, even if another agent began it.
+    pub(super) async fn end_watch(&self) -> Result<(), NodeError> {
+        let dirs = self.spec.dirs.clone();
+        if !self.is_companion() || !companion::is_watched(&dirs) {
+            return Ok(());
+        }
+        let started = self.last_start().await?;
+        blocking(move || companion::end_watch(&dirs, &started)).await
+    }
+
+    async fn last_start(&self) -> Result<String, NodeError> {
+        Ok(self
+            .look()
+            .await?
             .incarnation
-            .as_ref()
-            .and_then(|now| now.started.parse::<Timestamp>().ok());
-        let places = self
-            .spec
-            .dirs
-            .iter()
-            .flat_map(Place::of)
-            .filter(|place| place.is_mount_point);
-        let began = places.flat_map(|place| place.folder(run).metadata()?.modified()).max();
-        began.is_some() && started.map(Into::into) > began
+            .map(|now| now.started)
+            .unwrap_or_default())
+    }
+
+    /// Another stop does not make up for a start in the middle of the swap, so the restore has to be undone.
+    pub(super) fn refuse_mixed(&self, run: &RunId) -> Result<(), NodeError> {
+        if !self.is_companion() || !companion::is_mixed(run, &self.spec.dirs) {
+            return Ok(());
+        }
+        let text = format!(
+            "the container {} was started while its data were replaced",
+            self.spec.container
+        );
+        Err(NodeError::new(NodeErrorKind::Io, text).hint("stop whatever starts it, then restore a backup"))
     }
 
     pub(super) fn swapped_for(&self) -> MutexGuard<'_, Option<RunId>> {

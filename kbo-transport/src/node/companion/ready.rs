@@ -33,12 +33,12 @@ impl LocalNode {
                 self.spec.container
             )));
         };
-        Ok(match self.companion().map(|companion| &companion.ready) {
+        let raw = self.engine.raw(&self.spec.container).await?.unwrap_or_default();
+        let probe = match self.companion().map(|companion| &companion.ready) {
             Some(Readiness::Port(port)) if self.listens(&found, *port).await => Probe::Ready,
             Some(Readiness::Port(port)) => Probe::NotYet(format!("nothing listens on port {port} in its container")),
             Some(Readiness::Command(command)) => self.passes(&found, "its ready_command", command).await,
             _ => {
-                let raw = self.engine.raw(&self.spec.container).await?.unwrap_or_default();
                 match health_check(&raw["Config"]) {
                     _ if is_healthy(&raw["State"]) => Probe::Ready,
                     // Docker runs the first check only after its interval, and Podman without systemd runs none.
@@ -51,6 +51,10 @@ impl LocalNode {
                     None => Probe::Running,
                 }
             }
+        };
+        Ok(match probe {
+            Probe::NotYet(why) if is_past_its_start(&raw["State"], Timestamp::now()) => Probe::Unhealthy(why),
+            probe => probe,
         })
     }
 
@@ -97,6 +101,17 @@ fn is_healthy(state: &Value) -> bool {
     state["Health"]["Status"] == "healthy" && (checked.is_none() || checked >= started)
 }
 
+/// Whether a container that is not ready cannot be excused as starting. The engine knows the `start_period` of a health check.
+fn is_past_its_start(state: &Value, now: Timestamp) -> bool {
+    match state["Health"]["Status"].as_str() {
+        Some("unhealthy") => true,
+        Some("starting") => false,
+        _ => times(state)
+            .0
+            .is_some_and(|started| now.duration_since(started) > SignedDuration::from_mins(1)),
+    }
+}
+
 /// Whether the engine checks often, and has lately. Then its verdict is worth the wait: scripts and Compose go by it.
 fn is_checked_soon(raw: &Value, now: Timestamp) -> bool {
     const SOON: SignedDuration = SignedDuration::from_secs(5);
@@ -130,6 +145,23 @@ fn health_check(config: &Value) -> Option<Vec<String>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_container_that_may_still_be_starting_is_not_unhealthy() {
+        for (status, age, is_past) in [
+            ("unhealthy", 5, true),
+            ("starting", 90, false),
+            ("", 5, false),
+            ("", 90, true),
+        ] {
+            let state = serde_json::json!({ "StartedAt": Timestamp::UNIX_EPOCH, "Health": { "Status": status } });
+            assert_eq!(
+                is_past_its_start(&state, Timestamp::from_second(age).unwrap()),
+                is_past,
+                "{status} {age}"
+            );
+        }
+    }
 
     #[test]
     fn an_old_verdict_does_not_count_and_a_new_one_is_awaited_only_if_it_is_near() {

@@ -77,3 +77,49 @@ async fn a_companion_is_stopped_only_once_the_next_command_can_find_it() {
     done(&cluster, cluster.plan_power(Power::start()).await).await;
     assert_eq!(marks(folder.path()), [".with-data.db1"]);
 }
+
+#[tokio::test]
+async fn kbo_does_not_stop_the_companion_in_which_it_runs() {
+    let (fake, store, folder) = stack();
+    let cluster = found(&fake, &store, folder.path(), false);
+    for (power, target, is_refused) in [
+        (Power::restart(), "/etc/hostname", true),
+        (Power::restart(), "/mnt/hostname", false),
+        (Power::start(), "/etc/hostname", false),
+    ] {
+        let mut plan = cluster.plan_power(power).await.unwrap();
+        let facts = plan.prepared.facts.companions.values().next().unwrap().clone();
+        let id = facts.unwrap().container.unwrap().unwrap().id;
+        plan.spare_own_container(
+            &format!("9 8 254:1 /docker/containers/{id}/hostname {target} rw - ext4 /dev/vda1 rw"),
+            true,
+        );
+        assert_eq!(plan.is_refused(), is_refused, "{:?}", plan.findings());
+    }
+
+    // A container that uses the network of another has its /etc/hostname too.
+    let shared = serde_json::json!({"HostConfig": {"NetworkMode": "container:other"}});
+    fake.with("app2", |app| app.defined = Some(shared));
+    for is_discovered in [false, true] {
+        let mut plan = cluster.plan_power(Power::restart()).await.unwrap();
+        plan.spare_own_container(
+            "9 8 254:1 /docker/containers/other/hostname /etc/hostname rw - ext4 /dev/vda1 rw",
+            is_discovered,
+        );
+        assert_eq!(plan.is_refused(), !is_discovered);
+    }
+}
+
+#[tokio::test]
+async fn an_interrupted_run_leaves_no_marks_of_companions_that_are_up() {
+    // Which of two ready futures wins is left to chance.
+    for _ in 0..20 {
+        let (fake, store, folder) = stack();
+        let cluster = found(&fake, &store, folder.path(), false);
+        let plan = cluster.plan_power(Power::restart()).await.unwrap();
+        let session = cluster.lock("restart").await.unwrap();
+        cluster.cancel().ask();
+        assert_eq!(session.run(plan).await.outcome, Outcome::Interrupted);
+        assert_eq!(marks(folder.path()), [""; 0]);
+    }
+}

@@ -135,5 +135,5 @@ fn restart_and_move(scene: &mut Scene) -> Result<()> {
     kbo(scene, 0, cut)?.says("table-0 is CUT at offset 100 of 101")?;
     client(scene, "move --topic table --to 1")?;
     scene.back_up()?;
-    kbo(scene, 3, cut)?.says("has them: `kbo restore").map(drop)
+    kbo(scene, 3, cut)?.says("has them, unless").map(drop)
 }

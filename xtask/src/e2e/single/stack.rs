@@ -37,6 +37,7 @@ const COMPANIONS: [&str; 3] = ["postgres", "connect", "writer"];
 /// The job that has ended, and the service that has opted out.
 const BYSTANDERS: &[&str] = &["register", "dashboard"];
 const STARTED: &str = "{{.State.Status}} {{.State.StartedAt}}";
+const GRACE: Duration = Duration::from_secs(5);
 const LIMIT: Duration = Duration::from_secs(300);
 
 fn rounds(scene: &Scene, rounds: u32) -> Result<()> {
@@ -47,6 +48,9 @@ fn rounds(scene: &Scene, rounds: u32) -> Result<()> {
             ("cold", COLD, &["connect", "writer"]),
         ] {
             let name = format!("{kind}-{number}");
+            if rounds > 1 {
+                crate::say(&format!("round {name}"));
+            }
             round(&stack, &name, backup, spared).context(name)?;
         }
     }
@@ -100,7 +104,9 @@ fn kills(scene: &Scene, undoer: Undoer) -> Result<()> {
         let log = kbo.spawn(args)?.end()?.expect(0)?.stderr;
         let steps = log.lines().filter_map(|line| Some(line.split_once("begins step=")?.1));
         let is_new = |step: &&str| step.starts_with("freeze") || COMPANIONS.iter().any(|name| step.contains(name));
-        let steps: Vec<&str> = steps.filter(is_new).collect();
+        // A freeze that was late repeats its steps.
+        let mut seen = HashSet::new();
+        let steps: Vec<&str> = steps.filter(|step| is_new(step) && seen.insert(*step)).collect();
         ensure!(steps.len() >= 3, "the log of {args:?} has only {steps:?}");
         for step in steps {
             let moment = format!("`kbo {}` killed at: {step}", args.join(" "));
@@ -118,14 +124,19 @@ fn kill(stack: &Stack<'_>, args: &[&str], step: &str, undoer: Undoer) -> Result<
     let (mut run, line) = match undoer {
         Undoer::Recover => (kbo.spawn(args)?, format!("begins step={step}")),
         Undoer::Agents => (
-            kbo.with("KBO_LIMITS_LEASE_GRACE_SECONDS", "5").spawn(args)?,
+            kbo.with("KBO_LIMITS_LEASE_GRACE_SECONDS", GRACE.as_secs().to_string())
+                .spawn(args)?,
             format!("done step={step}"),
         ),
     };
     ensure!(run.says(&line)?, "the run has ended without this step");
     run.kill()?;
     if undoer == Undoer::Agents {
+        // Until then a stop may be under way. The stack would still look ready, and the recovery would do the agents' work.
+        std::thread::sleep(GRACE);
         wait_slowly("the agents have brought the stack up", || stack.is_ready())?;
+        // A Kafka that is frozen or still starts counts as running.
+        stack.load()?;
     }
     let recovered = kbo.run(&["recover"])?;
     ensure!(stack.is_ready()?, "the stack is not up");
@@ -137,7 +148,7 @@ fn kill(stack: &Stack<'_>, args: &[&str], step: &str, undoer: Undoer) -> Result<
         ensure!(matches!(recovered.code(), Some(0 | 7)), "the recovery has failed");
     }
     // A recovery keeps the data that it did not leave live, if Kafka has served them.
-    if kbo.run(&["status"])?.tells("kbo previous") {
+    if args[0] == "reset" && kbo.run(&["status"])?.tells("kbo previous") {
         kbo.expect(0, &["previous", "discard", "--yes"])?;
     }
     stack.is_whole()
@@ -179,7 +190,7 @@ impl<'a> Stack<'a> {
         };
         wait_slowly("the job has ended, and the connector has committed an offset", || {
             Ok(stack.inspect(&["register"], STARTED)?.starts_with("exited")
-                && stack.project.records("connect-offsets").is_ok())
+                && stack.values("connect-offsets").is_ok_and(|offsets| !offsets.is_empty()))
         })?;
         stack.bystanders = stack.inspect(BYSTANDERS, STARTED)?;
         Ok(stack)
@@ -203,8 +214,8 @@ impl<'a> Stack<'a> {
         let worker = self.container("connect");
         let request = ["exec", &worker, "/programs/request", "GET", "/connectors"];
         Ok(states.lines().all(|state| state == "running")
-            && self.rows().is_ok()
-            && self.project.node.docker(&request).is_ok())
+            && self.project.node.docker(&request).is_ok()
+            && self.query("select 1 from orders limit 1").is_ok())
     }
 
     /// The whole lines of the receipts.
@@ -243,7 +254,11 @@ impl<'a> Stack<'a> {
     }
 
     fn rows(&self) -> Result<String> {
-        let (container, query) = (self.container("postgres"), "select id from orders");
+        self.query("select id from orders")
+    }
+
+    fn query(&self, query: &str) -> Result<String> {
+        let container = self.container("postgres");
         self.project
             .node
             .docker(&["exec", &container, "psql", "-Upostgres", "-Atc", query])

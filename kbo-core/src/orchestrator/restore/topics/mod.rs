@@ -3,6 +3,7 @@
 mod brokers;
 mod checks;
 mod displaced;
+mod offsets;
 mod ownership;
 mod readers;
 mod revert;
@@ -108,17 +109,6 @@ impl Orchestrator {
         look.findings.extend(lacking_space(&topics, &look.facts));
         if !refuses(&look.findings) {
             let stops_companions = look.facts.companions.keys().any(|name| look.facts.was_up(name));
-            if stops_companions
-                && topics
-                    .topics
-                    .values()
-                    .any(|topic| topic.is_created && topic.former.is_some())
-            {
-                let text =
-                    "an undo would give groups the offsets that they have now, so companions could read records twice";
-                look.findings
-                    .push(Finding::warning(text).hint("to rule that out, stop them first: `kbo stop NAME`"));
-            }
             match Brokers::new(self, &topics, PREFLIGHT).preflight(stops_companions).await {
                 Ok((findings, checked)) => {
                     look.findings.extend(findings);

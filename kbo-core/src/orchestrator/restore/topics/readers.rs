@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use super::TopicRestore;
 use super::brokers::Brokers;
 use crate::orchestrator::run::StepError;
 use crate::ports::serving::{GroupState, ServingAnswer, ServingRequest};
@@ -13,14 +14,14 @@ use crate::topics::Committed;
 /// Groups in one request.
 const AT_ONCE: usize = 50;
 
-fn offset_in(state: &GroupState, topic: &str, partition: i32) -> Option<i64> {
+pub(super) fn offset_in(state: &GroupState, topic: &str, partition: i32) -> Option<i64> {
     let GroupState::Offsets(offsets) = state else {
         return None;
     };
     offsets.get(topic)?.get(&partition).copied()
 }
 
-fn offset_among(offsets: Option<&Vec<Committed>>, topic: &str, partition: i32) -> Option<i64> {
+pub(super) fn offset_among(offsets: Option<&Vec<Committed>>, topic: &str, partition: i32) -> Option<i64> {
     let found = offsets?
         .iter()
         .find(|one| one.topic == topic && one.partition == partition);
@@ -73,17 +74,17 @@ impl Brokers<'_> {
     }
 
     /// Whether no consumer has changed an offset that the plan sets, so that a recovery may still do it.
-    pub(super) async fn are_groups_unmoved(&self) -> bool {
+    pub(super) async fn are_groups_unmoved(&self, restore: &TopicRestore<'_>) -> bool {
         let Ok(states) = self.states(self.plan.groups.keys().cloned().collect()).await else {
             return false;
         };
+        let topics = self.plan.topics.iter();
+        let last: BTreeMap<_, _> = topics
+            .filter_map(|(name, topic)| Some((name, restore.last_offsets(name, topic.former.as_ref()?))))
+            .collect();
         states.iter().all(|(group, state)| {
             self.plan.groups.get(group).into_iter().flatten().all(|one| {
-                let former = self
-                    .plan
-                    .topics
-                    .get(&one.topic)
-                    .and_then(|topic| topic.former.as_ref()?.groups.get(group));
+                let former = last.get(&one.topic).and_then(|groups| groups.get(group));
                 let before = offset_among(former, &one.topic, one.partition);
                 [None, before, Some(one.offset)].contains(&offset_in(state, &one.topic, one.partition))
             })
@@ -91,7 +92,7 @@ impl Brokers<'_> {
     }
 
     /// What the coordinators say of these groups.
-    async fn states(&self, mut names: Vec<String>) -> Result<BTreeMap<String, GroupState>, StepError> {
+    pub(super) async fn states(&self, mut names: Vec<String>) -> Result<BTreeMap<String, GroupState>, StepError> {
         let (mut states, from) = (BTreeMap::new(), self.o.clock.monotonic());
         loop {
             for node in self.plan.brokers.keys() {

@@ -28,6 +28,10 @@ fn is_final(error: &StepError) -> bool {
     matches!(error, StepError::Node(error) if matches!(error.kind, NodeErrorKind::State | NodeErrorKind::Refused))
 }
 
+fn not_back() -> StepError {
+    StepError::Other("the deleted partitions are not back yet; they are kept beside the log dirs".to_owned())
+}
+
 impl TopicRestore<'_> {
     /// Completes an undo that has brought the nodes back.
     pub(crate) async fn undo_topics(&self) -> Event {
@@ -74,7 +78,7 @@ impl TopicRestore<'_> {
     /// Sees to the groups of a run that has ended between its point of no return and their commit. Their consumers may have been running since.
     async fn commit_late(&self) {
         let brokers = Brokers::new(self.o, self.plan, super::PREFLIGHT);
-        let is_due = self.plan.rewinds() && !self.plan.groups.is_empty() && brokers.are_groups_unmoved().await;
+        let is_due = self.plan.rewinds() && !self.plan.groups.is_empty() && brokers.are_groups_unmoved(self).await;
         if !is_due || self.run.step(&TopicTask::Commit.into()).await.is_err() {
             for group in self.plan.groups.keys() {
                 self.tell_uncommitted(group, "the run ended before");
@@ -138,7 +142,7 @@ impl TopicRestore<'_> {
             // What a consumer has committed while the topic was empty does not fit its records.
             let overwrites = filled.iter().all(|(other, _)| *other != name);
             self.brokers.configure(name, &former.shape).await?;
-            for (group, offsets) in &former.groups {
+            for (group, offsets) in &self.last_offsets(name, former) {
                 if let Err(error) = self.brokers.commit(group, offsets, overwrites).await {
                     self.run.attend(format!(
                         "the group {group} has lost its offsets in {name}: {}",
@@ -146,7 +150,7 @@ impl TopicRestore<'_> {
                     ));
                 }
             }
-            self.run.warn(format!("{name} is back under a new topic id, with the records that were set aside and the groups' offsets from the start of the run"));
+            self.run.warn(format!("{name} is back under a new topic id, with the records that were set aside and the groups' offsets from before its deletion"));
             if !is_linked {
                 self.run.attend(format!("{name} may lack the records written just before its deletion; `kbo status` shows what was set aside"));
             }
@@ -267,6 +271,7 @@ impl TopicRestore<'_> {
         }
         // The brokers have just been started. Other topics need their replicas in sync before they stop again.
         Box::pin(self.run.perform(&Step::AwaitIsr)).await?;
+        self.none_is_stopped_by_another(plan.steps()).await?;
         let mut created = self.brokers.described(None).await?;
         created.retain(|name, _| topics.iter().any(|(emptied, _)| *emptied == name));
         for planned in &plan.phases {
@@ -275,15 +280,23 @@ impl TopicRestore<'_> {
                 self.keep_topic(name, topic).await?;
             }
             for part in plan.parts(&planned.steps).collect::<Vec<_>>() {
-                let failed = |_| {
-                    StepError::Other(
-                        "the deleted partitions are not back yet; they are kept beside the log dirs".to_owned(),
-                    )
-                };
-                Box::pin(self.run.together(part)).await.map_err(failed)?;
+                self.none_is_stopped_by_another(part).await?;
+                Box::pin(self.run.together(part)).await.map_err(|_| not_back())?;
             }
             if planned.phase == Phase::Starting {
                 self.run.close_window();
+            }
+        }
+        Ok(())
+    }
+
+    /// The second window starts every node that it stops, so it must not take over what somebody else has stopped since the first.
+    async fn none_is_stopped_by_another(&self, steps: impl IntoIterator<Item = &Step>) -> Result<(), StepError> {
+        for step in Vec::from_iter(steps) {
+            if let Step::Stop { node } | Step::Start { node } = step
+                && self.run.undo().is_stopped_by_another(node).await?
+            {
+                return Err(not_back());
             }
         }
         Ok(())

@@ -88,7 +88,10 @@ impl Orchestrator {
             topic.partitions.push((node.clone(), staged));
         }
         if lines.is_empty() {
-            let hint = format!("`kbo previous discard {}` removes the files", kept.run);
+            let mut hint = format!("`kbo previous discard {}` removes the files", kept.run);
+            if kept.dirs.iter().any(|dir| !dir.partitions_only) {
+                hint += ", also the whole directories that `kbo status` shows: copy what you need of them first";
+            }
             return Err(wrong(format!("the topics have all records of the {kept}"), hint));
         }
         let brokers = Brokers::new(self, plan, PREFLIGHT);

@@ -29,6 +29,7 @@ impl TopicRestore<'_> {
             TopicTask::Prepare => {
                 self.run.restore().skip_producer_ids().await;
                 self.run.restore().drain_producer_ids().await?;
+                self.note_offsets().await?;
                 self.prepare_topics().await?;
             }
             TopicTask::Verify => {
