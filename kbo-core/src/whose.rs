@@ -124,8 +124,8 @@ struct Trail {
     stopped_at: Option<Timestamp>,
     /// The container that the run was about to replace, until the journal names the new one.
     replaced: Option<Incarnation>,
-    /// What others may have done to a container that this run found down when it wanted to stop it.
-    found_down: Option<String>,
+    /// Who else may have stopped a container that this run found down when it wanted to stop it. Holds until the run starts or stops it.
+    found_down: Option<Whose>,
     /// The run has put the previous container back in the place of its own, and has not started it since.
     taken_back: bool,
 }
@@ -210,8 +210,8 @@ impl Trail {
         }
     }
 
-    /// If the entry says that a stop found the container down already: what others may have done to it.
-    fn doubt_of(&self, entry: &Entry, node: Member<'_>) -> Option<String> {
+    /// If the entry says that a stop found the container down already: who else may have stopped it.
+    fn doubt_of(&self, entry: &Entry, node: Member<'_>) -> Option<Whose> {
         let Entry::Done {
             step: Step::Stop { node: name },
             outcome: StepOutcome::Stop(StopOutcome::AlreadyStopped),
@@ -221,10 +221,8 @@ impl Trail {
         else {
             return None;
         };
-        match (name == node.name()).then(|| self.judge_container(found))? {
-            Whose::Ours => None,
-            Whose::OursPerhaps(what) | Whose::Theirs(what) => Some(what),
-        }
+        let whose = (name == node.name()).then(|| self.judge_container(found));
+        whose.filter(|whose| *whose != Whose::Ours)
     }
 
     fn intend(&mut self, step: &Step, container: Option<&ContainerNow>) {
@@ -270,7 +268,7 @@ impl Trail {
             // The container was already down: left that way, or ended since the run last saw it.
             (Step::Stop { .. }, StepOutcome::Stop(StopOutcome::AlreadyStopped)) => {}
             (Step::Stop { .. }, _) => {
-                self.stopped_at = Some(at);
+                (self.stopped_at, self.found_down) = (Some(at), None);
                 self.mark = container.cloned().or(self.mark.take());
             }
             // The container was still running when a start was requested, so it is as ready as before.
@@ -284,7 +282,7 @@ impl Trail {
             (Step::Start { .. }, _) => {
                 (self.start, self.starting) = (StartState::Booting, false);
                 self.mark = container.cloned().or(self.mark.take());
-                self.taken_back = false;
+                (self.taken_back, self.found_down) = (false, None);
             }
             (Step::Create { .. } | Step::TakeBack { .. }, _) => (self.mark, self.replaced) = (container.cloned(), None),
             (Step::SwapBack { .. }, _) => self.on_trial = false,
@@ -319,9 +317,11 @@ impl Trail {
     fn judge(&self, now: &ContainerNow) -> Whose {
         match (self.judge_container(now), &self.found_down) {
             // The previous container is as this run left it, but the operator's stop was meant for the node.
-            (Whose::Ours, Some(what)) if self.taken_back => {
+            (Whose::Ours, Some(Whose::OursPerhaps(what) | Whose::Theirs(what))) if self.taken_back => {
                 Whose::OursPerhaps(format!("is back in place of a new one that {what}"))
             }
+            // A request to stop what is down does not make it this run's.
+            (Whose::Ours, Some(earlier)) => earlier.clone(),
             (whose, _) => whose,
         }
     }

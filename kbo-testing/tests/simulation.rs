@@ -44,6 +44,12 @@ fn nor_is_it_found_with_companions() {
 }
 
 #[test]
+fn an_undo_does_not_start_what_was_down_when_it_came_to_stop_it() {
+    play_some(Scenario::of_a_stack, [3943].into_iter());
+    play_some(Scenario::of_a_topic, [978, 10_609].into_iter());
+}
+
+#[test]
 fn a_node_that_cannot_undo_its_reuse_alone_is_repaired_by_the_recovery() {
     let (who, what) = (Who::OfTheOperation, FaultKind::CentreDies);
     let restore = act(RESTORE, vec![(When::Nth(Operation::Start, 4), Fault { who, what })]);

@@ -290,11 +290,16 @@ impl TopicRestore<'_> {
         Ok(())
     }
 
-    /// The second window starts every node that it stops, so it must not take over what somebody else has stopped since the first.
+    /// The second window starts every node that it stops, so it must not take over one that is down for another reason.
     async fn none_is_stopped_by_another(&self, steps: impl IntoIterator<Item = &Step>) -> Result<(), StepError> {
         for step in Vec::from_iter(steps) {
-            if let Step::Stop { node } | Step::Start { node } = step
-                && self.run.undo().is_stopped_by_another(node).await?
+            let (Step::Stop { node } | Step::Start { node }) = step else {
+                continue;
+            };
+            let undo = self.run.undo();
+            // The journal knows nothing of a node that the run has never stopped.
+            if undo.is_stopped_by_another(node).await?
+                || matches!(step, Step::Stop { .. }) && !undo.look_once(node).await?.state.is_up()
             {
                 return Err(not_back());
             }
