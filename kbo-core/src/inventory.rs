@@ -1,6 +1,7 @@
 //! The cluster as configured: nodes, roles, and the only permitted start and stop orders.
 
 mod companion;
+mod runner;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::ids::NodeName;
 
 pub use companion::{Companion, Member, Readiness};
+pub use runner::Runner;
 
 /// A node's `process.roles` in KRaft.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -73,8 +75,11 @@ pub struct Node {
     pub name: NodeName,
     /// Decides its place in the start order.
     pub role: Role,
-    /// Name of its container.
+    /// Name of its container, or of its unit if it is a service.
     pub container: String,
+    /// Whether it is a container or a service.
+    #[serde(default, skip_serializing_if = "Runner::is_container")]
+    pub runner: Runner,
     /// Configuration directory with Kafka's properties; `None` if the container is configured by environment variables
     /// alone.
     pub config: Option<String>,
@@ -313,6 +318,7 @@ mod tests {
             data: vec!["/data".to_owned()],
             node_id: None,
             unit: None,
+            runner: Default::default(),
         }
     }
 

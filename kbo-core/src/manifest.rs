@@ -194,7 +194,7 @@ pub struct NodeRecord {
     pub role: Role,
     /// Kafka's `node.id`, from `meta.properties`.
     pub node_id: Option<i32>,
-    /// The container's definition as the engine reports it, with secrets redacted.
+    /// The container's definition as the engine reports it, or [that of a service](crate::container::ServiceRecord). Secrets are redacted.
     pub container: Option<serde_json::Value>,
     /// Version of Kafka, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -218,6 +218,9 @@ pub struct CleanStopProof {
     pub clean: bool,
     /// Evidence by log dir.
     pub dirs: Vec<CleanDir>,
+    /// Whether systemd ended the stop with SIGKILL. The marker is written before the controller of a node has stopped.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub killed: bool,
 }
 
 /// Evidence from one log dir.

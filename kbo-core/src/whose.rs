@@ -340,7 +340,7 @@ impl Trail {
         let (before, now) = match (&mark.incarnation, &now.incarnation) {
             (None, None) => return Whose::Ours,
             (Some(before), Some(now)) if before.container == now.container => (before, now),
-            // The container's unit removes it on stop and creates it again on start.
+            // The container's unit removes it on stop and creates it again on start, or systemd has forgotten a service.
             (Some(_), None) if now.state == ContainerState::Stopped => {
                 return match self.is_failed_start() {
                     true => Whose::Ours,
@@ -348,6 +348,10 @@ impl Trail {
                 };
             }
             (Some(_), None) => return Whose::Theirs("was removed".to_owned()),
+            // systemd had forgotten the service, and knows of a start now.
+            (None, Some(now)) if mark.state == ContainerState::Stopped && now.has_run() && !self.starting => {
+                return Whose::Theirs(unrecorded_start(now));
+            }
             (_, Some(_)) => return Whose::Theirs("was recreated and not started".to_owned()),
         };
         let is_ready = self.start == StartState::Ready;
@@ -365,7 +369,7 @@ impl Trail {
                 Whose::OursPerhaps(format!("ended at {}, before this run had seen it ready", now.finished))
             }
             true if !now.is_unstarted_since(before) && !self.starting && !self.on_trial => Whose::OursPerhaps(format!(
-                "was started again at {}, by its engine or by somebody else, and ended at {}",
+                "was started again at {}, by a restart policy or by somebody else, and ended at {}",
                 now.started, now.finished
             )),
             true => Whose::Ours,
@@ -484,6 +488,9 @@ pub fn disturbance(before: &ContainerNow, now: &ContainerNow) -> Option<String> 
             Some("was recreated by something other than kbo".to_owned())
         }
         (Some(before), Some(after)) if !after.is_unstarted_since(before) => Some(unrecorded_start(after)),
+        (None, Some(after)) if before.state == ContainerState::Stopped && after.has_run() => {
+            Some(unrecorded_start(after))
+        }
         (Some(_), None) if now.state == ContainerState::Missing => {
             Some("was removed by something other than kbo".to_owned())
         }
@@ -501,11 +508,6 @@ pub(crate) fn is_started_since(before: &ContainerNow, now: &ContainerNow) -> boo
 
 /// What to do about a container that somebody has removed.
 pub(crate) const RECREATE: &str = "create it again, as with `docker compose up -d` or `kbo run`";
-
-/// How messages refer to the container of a node.
-pub(crate) fn called(node: &NodeName) -> String {
-    format!("the container of {node}")
-}
 
 #[cfg(test)]
 mod tests;

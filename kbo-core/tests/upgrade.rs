@@ -19,6 +19,7 @@ fn node(name: &str, role: Role) -> Node {
         data: vec!["/data/cluster/data".to_owned()],
         node_id: None,
         unit: None,
+        runner: Default::default(),
     }
 }
 

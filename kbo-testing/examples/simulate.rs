@@ -59,8 +59,9 @@ fn seeds(first: u64, count: u64, kinds: &[&str]) -> ExitCode {
         Scenario::of_a_topic,
         Scenario::reusing,
         Scenario::of_a_stack,
+        Scenario::of_services,
     ];
-    let all = ["plain", "proven", "topic", "reuse", "stack"]
+    let all = ["plain", "proven", "topic", "reuse", "stack", "services"]
         .into_iter()
         .zip(scenarios);
     for (kind, scenario) in all.filter(|(kind, _)| kinds.is_empty() || kinds.contains(kind)) {

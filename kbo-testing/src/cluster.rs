@@ -390,6 +390,8 @@ fn running(node: Member<'_>, id: i32, shape: Shape) -> NodeState {
     NodeState {
         role: node.role().unwrap_or(Role::Broker),
         companion: node.role().is_none().then_some(id),
+        is_service: !node.runner().is_container(),
+        is_kept_in_memory: false,
         sharers: vec![],
         guests: vec![],
         exit_code: None,

@@ -164,6 +164,7 @@ impl NodeData for FakeHost {
             })
             .collect();
         Ok(CleanStopProof {
+            killed: false,
             clean: !is_broker || dirs.iter().all(|dir| dir.marker),
             dirs,
         })

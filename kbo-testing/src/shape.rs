@@ -1,6 +1,6 @@
 //! Shapes of clusters: numbers of nodes by role.
 
-use kbo_core::inventory::{Cluster, Companion, Node, Role};
+use kbo_core::inventory::{Cluster, Companion, Node, Role, Runner};
 
 /// The number of nodes by role, of their data directories, and of nodes that kbo should stop and start at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,6 +19,8 @@ pub struct Shape {
     pub racks: usize,
     /// The companions in start order, each by the number of its directories.
     pub companions: &'static [usize],
+    /// Which nodes are services instead of containers: a bit for each, by its place in the start order.
+    pub services: u32,
 }
 
 impl Shape {
@@ -41,6 +43,7 @@ impl Shape {
             parallel: 1,
             racks: 0,
             companions: &[],
+            services: 0,
         }
     }
 
@@ -65,7 +68,8 @@ impl Shape {
         let nodes = of("c", self.controllers, Role::Controller)
             .chain(of("x", self.combined, Role::Combined))
             .chain(of("b", self.brokers, Role::Broker))
-            .map(|(name, role)| Node {
+            .zip(0..)
+            .map(|((name, role), place)| Node {
                 name: name.parse().expect("a plain name"),
                 role,
                 container: name,
@@ -74,6 +78,10 @@ impl Shape {
                 data: (0..self.data_dirs).map(|n| format!("/srv/kafka/data{n}")).collect(),
                 node_id: None,
                 unit: None,
+                runner: match self.services.checked_shr(place).unwrap_or(0) % 2 {
+                    0 => Runner::Container,
+                    _ => Runner::Service,
+                },
             })
             .collect();
         let companions = self.companions.iter().zip(1..).map(|(&dirs, place)| {

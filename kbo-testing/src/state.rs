@@ -80,6 +80,10 @@ const SEEN: Duration = Duration::from_secs(60);
 /// The state of a node.
 #[derive(Debug, Clone)]
 pub struct NodeState {
+    /// Whether it is a service that is not enabled. systemd forgets its last start when it has stopped without a failure.
+    pub(super) is_service: bool,
+    /// Whether kbo has stopped the service, and keeps systemd from forgetting it.
+    pub(super) is_kept_in_memory: bool,
     /// Role of the node. It means nothing for a companion.
     pub role: Role,
     /// A companion's place in the start order; `None` for a node of Kafka.
@@ -266,7 +270,9 @@ impl NodeState {
 
     /// Identifies this run of the container.
     pub(super) fn incarnation(&self, name: &NodeName) -> Option<Incarnation> {
-        (self.container != ContainerState::Missing).then(|| Incarnation {
+        let is_forgotten =
+            self.is_service && self.container == ContainerState::Stopped && !self.fell && !self.is_kept_in_memory;
+        (self.container != ContainerState::Missing && !is_forgotten).then(|| Incarnation {
             container: format!("id-{name}-{}", self.made),
             started: match self.is_new {
                 true => Incarnation::NEVER.to_owned(),

@@ -44,6 +44,11 @@ fn nor_is_it_found_with_companions() {
 }
 
 #[test]
+fn nor_is_it_found_with_services() {
+    play_some(Scenario::of_services, seeds().step_by(if MANY { 5 } else { 1 }));
+}
+
+#[test]
 fn an_undo_does_not_start_what_was_down_when_it_came_to_stop_it() {
     play_some(Scenario::of_a_stack, [3943].into_iter());
     play_some(Scenario::of_a_topic, [978, 10_609].into_iter());

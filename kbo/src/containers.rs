@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use kbo_core::config::Config;
 use kbo_core::container::{Body, Definition, captured, compose_up};
 use kbo_core::ids::{ClusterId, NodeName};
-use kbo_core::manifest::Manifest;
+use kbo_core::manifest::{Manifest, NodeRecord};
 use kbo_core::orchestrator::Formatting;
 
 use crate::config::read;
@@ -77,6 +77,15 @@ pub fn bodies_in_backup(
     }
     bodies.retain(|name, _| config.cluster.node(name).is_some());
     Ok(bodies)
+}
+
+/// The hint for a node of a backup that has no image.
+pub(crate) fn name_an_image(node: &NodeRecord) -> String {
+    let version = node.kafka_version.as_deref().filter(|version| !version.contains('-'));
+    format!(
+        "name one with --image, such as --image apache/kafka:{}",
+        version.unwrap_or("latest")
+    )
 }
 
 /// The definitions of kbo.toml without secrets, which is enough for a helper container in place of a missing one.

@@ -70,6 +70,8 @@ pub struct DraftNode {
     pub host: Option<String>,
     /// Name of its container, if it differs from the node's.
     pub container: Option<String>,
+    /// Its unit, if it is a service.
+    pub service: Option<Commented<String>>,
     /// Its configuration directory.
     pub config: Option<Commented<String>>,
     /// Further configuration directories by name.
@@ -94,6 +96,7 @@ impl DraftNode {
             role: role.into(),
             host: None,
             container: None,
+            service: None,
             config: None,
             other_config: BTreeMap::new(),
             data: data.into(),
@@ -401,6 +404,9 @@ impl Draft {
         }
         if let Some(container) = node.container.as_ref().filter(|container| **container != node.name) {
             page.line("container", &quoted(container), None);
+        }
+        if let Some(service) = &node.service {
+            page.line("service", &quoted(&service.value), service.remark.as_deref());
         }
         if let Some(id) = node.node_id {
             page.line("node_id", &id.to_string(), None);

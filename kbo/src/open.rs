@@ -231,8 +231,10 @@ impl Kbo {
         let nodes = transports(&config, &self.reach, &program, &monitor, &mut self.passphrases)?;
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
         let patience = config.settings.node_timeout;
-        let punctual =
-            |node| -> Arc<dyn NodeTransport> { Arc::new(DeadlineNode::new(node, Arc::clone(&clock), patience)) };
+        let punctual = |node: Arc<dyn NodeTransport>| -> Arc<dyn NodeTransport> {
+            let runner = config.cluster.runner(node.name());
+            Arc::new(DeadlineNode::new(node, Arc::clone(&clock), patience).run_by(runner))
+        };
         let nodes = nodes.into_iter().map(|(name, node)| (name, punctual(node))).collect();
         let store = ProcessStore::new(
             &config.storage.cold,

@@ -8,7 +8,7 @@ pub use kbo_core::container::{Body, Definition};
 pub use kbo_core::health::{Check, Fault, Health};
 pub use kbo_core::hold::Hold;
 pub use kbo_core::ids::{BackupId, BackupName, ClusterId, ClusterName, NodeName, RunId, ScheduleName};
-pub use kbo_core::inventory::{Companion, Dataset, Member, Readiness, Role};
+pub use kbo_core::inventory::{Companion, Dataset, Member, Readiness, Role, Runner};
 pub use kbo_core::kept::{Kept, KeptOn};
 pub use kbo_core::last_run::RunRecord;
 pub use kbo_core::lineage::Lineage;

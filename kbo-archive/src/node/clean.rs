@@ -40,7 +40,11 @@ pub fn prove(log_dirs: &[DirSpec], role: Role) -> Result<CleanStopProof, Error> 
         .windows(2)
         .all(|pair| pair[0].broker_epoch == pair[1].broker_epoch);
     let clean = unlocked && (!role.is_broker() || (marked && same_epoch && !of_partitions.is_empty()));
-    Ok(CleanStopProof { clean, dirs })
+    Ok(CleanStopProof {
+        clean,
+        dirs,
+        killed: false,
+    })
 }
 
 fn look(spec: &DirSpec) -> Result<CleanDir, Error> {

@@ -101,6 +101,7 @@ async fn the_store_of_0_2_is_restored_and_its_notes_are_read() {
 fn full() -> Manifest {
     let at = |text: &str| text.parse::<Timestamp>().unwrap();
     let clean_stop = CleanStopProof {
+        killed: false,
         clean: true,
         dirs: vec![CleanDir {
             path: "/data/a".to_owned(),

@@ -136,6 +136,7 @@ impl Order {
             engine_paths: vec![],
             seen_paths: vec![],
             unit: None,
+            runner: Default::default(),
             companion: None,
         };
         let data = self.way.node(spec.clone());

@@ -19,7 +19,7 @@ pub(crate) struct DrillArgs {
     /// Read only the first and the last records of each partition
     #[arg(long)]
     pub(crate) sample: bool,
-    /// Run all nodes in this image instead of their own, to rehearse an upgrade
+    /// Run all nodes in this image instead of their own, to rehearse an upgrade; a backup of services needs one
     #[arg(long, value_name = "IMAGE")]
     pub(crate) image: Option<String>,
     /// Schedule that started this run

@@ -441,6 +441,9 @@ pub(crate) struct RestoreArgs {
     /// With --onto: give the copy a cluster id of its own, that of its kbo.toml or a random one
     #[arg(long, requires = "onto")]
     pub(crate) new_cluster_id: bool,
+    /// With --onto: run all nodes in this image; a backup of services needs one
+    #[arg(long, value_name = "IMAGE", requires = "onto")]
+    pub(crate) image: Option<String>,
     /// Restore only this dataset
     #[arg(long, value_enum)]
     pub(crate) only: Option<Only>,

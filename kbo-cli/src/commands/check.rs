@@ -5,6 +5,7 @@ use kbo::schedule::Schedules;
 use kbo::status::role_of;
 use kbo::text::human;
 
+use super::status::state_heading;
 use super::{Context, Ended, Error, show};
 use crate::answer::Answer;
 use crate::output;
@@ -26,7 +27,15 @@ pub(super) async fn report(context: &Context) -> Result<CheckReport, Error> {
 
 /// Prints everything but the verdict.
 pub(super) fn print(context: &Context, report: &CheckReport) -> Answer {
-    let head = ["NODE", "ROLE", "ENGINE", "CONTAINER", "FILES", "DATA", "FREE"];
+    let head = [
+        "NODE",
+        "ROLE",
+        "ENGINE",
+        state_heading(context),
+        "FILES",
+        "DATA",
+        "FREE",
+    ];
     let checked = || report.nodes.iter().chain(&report.companions);
     let rows = context.config().cluster.members().filter_map(|member| {
         let facts = checked().find(|one| one.node == *member.name())?.facts.as_ref()?;

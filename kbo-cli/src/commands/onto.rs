@@ -12,10 +12,13 @@ use crate::args::RestoreArgs;
 use crate::{open, output};
 
 pub(super) async fn run(context: &Context, args: &RestoreArgs, file: &Path) -> Ended {
-    let onto = Onto::from_file(file)?
+    let mut onto = Onto::from_file(file)?
         .new_cluster_id(args.new_cluster_id)
         .other_cluster(args.other_cluster)
         .let_expire(args.let_expire);
+    if let Some(image) = &args.image {
+        onto = onto.image(image);
+    }
     let mut config = onto.config().clone();
     config.settings.overlap.nodes = args.order.parallel.unwrap_or(config.settings.overlap.nodes);
     config.settings.reads_all = args.full;

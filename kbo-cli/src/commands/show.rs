@@ -180,6 +180,14 @@ fn show_rehearsal(rehearsed: Option<&RehearsalRecord>) {
 
 /// The tables of its nodes and its archives.
 fn show_contents(manifest: &Manifest) {
+    for node in &manifest.nodes {
+        let files = node
+            .container
+            .iter()
+            .filter_map(|record| record["Service"]["Files"].as_object());
+        let paths = files.flat_map(|files| files.keys());
+        fields("unit", paths.map(|path| format!("{} of {}", one_line(path), node.name)));
+    }
     let nodes = manifest.nodes.iter().map(|node| {
         let proof = match &node.clean_stop {
             Some(proof) if proof.clean => "stopped cleanly".to_owned(),

@@ -4,6 +4,7 @@ use jiff::Timestamp;
 use kbo::backups::{RehearsalRecord, SecondStatus};
 use kbo::status::Status;
 use kbo::text::ago;
+use kbo::types::Member;
 
 use super::schedule::local;
 use super::{Context, Ended};
@@ -18,9 +19,20 @@ pub(super) async fn run(context: &Context, args: &ScheduleRoot) -> Ended {
         let answer = Answer::new(status.outcome(), &status).verdict(status.verdict());
         return Ok(answer.warnings(status.warnings));
     }
-    show(&status);
+    show(&status, state_heading(context));
     output::warnings(&status.warnings);
     Ok(Answer::silent(status.outcome()).verdict(status.verdict()))
+}
+
+/// The heading of the column with the state of each node.
+pub(super) fn state_heading(context: &Context) -> &'static str {
+    let is_container = |member: Member<'_>| member.runner().is_container();
+    let mut members = context.config().cluster.members();
+    match (members.clone().all(is_container), members.any(is_container)) {
+        (true, _) => "CONTAINER",
+        (false, true) => "STATE",
+        (false, false) => "SERVICE",
+    }
 }
 
 /// The last rehearsal in a few words.
@@ -32,8 +44,8 @@ fn rehearsal(last: Option<&RehearsalRecord>, now: Timestamp) -> Span {
 }
 
 /// Prints a table of the nodes, the last backup and the next one, and what nodes keep of restores.
-fn show(status: &Status) {
-    let head = ["NODE", "ROLE", "CONTAINER"].map(str::to_owned).to_vec();
+fn show(status: &Status, heading: &str) {
+    let head = ["NODE", "ROLE", heading].map(str::to_owned).to_vec();
     let rows = status.nodes.iter().chain(&status.companions).map(|node| {
         let state = node.state.as_ref().map(ToString::to_string);
         let state = state.or_else(|| node.error.clone()).unwrap_or_default();
@@ -42,7 +54,8 @@ fn show(status: &Status) {
     let rows: Vec<Vec<String>> = std::iter::once(head).chain(rows).collect();
     output::toned_table(&rows, &[], |column, cell| match (column, cell) {
         (2, "running") => Tone::Good,
-        (2, "CONTAINER") | (0 | 1, _) => Tone::Plain,
+        (0 | 1, _) => Tone::Plain,
+        _ if cell == heading => Tone::Plain,
         _ => Tone::Bad,
     });
     let last = match (status.last_good(), status.late) {

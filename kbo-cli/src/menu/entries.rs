@@ -180,7 +180,7 @@ pub(super) const ENTRIES: &[Entry] = &[
     ])], Consent::AsksItself),
 
     entry(Group::Restore, "Reset", "the data go back to a named backup", &["reset"], &[Ask::Backup(Which::Pinned)], Consent::Plan),
-    entry(Group::Containers, "Status", "every container, and the last backup", &["status"], &[], Consent::Free),
+    entry(Group::Containers, "Status", "every node, and the last backup", &["status"], &[], Consent::Free),
     entry(Group::Containers, "Start", "in start order, each ready before the next", &["start"], &[Ask::Members], Consent::Plan),
     entry(Group::Containers, "Stop", "in stop order", &["stop"], &[Ask::Members], Consent::Plan),
     entry(Group::Containers, "Restart", "stop, then start", &["restart"], &[Ask::Members], Consent::Plan),
@@ -197,7 +197,7 @@ pub(super) const ENTRIES: &[Entry] = &[
     entry(Group::Certificates, "Roll back", "return to the previous stores", &["certs", "deploy", "--rollback"],
         &[Ask::Nodes, AFTERWARDS], Consent::Plan),
 
-    entry(Group::Cluster, "Status", "every container, and the last backup", &["status"], &[], Consent::Free),
+    entry(Group::Cluster, "Status", "every node, and the last backup", &["status"], &[], Consent::Free),
     entry(Group::Cluster, "Check", "everything that a backup needs; changes nothing", &["check"], &[], Consent::Free),
     entry(Group::Cluster, "Report", "what is protected, as a page to hand on", &["report"],
         &[option("File to write (empty for a summary here)", "--html", "kbo-report.html", true)], Consent::Free),
@@ -206,7 +206,7 @@ pub(super) const ENTRIES: &[Entry] = &[
     entry(Group::Cluster, "Release", "end the holds of restores on the retention of topics", &["release"], &[], Consent::Plan),
     entry(Group::Cluster, "Discard", "delete the data that a restore replaced", &["previous", "discard"], &[], Consent::AsksItself),
 
-    entry(Group::SetUp, "Write kbo.toml", "from the containers on the nodes", &["init"], &[], Consent::Free),
+    entry(Group::SetUp, "Write kbo.toml", "from what runs on the nodes", &["init"], &[], Consent::Free),
     entry(Group::SetUp, "Write kbo.toml of one engine", "from the containers of this machine", &["init", "--docker"], &[], Consent::Free),
     entry(Group::SetUp, "Import config.ini", "of the older tool, or an Ansible inventory", &["import-config"],
         &[file("File to read", "config.ini"), option("File to write", "--out", "kbo.toml", false)], Consent::Free),

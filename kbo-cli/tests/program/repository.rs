@@ -570,6 +570,7 @@ async fn a_second_backup_sends_next_to_nothing_and_a_node_gets_back_what_it_had(
         engine_paths: vec![],
         seen_paths: vec![],
         unit: None,
+        runner: Default::default(),
         companion: None,
     };
     let node = LocalNode::new(spec, None);

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 
 use crate::ids::RunId;
-use crate::inventory::{Companion, Dataset, Role};
+use crate::inventory::{Companion, Dataset, Role, Runner};
 use crate::ports::node::{Fence, NodeContainer, NodeData, NodeError, NodeFiles, NodeKafka};
 
 /// A node without a lease, which is what the agent adds, and what else an agent that undoes needs of it.
@@ -19,6 +19,11 @@ pub trait Host: NodeData + NodeContainer + NodeKafka + NodeFiles + Fence {
 
     /// Name of the container, for messages.
     fn container_name(&self) -> String;
+
+    /// What runs it, for messages.
+    fn runner(&self) -> Runner {
+        Runner::Container
+    }
 
     /// Addresses (`host:port`) of the controllers that the node needs, from its own configuration; empty for a
     /// controller.

@@ -302,11 +302,13 @@ async fn start_unless_stopped_by_another(
         && !was_tried
         && !planted::is(Planted::LeaseStartsAnything)
         && !now.state.is_up()
+        // A unit may create the container only after kbo's own start has returned.
+        && left.incarnation.is_some()
         && let Some(what) = disturbance(left, &now)
     {
-        let container = node.container_name();
+        let (runner, container) = (node.runner(), node.container_name());
         return Ok(Started::LeftDown(format!(
-            "the container {container} {what}; it stays down"
+            "the {runner} {container} {what}; it stays down"
         )));
     }
     tried.store(true, Ordering::Relaxed);

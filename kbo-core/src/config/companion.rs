@@ -4,7 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::raw::{OneOrMany, Raw, RawCompanion, TransportKind};
-use super::validate::{Route, absolute, access, disjoint, id, route, seconds, unit, value};
+use super::runner::unit;
+use super::validate::{Route, absolute, access, disjoint, id, route, seconds, value};
 use super::{Access, Config, ConfigError};
 use crate::ids::NodeName;
 use crate::inventory::{Companion, Readiness};

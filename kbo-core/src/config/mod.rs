@@ -12,6 +12,7 @@ pub mod map;
 pub mod raw;
 pub mod repository;
 pub mod retention;
+mod runner;
 pub mod second;
 mod ssh;
 mod validate;

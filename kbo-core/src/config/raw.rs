@@ -208,7 +208,7 @@ pub struct RawEngine {
     /// Socket of the container engine on the nodes. Default: that of `docker.host` with the Docker transport, otherwise
     /// /var/run/docker.sock.
     pub socket: Option<String>,
-    /// Time for Kafka to stop before the engine kills it. Default 360.
+    /// Time for Kafka to stop before it is killed. Default 360.
     pub stop_timeout_seconds: Option<u64>,
 }
 
@@ -423,6 +423,9 @@ pub struct RawNode {
     pub host: Option<String>,
     /// Name of the container, or its definition for `kbo run`. Default: the node's name.
     pub container: Option<RawNodeContainer>,
+    /// systemd service that runs Kafka without a container, such as kafka.service: a system unit, or a user unit of the
+    /// log dir's owner. Default: the node is a container.
+    pub service: Option<String>,
     /// How kbo reaches the node. Default: that of `[defaults]`.
     pub transport: Option<TransportKind>,
     /// Configuration directory, or several by name. Default: those of `[defaults]`.

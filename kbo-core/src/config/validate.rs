@@ -11,7 +11,7 @@ use super::{Access, Config, ConfigError, Storage, WantedSsh};
 use crate::container::Definition;
 use crate::floor::NoFloor;
 use crate::ids::{ClusterId, ClusterName, InvalidId, NodeName};
-use crate::inventory::{Cluster, Node, Role};
+use crate::inventory::{Cluster, Node, Role, Runner};
 use crate::plan::Overlap;
 use crate::settings::Settings;
 use crate::ssh_config::SshConfig;
@@ -319,21 +319,17 @@ fn node(raw: &Raw, node: &RawNode) -> Result<Node, ConfigError> {
         .chain(config.iter().chain(other_config.values()).map(|dir| ("config", dir)))
         .collect();
     disjoint(key, &dirs)?;
-    let container = node
-        .container
-        .as_ref()
-        .and_then(RawNodeContainer::name)
-        .unwrap_or(&node.name);
-    let container = id::<NodeName>(&key("container"), container)?.to_string();
+    let (runner, container) = super::runner::runner(raw, node)?;
     Ok(Node {
         name,
         role: node.role,
         container,
+        runner,
         config,
         other_config,
         data,
         node_id: node.node_id,
-        unit: unit(&key("unit"), node.unit.as_deref())?,
+        unit: super::runner::unit(&key("unit"), node.unit.as_deref())?,
     })
 }
 
@@ -376,22 +372,6 @@ fn config_dirs(key: &str, given: Option<&ConfigDirs>) -> Result<BTreeMap<String,
     dirs.collect()
 }
 
-/// Validates the name of a systemd service. It must not be an option or a pattern to systemctl.
-pub(super) fn unit(key: &str, unit: Option<&str>) -> Result<Option<String>, ConfigError> {
-    let Some(unit) = unit else { return Ok(None) };
-    let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, ':' | '-' | '_' | '.' | '\\' | '@');
-    let is_service = unit.strip_suffix(".service").is_some_and(|name| !name.is_empty());
-    if !is_service || unit.starts_with('-') || unit.len() > 255 || !unit.chars().all(plain) {
-        return Err(value(
-            key,
-            format!("{unit:?}"),
-            "not the name of a systemd service",
-            "a name such as \"kafka.service\"",
-        ));
-    }
-    Ok(Some(unit.to_owned()))
-}
-
 /// The container's definition, merged from the general tables to the node's own.
 fn container(
     raw: &Raw,
@@ -400,6 +380,9 @@ fn container(
     stop_timeout: Duration,
     home: Option<&Path>,
 ) -> Result<Option<Definition>, ConfigError> {
+    if checked.runner == Runner::Service {
+        return Ok(None);
+    }
     let defaults = &raw.defaults;
     let (role_key, role) = match node.role {
         Role::Controller => ("controller", &defaults.controller),

@@ -42,6 +42,9 @@ const CONFIG: [&str; 15] = [
 /// Returns `None` if `inspected` is not the output of an inspect.
 pub fn captured(inspected: &Value, known: &BTreeMap<String, String>) -> Option<Captured> {
     let config = inspected.get("Config")?.as_object()?;
+    if super::ServiceRecord::unit_in(inspected).is_some() {
+        return None;
+    }
     let mut lacking = vec![];
     let mut body = Map::new();
     for name in CONFIG {

@@ -5,6 +5,7 @@ mod captured;
 mod difference;
 mod existing;
 mod redact;
+mod service;
 mod volumes;
 
 use std::collections::BTreeMap;
@@ -20,6 +21,7 @@ pub(crate) use difference::{pairs, wanted_variable, words};
 pub use existing::compose_up;
 pub(crate) use existing::{command_names, variable};
 pub use redact::redact;
+pub use service::{ServiceRecord, unit_words};
 pub use volumes::anonymous_volume;
 
 /// A container as defined in kbo.toml, with all defaults applied.

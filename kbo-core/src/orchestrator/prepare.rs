@@ -17,6 +17,11 @@ impl Orchestrator {
     /// Completes the plan from the facts: groups, leftovers of earlier runs, and the rotation at the end.
     pub(super) fn prepared(&self, mut plan: Plan, mut look: Look) -> Prepared {
         look.findings.extend(self.judge_companions(&plan, &look));
+        for node in self.cluster.start_order() {
+            let facts = look.facts.node(&node.name);
+            look.findings
+                .extend(facts.and_then(|facts| crate::preflight::hindered(&plan, node, facts)));
+        }
         let kept = Kept::of(&self.cluster, look.facts.reached());
         look.findings.extend(kept.iter().flat_map(Kept::mixtures));
         look.findings.extend(self.untouched_companions(&plan, &look.facts));

@@ -82,13 +82,17 @@ impl fmt::Display for PlannedFormat {
         writeln!(f, "cluster id: {cluster_id}")?;
         writeln!(f, "log dirs: {}", log_dirs.join(" "))?;
         match properties.as_str() {
-            "" => writeln!(f, "settings: those of its container")?,
+            "" => writeln!(f, "settings: those that the node has")?,
             file => writeln!(f, "properties file: {file}")?,
         }
         if !arguments.is_empty() {
             writeln!(f, "arguments: {}", arguments.join(" "))?;
         }
-        write!(f, "{container}")
+        // A service has no image.
+        match container.body().image() {
+            "" => write!(f, "program: kafka-storage of the node"),
+            _ => write!(f, "{container}"),
+        }
     }
 }
 

@@ -377,6 +377,7 @@ mod tests {
             data: vec!["/data".to_owned()],
             node_id: None,
             unit: None,
+            runner: Default::default(),
         };
         let cluster = Cluster::new(vec![node], None).unwrap();
         for operation in Operation::ALL {

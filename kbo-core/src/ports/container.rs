@@ -10,7 +10,7 @@ use crate::ids::RunId;
 use crate::ports::facts::{ContainerNow, ContainerState};
 use crate::ports::node::{Named, NodeError, NodeErrorKind};
 
-/// The container that a node's Kafka, or a companion, runs in.
+/// The container that a node's Kafka, or a companion, runs in; or the service that takes its place.
 ///
 /// # Contract
 ///
@@ -18,6 +18,7 @@ use crate::ports::node::{Named, NodeError, NodeErrorKind};
 ///
 /// - **Honest reports.** `stop` and `start` say what they found: what kbo did not stop, it does not start.
 /// - **systemd.** If a systemd unit of the node runs the container, that unit is stopped and started instead.
+/// - **Services** are neither created nor removed. One that is down has no incarnation once systemd has forgotten its last start.
 #[async_trait]
 pub trait NodeContainer: Named {
     /// Inspects the container: its state, and whether somebody has started it since an earlier look.

@@ -11,6 +11,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 
+use crate::inventory::Runner;
 use crate::ports::clock::Clock;
 use crate::ports::decorator::{Ask, Asked, Decorator};
 use crate::ports::node::*;
@@ -37,6 +38,7 @@ pub struct DeadlineNode {
     snapshot: AtomicU64,
     /// Extra seconds for the next request: a stop that timed out may have to finish first.
     stopping: AtomicU64,
+    runner: Runner,
 }
 
 impl DeadlineNode {
@@ -48,7 +50,14 @@ impl DeadlineNode {
             patience,
             snapshot: AtomicU64::new(0),
             stopping: AtomicU64::new(0),
+            runner: Runner::default(),
         }
+    }
+
+    /// Says what runs the node, for the hint if it hangs.
+    #[must_use]
+    pub fn run_by(self, runner: Runner) -> Self {
+        Self { runner, ..self }
     }
 
     async fn within<T>(
@@ -76,8 +85,7 @@ impl DeadlineNode {
             self.inner.name(),
             limit.as_secs()
         );
-        NodeError::new(NodeErrorKind::TimedOut, text)
-            .hint("its container engine or one of its disks hangs; run `docker ps` and `ls` on the data directory there to see which")
+        NodeError::new(NodeErrorKind::TimedOut, text).hint(self.runner.why_it_hangs())
     }
 
     /// Completes when no chunk has moved for `limit`. Time that the other end of the stream spends on a chunk does not

@@ -58,7 +58,7 @@ pub struct NodeFacts {
     /// Why the container has ended, from its engine and its log, without secrets; `None` if it has not, or that is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit_cause: Option<String>,
-    /// The running containers that live in its container's network namespace.
+    /// The running containers that live in its container's network namespace, or the units that systemd stops with its service.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub guests: Vec<String>,
     /// Other running containers that can write to a companion's data, as (directory as configured, container). Only if data were requested.
@@ -285,7 +285,7 @@ pub struct FileId {
     pub inode: u64,
 }
 
-/// The systemd unit that runs a container.
+/// The systemd unit that runs a container, or Kafka itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnitFacts {
     /// Its name, such as `kafka.service`.
@@ -305,6 +305,12 @@ pub struct UnitFacts {
     /// Whether it runs `compose up` in the foreground, which ends with the last container of its project.
     #[serde(default)]
     pub runs_compose: bool,
+    /// For a service: why it must not be stopped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cannot_stop: Option<NodeError>,
+    /// For a service: why a start would fail.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cannot_start: Option<NodeError>,
 }
 
 /// The container engine of a node.

@@ -158,7 +158,7 @@ impl fmt::Display for Waiting {
             Waiting::Claim { node } => {
                 write!(f, "{node} to connect and undo any dead run")
             }
-            Waiting::Start { node, why } => write!(f, "{node} to start its container: {why}"),
+            Waiting::Start { node, why } => write!(f, "{node} to start: {why}"),
             Waiting::Quorum { why } => write!(f, "the controllers to be operational: {why}"),
             Waiting::Broker { node, why } | Waiting::Companion { node, why } => write!(f, "{node} to be ready: {why}"),
             Waiting::Partitions { short, leaderless } => {

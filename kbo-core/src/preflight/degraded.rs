@@ -53,8 +53,8 @@ impl Judge<'_> {
         for node in input.cluster.start_order() {
             if broken.dead.contains(&node.name) {
                 let message = format!(
-                    "the container {} is down, and its Kafka did not stop cleanly (no .kafka_cleanshutdown)",
-                    node.container
+                    "{} is down, and its Kafka did not stop cleanly (no .kafka_cleanshutdown)",
+                    node.called()
                 );
                 let mend = format!("start it and let it recover: kbo start {}", node.name);
                 match self.mode() == Some(Mode::Instant) {
@@ -65,12 +65,13 @@ impl Judge<'_> {
             }
             if broken.fenced.contains(&node.name) {
                 let message = format!(
-                    "the container {} is running, but its broker is not in the cluster: it is starting, hanging or crashing repeatedly",
-                    node.container
+                    "{} is running, but its broker is not in the cluster: it is starting, hanging or crashing repeatedly",
+                    node.called()
                 );
                 let mend = format!(
-                    "see `docker logs {0}`; wait until it has joined, repair it, or stop it: docker stop {0}",
-                    node.container
+                    "see {}; wait until it has joined, repair it, or stop it: {}",
+                    node.logs(),
+                    node.runner.stop_command(&node.container)
                 );
                 self.find(severity, Some(node), message).hint = hint(&mend);
             }

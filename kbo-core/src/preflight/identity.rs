@@ -31,9 +31,10 @@ impl Judge<'_> {
                     match seen.get(&id) {
                         Some((other, its)) if *other != &node.name && container.is_some() && *its == container => {
                             let text = format!(
-                                "is the same container as {other}: two nodes in kbo.toml lead to the same container"
+                                "is the same {0} as {other}: two nodes in kbo.toml lead to the same {0}",
+                                node.runner
                             );
-                            let hint = "correct `host` or `container` of one of them";
+                            let hint = format!("correct `host` or `{}` of one of them", node.runner);
                             self.refuse(Some(node), text).advise(hint);
                         }
                         Some((other, _)) if *other != &node.name => {

@@ -55,13 +55,10 @@ impl Judge<'_> {
             return;
         }
         let message = format!(
-            "the container {} keeps restarting: it may be down when the nodes are frozen",
-            node.container
+            "{} keeps restarting: it may be down when the nodes are frozen",
+            node.called()
         );
-        let hint = format!(
-            "repair it first (docker logs {0}), or stop it: docker stop {0}",
-            node.container
-        );
+        let hint = node.runner.how_to_calm(&node.container);
         self.refuse(Some(node), message).advise(hint);
     }
 
@@ -172,10 +169,7 @@ impl Judge<'_> {
     /// A node thaws by itself within a second. If even that has failed, the operator has to know.
     pub(super) fn left_frozen(&mut self, node: Member<'_>, facts: &NodeFacts) {
         let Some(run) = facts.left_frozen() else { return };
-        let message = format!(
-            "run {run} has frozen the container {} and not thawed it",
-            node.container()
-        );
+        let message = format!("run {run} has frozen {} and not thawed it", node.called());
         self.refuse(node, message).advise("thaw it: kbo recover");
     }
 }

@@ -57,8 +57,8 @@ impl<'a> Unlocked<'a> {
             return (
                 format!("its Kafka has given up {paths}: it holds no lock there"),
                 format!(
-                    "see `docker logs {}`, repair the disk, then run `kbo restart {name}`",
-                    self.node.container
+                    "see {}, repair the disk, then run `kbo restart {name}`",
+                    self.node.logs()
                 ),
             );
         }
@@ -68,8 +68,8 @@ impl<'a> Unlocked<'a> {
             return (
                 format!("{unused}, so it was started with other log.dirs, or the directory was replaced since"),
                 format!(
-                    "`docker logs {}` shows the log.dirs in use; put those into `data` of this node, or run `kbo restart {name}` to leave them",
-                    self.node.container
+                    "{} shows the log.dirs in use; put those into `data` of this node, or run `kbo restart {name}` to leave them",
+                    self.node.logs()
                 ),
             );
         };

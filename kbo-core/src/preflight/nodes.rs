@@ -73,8 +73,8 @@ impl Judge<'_> {
         }
         match container.state {
             ContainerState::Paused => {
-                let text = format!("the container {} is paused", node.container);
-                let hint = format!("unpause it: docker unpause {}", node.container);
+                let text = format!("{} is paused", node.called());
+                let hint = node.runner.how_to_resume(&node.container);
                 self.refuse(Some(node), text).advise(hint);
             }
             ContainerState::Stopped
@@ -83,7 +83,7 @@ impl Judge<'_> {
                     Purpose::Power | Purpose::Containers | Purpose::Format
                 ) =>
             {
-                let finding = Finding::warning(format!("the container {} is stopped and stays down", node.container));
+                let finding = Finding::warning(format!("{} is stopped and stays down", node.called()));
                 self.findings
                     .push(finding.on(&node.name).of_kind(FindingKind::StaysDown));
             }
@@ -94,18 +94,15 @@ impl Judge<'_> {
                 if self.backs_up_data() && (node.role.is_controller() || !self.input.allow_degraded) =>
             {
                 let text = format!(
-                    "the container {} keeps restarting: once stopped, it would not come back",
-                    node.container
+                    "{} keeps restarting: once stopped, it would not come back",
+                    node.called()
                 );
-                let hint = format!(
-                    "repair it first (docker logs {0}), or stop it: docker stop {0}",
-                    node.container
-                );
+                let hint = node.runner.how_to_calm(&node.container);
                 self.refuse(Some(node), text).advise(hint);
             }
             ContainerState::Restarting => {
-                let text = format!("the container {} keeps restarting", node.container);
-                let hint = format!("see: docker logs {}", node.container);
+                let text = format!("{} keeps restarting", node.called());
+                let hint = format!("see {}", node.logs());
                 self.warn(Some(node), text).advise(hint);
             }
             _ => {}

@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::log_dirs::anonymous_log_dirs;
 use super::{Finding, Judge, Purpose, Severity};
 use crate::container::anonymous_volume;
-use crate::inventory::{Member, Node};
+use crate::inventory::{Member, Node, Runner};
 use crate::machine::Mode;
 use crate::ports::node::{ContainerFacts, NodeFacts, Storage, UnitFacts};
 
@@ -40,19 +40,24 @@ const CLEAN_STOP: u64 = 300;
 impl Judge<'_> {
     /// systemd kills a unit that has not stopped within its own timeout.
     fn hasty_unit(&mut self, node: &Node, facts: &NodeFacts) {
-        let Some(unit) = facts
-            .unit
-            .as_ref()
-            .filter(|unit| node.unit.as_ref() == Some(&unit.name))
-        else {
+        let is_service = node.runner == Runner::Service;
+        let is_own = |unit: &&UnitFacts| is_service || node.unit.as_ref() == Some(&unit.name);
+        let Some(unit) = facts.unit.as_ref().filter(is_own) else {
             return;
         };
         if let Some(seconds) = unit.stop_timeout_seconds.filter(|seconds| *seconds < CLEAN_STOP) {
+            let (whom, more) = match is_service {
+                true => ("its processes", ""),
+                false => (
+                    "its container",
+                    ", and let its ExecStop= wait as long (docker stop -t 360)",
+                ),
+            };
             let text = format!(
-                "the unit {} gives its container {seconds} s to stop; Kafka may need {CLEAN_STOP}",
+                "the unit {} gives {whom} {seconds} s to stop; Kafka may need {CLEAN_STOP}",
                 unit.name
             );
-            let hint = "set TimeoutStopSec=420 in the unit, and let its ExecStop= wait as long (docker stop -t 360)";
+            let hint = format!("set TimeoutStopSec=420 in the unit{more}");
             self.warn(Some(node), text).advise(hint);
         }
     }
@@ -111,15 +116,19 @@ fn guests(stopped: &[Member<'_>], node: Member<'_>, facts: &NodeFacts) -> Option
     let later = || stopped.iter().skip_while(|other| other.name() != node.name());
     let guests = facts.guests.iter().map(String::as_str);
     let guests: Vec<&str> = guests
-        .filter(|guest| later().all(|other| other.container() != *guest))
+        .filter(|guest| later().all(|other| other.container() != *guest && other.unit() != Some(guest)))
         .collect();
     let names = (!guests.is_empty()).then(|| guests.join(" "))?;
-    let text = format!(
-        "a stop of {} would leave the containers that share its network without one: {names}",
-        node.container()
-    );
+    let (tool, harm) = match node.runner() {
+        Runner::Container => ("docker", "leave the containers that share its network without one"),
+        Runner::Service => (
+            "systemctl",
+            "also stop the units that require it, and no start would bring them back",
+        ),
+    };
+    let text = format!("a stop of {} would {harm}: {names}", node.container());
     let hint = format!(
-        "`kbo backup --instant` needs no stop. For all else: `docker stop {names}` before, and `docker start {names}` afterwards"
+        "`kbo backup --instant` needs no stop. For all else: `{tool} stop {names}` before, and `{tool} start {names}` afterwards"
     );
     Some(Finding::refusal(text).on(node.name()).hint(hint))
 }
@@ -255,7 +264,7 @@ fn removed_when_stopped(node: &Node, facts: &NodeFacts) -> Option<Finding> {
 }
 
 fn unit(node: Member<'_>, container: &ContainerFacts, found: Option<&UnitFacts>) -> Option<(String, String)> {
-    if node.unit().is_some() {
+    if node.unit().is_some() || node.runner() == Runner::Service {
         return None;
     }
     let way_out = |unit: &str| {

@@ -16,6 +16,7 @@ fn cluster() -> Cluster {
         data: vec!["/data".to_owned()],
         node_id: None,
         unit: None,
+        runner: Default::default(),
     };
     Cluster::new(
         vec![

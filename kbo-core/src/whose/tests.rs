@@ -14,6 +14,7 @@ fn node(role: Role) -> Node {
         data: vec!["/data".to_owned()],
         node_id: None,
         unit: None,
+        runner: Default::default(),
     }
 }
 

@@ -20,6 +20,7 @@ fn shape() -> impl Strategy<Value = Shape> {
             parallel,
             racks: 0,
             companions: &[],
+            services: 0,
         })
 }
 

@@ -44,6 +44,7 @@ impl NodeContainer for FakeHost {
                 self.did(&mut world, "is being stopped");
                 let until = now + begin_stop(&mut world, &self.name, request.timeout, now);
                 self.node(&mut world).stopped_by_kbo = true;
+                self.node(&mut world).is_kept_in_memory = true;
                 until - now
             } else {
                 world.nodes[&self.name]
@@ -74,6 +75,7 @@ impl NodeContainer for FakeHost {
         }
         self.did(&mut world, "is started");
         self.node(&mut world).started_alone = self.alone.load(Ordering::Relaxed);
+        self.node(&mut world).is_kept_in_memory = false;
         run_container(self.node(&mut world), now);
         Ok(StartOutcome::Started)
     }

@@ -1,6 +1,6 @@
-//! Scenarios with companions.
+//! Scenarios with companions, and with services.
 
-use super::scenario::Scenario;
+use super::scenario::{Job, Scenario};
 
 /// With and without data, in every position.
 const STACKS: [&[usize]; 5] = [&[0], &[1], &[1, 0], &[0, 2, 0], &[1, 0, 1]];
@@ -22,6 +22,26 @@ impl Scenario {
             for count in [&mut shape.controllers, &mut shape.combined, &mut shape.brokers] {
                 *count = (*count).min(1);
             }
+        }
+        scenario
+    }
+
+    /// A scenario of any other kind in which some nodes, or all, are services.
+    pub fn of_services(seed: u64) -> Self {
+        let mut dice = fastrand::Rng::with_seed(seed.rotate_left(12) ^ 0x5e7f);
+        let kinds = [
+            Self::played,
+            Self::played,
+            Self::proven,
+            Self::of_a_topic,
+            Self::of_a_stack,
+        ];
+        let mut scenario = kinds[dice.usize(..kinds.len())](seed);
+        scenario.shape.services = if dice.bool() { u32::MAX } else { dice.u32(..) };
+        let is_for_containers = |job: Job| matches!(job, Job::Create { .. } | Job::Remove);
+        scenario.acts.retain(|act| !is_for_containers(act.job));
+        for act in &mut scenario.acts {
+            act.beside.take_if(|beside| is_for_containers(beside.job));
         }
         scenario
     }

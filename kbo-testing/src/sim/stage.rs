@@ -472,6 +472,7 @@ impl Stage {
         self.away(node, self.clock().elapsed() + time);
         self.tasks.kill(self.group_of(node));
         self.each_wire(node, |wire| wire.mute(self));
+        self.cluster.with(node.as_str(), |node| node.is_kept_in_memory = false);
         self.engine_restarts(node, time);
     }
 

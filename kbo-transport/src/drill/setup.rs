@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use kbo_archive::metadata::{self, Endpoint};
+use kbo_core::container::ServiceRecord;
 use kbo_core::ids::NodeName;
 use kbo_core::inventory::{Dataset, Role};
 use kbo_core::manifest::{Manifest, NodeRecord};
@@ -230,8 +231,11 @@ fn mounts(node: &NodeRecord) -> Vec<(String, PathBuf)> {
         parts.next().zip(parts.next())
     });
     let others = list("Mounts").filter_map(|mount| mount["Source"].as_str().zip(mount["Target"].as_str()));
+    // The paths of a service are those of its machine.
+    let unit = node.container.as_ref().and_then(ServiceRecord::unit_in);
     binds
         .chain(others)
+        .chain(unit.map(|_| ("/", "/")))
         .map(|(source, target)| (target.into(), source.into()))
         .collect()
 }

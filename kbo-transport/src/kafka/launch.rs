@@ -90,6 +90,8 @@ pub(crate) struct Launch {
     pub(crate) overrides: Vec<(String, String)>,
     /// Working directory of the server.
     pub(crate) working_dir: String,
+    /// Path of the script that starts the server, if it is known.
+    pub(crate) program: Option<String>,
 }
 
 /// Maximum nesting of scripts that are followed.
@@ -137,6 +139,7 @@ impl Launch {
                 files: vec![],
                 overrides: vec![],
                 working_dir: process.working_dir.clone(),
+                program: None,
             },
         };
         following.run(&process.command, 0);
@@ -155,6 +158,17 @@ impl Launch {
             launch.overrides = overrides(&words);
         }
         launch
+    }
+
+    /// The server with its properties file and its overrides; without a command if the file is unknown.
+    pub(crate) fn server(&self) -> Process {
+        let overrides = self.overrides.iter();
+        let overrides = overrides.flat_map(|(key, value)| ["--override".to_owned(), format!("{key}={value}")]);
+        let command = |file: &String| [SERVER.to_owned(), file.clone()].into_iter().chain(overrides).collect();
+        Process {
+            command: self.files.first().map(command).unwrap_or_default(),
+            working_dir: self.working_dir.clone(),
+        }
     }
 }
 
@@ -200,6 +214,8 @@ impl Following<'_> {
                 self.best.files = self.file_behind(&words[at + 1..]).into_iter().collect();
                 self.best.overrides = overrides(&words[at + 1..]);
                 self.best.working_dir.clone_from(&self.working_dir);
+                let is_known = word.contains('/') && !word.contains(UNKNOWN);
+                self.best.program = is_known.then(|| absolute(&self.working_dir, word));
             }
             self.found(starts);
             return;

@@ -90,7 +90,7 @@ fn look_up(
         Some("DirectoryConfigProvider") => Ok(text(&file(&format!("{path}/{key}"))?)),
         Some("EnvVarConfigProvider") => {
             let value = around.variable(key).map(|value| Zeroizing::new(value.to_owned()));
-            value.ok_or_else(|| wrong(format!("the container has no variable {key}")))
+            value.ok_or_else(|| wrong(format!("Kafka has no variable {key}")))
         }
         _ => Err(wrong(format!("kbo does not support its class {class}"))
             .hint("set the options that kbo needs in `[kafka]` of kbo.toml")),

@@ -1,11 +1,10 @@
 //! The data of the local node: its facts, and the operations on its directories.
 
-use std::path::PathBuf;
 use std::sync::PoisonError;
 
 use async_trait::async_trait;
 use jiff::Timestamp;
-use kbo_archive::{clean, facts, kept, snapshot, stage, swap};
+use kbo_archive::{clean, facts, kept, snapshot, swap};
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::data::reuse::{Delivery, ReuseReport, ReuseRequest, Scrutiny};
 use kbo_core::ports::node::{
@@ -16,7 +15,7 @@ use kbo_core::ports::node::{
 use kbo_core::ports::stream::{ByteSink, ByteSource};
 
 use super::companion::Sharers;
-use super::{LocalNode, SnapshotSize, blocking, format, streams};
+use super::{LocalNode, SnapshotSize, blocking, streams};
 
 #[async_trait]
 impl NodeData for LocalNode {
@@ -38,7 +37,7 @@ impl NodeData for LocalNode {
         let (mut needs, mut guests, mut sharers) = (vec![], Ok(vec![]), Sharers::default());
         if let Ok(Some(found)) = &mut container {
             if found.facts.state == ContainerState::Running {
-                freezer = Some(self.freezer(&found.facts.id).await);
+                freezer = Some(self.freezer(found.home()).await);
                 guests = self.engine.guests(&self.spec.container, &found.facts.id).await;
             }
             found.facts.state = self.under_its_unit(found.facts.state).await;
@@ -49,11 +48,14 @@ impl NodeData for LocalNode {
                 let (config, _) = self.kafka_config(found).await;
                 exit_cause = self.exit_cause(found, config.as_ref().ok()).await;
                 if let (Ok(config), true) = (&config, request.datasets.contains(&Dataset::Config)) {
-                    needs = self.needs(&found.facts, config).await;
+                    needs = self.needs(found, config).await;
                 }
                 kafka = Some(config.map(|config| self.setup(found, &config)));
             }
-            unit = self.systemctl.unit_of(&self.spec.container, &found.facts).await;
+            unit = match &self.service {
+                Some(service) => service.unit_facts().await,
+                None => self.systemctl.unit_of(&self.spec.container, &found.facts).await,
+            };
         }
         if let (Ok(None), Some(name)) = (&container, &self.spec.unit) {
             let active = self.systemctl.is_starting(name).await;
@@ -99,12 +101,16 @@ impl NodeData for LocalNode {
         self.at_rest("proving a clean stop").await?;
         if self.is_companion() {
             return Ok(CleanStopProof {
+                killed: false,
                 clean: true,
                 dirs: vec![],
             });
         }
         let (role, dirs) = (self.spec.role, self.spec.dirs_of(&[Dataset::Data]));
-        blocking(move || clean::prove(&dirs, role)).await
+        let mut proof = blocking(move || clean::prove(&dirs, role)).await?;
+        proof.killed = self.service.as_ref().is_some_and(|service| service.was_killed());
+        proof.clean &= !proof.killed;
+        Ok(proof)
     }
 
     async fn snapshot(&self, request: &SnapshotRequest) -> Result<SnapshotReport, NodeError> {
@@ -159,53 +165,7 @@ impl NodeData for LocalNode {
 
     async fn format(&self, request: &FormatRequest) -> Result<FormatReport, NodeError> {
         self.at_rest("formatting its log dirs").await?;
-        let body = &request.body;
-        let image = match self.engine.image(body.image()).await? {
-            Some(image) => image,
-            None => {
-                self.engine.pull(body.image()).await?;
-                self.engine.image(body.image()).await?.unwrap_or_default()
-            }
-        };
-        let (run, dirs) = (request.run.clone(), self.spec.dirs_of(&[Dataset::Data]));
-        if dirs.len() != request.targets.len() {
-            let text = format!(
-                "the container has mounts for {} log dirs, but `data` has {}",
-                request.targets.len(),
-                dirs.len()
-            );
-            return Err(NodeError::new(NodeErrorKind::State, text));
-        }
-        let settings = match request.properties.as_str() {
-            "" => Some(format::settings(&self.kafka_without_file(body).await?, request)),
-            _ => None,
-        };
-        let owner = format::owner(&body.0, &image);
-        let staged = blocking({
-            let (run, dirs) = (run.clone(), dirs.clone());
-            move || stage::fresh(&run, &dirs, owner)
-        })
-        .await?;
-        let placed = |path: &PathBuf| self.spec.engine_paths.is_empty() || self.spec.on_engine(path) != *path;
-        if let Some(path) = staged.iter().find(|path| !placed(path)) {
-            let text = format!("{} has no path on the engine's machine", path.display());
-            return Err(
-                NodeError::new(NodeErrorKind::State, text).hint("are the log dirs in the `mounts` of the container?")
-            );
-        }
-        let outside: Vec<PathBuf> = staged.iter().map(|path| self.spec.on_engine(path)).collect();
-        let name = format!("{}.kbo-format-{run}", self.spec.container);
-        let (code, output) = self
-            .engine
-            .run_once(&name, &format::one_shot(request, settings.as_deref(), &outside))
-            .await?;
-        if code != 0 {
-            let text = format!("kafka-storage failed with exit code {code}: {}", output.trim());
-            return Err(NodeError::new(NodeErrorKind::State, text));
-        }
-        format::check(&staged, request)?;
-        blocking(move || stage::seal(&run, &dirs)).await?;
-        Ok(FormatReport { output })
+        self.format_log_dirs(request).await
     }
 
     async fn swap(&self, request: &SwapRequest) -> Result<SwapOutcome, NodeError> {
@@ -258,10 +218,7 @@ impl LocalNode {
         let is_unguarded =
             request.datasets.contains(&Dataset::Config) || !self.unmounted.is_empty() || self.is_companion();
         if is_unguarded && self.state().await.is_ok_and(ContainerState::is_up) {
-            let text = format!(
-                "the container {} was started while its files were replaced",
-                self.spec.container
-            );
+            let text = format!("{} was started while its files were replaced", self.called());
             return Err(NodeError::new(NodeErrorKind::State, text).hint("stop it, and run the command again"));
         }
         Ok(outcome)

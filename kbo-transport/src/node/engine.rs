@@ -1,4 +1,4 @@
-//! The port for the container engine of a node.
+//! The port for what runs a node: its container engine, or systemd if it is a service.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -126,6 +126,15 @@ pub struct Inspected {
     pub working_dir: String,
     /// Addresses in the container's own networks; empty if it uses the host's network.
     pub addresses: Vec<IpAddr>,
+    /// Path of a service's cgroup, which is empty while it is down. `None` for a container, whose cgroup is named after its id.
+    pub cgroup: Option<String>,
+}
+
+impl Inspected {
+    /// What its processes and its freezer are found by.
+    pub(super) fn home(&self) -> &str {
+        self.cgroup.as_deref().unwrap_or(&self.facts.id)
+    }
 }
 
 // Implemented manually, because the environment must not be shown.

@@ -484,6 +484,7 @@ fn inspected(response: ContainerInspectResponse) -> Inspected {
         command,
         working_dir: config.working_dir.unwrap_or_default(),
         addresses,
+        cgroup: None,
     }
 }
 

@@ -150,6 +150,7 @@ impl Engine for FakeEngine {
             .cloned()
             .unwrap_or_default();
         Ok(Some(Inspected {
+            cgroup: None,
             facts: ContainerFacts {
                 id: format!("id-of-{container}"),
                 image: "kafka".to_owned(),

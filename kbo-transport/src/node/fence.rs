@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use kbo_archive::work::Place;
 use kbo_archive::{DirSpec, clean, rules, snapshot};
 use kbo_core::ids::RunId;
-use kbo_core::inventory::Dataset;
+use kbo_core::inventory::{Dataset, Runner};
 use kbo_core::ports::node::{
     Cause, CleanRequest, ContainerNow, ContainerState, Fence, FenceReport, FenceRequest, NodeContainer, NodeError,
     NodeErrorKind, SnapshotReport, Thawed,
@@ -177,7 +177,7 @@ impl LocalNode {
         let run = run.clone();
         let others: Vec<Dataset> = datasets.iter().copied().filter(|set| *set != Dataset::Data).collect();
         let (others, data) = (self.spec.dirs_of(&others), self.spec.dirs_of(&[Dataset::Data]));
-        let is_companion = self.is_companion();
+        let (is_companion, runner) = (self.is_companion(), self.spec.runner);
         if now.state == ContainerState::Stopped {
             let (dirs, of) = (self.spec.dirs_of(datasets), run.clone());
             let role = self.spec.role;
@@ -188,10 +188,11 @@ impl LocalNode {
                 // Such as one in a container of another name. It would not be frozen with the others.
                 if let Some(dir) = clean::prove(&data, role)?.dirs.iter().find(|dir| dir.locked) {
                     let what = format!(
-                        "the container is stopped, but a Kafka process holds the lock on {}",
+                        "the {runner} is stopped, but a Kafka process holds the lock on {}",
                         dir.path
                     );
-                    let hint = Some("find it with `fuser -v` on the .lock file, and see `container` in kbo.toml");
+                    let hint =
+                        Some("find it with `fuser -v` on the .lock file, and check that kbo.toml names what runs it");
                     return Err(kbo_archive::Error::State { what, hint });
                 }
                 let stopped_cleanly = |dir: &DirSpec| dir.path.join(rules::CLEAN_SHUTDOWN).exists();
@@ -216,22 +217,16 @@ impl LocalNode {
         }
         let found = self.inspect().await?.ok_or_else(|| self.missing())?;
         if now.state != ContainerState::Running {
-            let text = format!(
-                "the container {} is {}: it cannot be frozen",
-                self.spec.container, now.state
-            );
+            let text = format!("{} is {}: it cannot be frozen", self.called(), now.state);
             let hint = match now.state {
-                ContainerState::Paused => format!("unpause it: docker unpause {}", self.spec.container),
-                _ => format!(
-                    "repair it first (docker logs {0}), or stop it: docker stop {0}",
-                    self.spec.container
-                ),
+                ContainerState::Paused => runner.how_to_resume(&self.spec.container),
+                _ => runner.how_to_calm(&self.spec.container),
             };
             return Err(NodeError::new(NodeErrorKind::State, text).hint(hint));
         }
         let Freezing { roots, switch } = self.freezing.clone();
         blocking(move || {
-            let freezer = Freezer::find(&roots, &found.facts.id)?;
+            let freezer = Freezer::find(&roots, found.home())?;
             let taken = snapshot::take(&run, &others)?;
             let files = if is_companion {
                 let mut mirror = match earlier {
@@ -241,7 +236,7 @@ impl LocalNode {
                 mirror.catch_up(&|| Processes::of(&found.facts.id).mapped())?;
                 Files::Copied(mirror, limit)
             } else {
-                data.iter().try_for_each(|dir| stops_its_kafka(&freezer, dir))?;
+                data.iter().try_for_each(|dir| stops_its_kafka(&freezer, dir, runner))?;
                 Files::Linked(snapshot::Fence::link(&run, &data)?)
             };
             let noted = data.first().map(|first| note(&Place::of(first)?, &run, &freezer));
@@ -292,9 +287,9 @@ impl LocalNode {
         if now.state != ContainerState::Stopped {
             // Its engine has not noticed yet, or is about to start it again: the next fence finds it in one state or the other.
             let text = format!(
-                "its {} has just ended, and the container {} is {}",
+                "its {} has just ended, and {} is {}",
                 if self.is_companion() { "process" } else { "Kafka" },
-                self.spec.container,
+                self.called(),
                 now.state
             );
             return Err(NodeError::new(NodeErrorKind::TimedOut, text));
@@ -398,17 +393,17 @@ impl LocalNode {
 }
 
 /// Fails if the Kafka that writes to a log dir would not be frozen: kbo.toml may name another container with the same volume.
-fn stops_its_kafka(freezer: &Freezer, dir: &DirSpec) -> Result<(), NodeError> {
+fn stops_its_kafka(freezer: &Freezer, dir: &DirSpec, runner: Runner) -> Result<(), NodeError> {
     let holder = || kbo_archive::lock_holder(&dir.path);
     // One that has just ended is in no cgroup either.
     match holder().filter(|pid| !freezer.has(*pid) && holder() == Some(*pid)) {
         None => Ok(()),
         Some(pid) => {
             let text = format!(
-                "process {pid} holds Kafka's lock on {}, and is not in the container that would be frozen",
+                "process {pid} holds Kafka's lock on {}, and is not in the {runner} that would be frozen",
                 dir.label
             );
-            Err(NodeError::new(NodeErrorKind::State, text).hint("see `container` in kbo.toml"))
+            Err(NodeError::new(NodeErrorKind::State, text).hint(format!("see `{runner}` in kbo.toml")))
         }
     }
 }
@@ -439,7 +434,7 @@ fn take_frozen(switch: &mut Switch, files: &mut Files) -> Result<(), NodeError> 
             cause: matches!(files, Files::Copied(..)).then_some(Cause::TooManyChanges),
             ..NodeError::new(
                 NodeErrorKind::TimedOut,
-                "its container was thawed before all changes had been captured",
+                "it was thawed before all changes had been captured",
             )
         },
     })

@@ -1,12 +1,15 @@
-//! Formats log dirs with Kafka's own tool, in a container that runs once. The new log dirs are created beside the live
+//! Formats log dirs with Kafka's own tool, in a container that runs once, or beside a service. The new log dirs are created beside the live
 //! ones and then swapped in.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use kbo_core::ports::node::{FormatRequest, NodeError, NodeErrorKind};
+use kbo_archive::stage;
+use kbo_core::inventory::Dataset;
+use kbo_core::ports::node::{FormatReport, FormatRequest, NodeError, NodeErrorKind};
 use serde_json::{Value, json};
 
+use super::{LocalNode, blocking};
 use crate::kafka::{Endpoint, NodeKafkaConfig};
 
 /// Where the container writes the settings of a node without a properties file. Every user may, in every image.
@@ -14,7 +17,7 @@ const WRITTEN: &str = "/dev/shm/kbo-format.properties";
 
 /// Looks for the tool in the paths of common images. As a last resort for images without scripts, it calls Java
 /// directly.
-const SCRIPT: &str = r#"set -eu
+pub(super) const SCRIPT: &str = r#"set -eu
 [ -z "${KBO_SETTINGS:-}" ] || printf %s "$KBO_SETTINGS" > "$KBO_SETTINGS_FILE"
 for tool in kafka-storage kafka-storage.sh /opt/kafka/bin/kafka-storage.sh /opt/bitnami/kafka/bin/kafka-storage.sh; do
   if command -v "$tool" >/dev/null 2>&1; then exec "$tool" "$@"; fi
@@ -22,15 +25,87 @@ done
 for libs in /opt/kafka/libs /usr/share/java/kafka; do
   if [ -d "$libs" ]; then exec java -Xmx256m -XX:TieredStopAtLevel=1 -cp "$libs/*" kafka.tools.StorageTool "$@"; fi
 done
-echo "this image has no kafka-storage" >&2
+echo "kafka-storage was not found" >&2
 exit 127
 "#;
 
+impl LocalNode {
+    /// Stages formatted log dirs.
+    pub(super) async fn format_log_dirs(&self, request: &FormatRequest) -> Result<FormatReport, NodeError> {
+        let body = &request.body;
+        let image = match &self.service {
+            Some(_) => Value::Null,
+            None => self.pulled_image(body.image()).await?,
+        };
+        let (run, dirs) = (request.run.clone(), self.spec.dirs_of(&[Dataset::Data]));
+        if dirs.len() != request.targets.len() {
+            let text = format!(
+                "the container has mounts for {} log dirs, but `data` has {}",
+                request.targets.len(),
+                dirs.len()
+            );
+            return Err(NodeError::new(NodeErrorKind::State, text));
+        }
+        let config = match request.properties.as_str() {
+            "" => Some(self.kafka_without_file(body).await?),
+            _ => None,
+        };
+        let owner = owner(&body.0, &image);
+        let staged = blocking({
+            let (run, dirs) = (run.clone(), dirs.clone());
+            move || stage::fresh(&run, &dirs, owner)
+        })
+        .await?;
+        let output = match (&self.service, &config) {
+            (Some(service), Some(config)) => service.format(request, config, &staged).await?,
+            _ => self.format_in_container(request, config.as_ref(), &staged).await?,
+        };
+        check(&staged, request)?;
+        blocking(move || stage::seal(&run, &dirs)).await?;
+        Ok(FormatReport { output })
+    }
+
+    async fn pulled_image(&self, name: &str) -> Result<Value, NodeError> {
+        if let Some(image) = self.engine.image(name).await? {
+            return Ok(image);
+        }
+        self.engine.pull(name).await?;
+        Ok(self.engine.image(name).await?.unwrap_or_default())
+    }
+
+    async fn format_in_container(
+        &self,
+        request: &FormatRequest,
+        config: Option<&NodeKafkaConfig>,
+        staged: &[PathBuf],
+    ) -> Result<String, NodeError> {
+        let placed = |path: &PathBuf| self.spec.engine_paths.is_empty() || self.spec.on_engine(path) != *path;
+        if let Some(path) = staged.iter().find(|path| !placed(path)) {
+            let text = format!("{} has no path on the engine's machine", path.display());
+            return Err(
+                NodeError::new(NodeErrorKind::State, text).hint("are the log dirs in the `mounts` of the container?")
+            );
+        }
+        let outside: Vec<PathBuf> = staged.iter().map(|path| self.spec.on_engine(path)).collect();
+        let name = format!("{}.kbo-format-{}", self.spec.container, request.run);
+        let settings = config.map(|config| settings(config, request, str::to_owned));
+        let body = one_shot(request, settings.as_deref(), &outside);
+        match self.engine.run_once(&name, &body).await? {
+            (0, output) => Ok(output),
+            (code, output) => {
+                let text = format!("kafka-storage failed with exit code {code}: {}", output.trim());
+                Err(NodeError::new(NodeErrorKind::State, text))
+            }
+        }
+    }
+}
+
 /// A properties file with what the tool reads of a configuration: roles, quorum, log dirs and listeners. The images' start scripts would
 /// write one, but they also format in their own way. The log dirs record no security protocol, so it needs no secret.
-pub(super) fn settings(config: &NodeKafkaConfig, request: &FormatRequest) -> String {
+/// `moved` tells where the tool finds a log dir.
+pub(super) fn settings(config: &NodeKafkaConfig, request: &FormatRequest, moved: impl Fn(&str) -> String) -> String {
     const KEPT: &str = "process.roles node.id controller.quorum.voters controller.quorum.bootstrap.servers controller.listener.names \
-        advertised.listeners metadata.log.dir";
+        advertised.listeners";
     let own = |key: &str| config.own.get(key).map(str::trim).filter(|value| !value.is_empty());
     let mut lines: Vec<(&str, String)> = KEPT
         .split(' ')
@@ -65,27 +140,32 @@ pub(super) fn settings(config: &NodeKafkaConfig, request: &FormatRequest) -> Str
     } else {
         &config.log_dirs
     };
-    lines.push(("log.dirs", dirs.join(",")));
+    lines.push(("log.dirs", Vec::from_iter(dirs.iter().map(|dir| moved(dir))).join(",")));
+    lines.extend(own("metadata.log.dir").map(|dir| ("metadata.log.dir", moved(dir))));
     let line = |(key, value): &(&str, String)| format!("{key}={}\n", value.replace('\\', "\\\\").replace('\n', "\\n"));
     lines.iter().map(line).collect()
+}
+
+/// What follows [`SCRIPT`] in the command of its shell.
+pub(super) fn arguments(request: &FormatRequest, properties: &str) -> Vec<String> {
+    let own = [
+        "kbo-format",
+        "format",
+        "-t",
+        request.cluster_id.as_str(),
+        "-c",
+        properties,
+    ];
+    [own.map(str::to_owned).as_slice(), &request.arguments].concat()
 }
 
 /// The definition of the container. It is the node's own, with a different program, without network, and with `staged`
 /// as log dirs. These are paths on the engine's machine, in the order of the request's targets. `settings` take the place of a
 /// properties file.
-pub(super) fn one_shot(request: &FormatRequest, settings: Option<&str>, staged: &[PathBuf]) -> Value {
+fn one_shot(request: &FormatRequest, settings: Option<&str>, staged: &[PathBuf]) -> Value {
     let mut body = request.body.0.clone();
-    let mut arguments = vec![
-        "kbo-format".to_owned(),
-        "format".to_owned(),
-        "-t".to_owned(),
-        request.cluster_id.to_string(),
-        "-c".to_owned(),
-        settings.map_or(request.properties.as_str(), |_| WRITTEN).to_owned(),
-    ];
-    arguments.extend(request.arguments.iter().cloned());
     body["Entrypoint"] = json!(["/bin/sh", "-c", SCRIPT]);
-    body["Cmd"] = json!(arguments);
+    body["Cmd"] = json!(arguments(request, settings.map_or(&request.properties, |_| WRITTEN)));
     // The JVM's port for remote management is useless here, and the node's container may already be using it.
     let is_jmx = |entry: &Value| entry.as_str().is_some_and(|entry| entry.contains("JMX"));
     let environment = body["Env"].as_array().cloned().unwrap_or_default();
@@ -150,7 +230,7 @@ pub(super) fn owner(body: &Value, image: &Value) -> (u32, u32) {
 }
 
 /// Checks that the tool has formatted the staged directories. It writes to the log dirs that the properties file lists.
-pub(super) fn check(staged: &[PathBuf], request: &FormatRequest) -> Result<(), NodeError> {
+fn check(staged: &[PathBuf], request: &FormatRequest) -> Result<(), NodeError> {
     let empty = |dir: &&PathBuf| !Path::exists(&dir.join("meta.properties"));
     match staged.iter().zip(&request.targets).find(|(dir, _)| empty(dir)) {
         None => Ok(()),
@@ -158,13 +238,13 @@ pub(super) fn check(staged: &[PathBuf], request: &FormatRequest) -> Result<(), N
             let text = format!(
                 "kafka-storage wrote no meta.properties to {target}: log.dirs in {} lists other directories",
                 if request.properties.is_empty() {
-                    "the container"
+                    "its configuration"
                 } else {
                     &request.properties
                 }
             );
             Err(NodeError::new(NodeErrorKind::State, text)
-                .hint("set `data_mount` of the container and log.dirs to the same path"))
+                .hint("compare log.dirs with `data` of the node, and with `data_mount` if it has a container"))
         }
     }
 }

@@ -44,27 +44,35 @@ enum Version {
 }
 
 impl Freezer {
-    /// Finds the cgroup of the container with this id, in the first of `roots` that contains cgroups.
+    /// Finds the cgroup of the container with this id, or that of a service by its path, in the first of `roots` that contains cgroups.
     ///
     /// # Errors
     /// Fails if there is no writable cgroup: the machine has no cgroups, a rootless engine has none delegated, or the
     /// engine is on another machine.
     pub(crate) fn find(roots: &[PathBuf], id: &str) -> Result<Self, NodeError> {
-        let cannot =
-            |why: String| NodeError::new(NodeErrorKind::State, format!("its container cannot be frozen: {why}"));
+        let of_service = id.strip_prefix('/');
+        let cannot = |why: String| {
+            let what = of_service.map_or("container", |_| "service");
+            NodeError::new(NodeErrorKind::State, format!("its {what} cannot be frozen: {why}"))
+        };
         let root = roots.iter().find_map(|root| {
-            let unified = root.join("cgroup.controllers").exists();
-            let alone = root.join("freezer");
-            match (unified, alone.is_dir()) {
-                (true, _) => Some((root.clone(), Version::Two)),
-                (false, true) => Some((alone, Version::One)),
-                (false, false) => None,
-            }
+            let is_unified = |root: &PathBuf| root.join("cgroup.controllers").exists();
+            // systemd gives its units no cgroups in the freezer of v1. In its hybrid layout they have some in v2.
+            let hybrid = Some(root.join("unified")).filter(|_| of_service.is_some());
+            let alone = Some(root.join("freezer")).filter(|dir| of_service.is_none() && dir.is_dir());
+            let unified = [root.clone()].into_iter().chain(hybrid).find(is_unified);
+            let unified = unified.map(|root| (root, Version::Two));
+            unified.or(alone.map(|root| (root, Version::One)))
         });
         let Some((root, version)) = root else {
-            return Err(cannot("this machine has no cgroups with a freezer".to_owned()));
+            let lacking = of_service.map_or(
+                "cgroups with a freezer",
+                |_| "cgroup v2, in which alone a unit has a freezer",
+            );
+            return Err(cannot(format!("this machine has no {lacking}")));
         };
-        let dir = search(&root, id, DEEPEST).ok_or_else(|| {
+        let dir = of_service.map(|path| root.join(path));
+        let dir = dir.or_else(|| search(&root, id, DEEPEST)).ok_or_else(|| {
             cannot(format!("there is no cgroup of container {id} in {}", root.display()))
                 .hint("does the engine run directly on this machine, and not in another container?")
         })?;
@@ -73,7 +81,12 @@ impl Freezer {
         match fs::OpenOptions::new().write(true).open(&switch) {
             Ok(_) => Ok(freezer),
             Err(error) => Err(cannot(format!("{} cannot be written: {error}", switch.display())).hint(
-                "kbo must be root on the node (`become = true`), and a rootless engine needs a delegated cgroup",
+                match of_service {
+                    Some(_) => "kbo must be root on the node (`become = true`), and Linux be 5.2 or later",
+                    None => {
+                        "kbo must be root on the node (`become = true`), and a rootless engine needs a delegated cgroup"
+                    }
+                },
             )),
         }
     }

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use kbo_archive::swap;
 use kbo_core::agent::Host;
 use kbo_core::ids::RunId;
-use kbo_core::inventory::{Companion, Dataset, Role};
+use kbo_core::inventory::{Companion, Dataset, Role, Runner};
 use kbo_core::ports::node::NodeError;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -29,6 +29,10 @@ impl Host for LocalNode {
 
     fn container_name(&self) -> String {
         self.spec().container.clone()
+    }
+
+    fn runner(&self) -> Runner {
+        self.spec.runner
     }
 
     /// From `controller.quorum.voters`, otherwise `controller.quorum.bootstrap.servers`. Empty if the configuration

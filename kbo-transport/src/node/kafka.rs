@@ -30,8 +30,10 @@ const LOOKS: u32 = 6;
 impl LocalNode {
     /// Version of the Kafka in the container. This is only informative, so errors result in `None`.
     pub(super) async fn kafka_version(&self) -> Option<String> {
-        let id = self.inspect().await.ok()??.facts.id;
-        let own = Processes::of(&id).kafka().map(|(kafka, _)| kafka.words("cmdline"));
+        let found = self.inspect().await.ok()??;
+        let own = Processes::of(found.home())
+            .kafka()
+            .map(|(kafka, _)| kafka.words("cmdline"));
         if let Some(words) = own {
             return version_in(&words.join(" "));
         }
@@ -47,7 +49,7 @@ impl LocalNode {
         &self,
         container: &Inspected,
     ) -> (Result<NodeKafkaConfig, NodeError>, Surroundings) {
-        let (processes, mounts) = (Processes::of(&container.facts.id), &container.facts.mounts);
+        let (processes, mounts) = (Processes::of(container.home()), &container.facts.mounts);
         if let Some((kafka, server)) = processes.kafka() {
             let env = [environment(kafka.environment(), None), container.env.clone()].concat();
             if let read @ (Ok(_), _) = self.kafka_of(server, &env, mounts, Some(kafka)).await {
@@ -183,7 +185,7 @@ impl LocalNode {
         let container = self.inspect().await?.ok_or_else(|| self.missing())?;
         let (config, mut addresses, around) = self.kafka_in(&container).await?;
         let credentials = blocking(move || credentials(around)).await?;
-        let entrance = Processes::of(&container.facts.id).entrance();
+        let entrance = Processes::of(container.home()).entrance();
         let network = entrance.and_then(|entrance| Network::at(&entrance.path("ns/net")));
         if network.is_some() && container.facts.definition["HostConfig"]["NetworkMode"] != "host" {
             let bound = config
@@ -201,9 +203,9 @@ impl LocalNode {
 
     /// Whether the container's script is still on its way to Kafka. Its settings and credentials may not be written yet.
     async fn is_before_kafka(&self) -> bool {
-        let id = self.look().await.ok().and_then(|now| now.incarnation);
-        let processes = Processes::of(&id.map(|now| now.container).unwrap_or_default());
-        processes.entrance().is_some() && processes.kafka().is_none() && self.is_new().await
+        let found = self.inspect().await.ok().flatten();
+        let processes = Processes::of(found.as_ref().map_or("", Inspected::home));
+        !processes.is_empty() && processes.kafka().is_none() && self.is_new().await
     }
 }
 
@@ -268,7 +270,7 @@ impl NodeKafka for LocalNode {
         match self.state().await? {
             ContainerState::Running => Ok(prober.look().await),
             state => {
-                let why = format!("not running: the container {} is {state}", self.spec.container);
+                let why = format!("not running: {} is {state}", self.called());
                 Ok(prober.listeners(Some(&why)))
             }
         }

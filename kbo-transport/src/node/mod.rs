@@ -17,13 +17,15 @@ mod kafka;
 mod log_dirs;
 mod needs;
 pub mod paths;
-mod processes;
+pub(crate) mod processes;
+pub(crate) mod service;
 mod serving;
 mod setup;
 mod spec;
 mod starting;
 mod streams;
 pub(crate) mod switch;
+mod systemctl;
 mod unit;
 mod unmounted;
 
@@ -38,7 +40,7 @@ use jiff::Timestamp;
 use kbo_archive::work::Place;
 use kbo_archive::{DirSpec, files};
 use kbo_core::ids::{NodeName, RunId};
-use kbo_core::inventory::Dataset;
+use kbo_core::inventory::{Dataset, Runner};
 use kbo_core::ports::node::{
     ContainerNow, ContainerReport, ContainerRequest, ContainerState, EngineMount, FilesReport, FilesRequest, Named,
     NodeContainer, NodeError, NodeErrorKind, NodeFiles, Probe, ProbeRequest, SnapshotReport, StartOutcome, StopOutcome,
@@ -48,6 +50,7 @@ use kbo_core::ports::node::{
 use crate::kafka::Answered;
 
 use container::Container;
+use service::Service;
 
 pub(crate) use companion::LEASES;
 pub use engine::{Engine, Inspected};
@@ -62,7 +65,7 @@ pub(crate) use freezer::{
 };
 pub use spec::{DOCKER_SOCKET, NodeSpec};
 pub use switch::{SwitchProgram, serve_switch};
-pub(crate) use unit::Systemctl;
+pub(crate) use systemctl::Systemctl;
 
 /// Additional time for systemd to stop a unit, after Kafka's own timeout.
 const UNIT_STOPS: Duration = Duration::from_secs(120);
@@ -86,6 +89,8 @@ pub type ProgressSink = Arc<dyn Fn(&NodeName, &str, u64, u64) + Send + Sync>;
 pub struct LocalNode {
     spec: NodeSpec,
     engine: Arc<dyn Engine>,
+    /// The same as `engine`, if the node is a service.
+    service: Option<Arc<Service>>,
     systemctl: Systemctl,
     progress: Option<ProgressSink>,
     /// The addresses at which Kafka has answered.
@@ -111,12 +116,17 @@ struct SnapshotSize {
 }
 
 impl LocalNode {
-    /// Creates the node from `spec`, using the engine at the socket that `spec` names.
+    /// Creates the node from `spec`, using systemd or the engine at the socket that `spec` names.
     pub fn new(spec: NodeSpec, progress: Option<ProgressSink>) -> Self {
-        let engine = Arc::new(EngineSocket::new(&spec.engine_socket));
+        let service = (spec.runner == Runner::Service).then(|| Arc::new(Service::of(&spec)));
+        let engine: Arc<dyn Engine> = match &service {
+            Some(service) => service.clone(),
+            None => Arc::new(EngineSocket::new(&spec.engine_socket)),
+        };
         Self {
             spec,
             engine,
+            service,
             systemctl: Systemctl::default(),
             progress,
             answered: Answered::default(),
@@ -182,6 +192,11 @@ impl LocalNode {
         Ok(found)
     }
 
+    /// `the container NAME` or `the service NAME`
+    fn called(&self) -> String {
+        format!("the {} {}", self.spec.runner, self.spec.container)
+    }
+
     fn missing(&self) -> NodeError {
         let text = format!(
             "the engine on {} has no container {}",
@@ -196,8 +211,7 @@ impl LocalNode {
         match self.state().await? {
             ContainerState::Stopped | ContainerState::Missing => Ok(()),
             state => {
-                let container = &self.spec.container;
-                let text = format!("the container {container} is {state}: {what} requires it to be stopped");
+                let text = format!("{} is {state}: {what} requires it to be stopped", self.called());
                 Err(NodeError::new(NodeErrorKind::State, text))
             }
         }
@@ -319,16 +333,15 @@ impl NodeContainer for LocalNode {
             ContainerState::Stopped => Ok(StopOutcome::AlreadyStopped),
             ContainerState::Missing => Err(self.missing()),
             ContainerState::Paused => {
-                let text = format!(
-                    "the container {} is paused: it cannot stop cleanly",
-                    self.spec.container
-                );
-                Err(NodeError::new(NodeErrorKind::State, text).hint("unpause it first"))
+                let text = format!("{} is paused: it cannot stop cleanly", self.called());
+                Err(NodeError::new(NodeErrorKind::State, text)
+                    .hint(self.spec.runner.how_to_resume(&self.spec.container)))
             }
             ContainerState::Running | ContainerState::Restarting => {
                 // A companion gets its own stop signal, once: many programs take a second one as the order to end at once.
-                let is_kafka = !self.is_companion();
-                let is_new = is_kafka && self.is_new().await;
+                // The processes of a service get theirs from systemd.
+                let needs_relay = !self.is_companion() && self.service.is_none();
+                let is_new = needs_relay && self.is_new().await;
                 let id = now.incarnation.map(|now| now.container);
                 let relay = async {
                     if self.spec.unit.is_some() {
@@ -345,7 +358,7 @@ impl NodeContainer for LocalNode {
                 };
                 tokio::select! {
                     biased;
-                    never = relay, if is_kafka => match never {},
+                    never = relay, if needs_relay => match never {},
                     stopped = stop => stopped.map(|()| StopOutcome::Stopped),
                     never = self.keep_asking(), if is_new => match never {},
                 }

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use kbo_core::ports::node::{ContainerFacts, Mount};
+use kbo_core::ports::node::Mount;
 
-use super::LocalNode;
 use super::processes::Processes;
+use super::{Inspected, LocalNode};
 use crate::engine_api::mounted::{may_be_needed, overlap};
 use crate::kafka::NodeKafkaConfig;
 
@@ -14,8 +14,8 @@ const BITNAMI: &str = "/bitnami/kafka/config";
 
 impl LocalNode {
     /// Paths in the container: the mounts that are not empty, and the stores in mounts that are there for another purpose.
-    pub(super) async fn needs(&self, container: &ContainerFacts, config: &NodeKafkaConfig) -> Vec<String> {
-        let (mounts, entrance) = (&container.mounts, Processes::of(&container.id).entrance());
+    pub(super) async fn needs(&self, container: &Inspected, config: &NodeKafkaConfig) -> Vec<String> {
+        let (mounts, entrance) = (&container.facts.mounts, Processes::of(container.home()).entrance());
         let data = || {
             config
                 .log_dirs

@@ -1,4 +1,4 @@
-//! The processes of a container, as `/proc` shows them. Where it does not show them, kbo has only the engine's word.
+//! The processes of a container or a service, as `/proc` shows them. Where it does not show them, kbo has only the engine's word.
 //!
 //! `/proc` gives Kafka's arguments, its files, and the network namespace for probes. If Kafka is not PID 1, the agent signals it during the
 //! engine's stop, so that no restart policy acts; a shell that is PID 1 is suspended meanwhile.
@@ -8,7 +8,7 @@ use std::convert::Infallible;
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read};
 use std::os::fd::AsRawFd;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rustix::fs::{Mode, OFlags, ResolveFlags};
@@ -30,22 +30,51 @@ const LOOK: Duration = Duration::from_millis(100);
 
 /// A process of a container.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Member(Pid);
+pub(crate) struct Member(Pid);
 
 /// The processes that a container had at one moment.
-pub(super) struct Processes(Vec<Member>);
+pub(crate) struct Processes(Vec<Member>);
 
 impl Processes {
-    /// Every engine names a container's cgroup after its id.
-    pub(super) fn of(id: &str) -> Self {
+    /// Those of the container with this id, after which every engine names its cgroup, or those of the cgroup with this path.
+    pub(crate) fn of(id: &str) -> Self {
+        if id.len() > 1 && id.starts_with('/') {
+            return Self::all(|member| Path::new(&member.cgroup()).starts_with(id));
+        }
+        Self::all(|member| {
+            // Podman's monitor is outside the container.
+            id.len() == 64 && Some(member.text("cgroup")).is_some_and(|own| own.contains(id) && !own.contains("conmon"))
+        })
+    }
+
+    /// Those of the machine itself.
+    pub(crate) fn outside_containers() -> Self {
+        let is_id = |name: &str| name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let container = |member: Member| {
+            member
+                .cgroup()
+                .split(['/', '-', '.'])
+                .rfind(|name| is_id(name))
+                .map(str::to_owned)
+        };
+        let is_nested = |line: &str| line.starts_with("NSpid:") && line.split_whitespace().count() > 2;
+        // The machine may be a container itself.
+        let own = container(Member(rustix::process::getpid()));
+        Self::all(|member| container(member) == own && !member.text("status").lines().any(is_nested))
+    }
+
+    fn all(is_wanted: impl Fn(Member) -> bool) -> Self {
         let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
         let all = entries.filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?).map(Member));
-        let is_member = |member: &Member| {
-            let cgroups = member.text("cgroup");
-            // Podman's monitor is outside the container, and a process without arguments has ended.
-            cgroups.contains(id) && !cgroups.contains("conmon") && !member.text("cmdline").is_empty()
-        };
-        Self(all.filter(|member| id.len() == 64 && is_member(member)).collect())
+        Self(all.filter(|member| is_wanted(*member) && member.is_alive()).collect())
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn with_pid(&self, pid: &str) -> Option<Member> {
+        self.0.iter().copied().find(|member| member.to_string() == pid)
     }
 
     /// The process that is PID 1 in the container.
@@ -55,13 +84,18 @@ impl Processes {
         members.find(|member| member.text("status").lines().any(is_first))
     }
 
-    /// Kafka's server with its arguments, if there is exactly one.
-    pub(super) fn kafka(&self) -> Option<(Member, Process)> {
-        let mut servers = self.0.iter().filter_map(|member| {
+    /// Kafka's servers with their arguments.
+    pub(crate) fn servers(&self) -> impl Iterator<Item = (Member, Process)> {
+        self.0.iter().filter_map(|member| {
             let dir = fs::read_link(member.path("cwd")).unwrap_or_default();
             let process = Process::of_server(&member.words("cmdline"), &dir.to_string_lossy())?;
             Some((*member, process))
-        });
+        })
+    }
+
+    /// The server, if there is exactly one.
+    pub(super) fn kafka(&self) -> Option<(Member, Process)> {
+        let mut servers = self.servers();
         servers.next().filter(|_| servers.next().is_none())
     }
 
@@ -71,7 +105,7 @@ impl Processes {
         for member in &self.0 {
             match fs::read(member.path("maps")) {
                 Ok(maps) => inodes.extend(String::from_utf8_lossy(&maps).lines().filter_map(written_inode)),
-                Err(_) if member.text("cmdline").is_empty() => {}
+                Err(_) if !member.is_alive() => {}
                 Err(_) => return None,
             }
         }
@@ -93,7 +127,32 @@ fn written_inode(line: &str) -> Option<u64> {
     fields.nth(2)?.parse().ok()
 }
 
+/// Its process id.
+impl std::fmt::Display for Member {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.0.as_raw_nonzero().fmt(f)
+    }
+}
+
 impl Member {
+    /// A process without arguments has ended.
+    pub(super) fn is_alive(self) -> bool {
+        !self.text("cmdline").is_empty()
+    }
+
+    /// The path of its cgroup in the hierarchy that systemd uses.
+    pub(crate) fn cgroup(self) -> String {
+        let cgroups = self.text("cgroup");
+        let lines = cgroups
+            .lines()
+            .filter_map(|line| line.split_once(':')?.1.split_once(':'));
+        let paths = lines.filter(|(controllers, _)| matches!(*controllers, "" | "name=systemd"));
+        let path = paths
+            .map(|(_, path)| path)
+            .max_by_key(|path| (path.contains(".slice/"), path.len()));
+        path.unwrap_or_default().to_owned()
+    }
+
     /// Whether anything listens on this TCP port in its network; `None` if that cannot be seen.
     pub(super) fn listens_on(self, port: u16) -> Option<bool> {
         const LISTEN: &str = "0A";
@@ -105,16 +164,16 @@ impl Member {
         (!sockets.is_empty()).then(|| sockets.lines().any(listens))
     }
 
-    pub(super) fn path(self, name: &str) -> PathBuf {
+    pub(crate) fn path(self, name: &str) -> PathBuf {
         format!("/proc/{}/{name}", self.0.as_raw_nonzero()).into()
     }
 
     /// Where this machine finds a path of the container. An absolute link on the way would lead out of it, so there must be none.
-    pub(super) fn reach(self, path: &str) -> Option<PathBuf> {
+    pub(crate) fn reach(self, path: &str) -> Option<PathBuf> {
         let root = self.path("root");
         let here = root.join(path.trim_start_matches('/'));
         let mut way = here.ancestors().take_while(|step| *step != root);
-        (root.is_dir() && !way.any(std::path::Path::is_symlink)).then_some(here)
+        (root.is_dir() && !way.any(Path::is_symlink)).then_some(here)
     }
 
     /// Opens a path as the process itself would.
@@ -157,7 +216,7 @@ impl Member {
     }
 
     /// Its variables as `NAME=value`, with its JAAS file where a start script would have taken it from. Empty if they cannot be read.
-    pub(super) fn environment(self) -> Vec<String> {
+    pub(crate) fn environment(self) -> Vec<String> {
         let mut pairs = self.words("environ");
         let mut arguments = self.words("cmdline").into_iter();
         let jaas = arguments.rfind(|word| word.starts_with("-Djava.security.auth.login.config="));
@@ -171,16 +230,16 @@ impl Member {
         String::from_utf8_lossy(&fs::read(self.path(name)).unwrap_or_default()).into_owned()
     }
 
-    pub(super) fn words(self, name: &str) -> Vec<String> {
+    pub(crate) fn words(self, name: &str) -> Vec<String> {
         self.text(name).split_terminator('\0').map(str::to_owned).collect()
     }
 
-    fn only_waits(self) -> bool {
+    pub(crate) fn only_waits(self) -> bool {
         let program = fs::read_link(self.path("exe")).unwrap_or_default();
         WAITERS.split(' ').any(|name| program.ends_with(name))
     }
 
-    fn catches_term(self) -> bool {
+    pub(super) fn catches_term(self) -> bool {
         let status = self.text("status");
         let caught = status
             .lines()
@@ -188,7 +247,7 @@ impl Member {
         caught.is_some_and(|signals| signals & (1 << (Signal::TERM.as_raw() - 1)) != 0)
     }
 
-    fn signal(self, signal: Signal) -> bool {
+    pub(super) fn signal(self, signal: Signal) -> bool {
         kill_process(self.0, signal).is_ok()
     }
 }
@@ -227,7 +286,7 @@ pub(super) async fn relay_stop(id: &str) -> Infallible {
         }
     };
     kafka.signal(Signal::TERM);
-    while !kafka.text("cmdline").is_empty() {
+    while kafka.is_alive() {
         sleep(LOOK).await;
     }
     drop(suspended);

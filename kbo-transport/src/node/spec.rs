@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use kbo_archive::DirSpec;
 use kbo_core::ids::NodeName;
-use kbo_core::inventory::{Companion, Dataset, Member, Node, Role};
+use kbo_core::inventory::{Companion, Dataset, Member, Node, Role, Runner};
 
 use crate::kafka::KafkaAccess;
 
@@ -18,8 +18,10 @@ pub struct NodeSpec {
     pub node: NodeName,
     /// Role of the node. It means nothing for a companion.
     pub role: Role,
-    /// Name of the container.
+    /// Name of the container, or of the service's unit.
     pub container: String,
+    /// Whether it is a container or a service.
+    pub runner: Runner,
     /// Path of the container engine's socket.
     pub engine_socket: String,
     /// The node's directories, both as configured and with their local paths.
@@ -70,6 +72,7 @@ impl NodeSpec {
             node: node.name().clone(),
             role: node.role().unwrap_or(Role::Broker),
             container: node.container().to_owned(),
+            runner: node.runner(),
             engine_socket: DOCKER_SOCKET.to_owned(),
             dirs: dirs.collect(),
             hosts: Vec::new(),

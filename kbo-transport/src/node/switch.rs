@@ -171,7 +171,7 @@ impl Switch {
             }
         };
         begin().map_err(|error| {
-            let text = format!("cannot start the process that thaws the container: {error}");
+            let text = format!("cannot start the process that thaws the node: {error}");
             NodeError::new(NodeErrorKind::Agent, text)
         })
     }
@@ -195,7 +195,7 @@ impl Switch {
             NodeErrorKind::Agent => self.thaw_myself(),
             _ => self.is_frozen = false,
         }
-        Err(NodeError::new(kind, format!("its container cannot be frozen: {why}")))
+        Err(NodeError::new(kind, format!("it cannot be frozen: {why}")))
     }
 
     pub(super) fn thaw(&mut self) -> Thawed {

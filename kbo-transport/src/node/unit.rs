@@ -3,33 +3,16 @@
 mod script;
 
 use std::path::Path;
-use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use kbo_core::ports::node::{ContainerFacts, NodeError, NodeErrorKind, UnitFacts};
+use kbo_core::ports::node::{ContainerFacts, UnitFacts};
 use serde_json::Value;
-use tokio::process::Command;
 
+use super::systemctl::{QUESTION, Systemctl};
 use script::Script;
-
-/// Time limit for a query to systemd.
-const QUESTION: Duration = Duration::from_secs(10);
 
 /// The properties to query for all services.
 const PROPERTIES: &str = "--property=Id,ActiveState,Type,Restart,SuccessExitStatus,TimeoutStopUSec,ExecStart,ExecStop,ExecStopPost,WorkingDirectory";
-
-/// Maximum size of an answer in bytes. A machine has several hundred services.
-const MOST: usize = 8 << 20;
-
-/// Path or name of the node's `systemctl`.
-#[derive(Debug, Clone)]
-pub(crate) struct Systemctl(pub(crate) String);
-
-impl Default for Systemctl {
-    fn default() -> Self {
-        Self("systemctl".to_owned())
-    }
-}
 
 impl Systemctl {
     /// Finds the unit that runs the container; `None` if there is no systemd, or no matching service.
@@ -57,35 +40,6 @@ impl Systemctl {
                 shown => return shown == Ok("ActiveState=activating"),
             }
         }
-    }
-
-    /// Stops or starts a unit, and waits until systemd reports that this is complete.
-    pub(super) async fn order(&self, verb: &str, unit: &str, limit: Duration) -> Result<(), NodeError> {
-        self.call(&[verb, "--", unit], limit).await.map(drop).map_err(|why| {
-            NodeError::new(NodeErrorKind::Engine, format!("systemctl {verb} {unit}: {why}"))
-                .hint(format!("see: systemctl status {unit}; journalctl -u {unit}"))
-        })
-    }
-
-    async fn call(&self, arguments: &[&str], limit: Duration) -> Result<String, String> {
-        let mut command = Command::new(&self.0);
-        command
-            .args(arguments)
-            .env("LC_ALL", "C")
-            .env("SYSTEMD_PAGER", "")
-            .stdin(Stdio::null())
-            .kill_on_drop(true);
-        let output = match tokio::time::timeout(limit, command.output()).await {
-            Ok(output) => output.map_err(|error| error.to_string())?,
-            Err(_) => return Err(format!("no answer in {} s", limit.as_secs())),
-        };
-        if !output.status.success() {
-            let said = String::from_utf8_lossy(&output.stderr);
-            let said: String = said.trim().chars().filter(|c| !c.is_control()).take(500).collect();
-            return Err(format!("{}: {said}", output.status));
-        }
-        let shown = &output.stdout[..output.stdout.len().min(MOST)];
-        Ok(String::from_utf8_lossy(shown).into_owned())
     }
 }
 
@@ -150,7 +104,7 @@ fn read(block: &str, container: &str, labels: &Value) -> Option<(UnitFacts, bool
 }
 
 /// Extracts the commands from one or more entries of the form `{ path=... ; argv[]=... ; ignore_errors=... }`.
-fn commands(value: &str) -> Vec<String> {
+pub(super) fn commands(value: &str) -> Vec<String> {
     let tails = value.split("argv[]=").skip(1);
     tails
         .map(|tail| tail.split(" ; ignore_errors=").next().unwrap_or(tail).trim().to_owned())
@@ -197,7 +151,7 @@ fn composes(command: &str, dir: &str, labels: &Value) -> bool {
 }
 
 /// Parses a time span in systemd's format, such as `1min 30s`. Returns `None` for `infinity`.
-fn seconds(value: &str) -> Option<u64> {
+pub(super) fn seconds(value: &str) -> Option<u64> {
     let mut sum = 0;
     for part in value.split_whitespace() {
         let digits = part.find(|c: char| !c.is_ascii_digit()).unwrap_or(part.len());
@@ -217,15 +171,9 @@ fn seconds(value: &str) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt;
-    use std::sync::Arc;
-
-    use kbo_core::ports::node::{ContainerState, NodeContainer, StartOutcome, StopOutcome, StopRequest};
     use serde_json::json;
 
     use super::*;
-    use crate::node::fake::FakeEngine;
-    use crate::node::{LocalNode, NodeSpec};
 
     /// Output of systemd 252.
     const SHOWN: &str = "Type=notify\nRestart=no\nTimeoutStopUSec=1min 30s\nExecStart={ path=/usr/sbin/sshd ; argv[]=/usr/sbin/sshd -D kafka1 ; ignore_errors=no ; start_time=[n/a] ; pid=1 }\nId=ssh.service\nActiveState=active\n\nType=simple\nRestart=always\nTimeoutStopUSec=6min\nSuccessExitStatus=143 SIGKILL\nExecStart={ path=/usr/bin/docker ; argv[]=/usr/bin/docker start -a kafka1 ; ignore_errors=no ; start_time=[n/a] ; pid=7 }\nExecStop={ path=/usr/bin/docker ; argv[]=/usr/bin/docker stop -t 360 kafka1 ; ignore_errors=no ; pid=0 }\nId=kafka.service\nActiveState=active\n\nType=oneshot\nExecStart={ path=/usr/bin/podman ; argv[]=/usr/bin/podman run --rm --name=kafka2 kafka ; ignore_errors=no }\nId=kafka2.service\nActiveState=inactive\n";
@@ -254,70 +202,6 @@ mod tests {
             "kafka.service"
         );
         assert_eq!(seconds("infinity"), None);
-    }
-
-    /// Uses a fake systemctl for a node with a unit, and returns the commands that it received. The unit is in the
-    /// state `active` until it is told to stop.
-    async fn ordered(state: ContainerState, active: &str, ask: impl AsyncFnOnce(&LocalNode)) -> (String, Vec<String>) {
-        let dir = tempfile::tempdir().unwrap();
-        let (program, told) = (dir.path().join("systemctl"), dir.path().join("told"));
-        let script = format!(
-            "#!/bin/sh\nif [ \"$1\" = show ]; then grep -qs ^stop {0} || echo ActiveState={active}; else echo \"$@\" >> {0}; fi\n",
-            told.display()
-        );
-        std::fs::write(&program, script).unwrap();
-        std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).unwrap();
-        let mut spec = NodeSpec::of(&kbo_testing::Shape::SINGLE.cluster().start_order()[0]);
-        spec.unit = Some("kafka.service".to_owned());
-        let engine = Arc::new(FakeEngine::new(state));
-        let mut node = LocalNode::new(spec, None).with_engine(engine.clone());
-        node.systemctl = Systemctl(program.to_str().unwrap().to_owned());
-        ask(&node).await;
-        (std::fs::read_to_string(&told).unwrap_or_default(), engine.calls())
-    }
-
-    #[tokio::test]
-    async fn a_node_with_a_unit_is_stopped_and_started_through_systemctl_alone() {
-        let (told, calls) = ordered(ContainerState::Stopped, "inactive", async |node| {
-            assert_eq!(node.start().await, Ok(StartOutcome::Started));
-        })
-        .await;
-        assert_eq!((told.as_str(), calls), ("start -- kafka.service\n", vec![]));
-        let stop = StopRequest {
-            run: "20261122T030000Z".parse().unwrap(),
-            timeout: Duration::from_secs(5),
-            lease: None,
-        };
-        // The fake stops nothing, which must be noticed.
-        let (told, calls) = ordered(ContainerState::Running, "active", async |node| {
-            assert_eq!(node.start().await, Ok(StartOutcome::AlreadyRunning));
-            let error = node.stop(&stop).await.unwrap_err();
-            assert!(
-                error.message.contains("has stopped kafka.service, but the container"),
-                "{error:?}"
-            );
-        })
-        .await;
-        assert_eq!((told.as_str(), calls), ("stop -- kafka.service\n", vec![]));
-    }
-
-    /// `Restart=always` with a pause: for the engine the container is down, while systemd is about to start it.
-    #[tokio::test]
-    async fn a_container_that_its_unit_is_about_to_start_again_is_restarting_and_is_stopped_through_the_unit() {
-        let stop = StopRequest {
-            run: "20261122T030000Z".parse().unwrap(),
-            timeout: Duration::from_secs(5),
-            lease: None,
-        };
-        for down in [ContainerState::Stopped, ContainerState::Missing] {
-            let (told, calls) = ordered(down, "activating", async |node| {
-                assert_eq!(node.state().await, Ok(ContainerState::Restarting));
-                assert_eq!(node.stop(&stop).await, Ok(StopOutcome::Stopped));
-                assert_eq!(node.state().await, Ok(ContainerState::Stopped));
-            })
-            .await;
-            assert_eq!((told.as_str(), calls), ("stop -- kafka.service\n", vec![]));
-        }
     }
 
     #[test]

@@ -58,7 +58,7 @@ impl LocalNode {
         let is_own = |(seen, _): &(String, String)| self.spec.dirs.iter().any(|dir| dir.label == *seen);
         let is_helper = self.spec.seen_paths.iter().any(is_own);
         let may_be = |dir: &DirSpec| is_helper || (dir.dataset == Dataset::Data && !dir.path.exists());
-        if self.is_companion() || !self.spec.dirs.iter().any(may_be) {
+        if self.is_companion() || self.service.is_some() || !self.spec.dirs.iter().any(may_be) {
             return Ok(());
         }
         let Some(container) = self.inspect().await? else {

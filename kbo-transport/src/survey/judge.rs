@@ -24,6 +24,8 @@ pub(super) struct InspectedContainer {
     pub(super) processes: Vec<String>,
     pub(super) environment: Vec<(String, String)>,
     pub(super) mounts: Vec<InspectedMount>,
+    /// Whether it is a service instead, whose files are those of this machine.
+    pub(super) is_machine: bool,
 }
 
 /// A mount of a container.
@@ -142,10 +144,11 @@ fn suspicion(seen: &InspectedContainer, around: &Surroundings) -> Result<(&'stat
 /// Derives the node's settings, or the reason why the container is not a node. Files that `lent` lacks are noted there
 /// and treated as missing.
 pub(super) fn node(seen: &InspectedContainer, lent: &EngineFiles) -> Result<Surveyed, String> {
+    let is_machine = seen.is_machine;
     let around = Surroundings {
         config_dir: None,
         env: seen.environment.clone(),
-        locate: Arc::new(|_| None),
+        locate: Arc::new(move |path| is_machine.then(|| path.into())),
         lent: lent.clone(),
     };
     let (evidence, launch, process) = suspicion(seen, &around)?;
@@ -211,6 +214,7 @@ pub(super) fn node(seen: &InspectedContainer, lent: &EngineFiles) -> Result<Surv
     voters.sort_unstable();
     Ok(Surveyed {
         container: seen.name.clone(),
+        service: None,
         image: seen.image.clone(),
         is_running: seen.is_running,
         role,

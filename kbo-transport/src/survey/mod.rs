@@ -1,6 +1,6 @@
-//! Finds the containers of an engine that are Kafka nodes, and their directories.
+//! Finds the containers of an engine that are Kafka nodes, and their directories. Over SSH it also finds services.
 //!
-//! All information comes from the engine. It can also read files from volumes, images and stopped containers. Over SSH,
+//! All information about containers comes from the engine. It can also read files from volumes, images and stopped containers. Over SSH,
 //! kbo copies itself to the node, surveys the engine there and prints one line. An engine that can be reached from here
 //! is queried directly.
 
@@ -9,6 +9,7 @@ mod mounts;
 mod placed;
 mod read;
 mod services;
+mod units;
 
 use std::time::Duration;
 
@@ -28,7 +29,7 @@ pub use services::{MountContent, Service, ServiceMount};
 const LOOKS: usize = 6;
 
 /// Kafka nodes and other containers of an engine.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Survey {
     /// The containers that were recognised as Kafka nodes.
     pub nodes: Vec<Surveyed>,
@@ -39,11 +40,14 @@ pub struct Survey {
     pub services: Vec<Service>,
 }
 
-/// A container that runs Kafka, with what was found out about it.
+/// A container or service that runs Kafka, with what was found out about it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Surveyed {
-    /// Name of the container.
+    /// Name of the container, or of the service's unit.
     pub container: String,
+    /// Set if it is a service. Its image is then empty, and its directories have only one path.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service: Option<SurveyedService>,
     /// Name of its image.
     pub image: String,
     /// Whether the container runs. Its Kafka may not be ready.
@@ -73,6 +77,16 @@ pub struct Surveyed {
     pub evidence: String,
     /// Possible problems that the operator should check.
     pub warnings: Vec<String>,
+}
+
+/// What only a service has.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SurveyedService {
+    /// The user who runs Kafka.
+    pub user: String,
+    /// Whether the unit is one of that user's own systemd.
+    pub is_user_unit: bool,
 }
 
 /// A directory of a container.
@@ -159,7 +173,7 @@ const BEGINNING: &str = "{\"kbo_survey\":";
 const PATIENCE: Duration = Duration::from_secs(120);
 const LONGEST: u64 = 16 * 1024 * 1024;
 
-/// Surveys a local engine and returns the line to print.
+/// Surveys a local engine and the services of this machine, and returns the line to print.
 pub async fn answer(host: &str) -> String {
     let surveying = async {
         let mut survey = of_engine(host).await?;
@@ -169,9 +183,25 @@ pub async fn answer(host: &str) -> String {
         }
         Ok(survey)
     };
+    let (mut survey, mut failure): (Survey, Option<NodeError>) = match surveying.await {
+        Ok(survey) => (survey, None),
+        Err(error) => (Survey::default(), Some(error)),
+    };
+    let has_socket = std::path::Path::new(host.trim_start_matches("unix://")).exists();
+    if units::add(&mut survey).await {
+        let unseen = failure.take().filter(|_| has_socket);
+        for (node, error) in survey.nodes.iter_mut().zip(unseen) {
+            node.warnings
+                .push(format!("containers of its machine were not examined: {error}"));
+        }
+    }
+    let failure = failure.map(|mut error| {
+        error.message += "; and no Kafka runs there without a container";
+        error
+    });
     let answer = Answer {
         kbo_survey: VERSION,
-        result: surveying.await,
+        result: failure.map_or(Ok(survey), Err),
     };
     serde_json::to_string(&answer).unwrap_or_default()
 }

@@ -81,6 +81,7 @@ pub(super) fn seen(inspected: ContainerInspectResponse) -> InspectedContainer {
             working_dir: config.working_dir.unwrap_or_default(),
         },
         processes: vec![],
+        is_machine: false,
         environment: environment(config.env.unwrap_or_default(), config.hostname),
         mounts: mounts
             .filter_map(|mount| {

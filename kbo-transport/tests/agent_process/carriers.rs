@@ -1,4 +1,5 @@
 //! The suites of a transport's ports over the real carriers: a child process, SSH to an sshd of this machine, a helper container.
+//! And over a service of a real systemd.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,7 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use kbo_archive::DirSpec;
-use kbo_core::inventory::{Dataset, Role};
+use kbo_core::inventory::{Dataset, Role, Runner};
 use kbo_core::ports::node::{ContainerState, NodeTransport};
 use kbo_testing::Files;
 use kbo_testing::conformance::{self, Harness, Leasing, Ports};
@@ -23,6 +24,7 @@ use crate::engine::left;
 use crate::freezing::id_of;
 use crate::freezing::testing::Frozen;
 use crate::sshd::Sshd;
+use crate::systemd::{Systemd, a_container_is_stopped_and_started_through_its_unit};
 use crate::{container, until};
 
 /// What stands in for a broker in a real container: it leaves its marker when it is told to end, and takes it away when it starts.
@@ -35,10 +37,16 @@ while :; do sleep 1000 & wait $!; done
 
 /// At the same time: most of it is waiting.
 pub(crate) async fn every_carrier_conforms() {
+    let systemd = Systemd::boot().await;
+    if let Some(systemd) = &systemd {
+        a_container_is_stopped_and_started_through_its_unit(systemd).await;
+        println!("a container is stopped and started through its unit: ok");
+    }
     let all = [
         conforms("a child process", Some(Way::Child)),
         conforms("SSH", Sshd::start("").map(Way::Ssh)),
         conforms("a helper container", Some(Way::Docker)),
+        conforms("a service", systemd.map(Way::Service)),
     ];
     for one in all.map(tokio::spawn) {
         one.await.unwrap();
@@ -85,6 +93,7 @@ enum Way {
     Child,
     Ssh(Sshd),
     Docker,
+    Service(Systemd),
 }
 
 impl Way {
@@ -93,7 +102,7 @@ impl Way {
         match self {
             Self::Child => Some("child"),
             Self::Ssh(_) => Some("ssh"),
-            Self::Docker => None,
+            Self::Docker | Self::Service(_) => None,
         }
     }
 }
@@ -101,22 +110,37 @@ impl Way {
 /// A node's directories, and its container where that is a real one.
 struct Place {
     container: Option<docker_node::Node>,
+    /// The unit, if it is a service.
+    service: Option<String>,
     dir: TempDir,
 }
 
 impl Place {
     /// `None` where there is no engine for a real container, which is said.
     fn new(way: &Way) -> Option<Self> {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = match way {
+            Way::Service(systemd) => tempfile::tempdir_in(systemd.dir()).unwrap(),
+            _ => tempfile::tempdir().unwrap(),
+        };
         for name in ["node/data", "node/config", "node/ssl"] {
             fs::create_dir_all(dir.path().join(name)).unwrap();
         }
         fs::write(dir.path().join("container"), "running").unwrap();
         let container = match way {
             Way::Docker => Some(broker_in(&dir.path().join("node"))?),
-            Way::Child | Way::Ssh(_) => None,
+            Way::Child | Way::Ssh(_) | Way::Service(_) => None,
         };
-        Some(Self { container, dir })
+        let mut service = None;
+        if let Way::Service(systemd) = way {
+            let unit = service.insert(format!("kafka{}.service", dir.path().file_name().unwrap().display()));
+            let script = BROKER.replace("=/data", &format!("={}/node/data", dir.path().display()));
+            systemd.run(unit, &script, "Restart=always\n");
+        }
+        Some(Self {
+            container,
+            service,
+            dir,
+        })
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -139,15 +163,16 @@ impl Place {
             path: self.written(name).into(),
             of_companion: false,
         };
-        let container = self.container.as_ref();
+        let container = self.container.as_ref().map(|node| node.name.clone());
         NodeSpec {
             unit: None,
+            runner: self.service.as_ref().map_or(Runner::Container, |_| Runner::Service),
             companion: None,
             engine_paths: Vec::new(),
             seen_paths: Vec::new(),
             node: "b1".parse().unwrap(),
             role: Role::Broker,
-            container: container.map_or_else(|| "b1".to_owned(), |node| node.name.clone()),
+            container: container.or(self.service.clone()).unwrap_or_else(|| "b1".to_owned()),
             engine_socket: DOCKER_SOCKET.to_owned(),
             dirs: vec![dir(Dataset::Config, "config"), dir(Dataset::Data, "data")],
             hosts: Vec::new(),
@@ -202,6 +227,7 @@ impl Carried {
                 settings.agent_binary = program;
                 Arc::new(RemoteNode::new(spec, SshCarrier::new(settings)))
             }
+            Way::Service(systemd) => Arc::new(RemoteNode::new(spec, systemd.carrier(None))),
             Way::Docker => {
                 let dirs = ["config", "data"].map(|name| place.written(name)).into();
                 let mut settings = DockerSettings::new(docker_node::engine(), &spec.container, dirs);
@@ -247,9 +273,10 @@ impl Harness for Carried {
 
     async fn container(&self) -> ContainerState {
         let place = self.place();
-        let state = match &place.container {
-            Some(node) => docker(&["inspect", "-f", "{{.State.Status}}", &node.name]),
-            None => container(place.dir.path()),
+        let state = match (&self.way, &place.container, &place.service) {
+            (Way::Service(systemd), _, Some(unit)) => systemd.systemctl(&["show", "-P", "SubState", unit]),
+            (_, Some(node), _) => docker(&["inspect", "-f", "{{.State.Status}}", &node.name]),
+            _ => container(place.dir.path()),
         };
         match state.as_str() {
             "running" => ContainerState::Running,

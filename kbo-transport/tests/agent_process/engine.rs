@@ -82,6 +82,7 @@ impl Engine for FileEngine {
             }),
         };
         Ok(Some(Inspected {
+            cgroup: None,
             facts,
             env: Vec::new(),
             command: Vec::new(),

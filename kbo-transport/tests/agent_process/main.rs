@@ -14,6 +14,7 @@ mod freezing;
 #[expect(dead_code, reason = "the tests of the SSH carrier use the rest")]
 #[path = "../ssh_carrier/sshd.rs"]
 mod sshd;
+mod systemd;
 
 use std::ffi::OsString;
 use std::io::{BufRead, BufReader};
@@ -101,6 +102,7 @@ fn spec(dir: &Path, container: &str, socket: &str) -> NodeSpec {
     let data = dir.join("node/data");
     NodeSpec {
         unit: None,
+        runner: Default::default(),
         companion: None,
         engine_paths: Vec::new(),
         seen_paths: Vec::new(),

@@ -302,6 +302,7 @@ async fn a_container_that_was_not_listening_yet_is_asked_again_to_end() {
         engine_paths: Vec::new(),
         seen_paths: Vec::new(),
         unit: None,
+        runner: Default::default(),
         companion: None,
     };
     let request = StopRequest {

@@ -93,11 +93,13 @@ impl Drafting {
         let mut warnings = vec![];
         let found = found(surveys, &mut warnings)?;
         if found.is_empty() {
-            return Err(
-            Error::new(Outcome::Failed, "no Kafka container was found, and nothing was written").hint(
-                "check the engine (--engine-socket, --docker ENGINE); the lines above tell why containers were left out",
-            ),
-        );
+            return Err(Error::new(
+                Outcome::Failed,
+                "no Kafka container or service was found, and nothing was written",
+            )
+            .hint(
+                "check the engine (--engine-socket, --docker ENGINE); the lines above tell what was left out, and why",
+            ));
         }
         // All nodes belong to one cluster.
         let mut id = found.iter().find_map(|(_, found)| found.node.cluster_id.clone());
@@ -196,9 +198,7 @@ fn found<'a>(
             )
             .hint(match place {
                 Site::Engine(_) => "if one of them is a leftover, remove that container (docker rm)",
-                Site::Ssh(..) => {
-                    "if one of them is a leftover, remove that container; if a host was given twice, leave one out"
-                }
+                Site::Ssh(..) => "if one of them is a leftover, remove it; if a host was given twice, leave one out",
             }));
         }
         taken.push((id, shown));
@@ -207,7 +207,13 @@ fn found<'a>(
     let mut found = vec![];
     for (at, (place, node)) in all.iter().cloned().enumerate() {
         let (host, mut name) = (place.shown(), node.container.clone());
-        if is_shared(&name) {
+        if node.service.is_some() {
+            let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
+            name = name.trim_end_matches(".service").replace(|c| !is_plain(c), "-");
+        }
+        if is_shared(&node.container)
+            || (node.service.is_some() && all.iter().any(|(_, other)| other.container == name))
+        {
             let number = node.node_id.map_or_else(|| format!("x{at}"), |id| id.to_string());
             name = format!("kafka-{}-{number}", node.role);
         }
@@ -216,7 +222,7 @@ fn found<'a>(
         found.push((place, DiscoveredNode { name, host, node }));
     }
     for (place, survey) in surveys {
-        if survey.nodes.len() > 1 && matches!(place, Site::Ssh(..)) {
+        if survey.nodes.iter().filter(|node| node.service.is_none()).count() > 1 && matches!(place, Site::Ssh(..)) {
             let names: Vec<&str> = survey.nodes.iter().map(|node| node.container.as_str()).collect();
             warnings.push(format!(
                 "{} has several Kafka containers: {}",
@@ -252,7 +258,15 @@ fn node(place: &Site, found: &DiscoveredNode, is_docker: bool) -> DraftNode {
     };
     let mut drafted = DraftNode::new(&found.name, node.role, data);
     (drafted.host, drafted.access) = (host, access);
-    drafted.container = Some(node.container.clone());
+    drafted.container = Some(node.container.clone()).filter(|_| node.service.is_none());
+    drafted.service = node.service.as_ref().map(|service| {
+        let whose = if service.is_user_unit {
+            "a user unit of"
+        } else {
+            "runs as"
+        };
+        Commented::with(node.container.clone(), format!("{whose} {}", service.user))
+    });
     let others = node
         .other_config
         .iter()
@@ -308,6 +322,7 @@ fn containers(found: &[(&Site, DiscoveredNode)], is_docker: bool) -> Vec<(String
         let config = node.config.as_ref().map(|config| config.in_container.clone());
         (node.image.clone(), node.properties.clone(), config, data)
     };
+    let found = Vec::from_iter(found.iter().filter(|(_, found)| found.node.service.is_none()));
     let Some((_, first)) = found.first() else { return vec![] };
     let first = definition(&first.node);
     // `kbo run` would mount an empty folder over a log dir that is in no mount.

@@ -1,5 +1,6 @@
 //! Decides whether a backup can be rehearsed, and with which nodes, images and heap.
 
+use kbo_core::container::ServiceRecord;
 use kbo_core::ids::NodeName;
 use kbo_core::inventory::Dataset;
 use kbo_core::manifest::{Manifest, NodeRecord};
@@ -8,6 +9,7 @@ use kbo_core::topics::Holdings;
 use kbo_transport::drill::Room;
 
 use super::Drill;
+use crate::containers::name_an_image;
 use crate::{Error, Outcome};
 
 /// The least and the most heap of a node, in MiB.
@@ -42,7 +44,11 @@ pub(super) fn image(node: &NodeRecord, drill: &Drill) -> Result<String, Error> {
         .and_then(|container| container["Config"]["Image"].as_str());
     let image = drill.image.as_deref().or(own).map(str::to_owned);
     image.ok_or_else(|| {
-        Error::usage(format!("the backup does not name the image of {}", node.name)).hint("name one with --image")
+        let text = match node.container.as_ref().and_then(ServiceRecord::unit_in) {
+            Some(unit) => format!("{} was the service {unit}, so the backup names no image", node.name),
+            None => format!("the backup does not name the image of {}", node.name),
+        };
+        Error::usage(text).hint(name_an_image(node))
     })
 }
 

@@ -82,7 +82,7 @@ impl Init {
         drafting.known_hosts.clone_from(&self.known_hosts);
         let mut warnings: Vec<String> = (surveys.iter())
             .filter(|(_, survey)| survey.nodes.is_empty())
-            .map(|(site, _)| format!("{}: no Kafka container", site.shown()))
+            .map(|(site, _)| format!("{}: no Kafka container or service", site.shown()))
             .collect();
 
         let found = clusters::clusters(&surveys.iter().map(|(_, survey)| survey).collect::<Vec<_>>());
@@ -126,7 +126,8 @@ impl Init {
         for (site, survey) in &surveys {
             for container in survey.ignored.iter().cloned() {
                 let (host, name, image) = (site.shown(), &container.container, &container.image);
-                operator.notice(&format!("{host}: left out {name} ({image}): {}", container.why));
+                let told = format!("{host}: left out {name} ({image}): {}", container.why);
+                told.lines().for_each(|line| operator.notice(line));
                 ignored.push(OtherContainer { host, container });
             }
         }

@@ -277,6 +277,17 @@ fn unfit(one: &Made<'_>) -> Vec<Finding> {
             "it uses tiered storage, which is not in the backup: the copy would delete the original's remote segments";
         findings.push(Finding::refusal(text).hint("write the topics into a new cluster with `kbo replay`"));
     }
+    if !pair.node.runner.is_container() {
+        let text = "it is a service, and a copy is made of containers";
+        findings.push(Finding::refusal(text).hint("remove `service` from the copy's kbo.toml"));
+    }
+    if let Some(hint) = pair.original.of_service.as_ref().filter(|_| one.body["Image"] == "") {
+        let text = format!(
+            "{} was a service, so the backup names no image",
+            pair.original.node.name
+        );
+        findings.push(Finding::refusal(text).hint(hint));
+    }
     if let Some(unit) = &pair.node.unit {
         let text = format!("{unit} would run a container that kbo has not defined");
         findings.push(Finding::refusal(text).hint("remove `unit` until the copy is made"));

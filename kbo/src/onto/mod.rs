@@ -109,6 +109,15 @@ impl Onto {
         self
     }
 
+    /// The image of all containers, whatever the backup and kbo.toml say. A node that was a service has no other.
+    #[must_use]
+    pub fn image(mut self, image: &str) -> Self {
+        for stated in self.stated.values_mut() {
+            stated.keys.image = Some(image.to_owned());
+        }
+        self
+    }
+
     /// As [`Restore::let_expire`](crate::Restore::let_expire).
     #[must_use]
     pub fn let_expire(mut self, lets_expire: bool) -> Self {

@@ -164,7 +164,7 @@ fn dirs(of: &Pair, findings: &mut Vec<Finding>) -> Vec<Dir> {
 
 /// Where the original's container has one of its directories.
 fn inner_path(original: &Original, dir: &str) -> Option<String> {
-    if original.has_inner_paths {
+    if original.has_inner_paths || original.of_service.is_some() {
         return Some(dir.to_owned());
     }
     let mounts = mounts_of(&original.body);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kbo_archive::metadata::{self, Image};
 use kbo_archive::topics::{Files, Opened, Watch, metadata_log};
 use kbo_core::config::{Access, Config};
-use kbo_core::container::captured;
+use kbo_core::container::{ServiceRecord, captured};
 use kbo_core::inventory::{Dataset, Node};
 use kbo_core::manifest::{DirRecord, Manifest, NodeRecord};
 use serde_json::Value;
@@ -14,7 +14,7 @@ use super::container::strings;
 use super::listening::{Listening, Texts};
 use super::machine::Machine;
 use super::text::{Endpoint, is_local};
-use crate::containers::variables;
+use crate::containers::{name_an_image, variables};
 use crate::error::Error;
 
 /// Longer files are plugins or logs, and no configuration.
@@ -51,7 +51,9 @@ pub(super) struct Original {
     /// Whether the paths of `dirs` are those in its container.
     pub(super) has_inner_paths: bool,
     pub(super) dirs: BTreeMap<Dataset, Vec<DirRecord>>,
-    /// Its container as the engine described it.
+    /// If it was a service: the hint for a copy without an image.
+    pub(super) of_service: Option<String>,
+    /// Its container as the engine described it, or one that stands for its service.
     pub(super) inspected: Value,
     /// The same as a request for the engine, without secrets.
     pub(super) body: Value,
@@ -151,7 +153,11 @@ impl Original {
             let text = format!("the backup {id} holds the node {name}, which kbo.toml does not name");
             return Err(Error::usage(text).hint("--config names the original's kbo.toml, --onto the copy's"));
         };
-        let inspected = record.container.clone().unwrap_or_default();
+        let mut inspected = record.container.clone().unwrap_or_default();
+        let of_service = ServiceRecord::unit_in(&inspected).map(|_| name_an_image(record));
+        if of_service.is_some() {
+            inspected = ServiceRecord::as_container(&inspected, &volumes(manifest, record));
+        }
         let Some(body) = captured(&inspected, &BTreeMap::new()).map(|captured| captured.body.0) else {
             let text = format!("the backup {id} has no record of the container of {name}");
             return Err(Error::usage(text).hint("take a new backup while the container exists"));
@@ -176,6 +182,7 @@ impl Original {
             hosts: inner_hosts.iter().cloned().chain(machine.hosts()).collect(),
             endpoints: listening.bound.iter().chain(&listening.advertised).cloned().collect(),
             machine,
+            of_service,
             inspected,
             body,
             texts,
@@ -189,6 +196,16 @@ impl Original {
         let networks = self.inspected["NetworkSettings"]["Networks"].as_object();
         networks.into_iter().flat_map(|networks| networks.keys())
     }
+}
+
+/// A volume for each directory of a service, at the path that it had. Its copy gets these names with that of its own container.
+fn volumes(manifest: &Manifest, record: &NodeRecord) -> Vec<String> {
+    let archives = manifest.archives.iter().filter(|archive| archive.node == record.name);
+    let volumes = archives.flat_map(|archive| {
+        let dirs = archive.dirs.iter().zip(1..);
+        dirs.map(|(dir, number)| format!("{}-{}-{number}:{}", record.name, archive.dataset, dir.path))
+    });
+    volumes.collect()
 }
 
 fn inner_hosts(node: &Node, inspected: &Value, body: &Value) -> BTreeSet<String> {

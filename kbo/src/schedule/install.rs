@@ -189,7 +189,7 @@ fn remove_other(schedules: &Schedules, scheduler: Scheduler, schedule: &Schedule
 /// Has systemd read the timer. One with the same times keeps what was missed meanwhile.
 fn enable(schedule: &Schedule, has_same_times: bool, paths: &str) -> Result<(), Error> {
     let timer = format!("{}.timer", schedule.stem());
-    let systemctl = Systemctl::default();
+    let systemctl = Systemctl;
     let taken = match has_same_times {
         true => systemctl.ensure_enabled(&timer),
         false => systemctl.enable(&timer),

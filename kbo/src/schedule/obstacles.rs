@@ -34,7 +34,7 @@ impl Schedules {
 /// # Errors
 /// Fails if systemd cannot be asked.
 pub fn mount_failure(service: &str) -> Result<Option<Error>, Error> {
-    let points = Systemctl::default().unmounted(service);
+    let points = Systemctl.unmounted(service);
     let points = points.map_err(|error| Error::new(Outcome::Failed, error.to_string()))?;
     let text = format!("systemd cannot mount {}, so {service} has not run", points.join(", "));
     let hint = format!("bring the disk back, then run `systemctl start {service}`");
@@ -70,7 +70,7 @@ pub(super) fn of(schedules: &Schedules, found: &Entry) -> Vec<String> {
     }
     if found.scheduler == Scheduler::Systemd && !schedules.is_image() {
         let service = format!("{}.service", schedule.stem());
-        obstacles.extend(Systemctl::default().unreported_failure(&service).map(|why| {
+        obstacles.extend(Systemctl.unreported_failure(&service).map(|why| {
             format!("the last run of schedule {name} failed without a record or a hook: {why}; see `journalctl -u {service}`")
         }));
     }

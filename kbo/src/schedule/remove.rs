@@ -155,7 +155,7 @@ fn chosen<'a>(
 /// Removes the files of a schedule and informs the scheduler. Files that kbo has not written are kept.
 pub(super) fn take_away(schedules: &Schedules, scheduler: Scheduler, stem: &str) -> io::Result<()> {
     let timer = format!("{stem}.timer");
-    let systemctl = Systemctl::default();
+    let systemctl = Systemctl;
     let speaks =
         scheduler == Scheduler::Systemd && !schedules.is_image() && Scheduler::of_machine() == Scheduler::Systemd;
     if speaks {

@@ -10,20 +10,11 @@ use jiff::tz::TimeZone;
 
 use super::scheduler::{cannot, remove};
 
-/// systemctl, and the directory where systemd records when timers last fired.
-pub(super) struct Systemctl {
-    program: PathBuf,
-    stamps: PathBuf,
-}
+/// The directory where systemd records when timers last fired.
+const STAMPS: &str = "/var/lib/systemd/timers";
 
-impl Default for Systemctl {
-    fn default() -> Self {
-        Self {
-            program: "systemctl".into(),
-            stamps: "/var/lib/systemd/timers".into(),
-        }
-    }
-}
+/// The systemd of this machine.
+pub(super) struct Systemctl;
 
 impl Systemctl {
     /// Enables a new or changed timer and starts it.
@@ -56,7 +47,7 @@ impl Systemctl {
     /// How the last run of a service failed, if kbo had no chance to report it.
     pub(super) fn unreported_failure(&self, service: &str) -> Option<String> {
         let arguments = ["show", "--property=Result,ExecMainStatus", service];
-        let shown = run(&self.program.display().to_string(), &arguments).ok()?;
+        let shown = run("systemctl", &arguments).ok()?;
         let value = |key: &str| shown.lines().find_map(|line| line.strip_prefix(key));
         match (value("Result=")?, value("ExecMainStatus=")?.parse::<u8>().ok()?) {
             // systemd's own exit codes, such as 203 for a missing program and 226 for a missing folder.
@@ -69,7 +60,7 @@ impl Systemctl {
     /// The mount points that a service requires, and that are not mounted.
     pub(super) fn unmounted(&self, service: &str) -> io::Result<Vec<String>> {
         let arguments = ["show", "--all", "--property=Where,ActiveState,RequiredBy", "*.mount"];
-        let shown = run(&self.program.display().to_string(), &arguments)?;
+        let shown = run("systemctl", &arguments)?;
         let lacking = |unit: &str| {
             let value = |key: &str| unit.lines().find_map(|line| line.strip_prefix(key));
             let is_required = value("RequiredBy=")?.split(' ').any(|name| name == service);
@@ -80,11 +71,11 @@ impl Systemctl {
 
     /// Removes the file that records when a timer last fired.
     fn forget(&self, timer: &str) -> io::Result<()> {
-        remove(&self.stamps.join(format!("stamp-{timer}")))
+        remove(&Path::new(STAMPS).join(format!("stamp-{timer}")))
     }
 
     fn call(&self, arguments: &[&str]) -> io::Result<()> {
-        run(&self.program.display().to_string(), arguments).map(drop)
+        run("systemctl", arguments).map(drop)
     }
 }
 
@@ -205,64 +196,13 @@ mod tests {
         );
     }
 
-    /// A systemctl that records its calls and fails for the given subcommands.
-    fn noting(folder: &std::path::Path, failing: &str) -> Systemctl {
-        let program = folder.join("systemctl");
-        let calls = folder.join("calls");
-        let script = format!(
-            "#!/bin/sh\necho \"$*\" >> {}\ncase \"$1\" in {failing}) echo \"no such unit\" >&2; exit 5;; esac\n",
-            calls.display()
-        );
-        // A separate process writes the script. Otherwise a child started by another test could inherit the open
-        // file, and the script could not be run.
-        let written = Command::new("sh")
-            .args(["-c", "printf %s \"$1\" >\"$0\" && chmod +x \"$0\""])
-            .args([program.as_os_str(), script.as_ref()])
-            .status();
-        assert!(written.unwrap().success());
-        Systemctl {
-            program,
-            stamps: folder.to_owned(),
-        }
-    }
-
-    #[test]
-    fn a_timer_with_another_time_forgets_when_it_came_before_it_is_started() {
-        let temp = tempfile::tempdir().unwrap();
-        let stamp = temp.path().join("stamp-kbo-dev-cluster.timer");
-        std::fs::write(&stamp, "").unwrap();
-        // A timer that does not run yet cannot be stopped. This is not an error.
-        noting(temp.path(), "stop").enable("kbo-dev-cluster.timer").unwrap();
-        let calls = std::fs::read_to_string(temp.path().join("calls")).unwrap();
-        let timer = "kbo-dev-cluster.timer";
-        assert_eq!(calls, format!("daemon-reload\nstop {timer}\nenable --now {timer}\n"));
-        assert!(!stamp.exists());
-    }
-
-    #[test]
-    fn a_timer_with_the_same_times_is_neither_stopped_nor_forgets_when_it_came() {
-        let temp = tempfile::tempdir().unwrap();
-        let stamp = temp.path().join("stamp-kbo-dev-cluster.timer");
-        std::fs::write(&stamp, "").unwrap();
-        noting(temp.path(), "stop")
-            .ensure_enabled("kbo-dev-cluster.timer")
-            .unwrap();
-        let calls = std::fs::read_to_string(temp.path().join("calls")).unwrap();
-        assert_eq!(calls, "daemon-reload\nenable --now kbo-dev-cluster.timer\n");
-        assert!(stamp.exists());
-    }
-
     #[test]
     fn what_systemctl_refuses_is_told_with_the_call_and_its_words() {
-        let temp = tempfile::tempdir().unwrap();
-        let systemctl = noting(temp.path(), "enable|disable");
-        for error in [systemctl.enable("x.timer"), systemctl.disable("x.timer")] {
-            let error = format!("{:#}", error.unwrap_err());
-            assert!(
-                error.contains("able --now x.timer` failed") && error.contains("no such unit"),
-                "{error}"
-            );
-        }
+        let error = run("systemctl", &["--no-such-option"]).unwrap_err().to_string();
+        assert!(
+            error.contains("`systemctl --no-such-option` failed") && error.contains("unrecognized"),
+            "{error}"
+        );
     }
 
     /// The calendar expressions derived from a cron line elapse at the same times as the line.

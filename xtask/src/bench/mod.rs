@@ -175,7 +175,7 @@ fn cluster(args: &Args, table: &mut Table) -> Result<()> {
 }
 
 /// Returns the median; the upper one if the count is even.
-fn median(mut numbers: Vec<f64>) -> f64 {
+pub(crate) fn median(mut numbers: Vec<f64>) -> f64 {
     numbers.sort_by(f64::total_cmp);
     numbers.get(numbers.len() / 2).copied().unwrap_or(f64::NAN)
 }

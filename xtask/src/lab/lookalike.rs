@@ -72,27 +72,34 @@ impl Image {
 pub(crate) fn postgres(version: &str) -> Result<&'static str> {
     let (real, tag) = ("postgres:15", "kbo-lab/postgres:15");
     // Where Kafka's image was pulled it is no Debian, and this one can be pulled too.
-    let base = docker().args([
-        "run",
-        "--rm",
-        "--network=none",
-        "--entrypoint=dpkg",
-        &image::tag(version),
-    ]);
-    if REAL.load(Ordering::Relaxed) || !base.arg("--version").succeeds() {
+    if REAL.load(Ordering::Relaxed) || !is_debian(&image::tag(version)) {
         return docker().args(["pull", "--quiet", real]).run().map(|()| real);
     }
     build("postgres", tag, version, "host").map(|()| tag)
+}
+
+/// Brings the image of a [`Machine`](super::Machine) into the running engine, and returns its tag.
+pub(super) fn machine(version: &str) -> Result<String> {
+    let tag = format!("kbo-lab/machine:{version}");
+    build("machine", &tag, version, "host").map(|()| tag)
+}
+
+fn is_debian(image: &str) -> bool {
+    let dpkg = docker().args(["run", "--rm", "--network=none", "--entrypoint=dpkg", image]);
+    dpkg.arg("--version").succeeds()
 }
 
 /// Builds a folder of `xtask/lab/images` on the lab's image with this version of Kafka.
 fn build(folder: &str, tag: &str, version: &str, network: &str) -> Result<()> {
     let _lock = paths::lock()?;
     let context = paths::source("images")?;
+    let base = image::load(version)?;
+    let debian = (folder == "machine" && !is_debian(&base)).then_some("--build-arg=DEBIAN=debian:12");
     docker()
         .env("DOCKER_BUILDKIT", "0")
         .args(["build", "--quiet", "--force-rm", "--network", network, "--tag", tag])
-        .arg(format!("--build-arg=BASE={}", image::load(version)?))
+        .arg(format!("--build-arg=BASE={base}"))
+        .args(debian)
         .arg("--file")
         .args([context.join(folder).join("Dockerfile"), context])
         .run()

@@ -121,6 +121,7 @@ fn latest_is_never_one_that_is_not_good() {
             kafka_version: None,
             degraded: false,
             clean_stop: Some(kbo_core::ports::node::CleanStopProof {
+                killed: false,
                 clean: false,
                 dirs: vec![],
             }),

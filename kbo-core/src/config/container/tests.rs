@@ -17,6 +17,7 @@ fn node(role: Role) -> Node {
         data: vec!["/data/kafka".to_owned()],
         node_id: None,
         unit: None,
+        runner: Default::default(),
     }
 }
 

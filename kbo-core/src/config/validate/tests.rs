@@ -17,6 +17,7 @@ fn raw_node(name: &str, role: Role) -> RawNode {
         node_id: None,
         rack: None,
         unit: None,
+        service: None,
         user: None,
         port: None,
         key: None,

@@ -26,8 +26,9 @@ impl Backup<'_> {
         let proof = self.o.transport(name)?.prove_clean().await?;
         if let Some(dir) = proof.dirs.iter().find(|dir| dir.locked) {
             let message = format!(
-                "a process still holds Kafka's lock on {}: the container is not Kafka's only one",
-                dir.path
+                "a process still holds Kafka's lock on {}: the {} is not Kafka's only one",
+                dir.path,
+                self.o.cluster.runner(name)
             );
             return Err(wrong(message, "find it with `fuser -v` on the .lock file"));
         }
@@ -43,7 +44,17 @@ impl Backup<'_> {
             } else {
                 some_of(&dirs)
             };
-            let message = format!("{name} did not stop cleanly: no proof of a clean shutdown for {what}");
+            let (why, limit) = match proof.killed {
+                true => (
+                    "systemd ended its service with SIGKILL".to_owned(),
+                    "TimeoutStopSec= of the unit and engine.stop_timeout_seconds",
+                ),
+                false => (
+                    format!("no proof of a clean shutdown for {what}"),
+                    "engine.stop_timeout_seconds",
+                ),
+            };
+            let message = format!("{name} did not stop cleanly: {why}");
             if self.is_degraded(name, &proof) {
                 let known = format!("{message}; it was degraded before the backup");
                 self.run.warn(known.clone());
@@ -54,9 +65,9 @@ impl Backup<'_> {
                 return Ok(StepOutcome::Done);
             }
             if !self.o.settings.allow_unclean {
-                let container = self.o.cluster.node(name).map_or(name.as_str(), |node| &node.container);
+                let logs = self.o.cluster.logs(name);
                 let hint = format!(
-                    "`docker logs {container}` shows why: after an error of a disk, make room or repair it; if the shutdown was cut short, raise engine.stop_timeout_seconds; or accept it with --allow-unclean"
+                    "{logs} shows why: after an error of a disk, make room or repair it; if the shutdown was cut short, raise {limit}; or accept it with --allow-unclean"
                 );
                 return Err(wrong(message, hint));
             }

@@ -162,7 +162,7 @@ impl Orchestrator {
         let mut findings = vec![];
         for node in self.cluster.chosen(&request.chosen) {
             if facts.was_up(&node.name) {
-                let finding = Finding::refusal("its container is up").on(&node.name);
+                let finding = Finding::refusal(format!("its {} is up", node.runner)).on(&node.name);
                 findings.push(finding.hint("kbo stop stops the cluster"));
             }
             let Some(facts) = facts.node(&node.name) else {

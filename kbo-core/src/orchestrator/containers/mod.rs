@@ -16,7 +16,7 @@ use crate::plan::{Creation, Plan, Step};
 use crate::planted::{self, Planted};
 use crate::ports::node::{ContainerReport, ContainerRequest, NodeError, PartitionState};
 use crate::preflight::{
-    Finding, Purpose, Severity, in_anonymous_volumes, lost_with_container, replacement_cannot_start,
+    Finding, Purpose, Severity, has_no_container, in_anonymous_volumes, lost_with_container, replacement_cannot_start,
 };
 use crate::text::some_of;
 
@@ -139,9 +139,16 @@ impl Orchestrator {
         findings
     }
 
+    async fn look_at_containers(&self, chosen: &[NodeName]) -> Look {
+        let mut look = self.look(&Purpose::Containers, &[]).await;
+        let nodes = self.cluster.chosen(chosen).into_iter();
+        look.findings.extend(nodes.filter_map(has_no_container));
+        look
+    }
+
     /// Prepares the creation, replacement or start of containers.
     pub async fn prepare_create(&self, request: &CreateRequest) -> Prepared {
-        let mut look = self.look(&Purpose::Containers, &[]).await;
+        let mut look = self.look_at_containers(&request.chosen).await;
         let is_chosen = |name: &NodeName| request.chosen.is_empty() || request.chosen.contains(name);
         let mut creations: BTreeMap<NodeName, Creation> = BTreeMap::new();
         for (name, compared) in self.compare(request).await {
@@ -245,7 +252,7 @@ impl Orchestrator {
 
     /// Prepares the removal of the containers of the nodes in `chosen`, or of all if it is empty.
     pub async fn prepare_remove(&self, chosen: &[NodeName], force: bool) -> Prepared {
-        let mut look = self.look(&Purpose::Containers, &[]).await;
+        let mut look = self.look_at_containers(chosen).await;
         let plan = Plan::remove(RunId::at(self.clock.now()), chosen, &self.cluster, &look.facts.prior);
         look.findings.extend(self.unknown(chosen));
         look.accepts(self.unsafe_power(Operation::Stop, chosen, &look.facts), force);

@@ -135,7 +135,7 @@ impl Run<'_> {
                 return Ok(None);
             }
             if now.state != ContainerState::Stopped || pause.is_none() || Exit::of(facts.as_ref()) != Exit::Error {
-                return Err(exited(&companion.container, facts));
+                return Err(exited(companion.into(), facts));
             }
             tracing::warn!("{} has exited, and is started again", companion.name);
             seen.retries += 1;

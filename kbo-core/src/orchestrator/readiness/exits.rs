@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::inventory::Node;
+use crate::inventory::{Member, Node};
 use crate::orchestrator::Orchestrator;
 use crate::ports::node::{ContainerState, NodeError, NodeErrorKind, NodeFacts};
 use crate::whose::RECREATE;
@@ -41,7 +41,7 @@ impl ExitWatch {
             let by_policy = matches!(&facts.container, Ok(Some(container)) if container.restarts > 0);
             self.restarts += u32::from(by_policy || node.unit.is_some());
             let allowed = if is_undoing { RESTARTS_IN_UNDO } else { 0 };
-            return (self.restarts > allowed).then(|| exited(&node.container, Some(facts)));
+            return (self.restarts > allowed).then(|| exited(node.into(), Some(facts)));
         }
         // `systemctl start` may return before the unit has started the container.
         let is_awaited = node.unit.is_some() && self.started.is_none();
@@ -54,11 +54,11 @@ impl ExitWatch {
         if o.elapsed(since) <= patience {
             return None;
         }
-        Some(exited(&node.container, o.log_dirs_now(&node.name).await.ok()))
+        Some(exited(node.into(), o.log_dirs_now(&node.name).await.ok()))
     }
 }
 
-pub(super) fn exited(container: &str, facts: Option<NodeFacts>) -> NodeError {
+pub(super) fn exited(member: Member<'_>, facts: Option<NodeFacts>) -> NodeError {
     // A unit may remove a container that has exited.
     if facts
         .as_ref()
@@ -68,6 +68,9 @@ pub(super) fn exited(container: &str, facts: Option<NodeFacts>) -> NodeError {
     }
     let cause = facts.and_then(|facts| facts.exit_cause);
     let cause = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
-    NodeError::new(NodeErrorKind::State, format!("its container has exited{cause}"))
-        .hint(format!("see `docker logs {container}`"))
+    NodeError::new(
+        NodeErrorKind::State,
+        format!("its {} has exited{cause}", member.runner()),
+    )
+    .hint(format!("see {}", member.logs()))
 }

@@ -153,7 +153,7 @@ impl Orchestrator {
                 tell(text.to_owned());
             }
             if let Err(error) = &facts.container {
-                tell(format!("does not report whether its container is up ({error})"));
+                tell(format!("does not report whether it is up ({error})"));
                 continue;
             }
             let is_up = matches!(&facts.container, Ok(Some(container)) if container.state.is_up());

@@ -15,7 +15,7 @@ use super::run::Part;
 use crate::ids::NodeName;
 use crate::plan::Step;
 use crate::ports::node::{ContainerNow, ContainerState, NodeError, NodeErrorKind};
-use crate::whose::{RECREATE, Whose, called, is_stop_in_doubt, whose_member};
+use crate::whose::{RECREATE, Whose, is_stop_in_doubt, whose_member};
 use takeover::Looks;
 
 /// The part of a run that undoes it.
@@ -87,13 +87,13 @@ impl Undo<'_> {
                 };
                 self.run.attend(format!(
                     "{} {what} since run {} stopped it: it stays down; {remedy}",
-                    called(name),
+                    self.o.cluster.called(name),
                     self.run.id()
                 ));
                 true
             }
             Whose::OursPerhaps(what) => {
-                let text = format!("{} {what}; kbo starts it anyway", called(name));
+                let text = format!("{} {what}; kbo starts it anyway", self.o.cluster.called(name));
                 self.run.attend(text);
                 false
             }
@@ -129,7 +129,7 @@ impl Undo<'_> {
                 self.state().left_alone.insert(node.name.clone());
                 let text = format!(
                     "{} is down, but this run has not stopped it: it stays down",
-                    called(&node.name)
+                    self.o.cluster.called(&node.name)
                 );
                 self.run.attend(text);
             } else if !self.facts.was_up(&node.name) && steps.contains(&Step::stop(&node.name)) {

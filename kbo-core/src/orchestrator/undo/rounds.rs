@@ -378,7 +378,7 @@ impl Undo<'_> {
             }
             course.failed = true;
             let step = Step::start(name);
-            let message = "its container has exited again".to_owned();
+            let message = format!("its {} has exited again", self.o.cluster.runner(name));
             // For later undos of this run: the container was not stopped by an operator.
             let entry = Entry::Failed {
                 at: self.o.clock.now(),
@@ -386,7 +386,10 @@ impl Undo<'_> {
                 error: message.clone(),
             };
             self.run.journal_or_log(entry).await;
-            let hint = format!("see `docker logs` for the reason, then run `kbo start {name}`");
+            let hint = format!(
+                "see {} for the reason, then run `kbo start {name}`",
+                self.o.cluster.logs(name)
+            );
             self.run.add_failure(&step.to_string(), Some(name), message, Some(hint));
         }
     }

@@ -64,8 +64,7 @@ impl Undo<'_> {
         };
         self.o.within(limit, answer).await.ok_or_else(|| {
             let text = format!("{name} did not answer within {} s", limit.as_secs());
-            NodeError::new(NodeErrorKind::TimedOut, text)
-                .hint("its container engine or one of its disks hangs; run `docker ps` there to see which")
+            NodeError::new(NodeErrorKind::TimedOut, text).hint(self.o.cluster.runner(name).why_it_hangs())
         })?
     }
 

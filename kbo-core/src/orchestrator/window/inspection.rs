@@ -18,7 +18,7 @@ use crate::plan::Step;
 use crate::planted::{self, Planted};
 use crate::ports::node::{ContainerNow, ContainerState, NodeError, NodeErrorKind, Probe, ProbeRequest, StopOutcome};
 use crate::preflight::Finding;
-use crate::whose::{RECREATE, Whose, called, disturbance, is_started_since, whose_before_start};
+use crate::whose::{RECREATE, Whose, disturbance, is_started_since, whose_before_start};
 
 /// Deadline for an inspection that only provides information.
 const BRIEFLY: Duration = Duration::from_secs(10);
@@ -55,7 +55,7 @@ impl Orchestrator {
             } else {
                 continue;
             };
-            let text = format!("{} {what}: the plan is outdated", called(&name));
+            let text = format!("{} {what}: the plan is outdated", self.cluster.called(&name));
             let finding = Finding::refusal(text).on(&name);
             moved.push(finding.hint("run the command again for a new plan"));
         }
@@ -104,7 +104,7 @@ impl WindowWatch<'_> {
         };
         let before = self.run.seen().get(node).cloned();
         let looked = self.look_briefly(node).await;
-        let looked = looked.inspect_err(|error| tracing::warn!("{node}: cannot inspect its container: {error}"));
+        let looked = looked.inspect_err(|error| tracing::warn!("{node}: cannot inspect it: {error}"));
         let now = looked.ok()?;
         // The container was started again while it was being stopped. This run has stopped it in the end, but it was
         // not at rest.
@@ -123,10 +123,7 @@ impl WindowWatch<'_> {
     /// meanwhile.
     pub(crate) async fn look_briefly(&self, node: &NodeName) -> Result<ContainerNow, NodeError> {
         self.o.within(BRIEFLY, self.look(node)).await.ok_or_else(|| {
-            let text = format!(
-                "{node} did not report its container's state within {} s",
-                BRIEFLY.as_secs()
-            );
+            let text = format!("{node} did not report its state within {} s", BRIEFLY.as_secs());
             NodeError::new(NodeErrorKind::TimedOut, text)
         })?
     }
@@ -156,7 +153,7 @@ impl WindowWatch<'_> {
         }
         let text = format!(
             "{} was stopped by something other than kbo after preflight; it stays down",
-            called(node)
+            self.o.cluster.called(node)
         );
         let hint = "find out who stopped it, start it if it should run, and run the command again";
         Some(wrong(text, hint))
@@ -209,7 +206,7 @@ impl WindowWatch<'_> {
             if is_broker && self.look_briefly(name).await.is_ok_and(|now| now.state.is_up()) {
                 let text = format!(
                     "{} was started after the plan was made, and needs the controllers",
-                    called(name)
+                    self.o.cluster.called(name)
                 );
                 let error = NodeError::new(NodeErrorKind::State, text).hint("run the command again for a new plan");
                 return Err(self.run.fail("stop the controllers", Some(name), &error.into()));
@@ -232,7 +229,10 @@ impl WindowWatch<'_> {
         if !is_of_state || is_own || *self.facts.prior.get(name)? == ContainerState::Missing {
             return None;
         }
-        let text = format!("{} was removed by something other than kbo", called(name));
+        let text = format!(
+            "{} was removed by something other than kbo",
+            self.o.cluster.called(name)
+        );
         (self.look_briefly(name).await.ok()?.state == ContainerState::Missing).then(|| wrong(text, RECREATE))
     }
 
@@ -251,7 +251,10 @@ impl WindowWatch<'_> {
             return Ok(());
         };
         self.entries.withdraw_intent(&Step::start(name));
-        let text = format!("{} {what} since this run stopped it; it stays down", called(name));
+        let text = format!(
+            "{} {what} since this run stopped it; it stays down",
+            self.o.cluster.called(name)
+        );
         Err(NodeError::new(NodeErrorKind::State, text).hint("find out what does that, then run the command again"))
     }
 }

@@ -25,7 +25,7 @@ use crate::machine::{Operation, Phase};
 use crate::plan::Step;
 use crate::planted::{self, Mistake, Planted};
 use crate::ports::node::{NodeError, NodeErrorKind};
-use crate::whose::{called, disturbance, last_known_member};
+use crate::whose::{disturbance, last_known_member};
 
 /// How long a node is asked again after the snapshots. An engine that restarts is back by then.
 const LOOK_AGAIN: Duration = Duration::from_secs(30);
@@ -94,7 +94,9 @@ impl WindowWatch<'_> {
         };
         if phase == Phase::Swapping && self.state().restored {
             let text = "something other than kbo started nodes with old and with restored data side by side: the restored data may be damaged";
-            let error = NodeError::new(NodeErrorKind::State, text).hint(WHO);
+            let first = self.o.cluster.start_order().first();
+            let runner = first.map(|node| node.runner).unwrap_or_default();
+            let error = NodeError::new(NodeErrorKind::State, text).hint(runner.who_started());
             return Err(self.run.fail("keep every node down for the swaps", None, &error.into()));
         }
         let nodes: BTreeSet<&NodeName> = planned.steps.iter().filter_map(Step::node).collect();
@@ -106,13 +108,13 @@ impl WindowWatch<'_> {
             let error = match looked {
                 Ok(None) => continue,
                 Ok(Some(_)) if phase == Phase::Snapshotting && planted::is(Planted::VoidSnapshotKept) => continue,
-                Ok(Some(what)) if phase == Phase::Snapshotting => void(name, &what),
+                Ok(Some(what)) if phase == Phase::Snapshotting => self.void(name, &what),
                 Ok(Some(what)) => {
                     let text = format!(
                         "{} {what} on restored data while other nodes still ran on old data: the restored data may be damaged",
-                        called(name)
+                        self.o.cluster.called(name)
                     );
-                    NodeError::new(NodeErrorKind::State, text).hint(WHO)
+                    NodeError::new(NodeErrorKind::State, text).hint(self.o.cluster.runner(name).who_started())
                 }
                 Err(error) => error,
             };
@@ -147,7 +149,7 @@ impl WindowWatch<'_> {
         match came_to {
             Err(error) if is_of_state(&error) && self.plan.operation == Operation::ColdBackup => {
                 match self.disturbed(name).await {
-                    Ok(Some(what)) => Err(void(name, &what).into()),
+                    Ok(Some(what)) => Err(self.void(name, &what).into()),
                     Ok(None) | Err(_) => Err(error),
                 }
             }
@@ -178,9 +180,9 @@ impl WindowWatch<'_> {
                 if !stopped && self.needs_a_stop(step, name).await {
                     let text = format!(
                         "{} was stopped {STOPS} times, but something else keeps starting it",
-                        called(name)
+                        self.o.cluster.called(name)
                     );
-                    return Err(wrong(text, WHO));
+                    return Err(wrong(text, self.o.cluster.runner(name).who_started()));
                 }
                 continue;
             }
@@ -251,7 +253,7 @@ impl WindowWatch<'_> {
         if self.state().stops[name] > STOPS {
             return false;
         }
-        let container = called(name);
+        let container = self.o.cluster.called(name);
         self.run.warn(match self.run.is_undoing() {
             // The start may have been kbo's own, by an agent or an undo that could not record it.
             true => format!("{container} is running and is stopped again {when}"),
@@ -348,12 +350,12 @@ impl WindowWatch<'_> {
         let others = steps.iter().filter(|step| !matches!(step, Step::Stop { .. }));
         ordered.chain(others.cloned()).collect()
     }
-}
 
-/// Hint for finding out who did it.
-const WHO: &str = "the cause may be a restart policy, a systemd unit, another tool or a person: see `docker events` and `journalctl -u docker` on the node, then run the command again";
-
-fn void(name: &NodeName, what: &str) -> NodeError {
-    let text = format!("{} {what} in the window: its snapshot is void", called(name));
-    NodeError::new(NodeErrorKind::State, text).hint(WHO)
+    fn void(&self, name: &NodeName, what: &str) -> NodeError {
+        let text = format!(
+            "{} {what} in the window: its snapshot is void",
+            self.o.cluster.called(name)
+        );
+        NodeError::new(NodeErrorKind::State, text).hint(self.o.cluster.runner(name).who_started())
+    }
 }

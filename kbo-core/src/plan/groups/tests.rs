@@ -24,6 +24,7 @@ fn cluster(nodes: &str) -> Cluster {
         data: vec!["/data".to_owned()],
         node_id: None,
         unit: None,
+        runner: Default::default(),
     };
     Cluster::new(nodes.chars().enumerate().map(node).collect(), None).unwrap()
 }

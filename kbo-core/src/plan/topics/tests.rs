@@ -77,6 +77,7 @@ fn planned(roles: &[Role], replicas: &[i32]) -> (Plan, Cluster, Prior) {
         data: vec!["/data".to_owned()],
         node_id: None,
         unit: None,
+        runner: Default::default(),
     };
     let cluster = Cluster::new((1..).zip(roles).map(node).collect(), None).unwrap();
     let prior = cluster

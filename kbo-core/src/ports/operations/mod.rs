@@ -68,7 +68,7 @@ expand::operations! {
             wire: Facts(FactsRequest) -> Facts(Box<NodeFacts>), log: "facts",
             serve: agent.facts(&request), repeatable: true,
             deadline(request: &FactsRequest):
-                (if request.datasets.is_empty() { Patience } else { FACTS }, "inspect its container and directories"),
+                (if request.datasets.is_empty() { Patience } else { FACTS }, "inspect its state and directories"),
             then: saw,
         }
         /// Asks for the free space on the filesystems of these datasets.
@@ -131,19 +131,19 @@ expand::operations! {
         fn look() -> ContainerNow {
             wire: Look -> Look(ContainerNow), log: "look",
             serve: agent.node.look(), repeatable: true,
-            deadline: (Patience, "tell its container's state"),
+            deadline: (Patience, "tell its state"),
         }
         /// Stops the container, and takes the lease if one is requested.
         fn stop(request: &StopRequest) -> StopOutcome {
             wire: Stop(StopRequest) -> Stop(StopOutcome), log: "stop",
             serve: agent.stop(&request), repeatable: false,
-            deadline(request: &StopRequest): (PatiencePlus(request.timeout), "stop its container"),
+            deadline(request: &StopRequest): (PatiencePlus(request.timeout), "stop"),
         }
         /// Starts the container without waiting for Kafka.
         fn start() -> StartOutcome {
             wire: Start -> Start(StartOutcome), log: "start",
             serve: agent.start(), repeatable: true,
-            deadline: (PatiencePlus(START), "start its container"),
+            deadline: (PatiencePlus(START), "start"),
         }
         /// Compares, creates, replaces or removes the container. May contain secrets.
         fn container(request: &ContainerRequest) -> ContainerReport {

@@ -4,7 +4,7 @@ use kbo_archive::DirSpec;
 use kbo_core::agent::Standing;
 use kbo_core::config::Mechanism;
 use kbo_core::ids::NodeName;
-use kbo_core::inventory::{Companion, Dataset, Role};
+use kbo_core::inventory::{Companion, Dataset, Role, Runner};
 use kbo_core::secret::Secret;
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +18,8 @@ pub struct Open {
     node: NodeName,
     role: Role,
     container: String,
+    #[serde(default, skip_serializing_if = "Runner::is_container")]
+    runner: Runner,
     engine_socket: String,
     dirs: Vec<OpenDir>,
     hosts: Vec<String>,
@@ -75,6 +77,7 @@ impl From<&NodeSpec> for Open {
             node: spec.node.clone(),
             role: spec.role,
             container: spec.container.clone(),
+            runner: spec.runner,
             engine_socket: spec.engine_socket.clone(),
             dirs: dirs.collect(),
             hosts: spec.hosts.clone(),
@@ -120,6 +123,7 @@ impl From<Open> for NodeSpec {
             node: open.node,
             role: open.role,
             container: open.container,
+            runner: open.runner,
             engine_socket: open.engine_socket,
             dirs: dirs.collect(),
             hosts: open.hosts,

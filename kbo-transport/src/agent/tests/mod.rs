@@ -167,6 +167,7 @@ impl Lab {
             engine_paths: Vec::new(),
             seen_paths: Vec::new(),
             unit: None,
+            runner: Default::default(),
             companion: None,
             node: "b1".parse().unwrap(),
             role: Role::Broker,

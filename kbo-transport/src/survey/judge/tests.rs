@@ -371,6 +371,7 @@ fn log_dirs_confirm_the_identity_or_contradict_it() {
     };
     let (one, two) = ("AkU3OEVBNTcwNTJENDM2Qg", "BkU3OEVBNTcwNTJENDM2Qg");
     let mut node = Surveyed {
+        service: None,
         node_id: None,
         ..fresh.clone()
     };

@@ -16,6 +16,7 @@ mod release;
 mod reset;
 mod rewind;
 mod served;
+mod services;
 mod stack;
 
 use std::fs;
@@ -44,6 +45,7 @@ pub(super) fn cases() -> Vec<Case> {
     [
         // One line for each file of cases.
         stack::CASES,
+        services::CASES,
         records::CASES,
         rewind::CASES,
         increments::CASES,

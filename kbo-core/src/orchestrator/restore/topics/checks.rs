@@ -173,7 +173,7 @@ impl Brokers<'_> {
         let extents = self.extents(name, &topic.shape.replicas).await?;
         for (_, wanted) in &topic.partitions {
             for (node, found) in extents.iter().filter(|(_, found)| found.name == wanted.name) {
-                let (partition, hint) = (&wanted.name, "look for the partition in that broker's log: docker logs");
+                let (partition, hint) = (&wanted.name, "look for the partition in that broker's log");
                 if !(wanted.start..=wanted.end).contains(&found.start) || found.end < wanted.end {
                     let (found, wanted) = (found.start..found.end, wanted.start..wanted.end);
                     let text = format!("{node} has the offsets {found:?} of {partition} instead of {wanted:?}");

@@ -1,0 +1,141 @@
+//! What runs a node's Kafka. Runs treat all kinds alike, so this is mostly the words for messages.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Cluster, Member, Node};
+use crate::ids::NodeName;
+
+/// What runs a node's Kafka.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Runner {
+    /// A container of an engine.
+    #[default]
+    Container,
+    /// A service of systemd, without a container.
+    Service,
+}
+
+impl Runner {
+    /// Whether it is [`Runner::Container`].
+    pub fn is_container(&self) -> bool {
+        *self == Self::Container
+    }
+
+    /// The command that shows the output of the container or service `name`.
+    pub(crate) fn logs(self, name: &str) -> String {
+        match self {
+            Self::Container => format!("`docker logs {name}`"),
+            Self::Service => format!("`journalctl -u {name}` (with --user for a user's unit)"),
+        }
+    }
+
+    /// What to do about the paused container or service `name`.
+    pub fn how_to_resume(self, name: &str) -> String {
+        match self {
+            Self::Container => format!("unpause it: docker unpause {name}"),
+            Self::Service => format!("thaw it: systemctl thaw {name}"),
+        }
+    }
+
+    /// What to do about the container or service `name`, which keeps restarting.
+    pub fn how_to_calm(self, name: &str) -> String {
+        format!(
+            "repair it first (see {}), or stop it: {}",
+            self.logs(name),
+            self.stop_command(name)
+        )
+    }
+
+    pub(crate) fn stop_command(self, name: &str) -> String {
+        match self {
+            Self::Container => format!("docker stop {name}"),
+            Self::Service => format!("systemctl stop {name}"),
+        }
+    }
+
+    /// What to do about a node that does not answer.
+    pub(crate) fn why_it_hangs(self) -> &'static str {
+        match self {
+            Self::Container => {
+                "its container engine or one of its disks hangs; run `docker ps` and `ls` on the data directory there to see which"
+            }
+            Self::Service => {
+                "its systemd or one of its disks hangs; run `systemctl status` and `ls` on the data directory there to see which"
+            }
+        }
+    }
+
+    /// How to find out who has started a node.
+    pub(crate) fn who_started(self) -> &'static str {
+        match self {
+            Self::Container => {
+                "the cause may be a restart policy, a systemd unit, another tool or a person: see `docker events` and `journalctl -u docker` on the node, then run the command again"
+            }
+            Self::Service => {
+                "the cause may be a timer, another unit, another tool or a person: see `journalctl` on the node, then run the command again"
+            }
+        }
+    }
+}
+
+impl fmt::Display for Runner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Container => "container",
+            Self::Service => "service",
+        })
+    }
+}
+
+impl Member<'_> {
+    /// What runs it.
+    pub fn runner(self) -> Runner {
+        match self {
+            Self::Node(node) => node.runner,
+            Self::Companion(_) => Runner::Container,
+        }
+    }
+
+    /// `the container NAME` or `the service NAME`
+    pub(crate) fn called(self) -> String {
+        format!("the {} {}", self.runner(), self.container())
+    }
+
+    /// See [`Runner::logs`].
+    pub(crate) fn logs(self) -> String {
+        self.runner().logs(self.container())
+    }
+}
+
+impl Node {
+    /// See [`Member::called`].
+    pub(crate) fn called(&self) -> String {
+        Member::Node(self).called()
+    }
+
+    /// See [`Runner::logs`].
+    pub(crate) fn logs(&self) -> String {
+        Member::Node(self).logs()
+    }
+}
+
+impl Cluster {
+    /// What runs the node or companion of this name.
+    pub fn runner(&self, name: &NodeName) -> Runner {
+        self.member(name).map(Member::runner).unwrap_or_default()
+    }
+
+    /// `the container of NODE` or `the service of NODE`
+    pub(crate) fn called(&self, name: &NodeName) -> String {
+        format!("the {} of {name}", self.runner(name))
+    }
+
+    /// See [`Runner::logs`].
+    pub(crate) fn logs(&self, name: &NodeName) -> String {
+        self.member(name).map_or_else(|| "its log".to_owned(), Member::logs)
+    }
+}

@@ -1,0 +1,27 @@
+//! Findings about nodes that cannot take a step of the plan, by what their systemd says.
+
+use super::Finding;
+use crate::inventory::Node;
+use crate::plan::Plan;
+use crate::ports::node::NodeFacts;
+
+/// The refusal if the plan would stop or start a node that does not allow it.
+pub(crate) fn hindered(plan: &Plan, node: &Node, facts: &NodeFacts) -> Option<Finding> {
+    let unit = facts.unit.as_ref()?;
+    let stop = unit.cannot_stop.as_ref().filter(|_| plan.stops(&node.name));
+    let start = unit.cannot_start.as_ref().filter(|_| plan.starts(&node.name));
+    Some(Finding::of_error(&node.name, stop.or(start)?))
+}
+
+/// The refusal to create or remove the container of a node that has none.
+pub(crate) fn has_no_container(node: &Node) -> Option<Finding> {
+    let name = &node.name;
+    let text = format!(
+        "is {}: kbo neither installs nor removes Kafka or its unit",
+        node.called()
+    );
+    let hint = format!(
+        "`kbo start {name}` and `kbo stop {name}` work on it; for the other nodes of a mixed cluster, name them in this command"
+    );
+    (!node.runner.is_container()).then(|| Finding::refusal(text).on(name).hint(hint))
+}

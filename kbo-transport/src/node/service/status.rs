@@ -1,0 +1,234 @@
+//! What systemd says about a service, and what its unit's files add.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
+use kbo_core::container::unit_words;
+use kbo_core::ports::node::{ContainerState, Incarnation};
+
+use crate::kafka::{MAX_FILE, Process};
+use crate::node::systemctl::{QUESTION, Systemctl};
+use crate::node::unit::commands;
+
+const PROPERTIES: &str = "--property=Id,LoadState,ActiveState,SubState,FreezerState,Job,Result,NRestarts,Restart,MainPID,ControlGroup,\
+    ExecMainCode,ExecMainStatus,InactiveExitTimestamp,InactiveExitTimestampMonotonic,InactiveEnterTimestamp,InactiveEnterTimestampMonotonic,\
+    ExecStart,ExecStop,Environment,EnvironmentFiles,WorkingDirectory,User,Group,FragmentPath,DropInPaths,UnitFileState,Transient,\
+    RefuseManualStop,RefuseManualStart,KillMode,PrivateTmp,TimeoutStopUSec,WantedBy,RequiredBy,BoundBy,ConsistsOf,PropagatesStopTo";
+
+/// The exit code after SIGKILL.
+pub(super) const KILLED: i64 = 137;
+
+/// The output of `systemctl show` for one unit. It may contain secrets.
+pub(crate) struct Status(pub(super) String);
+
+impl Status {
+    pub(crate) async fn of(systemctl: Systemctl, unit: &str) -> Result<Self, String> {
+        let arguments = ["show", PROPERTIES, "--", unit];
+        systemctl.call(&arguments, QUESTION).await.map(Self)
+    }
+
+    fn all<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a str> {
+        self.0
+            .lines()
+            .filter_map(move |line| line.strip_prefix(key)?.strip_prefix('='))
+    }
+
+    /// The value of a property; empty if this systemd does not have it.
+    pub(crate) fn get<'a>(&'a self, key: &'a str) -> &'a str {
+        self.all(key).next().unwrap_or_default()
+    }
+
+    pub(super) fn exists(&self) -> bool {
+        self.get("LoadState") != "not-found" || self.state().is_up()
+    }
+
+    pub(super) fn is_masked(&self) -> bool {
+        self.get("LoadState") == "masked" || self.get("UnitFileState").starts_with("masked")
+    }
+
+    /// A service counts as running from its first command to the end of its last process.
+    pub(super) fn state(&self) -> ContainerState {
+        match self.get("ActiveState") {
+            "inactive" | "failed" if self.get("Job").is_empty() => ContainerState::Stopped,
+            "inactive" | "failed" => ContainerState::Restarting,
+            _ if self.get("SubState").contains("auto-restart") => ContainerState::Restarting,
+            _ if self.get("FreezerState").starts_with("fr") => ContainerState::Paused,
+            _ => ContainerState::Running,
+        }
+    }
+
+    /// As a shell would tell it. A wrapper script ends at once, so a timeout means that what it has started was killed.
+    pub(super) fn exit_code(&self) -> Option<i64> {
+        let status: i64 = self.get("ExecMainStatus").parse().ok()?;
+        match self.get("ExecMainCode") {
+            "1" => Some(status),
+            _ if self.get("Result") == "timeout" => Some(KILLED),
+            "2" | "3" => Some(128 + status),
+            _ => None,
+        }
+    }
+
+    /// `None` if systemd knows of no start.
+    pub(super) fn incarnation(&self, id: &str) -> Option<Incarnation> {
+        Some(Incarnation {
+            container: id.to_owned(),
+            started: self.time("InactiveExitTimestamp")?,
+            finished: (self.time("InactiveEnterTimestamp")).unwrap_or_else(|| Incarnation::NEVER.to_owned()),
+        })
+    }
+
+    /// Older versions print whole seconds, so the last digits of the monotonic time tell two starts of one second apart.
+    fn time(&self, key: &str) -> Option<String> {
+        let (_weekday, time) = self.get(key).strip_suffix(" UTC")?.split_once(' ')?;
+        let time = DateTime::strptime("%Y-%m-%d %H:%M:%S", time).ok()?;
+        let monotonic: u64 = self.get(&format!("{key}Monotonic")).parse().ok()?;
+        let time = time
+            .with()
+            .subsec_nanosecond(i32::try_from(monotonic % 1_000_000).ok()?);
+        Some(time.build().ok()?.to_zoned(TimeZone::UTC).ok()?.timestamp().to_string())
+    }
+
+    /// The text of the unit and its drop-ins by path, in the order in which they apply.
+    pub(super) fn files(&self) -> Vec<(String, String)> {
+        let paths = [self.get("FragmentPath").to_owned()].into_iter();
+        let paths = paths.chain(unit_words(self.get("DropInPaths")));
+        paths.filter_map(|path| Some((path.clone(), text(&path)?))).collect()
+    }
+
+    /// `Environment=`, and over it the files of `EnvironmentFile=`.
+    pub(crate) fn environment(&self) -> Vec<(String, String)> {
+        let pair = |entry: &String| {
+            entry
+                .split_once('=')
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        };
+        let mut all: BTreeMap<String, String> = unit_words(self.get("Environment")).iter().filter_map(pair).collect();
+        let files = self
+            .all("EnvironmentFiles")
+            .filter_map(|file| text(file.rsplit_once(" (")?.0));
+        for file in files {
+            let joined = file.replace("\\\n", "");
+            let lines = joined
+                .lines()
+                .map(str::trim)
+                .filter(|line| !line.starts_with(['#', ';']));
+            for (name, value) in lines.filter_map(|line| line.split_once('=')) {
+                all.insert(name.trim().to_owned(), unit_words(value).join(" "));
+            }
+        }
+        all.into_iter().collect()
+    }
+
+    /// `ExecStart=` with its variables expanded. `home` is that of the service's user.
+    pub(crate) fn process(&self, home: &str, is_of_user: bool) -> Process {
+        let env = self.environment();
+        let expanded = |word: String| match env.iter().find(|(name, _)| word.strip_prefix('$') == Some(name)) {
+            Some((_, value)) => unit_words(value),
+            None => {
+                let braced =
+                    |word: String, (name, value): &(String, String)| word.replace(&format!("${{{name}}}"), value);
+                vec![env.iter().fold(word, braced).replace("$$", "$")]
+            }
+        };
+        let working_dir = match self.get("WorkingDirectory").trim_start_matches(['-', '!']) {
+            "~" => home,
+            "" if is_of_user => home,
+            "" => "/",
+            dir => dir,
+        };
+        Process {
+            command: self.words(home).into_iter().flat_map(expanded).collect(),
+            working_dir: working_dir.to_owned(),
+        }
+    }
+
+    /// systemd shows the command without its quotes, so one that has any is taken from the files.
+    fn words(&self, home: &str) -> Vec<String> {
+        let files = self.files().into_iter().map(|(_, text)| text.replace("\\\n", " "));
+        let text = files.collect::<Vec<_>>().join("\n");
+        let settings = text.lines().filter_map(|line| line.split_once('='));
+        let written = settings.rev().find(|(key, _)| key.trim() == "ExecStart");
+        let Some((_, written)) = written.filter(|(_, command)| command.contains(['"', '\'', '\\'])) else {
+            let shown = self.all("ExecStart").flat_map(commands).last().unwrap_or_default();
+            return shown.split_whitespace().map(str::to_owned).collect();
+        };
+        let name = self.get("Id").trim_end_matches(".service");
+        let instance = name.split_once('@').map_or("", |(_, instance)| instance);
+        let specified = |word: &String| {
+            let parts = word
+                .split("%%")
+                .map(|part| part.replace("%i", instance).replace("%h", home));
+            parts.collect::<Vec<_>>().join("%")
+        };
+        let words = unit_words(written.trim_start_matches([' ', '-', '+', '!', ':']));
+        words.iter().map(specified).collect()
+    }
+}
+
+/// A small text file of this machine.
+pub(crate) fn text(path: &str) -> Option<String> {
+    let bytes = kbo_archive::regular::read(Path::new(path), MAX_FILE).ok()?;
+    Some(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Lines of systemd 252, with blanks for line breaks.
+    fn status(shown: &str) -> Status {
+        Status(shown.replace(' ', "\n"))
+    }
+
+    #[test]
+    fn a_stop_counts_as_killed_unless_the_main_process_has_exited_by_itself() {
+        for (shown, code) in [
+            ("Result=exit-code ExecMainCode=1 ExecMainStatus=143", Some(143)),
+            ("Result=timeout ExecMainCode=2 ExecMainStatus=9", Some(KILLED)),
+            ("Result=timeout ExecMainCode=2 ExecMainStatus=15", Some(KILLED)),
+            ("Result=timeout ExecMainCode=1 ExecMainStatus=143", Some(143)),
+            ("Result=success ExecMainCode=0 ExecMainStatus=0", None),
+        ] {
+            assert_eq!(status(shown).exit_code(), code, "{shown}");
+        }
+    }
+
+    #[test]
+    fn two_starts_of_one_second_differ_and_a_forgotten_service_has_none() {
+        let started = |time: &str, monotonic: u64| {
+            let shown = format!("InactiveExitTimestamp={time}\nInactiveExitTimestampMonotonic={monotonic}\n");
+            Status(shown).incarnation("k").map(|run| run.started)
+        };
+        let second = "Tue 2026-12-29 03:26:29 UTC";
+        assert_eq!(
+            started(second, 38_772_420_821).unwrap(),
+            "2026-12-29T03:26:29.000420821Z"
+        );
+        assert_ne!(started(second, 1), started(second, 2));
+        assert_eq!((started("", 0), started("n/a", 0)), (None, None));
+    }
+
+    #[test]
+    fn the_command_keeps_its_quoted_words_and_gets_its_variables() {
+        let dir = tempfile::tempdir().unwrap();
+        let at = |name: &str| dir.path().join(name).display().to_string();
+        std::fs::write(at("unit"), "[Service]\nExecStart=/old\n").unwrap();
+        let drop_in = "[Service]\nExecStart=\nExecStart=-/bin/start \\\n \"${HOME_DIR}/my %i.properties\" $MORE\n";
+        std::fs::write(at("drop-in"), drop_in).unwrap();
+        std::fs::write(at("variables"), "# MORE=no\nHOME_DIR=\"/opt/k\"\n").unwrap();
+        let shown = format!(
+            "Id=k@2.service\nFragmentPath={}\nDropInPaths={}\nEnvironmentFiles={} (ignore_errors=yes)\n\
+             Environment=HOME_DIR=/old \"MORE=--override a=b\"\n",
+            at("unit"),
+            at("drop-in"),
+            at("variables")
+        );
+        let process = Status(shown).process("/", false);
+        assert_eq!(
+            process.command,
+            ["/bin/start", "/opt/k/my 2.properties", "--override", "a=b"]
+        );
+    }
+}
