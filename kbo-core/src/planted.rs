@@ -1,7 +1,7 @@
 //! Faults that the simulation must find. They are planted in the production code, one at a time, to prove that the
 //! simulation would catch the same mistake in earnest.
 //!
-//! They exist only with the feature `planted`, and only tests activate them. docs/reliability.md has a seed for each.
+//! They exist only with the feature `planted`, and only tests activate them. kbo-testing has a seed for each.
 
 macro_rules! faults {
     ($($name:ident: $what:literal,)*) => {

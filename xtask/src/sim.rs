@@ -16,7 +16,7 @@ pub struct Args {
     /// First seed; with `--seeds 1`, only this one is run, and a failure is explained
     #[arg(long, default_value_t = 0)]
     first: u64,
-    /// Search for the planted faults instead, and write their table into docs/reliability.md
+    /// Search for the planted faults instead, and write their seeds into kbo-testing/testdata
     #[arg(long)]
     faults: bool,
     /// Instead, measure two backups and a restore of a cluster with this many nodes
@@ -57,11 +57,12 @@ pub fn run(args: &Args) -> Result<ExitCode> {
         return Ok(ExitCode::FAILURE);
     }
     if args.faults {
-        // The page has each fault and its seed, without the violation.
+        // The file has each fault and its seed, without the violation.
         let rows = told
             .lines()
             .flat_map(|row| row.split_inclusive('|').take(3).chain(["\n"]));
-        reliability::record("sim --faults", &rows.collect::<String>())?;
+        let file = crate::lab::workspace()?.join("kbo-testing/testdata/planted-seeds.txt");
+        std::fs::write(file, rows.collect::<String>()).context("cannot write the seeds")?;
     } else if args.nodes.is_none() && args.seeds >= MANY {
         reliability::record("sim", &told)?;
     }

@@ -9,6 +9,8 @@
 //! | [`lease`] | yes | has none | yes | yes | yes | yes |
 //! | tests | `kbo-core/tests/orchestrator/conforming.rs` | `kbo-transport/src/agent/tests/conforming.rs` | the same | `kbo-transport/tests/agent_process/` | the same | the same |
 //!
+//! All suites of a node also run on a service of a real systemd, in `agent_process`.
+//!
 //! [`companion()`] is for a harness whose node is a companion.
 //!
 //! A fence needs a cgroup of its own. Through Docker it freezes a real container; on the other real nodes, a process in a cgroup.

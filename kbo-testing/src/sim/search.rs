@@ -33,9 +33,9 @@ impl FailingSeed {
     }
 }
 
-/// The seed that finds a planted fault, according to the table in docs/reliability.md.
+/// The seed that finds a planted fault, according to testdata/planted-seeds.txt.
 pub fn recorded_seed(fault: Mistake) -> Option<u64> {
-    let document = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reliability.md")).ok()?;
+    let document = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/planted-seeds.txt")).ok()?;
     let (_, row) = document.split_once(&format!("\n| {} | ", fault.what()))?;
     row.split_once(' ')?.0.parse().ok()
 }

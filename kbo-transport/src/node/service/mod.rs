@@ -271,11 +271,13 @@ impl Service {
             .user
             .map_or("_SYSTEMD_UNIT", |_| "_SYSTEMD_USER_UNIT");
         let mut command = Command::new("journalctl");
-        command.args(["--quiet", "--output=cat", "--lines=500"]).args([
+        command.args(["--quiet", "--output=cat", "--lines=500", "--reverse"]).args([
             format!("--since=@{}", since.as_second()),
             format!("{field}={}", self.unit),
         ]);
-        output(&mut command, QUESTION).await.ok()
+        // Without --reverse, some versions give the first lines after that time.
+        let lines = output(&mut command, QUESTION).await.ok()?;
+        Some(lines.lines().rev().collect::<Vec<_>>().join("\n"))
     }
 
     fn unsupported<T>(&self) -> Result<T, NodeError> {

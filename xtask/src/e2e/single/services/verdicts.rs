@@ -66,8 +66,9 @@ fn killed(site: &Site) -> Result<()> {
     let ran = site.kbo.expect(1, &["backup"])?;
     ran.says("systemd ended its service with SIGKILL")?
         .says("TimeoutStopSec=")?;
+    site.kbo.expect(0, &["stop"])?;
     amend(site, "")?;
-    site.kbo.expect(0, &["restart"]).map(drop)
+    site.kbo.expect(0, &["start"]).map(drop)
 }
 
 /// Of a unit that is not enabled and has ended well, systemd would keep no trace.
