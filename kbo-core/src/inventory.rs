@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::ids::NodeName;
 
 pub use companion::{Companion, Member, Readiness};
+pub(crate) use runner::FOR_A_USER;
 pub use runner::Runner;
 
 /// A node's `process.roles` in KRaft.

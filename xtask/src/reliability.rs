@@ -111,16 +111,7 @@ mod tests {
             let text = fs::read_to_string(path(document).unwrap()).unwrap();
             replaced(&text, task, str::to_owned).is_some()
         };
-        for task in [
-            "sim",
-            "sim --faults",
-            "mutants",
-            "faults",
-            "instant",
-            "damage",
-            "fuzz",
-            "soak",
-        ] {
+        for task in ["sim", "mutants", "faults", "instant", "damage", "fuzz", "soak"] {
             assert!(has_place(RELIABILITY, task), "{task}");
         }
         for task in [

@@ -12,9 +12,6 @@ use crate::secret::REDACTED;
 const START: &str = r#"for tool in kafka-server-start kafka-server-start.sh /opt/kafka/bin/kafka-server-start.sh /opt/bitnami/kafka/bin/kafka-server-start.sh
 do command -v "$tool" >/dev/null && exec "$tool" "$@"; done; echo "this image has no kafka-server-start" >&2; exit 127"#;
 
-/// The option that names Kafka's JAAS file.
-const JAAS: &str = "-Djava.security.auth.login.config=";
-
 /// A service as a backup records it.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
@@ -33,6 +30,8 @@ pub struct ServiceRecord {
     pub command: Vec<String>,
     /// Kafka's working directory.
     pub working_dir: String,
+    /// Path of its JAAS file. `KAFKA_OPTS` may be set by a script, or be redacted.
+    pub jaas: Option<String>,
 }
 
 impl ServiceRecord {
@@ -52,7 +51,8 @@ impl ServiceRecord {
             }
         };
         let files: BTreeMap<_, _> = self.files.iter().map(|(path, text)| (path, clean(text))).collect();
-        definition["Service"] = json!({ "Unit": self.unit, "Manager": self.manager, "Files": files });
+        definition["Service"] =
+            json!({ "Unit": self.unit, "Manager": self.manager, "Files": files, "Jaas": self.jaas });
         definition
     }
 
@@ -66,11 +66,8 @@ impl ServiceRecord {
     pub fn as_container(definition: &Value, binds: &[String]) -> Value {
         let config = &definition["Config"];
         let words = |key: &str| config[key].as_array().into_iter().flatten().filter_map(Value::as_str);
-        let options = words("Env").filter_map(|entry| entry.strip_prefix("KAFKA_OPTS="));
-        let jaas = options
-            .flat_map(str::split_whitespace)
-            .rfind(|word| word.starts_with(JAAS));
-        let env = jaas.map(|jaas| format!("KAFKA_OPTS={jaas}")).into_iter();
+        let jaas = definition["Service"]["Jaas"].as_str().into_iter();
+        let env = jaas.map(|file| format!("KAFKA_OPTS=-Djava.security.auth.login.config={file}"));
         json!({
             "Config": {
                 "User": config["User"],

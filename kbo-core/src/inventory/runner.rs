@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 use super::{Cluster, Member, Node};
 use crate::ids::NodeName;
 
+/// Only the node knows which systemd has its unit.
+pub(crate) const FOR_A_USER: &str = " (with --user for a user's unit)";
+
 /// What runs a node's Kafka.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -29,7 +32,7 @@ impl Runner {
     pub(crate) fn logs(self, name: &str) -> String {
         match self {
             Self::Container => format!("`docker logs {name}`"),
-            Self::Service => format!("`journalctl -u {name}` (with --user for a user's unit)"),
+            Self::Service => format!("`journalctl -u {name}`{FOR_A_USER}"),
         }
     }
 
@@ -37,7 +40,7 @@ impl Runner {
     pub fn how_to_resume(self, name: &str) -> String {
         match self {
             Self::Container => format!("unpause it: docker unpause {name}"),
-            Self::Service => format!("thaw it: systemctl thaw {name}"),
+            Self::Service => format!("thaw it: systemctl thaw {name}{FOR_A_USER}"),
         }
     }
 
@@ -53,7 +56,7 @@ impl Runner {
     pub(crate) fn stop_command(self, name: &str) -> String {
         match self {
             Self::Container => format!("docker stop {name}"),
-            Self::Service => format!("systemctl stop {name}"),
+            Self::Service => format!("systemctl stop {name}{FOR_A_USER}"),
         }
     }
 

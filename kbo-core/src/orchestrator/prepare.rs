@@ -104,7 +104,12 @@ impl Orchestrator {
             false => chosen.contains(member.name()),
         };
         let stopped: Vec<Member<'_>> = self.cluster.members().filter(is_chosen).collect();
-        let finding = |node: &Node| supervised_by_another(&stopped, node.into(), facts.node(&node.name)?);
+        let finding = |node: &Node| {
+            // In a rolling restart, a unit that systemd stops with this one would be down until its turn, and not by kbo's doing.
+            let is_alone = plan.operation == Operation::RollingRestart && !node.runner.is_container();
+            let stopped = if is_alone { &[][..] } else { &stopped };
+            supervised_by_another(stopped, node.into(), facts.node(&node.name)?)
+        };
         self.cluster.chosen(chosen).into_iter().filter_map(finding).collect()
     }
 

@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::log_dirs::anonymous_log_dirs;
 use super::{Finding, Judge, Purpose, Severity};
 use crate::container::anonymous_volume;
-use crate::inventory::{Member, Node, Runner};
+use crate::inventory::{FOR_A_USER, Member, Node, Runner};
 use crate::machine::Mode;
 use crate::ports::node::{ContainerFacts, NodeFacts, Storage, UnitFacts};
 
@@ -47,7 +47,7 @@ impl Judge<'_> {
         };
         if let Some(seconds) = unit.stop_timeout_seconds.filter(|seconds| *seconds < CLEAN_STOP) {
             let (whom, more) = match is_service {
-                true => ("its processes", ""),
+                true => ("its processes", ", and run `systemctl daemon-reload`"),
                 false => (
                     "its container",
                     ", and let its ExecStop= wait as long (docker stop -t 360)",
@@ -119,16 +119,17 @@ fn guests(stopped: &[Member<'_>], node: Member<'_>, facts: &NodeFacts) -> Option
         .filter(|guest| later().all(|other| other.container() != *guest && other.unit() != Some(guest)))
         .collect();
     let names = (!guests.is_empty()).then(|| guests.join(" "))?;
-    let (tool, harm) = match node.runner() {
-        Runner::Container => ("docker", "leave the containers that share its network without one"),
+    let (tool, more, harm) = match node.runner() {
+        Runner::Container => ("docker", "", "leave the containers that share its network without one"),
         Runner::Service => (
             "systemctl",
+            FOR_A_USER,
             "also stop the units that require it, and no start would bring them back",
         ),
     };
     let text = format!("a stop of {} would {harm}: {names}", node.container());
     let hint = format!(
-        "`kbo backup --instant` needs no stop. For all else: `{tool} stop {names}` before, and `{tool} start {names}` afterwards"
+        "`kbo backup --instant` needs no stop. For all else: `{tool} stop {names}` before, and `{tool} start {names}` afterwards{more}"
     );
     Some(Finding::refusal(text).on(node.name()).hint(hint))
 }

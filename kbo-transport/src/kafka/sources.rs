@@ -99,7 +99,7 @@ impl EffectiveConfig {
     pub(crate) fn whence(&self) -> String {
         match &self.source {
             Some(path) => path.display().to_string(),
-            None => "the container's environment".to_owned(),
+            None => "Kafka's environment".to_owned(),
         }
     }
 
@@ -260,7 +260,7 @@ fn only_kafka_file(dir: &Path) -> Result<Option<PropertiesFile>, NodeError> {
         names.sort();
         let message = format!("several files could be Kafka's configuration: {}", names.join(", "));
         return Err(NodeError::new(NodeErrorKind::State, message)
-            .hint("rename the right one to server.properties, or specify it in the container's command"));
+            .hint("rename the right one to server.properties, or name it in the command that starts Kafka"));
     }
     Ok(found.pop())
 }

@@ -108,8 +108,9 @@ impl NodeData for LocalNode {
         }
         let (role, dirs) = (self.spec.role, self.spec.dirs_of(&[Dataset::Data]));
         let mut proof = blocking(move || clean::prove(&dirs, role)).await?;
-        proof.killed = self.service.as_ref().is_some_and(|service| service.was_killed());
-        proof.clean &= !proof.killed;
+        if let Some(service) = &self.service {
+            proof.killed = service.was_killed().await;
+        }
         Ok(proof)
     }
 

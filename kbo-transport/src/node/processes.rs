@@ -69,7 +69,7 @@ impl Processes {
         Self(all.filter(|member| is_wanted(*member) && member.is_alive()).collect())
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
@@ -138,6 +138,19 @@ impl Member {
     /// A process without arguments has ended.
     pub(super) fn is_alive(self) -> bool {
         !self.text("cmdline").is_empty()
+    }
+
+    /// Whether it is `ancestor`, or was started by it through nothing but shells and programs that change the user.
+    pub(crate) fn is_script_of(self, ancestor: Self) -> bool {
+        let parent = |member: &Self| {
+            let status = member.text("status");
+            let pid = status.lines().find_map(|line| line.strip_prefix("PPid:"))?;
+            Pid::from_raw(pid.trim().parse().ok()?).map(Member)
+        };
+        let passes_on =
+            |member: &Self| member.only_waits() || ["su", "sudo", "runuser"].contains(&member.text("comm").trim());
+        let mut line = std::iter::successors(Some(self), |member| parent(member).filter(passes_on));
+        line.any(|member| member == ancestor)
     }
 
     /// The path of its cgroup in the hierarchy that systemd uses.
@@ -234,7 +247,7 @@ impl Member {
         self.text(name).split_terminator('\0').map(str::to_owned).collect()
     }
 
-    pub(crate) fn only_waits(self) -> bool {
+    pub(super) fn only_waits(self) -> bool {
         let program = fs::read_link(self.path("exe")).unwrap_or_default();
         WAITERS.split(' ').any(|name| program.ends_with(name))
     }

@@ -188,12 +188,13 @@ pub async fn answer(host: &str) -> String {
         Err(error) => (Survey::default(), Some(error)),
     };
     let has_socket = std::path::Path::new(host.trim_start_matches("unix://")).exists();
-    if units::add(&mut survey).await {
-        let unseen = failure.take().filter(|_| has_socket);
-        for (node, error) in survey.nodes.iter_mut().zip(unseen) {
-            node.warnings
-                .push(format!("containers of its machine were not examined: {error}"));
-        }
+    let has_kafka = units::add(&mut survey).await;
+    if let Some(error) = failure.take_if(|_| has_kafka).filter(|_| has_socket) {
+        survey.ignored.push(Ignored {
+            container: "all containers".to_owned(),
+            image: host.to_owned(),
+            why: error.message,
+        });
     }
     let failure = failure.map(|mut error| {
         error.message += "; and no Kafka runs there without a container";

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use kbo_core::secret::REDACTED;
 use kbo_core::text::quoted;
 
 use super::judge::{self, InspectedContainer, InspectedMount};
@@ -11,12 +12,32 @@ use super::{Ignored, Place, Survey, Surveyed, SurveyedService, mounts};
 use crate::engine_api::mounted::overlap;
 use crate::kafka::{EngineFiles, Launch, Process, Starts, parse_properties};
 use crate::node::processes::{Member, Processes};
-use crate::node::service::{Account, Status, text};
+use crate::node::service::{Account, Status, jaas_file, text};
 use crate::node::{Systemctl, environment};
 
 /// Directories that hold far more than Kafka's configuration.
 const TOO_WIDE: [&str; 10] = [
-    "/", "/etc", "/opt", "/srv", "/home", "/tmp", "/run", "/var/lib", "/var/tmp", "/etc/ssl",
+    "/",
+    "/etc",
+    "/opt",
+    "/srv",
+    "/home",
+    "/tmp",
+    "/run",
+    "/var/lib",
+    "/var/tmp",
+    "/usr/local",
+];
+
+/// Directories whose files belong to the machine's packages.
+const OF_THE_SYSTEM: [&str; 7] = [
+    "/etc/ssl/certs",
+    "/etc/ssl/private",
+    "/etc/pki/tls",
+    "/etc/pki/ca-trust",
+    "/etc/pki/java",
+    "/usr/lib",
+    "/usr/share",
 ];
 
 /// Adds them to the survey of the machine's engine. Returns whether there are any.
@@ -89,7 +110,7 @@ async fn node(kafka: Member, server: &Process) -> Result<Surveyed, (String, Stri
         Some(dir) => format!("process {kafka} of {unit} holds the lock on {dir}"),
         None => format!("process {kafka} of {unit} is Kafka's server"),
     };
-    choose_config(&mut node, &account.home);
+    choose_config(&mut node, &account.home, jaas_file(&seen.environment));
     node.service = Some(SurveyedService {
         user: account.name,
         is_user_unit: systemctl.user.is_some(),
@@ -111,7 +132,7 @@ async fn unit(kafka: Member, owner: (u32, u32), account: &Account) -> Option<(St
     let process = status.process(&account.home, systemctl.user.is_some());
     let main = Processes::of(status.get("ControlGroup")).with_pid(status.get("MainPID"));
     let is_for_kafka = Launch::of(&process, &status.environment(), &text).starts == Starts::Server
-        || main.is_some_and(|main| main == kafka || main.only_waits());
+        || main.is_some_and(|main| kafka.is_script_of(main));
     let is_for_anything = ["rc-local.service", "cloud-final.service"].contains(&unit);
     (is_for_kafka && !is_for_anything).then(|| (unit.to_owned(), status, systemctl))
 }
@@ -119,6 +140,7 @@ async fn unit(kafka: Member, owner: (u32, u32), account: &Account) -> Option<(St
 /// Why a Kafka under no unit is left out, and the unit that would start it in the same way.
 fn unit_to_copy(kafka: Member, server: &Process, account: &Account) -> String {
     let launch = Launch::of(server, &[], &|_| None);
+    let is_alone = Processes::outside_containers().servers().count() == 1;
     let words = kafka.words("cmdline");
     let jars = words.iter().flat_map(|word| word.split(':'));
     let mut scripts = jars.filter_map(|jar| {
@@ -162,9 +184,19 @@ fn unit_to_copy(kafka: Member, server: &Process, account: &Account) -> String {
     let working_dir = Some(launch.working_dir.as_str())
         .filter(|dir| !dir.is_empty())
         .unwrap_or("/");
+    let is_taken = Path::new("/etc/systemd/system/kafka.service").exists() || !is_alone;
+    let unit = if is_taken {
+        format!("kafka-{kafka}")
+    } else {
+        "kafka".to_owned()
+    };
+    let secrets = match definition.to_string().contains(REDACTED) {
+        true => format!(" with your own values in place of {REDACTED}"),
+        false => String::new(),
+    };
     format!(
-        "Kafka under no systemd unit of its own, which kbo could not start again. Save this as /etc/systemd/system/kafka.service, \
-         end it with `kill {kafka}`, and when it has ended run `systemctl enable --now kafka.service`:\n\
+        "Kafka under no systemd unit of its own, which kbo could not start again. Save this as /etc/systemd/system/{unit}.service{secrets}, \
+         end it with `kill {kafka}`, and when it has ended run `systemctl enable --now {unit}.service`:\n\
          [Unit]\nDescription=Kafka\nAfter=network-online.target\n\n\
          [Service]\nUser={}\nWorkingDirectory={working_dir}\n{variables}ExecStart={} {}\n\
          SuccessExitStatus=143\nTimeoutStopSec=420\nLimitNOFILE=100000\nRestart=on-failure\n\n\
@@ -175,8 +207,9 @@ fn unit_to_copy(kafka: Member, server: &Process, account: &Account) -> String {
     )
 }
 
-/// Keeps the directory of the properties unless a restore of it would take other things back, and adds those of the keystores.
-fn choose_config(node: &mut Surveyed, home: &str) {
+/// Keeps the directory of the properties unless a restore of it would take other things back, and adds those of the keystores
+/// and the JAAS file. Preflight names the keystores that are left out.
+fn choose_config(node: &mut Surveyed, home: &str, jaas: Option<String>) {
     let is_wide = |dir: &str| TOO_WIDE.contains(&dir) || dir == home || Path::new(dir).join("libs").is_dir();
     let (Some(dir), Some(name)) = (node.config.clone(), node.properties.clone()) else {
         return;
@@ -192,9 +225,13 @@ fn choose_config(node: &mut Surveyed, home: &str) {
     let properties = parse_properties(&text(&format!("{dir}/{name}")).unwrap_or_default());
     let stores = properties.iter().filter(|(key, _)| key.ends_with("store.location"));
     let mut others = BTreeMap::new();
-    for folder in stores.filter_map(|(_, path)| Path::new(path.trim()).parent()?.to_str()) {
+    for folder in stores
+        .map(|(_, path)| path)
+        .chain(&jaas)
+        .filter_map(|path| Path::new(path.trim()).parent()?.to_str())
+    {
         let mut taken = node.config.iter().chain(&node.data).chain(others.values());
-        let is_of_system = ["/etc/ssl", "/etc/pki", "/usr"].iter().any(|own| overlap(own, folder));
+        let is_of_system = OF_THE_SYSTEM.iter().any(|own| overlap(own, folder));
         let is_free = !taken.any(|dir: &Place| overlap(&dir.in_container, folder));
         if folder.starts_with('/') && Path::new(folder).is_dir() && !is_wide(folder) && !is_of_system && is_free {
             let place = Place {
@@ -213,7 +250,12 @@ fn share(nodes: &mut [Surveyed]) {
     let mut taken: Vec<String> = vec![];
     for node in nodes {
         let is_free = |dir: &Place| taken.iter().all(|other| !overlap(other, &dir.in_container));
-        node.config.take_if(|dir| !is_free(dir));
+        if let Some(dir) = node.config.take_if(|dir| !is_free(dir)) {
+            node.warnings.push(format!(
+                "its properties are backed up with another node that has {}; `restore --onto` needs them in a directory of their own",
+                dir.in_container
+            ));
+        }
         node.other_config.retain(|_, dir| is_free(dir));
         let own = node.config.iter().chain(node.other_config.values());
         taken.extend(own.map(|dir| dir.in_container.clone()));

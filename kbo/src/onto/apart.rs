@@ -261,8 +261,8 @@ fn unfit(one: &Made<'_>) -> Vec<Finding> {
     if one.listening.controllers.is_empty() {
         let text = "the addresses of its controllers are neither in its container's variables nor in the backup's \
                     configuration, so kbo cannot replace them";
-        let hint =
-            "set `config` of the original to the directory with Kafka's properties, and take a backup of both datasets";
+        let hint = "set `config` of the original to a directory with Kafka's properties that no other node has, and take a \
+                    backup of both datasets";
         findings.push(Finding::refusal(text).hint(hint));
     }
     if pair.network.starts_with("container:") || strings(&one.body["HostConfig"]["VolumesFrom"]).next().is_some() {

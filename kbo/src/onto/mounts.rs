@@ -38,7 +38,14 @@ impl Mount {
 
     /// `SOURCE:TARGET[:OPTIONS]`
     pub(super) fn bind(&self) -> String {
-        let bind = format!("{}:{}:{}", self.source, self.target, self.options);
+        // Only a volume may have that option, and `[map.volumes]` may have made a directory of it.
+        let is_moot = self.options == "nocopy" && self.source.starts_with('/');
+        let bind = format!(
+            "{}:{}:{}",
+            self.source,
+            self.target,
+            if is_moot { "" } else { &self.options }
+        );
         bind.trim_end_matches(':').to_owned()
     }
 }

@@ -199,11 +199,12 @@ impl Original {
 }
 
 /// A volume for each directory of a service, at the path that it had. Its copy gets these names with that of its own container.
+/// Without `nocopy`, the engine would fill them with the image's files, which count as somebody else's.
 fn volumes(manifest: &Manifest, record: &NodeRecord) -> Vec<String> {
     let archives = manifest.archives.iter().filter(|archive| archive.node == record.name);
     let volumes = archives.flat_map(|archive| {
         let dirs = archive.dirs.iter().zip(1..);
-        dirs.map(|(dir, number)| format!("{}-{}-{number}:{}", record.name, archive.dataset, dir.path))
+        dirs.map(|(dir, number)| format!("{}-{}-{number}:{}:nocopy", record.name, archive.dataset, dir.path))
     });
     volumes.collect()
 }

@@ -75,6 +75,34 @@ fn defaults_are_those_of_the_documents() {
 }
 
 #[test]
+fn a_service_is_named_as_for_systemctl_and_has_neither_a_container_nor_an_engine() {
+    let mut mixed = raw();
+    mixed.defaults.container.image = Some("apache/kafka".to_owned());
+    mixed.node[1].service = Some("kafka@1".to_owned());
+    let config = Config::new(&mixed, None).unwrap();
+    let node = &config.cluster.start_order()[0];
+    assert_eq!(
+        (node.runner, node.container.as_str()),
+        (Runner::Service, "kafka@1.service")
+    );
+    assert_eq!(Vec::from_iter(config.containers.keys().map(NodeName::as_str)), ["b1"]);
+    for (name, unit, transport, why) in [
+        ("kafka", Some("kafka.service"), None, "has no container"),
+        ("kafka", None, Some(TransportKind::Docker), "cannot reach a service"),
+        ("kafka.timer", None, None, "not the name of a systemd service"),
+        ("", None, None, "not the name of a systemd service"),
+        ("kafka*", None, None, "not the name of a systemd service"),
+    ] {
+        let text = refused(|raw| {
+            let node = &mut raw.node[0];
+            (node.service, node.unit) = (Some(name.to_owned()), unit.map(str::to_owned));
+            node.transport = transport;
+        });
+        assert!(text.contains("node.b1.service") && text.contains(why), "{text}");
+    }
+}
+
+#[test]
 fn backups_are_cold_unless_said_and_no_node_is_frozen_for_longer_than_a_second() {
     let settings = |change: &dyn Fn(&mut Raw)| {
         let mut raw = raw();

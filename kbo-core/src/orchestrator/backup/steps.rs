@@ -14,7 +14,7 @@ use crate::orchestrator::run::{Halt, StepError, wrong};
 use crate::plan::{PlannedPhase, Step};
 use crate::planted::{self, Planted};
 use crate::ports::data::reuse::{ReuseRequest, Scrutiny};
-use crate::ports::node::{ArchiveRequest, CleanStopProof, NodeError, NodeErrorKind, SnapshotRequest};
+use crate::ports::node::{ArchiveRequest, CleanStopProof, ContainerState, NodeError, NodeErrorKind, SnapshotRequest};
 use crate::ports::query::Inquiry;
 use crate::ports::store::{BackupWriter, StoreError};
 use crate::report::chain;
@@ -23,7 +23,10 @@ use crate::whose::KILLED;
 
 impl Backup<'_> {
     pub(crate) async fn prove_clean(&self, name: &NodeName) -> Result<StepOutcome, StepError> {
-        let proof = self.o.transport(name)?.prove_clean().await?;
+        let mut proof = self.o.transport(name)?.prove_clean().await?;
+        // What was down before the run has been judged by preflight.
+        proof.killed &= self.facts.prior.get(name) == Some(&ContainerState::Running);
+        proof.clean &= !proof.killed;
         if let Some(dir) = proof.dirs.iter().find(|dir| dir.locked) {
             let message = format!(
                 "a process still holds Kafka's lock on {}: the {} is not Kafka's only one",

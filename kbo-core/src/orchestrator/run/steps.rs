@@ -13,7 +13,7 @@ use crate::orchestrator::readiness::Expected;
 use crate::plan::Step;
 use crate::planted::{self, Planted};
 use crate::ports::monitor::{MonitorEvent, Waiting};
-use crate::ports::node::{CleanRequest, ContainerRequest, Lease, StartOutcome, StopRequest};
+use crate::ports::node::{CleanRequest, ContainerRequest, Lease, StartOutcome, StopOutcome, StopRequest};
 use crate::text::some_of;
 
 /// How long a failing start is retried before the run is undone.
@@ -24,7 +24,11 @@ const PAUSE: Duration = Duration::from_secs(2);
 impl Run<'_> {
     pub(crate) async fn perform(&self, step: &Step) -> Result<StepOutcome, StepError> {
         match step {
-            Step::Stop { node } => self.stop(node).await,
+            Step::Stop { node } => {
+                let outcome = self.stop(node).await?;
+                Box::pin(self.tell_a_kill(node, outcome)).await;
+                Ok(outcome)
+            }
             Step::Start { node } => {
                 let outcome = self.start(node).await?;
                 if let Some(companion) = self.o.cluster.companion(node) {
@@ -72,6 +76,24 @@ impl Run<'_> {
             Step::Remove { node } => self.ask_container(node, &ContainerRequest::Remove).await.map(done),
             Step::Format { node } => self.format(node).await.map(done),
             Step::Abandon => self.backup().abandon().await.map(done),
+        }
+    }
+
+    /// A backup has its own proof, and a restore replaces the data. Engines do not tell of a kill.
+    async fn tell_a_kill(&self, node: &NodeName, outcome: StepOutcome) {
+        let is_power = matches!(
+            self.plan.operation,
+            Operation::Stop | Operation::Restart | Operation::RollingRestart
+        );
+        if is_power
+            && outcome == StepOutcome::Stop(StopOutcome::Stopped)
+            && !self.o.cluster.runner(node).is_container()
+            && let Ok(transport) = self.o.transport(node)
+            && transport.prove_clean().await.is_ok_and(|proof| proof.killed)
+        {
+            self.warn(format!(
+                "{node} did not stop cleanly: systemd ended its service with SIGKILL; raise TimeoutStopSec= of the unit and engine.stop_timeout_seconds"
+            ));
         }
     }
 

@@ -159,7 +159,7 @@ impl Credentials {
         let surroundings = self.surroundings.as_ref()?;
         let what = match &config.source {
             Some(path) => path.display().to_string(),
-            None => "the container's environment".to_owned(),
+            None => "Kafka's environment".to_owned(),
         };
         let prefix = format!("listener.name.{}.", listener.to_ascii_lowercase());
         let own = own::complete(config.own.clone(), surroundings, listener);

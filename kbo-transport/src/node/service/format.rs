@@ -104,11 +104,17 @@ impl Service {
             failed(format!("kafka-storage failed as {}: {why}", account.name))
                 .hint("kbo looks for it beside kafka-server-start, in bin of KAFKA_HOME, and in PATH of the unit")
         })?;
+        if is_root {
+            // From here on that user cannot put a link in the place of a log dir.
+            chown(&scratch.0, Some(0), Some(0)).map_err(io)?;
+        }
         for (number, staged) in staged.iter().enumerate() {
-            let made = at(&format!("{number}/."));
-            if Path::new(&made).exists() {
-                let copied = output(Command::new("cp").arg("-RPp").arg(&made).arg(staged), LIMIT).await;
-                copied.map_err(|why| failed(format!("cannot copy {made} to {}: {why}", staged.display())))?;
+            let made = scratch.0.join(number.to_string());
+            if made.symlink_metadata().is_ok_and(|meta| meta.is_dir()) {
+                // Entry by entry, so that the staged directory keeps its mode.
+                let entries = fs::read_dir(&made).map_err(io)?.flatten().map(|entry| entry.path());
+                let copied = output(Command::new("cp").arg("-RPp").args(entries).arg(staged), LIMIT).await;
+                copied.map_err(|why| failed(format!("cannot copy to {}: {why}", staged.display())))?;
             }
         }
         Ok(said)

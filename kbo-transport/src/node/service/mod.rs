@@ -5,6 +5,7 @@
 //! such a unit stopped, a transient timer refers to it, for an hour at most.
 
 mod format;
+mod hindrances;
 mod status;
 
 use std::os::unix::fs::MetadataExt;
@@ -16,7 +17,7 @@ use async_trait::async_trait;
 use jiff::Timestamp;
 use kbo_core::container::ServiceRecord;
 use kbo_core::ports::node::{
-    ContainerFacts, ContainerState, EngineFacts, Mount, NodeError, NodeErrorKind, StartOutcome, UnitFacts,
+    ContainerFacts, ContainerState, EngineFacts, Mount, NodeError, NodeErrorKind, StartOutcome,
 };
 use rustix::process::{Signal, getegid, geteuid};
 use serde_json::{Value, json};
@@ -24,11 +25,10 @@ use tokio::process::Command;
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep};
 
-use super::NodeSpec;
 use super::engine::{Engine, Inspected};
 use super::processes::Processes;
 use super::systemctl::{QUESTION, Systemctl, output};
-use super::unit::seconds;
+use super::{NodeSpec, environment};
 use crate::kafka::{Launch, MAX_FILE, Process};
 use status::KILLED;
 pub(crate) use status::{Status, text};
@@ -97,8 +97,10 @@ impl Service {
         }
     }
 
-    pub(super) fn was_killed(&self) -> bool {
-        self.was_killed.load(Ordering::Relaxed)
+    /// Whether its last run ended with SIGKILL. systemd's own record is for a stop by an earlier agent.
+    pub(super) async fn was_killed(&self) -> bool {
+        let is_recorded = |(_, status): (_, Status)| status.exit_code() == Some(KILLED);
+        self.was_killed.load(Ordering::Relaxed) || self.status().await.is_ok_and(is_recorded)
     }
 
     async fn ask(&self, systemctl: Systemctl) -> Result<Status, NodeError> {
@@ -165,85 +167,6 @@ impl Service {
         self.account.get_or_try_init(asked).await.cloned().unwrap_or_default()
     }
 
-    /// The unit, with what speaks against a stop and a start.
-    pub(super) async fn unit_facts(&self) -> Option<UnitFacts> {
-        let (systemctl, status) = self.status().await.ok()?;
-        let denied = (systemctl.user.is_none() && !geteuid().is_root()).then(|| {
-            let text = format!("only root may stop and start the system's unit {}", self.unit);
-            state_error(
-                text,
-                "set `become = true` for the node; on this machine, run kbo as root",
-            )
-        });
-        Some(UnitFacts {
-            name: self.unit.clone(),
-            active: status.state().is_up(),
-            restart: status.get("Restart").to_owned(),
-            stop_timeout_seconds: seconds(status.get("TimeoutStopUSec")),
-            cannot_stop: denied.clone().or_else(|| self.against_a_stop(&status)),
-            cannot_start: denied.or_else(|| self.against_a_start(systemctl, &status)),
-            ..UnitFacts::default()
-        })
-    }
-
-    fn against_a_stop(&self, status: &Status) -> Option<NodeError> {
-        let is_temporary = |(dir, is_log_dir): &(PathBuf, bool)| {
-            *is_log_dir && (dir.starts_with("/tmp") || dir.starts_with("/var/tmp"))
-        };
-        let processes = Processes::of(status.get("ControlGroup"));
-        let main = processes.with_pid(status.get("MainPID"));
-        // The script ends at once, and systemd then kills what is left.
-        let drops_kafka = status.get("KillMode") == "mixed"
-            && status.get("ExecStop").is_empty()
-            && main.is_some_and(|main| main.only_waits() && !main.catches_term());
-        let (why, hint) = if status.get("RefuseManualStop") == "yes" {
-            ("has RefuseManualStop=yes", "remove that line")
-        } else if status.get("Transient") == "yes" {
-            (
-                "is transient, and would be gone after its stop",
-                "write a file for it, with the text of `systemctl cat`",
-            )
-        } else if !matches!(status.get("PrivateTmp"), "" | "no") && self.dirs.iter().any(is_temporary) {
-            (
-                "has PrivateTmp=, so a stop would delete its log dir",
-                "save the records with a client, and move log.dirs out of /tmp",
-            )
-        } else if drops_kafka {
-            (
-                "has KillMode=mixed and a script that does not pass SIGTERM on, so a stop would kill Kafka",
-                "set KillMode=control-group, and run `systemctl daemon-reload`",
-            )
-        } else {
-            return None;
-        };
-        Some(state_error(format!("the service {} {why}", self.unit), hint))
-    }
-
-    fn against_a_start(&self, systemctl: Systemctl, status: &Status) -> Option<NodeError> {
-        let (unit, user) = (&self.unit, systemctl.option());
-        let (why, hint) = if status.is_masked() {
-            let runtime = if status.get("UnitFileState") == "masked-runtime" {
-                " --runtime"
-            } else {
-                ""
-            };
-            (
-                "is masked",
-                format!("if it should run: systemctl{user} unmask{runtime} {unit}"),
-            )
-        } else if status.get("RefuseManualStart") == "yes" {
-            ("has RefuseManualStart=yes", "remove that line".to_owned())
-        } else if status.get("LoadState") != "loaded" || !Path::new(status.get("FragmentPath")).exists() {
-            ("has no valid unit file", format!("see: systemctl{user} status {unit}"))
-        } else {
-            return None;
-        };
-        Some(state_error(
-            format!("the service {unit} {why}: systemd would not start it"),
-            hint,
-        ))
-    }
-
     /// The timer that keeps the stopped unit in systemd's memory.
     fn keeper(&self) -> String {
         format!(
@@ -271,10 +194,12 @@ impl Service {
             .user
             .map_or("_SYSTEMD_UNIT", |_| "_SYSTEMD_USER_UNIT");
         let mut command = Command::new("journalctl");
-        command.args(["--quiet", "--output=cat", "--lines=500", "--reverse"]).args([
-            format!("--since=@{}", since.as_second()),
-            format!("{field}={}", self.unit),
-        ]);
+        command
+            .args(["--quiet", "--output=cat", "--lines=500", "--reverse"])
+            .args([
+                format!("--since=@{}", since.as_second()),
+                format!("{field}={}", self.unit),
+            ]);
         // Without --reverse, some versions give the first lines after that time.
         let lines = output(&mut command, QUESTION).await.ok()?;
         Some(lines.lines().rev().collect::<Vec<_>>().join("\n"))
@@ -287,13 +212,19 @@ impl Service {
 }
 
 /// Kafka's server with its arguments: as it runs, or else as the unit's command will start it.
-fn server(cgroup: &str, process: &Process, env: &[(String, String)]) -> Process {
-    let running = Processes::of(cgroup).kafka().map(|(_, server)| server);
-    let mut server = running.unwrap_or_else(|| process.clone());
+fn server(running: Option<&Process>, process: &Process, env: &[(String, String)]) -> Process {
+    let mut server = running.unwrap_or(process).clone();
     if server.working_dir.is_empty() {
         server.working_dir.clone_from(&process.working_dir);
     }
     Launch::of(&server, env, &text).server()
+}
+
+/// The JAAS file that the first `KAFKA_OPTS` names.
+pub(crate) fn jaas_file(env: &[(String, String)]) -> Option<String> {
+    let (_, options) = env.iter().find(|(name, _)| name == "KAFKA_OPTS")?;
+    let mut words = options.split_whitespace().rev();
+    words.find_map(|word| Some(word.strip_prefix("-Djava.security.auth.login.config=")?.to_owned()))
 }
 
 #[async_trait]
@@ -315,12 +246,15 @@ impl Engine for Service {
         let account = self.account(systemctl, &status).await;
         let (state, env, cgroup) = (status.state(), status.environment(), status.get("ControlGroup"));
         let process = status.process(&account.home, systemctl.user.is_some());
-        let server = server(cgroup, &process, &env);
+        let running = Processes::of(cgroup).kafka();
+        let server = server(running.as_ref().map(|(_, server)| server), &process, &env);
         let mut record = ServiceRecord::default();
         (record.unit, record.manager) = (self.unit.clone(), systemctl.user.map(|(uid, _)| uid));
         (record.command, record.working_dir) = (server.command, server.working_dir);
         (record.files, record.user) = (status.files().into_iter().collect(), account.ids);
         record.env = env.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        let own = running.map(|(kafka, _)| environment(kafka.environment(), None));
+        record.jaas = jaas_file(&[own.unwrap_or_default(), env.clone()].concat());
         let id = format!(
             "{} of {}",
             self.unit,
@@ -341,7 +275,8 @@ impl Engine for Service {
                 restart_policy: status.get("Restart").to_owned(),
                 definition: record.definition(),
                 mounts: vec![whole_machine],
-                restarts: status.get("NRestarts").parse().unwrap_or_default(),
+                // Before version 235 systemd does not count them, and a new start may always be its own.
+                restarts: (status.get("NRestarts").parse()).unwrap_or(u32::from(status.get("Restart") != "no")),
                 exit_code: status.exit_code().filter(|_| state == ContainerState::Stopped),
             },
             env,
@@ -427,7 +362,9 @@ impl Engine for Service {
             }
         };
         // `systemctl stop` succeeds whatever it took.
-        let is_killed = is_late || self.ask(systemctl).await?.exit_code() == Some(KILLED);
+        let after = self.ask(systemctl).await?;
+        let is_main = kafka.is_some_and(|kafka| kafka.to_string() == before.get("MainPID"));
+        let is_killed = is_late || after.exit_code() == Some(KILLED) || (after.get("Result") == "timeout" && !is_main);
         self.was_killed.store(
             is_killed && before.state() == ContainerState::Running,
             Ordering::Relaxed,
@@ -444,10 +381,11 @@ impl Engine for Service {
         self.against_a_start(systemctl, &before).map_or(Ok(()), Err)?;
         // kbo's starts must not use up StartLimitBurst=.
         let _ = systemctl.order("reset-failed", unit, QUESTION).await;
-        systemctl.order("start --no-block", unit, QUESTION).await?;
+        let verb = if before.is_deserted() { "restart" } else { "start" };
+        systemctl.order(&format!("{verb} --no-block"), unit, QUESTION).await?;
         self.was_killed.store(false, Ordering::Relaxed);
         let until = Instant::now() + QUEUED;
-        let is_queued = |now: Status| now.state() == ContainerState::Restarting && now.get("ActiveState") == "inactive";
+        let is_queued = |now: Status| !now.get("Job").is_empty() && now.get("ActiveState") != "activating";
         while self.ask(systemctl).await.is_ok_and(is_queued) && Instant::now() < until {
             sleep(LOOK).await;
         }

@@ -9,6 +9,7 @@ use kbo_core::container::unit_words;
 use kbo_core::ports::node::{ContainerState, Incarnation};
 
 use crate::kafka::{MAX_FILE, Process};
+use crate::node::processes::Processes;
 use crate::node::systemctl::{QUESTION, Systemctl};
 use crate::node::unit::commands;
 
@@ -29,7 +30,7 @@ impl Status {
         systemctl.call(&arguments, QUESTION).await.map(Self)
     }
 
-    fn all<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a str> {
+    pub(super) fn all<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a str> {
         self.0
             .lines()
             .filter_map(move |line| line.strip_prefix(key)?.strip_prefix('='))
@@ -48,11 +49,19 @@ impl Status {
         self.get("LoadState") == "masked" || self.get("UnitFileState").starts_with("masked")
     }
 
+    /// Whether it is active only because of `RemainAfterExit=`, and its Kafka has ended.
+    pub(super) fn is_deserted(&self) -> bool {
+        self.get("SubState") == "exited"
+            && self.get("Job").is_empty()
+            && Processes::of(self.get("ControlGroup")).is_empty()
+    }
+
     /// A service counts as running from its first command to the end of its last process.
     pub(super) fn state(&self) -> ContainerState {
         match self.get("ActiveState") {
             "inactive" | "failed" if self.get("Job").is_empty() => ContainerState::Stopped,
             "inactive" | "failed" => ContainerState::Restarting,
+            _ if self.is_deserted() => ContainerState::Stopped,
             _ if self.get("SubState").contains("auto-restart") => ContainerState::Restarting,
             _ if self.get("FreezerState").starts_with("fr") => ContainerState::Paused,
             _ => ContainerState::Running,
@@ -107,6 +116,7 @@ impl Status {
         let mut all: BTreeMap<String, String> = unit_words(self.get("Environment")).iter().filter_map(pair).collect();
         let files = self
             .all("EnvironmentFiles")
+            .chain(self.all("EnvironmentFile"))
             .filter_map(|file| text(file.rsplit_once(" (")?.0));
         for file in files {
             let joined = file.replace("\\\n", "");

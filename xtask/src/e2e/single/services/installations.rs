@@ -58,9 +58,11 @@ fn forking(scene: &Scene) -> Result<()> {
         "{config}"
     );
     site.goes_back(&["--instant"])?;
+    site.machines[0].sh(&format!("chmod 710 {DATA}"))?;
     for command in [&["stop"][..], &["format", "--yes-delete-data", "services"], &["start"]] {
         site.kbo.expect(0, command)?;
     }
+    site.machines[0].sh(&format!("[ $(stat -c %a {DATA}) = 710 ]"))?;
     site.is_clean()
 }
 
@@ -112,6 +114,18 @@ fn confluent(scene: &Scene) -> Result<()> {
         "/etc/controller",
     ];
     ensure!(expected.iter().all(|part| config.contains(part)), "{config}");
+    // Neither unit may stop the other behind kbo's back.
+    let amend = |lines: &str| {
+        site.machines[0].write("/etc/systemd/system/confluent-server.service.d/own.conf", lines)?;
+        site.machines[0].sh("systemctl daemon-reload")
+    };
+    amend("[Service]\nExecStop=/usr/bin/pkill java\n")?;
+    site.kbo
+        .expect(3, &["backup"])?
+        .says("would also stop the other Kafka")?;
+    amend("[Unit]\nRequires=confluent-kcontroller.service\n")?;
+    let rolling = site.kbo.expect(3, &["restart", "--rolling", "--force"])?;
+    rolling.says("would also stop the units that require it")?;
     site.goes_back(&["--cold"])?;
     site.is_clean()
 }

@@ -8,7 +8,7 @@ pub(super) fn prove(scene: &mut Scene) -> Result<()> {
     let mut site = Site::running(scene, 1)?;
     let before = site.digest()?;
     refusals(&site)?;
-    for step in [killed, started_in_the_window, failing_start] {
+    for step in [killed, behind_scripts, started_in_the_window, failing_start] {
         step(&site)?;
         site.serves(&before, "a backup that failed")?;
     }
@@ -66,9 +66,34 @@ fn killed(site: &Site) -> Result<()> {
     let ran = site.kbo.expect(1, &["backup"])?;
     ran.says("systemd ended its service with SIGKILL")?
         .says("TimeoutStopSec=")?;
-    site.kbo.expect(0, &["stop"])?;
+    site.kbo.expect(0, &["stop"])?.says("with SIGKILL")?;
     amend(site, "")?;
     site.kbo.expect(0, &["start"]).map(drop)
+}
+
+/// Scripts between systemd and Kafka: one that would take Kafka with it, and one whose unit outlives Kafka.
+fn behind_scripts(site: &Site) -> Result<()> {
+    let (machine, kbo) = (&site.machines[0], &site.kbo);
+    let start = "/opt/kafka/bin/kafka-server-start.sh /opt/kafka/config/server.properties";
+    let script = format!("ExecStart=\nExecStart=/bin/sh -c '{start}; true'\n");
+    amend(site, &format!("{script}KillMode=mixed\nExecStop=/usr/bin/pkill java"))?;
+    machine.sh("systemctl restart kafka")?;
+    kbo.expect(3, &["stop"])?.says("KillMode=control-group")?;
+    amend(site, &script)?;
+    kbo.expect(0, &["stop"])?;
+    let oneshot = "Type=oneshot\nRestart=no\nRemainAfterExit=yes";
+    amend(
+        site,
+        &format!("{oneshot}\nExecStart=\nExecStart=/bin/sh -c '{start} &'"),
+    )?;
+    kbo.expect(0, &["start"])?;
+    machine.sh("pkill java")?;
+    machine.await_that("! pgrep java")?;
+    kbo.run(&["status"])?.says("stopped")?;
+    kbo.expect(0, &["start"])?;
+    kbo.expect(0, &["backup"])?;
+    amend(site, "")?;
+    kbo.expect(0, &["restart"]).map(drop)
 }
 
 /// Of a unit that is not enabled and has ended well, systemd would keep no trace.
