@@ -50,6 +50,10 @@ pub fn bodies_in_backup(
         .filter(|record| chosen.is_empty() || chosen.contains(&record.name))
     {
         let name = &record.name;
+        // Preflight refuses it, and says why.
+        if !config.cluster.runner(name).is_container() {
+            continue;
+        }
         let known = known_variables(config, name)?;
         let inspected = record
             .container

@@ -116,7 +116,7 @@ impl Global {
 /// The commands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Check that a backup would succeed: nodes, logins, containers, directories, space, clocks, quorum
+    /// Check that a backup would succeed: nodes, logins, containers or services, directories, space, clocks, quorum
     Check,
     /// Show the state of the cluster, its last backup and the next one
     Status(ScheduleRoot),
@@ -186,7 +186,7 @@ pub(crate) enum Command {
     Format(FormatArgs),
     /// Clean up after an interrupted run and bring the cluster back
     Recover,
-    /// Find the Kafka containers on the nodes and write a kbo.toml for them
+    /// Find Kafka in the containers and systemd services of the nodes, and write a kbo.toml for it
     Init(InitArgs),
     /// Set up SSH logins: create a key, confirm host keys, and install the key on every node
     SshSetup(SshSetupArgs),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::redact;
-use super::redact::redact_command;
+use super::redact::{redact_assignment, redact_command};
 use crate::secret::REDACTED;
 
 /// Starts Kafka's server with the script's arguments, in the images of Apache, Confluent and Bitnami.
@@ -22,6 +22,8 @@ pub struct ServiceRecord {
     pub manager: Option<u32>,
     /// Text of the unit and its drop-ins, by path.
     pub files: BTreeMap<String, String>,
+    /// The variables of each `EnvironmentFile=`, by path.
+    pub environment_files: BTreeMap<String, Vec<(String, String)>>,
     /// `UID:GID` of Kafka; empty if that is unknown.
     pub user: String,
     /// The unit's variables as `NAME=value`.
@@ -50,7 +52,18 @@ impl ServiceRecord {
                 false => lines.join("\n") + "\n",
             }
         };
-        let files: BTreeMap<_, _> = self.files.iter().map(|(path, text)| (path, clean(text))).collect();
+        let mut files: BTreeMap<_, _> = self.files.iter().map(|(path, text)| (path, clean(text))).collect();
+        let line = |(name, value): &(String, String)| {
+            let mut entry = json!(format!("{name}={value}"));
+            redact_assignment(&mut entry);
+            let value = entry
+                .as_str()
+                .and_then(|entry| entry.split_once('='))
+                .map_or(REDACTED, |(_, value)| value);
+            format!("{name}={}\n", json!(value))
+        };
+        let variables = self.environment_files.iter();
+        files.extend(variables.map(|(path, pairs)| (path, pairs.iter().map(line).collect())));
         definition["Service"] =
             json!({ "Unit": self.unit, "Manager": self.manager, "Files": files, "Jaas": self.jaas });
         definition
@@ -91,11 +104,8 @@ fn without_secrets(line: &str) -> String {
     let words = unit_words(value);
     let mut redacted: Vec<Value> = words.iter().map(|word| json!(word)).collect();
     redact_command(&mut redacted);
-    let is_setting = key
-        .trim_matches(['#', ';', ' ', '\t'])
-        .chars()
-        .all(char::is_alphanumeric);
-    if key.contains("SetCredential") || (super::is_suspect(key) && (!is_setting || !key.contains("Credential"))) {
+    let is_comment = key.trim_start().starts_with(['#', ';']);
+    if key.contains("SetCredential") || (is_comment && super::is_suspect(key)) {
         return format!("{key}={REDACTED}");
     }
     if redacted == words {
@@ -137,8 +147,13 @@ mod tests {
     fn recorded(unit: &str) -> String {
         let record = ServiceRecord {
             files: [("/k.service".to_owned(), unit.to_owned())].into(),
+            environment_files: [("/k".to_owned(), vec![("PASSWORD".to_owned(), "hunter2".to_owned())])].into(),
             ..ServiceRecord::default()
         };
+        assert_eq!(
+            record.definition()["Service"]["Files"]["/k"],
+            "PASSWORD=\"[redacted]\"\n"
+        );
         record.definition()["Service"]["Files"]["/k.service"]
             .as_str()
             .unwrap()
@@ -147,7 +162,7 @@ mod tests {
 
     #[test]
     fn a_unit_is_recorded_as_it_is_except_for_its_secrets() {
-        let plain = "[Service]\n# A comment\nEnvironment=\"A=b c\"\nLoadCredential=key:/etc/key\nExecStart=/bin/k \\\n  /etc/k.properties\n";
+        let plain = "[Service]\n# A comment\nEnvironment=\"A=b c\"\nPassEnvironment=A\nExecStart=/bin/k \\\n  /etc/k.properties\n";
         assert_eq!(recorded(plain), plain);
         let secret = "Environment=HEAP=4g \"STORE_PASSWORD=open hunter2\"\n#Environment=TOKEN=hunter2\n# old password=hunter2\n\
             Environment=\"KAFKA_OPTS=-Dx=1 \\\n -Djavax.net.ssl.keyStorePassword=hunter2\"\nSetCredential=key:hunter2\n\

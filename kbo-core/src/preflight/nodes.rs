@@ -66,6 +66,9 @@ impl Judge<'_> {
 
     fn container(&mut self, node: &Node, container: &ContainerFacts, facts: &NodeFacts) {
         self.left_frozen(node.into(), facts);
+        if matches!(self.input.purpose, Purpose::Backup { .. }) {
+            self.findings.extend(super::services::lacks_unit(node, container));
+        }
         if matches!(self.input.purpose, Purpose::Restore { datasets, .. } if datasets.contains(&Dataset::Config)) {
             let dirs = node.dirs(Dataset::Config);
             self.findings

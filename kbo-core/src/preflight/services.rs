@@ -1,9 +1,9 @@
-//! Findings about nodes that cannot take a step of the plan, by what their systemd says.
+//! Findings about nodes that are services.
 
 use super::Finding;
 use crate::inventory::Node;
 use crate::plan::Plan;
-use crate::ports::node::NodeFacts;
+use crate::ports::node::{ContainerFacts, NodeFacts};
 
 /// The refusal if the plan would stop or start a node that does not allow it.
 pub(crate) fn hindered(plan: &Plan, node: &Node, facts: &NodeFacts) -> Option<Finding> {
@@ -11,6 +11,17 @@ pub(crate) fn hindered(plan: &Plan, node: &Node, facts: &NodeFacts) -> Option<Fi
     let stop = unit.cannot_stop.as_ref().filter(|_| plan.stops(&node.name));
     let start = unit.cannot_start.as_ref().filter(|_| plan.starts(&node.name));
     Some(Finding::of_error(&node.name, stop.or(start)?))
+}
+
+/// The warning if a backup would not have the unit of a service.
+pub(super) fn lacks_unit(node: &Node, container: &ContainerFacts) -> Option<Finding> {
+    let files = container.definition["Service"]["Files"].as_object()?;
+    let text = format!(
+        "systemd shows no unit file of {}, as for a masked one: the backup lacks it",
+        node.container
+    );
+    let has_unit = files.keys().any(|path| path.ends_with(".service"));
+    (!has_unit).then(|| Finding::warning(text).on(&node.name))
 }
 
 /// The refusal to create or remove the container of a node that has none.

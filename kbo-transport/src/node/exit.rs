@@ -32,6 +32,9 @@ impl LocalNode {
             Some((log, self.engine.raw(name).await.ok()??))
         };
         let (log, raw) = tokio::time::timeout(BRIEFLY, asked).await.ok()??;
+        if let Some(cause) = raw["NotStarted"].as_str() {
+            return Some(cause.to_owned());
+        }
         if raw["State"]["OOMKilled"] == true {
             return Some("the kernel killed it for lack of memory".to_owned());
         }

@@ -27,12 +27,17 @@ impl LocalNode {
             may_be_needed(&mount.source, &mount.destination) && !data().any(|dir| overlap(dir, &mount.destination))
         });
         let stores = config.own.entries().filter(|(key, _)| key.ends_with("store.location"));
-        let named = stores.map(|(_, path)| path).chain([BITNAMI]).filter(|path| {
-            others
-                .iter()
-                .any(|mount| Path::new(path).starts_with(&mount.destination))
-                && !whole.iter().any(|mount| overlap(path, &mount.destination))
-        });
+        let jaas = container.facts.definition["Service"]["Jaas"].as_str();
+        let named = stores
+            .map(|(_, path)| path)
+            .chain([BITNAMI])
+            .chain(jaas)
+            .filter(|path| {
+                others
+                    .iter()
+                    .any(|mount| Path::new(path).starts_with(&mount.destination))
+                    && !whole.iter().any(|mount| overlap(path, &mount.destination))
+            });
         let mut paths: Vec<&str> = whole
             .iter()
             .map(|mount| mount.destination.as_str())

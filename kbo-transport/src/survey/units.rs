@@ -12,7 +12,7 @@ use super::{Ignored, Place, Survey, Surveyed, SurveyedService, mounts};
 use crate::engine_api::mounted::overlap;
 use crate::kafka::{EngineFiles, Launch, Process, Starts, parse_properties};
 use crate::node::processes::{Member, Processes};
-use crate::node::service::{Account, Status, jaas_file, text};
+use crate::node::service::{Account, Status, jaas_file, server as as_started, text};
 use crate::node::{Systemctl, environment};
 
 /// Directories that hold far more than Kafka's configuration.
@@ -49,7 +49,7 @@ pub(super) async fn add(survey: &mut Survey) -> bool {
             Ok(node) => nodes.push(node),
             Err((name, why)) => survey.ignored.push(Ignored {
                 container: name,
-                image: "no container".to_owned(),
+                image: "Kafka outside containers".to_owned(),
                 why,
             }),
         }
@@ -67,13 +67,11 @@ async fn node(kafka: Member, server: &Process) -> Result<Surveyed, (String, Stri
         .metadata()
         .map_or((0, 0), |meta| (meta.uid(), meta.gid()));
     let account = Account::of(&owner.0.to_string(), "").await.unwrap_or_default();
-    let mut server = server.clone();
     let Some((unit, status, systemctl)) = unit(kafka, owner, &account).await else {
-        return Err((format!("process {kafka}"), unit_to_copy(kafka, &server, &account)));
+        return Err((format!("process {kafka}"), unit_to_copy(kafka, server, &account)));
     };
-    if server.working_dir.is_empty() {
-        server.working_dir = status.process(&account.home, systemctl.user.is_some()).working_dir;
-    }
+    let process = status.process(&account.home, systemctl.user.is_some());
+    let server = as_started(Some(server), &process, &status.environment());
     let seen = InspectedContainer {
         name: unit.clone(),
         is_running: true,
@@ -112,7 +110,11 @@ async fn node(kafka: Member, server: &Process) -> Result<Surveyed, (String, Stri
     };
     choose_config(&mut node, &account.home, jaas_file(&seen.environment));
     node.service = Some(SurveyedService {
-        user: account.name,
+        user: if account.name.is_empty() {
+            format!("uid {}", owner.0)
+        } else {
+            account.name
+        },
         is_user_unit: systemctl.user.is_some(),
     });
     Ok(node)

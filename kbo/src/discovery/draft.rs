@@ -98,7 +98,7 @@ impl Drafting {
                 "no Kafka container or service was found, and nothing was written",
             )
             .hint(
-                "check the engine (--engine-socket, --docker ENGINE); the lines above tell what was left out, and why",
+                "the lines above tell what was left out, and why; a service must run, and --engine-socket or --docker ENGINE select another engine",
             ));
         }
         // All nodes belong to one cluster.

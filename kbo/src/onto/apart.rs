@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use kbo_core::config::{Access, Config};
 use kbo_core::ids::NodeName;
+use kbo_core::manifest::NodeRecord;
 use kbo_core::preflight::Finding;
 use kbo_core::text::some_of;
 use serde_json::Value;
@@ -16,6 +17,7 @@ use super::machine::Machine;
 use super::mounts::{mounts_of, overlap, written};
 use super::pins::Pins;
 use super::text::{Endpoint, is_ip, is_local, is_wildcard, mentions, shown};
+use crate::containers::name_an_image;
 
 /// What a node takes up on its machine.
 struct Footprint {
@@ -255,6 +257,26 @@ fn leftover(one: &Made<'_>, addresses: &Addresses<'_>, pins: &Pins) -> Option<Fi
     })
 }
 
+/// What the container lacks that takes the place of a service.
+fn lacking(one: &Made<'_>, service: &NodeRecord) -> Vec<Finding> {
+    let (name, mut findings) = (&service.name, vec![]);
+    if one.body["Image"] == "" {
+        let text = format!("{name} was a service, so the backup names no image");
+        findings.push(Finding::refusal(text).hint(name_an_image(service)));
+    }
+    if strings(&one.body["Cmd"]).next().is_none() {
+        let text = format!("the backup does not tell with which properties file {name} was started");
+        findings.push(Finding::refusal(text).hint("set `command` of its container, or back it up while it runs"));
+    }
+    let is_mounted = |path: &&String| one.mounts.iter().any(|mount| overlap(path, &mount.target));
+    for path in service.left_out.iter().filter(|path| !is_mounted(path)) {
+        let text = format!("the backup lacks {path}, which Kafka may need to start");
+        findings
+            .push(Finding::warning(text).hint("fetch it from the original, and add it to `mounts` of the container"));
+    }
+    findings
+}
+
 /// Refusals if kbo cannot tell what the node would do.
 fn unfit(one: &Made<'_>) -> Vec<Finding> {
     let (pair, mut findings) = (one.pair, vec![]);
@@ -281,13 +303,7 @@ fn unfit(one: &Made<'_>) -> Vec<Finding> {
         let text = "it is a service, and a copy is made of containers";
         findings.push(Finding::refusal(text).hint("remove `service` from the copy's kbo.toml"));
     }
-    if let Some(hint) = pair.original.of_service.as_ref().filter(|_| one.body["Image"] == "") {
-        let text = format!(
-            "{} was a service, so the backup names no image",
-            pair.original.node.name
-        );
-        findings.push(Finding::refusal(text).hint(hint));
-    }
+    findings.extend(pair.original.of_service.iter().flat_map(|record| lacking(one, record)));
     if let Some(unit) = &pair.node.unit {
         let text = format!("{unit} would run a container that kbo has not defined");
         findings.push(Finding::refusal(text).hint("remove `unit` until the copy is made"));

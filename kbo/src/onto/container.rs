@@ -217,6 +217,10 @@ impl Definer<'_> {
     /// The keys of the copy's kbo.toml that replace the backup's value as a whole.
     fn overlay(&self, body: &mut Value, stated: &Value) {
         let keys = &self.pair.stated.keys;
+        // `command` is a whole command, and no list of arguments for the script that stands for a service.
+        if keys.command.is_some() && self.pair.original.of_service.is_some() {
+            body["Entrypoint"] = Value::Null;
+        }
         for (is_set, name) in [
             (keys.entrypoint.is_some(), "Entrypoint"),
             (keys.command.is_some(), "Cmd"),

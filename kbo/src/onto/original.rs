@@ -14,7 +14,7 @@ use super::container::strings;
 use super::listening::{Listening, Texts};
 use super::machine::Machine;
 use super::text::{Endpoint, is_local};
-use crate::containers::{name_an_image, variables};
+use crate::containers::variables;
 use crate::error::Error;
 
 /// Longer files are plugins or logs, and no configuration.
@@ -51,8 +51,8 @@ pub(super) struct Original {
     /// Whether the paths of `dirs` are those in its container.
     pub(super) has_inner_paths: bool,
     pub(super) dirs: BTreeMap<Dataset, Vec<DirRecord>>,
-    /// If it was a service: the hint for a copy without an image.
-    pub(super) of_service: Option<String>,
+    /// Its record, if it was a service.
+    pub(super) of_service: Option<NodeRecord>,
     /// Its container as the engine described it, or one that stands for its service.
     pub(super) inspected: Value,
     /// The same as a request for the engine, without secrets.
@@ -154,7 +154,7 @@ impl Original {
             return Err(Error::usage(text).hint("--config names the original's kbo.toml, --onto the copy's"));
         };
         let mut inspected = record.container.clone().unwrap_or_default();
-        let of_service = ServiceRecord::unit_in(&inspected).map(|_| name_an_image(record));
+        let of_service = ServiceRecord::unit_in(&inspected).map(|_| record.clone());
         if of_service.is_some() {
             inspected = ServiceRecord::as_container(&inspected, &volumes(manifest, record));
         }

@@ -297,6 +297,7 @@ impl fmt::Display for CopiedNode {
         let id = self.node_id.map(|id| format!(" (node.id {id})")).unwrap_or_default();
         let ip = self.ip.as_ref().map(|ip| format!(", address {ip}")).unwrap_or_default();
         write!(f, "{node} on {machine}, in place of {of}{id}:")?;
+        let image = if image.is_empty() { "no image" } else { image };
         write!(f, "\n  container {container} of {image}, network {network}{ip}")?;
         self.addresses
             .iter()

@@ -37,6 +37,13 @@ impl Service {
         let failed = |text: String| NodeError::new(NodeErrorKind::State, text);
         let (systemctl, status) = self.status().await?;
         let account = self.account(systemctl, &status).await;
+        if account.name.is_empty() {
+            let text = format!(
+                "the user of {} does not exist while it is down, as with DynamicUser=",
+                self.unit
+            );
+            return Err(failed(text).hint("format it with ExecStartPre= in the unit, or give it a permanent User="));
+        }
         let (uid, gid) = owner(&request.body.0, &serde_json::Value::Null);
         let folder = std::env::temp_dir().join(format!("kbo-format-{}-{}", request.run, std::process::id()));
         let io = |error| {

@@ -167,6 +167,15 @@ impl Service {
         self.account.get_or_try_init(asked).await.cloned().unwrap_or_default()
     }
 
+    /// A file by its path in a directory of the node, where a copy has it. Kafka may have reached it through other links.
+    fn as_configured(&self, file: &str) -> String {
+        let within = self.dirs.iter().find_map(|(dir, _)| {
+            let real = Path::new(file).canonicalize().ok()?;
+            Some(dir.join(real.strip_prefix(dir.canonicalize().ok()?).ok()?))
+        });
+        within.map_or_else(|| file.to_owned(), |path| path.display().to_string())
+    }
+
     /// The timer that keeps the stopped unit in systemd's memory.
     fn keeper(&self) -> String {
         format!(
@@ -212,10 +221,15 @@ impl Service {
 }
 
 /// Kafka's server with its arguments: as it runs, or else as the unit's command will start it.
-fn server(running: Option<&Process>, process: &Process, env: &[(String, String)]) -> Process {
+pub(crate) fn server(running: Option<&Process>, process: &Process, env: &[(String, String)]) -> Process {
     let mut server = running.unwrap_or(process).clone();
-    if server.working_dir.is_empty() {
-        server.working_dir.clone_from(&process.working_dir);
+    // `/proc` resolves links, and one such as /opt/kafka leads elsewhere after the next upgrade.
+    let named = Launch::of(process, env, &text).working_dir;
+    let is_same = Path::new(&named)
+        .canonicalize()
+        .is_ok_and(|real| real == Path::new(&server.working_dir));
+    if running.is_some() && (is_same || server.working_dir.is_empty()) {
+        server.working_dir = named;
     }
     Launch::of(&server, env, &text).server()
 }
@@ -255,6 +269,10 @@ impl Engine for Service {
         record.env = env.iter().map(|(name, value)| format!("{name}={value}")).collect();
         let own = running.map(|(kafka, _)| environment(kafka.environment(), None));
         record.jaas = jaas_file(&[own.unwrap_or_default(), env.clone()].concat());
+        record.environment_files = status.environment_files().into_iter().collect();
+        if let Some(file) = record.command.get_mut(1) {
+            *file = self.as_configured(file);
+        }
         let id = format!(
             "{} of {}",
             self.unit,
@@ -396,10 +414,14 @@ impl Engine for Service {
     }
 
     async fn raw(&self, _unit: &str) -> Result<Option<Value>, NodeError> {
-        let (_, status) = self.status().await?;
-        let state =
-            json!({ "OOMKilled": status.get("Result") == "oom-kill", "ExitCode": status.exit_code().unwrap_or(0) });
-        Ok(Some(json!({ "State": state })))
+        let (systemctl, status) = self.status().await?;
+        let result = status.get("Result");
+        let state = json!({ "OOMKilled": result == "oom-kill", "ExitCode": status.exit_code().unwrap_or(0) });
+        // Kafka has not run then, so its last words are those of an earlier run.
+        let is_systemds = ["resources", "start-limit-hit", "exec-condition"].contains(&result);
+        let hindrance = self.against_a_start(systemctl, &status).map(|error| error.message);
+        let cause = hindrance.or(is_systemds.then(|| format!("systemd could not start it (Result={result})")));
+        Ok(Some(json!({ "State": state, "NotStarted": cause })))
     }
 
     async fn image(&self, _image: &str) -> Result<Option<Value>, NodeError> {

@@ -114,21 +114,17 @@ impl Status {
                 .map(|(name, value)| (name.to_owned(), value.to_owned()))
         };
         let mut all: BTreeMap<String, String> = unit_words(self.get("Environment")).iter().filter_map(pair).collect();
-        let files = self
-            .all("EnvironmentFiles")
-            .chain(self.all("EnvironmentFile"))
-            .filter_map(|file| text(file.rsplit_once(" (")?.0));
-        for file in files {
-            let joined = file.replace("\\\n", "");
-            let lines = joined
-                .lines()
-                .map(str::trim)
-                .filter(|line| !line.starts_with(['#', ';']));
-            for (name, value) in lines.filter_map(|line| line.split_once('=')) {
-                all.insert(name.trim().to_owned(), unit_words(value).join(" "));
-            }
-        }
+        all.extend(self.environment_files().into_iter().flat_map(|(_, pairs)| pairs));
         all.into_iter().collect()
+    }
+
+    /// The variables of each `EnvironmentFile=`, by its path. Older versions show the property in the singular.
+    pub(super) fn environment_files(&self) -> Vec<(String, Vec<(String, String)>)> {
+        let shown = self.all("EnvironmentFiles").chain(self.all("EnvironmentFile"));
+        let paths = shown.filter_map(|file| Some(file.rsplit_once(" (")?.0));
+        paths
+            .filter_map(|path| Some((path.to_owned(), variables(&text(path)?))))
+            .collect()
     }
 
     /// `ExecStart=` with its variables expanded. `home` is that of the service's user.
@@ -175,6 +171,26 @@ impl Status {
         let words = unit_words(written.trim_start_matches([' ', '-', '+', '!', ':']));
         words.iter().map(specified).collect()
     }
+}
+
+/// Parses a file of variables. A quoted value may have several lines, such as those of a key.
+fn variables(text: &str) -> Vec<(String, String)> {
+    let text = text.replace("\\\n", "");
+    let (mut lines, mut pairs) = (text.lines().map(str::trim), vec![]);
+    while let Some(line) = lines.next() {
+        let Some((name, value)) = line.split_once('=').filter(|_| !line.starts_with(['#', ';'])) else {
+            continue;
+        };
+        let mut value = value.trim().to_owned();
+        let quote = value.chars().next().filter(|first| matches!(first, '"' | '\''));
+        while quote.is_some_and(|quote| value.replace("\\\"", "").matches(quote).count() % 2 == 1)
+            && let Some(next) = lines.next()
+        {
+            value = format!("{value}\n{next}");
+        }
+        pairs.push((name.trim().to_owned(), unit_words(&value).join(" ")));
+    }
+    pairs
 }
 
 /// A small text file of this machine.
@@ -227,7 +243,11 @@ mod tests {
         std::fs::write(at("unit"), "[Service]\nExecStart=/old\n").unwrap();
         let drop_in = "[Service]\nExecStart=\nExecStart=-/bin/start \\\n \"${HOME_DIR}/my %i.properties\" $MORE\n";
         std::fs::write(at("drop-in"), drop_in).unwrap();
-        std::fs::write(at("variables"), "# MORE=no\nHOME_DIR=\"/opt/k\"\n").unwrap();
+        std::fs::write(
+            at("variables"),
+            "# MORE=no\nHOME_DIR=\"/opt/k\"\nKEY=\"first\nMORE=\nlast\"\n",
+        )
+        .unwrap();
         let shown = format!(
             "Id=k@2.service\nFragmentPath={}\nDropInPaths={}\nEnvironmentFiles={} (ignore_errors=yes)\n\
              Environment=HOME_DIR=/old \"MORE=--override a=b\"\n",

@@ -44,8 +44,9 @@ fn forking(scene: &Scene) -> Result<()> {
     let machine = &site.machines[0];
     site.install(machine, 1, "kafka")?;
     machine.sh(&format!("echo log.dirs=/nowhere >> {PROPERTIES}"))?;
+    machine.sh("ln -s kafka /opt/current")?;
     let script = format!(
-        "cd /opt/kafka\nnohup bin/kafka-server-start.sh config/server.properties --override log.dirs={DATA} > /dev/null 2>&1 &\n"
+        "cd /opt/current\nnohup bin/kafka-server-start.sh config/server.properties --override log.dirs={DATA} > /dev/null 2>&1 &\n"
     );
     machine.write("/opt/my scripts/start", &script)?;
     let unit = "[Service]\nType=forking\nUser=kafka\nExecStart=/bin/sh \"/opt/my scripts/start\"\nExecStop=/usr/bin/pkill java\n";
@@ -54,7 +55,7 @@ fn forking(scene: &Scene) -> Result<()> {
     site.fill()?;
     let config = site.init(ROOT)?;
     ensure!(
-        config.contains(DATA) && config.contains("/opt/kafka/config"),
+        config.contains(DATA) && config.contains("/opt/current/config"),
         "{config}"
     );
     site.goes_back(&["--instant"])?;

@@ -205,7 +205,11 @@ fn format(machine: &Machine, properties: &str, user: &str) -> Result<()> {
 fn basics(scene: &mut Scene) -> Result<()> {
     let mut site = Site::running(scene, 1)?;
     let kbo = site.kbo.clone();
-    site.machines[0].write(DROP_IN, "[Service]\nEnvironment=STORE_PASSWORD=hunter2 REGION=north\n")?;
+    site.machines[0].write(
+        DROP_IN,
+        "[Service]\nEnvironment=STORE_PASSWORD=hunter2\nEnvironmentFile=/etc/default/kafka\n",
+    )?;
+    site.machines[0].write("/etc/default/kafka", "REGION=north\nTOKEN='two lines\nhunter2='\n")?;
     site.machines[0].sh("systemctl daemon-reload")?;
     kbo.expect(0, &["status"])?.says("SERVICE")?;
     for command in [&["run"][..], &["remove", "--dry-run"]] {
@@ -213,7 +217,7 @@ fn basics(scene: &mut Scene) -> Result<()> {
     }
     site.goes_back(&["--cold"])?;
     let shown = kbo.json(&["show", "latest"])?.to_string();
-    let has_unit = [UNIT_FILE, "Restart=always", DROP_IN, "REGION=north"].map(|part| shown.contains(part));
+    let has_unit = [UNIT_FILE, "Restart=always", DROP_IN, r#"REGION=\"north\""#].map(|part| shown.contains(part));
     ensure!(has_unit == [true; 4] && !shown.contains("hunter2"), "{shown}");
     kbo.expect(0, &["backup", "--instant"])?;
     site.is_clean()

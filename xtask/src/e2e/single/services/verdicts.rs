@@ -30,7 +30,7 @@ fn refusals(site: &Site) -> Result<()> {
     for command in ["backup", "restart", "check"] {
         kbo.expect(3, &[command])?.says("kafka.service is masked")?;
     }
-    kbo.expect(0, &["backup", "--instant"])?;
+    kbo.expect(0, &["backup", "--instant"])?.says("the backup lacks it")?;
     machine.sh("systemctl unmask kafka; systemctl reenable kafka")?;
 
     let connect = "[Unit]\nRequires=kafka.service\n[Service]\nExecStart=/bin/sleep 1000\n";
