@@ -119,6 +119,7 @@ mod tests {
             "bench --local",
             "bench --brokers",
             "bench --proof",
+            "bench --services",
             "bench --records",
             "bench --copy",
             "bench --instant",

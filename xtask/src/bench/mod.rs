@@ -65,6 +65,9 @@ pub struct Args {
     /// Only measure the proof of a restore, in Docker, with 4,000 partitions
     #[arg(long, conflicts_with_all = ["local", "brokers", "instant", "records", "copy"])]
     proof: bool,
+    /// Only measure the window of a backup of three systemd services
+    #[arg(long, conflicts_with_all = ["local", "brokers", "instant", "records", "copy", "proof"])]
+    services: bool,
     /// Only run the benchmarks that need no cluster: archive, verify and unpack on this machine
     #[arg(long)]
     local: bool,
@@ -105,6 +108,8 @@ pub fn run(args: &Args) -> Result<ExitCode> {
         })?;
     } else if args.proof {
         record("bench --proof", |table| proof::measure(table, args.pairs))?;
+    } else if args.services {
+        record("bench --services", |table| windows::of_services(table, args.pairs))?;
     } else if args.copy {
         copy()?;
     } else if args.records {
@@ -175,7 +180,7 @@ fn cluster(args: &Args, table: &mut Table) -> Result<()> {
 }
 
 /// Returns the median; the upper one if the count is even.
-pub(crate) fn median(mut numbers: Vec<f64>) -> f64 {
+fn median(mut numbers: Vec<f64>) -> f64 {
     numbers.sort_by(f64::total_cmp);
     numbers.get(numbers.len() / 2).copied().unwrap_or(f64::NAN)
 }

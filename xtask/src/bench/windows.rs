@@ -108,16 +108,27 @@ fn pairs_of(
     // The first restart after the load also has to finish the work that the load caused. It is a warm-up and does not
     // count.
     kbo.run(&["restart"])?;
-    let (mut ratios, mut ours, mut bare) = (vec![], vec![], vec![]);
+    let mut windows = vec![];
     for _ in 0..pairs {
         let restart = window(&kbo.run(restart)?)?;
         let run = window(&kbo.run(args)?)?;
         crate::say(&format!("bench: {name}: {run:.1} s / {restart:.1} s"));
-        ratios.push(run / restart);
-        ours.push(run);
-        bare.push(restart);
+        windows.push([restart, run]);
     }
-    let detail = format!("{:.1} s / {:.1} s, median of {pairs} pairs", median(ours), median(bare));
-    table.add(ratio(name, median(ratios), 1.0, Wanted::AtMost(limit), detail));
+    table.add(compared(name, &windows, limit));
     Ok(())
+}
+
+pub(super) fn of_services(table: &mut Table, pairs: usize) -> Result<()> {
+    let windows = crate::e2e::single::services::windows(pairs)?;
+    table.add(compared("window of a backup / bare restart".to_owned(), &windows, 1.05));
+    Ok(())
+}
+
+/// Each pair has the window of a restart, and that of the run.
+fn compared(name: String, pairs: &[[f64; 2]], limit: f64) -> Figure {
+    let of = |figure: fn(&[f64; 2]) -> f64| median(pairs.iter().map(figure).collect());
+    let (bare, ours, count) = (of(|pair| pair[0]), of(|pair| pair[1]), pairs.len());
+    let detail = format!("{ours:.1} s / {bare:.1} s, median of {count} pairs");
+    ratio(name, of(|pair| pair[1] / pair[0]), 1.0, Wanted::AtMost(limit), detail)
 }

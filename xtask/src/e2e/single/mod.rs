@@ -16,7 +16,7 @@ mod release;
 mod reset;
 mod rewind;
 mod served;
-mod services;
+pub(crate) mod services;
 mod stack;
 
 use std::fs;

@@ -6,7 +6,6 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 
 use super::{CLUSTER_ID, DATA, Scene, Site, UNIT, UNIT_FILE};
-use crate::bench::median;
 use crate::lab::{Authority, DOMAIN, Key, Machine, Single, Usage, Validity, write_secret};
 
 pub(super) fn main_cases(scene: &mut Scene) -> Result<()> {
@@ -149,26 +148,4 @@ pub(super) fn mixed(scene: &mut Scene) -> Result<()> {
     site.kbo.expect(0, &["status"])?.says("STATE")?;
     site.goes_back(&["--cold"])?;
     site.goes_back(&["--instant"])
-}
-
-/// A benchmark, which prints its figures: run it alone.
-pub(super) fn window(scene: &mut Scene) -> Result<()> {
-    let mut site = Site::running(scene, 3)?;
-    site.client("produce --topic orders --size 1000 --bytes 200000000")?;
-    let window = |command: &str| {
-        let seconds = site.kbo.json(&[command])?["data"]["window_seconds"].as_f64();
-        seconds.context("the run has no window")
-    };
-    window("restart")?;
-    let mut ratios = vec![];
-    for _ in 0..5 {
-        let (restart, backup) = (window("restart")?, window("backup")?);
-        crate::say(&format!("bench: window of services: {backup:.1} s / {restart:.1} s"));
-        ratios.push(backup / restart);
-    }
-    crate::say(&format!(
-        "bench: window of a backup / bare restart, services: {:.2}",
-        median(ratios)
-    ));
-    Ok(())
 }

@@ -15,7 +15,7 @@ use serde_json::Value;
 use super::{Case, Scene};
 use crate::e2e::kbo::Kbo;
 use crate::e2e::{system, text};
-use crate::lab::{Machine, Served};
+use crate::lab::{Machine, Served, Single, with_engine};
 
 pub(super) const CASES: &[Case] = &[
     Case::new("a_service_is_found_backed_up_and_restored", basics),
@@ -26,7 +26,6 @@ pub(super) const CASES: &[Case] = &[
     Case::new("a_backup_of_services_runs_in_containers", cluster::in_containers).long(),
     Case::new("a_cluster_mixes_services_and_containers", cluster::mixed).long(),
     Case::new("services_survive_ten_faults", faults::prove).long(),
-    Case::new("the_window_of_services_is_that_of_a_restart", cluster::window).long(),
 ];
 
 const PROPERTIES: &str = "/opt/kafka/config/server.properties";
@@ -200,6 +199,24 @@ fn format(machine: &Machine, properties: &str, user: &str) -> Result<()> {
          chown -R {user}: $dir /var/lib/kafka $(dirname {properties})"
     );
     machine.sh(&script).map(drop)
+}
+
+/// The windows of a restart and of a backup of three services with 200 MB each, in seconds, for each of so many pairs.
+pub(crate) fn windows(pairs: usize) -> Result<Vec<[f64; 2]>> {
+    let program = crate::test::kbo_program()?;
+    with_engine(|| {
+        let mut site = Site::running(&Scene::new(&Single::prepare()?, &program)?, 3)?;
+        site.client("produce --topic orders --size 1000 --bytes 200000000")?;
+        let window = |command: &str| {
+            let seconds = site.kbo.json(&[command])?["data"]["window_seconds"].as_f64();
+            seconds.context("the run has no window")
+        };
+        // The first restart also finishes the work that the load has caused.
+        window("restart")?;
+        (0..pairs)
+            .map(|_| Ok([window("restart")?, window("backup")?]))
+            .collect()
+    })
 }
 
 fn basics(scene: &mut Scene) -> Result<()> {
