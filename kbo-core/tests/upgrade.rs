@@ -4,10 +4,12 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use kbo_core::container::{ServiceRecord, unit_words};
 use kbo_core::inventory::{Cluster, Node, Role};
 use kbo_core::journal::{Entry, order};
 use kbo_core::manifest::{Consistency, FenceProof};
 use kbo_core::undo::undo_steps;
+use serde_json::{Value, json};
 
 fn node(name: &str, role: Role) -> Node {
     Node {
@@ -94,4 +96,31 @@ fn the_proof_of_an_instant_backup_keeps_its_format() {
     let read: Consistency = serde_json::from_str(golden).unwrap();
     assert_eq!(read.fence().map(FenceProof::longest_ms), Some(18));
     assert_eq!(serde_json::to_string_pretty(&read).unwrap(), golden.trim_end());
+}
+
+#[test]
+fn the_record_of_a_service_keeps_its_format_and_gives_a_container() {
+    let golden: Value = serde_json::from_str(include_str!("../testdata/service-record.json")).unwrap();
+    let (file, properties) = (
+        "/etc/systemd/system/kafka.service",
+        "/opt/kafka/config/server.properties",
+    );
+    let mut record = ServiceRecord::default();
+    record.unit = "kafka.service".into();
+    record.files = [(file.into(), golden["Service"]["Files"][file].as_str().unwrap().into())].into();
+    let heap = vec![("KAFKA_HEAP_OPTS".into(), "-Xmx1g".into())];
+    record.environment_files = [("/etc/default/kafka".into(), heap)].into();
+    record.user = "999:999".into();
+    record.env = vec!["KAFKA_HEAP_OPTS=-Xmx1g".into()];
+    record.command = unit_words(&format!("kafka.Kafka {properties} --override num.io.threads=4"));
+    record.working_dir = "/".into();
+    record.jaas = Some("/opt/kafka/config/jaas.conf".into());
+    assert_eq!(record.definition(), golden);
+
+    assert_eq!(ServiceRecord::unit_in(&golden), Some("kafka.service"));
+    let config = &ServiceRecord::as_container(&golden, &[])["Config"];
+    assert_eq!(config["User"], "999:999");
+    assert_eq!(config["Cmd"], json!([properties, "--override", "num.io.threads=4"]));
+    let jaas = "KAFKA_OPTS=-Djava.security.auth.login.config=/opt/kafka/config/jaas.conf";
+    assert_eq!(config["Env"], json!([jaas, "LOG_DIR=/tmp/kafka-output"]));
 }

@@ -138,7 +138,7 @@ fn a_start_that_failed_is_tried_again_and_what_was_ready_was_stopped_by_somebody
     ]);
     assert!(is_ours(&entries, &down(2)), "it has exited before it was ready");
     let again = whose(&entries, &node(Role::Broker), &down(5));
-    assert!(matches!(again, Whose::OursPerhaps(what) if what.contains("by its engine or by somebody else")));
+    assert!(matches!(again, Whose::OursPerhaps(what) if what.contains("by a restart policy or by somebody else")));
     let mut recovered = entries.clone();
     recovered.push(taken_over());
     assert!(!is_ours(&recovered, &down(2)), "it ran when the run died");

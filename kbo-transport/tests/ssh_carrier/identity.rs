@@ -32,7 +32,7 @@ async fn an_unknown_host_is_refused_with_fingerprint_and_remedy() {
             None => fs::remove_file(sshd.path("known_hosts")).unwrap(),
         }
         let error = refusal(sshd.settings(&["echo"])).await;
-        assert_eq!(error.kind, NodeErrorKind::Refused);
+        assert_eq!(error.kind, NodeErrorKind::Refused, "{error:?}");
         let known = ["ed25519", "ecdsa"].map(|kind| fingerprint(&sshd.path(&format!("host_{kind}.pub"))));
         assert!(known.iter().any(|print| error.message.contains(print)), "{error:?}");
         let hint = error.hint.unwrap();

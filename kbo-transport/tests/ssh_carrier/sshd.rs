@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::Write;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -73,40 +73,17 @@ impl Sshd {
         }
         keygen("ed25519", &dir.path().join("key"), "");
         fs::copy(dir.path().join("key.pub"), dir.path().join("authorized_keys")).map_err(|error| error.to_string())?;
-        let port = TcpListener::bind("127.0.0.1:0")
-            .and_then(|l| l.local_addr())
-            .map_err(|error| error.to_string())?
-            .port();
         prepare(dir.path());
-        let here = dir.path().display();
-        let options = options.replace("{here}", &here.to_string());
-        // For each option the first value counts, so those of the test come before the defaults.
-        // With SHLVL, bash does not run the user's .bashrc, which can take longer than the command.
-        let config = format!(
-            "{options}\nPort {port}\nListenAddress 127.0.0.1\nHostKey {here}/host_ed25519\nHostKey {here}/host_ecdsa\n\
-             AuthorizedKeysFile {here}/authorized_keys\nStrictModes no\nUsePAM no\nPidFile none\nSetEnv SHLVL=1\n\
-             PermitRootLogin yes\nPasswordAuthentication no\nKbdInteractiveAuthentication no\nMaxStartups 100\nLogLevel ERROR\n"
-        );
-        fs::write(dir.path().join("sshd_config"), config).map_err(|error| error.to_string())?;
-        let log = fs::File::create(dir.path().join("sshd.log")).map_err(|error| error.to_string())?;
-        let child = Command::new(program)
-            .args(["-D", "-e", "-f"])
-            .arg(dir.path().join("sshd_config"))
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(log)
-            .spawn()
-            .map_err(|error| error.to_string())?;
-        let sshd = Self { dir, port, child };
-        let end = Instant::now() + Duration::from_secs(10);
-        while TcpStream::connect(("127.0.0.1", port)).is_err() {
-            if Instant::now() > end {
-                return Err(format!("sshd does not start: {}", sshd.log()));
+        // Another test may take a free port before sshd does.
+        for _ in 0..5 {
+            if let Some((port, child)) = listen(program, dir.path(), options).map_err(|error| error.to_string())? {
+                let sshd = Self { dir, port, child };
+                sshd.trust("host_ed25519.pub");
+                return Ok(sshd);
             }
-            std::thread::sleep(Duration::from_millis(20));
         }
-        sshd.trust("host_ed25519.pub");
-        Ok(sshd)
+        let log = fs::read_to_string(dir.path().join("sshd.log")).unwrap_or_default();
+        Err(format!("sshd does not start: {log}"))
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
@@ -147,6 +124,38 @@ impl Sshd {
     pub(crate) fn carrier(&self, role: &[&str]) -> SshCarrier {
         SshCarrier::new(self.settings(role))
     }
+}
+
+/// Starts sshd on a free port; `None` if it does not come to listen.
+fn listen(program: &str, dir: &Path, options: &str) -> std::io::Result<Option<(u16, Child)>> {
+    let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
+    let here = dir.display();
+    let options = options.replace("{here}", &here.to_string());
+    // For each option the first value counts, so those of the test come before the defaults.
+    // With SHLVL, bash does not run the user's .bashrc, which can take longer than the command.
+    let config = format!(
+        "{options}\nPort {port}\nListenAddress 127.0.0.1\nHostKey {here}/host_ed25519\nHostKey {here}/host_ecdsa\n\
+         AuthorizedKeysFile {here}/authorized_keys\nStrictModes no\nUsePAM no\nPidFile {here}/sshd.pid\nSetEnv SHLVL=1\n\
+         PermitRootLogin yes\nPasswordAuthentication no\nKbdInteractiveAuthentication no\nMaxStartups 100\nLogLevel ERROR\n"
+    );
+    fs::write(dir.join("sshd_config"), config)?;
+    let mut child = Command::new(program)
+        .args(["-D", "-e", "-f"])
+        .arg(dir.join("sshd_config"))
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(fs::File::create(dir.join("sshd.log"))?)
+        .spawn()?;
+    let end = Instant::now() + Duration::from_secs(10);
+    // sshd writes this file once it listens. A connection proves less: what another test has just forked still holds the socket from above.
+    while !dir.join("sshd.pid").exists() {
+        if child.try_wait()?.is_some() || Instant::now() > end {
+            let _ = child.kill();
+            return child.wait().map(|_| None);
+        }
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    Ok(Some((port, child)))
 }
 
 impl Sshd {
