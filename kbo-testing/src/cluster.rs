@@ -450,6 +450,7 @@ fn running(node: Member<'_>, id: i32, shape: Shape) -> NodeState {
         stopped_by_hand: false,
         started_by_another: false,
         since: Duration::ZERO,
+        listened_until: Duration::ZERO,
         stopping: None,
         engine_absent: Duration::ZERO,
         disk_full: Duration::ZERO,

@@ -69,7 +69,12 @@ impl World {
         if leader != Some(node.node_id) {
             return KafkaAnswer::NotLeader(leader);
         }
-        let end = |node: &NodeState| if node.listens(now) { 1000 } else { -1 };
+        // A leader reports the last offset that a voter has fetched from it, and that stays near the end for minutes.
+        let has_fetched = |voter: &NodeState| {
+            let was_led = node.since.saturating_add(node.boots_in) < voter.listened_until;
+            voter.listens(now) || was_led && now.saturating_sub(voter.listened_until) < Duration::from_secs(240)
+        };
+        let end = |voter: &NodeState| if has_fetched(voter) { 1000 } else { -1 };
         let operational = self.is_operational(now);
         KafkaAnswer::Quorum(QuorumState {
             leader_id: if operational { node.node_id } else { -1 },

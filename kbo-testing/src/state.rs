@@ -201,6 +201,8 @@ pub struct NodeState {
     pub(super) started_by_another: bool,
     /// Time at which the container entered its current state.
     pub(super) since: Duration,
+    /// The end of the last process that had come to listen.
+    pub(super) listened_until: Duration,
     /// The stop in progress.
     pub(super) stopping: Option<Stopping>,
     /// End of the period in which the engine does not answer.
@@ -357,6 +359,9 @@ impl NodeState {
 
     /// Ends the process.
     pub(super) fn end(&mut self, now: Duration) {
+        if now.saturating_sub(self.since) > self.boots_in {
+            self.listened_until = now;
+        }
         self.watch_alone(now);
         self.container = ContainerState::Stopped;
         self.stopping = None;

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use futures_util::future::join_all;
+
 use super::facts::{Journals, Look};
 use super::{Facts, Orchestrator, Prepared};
 use crate::ids::{NodeName, RunId};
 use crate::inventory::{Member, Node, Role};
 use crate::machine::Operation;
-use crate::plan::{Leftovers, Overlap, Plan, Step};
+use crate::plan::{Leftovers, Overlap, Plan, Prior, Step};
 use crate::ports::node::ContainerState;
 use crate::preflight::{Finding, Purpose, Topics, in_tmpfs_volumes, refuses, supervised_by_another};
 use crate::replaced::Kept;
@@ -119,7 +121,11 @@ impl Orchestrator {
     pub async fn prepare_power(&self, operation: Operation, chosen: &[NodeName], force: bool) -> Prepared {
         let mut look = self.look(&Purpose::Power, &[]).await;
         let run = RunId::at(self.clock.now());
-        let plan = Plan::power(run, operation, chosen, &self.cluster, &look.facts.prior);
+        let prior = match operation {
+            Operation::Start => self.prior_to_a_start(chosen, &look.facts).await,
+            _ => look.facts.prior.clone(),
+        };
+        let plan = Plan::power(run, operation, chosen, &self.cluster, &prior);
         look.chosen = chosen.to_vec();
         let mut nodes = chosen.to_vec();
         nodes.retain(|name| self.cluster.companion(name).is_none());
@@ -131,6 +137,20 @@ impl Orchestrator {
         look.accepts(self.unsafe_power(operation, chosen, &look.facts), force);
         look.accepts(self.waits_in_vain(&plan, &look.facts), force);
         self.prepared(plan, look)
+    }
+
+    /// The states as a start takes them. A node whose Kafka does not answer counts as restarting: it may be between two crashes.
+    pub(super) async fn prior_to_a_start(&self, chosen: &[NodeName], facts: &Facts) -> Prior {
+        let mut prior = facts.prior.clone();
+        let mut running = self.cluster.chosen(chosen);
+        running.retain(|node| prior.get(&node.name) == Some(&ContainerState::Running));
+        let asked: Vec<_> = running.iter().map(|node| self.answers(node)).collect();
+        for (node, answers) in running.iter().zip(join_all(asked).await) {
+            if !answers {
+                prior.insert(node.name.clone(), ContainerState::Restarting);
+            }
+        }
+        prior
     }
 
     /// The refusal of a plan that waits for a quorum and leaves too many controllers down for one.

@@ -1,7 +1,7 @@
 //! Plans for containers (rolling restart, creation, removal) and for formatting log dirs.
 
 use super::runbook::{self, Replaced, Work};
-use super::{Plan, Prior, was_up};
+use super::{Plan, Prior, needs_start, was_up};
 use crate::ids::{NodeName, RunId};
 use crate::inventory::{Cluster, Dataset, Node};
 use crate::machine::Operation;
@@ -40,11 +40,11 @@ impl Plan {
         let work = Work {
             stopped: runbook::nodes(cluster, |node| is_replaced(node) && was_up(prior, node)),
             created: cluster.start_order().iter().filter_map(created).collect(),
-            started: runbook::nodes(cluster, |node| match was_up(prior, node) {
+            started: runbook::nodes(cluster, |node| {
                 // A node that was running before its container was replaced is started again.
-                true => is_replaced(node),
-                false => started(&node.name),
+                is_replaced(node) && was_up(prior, node) || needs_start(prior, node) && started(&node.name)
             }),
+            unready: runbook::nodes(cluster, |node| was_up(prior, node) && !is_replaced(node)),
             ..Work::new(Operation::Create, cluster)
         };
         Self::of(run, &work)

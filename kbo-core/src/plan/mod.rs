@@ -157,6 +157,12 @@ fn was_up<'a>(prior: &Prior, member: impl Into<Member<'a>>) -> bool {
     prior.get(member.into().name()).is_some_and(|state| state.is_up())
 }
 
+/// Whether a start has to see to it. One that keeps restarting is up, but the start must not end before it is ready.
+fn needs_start<'a>(prior: &Prior, member: impl Into<Member<'a>>) -> bool {
+    let state = prior.get(member.into().name());
+    !matches!(state, Some(ContainerState::Running | ContainerState::Paused))
+}
+
 /// The datasets of a node that belong to a backup of `kind`.
 fn datasets_of(node: Member<'_>, kind: BackupKind) -> Vec<Dataset> {
     kind.datasets()
@@ -228,9 +234,9 @@ impl Plan {
             // A companion that is gone or out of reach does not keep Kafka down. A unit may remove its container at every stop.
             Operation::Start if node.role().is_none() && chosen.is_empty() => match prior.get(node.name()) {
                 Some(ContainerState::Missing) => node.unit().is_some(),
-                state => state == Some(&ContainerState::Stopped),
+                state => matches!(state, Some(ContainerState::Stopped | ContainerState::Restarting)),
             },
-            Operation::Start => !was_up(prior, node),
+            Operation::Start => needs_start(prior, node),
             // Nodes that were down stay down, unless they were chosen by name.
             Operation::Restart => was_up(prior, node) || !chosen.is_empty(),
             _ => false,
@@ -238,6 +244,7 @@ impl Plan {
         let work = Work {
             stopped: runbook::members(cluster, |node| is_chosen(node) && was_up(prior, node)),
             started: runbook::members(cluster, |node| is_chosen(node) && is_started(node)),
+            unready: runbook::nodes(cluster, |node| operation == Operation::Start && was_up(prior, node)),
             ..Work::new(operation, cluster)
         };
         Self::of(run, &work)

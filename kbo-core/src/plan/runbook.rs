@@ -78,6 +78,8 @@ pub(super) struct Work<'a> {
     pub(super) cluster: &'a Cluster,
     pub(super) stopped: BTreeSet<NodeName>,
     pub(super) started: BTreeSet<NodeName>,
+    /// Up already. If they are among the started, they are waited for last, so that one that fails keeps no other down.
+    pub(super) unready: BTreeSet<NodeName>,
     /// Restarted one at a time.
     pub(super) rolled: BTreeSet<NodeName>,
     /// Read by a backup.
@@ -133,6 +135,7 @@ impl<'a> Work<'a> {
             cluster,
             stopped: BTreeSet::new(),
             started: BTreeSet::new(),
+            unready: BTreeSet::new(),
             rolled: BTreeSet::new(),
             read: BTreeMap::new(),
             staged: BTreeMap::new(),
@@ -265,6 +268,7 @@ impl<'a> Work<'a> {
 
     fn start(&self) -> Vec<Step> {
         let mut steps = starts(self.cluster, |node| self.started.contains(&node.name));
+        steps.sort_by_key(|step| matches!(step, Step::AwaitBroker { node } if self.unready.contains(node)));
         // The last step before the point of no return.
         steps.extend(self.topics.map(|_| Step::from(TopicTask::Verify)));
         steps

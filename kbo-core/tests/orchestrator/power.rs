@@ -1,10 +1,12 @@
 //! Stopping, starting and restarting nodes.
 
+use std::time::Duration;
+
 use kbo_core::ids::NodeName;
 use kbo_core::machine::Operation;
 use kbo_core::ports::node::{ContainerState, NodeErrorKind};
 use kbo_core::report::{Outcome, Report};
-use kbo_testing::{Effect, FakeCluster, Faults, MemoryStore, Moment, Recorder, Shape};
+use kbo_testing::{Effect, FakeCluster, Faults, MemoryStore, Moment, NodeState, Recorder, Shape};
 
 use crate::scene::{Alone, SHAPES};
 
@@ -165,4 +167,47 @@ async fn a_stop_that_is_done_stays_done_though_its_end_was_abandoned() {
     faults.mend();
     let later = cluster.orchestrator(&store, None);
     assert!(!later.needs_recovery().await.expect("the journals"), "{report:#?}");
+}
+
+#[tokio::test]
+async fn a_start_fails_on_a_node_that_is_up_and_never_ready() {
+    let restarts: fn(&mut NodeState) = |node| node.container = ContainerState::Restarting;
+    let is_silent: fn(&mut NodeState) = |node| node.boots_in = Duration::from_secs(86_400);
+    for (name, turn) in [("b1", restarts), ("b1", is_silent), ("c3", restarts), ("c3", is_silent)] {
+        let cluster = FakeCluster::new(Shape::THREE_AND_THREE);
+        cluster.piecemeal();
+        cluster.with(name, turn);
+        let (report, _) = power(&cluster, Operation::Start, &[], None).await;
+        assert_eq!(report.outcome, Outcome::Failed, "{name}: {report:#?}");
+        let (report, steps) = power(&cluster, Operation::Start, &["b2"], None).await;
+        assert_eq!((report.outcome, steps), (Outcome::Done, vec![]), "{name}: {report:#?}");
+    }
+}
+
+#[tokio::test]
+async fn a_broker_that_keeps_restarting_keeps_no_other_down() {
+    let cluster = FakeCluster::new(Shape::THREE_AND_THREE);
+    cluster.piecemeal();
+    power(&cluster, Operation::Stop, &["b2", "b3"], None).await;
+    cluster.with("b1", |node| node.container = ContainerState::Restarting);
+    let (report, _) = power(&cluster, Operation::Start, &[], None).await;
+    assert_eq!((report.outcome, up(&cluster)), (Outcome::Failed, 6), "{report:#?}");
+    assert!(
+        format!("{:?}", report.failures).contains("`kbo restart b1`"),
+        "{report:#?}"
+    );
+}
+
+/// The leader of the quorum still reports the offset that the controller had before its stop.
+#[tokio::test]
+async fn a_controller_that_exits_at_its_start_is_not_taken_for_ready() {
+    for operation in [Operation::Start, Operation::Restart] {
+        let cluster = FakeCluster::new(Shape::THREE_AND_THREE);
+        cluster.piecemeal();
+        power(&cluster, Operation::Stop, &["c3"], None).await;
+        cluster.with("c3", |node| node.exits = true);
+        let (report, _) = power(&cluster, operation, &["c3"], None).await;
+        assert_ne!(report.outcome, Outcome::Done, "{report:#?}");
+        assert!(format!("{:?}", report.failures).contains("has exited"), "{report:#?}");
+    }
 }

@@ -184,12 +184,15 @@ impl Orchestrator {
             let findings = self.unsafe_power(Operation::Restart, &replaced, &look.facts);
             look.accepts(findings, request.force);
         }
+        let prior = self.prior_to_a_start(&request.chosen, &look.facts).await;
+        // A replacement must not be undone for a node that was failing before.
+        let is_as_found = |name: &NodeName| !replaced.is_empty() && look.facts.was_up(name);
         let mut plan = Plan::create(
             RunId::at(self.clock.now()),
             |name| creations.get(name).copied(),
-            |name| request.start && is_chosen(name),
+            |name| request.start && is_chosen(name) && !is_as_found(name),
             &self.cluster,
-            &look.facts.prior,
+            &prior,
         );
         let starts_any = plan.steps().any(|step| matches!(step, Step::Start { .. }));
         if starts_any && replaced.is_empty() {

@@ -13,12 +13,15 @@ pub(super) const MOMENT: Duration = Duration::from_secs(2);
 /// How long systemd or the engine may take to start a container, if there is a reason to wait for them.
 const KEEPER_STARTS: Duration = Duration::from_secs(15);
 
-/// An undo has nothing else to try, so it lets a restart policy have so many attempts.
-const RESTARTS_IN_UNDO: u32 = 3;
+/// So many attempts a patient wait gives a restart policy.
+const RESTARTS: u32 = 3;
 
 /// What a wait has seen of one container.
 #[derive(Default)]
 pub(super) struct ExitWatch {
+    /// An undo has nothing else to try, and a process that was there before the run may fail for a reason that has passed.
+    is_patient: bool,
+    was_found_up: bool,
     /// The start of the process that was last seen running.
     started: Option<String>,
     down_since: Option<Duration>,
@@ -27,8 +30,16 @@ pub(super) struct ExitWatch {
 }
 
 impl ExitWatch {
+    pub(super) fn new(is_undoing: bool, was_found_up: bool) -> Self {
+        Self {
+            is_patient: is_undoing || was_found_up,
+            was_found_up,
+            ..Self::default()
+        }
+    }
+
     /// Looks at the container. Returns the error if it has ended, even if a restart policy has started it again.
-    pub(super) async fn exit(&mut self, o: &Orchestrator, node: &Node, is_undoing: bool) -> Option<NodeError> {
+    pub(super) async fn exit(&mut self, o: &Orchestrator, node: &Node) -> Option<NodeError> {
         let now = o.transport(&node.name).ok()?.look().await.ok()?;
         if matches!(now.state, ContainerState::Running | ContainerState::Paused) {
             self.down_since = None;
@@ -40,12 +51,12 @@ impl ExitWatch {
             let facts = o.log_dirs_now(&node.name).await.ok()?;
             let by_policy = matches!(&facts.container, Ok(Some(container)) if container.restarts > 0);
             self.restarts += u32::from(by_policy || node.unit.is_some());
-            let allowed = if is_undoing { RESTARTS_IN_UNDO } else { 0 };
+            let allowed = if self.is_patient { RESTARTS } else { 0 };
             return (self.restarts > allowed).then(|| exited(node.into(), Some(facts)));
         }
         // `systemctl start` may return before the unit has started the container.
         let is_awaited = node.unit.is_some() && self.started.is_none();
-        let patience = if now.state == ContainerState::Restarting && (is_undoing || is_awaited) {
+        let patience = if now.state == ContainerState::Restarting && (self.is_patient || is_awaited) {
             KEEPER_STARTS
         } else {
             MOMENT
@@ -54,7 +65,15 @@ impl ExitWatch {
         if o.elapsed(since) <= patience {
             return None;
         }
-        Some(exited(node.into(), o.log_dirs_now(&node.name).await.ok()))
+        let error = exited(node.into(), o.log_dirs_now(&node.name).await.ok());
+        if !self.was_found_up || now.state != ContainerState::Restarting {
+            return Some(error);
+        }
+        // Its restart policy may pause for minutes, and a start leaves it to that.
+        let (logs, name) = (node.logs(), &node.name);
+        Some(error.hint(format!(
+            "see {logs}; once that is mended, `kbo restart {name}` starts it at once"
+        )))
     }
 }
 

@@ -5,13 +5,12 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::is_for_now;
 use crate::ids::NodeName;
 use crate::inventory::{Dataset, Node};
 use crate::machine::Operation;
 use crate::orchestrator::Orchestrator;
 use crate::orchestrator::run::{Run, StepError};
-use crate::ports::node::{KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind, NodeFacts};
+use crate::ports::node::{NodeError, NodeErrorKind, NodeFacts};
 use crate::preflight::{Finding, Purpose, Severity, Unlocked, other_directory};
 
 /// How long a node that has just answered is asked for its log dirs before the run is undone.
@@ -62,16 +61,9 @@ impl Orchestrator {
 
     /// Facts that are newer than an answer of the node's Kafka, so that it has taken its locks. `None` while it is starting.
     async fn after_an_answer(&self, node: &Node) -> Option<NodeFacts> {
-        let question = if node.role.is_broker() {
-            KafkaQuestion::Alive
-        } else {
-            KafkaQuestion::Quorum
-        };
-        match self.transport(&node.name).ok()?.kafka(question).await {
-            Ok(KafkaAnswer::NotYet(_) | KafkaAnswer::Loading { .. }) => None,
-            Err(error) if is_for_now(error.kind) => None,
-            // A Kafka that kbo has no login for would never answer.
-            Ok(_) | Err(_) => self.log_dirs_now(&node.name).await.ok(),
+        match self.answers(node).await {
+            true => self.log_dirs_now(&node.name).await.ok(),
+            false => None,
         }
     }
 }

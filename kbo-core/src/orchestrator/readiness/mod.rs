@@ -13,7 +13,7 @@ use super::Orchestrator;
 use super::run::StepError;
 use crate::cancel::Urgency;
 use crate::ids::NodeName;
-use crate::inventory::Node;
+use crate::inventory::{Node, Role};
 use crate::ports::monitor::{MonitorEvent, Waiting};
 use crate::ports::node::{
     ContainerState, KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind, PartitionState, QuorumState,
@@ -105,6 +105,7 @@ impl Orchestrator {
         &self,
         up: &[&Node],
         away: &BTreeSet<NodeName>,
+        found_up: &BTreeSet<NodeName>,
         undoing: bool,
     ) -> Result<(), StepError> {
         // A node that hangs would delay each check of the others.
@@ -126,7 +127,8 @@ impl Orchestrator {
             // No Kafka answers at once, so the engines are left alone for a moment.
             let is_late = |node: &&&Node| wait.lasted() > MOMENT && unready.silent.contains(&node.name);
             for node in controllers.iter().filter(is_late).collect::<Vec<_>>() {
-                let exit = watches.entry(&node.name).or_default().exit(self, node, undoing).await;
+                let fresh = ExitWatch::new(undoing, found_up.contains(&node.name));
+                let exit = watches.entry(&node.name).or_insert(fresh).exit(self, node).await;
                 exits.extend(exit.map(|exit| (&node.name, exit)));
             }
             if let Some((name, exit)) = exits.first() {
@@ -152,17 +154,27 @@ impl Orchestrator {
         false
     }
 
-    /// Waits until a broker serves requests.
-    pub(super) async fn await_broker(&self, name: &NodeName, undoing: bool) -> Result<(), StepError> {
+    /// Whether the node's Kafka gives an answer. A refusal counts: one that kbo has no login for would never give another.
+    pub(super) async fn answers(&self, node: &Node) -> bool {
+        match self.kafka(node, sign_of_life(node.role)).await {
+            Ok(KafkaAnswer::NotYet(_) | KafkaAnswer::Loading { .. }) => false,
+            Ok(_) => true,
+            Err(error) => !is_for_now(error.kind),
+        }
+    }
+
+    /// Waits until a broker serves requests, or a controller that is no broker answers.
+    pub(super) async fn await_node(&self, name: &NodeName, was_found_up: bool, undoing: bool) -> Result<(), StepError> {
         let transport = self.transport(name)?;
+        let role = self.cluster.node(name).map_or(Role::Broker, |node| node.role);
         let mut wait = Wait::new(self, |why| Waiting::Broker {
             node: name.clone(),
             why,
         });
-        let (mut watch, mut most) = (ExitWatch::default(), 0);
+        let (mut watch, mut most) = (ExitWatch::new(undoing, was_found_up), 0);
         loop {
-            let why = match transport.kafka(KafkaQuestion::Alive).await {
-                Ok(KafkaAnswer::Alive) => return Ok(()),
+            let why = match transport.kafka(sign_of_life(role)).await {
+                Ok(KafkaAnswer::Alive | KafkaAnswer::Quorum(_) | KafkaAnswer::NotLeader(_)) => return Ok(()),
                 Ok(KafkaAnswer::NotYet(why)) => why,
                 Ok(KafkaAnswer::Loading { loaded, of, why }) => {
                     // However much there is to recover: a broker that gets on with it is not stuck.
@@ -174,6 +186,8 @@ impl Orchestrator {
                     format!("it has loaded at least {loaded} of {of} partitions ({why})")
                 }
                 Ok(other) => format!("unexpected answer {other:?}"),
+                // The leader vouches for it, and the brokers must not wait for a node that hangs.
+                Err(_) if undoing && !role.is_broker() => return Ok(()),
                 Err(error) if is_for_now(error.kind) => error.to_string(),
                 // If the question cannot be asked, for example because the listener requires a login, waiting does not
                 // help. But a container that is down has no address either, and its end is the better explanation.
@@ -181,13 +195,15 @@ impl Orchestrator {
                     Ok(ContainerState::Stopped | ContainerState::Restarting) if error.kind == NodeErrorKind::State => {
                         error.to_string()
                     }
+                    _ if !role.is_broker() && error.kind != NodeErrorKind::LeaseLost => return Ok(()),
                     _ => return Err(error.into()),
                 },
             };
             if let Some(node) = self.cluster.node(name)
-                && let Some(exit) = watch.exit(self, node, undoing).await
+                && let Some(exit) = watch.exit(self, node).await
             {
-                return Err(exit.into());
+                // The step that waits for the quorum names no node.
+                return Err(if role.is_broker() { exit } else { exit.on(name) }.into());
             }
             wait.pause(&why).await?;
         }
@@ -283,6 +299,13 @@ impl Expected<'_> {
                 .map(name)
                 .collect(),
         }
+    }
+}
+
+fn sign_of_life(role: Role) -> KafkaQuestion {
+    match role.is_broker() {
+        true => KafkaQuestion::Alive,
+        false => KafkaQuestion::Quorum,
     }
 }
 

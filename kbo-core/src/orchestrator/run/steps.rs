@@ -113,7 +113,16 @@ impl Run<'_> {
         }
         let away = self.undo().state().away.clone();
         let up = self.up_with_away();
-        self.o.await_quorum(&up, &away, self.is_undoing()).await?;
+        let (found_up, undoing) = (self.found_up(), self.is_undoing());
+        self.o.await_quorum(&up, &away, &found_up, undoing).await?;
+        // A leader that has kept running reports the offsets that the others had before their stop, as if they were up.
+        let may_have_kept_running = !self.plan.operation.makes_backup() && self.plan.operation != Operation::Restore;
+        for node in self.up().into_iter().filter(|node| !node.role.is_broker()) {
+            let is_in_a_hurry = undoing && self.o.cancel.urgency() >= Urgency::Hurry;
+            if may_have_kept_running && self.plan.starts(&node.name) && !is_in_a_hurry {
+                Box::pin(self.o.await_node(&node.name, found_up.contains(&node.name), undoing)).await?;
+            }
+        }
         Box::pin(self.prove_controllers_dirs()).await
     }
 
@@ -122,8 +131,15 @@ impl Run<'_> {
             tracing::warn!("not waiting for {node}: it was not part of the cluster before either");
             return Ok(());
         }
-        self.o.await_broker(node, self.is_undoing()).await?;
+        let was_found_up = self.found_up().contains(node);
+        self.o.await_node(node, was_found_up, self.is_undoing()).await?;
         Box::pin(self.prove_dirs(node)).await
+    }
+
+    /// Those that the run has to start, but were up before it and are not stopped by it.
+    fn found_up(&self) -> BTreeSet<NodeName> {
+        let is_found = |name: &&NodeName| self.facts.was_up(name) && self.plan.starts(name) && !self.plan.stops(name);
+        self.facts.prior.keys().filter(is_found).cloned().collect()
     }
 
     async fn clean(&self, node: &NodeName, keep_previous: bool, until_ready: bool) -> Result<(), StepError> {

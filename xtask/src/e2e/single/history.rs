@@ -93,6 +93,8 @@ fn unused(scene: &mut Scene) -> Result<()> {
     let failed = scene.kbo.run(&["start"])?;
     ensure!(!failed.is_done(), "a container that keeps restarting counts as started");
     failed.says("its container has exited")?.says("Invalid cluster.id")?;
+    // Now it is found in its loop.
+    scene.kbo.expect(1, &["start"])?.says("Invalid cluster.id")?;
     ensure!(begun.elapsed() < Duration::from_secs(150), "kbo waited for its timeout");
     Ok(())
 }

@@ -131,12 +131,14 @@ fn failing_start(site: &Site) -> Result<()> {
     let ran = site.kbo.run(&["start"])?;
     ensure!(!ran.is_done(), "a start that failed has ended with 0");
     ran.says("its service has exited")?.says("num.io.threads")?;
+    // systemd goes on restarting it, so it counts as up.
+    site.kbo.expect(1, &["start"])?.says("num.io.threads")?;
+    site.kbo.expect(3, &["backup"])?;
+    site.kbo.expect(0, &["stop"])?;
     // Kafka does not run at all now, so the journal still ends with that reason.
     amend(site, "EnvironmentFile=/nowhere")?;
-    let ran = site.kbo.run(&["start"])?;
-    ensure!(!ran.is_done(), "a start that systemd could not make has ended with 0");
+    let ran = site.kbo.expect(1, &["start"])?.says("Result=resources")?;
     ensure!(!ran.tells("num.io.threads"), "the reason is that of an earlier start");
     amend(site, "")?;
-    site.machines[0].sh("systemctl stop kafka")?;
     site.kbo.expect(0, &["start"]).map(drop)
 }
