@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::net::TcpStream;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail};
@@ -284,6 +285,12 @@ fn rolling(world: &mut World) -> Result<()> {
         || after.windows(2).any(|pair| pair[0] >= pair[1])
     {
         bail!("some nodes were not restarted, or not in order: {before:?}, then {after:?}");
+    }
+    // The second time it is a follower, whose last offset the leader goes on reporting while it is down.
+    for node in [&world.lab.nodes()[0]; 2] {
+        world.kbo.expect(0, &["restart", &node.name])?;
+        TcpStream::connect((node.ip.as_str(), 9093))
+            .with_context(|| format!("the restart of {} has ended before it listens", node.name))?;
     }
     // With only two of three controllers running, none can be restarted without losing the quorum.
     let controller = world.controller(1);

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 
-use super::{DATA, PROPERTIES, Scene, Site, UNIT_FILE, format};
+use super::{DATA, DROP_IN, PROPERTIES, Scene, Site, UNIT_FILE, format};
 use crate::lab::Machine;
 
 const ROOT: &[&str] = &["--user", "root"];
@@ -60,9 +60,14 @@ fn forking(scene: &Scene) -> Result<()> {
     );
     site.goes_back(&["--instant"])?;
     site.machines[0].sh(&format!("chmod 710 {DATA}"))?;
-    for command in [&["stop"][..], &["format", "--yes-delete-data", "services"], &["start"]] {
-        site.kbo.expect(0, command)?;
-    }
+    site.kbo.expect(0, &["stop"])?;
+    let format = ["format", "--yes-delete-data", "services"];
+    site.machines[0].write(DROP_IN, "[Service]\nDynamicUser=yes\nUser=passing\n")?;
+    site.machines[0].sh("systemctl daemon-reload")?;
+    site.kbo.expect(1, &format)?.says("DynamicUser=")?;
+    site.machines[0].sh(&format!("ls {DATA}/orders-0; rm {DROP_IN}; systemctl daemon-reload"))?;
+    site.kbo.expect(0, &format)?;
+    site.kbo.expect(0, &["start"])?;
     site.machines[0].sh(&format!("[ $(stat -c %a {DATA}) = 710 ]"))?;
     site.is_clean()
 }
@@ -83,6 +88,11 @@ fn of_a_user(scene: &Scene) -> Result<()> {
     ensure!(config.contains("a user unit of ops"), "{config}");
     site.goes_back(&["--cold"])?;
     site.kbo.expect(0, &["backup", "--instant"])?;
+    site.kbo.expect(0, &["stop"])?;
+    site.machines[0].sh("loginctl disable-linger ops")?;
+    site.kbo.expect(3, &["start"])?.says("loginctl enable-linger ops")?;
+    site.machines[0].sh("loginctl enable-linger ops")?;
+    site.kbo.expect(0, &["start"])?;
     site.init(ROOT)?;
     site.goes_back(&["--cold"])?;
     site.is_clean()

@@ -127,7 +127,7 @@ fn failing_start(site: &Site) -> Result<()> {
     site.kbo.expect(0, &["stop"])?;
     let command =
         "/opt/kafka/bin/kafka-server-start.sh /opt/kafka/config/server.properties --override num.io.threads=many";
-    amend(site, &format!("ExecStart=\nExecStart={command}"))?;
+    amend(site, &format!("ExecStart=\nExecStart={command}\nStartLimitBurst=1000"))?;
     let ran = site.kbo.run(&["start"])?;
     ensure!(!ran.is_done(), "a start that failed has ended with 0");
     ran.says("its service has exited")?.says("num.io.threads")?;
@@ -137,7 +137,7 @@ fn failing_start(site: &Site) -> Result<()> {
     site.kbo.expect(0, &["stop"])?;
     // Kafka does not run at all now, so the journal still ends with that reason.
     amend(site, "EnvironmentFile=/nowhere")?;
-    let ran = site.kbo.expect(1, &["start"])?.says("Result=resources")?;
+    let ran = site.kbo.expect(1, &["start"])?.says("systemd could not start it")?;
     ensure!(!ran.tells("num.io.threads"), "the reason is that of an earlier start");
     amend(site, "")?;
     site.kbo.expect(0, &["start"]).map(drop)
