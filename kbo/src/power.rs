@@ -36,7 +36,7 @@ impl Power {
         }
     }
 
-    /// Starts stopped nodes, controllers first, and waits for each until it is operational.
+    /// Starts stopped nodes, controllers first, and waits until they and those that were up are operational.
     pub fn start() -> Self {
         Self::of(Operation::Start)
     }

@@ -27,7 +27,7 @@ impl Plan {
         Self::of(run, &work)
     }
 
-    /// Plans the creation of containers, and the start of stopped nodes selected by `started`.
+    /// Plans the creation of containers, and the start of stopped or restarting nodes selected by `started`.
     pub fn create(
         run: RunId,
         creation: impl Fn(&NodeName) -> Option<Creation>,

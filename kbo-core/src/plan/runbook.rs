@@ -16,7 +16,13 @@ impl Plan {
         let companions = names
             .filter(|name| plan.steps().any(|step| step.node() == Some(name)))
             .collect();
-        Self { companions, ..plan }
+        let unready = work.unready.intersection(&work.started);
+        let notes = unready.map(|name| format!("{name} is up but not ready: its start is only a wait"));
+        Self {
+            companions,
+            notes: notes.collect(),
+            ..plan
+        }
     }
 
     /// Everything that a run can do, in the one order in which any run does it. An operation has the phases that
@@ -78,7 +84,7 @@ pub(super) struct Work<'a> {
     pub(super) cluster: &'a Cluster,
     pub(super) stopped: BTreeSet<NodeName>,
     pub(super) started: BTreeSet<NodeName>,
-    /// Up already. If they are among the started, they are waited for last, so that one that fails keeps no other down.
+    /// Up already. If such brokers are among the started, they are waited for last, so that they keep no other broker down.
     pub(super) unready: BTreeSet<NodeName>,
     /// Restarted one at a time.
     pub(super) rolled: BTreeSet<NodeName>,

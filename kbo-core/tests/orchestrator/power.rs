@@ -211,3 +211,42 @@ async fn a_controller_that_exits_at_its_start_is_not_taken_for_ready() {
         assert!(format!("{:?}", report.failures).contains("has exited"), "{report:#?}");
     }
 }
+
+#[tokio::test]
+async fn a_rolling_restart_does_not_count_on_a_controller_that_has_just_crashed() {
+    let cluster = FakeCluster::new(Shape::THREE_AND_THREE);
+    cluster.piecemeal();
+    cluster.clock().advance(Duration::from_secs(60));
+    power(&cluster, Operation::Stop, &["c3"], None).await;
+    cluster.with("c3", |node| node.container = ContainerState::Restarting);
+    let orchestrator = cluster.orchestrator(&MemoryStore::default(), None);
+    let prepared = orchestrator.prepare_rolling(&[], false).await;
+    let report = orchestrator.execute_alone(prepared).await;
+    assert_eq!(report.outcome, Outcome::Refused, "{report:#?}");
+}
+
+#[tokio::test]
+async fn a_second_interruption_ends_the_wait_for_a_controller_and_needs_nobody() {
+    for first in 0..40 {
+        let cluster = FakeCluster::new(Shape::THREE_AND_THREE);
+        cluster.piecemeal();
+        cluster.with("c3", |node| node.boots_in = Duration::from_secs(100));
+        cluster.clock().advance(Duration::from_secs(200));
+        let faults = Faults::none(cluster.clock());
+        let orchestrator = cluster.orchestrator(&MemoryStore::default(), Some(&faults));
+        let prepared = orchestrator
+            .prepare_power(Operation::Restart, &names(&["c3"]), false)
+            .await;
+        for at in [first, first + 100].map(|later| faults.count() + later) {
+            let cancel = orchestrator.cancel.clone();
+            let interruption = Effect::Call(std::sync::Arc::new(move || cancel.ask()));
+            let _ = faults.clone().and(at, Moment::After, interruption);
+        }
+        let report = orchestrator.execute_alone(prepared).await;
+        assert_eq!(
+            (report.outcome, up(&cluster)),
+            (Outcome::Interrupted, 6),
+            "{first}: {report:#?}"
+        );
+    }
+}

@@ -14,7 +14,7 @@ use crate::inventory::Node;
 use crate::machine::Operation;
 use crate::plan::{Creation, Plan, Step};
 use crate::planted::{self, Planted};
-use crate::ports::node::{ContainerReport, ContainerRequest, NodeError, PartitionState};
+use crate::ports::node::{ContainerReport, ContainerRequest, ContainerState, NodeError, PartitionState};
 use crate::preflight::{
     Finding, Purpose, Severity, has_no_container, in_anonymous_volumes, lost_with_container, replacement_cannot_start,
 };
@@ -37,7 +37,7 @@ pub struct CreateRequest {
 }
 
 impl CreateRequest {
-    /// Creates the missing containers among those that are defined here, and starts them and the stopped ones.
+    /// Creates the missing containers among those that are defined here, and starts them and those that are not ready.
     pub fn new(bodies: BTreeMap<NodeName, Body>) -> Self {
         Self {
             chosen: vec![],
@@ -62,7 +62,7 @@ impl CreateRequest {
         self
     }
 
-    /// Whether to start the new and the stopped containers.
+    /// Whether to start the containers, and wait until they are ready.
     #[must_use]
     pub fn start(mut self, starts: bool) -> Self {
         self.start = starts;
@@ -82,6 +82,18 @@ impl Orchestrator {
     pub async fn prepare_rolling(&self, chosen: &[NodeName], force: bool) -> Prepared {
         let mut look = self.look(&Purpose::Power, &[]).await;
         let plan = Plan::rolling(RunId::at(self.clock.now()), chosen, &self.cluster, &look.facts.prior);
+        // The leader would vouch for a controller that has crashed in the last minutes.
+        let controllers: Vec<NodeName> = self
+            .cluster
+            .controllers()
+            .iter()
+            .map(|node| node.name.clone())
+            .collect();
+        let prior = self.prior_to_a_start(&controllers, &look.facts).await;
+        let is_silent = |name: &&NodeName| prior.get(*name) == Some(&ContainerState::Restarting);
+        if let (Some(name), Some(quorum @ Ok(()))) = (controllers.iter().find(is_silent), &mut look.facts.quorum) {
+            *quorum = Err(format!("{name} does not answer"));
+        }
         let findings = self.unsafe_rolling(chosen, &look.facts);
         look.findings.extend(self.unknown(chosen));
         look.findings

@@ -187,7 +187,7 @@ impl Orchestrator {
                 }
                 Ok(other) => format!("unexpected answer {other:?}"),
                 // The leader vouches for it, and the brokers must not wait for a node that hangs.
-                Err(_) if undoing && !role.is_broker() => return Ok(()),
+                Err(error) if is_for_now(error.kind) && undoing && !role.is_broker() => return Ok(()),
                 Err(error) if is_for_now(error.kind) => error.to_string(),
                 // If the question cannot be asked, for example because the listener requires a login, waiting does not
                 // help. But a container that is down has no address either, and its end is the better explanation.

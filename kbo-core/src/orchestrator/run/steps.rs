@@ -116,11 +116,14 @@ impl Run<'_> {
         let (found_up, undoing) = (self.found_up(), self.is_undoing());
         self.o.await_quorum(&up, &away, &found_up, undoing).await?;
         // A leader that has kept running reports the offsets that the others had before their stop, as if they were up.
-        let may_have_kept_running = !self.plan.operation.makes_backup() && self.plan.operation != Operation::Restore;
-        for node in self.up().into_iter().filter(|node| !node.role.is_broker()) {
-            let is_in_a_hurry = undoing && self.o.cancel.urgency() >= Urgency::Hurry;
-            if may_have_kept_running && self.plan.starts(&node.name) && !is_in_a_hurry {
-                Box::pin(self.o.await_node(&node.name, found_up.contains(&node.name), undoing)).await?;
+        let stops_all = self.plan.operation.makes_backup() || self.plan.operation == Operation::Restore;
+        let is_started = |node: &&Node| self.entries().has_begun(|step| *step == Step::start(&node.name));
+        let mut controllers = self.up();
+        controllers.retain(|node| (undoing || !stops_all) && !node.role.is_broker() && is_started(node));
+        for Node { name, .. } in controllers {
+            match Box::pin(self.o.await_node(name, found_up.contains(name), undoing)).await {
+                Err(StepError::Interrupted(_)) if undoing => break,
+                waited => waited?,
             }
         }
         Box::pin(self.prove_controllers_dirs()).await
