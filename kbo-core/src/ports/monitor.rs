@@ -105,14 +105,12 @@ pub enum Waiting {
         /// Why it is not operational yet.
         why: String,
     },
-    /// A broker that does not serve yet.
+    /// A broker that does not serve yet, or a controller that does not answer.
     Broker {
         node: NodeName,
         /// Why it is not ready yet.
         why: String,
     },
-    /// A companion that is not ready yet.
-    Companion { node: NodeName, why: String },
     /// Partitions without their leader or their ISR.
     Partitions {
         /// How many.
@@ -133,6 +131,8 @@ pub enum Waiting {
         /// The pause before it.
         seconds: u64,
     },
+    /// A companion that is not ready yet.
+    Companion { node: NodeName, why: String },
 }
 
 /// Begins the addresses in a node's reason why its Kafka does not answer. The released `KafkaAnswer` and [`Waiting`] have one text for both.
