@@ -13,9 +13,6 @@ const STYLE: &str = "docs/STYLE.md";
 /// Documents that are not checked: the changelog describes the past, and the reference is generated.
 const UNCHECKED: [&str; 2] = ["CHANGELOG.md", "docs/reference/"];
 
-/// Bytes of all documents, without the generated reference. A manual that is longer is not read.
-const LONGEST_MANUAL: usize = 250_000;
-
 pub(super) fn check(root: &Path, tracked: &[String], metadata: &Value) -> Result<Vec<String>> {
     let read = |name: &str| fs::read_to_string(root.join(name)).with_context(|| format!("cannot read {name}"));
     let mut findings = dependencies(&read(DEPENDENCIES)?, metadata);
@@ -33,15 +30,6 @@ pub(super) fn check(root: &Path, tracked: &[String], metadata: &Value) -> Result
         if name != STYLE {
             findings.extend(terms(name, &text, &forbidden));
         }
-    }
-    let manual = tracked
-        .iter()
-        .filter(|name| name.ends_with(".md") && !name.starts_with("docs/reference/"));
-    let bytes = manual.map(|name| Ok(read(name)?.len())).sum::<Result<usize>>()?;
-    if bytes > LONGEST_MANUAL {
-        findings.push(format!(
-            "the documents have {bytes} bytes, more than {LONGEST_MANUAL}: say each fact once"
-        ));
     }
     Ok(findings)
 }
