@@ -9,8 +9,8 @@ use crate::{lab, test, tool};
 /// Version to install if cargo-semver-checks is missing. It has to know the format of this Rust's rustdoc.
 const TOOL: &str = "0.51.0";
 
-/// The commit of the last release, 0.2.
-const RELEASE: &str = "2d27503b";
+/// The commit of the last release, 0.3.
+const RELEASE: &str = "3b2269b1";
 
 /// The crates that other programs use. Their manifests name the changes that they may make nevertheless.
 const LIBRARIES: [&str; 6] = [
@@ -39,7 +39,7 @@ pub fn run(args: &Args) -> Result<ExitCode> {
     lab::install(test::BUILD)?;
     let status = Command::new(tool::installed("cargo-semver-checks", TOOL)?)
         .args(["semver-checks", "--baseline-rev", &args.base])
-        // By the version numbers alone, 0.3 would be allowed to break anything.
+        // By the version numbers alone, a new 0.x would be allowed to break anything.
         .args(["--release-type", "minor"])
         // The tool would take `host-tuple` of .cargo/config.toml for the name of a folder.
         .args(["--target", &format!("{}-unknown-linux-gnu", std::env::consts::ARCH)])
