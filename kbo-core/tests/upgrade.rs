@@ -1,11 +1,11 @@
 //! Journals of earlier releases from real clusters, where kbo was killed in the window. They are undone as that release
-//! would have done it. The files in `testdata/0.1.0` (of 0.1) and `testdata/0.2` must never be replaced. Journals of
-//! later formats are in `orchestrator/refused.rs`.
+//! would have done it. The files in `testdata/0.1.0` (of 0.1), `testdata/0.2` and `testdata/0.3` must never be replaced.
+//! Journals of later formats are in `orchestrator/refused.rs`.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use kbo_core::container::{ServiceRecord, unit_words};
-use kbo_core::inventory::{Cluster, Node, Role};
+use kbo_core::inventory::{Cluster, Companion, Node, Role};
 use kbo_core::journal::{Entry, order};
 use kbo_core::manifest::{Consistency, FenceProof};
 use kbo_core::undo::undo_steps;
@@ -28,16 +28,21 @@ fn node(name: &str, role: Role) -> Node {
 /// The undo on the six nodes of the journals of 0.1.
 fn undo(journal: &str) -> Vec<String> {
     let three = |role: Role| (1..=3).map(move |number| node(&format!("kafka-{role}-{number}"), role));
-    undo_on(three(Role::Controller).chain(three(Role::Broker)).collect(), journal)
+    let nodes = three(Role::Controller).chain(three(Role::Broker)).collect();
+    undo_on(&Cluster::new(nodes, None).unwrap(), journal)
 }
 
-fn undo_on(nodes: Vec<Node>, journal: &str) -> Vec<String> {
+fn single() -> Cluster {
+    Cluster::new(vec![node("kafka", Role::Combined)], None).unwrap()
+}
+
+fn undo_on(cluster: &Cluster, journal: &str) -> Vec<String> {
     let entries: Vec<Entry> = journal
         .lines()
         .map(|line| serde_json::from_str(line).unwrap())
         .collect();
     assert_eq!(order::check(&entries), Ok(()));
-    let steps = undo_steps(&entries, &Cluster::new(nodes, None).unwrap());
+    let steps = undo_steps(&entries, cluster);
     steps.iter().map(ToString::to_string).collect()
 }
 
@@ -82,11 +87,23 @@ fn restores_of_0_2_that_were_killed_after_their_start_are_stopped_swapped_back_a
     let whole = include_str!("../testdata/0.2/journal-of-a-restore.jsonl");
     let of_a_topic = include_str!("../testdata/0.2/journal-of-a-restore-of-a-topic.jsonl");
     for (journal, swapped) in [(whole, "back config and data"), (of_a_topic, "back data")] {
-        let steps = undo_on(vec![node("kafka", Role::Combined)], journal);
+        let steps = undo_on(&single(), journal);
         assert!(
             has_in_order(&steps, &["stop kafka", swapped, "start kafka", "kafka is ready"]),
             "{steps:#?}"
         );
+    }
+}
+
+#[test]
+fn a_linked_restore_of_0_3_that_was_killed_at_its_start_is_undone_with_its_companion() {
+    let mut db = Companion::new("db".parse().unwrap(), "db-golden");
+    db.data = vec!["/data".to_owned()];
+    let journal = include_str!("../testdata/0.3/journal-of-a-linked-restore.jsonl");
+    let steps = undo_on(&single().with_companions(vec![db]).unwrap(), journal);
+    for swapped in ["back data of kafka", "back data of db"] {
+        let words = ["stop kafka", swapped, "start kafka", "kafka is ready", "start db"];
+        assert!(has_in_order(&steps, &words), "{steps:#?}");
     }
 }
 

@@ -160,8 +160,10 @@ mod tests {
         assert_eq!(found.file(), Some(file.canonicalize().unwrap().as_path()));
         assert_eq!(installed(Some(temp.path().into())).unwrap(), file);
         let of_0_2 = include_bytes!("../../kbo-transport/testdata/0.2/hello").to_vec();
+        let of_0_3 = include_bytes!("../../kbo-transport/testdata/0.3/hello").to_vec();
         for (other, as_agent, named) in [
             ("kbo 0.1.0", of_0_2, "is kbo 0.1.0 (protocol 11)"),
+            ("kbo 0.3.0", of_0_3, "is kbo 0.3.0 (protocol 12)"),
             (own.as_str(), greeting(&version, 999), "(protocol 999)"),
             ("kbo 0.0.1", greeting("0.0.1", protocol), "is kbo 0.0.1"),
             (own.as_str(), vec![], "is not kbo"),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use kbo_archive::store::{DirStore, verify_backup};
 use kbo_archive::store::{parse_manifest, print_manifest};
+use kbo_core::container::ServiceRecord;
 use kbo_core::inventory::{Dataset, Role};
 use kbo_core::manifest::{
     ArchiveRecord, BackupKind, CompanionRecord, Consistency, DirRecord, FileKind, FileList, Manifest, NodeRecord,
@@ -13,7 +14,7 @@ use kbo_core::manifest::{
 };
 use kbo_core::ports::control::Control;
 use kbo_core::ports::node::{CleanDir, CleanStopProof};
-use kbo_core::ports::store::{BackupStore, BackupWriter};
+use kbo_core::ports::store::{BackupStore, BackupWriter, Listed};
 
 use crate::golden::{copy, scratch, stage_one, testdata};
 use crate::sample::{ID, dev, id, new_store, put, sha256};
@@ -70,31 +71,72 @@ async fn is_read(store: &DirStore, format: u32) {
     assert!(report.is_ok(), "{report:?}");
 }
 
-#[tokio::test]
-async fn the_store_of_0_2_is_restored_and_its_notes_are_read() {
-    let (_temp, store) = copy("0.2");
+/// Verifies and stages every backup in the store of a release, and reads the notes that all releases leave.
+async fn is_restored(store: &DirStore) -> Vec<Listed> {
     let listed = store.list().await.unwrap();
-    let kinds: Vec<BackupKind> = listed.iter().map(|backup| backup.kind).collect();
-    assert_eq!(kinds, [BackupKind::Cluster, BackupKind::Config]);
-    let pin = listed[0].pin.as_ref().unwrap();
-    assert_eq!(pin.reason.as_deref(), Some("kept for later versions"));
     for backup in &listed {
-        let report = verify_backup(&store, &backup.id, Arc::new(|_, _, _| {})).await.unwrap();
+        let report = verify_backup(store, &backup.id, Arc::new(|_, _, _| {})).await.unwrap();
         assert!(report.is_ok(), "{report:?}");
-        for archive in &backup.manifest.as_ref().unwrap().archives {
-            let staged = stage_one(&store, &backup.id, archive, scratch().path()).await.unwrap();
+        let manifest = backup.manifest.as_ref().unwrap();
+        for archive in &manifest.archives {
+            let staged = stage_one(store, &backup.id, archive, scratch().path()).await.unwrap();
             let files = store.files(&backup.id, &archive.name).await.unwrap();
             let files = files.iter().filter(|file| matches!(file.kind, FileKind::File { .. }));
             assert!(!staged.is_empty() && staged.len() == files.count(), "{}", archive.name);
         }
-        let runs = store.last_runs(&dev(), backup.kind.into()).await.unwrap();
+        let runs = store.last_runs(&manifest.cluster, backup.kind.into()).await.unwrap();
         assert!(runs.last.is_some(), "{runs:?}");
     }
     let adopted = store.adopted_id(&dev()).await.unwrap();
     assert_eq!(adopted, Some("kboLabSingleNode00001Q".parse().unwrap()));
+    listed
+}
+
+/// The number of entries in the only open journal.
+async fn open_entries(store: &DirStore) -> usize {
     let journals = store.open_journals(&dev()).await.unwrap();
     assert_eq!(journals.len(), 1);
-    assert_eq!(journals[0].entries().await.unwrap().len(), 10);
+    journals[0].entries().await.unwrap().len()
+}
+
+#[tokio::test]
+async fn the_store_of_0_2_is_restored_and_its_notes_are_read() {
+    let (_temp, store) = copy("0.2");
+    let listed = is_restored(&store).await;
+    let kinds: Vec<BackupKind> = listed.iter().map(|backup| backup.kind).collect();
+    assert_eq!(kinds, [BackupKind::Cluster, BackupKind::Config]);
+    let pin = listed[0].pin.as_ref().unwrap();
+    assert_eq!(pin.reason.as_deref(), Some("kept for later versions"));
+    assert_eq!(open_entries(&store).await, 10);
+}
+
+#[tokio::test]
+async fn the_store_of_0_3_is_restored_with_its_name_companion_service_and_holds() {
+    let (_temp, store) = copy("0.3");
+    let listed = is_restored(&store).await;
+    let [named, stack, service] = &listed[..] else {
+        panic!("{listed:?}");
+    };
+    assert_eq!(named.pin.as_ref().unwrap().name, Some("seeded".parse().unwrap()));
+
+    let stack = stack.manifest.as_ref().unwrap();
+    assert_eq!((stack.format, stack.companions[0].name.as_str()), (3, "db"));
+    let of_db = stack.archives.iter().find(|archive| archive.node.as_str() == "db");
+    let staged = stage_one(&store, &stack.id, of_db.unwrap(), scratch().path()).await;
+    assert_eq!(staged.unwrap(), [("0/rows".into(), b"30 orders\n".to_vec())]);
+
+    let definition = service.manifest.as_ref().unwrap().nodes[0].container.as_ref().unwrap();
+    assert_eq!(ServiceRecord::unit_in(definition), Some("kafka.service"));
+    let command = &ServiceRecord::as_container(definition, &[])["Config"]["Cmd"];
+    assert_eq!(command[0], "/opt/kafka/config/server.properties");
+
+    let holds = store.restores(&dev()).await.unwrap().holds;
+    assert_eq!(
+        (holds[0].topic.as_str(), holds[0].original_ms),
+        ("events", Some(3_600_000))
+    );
+    assert_eq!(holds[..1], stack.holds);
+    assert_eq!(open_entries(&store).await, 14);
 }
 
 /// A manifest that uses every field.

@@ -122,13 +122,18 @@ fn every_call_of_kbo_in_the_documents_is_one_that_kbo_takes() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// The file has every command of that release with each of its flags and choices. It is never replaced.
+/// Each file has every command of its release with each of its flags and choices. They are never replaced.
 #[test]
-fn every_call_of_0_2_is_still_taken() {
-    let calls: Vec<&str> = include_str!("../../testdata/0.2/commands.txt").lines().collect();
-    let refused = |call: &&str| Some(format!("`{call}`: {}", complaint(call)?));
-    assert!(calls.len() > 200, "only {} calls were found", calls.len());
-    assert_eq!(calls.iter().filter_map(refused).collect::<Vec<_>>(), [""; 0]);
+fn every_call_of_a_release_is_still_taken() {
+    for calls in [
+        include_str!("../../testdata/0.2/commands.txt"),
+        include_str!("../../testdata/0.3/commands.txt"),
+    ] {
+        let calls: Vec<&str> = calls.lines().collect();
+        let refused = |call: &&str| Some(format!("`{call}`: {}", complaint(call)?));
+        assert!(calls.len() > 200, "only {} calls were found", calls.len());
+        assert_eq!(calls.iter().filter_map(refused).collect::<Vec<_>>(), [""; 0]);
+    }
 }
 
 #[test]

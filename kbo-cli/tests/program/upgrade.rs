@@ -1,5 +1,6 @@
-//! Files of earlier releases are read, and their scripts go on working. `testdata/0.1.0` was written by 0.1, `testdata/0.2` by 0.2:
-//! installed schedules, configurations, the schema of its keys, and what it printed with `--json`. They must never be replaced.
+//! Files of earlier releases are read, and their scripts go on working. `testdata/0.1.0` was written by 0.1, the other folders by the
+//! release of their name: installed schedules, configurations, the schema of its keys, and what it printed with `--json`. They must never
+//! be replaced.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -21,12 +22,14 @@ fn left(name: &str) -> PathBuf {
 fn its_configurations_load() {
     let of_0_1 = ["ssh", "docker", "single"].map(|name| format!("0.1.0/{name}.toml"));
     let of_0_2 = ["ssh", "docker", "single", "instant", "init"].map(|name| format!("0.2/{name}.toml"));
-    for name in of_0_1.iter().chain(&of_0_2) {
+    let of_0_3 = ["0.3/services.toml".to_owned()];
+    for name in of_0_1.iter().chain(&of_0_2).chain(&of_0_3) {
         let scene = Scene::new();
         let here = |path: &str| scene.temp.path().join(path).display().to_string();
         let text = fs::read_to_string(left(name))
             .unwrap()
             .replace("/backup/cold", &here("none"))
+            .replace("/srv/kbo/cold", &here("none"))
             .replace("/var/log/kbo.log", &here("kbo.log"));
         fs::write(scene.temp.path().join("kbo.toml"), text).unwrap();
         let (code, list) = scene.json(&["list"]);
@@ -46,12 +49,14 @@ fn its_store_is_listed_shown_and_verified() {
 
 #[test]
 fn its_schedules_are_shown_and_removed() {
-    let (of_0_1, of_0_2) = (&["hourly", "nightly"][..], &["hourly", "nightly", "rehearsal"][..]);
+    let (of_0_1, since_0_2) = (&["hourly", "nightly"][..], &["hourly", "nightly", "rehearsal"][..]);
     for (release, scheduler, installed) in [
         ("0.1.0", "systemd", of_0_1),
         ("0.1.0", "cron", of_0_1),
-        ("0.2", "systemd", of_0_2),
-        ("0.2", "cron", of_0_2),
+        ("0.2", "systemd", since_0_2),
+        ("0.2", "cron", since_0_2),
+        ("0.3", "systemd", since_0_2),
+        ("0.3", "cron", since_0_2),
     ] {
         let scene = Scene::new();
         let root = scene.temp.path().join("image");
@@ -81,22 +86,32 @@ fn its_schedules_are_shown_and_removed() {
     }
 }
 
-/// The commands that need a cluster are in the suite `single`.
 #[test]
 fn store_and_repository_of_0_2_give_the_answers_that_it_gave() {
+    give_the_answers_of("0.2");
+}
+
+#[test]
+fn store_and_repository_of_0_3_give_the_answers_that_it_gave() {
+    give_the_answers_of("0.3");
+}
+
+/// The commands that need a cluster are in the suite `single`.
+fn give_the_answers_of(release: &str) {
     let Some(sshd) = Sshd::start("") else { return };
     let temp = tempfile::tempdir().unwrap();
     let (home, dir) = (temp.path(), temp.path().to_str().unwrap());
-    copy(&left("../../kbo-archive/testdata/0.2/store"), &home.join("cold"));
-    copy(&left("../../kbo-repository/testdata/0.2"), &home.join("repository"));
+    let of = |part: &str| left(&format!("../../{part}/testdata/{release}"));
+    copy(&of("kbo-archive").join("store"), &home.join("cold"));
+    copy(&of("kbo-repository"), &home.join("repository"));
     fs::copy(left("0.2/config.ini"), home.join("config.ini")).unwrap();
-    let text = fs::read_to_string(left("0.2/kbo.toml"))
-        .unwrap()
-        .replace("/srv/kbo", dir);
+    let here = |file: PathBuf| fs::read_to_string(file).unwrap().replace("/srv/kbo", dir);
+    let (text, services) = (here(left(release).join("kbo.toml")), here(left("0.3/services.toml")));
     let second = format!("{text}[second]\nrepository = \"{dir}/second\"\npassword_file = \"{dir}/password\"\n");
     for (name, text) in [
         ("kbo.toml", &*text),
         ("second.toml", &second),
+        ("services.toml", &services),
         ("password", "of the tests\n"),
     ] {
         fs::write(home.join(name), text).unwrap();
@@ -111,7 +126,7 @@ fn store_and_repository_of_0_2_give_the_answers_that_it_gave() {
         ("{known_hosts}", known_hosts.to_str().unwrap()),
     ];
     let program = std::env::var("KBO_UNDER_TEST").unwrap_or(env!("CARGO_BIN_EXE_kbo").to_owned());
-    let compared = answers::compare(&left("0.2/answers.jsonl"), &words, |arguments| {
+    let compared = answers::compare(&left(release).join("answers.jsonl"), &words, |arguments| {
         let mut kbo = Command::new(&program);
         kbo.env("KBO_CONFIG", home.join("kbo.toml")).env("HOME", home);
         let output = kbo.args(arguments).output()?;
@@ -155,7 +170,7 @@ fn a_lost_key_or_another_type_breaks_a_script_and_a_new_key_does_not() {
 }
 
 #[test]
-fn every_key_of_0_2_takes_what_it_took_and_no_new_one_is_required() {
+fn every_key_of_a_release_takes_what_it_took_and_no_new_one_is_required() {
     let scene = Scene::new();
     let folder = scene.temp.path();
     assert_eq!(
@@ -164,18 +179,20 @@ fn every_key_of_0_2_takes_what_it_took_and_no_new_one_is_required() {
             .0,
         0
     );
-    let [old, new] = [&left("0.2"), folder].map(|folder| {
+    let [new, released @ ..] = [folder, &left("0.2"), &left("0.3")].map(|folder| {
         let schema: Value = serde_json::from_slice(&fs::read(folder.join("kbo.schema.json")).unwrap()).unwrap();
         let mut keys = Keys::default();
         keys.add("", &schema, &schema);
         keys
     });
-    assert!(old.taken.contains(r#".backup.mode: "instant""#) && old.taken.contains(r#".node[].port: "integer""#));
-    let lost: Vec<&String> = old.taken.difference(&new.taken).collect();
-    assert!(lost.is_empty(), "no longer taken: {lost:#?}");
-    let is_in_old_table = |(table, _): &&(String, String)| old.taken.contains(&format!(r#"{table}: "object""#));
-    let required: Vec<_> = new.required.difference(&old.required).filter(is_in_old_table).collect();
-    assert!(required.is_empty(), "newly required: {required:?}");
+    for old in released {
+        assert!(old.taken.contains(r#".backup.mode: "instant""#) && old.taken.contains(r#".node[].port: "integer""#));
+        let lost: Vec<&String> = old.taken.difference(&new.taken).collect();
+        assert!(lost.is_empty(), "no longer taken: {lost:#?}");
+        let is_in_old_table = |(table, _): &&(String, String)| old.taken.contains(&format!(r#"{table}: "object""#));
+        let required: Vec<_> = new.required.difference(&old.required).filter(is_in_old_table).collect();
+        assert!(required.is_empty(), "newly required: {required:?}");
+    }
 }
 
 /// What the schema of a kbo.toml says.

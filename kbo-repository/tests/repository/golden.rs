@@ -1,12 +1,15 @@
 //! Every version reads what an earlier one has written. `testdata/v1` is the repository of kbo's first release that had one: a pinned backup of
-//! two brokers, and one of a configuration. `testdata/0.2` is of that release, from a real broker. They are never replaced.
+//! two brokers, and one of a configuration. `testdata/0.2` and `testdata/0.3` are of those releases, from a real broker; that of 0.3 has
+//! two instant backups with a companion, of which the second is incremental and has a name. They are never replaced.
 
 use std::fs;
 use std::path::Path;
+use std::sync::Arc;
 
 use kbo_archive::store::Served;
 use kbo_core::manifest::BackupKind;
 use kbo_core::ports::store::BackupStore;
+use kbo_core::ports::whole::{Depth, VerifyProgress};
 use kbo_repository::Part;
 
 use crate::restic::restic;
@@ -55,25 +58,34 @@ async fn the_first_repository_is_listed_verified_restored_and_continued() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_repository_of_0_2_is_listed_verified_restored_and_continued() {
-    let scene = Scene::of(20);
-    scene.takes(&Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/0.2"));
-    let store = scene.store();
-    let listed = store.list().await.unwrap();
-    let kinds: Vec<BackupKind> = listed.iter().map(|backup| backup.kind).collect();
-    assert_eq!(kinds, [BackupKind::Cluster, BackupKind::Config]);
-    let pin = listed[0].pin.as_ref().unwrap();
-    assert_eq!(pin.reason.as_deref(), Some("kept for later versions"));
-    assert!(listed[0].manifest.as_ref().unwrap().consistency.fence().is_some());
-    assert!(is_whole(&store, &listed[0].id).await);
-    for backup in &listed {
-        assert!(is_restored(&store, &backup.id).await, "{}", backup.id);
-    }
+async fn the_repositories_of_releases_are_listed_verified_restored_and_continued() {
+    use BackupKind::{Cluster, Config};
+    for (release, kinds, pinned, reason, name) in [
+        ("0.2", [Cluster, Config], 0, Some("kept for later versions"), None),
+        ("0.3", [Cluster, Cluster], 1, None, Some("grown")),
+    ] {
+        let scene = Scene::of(20);
+        scene.takes(&Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata").join(release));
+        let store = scene.store();
+        let listed = store.list().await.unwrap();
+        assert_eq!(Vec::from_iter(listed.iter().map(|backup| backup.kind)), kinds);
+        let pin = listed[pinned].pin.as_ref().unwrap();
+        assert_eq!(pin.reason.as_deref(), reason);
+        assert_eq!(pin.name.as_ref().map(ToString::to_string).as_deref(), name);
+        assert!(listed[0].manifest.as_ref().unwrap().consistency.fence().is_some());
+        for backup in &listed {
+            let progress: VerifyProgress = Arc::new(|_, _, _| {});
+            let report = store.verify(&backup.id, Depth::Bytes, &progress).await.unwrap();
+            assert!(report.is_ok(), "{report:?}");
+            assert_eq!(report.archives.len(), backup.manifest.as_ref().unwrap().archives.len());
+            assert!(is_restored(&store, &backup.id).await, "{}", backup.id);
+        }
 
-    backup(&store, &scene, &dev(), 3).await.unwrap();
-    let checked = store.opened().unwrap().check(Some(Part::WHOLE), &mut |_, _| true);
-    assert_eq!(checked.unwrap().lines(), [""; 0]);
-    if has_restic() {
-        restic(&scene, &["check", "--read-data"]);
+        backup(&store, &scene, &dev(), 3).await.unwrap();
+        let checked = store.opened().unwrap().check(Some(Part::WHOLE), &mut |_, _| true);
+        assert_eq!(checked.unwrap().lines(), [""; 0]);
+        if has_restic() {
+            restic(&scene, &["check", "--read-data"]);
+        }
     }
 }

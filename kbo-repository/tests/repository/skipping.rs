@@ -247,6 +247,24 @@ fn notes_have_their_format() {
     assert_eq!(lines.concat(), include_str!("../../testdata/notes-1.txt"));
 }
 
+/// Once `FORMAT` has risen, this backup has to read everything instead.
+#[test]
+fn the_notes_of_0_3_spare_reading_what_its_backup_has() {
+    const SEGMENT: &str = "orders-0/00000000000000000000.log";
+    let mut broker = Broker::of_release("0.3");
+    let stamp = broker.note(SEGMENT)["stamp"].take();
+    let size = stamp["size"].as_u64().unwrap();
+    // No program can give a file the number and the birth time that it had on that node.
+    broker.filesystem = Box::new(move |entry| match entry["path"].as_str() {
+        Some(SEGMENT) => entry["inode"] = stamp["file"].clone(),
+        Some("orders-0") => entry["inode"] = stamp["folder"].clone(),
+        _ => {}
+    });
+    let report = broker.compared();
+    assert_eq!(report.read_size, report.raw_size - size + HEAD);
+    assert!(broker.is_restored());
+}
+
 #[test]
 fn without_birth_times_every_backup_reads_all() {
     let (mut broker, _) = backed_up();

@@ -443,37 +443,48 @@ pub(crate) async fn is_whole(store: &Store, id: &BackupId) -> bool {
 /// Stages every archive of a backup as the nodes of a restore do. They compare each byte with the manifest.
 pub(crate) async fn is_restored(store: &Store, id: &BackupId) -> bool {
     for archive in store.manifest(id).await.unwrap().archives {
-        let (mut source, mut sent) = (store.open_for_node(id, &archive.name).await.unwrap(), vec![]);
-        while let Ok(Some(piece)) = source.next().await {
-            sent.extend(piece);
-        }
         let node = tempfile::tempdir().unwrap();
-        let spec = |(number, dir): (usize, &DirRecord)| DirSpec {
-            dataset: archive.dataset,
-            label: dir.path.clone(),
-            path: node.path().join(number.to_string()),
-            name: None,
-            of_companion: false,
-        };
-        let dirs: Vec<DirSpec> = archive.dirs.iter().enumerate().map(spec).collect();
-        dirs.iter().for_each(|dir| fs::create_dir(&dir.path).unwrap());
-        let request = StageRequest {
-            run: id.as_str().parse().unwrap(),
-            dataset: archive.dataset,
-            sha256: archive.sha256,
-            hashed: archive.hashed,
-            dirs: archive.dirs,
-            raw_size: archive.raw_size,
-            partitions: vec![],
-            changes: Default::default(),
-        };
-        if let Err(error) = kbo_archive::stage::unpack(&request, &dirs, &mut &sent[..], &|_| {}, &|| false) {
+        if let Err(error) = stage(store, id, archive, |number| node.path().join(number.to_string())).await {
             // Shown if the test fails.
             println!("{id}: {error}");
             return false;
         }
     }
     true
+}
+
+/// Stages an archive beside new directories, whose paths go by their numbers. The run has the id of the backup.
+pub(crate) async fn stage(
+    store: &Store,
+    id: &BackupId,
+    archive: ArchiveRecord,
+    path: impl Fn(usize) -> PathBuf,
+) -> Result<Vec<DirSpec>, kbo_archive::Error> {
+    let (mut source, mut sent) = (store.open_for_node(id, &archive.name).await.unwrap(), vec![]);
+    while let Ok(Some(piece)) = source.next().await {
+        sent.extend(piece);
+    }
+    let spec = |(number, dir): (usize, &DirRecord)| DirSpec {
+        dataset: archive.dataset,
+        label: dir.path.clone(),
+        path: path(number),
+        name: None,
+        of_companion: false,
+    };
+    let dirs: Vec<DirSpec> = archive.dirs.iter().enumerate().map(spec).collect();
+    dirs.iter().for_each(|dir| fs::create_dir_all(&dir.path).unwrap());
+    let request = StageRequest {
+        run: id.as_str().parse().unwrap(),
+        dataset: archive.dataset,
+        sha256: archive.sha256,
+        hashed: archive.hashed,
+        dirs: archive.dirs,
+        raw_size: archive.raw_size,
+        partitions: vec![],
+        changes: Default::default(),
+    };
+    kbo_archive::stage::unpack(&request, &dirs, &mut &sent[..], &|_| {}, &|| false)?;
+    Ok(dirs)
 }
 
 pub(crate) async fn ids(store: &Store) -> Vec<BackupId> {

@@ -18,7 +18,7 @@ use kbo_repository::Store;
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
-use crate::support::{Scene, id, noise};
+use crate::support::{Scene, id, noise, stage};
 
 /// What a batch of one record holds.
 #[derive(Debug, Clone, Copy)]
@@ -128,6 +128,7 @@ pub(super) struct Broker {
     pub(super) scene: Scene,
     pub(super) store: Store,
     pub(super) runtime: Runtime,
+    node: &'static str,
     /// The time of the last backup, and the seconds until the next.
     pub(super) now: i64,
     pub(super) pause: i64,
@@ -152,6 +153,7 @@ impl Broker {
             store: scene.store(),
             scene,
             runtime: Runtime::new().unwrap(),
+            node: "b1",
             now: 0,
             pause: 1,
             log_dirs: 1,
@@ -160,6 +162,43 @@ impl Broker {
             version: |_| {},
             notes: vec![],
         }
+    }
+
+    /// The broker of a release's golden repository, with the files and the time of its last backup.
+    pub(super) fn of_release(release: &str) -> Self {
+        let mut broker = Self::new();
+        let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata").join(release);
+        broker.scene.takes(&golden);
+        (broker.store, broker.node) = (broker.scene.store(), "kafka");
+        let last = broker.runtime.block_on(broker.store.list()).unwrap().pop().unwrap();
+        broker.now = last.id.time().as_second() - id(0).time().as_second();
+        let mut archives = last.manifest.unwrap().archives.into_iter();
+        let archive = archives.find(|archive| archive.name == broker.archive()).unwrap();
+        let staging = stage(&broker.store, &last.id, archive, |number| broker.log_dir(number));
+        let dirs = broker.runtime.block_on(staging).unwrap();
+        let run: RunId = last.id.as_str().parse().unwrap();
+        kbo_archive::swap::swap(&run, &dirs).unwrap();
+        kbo_archive::clean::remove(&dirs, &CleanRequest::Run(run)).unwrap();
+        broker
+    }
+
+    fn archive(&self) -> String {
+        format!("{}.data.tar.zst", self.node)
+    }
+
+    /// The note on a file that the next backup would get.
+    pub(super) fn note(&self, path: &str) -> Value {
+        self.runtime.block_on(async {
+            let writer = self.store.begin(&id(self.now + 1), BackupKind::Data).await.unwrap();
+            let mut archive = writer.create(&self.archive()).await.unwrap();
+            let answer = archive.inquire(Inquiry::Previous(vec![path.to_owned()])).await;
+            drop(archive);
+            writer.abandon().await.unwrap();
+            let Answer::Previous(files) = answer.unwrap() else {
+                panic!("the repository keeps no notes");
+            };
+            serde_json::from_str(&files[0].as_ref().unwrap().note).unwrap()
+        })
     }
 
     pub(super) fn log_dir(&self, number: usize) -> PathBuf {
@@ -219,7 +258,7 @@ impl Broker {
         let (id, runtime) = (id(self.now), &self.runtime);
         let writer = runtime.block_on(self.store.begin(&id, BackupKind::Data)).unwrap();
         let mut way = Way {
-            archive: runtime.block_on(writer.create("b1.data.tar.zst")).unwrap(),
+            archive: runtime.block_on(writer.create(&self.archive())).unwrap(),
             runtime,
             version: self.version,
             notes: vec![],
@@ -232,7 +271,7 @@ impl Broker {
         assert_eq!(runtime.block_on(way.archive.finish()).unwrap().sha256, report.sha256);
         self.notes = way.notes;
         let mut manifest = kbo_testing::manifest(&id, BackupKind::Data, "dev");
-        manifest.archives = vec![report.clone().record("b1".parse().unwrap(), Dataset::Data)];
+        manifest.archives = vec![report.clone().record(self.node.parse().unwrap(), Dataset::Data)];
         runtime
             .block_on(if is_full {
                 writer.abandon()

@@ -199,7 +199,7 @@ fn leases_of_the_dead_that_only_had_a_work_folder_do_not_keep_it() {
     assert_eq!(two.runs_of_others().unwrap(), [run(2)]);
 }
 
-/// Leases of the releases 0.1 and 0.2, which were killed on real clusters after they had swapped in a restore. Never
+/// Leases of the releases, which were killed on real clusters after they had swapped in a restore. Never
 /// replace these files.
 #[tokio::test]
 async fn a_standing_lease_of_version_0_1_0_is_adopted_with_all_that_it_has_to_undo() {
@@ -231,17 +231,33 @@ async fn a_standing_lease_of_version_0_1_0_is_adopted_with_all_that_it_has_to_un
 }
 
 #[tokio::test]
-async fn a_standing_lease_of_0_2_is_adopted_with_its_owner_and_its_container() {
-    const NAME: &str = "lease-20261226T212109Z-kafka.1-18f4ea934da3b721.json";
-    let dir = tempfile::tempdir().unwrap();
-    let folder = dir.path().join(".kbo");
-    fs::create_dir(&folder).unwrap();
-    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/0.2").join(NAME);
-    fs::copy(golden, folder.join(NAME)).unwrap();
-    let mut leases = leases(dir.path(), "kafka", "y");
-    assert_eq!(leases.adopt_dead(&ours()).await.unwrap().len(), 1);
-    let duty = leases.duties().remove(0);
-    assert_eq!((duty.start, duty.stopping, duty.agreed), (true, false, false));
-    assert_eq!(duty.swapped, [Dataset::Config, Dataset::Data]);
-    assert!(duty.owner.is_some() && duty.left.is_some());
+async fn a_standing_lease_since_0_2_is_adopted_with_its_owner_and_its_container() {
+    let (both, data) = (&[Dataset::Config, Dataset::Data][..], &[Dataset::Data][..]);
+    for (release, node, name, swapped) in [
+        (
+            "0.2",
+            "kafka",
+            "lease-20261226T212109Z-kafka.1-18f4ea934da3b721.json",
+            both,
+        ),
+        (
+            "0.3",
+            "kafka",
+            "lease-20261229T152610Z-kafka.e57-18f5c2f1e509fd33.json",
+            data,
+        ),
+        ("0.3", "db", "lease-20261229T152610Z-db.e2e-18f5c2f1e07cfda6.json", data),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let folder = dir.path().join(".kbo");
+        fs::create_dir(&folder).unwrap();
+        let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata").join(release);
+        fs::copy(golden.join(name), folder.join(name)).unwrap();
+        let mut leases = leases(dir.path(), node, "y");
+        assert_eq!(leases.adopt_dead(&ours()).await.unwrap().len(), 1);
+        let duty = leases.duties().remove(0);
+        assert_eq!((duty.start, duty.stopping, duty.agreed), (true, false, false));
+        assert_eq!(duty.swapped, swapped);
+        assert!(duty.owner.is_some() && duty.left.is_some());
+    }
 }
