@@ -1,48 +1,146 @@
-//! What users of the release 0.2 have goes on working on a real node: its backups, its offset map, and scripts that read its `--json`.
+//! What users of a release have goes on working on a real node: its backups, offset maps and holds, and scripts that read its `--json`.
 
 use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
+use serde_json::Value;
 
 use super::{Case, Scene};
 use crate::answers;
-use crate::e2e::system;
-use crate::lab::{self, Authority, DOMAIN, Key, Usage, Validity, write_secret};
+use crate::e2e::nodes::wait_until;
+use crate::e2e::{WHOLE, system};
+use crate::lab::{self, Authority, DOMAIN, Key, Single, Usage, Validity, write_secret};
 
-pub(super) const CASES: &[Case] = &[Case::new(
-    "the_backups_of_0_2_are_restored_and_its_scripts_go_on_working",
-    of_0_2,
-)];
+pub(super) const CASES: &[Case] = &[
+    Case::new("the_backups_of_0_2_are_restored_and_its_scripts_go_on_working", of_0_2),
+    Case::new("the_backups_of_0_3_are_restored_and_its_scripts_go_on_working", of_0_3).long(),
+];
 
-/// The folder and the container that the golden kbo.toml names.
+/// The folder and the containers that the golden kbo.toml names.
 const HOME: &str = "/srv/kbo";
 const CONTAINER: &str = "kafka-golden";
+const COMPANION: &str = "db-golden";
+
+/// The backup in the store of 0.3 that has a companion and a hold.
+const WITH_COMPANION: &str = "20261229T152129Z";
 
 fn of_0_2(scene: &mut Scene) -> Result<()> {
     let root = lab::workspace()?;
-    let dir = scene.dir.display().to_string();
-    prepare(scene, &root)?;
-    restore_and_continue(scene, &root)?;
+    prepare(scene, &root, "0.2")?;
+    restore_and_continue(scene)?;
+    compare_answers(scene, &root, "0.2")
+}
 
+fn of_0_3(scene: &mut Scene) -> Result<()> {
+    let root = lab::workspace()?;
+    // The records of `events` have expired. Kafka must keep them without a hold, so that the next restore makes one.
+    scene.node.set("KAFKA_LOG_INITIAL_TASK_DELAY_MS", "3600000");
+    prepare(scene, &root, "0.3")?;
+    let db = add_companion(scene)?;
+    let has_rows = |expected: &str| {
+        let rows = db.docker(&["exec", &db.name, "cat", "/data/rows"])?;
+        ensure!(rows.trim() == expected, "the companion has {rows}, not {expected}");
+        Ok(())
+    };
+    // Read now, because the restores add holds of their own.
+    let record = fs::read(scene.dir.join("cold/.kbo/restores/dev.json")).context("cannot read the holds")?;
+    let held_ms = serde_json::from_slice::<Value>(&record)?["holds"][0]["held_ms"].to_string();
+
+    scene.kbo.expect(0, &["reset", "seeded", "--kafka-only"])?;
+    scene.has_records("orders", 20)?;
+    // That backup is from before the hold, so only the store's record has the original value.
+    let hold = [
+        "configure",
+        "--topic",
+        "events",
+        "--key",
+        "retention.ms",
+        "--value",
+        &held_ms,
+    ];
+    scene.node.client(&hold)?;
+    is_released(scene)?;
+
+    scene.kbo.expect(0, &["restore", "grown", "--yes"])?;
+    scene.has_records("orders", 33)?;
+    has_rows("33 orders")?;
+    scene.kbo.expect(0, &["restore", WITH_COMPANION, "--yes"])?;
+    scene.has_records("orders", 30)?;
+    has_rows("30 orders")?;
+    is_released(scene)?;
+
+    let services = scene.dir.join("services.toml");
+    write_golden(scene, &root.join("kbo-cli/testdata/0.3/services.toml"), &services)?;
+    let drill = ["drill", "--image", &scene.node.image];
+    scene.kbo.configured(services).expect(0, &drill)?;
+    compare_answers(scene, &root, "0.3")
+}
+
+/// Starts the companion of the golden kbo.toml: a container with a volume, and without a Kafka.
+fn add_companion(scene: &Scene) -> Result<Single> {
+    let db = Single::new(&scene.node.image)?;
+    let (name, volume) = (format!("--name={}", db.name), format!("--volume={}:/data", db.name));
+    let run = [
+        "run",
+        "--detach",
+        "--network=none",
+        "--user=0",
+        "--entrypoint=sh",
+        &name,
+        &volume,
+    ];
+    let idle = [&db.image, "-c", "trap 'exit 0' TERM; sleep infinity & wait"];
+    db.docker(&[&run[..], &idle].concat())?;
+    let file = scene.dir.join("kbo.toml");
+    let text = fs::read_to_string(&file).context("cannot read kbo.toml")?;
+    fs::write(file, text.replace(COMPANION, &db.name)).context("cannot write kbo.toml")?;
+    Ok(db)
+}
+
+/// Fails unless `kbo release` gives `events` the retention that it had before 0.3 held it.
+fn is_released(scene: &mut Scene) -> Result<()> {
+    scene.kbo.expect(0, &["release"])?;
+    wait_until("events has its original retention", WHOLE, || {
+        Ok(scene.node.client(&["describe", "--topic", "events"])?["retention.ms"] == "3600000")
+    })
+}
+
+fn compare_answers(scene: &Scene, root: &Path, release: &str) -> Result<()> {
     // The commands get a store of their own, in which no backup has expired.
     for store in ["cold", "repository"] {
         fs::remove_dir_all(scene.dir.join(store)).with_context(|| format!("cannot remove {store}"))?;
     }
+    let dir = scene.dir.display().to_string();
     let words = [("{dir}", dir.as_str()), ("{container}", &scene.node.name)];
-    let file = root.join("kbo-cli/testdata/0.2/answers-with-a-cluster.jsonl");
+    let file = root.join(format!("kbo-cli/testdata/{release}/answers-with-a-cluster.jsonl"));
     answers::compare(&file, &words, |arguments| {
         let ran = scene.kbo.run(arguments)?;
         Ok((ran.code(), ran.stdout))
     })
 }
 
-/// Starts a node like the one of the golden backups, with the golden kbo.toml and what that names.
-fn prepare(scene: &mut Scene, root: &Path) -> Result<()> {
+/// Copies a golden configuration, with the folder and the container of this scene.
+fn write_golden(scene: &Scene, golden: &Path, to: &Path) -> Result<()> {
+    let text = fs::read_to_string(golden).with_context(|| format!("cannot read {}", golden.display()))?;
+    let text = text.replace(HOME, &scene.dir.display().to_string());
+    fs::write(to, text.replace(CONTAINER, &scene.node.name)).with_context(|| format!("cannot write {}", to.display()))
+}
+
+/// Starts a node like the one of a release's golden backups, with its kbo.toml and what that names.
+fn prepare(scene: &mut Scene, root: &Path, release: &str) -> Result<()> {
     let dir = &scene.dir;
-    let text = fs::read_to_string(root.join("kbo-cli/testdata/0.2/kbo.toml")).context("cannot read kbo.toml")?;
-    let text = text.replace(HOME, &dir.display().to_string());
-    fs::write(dir.join("kbo.toml"), text.replace(CONTAINER, &scene.node.name)).context("cannot write kbo.toml")?;
+    let of = |part: &str| root.join(part).join("testdata").join(release);
+    write_golden(scene, &of("kbo-cli").join("kbo.toml"), &dir.join("kbo.toml"))?;
+    for (from, name) in [
+        (of("kbo-archive").join("store"), "cold"),
+        (of("kbo-repository"), "repository"),
+    ] {
+        let to = dir.join(name);
+        system(&["cp", "-r", &from.display().to_string(), &to.display().to_string()])?;
+    }
+    // The dead runs there have nothing to undo on this node.
+    fs::remove_dir_all(dir.join("cold/.kbo/journal")).context("cannot remove the journals")?;
     write_secret(&dir.join("password"), "of the tests\n")?;
     let set = Authority::open(&dir.join("authority"))?.issue(DOMAIN, Validity::FRESH, Key::Ec, Usage::Both)?;
     set.write(&dir.join("acme"), DOMAIN)?;
@@ -56,16 +154,7 @@ fn prepare(scene: &mut Scene, root: &Path) -> Result<()> {
 }
 
 /// Restores the newest golden backup, and continues the replay that was made before it.
-fn restore_and_continue(scene: &mut Scene, root: &Path) -> Result<()> {
-    for (golden, name) in [
-        ("kbo-archive/testdata/0.2/store", "cold"),
-        ("kbo-repository/testdata/0.2", "repository"),
-    ] {
-        let (from, to) = (root.join(golden), scene.dir.join(name));
-        system(&["cp", "-r", &from.display().to_string(), &to.display().to_string()])?;
-    }
-    // The dead runs there have nothing to undo on this node.
-    fs::remove_dir_all(scene.dir.join("cold/.kbo/journal")).context("cannot remove the journals")?;
+fn restore_and_continue(scene: &mut Scene) -> Result<()> {
     let listed = scene.kbo.json(&["list"])?;
     let whole = listed["data"]
         .as_array()
