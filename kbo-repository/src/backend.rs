@@ -132,7 +132,7 @@ pub trait Backend: Send + Sync {
         self.write(Kind::Pack, name, &bytes)
     }
 
-    /// Removes a file. Succeeds if there is none.
+    /// Removes a file. Succeeds if there is none. Only a pack may come back after a power failure.
     ///
     /// # Errors
     /// Fails if it cannot be removed.

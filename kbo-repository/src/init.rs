@@ -1,6 +1,6 @@
 //! Creates a repository as configured in kbo.toml.
 
-use std::fs::{self, DirBuilder, OpenOptions};
+use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -79,7 +79,11 @@ fn in_folder(path: &Path, password: &Secret, text: &str, first: Option<&Reposito
         .map_err(Error::io("make the folders of", path.display()))?;
     Repository::init_like(Arc::new(directory), password, first)?;
     let readme = path.join(README);
-    fs::write(&readme, text).map_err(Error::io("write", readme.display()))
+    let written = File::create(&readme).and_then(|mut file| {
+        file.write_all(text.as_bytes())?;
+        sync_new(&file, &readme)
+    });
+    written.map_err(Error::io("write", readme.display()))
 }
 
 fn in_bucket(bucket: &Arc<Bucket>, password: &Secret, text: &str, first: Option<&Repository>) -> Result<(), Error> {
@@ -110,9 +114,16 @@ fn written(file: &Path, password: &Secret) -> io::Result<()> {
     if let Some(folder) = file.parent() {
         DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
     }
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(file)?;
-    writeln!(file, "{}", password.expose())?;
-    file.sync_all()
+    let mut opened = OpenOptions::new().write(true).create_new(true).mode(0o600).open(file)?;
+    writeln!(opened, "{}", password.expose())?;
+    sync_new(&opened, file)
+}
+
+/// Makes a new file durable, with its name.
+fn sync_new(file: &File, path: &Path) -> io::Result<()> {
+    file.sync_all()?;
+    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
+    File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
 }
 
 /// A file for whoever finds the repository.

@@ -163,9 +163,12 @@ impl Backend for Directory {
     }
 
     fn remove(&self, kind: Kind, name: &str) -> io::Result<()> {
-        match fs::remove_file(self.path(kind, name)) {
+        let path = self.path(kind, name);
+        match fs::remove_file(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            removed => removed,
+            // A prune removes thousands. One that comes back is in no index, and goes with a later prune.
+            Ok(()) if kind == Kind::Pack => Ok(()),
+            removed => removed.and_then(|()| sync(path.parent().unwrap_or(&self.root))),
         }
     }
 

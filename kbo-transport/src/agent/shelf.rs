@@ -262,7 +262,7 @@ impl Shelf for DiskShelf {
 
     fn remove(&mut self, slip: &LeaseName) -> Result<(), NodeError> {
         let path = self.place(slip);
-        match fs::remove_file(&path) {
+        match fs::remove_file(&path).and_then(|()| sync_removal(&path)) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(failed("remove", &path, &error)),
             _ => Ok(()),
         }
@@ -275,10 +275,26 @@ impl Shelf for DiskShelf {
     fn tidy(&mut self) {
         let aliases = self.aliases();
         for folder in self.folder.iter().chain(aliases.values().map(|(folder, _)| folder)) {
+            let was_there = folder.exists();
             // The directory stays if it still contains work of another run or directory.
             work::tidy(folder);
+            if was_there && !folder.exists() {
+                // An empty folder that comes back harms nobody.
+                let _ = sync_removal(folder);
+            }
         }
     }
+}
+
+/// Keeps what was removed from coming back after a power cut. The folders above it may have been removed as well.
+fn sync_removal(path: &Path) -> std::io::Result<()> {
+    for folder in path.ancestors().skip(1) {
+        match File::open(folder) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+            opened => return opened?.sync_all(),
+        }
+    }
+    Ok(())
 }
 
 fn append(file: &mut File, duty: &Duty) -> std::io::Result<()> {

@@ -171,7 +171,8 @@ impl Origin {
         let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
         written
             .and_then(|()| fs::rename(&temp, self.file()))
-            .inspect_err(|_| drop(fs::remove_file(&temp)))
+            .inspect_err(|_| drop(fs::remove_file(&temp)))?;
+        File::open(&self.store)?.sync_all()
     }
 
     fn container(&self) -> &str {

@@ -54,6 +54,12 @@ pub(crate) fn replace(path: &Path, text: &str, mode: u32) -> io::Result<()> {
     Staged::write(path, text.as_bytes(), mode)?.replace()
 }
 
+/// Removes a file, so that it does not come back after a power cut.
+pub(crate) fn remove(path: &Path) -> io::Result<()> {
+    std::fs::remove_file(path)?;
+    File::open(folder_of(path))?.sync_all()
+}
+
 /// Creates a folder and its missing parents with the given mode, 0755 or 0700, whatever the umask. `owner` is the
 /// user and group they belong to, if not the current ones. Existing folders are not changed.
 pub(crate) fn make_folder(folder: &Path, mode: u32, owner: Option<(u32, u32)>) -> io::Result<()> {

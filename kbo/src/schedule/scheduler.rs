@@ -251,7 +251,7 @@ pub(super) fn write(path: &Path, text: &str, make_folder: bool) -> io::Result<()
 
 /// Removes a file if it exists.
 pub(super) fn remove(path: &Path) -> io::Result<()> {
-    match fs::remove_file(path) {
+    match atomic::remove(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed.map_err(cannot("remove", path.display())),
     }
