@@ -10,6 +10,7 @@ mod images;
 mod increments;
 pub mod matrix;
 mod mounts;
+mod power_cut;
 mod project;
 mod records;
 mod release;
@@ -45,6 +46,7 @@ pub(super) fn cases() -> Vec<Case> {
     [
         // One line for each file of cases.
         stack::CASES,
+        power_cut::CASES,
         services::CASES,
         records::CASES,
         rewind::CASES,
