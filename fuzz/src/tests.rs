@@ -7,7 +7,10 @@ use proptest::test_runner::TestRunner;
 
 use super::{TARGETS, seeds};
 
-const CASES: u32 = if cfg!(feature = "thorough") { 2_000 } else { 50 };
+/// Damaged inputs for each target. The long tier sets `KBO_FUZZ_CASES`.
+fn cases() -> u32 {
+    std::env::var("KBO_FUZZ_CASES").map_or(50, |cases| cases.parse().unwrap())
+}
 
 #[derive(Debug, Clone)]
 enum Damage {
@@ -71,7 +74,7 @@ fn no_damage_to_what_a_parser_reads_breaks_its_promises() {
             bytes
         });
         let mut runner = TestRunner::new(ProptestConfig {
-            cases: CASES,
+            cases: cases(),
             failure_persistence: None,
             ..ProptestConfig::default()
         });

@@ -8,14 +8,11 @@ use kbo_core::plan::Mode;
 use kbo_testing::Shape;
 use kbo_testing::sim::{Act, Beside, Fault, FaultKind, Job, Scenario, When, Who, breaks, play, shrink};
 
-/// The quick run plays a part of what finds the planted faults.
-const MANY: bool = cfg!(feature = "thorough");
-
 /// The seeds to play.
 fn seeds() -> std::ops::Range<u64> {
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse().ok());
     let first = number("KBO_SIM_FIRST").unwrap_or(0);
-    first..first + number("KBO_SIM_SEEDS").unwrap_or(if MANY { 1000 } else { 100 })
+    first..first + number("KBO_SIM_SEEDS").unwrap_or(30)
 }
 
 #[test]
@@ -35,17 +32,17 @@ fn nor_does_the_restore_of_a_topic_lose_an_acknowledged_record() {
 
 #[test]
 fn nor_is_it_found_where_restores_reuse_segments_that_kafka_may_cut() {
-    play_some(Scenario::reusing, seeds().step_by(if MANY { 5 } else { 1 }));
+    play_all(Scenario::reusing);
 }
 
 #[test]
 fn nor_is_it_found_with_companions() {
-    play_some(Scenario::of_a_stack, seeds().step_by(if MANY { 3 } else { 1 }));
+    play_all(Scenario::of_a_stack);
 }
 
 #[test]
 fn nor_is_it_found_with_services() {
-    play_some(Scenario::of_services, seeds().step_by(if MANY { 5 } else { 1 }));
+    play_all(Scenario::of_services);
 }
 
 #[test]
@@ -152,7 +149,7 @@ fn seeds_that_once_found_a_fault_with_faults_at_random_times_find_none() {
 
 #[test]
 fn a_seed_plays_the_same_way_every_time() {
-    for seed in 0..if MANY { 40 } else { 5 } {
+    for seed in seeds().step_by(5) {
         let scenario = Scenario::played(seed);
         let (one, two) = (play(&scenario), play(&scenario));
         assert_eq!(one.trace, two.trace, "seed {seed}");

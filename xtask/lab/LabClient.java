@@ -661,12 +661,13 @@ public final class LabClient {
         print(Map.of("released", true));
     }
 
-    /** Deletes the topics and groups whose names begin with --prefix. */
+    /** Deletes the topics and groups whose names begin with --prefix, or all. */
     private void forget() throws Exception {
+        String prefix = options.containsKey("prefix") ? text("prefix") : "";
         try (Admin admin = admin()) {
             admin.deleteConsumerGroups(admin.listConsumerGroups().all().get().stream()
-                .map(ConsumerGroupListing::groupId).filter(name -> name.startsWith(text("prefix"))).toList()).all().get();
-            options.put("topic", admin.listTopics().names().get().stream().filter(name -> name.startsWith(text("prefix"))).toList());
+                .map(ConsumerGroupListing::groupId).filter(name -> name.startsWith(prefix)).toList()).all().get();
+            options.put("topic", admin.listTopics().names().get().stream().filter(name -> name.startsWith(prefix)).toList());
             // After their next start, brokers would give the settings of these topics to new ones of the same names.
             for (String topic : options.get("topic")) {
                 ConfigResource resource = new ConfigResource(ConfigResource.Type.TOPIC, topic);

@@ -1,9 +1,10 @@
-//! Development tasks. The command line is in `main.rs`.
+//! Development tasks. The command line is in `cli.rs`.
 
 #[path = "../../kbo-cli/tests/scene/answers.rs"]
 mod answers;
 pub mod audit;
 pub mod bench;
+mod cli;
 pub mod damage;
 pub mod demo;
 pub mod dist;
@@ -12,6 +13,7 @@ pub mod faults;
 pub mod fuzz;
 pub mod instant;
 pub mod lab;
+pub mod long;
 pub mod mutants;
 mod played;
 pub mod reference;
@@ -32,6 +34,7 @@ pub mod tidy;
 mod tool;
 mod unit;
 
+pub use cli::Cli;
 pub use e2e::single::matrix;
 
 /// Prints progress or an error to standard error. Standard output is reserved for the result of a task.

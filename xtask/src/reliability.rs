@@ -15,20 +15,37 @@ fn path(document: &str) -> Result<PathBuf> {
     Ok(crate::lab::workspace()?.join(document))
 }
 
-/// Replaces what a task has written there.
+/// Replaces what a task has written there, and names the commit.
 ///
 /// # Errors
 /// The document cannot be read or written, or has no place for the task.
 pub(crate) fn record(task: &str, text: &str) -> Result<()> {
+    record_rows(task, &with_commit(text)?)
+}
+
+/// The same for results of several runs, which name their commits themselves.
+///
+/// # Errors
+/// As [`record`].
+pub(crate) fn record_rows(task: &str, text: &str) -> Result<()> {
     change(RELIABILITY, task, |_| text.to_owned())
 }
 
-/// The same for figures, in docs/performance.md.
+/// The same as [`record`] for figures, in docs/performance.md.
 ///
 /// # Errors
 /// As [`record`].
 pub(crate) fn record_figures(task: &str, text: &str) -> Result<()> {
-    change(PERFORMANCE, task, |_| text.to_owned())
+    let text = with_commit(text)?;
+    change(PERFORMANCE, task, |_| text)
+}
+
+fn with_commit(text: &str) -> Result<String> {
+    Ok(format!(
+        "{}\n\nMeasured on commit {}.",
+        text.trim(),
+        crate::played::commit()?
+    ))
 }
 
 /// A Markdown table of these rows alone.
@@ -111,7 +128,7 @@ mod tests {
             let text = fs::read_to_string(path(document).unwrap()).unwrap();
             replaced(&text, task, str::to_owned).is_some()
         };
-        for task in ["sim", "mutants", "faults", "instant", "damage", "fuzz", "soak"] {
+        for task in ["long", "mutants", "faults", "instant", "damage", "fuzz", "soak"] {
             assert!(has_place(RELIABILITY, task), "{task}");
         }
         for task in [

@@ -4,8 +4,8 @@ use std::process::{ExitCode, Stdio};
 
 use anyhow::{Context, Result};
 
+use crate::print;
 use crate::test::cargo_command;
-use crate::{print, reliability};
 
 /// `cargo xtask sim ...`
 #[derive(Debug, clap::Args)]
@@ -24,13 +24,10 @@ pub struct Args {
     nodes: Option<usize>,
 }
 
-/// As many as this are worth a line in docs/reliability.md.
-const MANY: u64 = 100_000;
-
 /// Builds and runs the simulation.
 ///
 /// # Errors
-/// Cargo cannot be run, or the result not be recorded.
+/// Cargo cannot be run, or the seeds not be written.
 pub fn run(args: &Args) -> Result<ExitCode> {
     let mut command = cargo_command()?;
     command.args([
@@ -63,8 +60,6 @@ pub fn run(args: &Args) -> Result<ExitCode> {
             .flat_map(|row| row.split_inclusive('|').take(3).chain(["\n"]));
         let file = crate::lab::workspace()?.join("kbo-testing/testdata/planted-seeds.txt");
         std::fs::write(file, rows.collect::<String>()).context("cannot write the seeds")?;
-    } else if args.nodes.is_none() && args.seeds >= MANY {
-        reliability::record("sim", &told)?;
     }
     Ok(ExitCode::SUCCESS)
 }

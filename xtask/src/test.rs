@@ -1,23 +1,25 @@
-//! `cargo xtask test`: runs all test suites and prints a summary.
+//! `cargo xtask test`: runs the test suites and prints a summary. `long/` has what takes longer.
 
 mod ahead;
+mod build;
 mod near;
+mod starts;
+mod summary;
 
-use std::path::PathBuf;
-use std::process::{Command, ExitCode, Stdio};
-use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Instant;
+use std::process::{Command, ExitCode};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use clap::ValueEnum;
-use serde_json::Value;
 
 use crate::e2e::{self, Choice, Tally};
 use crate::lab::{self, Kind};
-use crate::{dist, reference, restic, s3, say, tidy, unit};
+use crate::{dist, reference, restic, s3, tidy, unit};
 use ahead::Ahead;
+pub(crate) use build::{artefacts, cargo_command, example, kbo_for_demo, kbo_program, under_test};
 use near::Near;
+use starts::Starts;
+pub(crate) use summary::minutes;
+use summary::{Ended, Summary};
 
 /// Every test there is. Those that take long or need what is not on every machine are behind a feature, `thorough`: plain `cargo test` leaves
 /// them out.
@@ -38,28 +40,29 @@ const CLIPPY: [&str; 7] = [
 ];
 const DOC: [&str; 4] = ["doc", "--workspace", "--no-deps", "--all-features"];
 
-/// The suites before the unit tests.
-const FIRST: &[Suite] = &[Suite::Fmt, Suite::Core, Suite::Tidy, Suite::Reference];
-/// Two rows of suites that run side by side after the unit tests, because each waits for half of its time. Those on the machine's
-/// engine share a row: some cases look at all its containers and volumes.
-const LANES: [&[Suite]; 2] = [
-    &[Suite::Single, Suite::Docker],
-    &[Suite::Ssh, Suite::Clippy, Suite::Doc, Suite::S3],
-];
-/// The suites after these.
-const LAST: &[Suite] = &[Suite::Dist, Suite::Restic];
+/// The suites that run while the lab's image is built.
+const FIRST: &[Suite] = &[Suite::Fmt, Suite::Tidy, Suite::Build, Suite::Reference];
+const SECOND: &[Suite] = &[Suite::Lab, Suite::Unit];
+/// Two rows of suites that then run side by side, because each waits for half of its time. Those on the machine's engine share a row:
+/// some cases look at all its containers and volumes.
+const LANES: [&[Suite]; 2] = [&[Suite::Single, Suite::Docker], &[Suite::Ssh]];
+const LAST: &[Suite] = &[Suite::Clippy];
+/// The suites that run only by their name, as in the long tier. Each builds something of its own.
+const LONG: &[Suite] = &[Suite::Core, Suite::Doc, Suite::S3, Suite::Dist, Suite::Restic];
 
 /// A test suite.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Suite {
     /// Formatting.
     Fmt,
-    /// kbo-core alone, without features.
-    Core,
     /// Rules for architecture and files.
     Tidy,
+    /// kbo, its examples and the test programs.
+    Build,
     /// Whether docs/reference is up to date.
     Reference,
+    /// The lab's image and client (needs root).
+    Lab,
     /// Unit, property and conformance tests, including those that need sshd and a container engine.
     Unit,
     /// kbo on one combined node, several cases at once (needs root).
@@ -70,7 +73,9 @@ pub enum Suite {
     Ssh,
     /// Lints.
     Clippy,
-    /// Documentation of the code, without warnings.
+    /// kbo-core alone, without features.
+    Core,
+    /// Documentation of the code, without warnings, and the examples in it.
     Doc,
     /// Repositories in a bucket, on a real S3 server. `cargo xtask s3` has other servers.
     S3,
@@ -85,11 +90,13 @@ impl Suite {
         match self {
             Self::Fmt => "cargo fmt --all --check",
             Self::Clippy => "cargo clippy --workspace --all-targets --all-features -- -D warnings",
-            Self::Doc => "cargo doc --workspace --no-deps --all-features",
+            Self::Doc => "cargo doc --workspace --no-deps --all-features, and cargo test --doc",
             Self::Core => "cargo check -p kbo-core",
             Self::Tidy => "cargo xtask tidy",
+            Self::Build => "build kbo, its examples and the test programs",
+            Self::Lab => "build the lab's image and client",
             Self::Reference => "cargo xtask reference --check",
-            Self::Unit => "cargo test --workspace --all-features",
+            Self::Unit => "cargo test --workspace --all-features, without the long tests",
             Self::S3 => "cargo xtask s3",
             Self::Dist => "cargo xtask dist --check",
             Self::Restic => "cargo test --test repository, with a newer restic",
@@ -107,23 +114,23 @@ impl Suite {
 /// `cargo xtask test ...`
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Only these suites [default: all]
+    /// Only these suites [default: those up to clippy]
     #[arg(long, value_enum, num_args = 1..)]
     suite: Vec<Suite>,
-    /// Only end-to-end cases whose names contain one of these
+    /// Only end-to-end cases whose names contain one of these, long ones too, or the journeys with these names
     #[arg(long, num_args = 1.., value_name = "SUBSTRING")]
     case: Vec<String>,
     /// In the suite single, pull the published images of Kafka instead of building look-alikes
     #[arg(long)]
     real_images: bool,
-    /// Skip the end-to-end suites and the packages
+    /// Skip the end-to-end suites
     #[arg(long)]
     fast: bool,
-    /// Include long end-to-end cases, kbo-core alone and a newer restic, and use six nodes instead of two: takes hours
-    #[arg(long, conflicts_with = "fast")]
-    all: bool,
+    /// Run nothing: list the journeys and their steps
+    #[arg(long, conflicts_with_all = ["suite", "fast"])]
+    list: bool,
     /// Only what your change touches: its crates, the unit tests of those built on them, and the cases that show it best
-    #[arg(long, conflicts_with_all = ["suite", "case", "fast", "all"])]
+    #[arg(long, conflicts_with_all = ["suite", "case", "fast", "list"])]
     near: bool,
     /// What the change is compared with, from where this branch has left it; what is not committed counts as well
     #[arg(long, requires = "near", value_name = "REVISION", default_value = "main")]
@@ -131,7 +138,7 @@ pub struct Args {
 }
 
 /// Programs that the tests need, besides those of the lab.
-const PROGRAMS: &[(&str, &str)] = &[
+pub(crate) const PROGRAMS: &[(&str, &str)] = &[
     ("sshd", "openssh-server"),
     ("ssh-keygen", "openssh-client"),
     ("zstd", "zstd"),
@@ -151,8 +158,6 @@ const PROGRAMS: &[(&str, &str)] = &[
     ("keytool", "default-jdk-headless"),
     ("python3-config", "python3-dev"),
     ("python3-config", "python3-venv"),
-    // The page of `kbo report` is opened in a browser.
-    ("chromium", "chromium"),
     // The second opinions on a repository; modules count by their files.
     ("restic", "restic"),
     (
@@ -169,13 +174,6 @@ const PROGRAMS: &[(&str, &str)] = &[
 /// complete Perl. The configure script of librdkafka insists on a C++ compiler.
 pub(crate) const BUILD: &[(&str, &str)] = &[("make", "make"), ("cpan", "perl"), ("c++", "g++")];
 
-/// Result of a suite.
-enum Ended {
-    Ok,
-    Failed(String),
-    NotRun(String),
-}
-
 /// Runs the selected suites.
 ///
 /// # Errors
@@ -183,6 +181,12 @@ enum Ended {
 /// Fails if the tests cannot be started. Failed suites only change the exit code.
 pub fn run(args: &Args) -> Result<ExitCode> {
     lab::Image::use_real(args.real_images);
+    let choice = Choice {
+        names: args.case.clone(),
+    };
+    if args.list {
+        return Ok(list(&choice));
+    }
     let ci = std::env::var_os("CI").is_some_and(|value| value == "true");
     if ci && args.fast {
         bail!("--fast skips the end-to-end suites, but CI=true requires all suites");
@@ -193,52 +197,56 @@ pub fn run(args: &Args) -> Result<ExitCode> {
     if args.near {
         return near(&args.base);
     }
+    let wanted = |suite: &Suite| match (&args.suite[..], &args.case[..]) {
+        ([], []) => !LONG.contains(suite),
+        (suites, []) => suites.contains(suite),
+        ([], _) => suite.has_any(&choice),
+        (suites, _) => suites.contains(suite) && (suite.has_any(&choice) || !suite.is_end_to_end()),
+    };
+    if !args.case.is_empty()
+        && !LANES
+            .concat()
+            .iter()
+            .any(|suite| wanted(suite) && suite.is_end_to_end())
+    {
+        bail!(
+            "no case matches {:?}; `cargo xtask test --list` and `cargo xtask long --list` name them",
+            args.case
+        );
+    }
+    let starts = Starts::begin();
     lab::install(BUILD)?;
-    let wanted = |suite: &Suite| match args.suite.is_empty() {
-        // One uses other features, so all dependencies of kbo-core have to be compiled again. The other one compiles restic.
-        true => !matches!(suite, Suite::Core | Suite::Restic) || args.all,
-        false => args.suite.contains(suite),
-    };
-    let is_whole = args.suite.is_empty() && !args.fast;
-    BUILDS_ALL.store(is_whole, Ordering::Relaxed);
-    let choice = Choice {
-        names: args.case.clone(),
-        all: args.all,
-        again: ci,
-    };
+    let is_whole = args.suite.is_empty() && args.case.is_empty() && !args.fast;
     let play = |suites: &[Suite]| {
         let mut summary = Summary::default();
         for suite in suites.iter().copied().filter(wanted) {
             summary.stage(suite, |tally| match suite {
-                Suite::Single | Suite::Ssh | Suite::Docker | Suite::Dist | Suite::S3 if args.fast => {
+                Suite::Lab | Suite::Single | Suite::Ssh | Suite::Docker if args.fast => {
                     Ended::NotRun("skipped by --fast".to_owned())
                 }
-                Suite::Single | Suite::Ssh | Suite::Docker => end_to_end(suite, &choice, tally),
-                Suite::Dist => packages(),
-                _ => outcome(plain(suite, ci)),
+                _ => suite.play(&choice, tally),
             });
         }
         summary
     };
     // Each is begun as early as it disturbs nothing, and ended before the first suite that needs it.
-    let (lab, tools) = (is_whole.then(Ahead::lab), is_whole.then(Ahead::tools));
+    let lab = is_whole.then(Ahead::lab);
     let mut summary = play(FIRST);
     lab.into_iter().for_each(Ahead::end);
-    let rest = || {
-        summary.add(play(&[Suite::Unit]));
+    let mut rest = || {
+        summary.add(play(SECOND));
         let lints = is_whole.then(Ahead::lints);
-        // Long cases, which a name selects too, measure times and restart the engine. In a partial run, a suite may build kbo again.
-        if !is_whole || args.all || !args.case.is_empty() {
-            summary.add(play(&LANES.concat()));
-        } else {
-            let ended =
-                std::thread::scope(|scope| LANES.map(|lane| scope.spawn(|| play(lane))).map(|lane| lane.join()));
-            for lane in ended {
+        // Long cases, which a name selects too, measure times and restart the engine.
+        if is_whole {
+            for lane in std::thread::scope(|scope| LANES.map(|lane| scope.spawn(|| play(lane))).map(|lane| lane.join()))
+            {
                 summary.add(lane.ok().context("a suite has panicked")?);
             }
+        } else {
+            summary.add(play(&LANES.concat()));
         }
-        tools.into_iter().chain(lints).for_each(Ahead::end);
-        summary.add(play(LAST));
+        lints.into_iter().for_each(Ahead::end);
+        summary.add(play(&[LAST, LONG].concat()));
         Ok(())
     };
     // With one engine for all suites, the image is loaded once.
@@ -246,191 +254,92 @@ pub fn run(args: &Args) -> Result<ExitCode> {
         true => lab::with_engine(rest)?,
         false => rest()?,
     }
-    Ok(summary.conclude(ci))
+    Ok(summary.conclude(ci, starts))
+}
+
+/// Prints the selected journeys with their steps.
+fn list(choice: &Choice) -> ExitCode {
+    for kind in [None, Some(Kind::Docker), Some(Kind::Ssh)] {
+        for (journey, steps) in e2e::listed(kind, choice) {
+            crate::print(&format!("{} {journey}", kind.map_or("single", Kind::name)));
+            let steps = steps.iter().filter(|step| **step != journey);
+            steps.for_each(|step| crate::print(&format!("    {step}")));
+        }
+    }
+    ExitCode::SUCCESS
 }
 
 /// What a change touches: the stages that take seconds, its test programs, its cases.
 fn near(base: &str) -> Result<ExitCode> {
-    let near = Near::of(base)?;
+    let (near, starts) = (Near::of(base)?, Starts::begin());
     near.explain(base);
-    // kbo is built together with the tests, or most of it would be compiled twice.
-    BUILDS_ALL.store(true, Ordering::Relaxed);
+    let choice = Choice {
+        names: near.cases.clone(),
+    };
     let mut summary = Summary::default();
     for suite in [Suite::Fmt, Suite::Tidy] {
-        summary.stage(suite, |_| outcome(plain(suite, false)));
+        summary.stage(suite, |tally| suite.play(&choice, tally));
     }
-    summary.stage(Suite::Unit, |_| outcome(near.run()));
-    let choice = Choice {
-        names: near.cases,
-        all: false,
-        again: false,
-    };
-    for (suite, has_cases) in [
-        (Suite::Single, choice.has_single()),
-        (Suite::Ssh, choice.has_any(Kind::Ssh)),
-        (Suite::Docker, choice.has_any(Kind::Docker)),
-    ] {
-        if !choice.names.is_empty() && has_cases {
-            summary.stage(suite, |tally| end_to_end(suite, &choice, tally));
+    summary.stage(Suite::Unit, |_| near.run().into());
+    for suite in LANES.concat() {
+        if !choice.names.is_empty() && suite.has_any(&choice) {
+            summary.stage(suite, |tally| suite.play(&choice, tally));
         }
     }
-    Ok(summary.conclude(false))
+    Ok(summary.conclude(false, starts))
 }
 
-/// The stages so far, and how long each took.
-#[derive(Default)]
-struct Summary {
-    stages: Vec<(Suite, Ended, u64)>,
-    tally: Tally,
+/// Installs and builds what all tests need.
+pub(crate) fn prepare() -> Result<()> {
+    lab::install(&[BUILD, PROGRAMS].concat())?;
+    kbo_program()?;
+    lab::prepare()
 }
 
-impl Ended {
-    fn word(&self) -> &'static str {
-        match self {
-            Self::Ok => "ok",
-            Self::Failed(_) => "FAILED",
-            Self::NotRun(_) => "NOT RUN",
-        }
+impl Suite {
+    /// Whether it has any of the selected cases.
+    fn has_any(self, choice: &Choice) -> bool {
+        let kind = match self {
+            Self::Single => None,
+            Self::Ssh => Some(Kind::Ssh),
+            Self::Docker => Some(Kind::Docker),
+            _ => return false,
+        };
+        !e2e::listed(kind, choice).is_empty()
     }
-}
 
-fn outcome(result: Result<()>) -> Ended {
-    match result {
-        Ok(()) => Ended::Ok,
-        Err(error) => Ended::Failed(format!("{error:#}")),
-    }
-}
-
-/// Runs a suite that needs no cluster.
-fn plain(suite: Suite, ci: bool) -> Result<()> {
-    match suite {
-        Suite::Fmt => cargo(&["fmt", "--all", "--check"]),
-        Suite::Clippy => cargo(&CLIPPY),
-        Suite::Doc => cargo(&DOC),
-        Suite::Core => cargo(&["check", "-p", "kbo-core"]),
-        Suite::Tidy => tidy::check(),
-        Suite::Reference => reference::check(),
-        Suite::Unit => {
-            lab::install(PROGRAMS)?;
-            let mut programs = unit::built()?;
-            programs.push(unit::Program::documentation());
-            // The Docker carrier is tried on a real engine.
-            lab::with_engine(|| unit::run(&programs, ci))
-        }
-        Suite::Restic => restic::test(),
-        Suite::S3 => s3::tests(s3::Server::default()),
-        Suite::Dist | Suite::Single | Suite::Ssh | Suite::Docker => Ok(()),
-    }
-}
-
-/// Builds and tests the packages, which needs a container engine.
-fn packages() -> Ended {
-    match lab::possible() {
-        Ok(()) => outcome(dist::suite()),
-        Err(error) => Ended::NotRun(format!("{error:#}")),
-    }
-}
-
-fn end_to_end(suite: Suite, choice: &Choice, tally: &mut Tally) -> Ended {
-    if let Err(error) = lab::possible().and_then(|()| lab::install(PROGRAMS)) {
-        return Ended::NotRun(format!("{error:#}"));
-    }
-    let played = match suite {
-        Suite::Ssh => e2e::suite(Kind::Ssh, choice),
-        Suite::Docker => lab::with_engine(|| e2e::suite(Kind::Docker, choice)),
-        _ => e2e::single::suite(choice),
-    };
-    match played {
-        Ok(suite) => {
-            let (passed, failed) = (suite.passed, suite.failed.len());
-            tally.add(suite);
-            match failed {
-                0 => Ended::Ok,
-                _ => Ended::Failed(format!("{failed} of {} cases", passed + failed)),
+    fn play(self, choice: &Choice, tally: &mut Tally) -> Ended {
+        if self.is_end_to_end() || matches!(self, Self::Lab | Self::Dist) {
+            let possible = lab::possible().and_then(|()| lab::install(PROGRAMS));
+            if let Err(error) = possible {
+                return Ended::NotRun(format!("{error:#}"));
             }
         }
-        Err(error) => {
-            tally.failed.push(suite.title().to_owned());
-            Ended::Failed(format!("{error:#}"))
-        }
+        let mut count = |played: Result<Tally>| {
+            let played = played.inspect_err(|_| tally.failed.push(self.title().to_owned()))?;
+            let (passed, failed) = (played.passed, played.failed.len());
+            tally.add(played);
+            ensure!(failed == 0, "{failed} of {} cases", passed + failed);
+            Ok(())
+        };
+        Ended::from(match self {
+            Self::Fmt => cargo(&["fmt", "--all", "--check"]),
+            Self::Tidy => tidy::check(),
+            Self::Build => artefacts().map(drop),
+            Self::Reference => reference::check(),
+            Self::Lab => lab::prepare(),
+            Self::Unit => unit::suite(),
+            Self::Single => count(e2e::single::suite(choice)),
+            Self::Docker => count(lab::with_engine(|| e2e::suite(Kind::Docker, choice))),
+            Self::Ssh => count(e2e::suite(Kind::Ssh, choice)),
+            Self::Clippy => cargo(&CLIPPY),
+            Self::Core => cargo(&["check", "-p", "kbo-core"]),
+            Self::Doc => cargo(&DOC).and_then(|()| cargo(&[&EVERYTHING[..], &["--doc"]].concat())),
+            Self::S3 => s3::tests(s3::Server::default()),
+            Self::Dist => dist::suite(),
+            Self::Restic => restic::test(),
+        })
     }
-}
-
-impl Summary {
-    fn add(&mut self, other: Self) {
-        self.stages.extend(other.stages);
-        self.tally.add(other.tally);
-    }
-
-    fn stage(&mut self, suite: Suite, work: impl FnOnce(&mut Tally) -> Ended) {
-        say(&format!("== {}", suite.title()));
-        let begun = Instant::now();
-        let ended = work(&mut self.tally);
-        let seconds = begun.elapsed().as_secs();
-        say(&format!("== {}: {} ({seconds} s)", suite.title(), ended.word()));
-        self.stages.push((suite, ended, seconds));
-    }
-
-    /// Says how each stage ended, with the tally on a line of its own, and gives the verdict.
-    fn conclude(&self, ci: bool) -> ExitCode {
-        say("");
-        let mut bad = false;
-        for (suite, ended, seconds) in &self.stages {
-            let why = match ended {
-                Ended::Ok => String::new(),
-                Ended::Failed(why) => {
-                    bad = true;
-                    format!(": {why}")
-                }
-                Ended::NotRun(why) => {
-                    bad |= ci;
-                    format!(": {why}")
-                }
-            };
-            say(&format!("{:<8} {seconds:>5} s  {}{why}", ended.word(), suite.title()));
-        }
-        if self
-            .stages
-            .iter()
-            .any(|(_, ended, _)| matches!(ended, Ended::NotRun(_)))
-        {
-            say("!! INCOMPLETE: the suites marked NOT RUN were skipped");
-        }
-        let tally = &self.tally;
-        for (verdict, cases) in [("FLAKY, passed when repeated", &tally.flaky), ("FAILED", &tally.failed)] {
-            for case in cases {
-                say(&format!("!! {verdict}: {case:.400}"));
-            }
-        }
-        if tally.left > 0 {
-            say(&format!(
-                "{} long cases were skipped; run them with `cargo xtask test --all`",
-                tally.left
-            ));
-        }
-        if self.stages.iter().any(|(suite, ..)| suite.is_end_to_end()) {
-            crate::print(&format!("{} passed, {} failed", tally.passed, tally.failed.len()));
-        }
-        match bad {
-            true => ExitCode::FAILURE,
-            false => ExitCode::SUCCESS,
-        }
-    }
-}
-
-pub(crate) fn cargo_command() -> Result<Command> {
-    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    command.current_dir(lab::workspace()?);
-    // `cargo run` has set these for xtask. The build script of ring watches them, so all that depends on it would be compiled again.
-    for (name, _) in std::env::vars_os() {
-        if name
-            .to_str()
-            .is_some_and(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_"))
-        {
-            command.env_remove(name);
-        }
-    }
-    Ok(command)
 }
 
 fn cargo_with(args: &[&str]) -> Result<Command> {
@@ -447,100 +356,11 @@ fn cargo(args: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Builds kbo and returns the path of the program. If KBO_UNDER_TEST is set, returns that path instead.
-pub(crate) fn kbo_program() -> Result<PathBuf> {
-    kbo_with(&[])
-}
-
-/// The program that KBO_UNDER_TEST names.
-pub(crate) fn under_test() -> Option<PathBuf> {
-    let program = std::env::var_os("KBO_UNDER_TEST").filter(|program| !program.is_empty());
-    program.map(PathBuf::from)
-}
-
-/// Whether to build kbo together with all tests. If the tests run too, this avoids compiling most dependencies twice
-/// with different features.
-static BUILDS_ALL: AtomicBool = AtomicBool::new(false);
-
-/// Builds kbo with additional features, which releases do not have.
-pub(crate) fn kbo_with(features: &[&str]) -> Result<PathBuf> {
-    if let Some(program) = under_test() {
-        return Ok(program);
-    }
-    built(&["-p", "kbo-cli", "--features", &features.join(",")], "kbo")
-}
-
-/// Builds kbo as quickly as possible: without optimisation, librdkafka and S3, and with the machine's OpenSSL where that links.
-pub(crate) fn kbo_for_demo() -> Result<PathBuf> {
-    const QUICKLY: [&str; 4] = ["-p", "kbo-cli", "--no-default-features", "--profile=demo"];
-    if let Some(program) = under_test() {
-        return Ok(program);
-    }
-    let folder = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
-    if PathBuf::from(&folder).join("libcrypto.a").exists() {
-        let openssl = [
-            "--config=env.OPENSSL_NO_VENDOR='1'",
-            "--config=env.OPENSSL_STATIC='1'",
-            "--config=env.OPENSSL_INCLUDE_DIR='/usr/include'",
-            &format!("--config=env.OPENSSL_LIB_DIR='{folder}'"),
-        ];
-        match built(&[QUICKLY, openssl].concat(), "kbo") {
-            Ok(program) => return Ok(program),
-            Err(_) => say("trying again with OpenSSL built from source"),
-        }
-    }
-    built(&QUICKLY, "kbo")
-}
-
-/// Builds an example of the library and returns its path. kbo is built in the same command, so that both use the same
-/// features of their dependencies.
-pub(crate) fn example(name: &str) -> Result<PathBuf> {
-    let beside = under_test().map(|program| program.with_file_name("examples"));
-    if let Some(built) = beside.map(|folder| folder.join(name)).filter(|built| built.is_file()) {
-        return Ok(built);
-    }
-    built(&["-p", "kbo-cli", "-p", "kbo", "--bin", "kbo", "--example", name], name)
-}
-
-/// Runs `cargo build` with these arguments, and returns the path of the program called `name`.
-fn built(selection: &[&str], name: &str) -> Result<PathBuf> {
-    /// Cargo is asked only once, because it would wait for the lints that run beside the clusters.
-    static ALL: OnceLock<String> = OnceLock::new();
-    let text = match (BUILDS_ALL.load(Ordering::Relaxed), ALL.get()) {
-        (true, Some(text)) => text.clone(),
-        (true, None) => {
-            let text = build(
-                &["--workspace", "--all-features", "--bin", "kbo", "--tests", "--examples"],
-                name,
-            )?;
-            ALL.get_or_init(|| text).clone()
-        }
-        (false, _) => build(selection, name)?,
-    };
-    let messages = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-    let mut programs =
-        messages.filter(|message| message["target"]["name"] == name && message["profile"]["test"] == false);
-    let program = programs.find_map(|message| message["executable"].as_str().map(PathBuf::from));
-    program.with_context(|| format!("cargo did not report a program {name}"))
-}
-
-/// Runs `cargo build`, and returns its messages.
-fn build(selection: &[&str], name: &str) -> Result<String> {
-    let output = cargo_command()?
-        .args(["build", "--message-format=json-render-diagnostics"])
-        .args(selection)
-        .stderr(Stdio::inherit())
-        .output()
-        .context("cannot run cargo build")?;
-    if !output.status.success() {
-        bail!("{name} does not build ({})", output.status);
-    }
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
-}
-
 #[cfg(test)]
 mod tests {
     use std::io::Write;
+
+    use serde_json::Value;
 
     use super::*;
 
@@ -570,14 +390,14 @@ mod tests {
         // Not by a macro: those are captured, and what is left out must be seen.
         let _ = writeln!(
             std::io::stderr(),
-            "\n!! LEFT OUT of this quick run: {}, and what is marked as ignored. `cargo xtask test` runs everything.",
+            "\n!! LEFT OUT of this quick run: {}, and what is marked as ignored. `cargo xtask test` and `cargo xtask long` run them.",
             left.join(", ")
         );
     }
 
     #[test]
     fn every_suite_has_one_turn() {
-        let mut turns = [FIRST, &[Suite::Unit], &LANES.concat(), LAST].concat();
+        let mut turns = [FIRST, SECOND, &LANES.concat(), LAST, LONG].concat();
         turns.sort_by_key(|suite| *suite as u8);
         assert_eq!(turns, Suite::value_variants());
     }

@@ -1,18 +1,20 @@
-//! Runs the test programs, several at once, and repeats the tests that failed.
+//! Runs the test programs, several at once.
 
+mod long;
 mod program;
 
 use std::fs::{self, File};
 use std::num::NonZero;
-use std::path::Path;
-use std::process::Stdio;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, ensure};
 
-use crate::say;
-use crate::test::NICE;
+use crate::lab;
+use crate::test::{NICE, PROGRAMS};
+pub(crate) use long::{LONG, Long};
 pub(crate) use program::{Program, built};
 
 /// Programs that run at once, besides those that only compute. More would slow down the tests that measure time.
@@ -27,43 +29,53 @@ const ON_THE_ENGINE: [&str; 2] = ["agent_process", "docker_carrier"];
 /// Programs that take long and mostly wait, for timeouts and other processes. They start first, with more threads.
 const WAITING: [&str; 3] = ["program", "ssh_carrier", "kbo_transport"];
 
-/// Runs the programs. With `again`, repeats failed tests once, one program at a time. If they then pass, they are
-/// reported as flaky, and the suite succeeds.
+/// Runs all test programs.
+pub(crate) fn suite() -> Result<()> {
+    lab::install(PROGRAMS)?;
+    let programs = built()?;
+    // The Docker carrier is tried on a real engine.
+    lab::with_engine(|| run(&programs))
+}
+
+/// Runs the programs, without their long tests.
 ///
 /// # Errors
 ///
-/// Fails if a test does (with `again`, twice), or if a test program crashed.
-pub(crate) fn run(programs: &[Program], again: bool) -> Result<()> {
-    run_in(&crate::target_dir()?.join("unit"), programs, again)
+/// Fails if a test does, or if a test program crashed.
+pub(crate) fn run(programs: &[Program]) -> Result<()> {
+    run_in(&logs()?, programs)
 }
 
-/// The same, with the output of each program as a file in `logs`.
-fn run_in(logs: &Path, programs: &[Program], again: bool) -> Result<()> {
-    fs::create_dir_all(logs).with_context(|| format!("cannot create {}", logs.display()))?;
-    let failures = at_once(logs, programs)?;
-    if failures.is_empty() {
-        return Ok(());
-    }
+/// Runs tests of the long tier.
+///
+/// # Errors
+///
+/// Fails if one of them does, or if there is none.
+pub(crate) fn run_long(tests: &Long) -> Result<()> {
+    lab::install(tests.needs)?;
+    let program = built()?.into_iter().find(|program| program.title() == tests.program);
+    let program = program.with_context(|| format!("there is no test program {}", tests.program))?;
+    let mut command = program.command();
+    // With CI=true, a test that lacks something fails instead of leaving itself out.
+    command.arg(tests.filter).env("CI", "true").envs(tests.size);
+    let outcome = attempt(&logs()?, &program, command)?;
+    ensure!(outcome.passed, "tests failed: {}", outcome.failed.join(", "));
+    ensure!(outcome.count > 0, "no test is named {}", tests.filter);
+    Ok(())
+}
+
+/// The folder with the output of each program.
+fn logs() -> Result<PathBuf> {
+    let logs = crate::target_dir()?.join("unit");
+    fs::create_dir_all(&logs).with_context(|| format!("cannot create {}", logs.display()))?;
+    Ok(logs)
+}
+
+fn run_in(logs: &Path, programs: &[Program]) -> Result<()> {
     let named =
         |(program, outcome): &(&Program, Outcome)| format!("{} [{}]", program.title(), outcome.failed.join(", "));
-    let failed = failures.iter().map(named).collect::<Vec<_>>().join(", ");
-    if !again || failures.iter().any(|(_, outcome)| outcome.is_cut_short) {
-        bail!("tests failed: {failed}");
-    }
-    say(&format!("repeating failed tests: {failed}"));
-    for (program, first) in &failures {
-        // A test program without a harness names no tests, so all of it runs again. So does the documentation, whose filter takes no
-        // names with spaces.
-        let names = first.failed.iter().map(String::as_str);
-        let mut filter: Vec<&str> = ["--exact"].into_iter().chain(names).collect();
-        if first.failed.is_empty() || first.failed.iter().any(|name| name.contains(' ')) {
-            filter.clear();
-        }
-        if !attempt(logs, program, &filter)?.passed {
-            bail!("tests failed twice: {failed}");
-        }
-    }
-    say(&format!("!! FLAKY: failed, but passed when repeated: {failed}"));
+    let failed: Vec<String> = at_once(logs, programs)?.iter().map(named).collect();
+    ensure!(failed.is_empty(), "tests failed: {}", failed.join(", "));
     Ok(())
 }
 
@@ -83,7 +95,9 @@ fn at_once<'a>(logs: &Path, programs: &'a [Program]) -> Result<Vec<(&'a Program,
         let mut failures = vec![];
         for program in programs {
             let more = is_among(&WAITING, &program.name).then_some(threads.as_str());
-            let outcome = attempt(logs, program, more.as_slice())?;
+            let mut command = program.command();
+            command.args(more).args(long::skipped(&program.title()));
+            let outcome = attempt(logs, program, command)?;
             if !outcome.passed {
                 failures.push((program, outcome));
             }
@@ -114,20 +128,18 @@ struct Outcome {
     passed: bool,
     /// Names of the failed tests.
     failed: Vec<String>,
-    /// Whether it crashed, so that some results are missing.
-    is_cut_short: bool,
+    /// How many tests it has begun.
+    count: usize,
 }
 
 /// Runs a program, and prints its output in one piece.
-fn attempt(logs: &Path, program: &Program, arguments: &[&str]) -> Result<Outcome> {
+fn attempt(logs: &Path, program: &Program, mut command: Command) -> Result<Outcome> {
     let (title, begun) = (program.title(), Instant::now());
     // Not a pipe: a process that a test leaves behind would keep that open.
     let path = logs.join(title.replace('/', "-")).with_extension("log");
     let log = File::create(&path).with_context(|| format!("cannot create {}", path.display()))?;
-    let status = program
-        .command()?
+    let status = command
         .arg("--quiet")
-        .args(arguments)
         .stdin(Stdio::null())
         .stdout(log.try_clone()?)
         .stderr(log)
@@ -150,16 +162,16 @@ fn attempt(logs: &Path, program: &Program, arguments: &[&str]) -> Result<Outcome
 fn read(lines: impl Iterator<Item = String>) -> Outcome {
     let mut outcome = Outcome::default();
     let mut in_list = false;
-    let mut at_work = 0;
     for line in lines {
         match line.strip_prefix("    ") {
             Some(name) if in_list => outcome.failed.push(name.to_owned()),
             _ => in_list = line == "failures:",
         }
-        at_work += i32::from(line.starts_with("running ") && (line.ends_with(" tests") || line.ends_with(" test")));
-        at_work -= i32::from(line.starts_with("test result: "));
+        let count = line
+            .strip_prefix("running ")
+            .and_then(|rest| rest.split(' ').next()?.parse().ok());
+        outcome.count += count.unwrap_or(0);
     }
-    outcome.is_cut_short = at_work != 0;
     outcome
 }
 
@@ -177,7 +189,7 @@ mod tests {
                     test result: FAILED. 1 passed; 2 failed\n\nrunning 1 test\n.\ntest result: ok. 1 passed\n";
         let read = outcome(text);
         assert_eq!(read.failed, ["a::one", "b.rs - two (line 3)"]);
-        assert!(!read.is_cut_short);
+        assert_eq!(read.count, 4);
     }
 
     #[test]
@@ -194,41 +206,24 @@ mod tests {
             script("kbo-transport", ON_THE_ENGINE[0], alone),
             script("kbo-transport", ON_THE_ENGINE[1], alone),
         ];
-        run_in(temp.path(), &programs, false).unwrap();
+        run_in(temp.path(), &programs).unwrap();
         for name in ON_THE_ENGINE {
             assert!(temp.path().join(name).with_extension("ran").exists(), "{name}");
         }
     }
 
     #[test]
-    fn a_failure_counts_unless_its_tests_pass_when_they_are_repeated() {
+    fn a_failure_counts_although_a_second_attempt_would_pass_and_so_does_a_crash() {
         let temp = tempfile::tempdir().unwrap();
-        let fail = "printf 'running 2 tests\\nfailures:\\n    a::one\\n\\ntest result: FAILED\\n'; exit 101";
-        let flaky = format!("[ \"$*\" = '--quiet --exact a::one' ] && exit; {fail}");
-        let verdict = |package, script: &str, again| {
-            let programs = [Program::script(temp.path(), package, "tests", script)];
-            run_in(temp.path(), &programs, again).map_err(|error| error.to_string())
+        let verdict = |script: &str| {
+            let programs = [Program::script(temp.path(), "kbo", "tests", script)];
+            run_in(temp.path(), &programs).unwrap_err().to_string()
         };
-        let failed = |text: &str| Err(text.to_owned());
-        assert_eq!(verdict("kbo", &flaky, true), Ok(()));
+        let once = "mkdir failed || exit 0; printf 'running 2 tests\\nfailures:\\n    a::one\\n'; exit 101";
+        assert_eq!(verdict(once), "tests failed: kbo/tests [a::one]");
         assert_eq!(
-            verdict("kbo", &flaky, false),
-            failed("tests failed: kbo/tests [a::one]")
+            verdict("echo 'running 2 tests'; exit 134"),
+            "tests failed: kbo/tests []"
         );
-        assert_eq!(
-            verdict("kbo-core", fail, true),
-            failed("tests failed twice: kbo-core/tests [a::one]")
-        );
-        assert_eq!(
-            verdict("kbo", "exit 1", true),
-            failed("tests failed twice: kbo/tests []")
-        );
-        let crash = "echo 'running 2 tests'; exit 134";
-        assert_eq!(verdict("kbo", crash, true), failed("tests failed: kbo/tests []"));
-    }
-
-    #[test]
-    fn a_program_that_crashed_is_noticed() {
-        assert!(outcome("running 2 tests\n.\nrunning 1 test\n.\ntest result: ok. 1 passed\n").is_cut_short);
     }
 }

@@ -90,7 +90,7 @@ pub(crate) fn flips(of: &[(PathBuf, usize)]) -> Vec<Flip> {
             bit,
         }
     };
-    (0..setting("KBO_DAMAGE_FLIPS").unwrap_or(300)).map(any).collect()
+    (0..setting("KBO_DAMAGE_FLIPS").unwrap_or(60)).map(any).collect()
 }
 
 pub(crate) fn setting<T: FromStr>(name: &str) -> Option<T> {

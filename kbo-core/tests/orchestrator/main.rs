@@ -1,6 +1,6 @@
 //! The orchestrator with a fake cluster: undisturbed, with faults at every operation, killed, interrupted and refused.
 //!
-//! What tries every operation in turn takes minutes, and is left to `cargo xtask test`; the simulation plays some of it in a quick run.
+//! What tries every operation in turn takes minutes, and is left to `cargo xtask long`; the simulation plays some of it in a quick run.
 
 mod beside;
 mod companion_data;

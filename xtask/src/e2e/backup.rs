@@ -10,11 +10,15 @@ use anyhow::{Context, Result, bail};
 use super::kbo::signal;
 use super::{Case, World, data, nodes};
 
+const UNDER_LOAD: Case = Case::new(
+    "a_backup_under_load_is_restored_after_100_mb_more_and_a_deleted_topic",
+    under_load,
+);
+
+pub(super) const DOCKER_CASES: &[Case] = &[UNDER_LOAD];
+
 pub(super) const CASES: &[Case] = &[
-    Case::new(
-        "a_backup_under_load_is_restored_after_100_mb_more_and_a_deleted_topic",
-        under_load,
-    ),
+    UNDER_LOAD,
     Case::new(
         "a_backup_of_configuration_runs_beside_archives_and_nothing_else_does",
         beside_archives,

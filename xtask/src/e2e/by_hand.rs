@@ -11,7 +11,7 @@ use super::{Case, World, nodes};
 
 pub(super) const CASES: &[Case] = &[
     Case::new("tar_zstd_and_sha256sum_alone_unpack_a_backup", by_hand).small(),
-    Case::new("one_flipped_byte_is_found_and_not_restored", flipped_byte).small(),
+    Case::new("one_flipped_byte_is_found_and_not_restored", flipped_byte).long(),
 ];
 
 fn by_hand(world: &mut World) -> Result<()> {

@@ -12,7 +12,7 @@ use crate::lab;
 use crate::s3::{BUCKET, Running};
 
 pub(super) const CASES: &[Case] =
-    &[Case::new("a_cluster_and_its_central_machine_come_back_from_a_bucket_alone", lost).small()];
+    &[Case::new("a_cluster_and_its_central_machine_come_back_from_a_bucket_alone", lost).long()];
 
 /// Commands of the runbook that need a person, or change this machine.
 const NOT_HERE: [&str; 2] = ["kbo ssh-setup", "kbo schedule"];
@@ -20,8 +20,6 @@ const NOT_HERE: [&str; 2] = ["kbo ssh-setup", "kbo schedule"];
 fn lost(world: &mut World) -> Result<()> {
     let digest = world.seeded()?;
     let scratch = world.kbo.scratch().join("centre");
-    // Of an attempt before this one.
-    let _ = fs::remove_dir_all(&scratch);
     fs::create_dir_all(&scratch).with_context(|| format!("cannot create {}", scratch.display()))?;
     let server = Running::start(&scratch.join("server"))?;
     let kbo = configured(world, &server, &scratch)?;

@@ -16,7 +16,8 @@ pub(super) const DOCKER_CASES: &[Case] = &[
     Case::new(
         "a_rehearsal_passes_a_sound_backup_and_names_a_forged_record",
         sound_and_forged,
-    ),
+    )
+    .long(),
     Case::new(
         "a_rehearsal_names_what_keeps_kafka_from_starting_or_from_serving",
         unserved,

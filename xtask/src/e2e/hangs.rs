@@ -14,7 +14,7 @@ pub(super) const CASES: &[Case] = &[
         "a_store_and_a_log_that_freeze_in_the_window_keep_the_cluster_down_no_longer_than_their_deadline",
         frozen_store,
     )
-    .small(),
+    .long(),
     Case::new(
         "an_engine_that_never_answers_keeps_no_other_node_down_and_a_second_ctrl_c_ends_within_seconds",
         silent_engine,

@@ -18,7 +18,8 @@ pub(super) const DOCKER_CASES: &[Case] = &[
     Case::new(
         "an_instant_backup_has_every_acknowledged_record_and_transaction_exactly_once",
         crate::instant::sample,
-    ),
+    )
+    .long(),
     Case::new("a_frozen_broker_thaws_although_kbo_and_its_helper_are_killed", killed).long(),
     Case::new(
         "a_preallocated_topic_is_refused_also_after_the_setting_is_gone",

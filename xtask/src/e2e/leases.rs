@@ -12,7 +12,7 @@ pub(super) const CASES: &[Case] = &[
         "a_second_centre_with_a_store_of_its_own_is_refused_by_name",
         two_centres,
     )
-    .small(),
+    .long(),
     Case::new("a_restore_whose_connection_is_cut_ends_on_one_kind_of_data", cut_off).long(),
     Case::new(
         "a_restore_frozen_for_longer_than_the_grace_is_undone_and_says_so",

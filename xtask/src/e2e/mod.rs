@@ -4,6 +4,7 @@
 mod backup;
 pub(crate) mod beside;
 mod by_hand;
+mod case;
 mod centre;
 mod combined;
 mod companion;
@@ -48,51 +49,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 
 use crate::lab::{Kind, Lab, Shape};
+pub(crate) use case::{Case, Choice, Tally, Verdict};
+use case::{Journey, SIX_NODES, TWO_NODES, verdict};
 pub(crate) use store::{left_in_store, system};
 pub(crate) use world::{World, find, text};
 
-/// An end-to-end test case, which runs on a `W`.
-pub(crate) struct Case<W = World> {
-    /// The expected behaviour, as a name.
-    pub(crate) name: &'static str,
-    /// Runs the case. An error means that it failed.
-    pub(crate) prove: fn(&mut W) -> Result<()>,
-    /// Whether the case only runs with `--all` or if selected by name.
-    is_long: bool,
-    /// Whether it runs on a small cluster, except with `--all`.
-    is_small: bool,
-}
-
-// Derived ones would ask the same of `W`.
-impl<W> Copy for Case<W> {}
-impl<W> Clone for Case<W> {
-    fn clone(&self) -> Self {
-        *self
-    }
-}
-
-impl<W> Case<W> {
-    const fn new(name: &'static str, prove: fn(&mut W) -> Result<()>) -> Self {
-        Self {
-            name,
-            prove,
-            is_long: false,
-            is_small: false,
-        }
-    }
-
-    /// Marks a case that takes minutes, and for which a similar, shorter one exists.
-    const fn long(self) -> Self {
-        Self { is_long: true, ..self }
-    }
-
-    /// Marks a case that needs neither replicas nor a quorum, so that one controller and one broker are enough.
-    const fn small(self) -> Self {
-        Self { is_small: true, ..self }
-    }
-}
-
-/// Marks cases that every run plays on the other cluster, and in which the carrier matters little.
+/// Marks cases that the other cluster has too, and in which the carrier matters little.
 fn long(cases: &[Case]) -> Vec<Case> {
     cases.iter().copied().map(Case::long).collect()
 }
@@ -104,7 +66,7 @@ fn cases(kind: Kind) -> Vec<Case> {
         Kind::Ssh => [
             setup::SSH_CASES,
             refusal::CASES,
-            backup::CASES,
+            &long(backup::CASES),
             instant::SSH_CASES,
             by_hand::CASES,
             drill::SSH_CASES,
@@ -122,8 +84,7 @@ fn cases(kind: Kind) -> Vec<Case> {
             leases::CASES,
             engines::CASES,
             hangs::CASES,
-            &[Case::new("cells_of_the_fault_matrix_hold", |_| crate::faults::sample()).small()],
-            power::CASES,
+            &long(power::CASES),
             menu::CASES,
             containers::SSH_CASES,
             schedule::CASES,
@@ -137,6 +98,8 @@ fn cases(kind: Kind) -> Vec<Case> {
         Kind::Docker => [
             setup::DOCKER_CASES,
             docker::CASES,
+            backup::DOCKER_CASES,
+            power::DOCKER_CASES,
             instant::DOCKER_CASES,
             one_engine::CASES,
             onto::CASES,
@@ -168,146 +131,57 @@ pub(crate) fn names() -> Vec<&'static str> {
         .collect()
 }
 
-/// The cases by result.
-#[derive(Debug, Default)]
-pub(crate) struct Tally {
-    pub(crate) passed: usize,
-    /// The cases that failed, each with its error.
-    pub(crate) failed: Vec<String>,
-    /// Those that passed only on the second attempt.
-    pub(crate) flaky: Vec<String>,
-    /// Skipped without `--all`.
-    pub(crate) left: usize,
+/// The cases of the long tier for a cluster. It plays all on six nodes, and so also those that other runs play on two.
+pub(crate) fn long_cases(kind: Kind) -> Vec<Case> {
+    let is_long = |case: &Case| case.is_long || case.journey == Some(TWO_NODES);
+    cases(kind).into_iter().filter(is_long).collect()
 }
 
-/// How an attempt ended. The error names the case.
-type Attempt = Result<(), String>;
-
-impl Tally {
-    pub(crate) fn add(&mut self, other: Self) {
-        self.passed += other.passed;
-        self.failed.extend(other.failed);
-        self.flaky.extend(other.flaky);
-        self.left += other.left;
-    }
-
-    fn count(&mut self, first: Attempt, second: Option<Attempt>) {
-        match (first, second) {
-            (Err(error), None) | (_, Some(Err(error))) => self.failed.push(error),
-            (first, _) => {
-                self.passed += 1;
-                self.flaky.extend(first.err());
-            }
-        }
-    }
+fn journeys(kind: Kind, choice: &Choice) -> Vec<Journey<World>> {
+    choice.journeys(cases(kind), |case| case.journey.unwrap_or(SIX_NODES))
 }
 
-/// Selection of cases.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Choice {
-    /// Selects the cases whose names contain one of these. If empty, selects all cases that are not long.
-    pub(crate) names: Vec<String>,
-    /// Include the long cases, and play all on six nodes.
-    pub(crate) all: bool,
-    /// Whether to repeat a failed case once. If it then passes, it is reported as flaky.
-    pub(crate) again: bool,
-}
-
-impl Choice {
-    /// Whether a cluster has any case of it.
-    pub(crate) fn has_any(&self, kind: Kind) -> bool {
-        cases(kind).iter().any(|case| self.has(case))
+/// The selected journeys of a cluster, or of single nodes, each with the names of its steps.
+pub(crate) fn listed(kind: Option<Kind>, choice: &Choice) -> Vec<(&'static str, Vec<&'static str>)> {
+    fn names<W>(journey: Journey<W>) -> (&'static str, Vec<&'static str>) {
+        (journey.name, journey.steps.iter().map(|step| step.name).collect())
     }
-
-    /// Whether any of its cases runs on a single node.
-    pub(crate) fn has_single(&self) -> bool {
-        single::cases().iter().any(|case| self.has(case))
+    match kind {
+        Some(kind) => journeys(kind, choice).into_iter().map(names).collect(),
+        None => single::journeys(choice).into_iter().map(names).collect(),
     }
-
-    fn has<W>(&self, case: &Case<W>) -> bool {
-        match self.names.is_empty() {
-            true => self.all || !case.is_long,
-            false => self.names.iter().any(|name| case.name.contains(name)),
-        }
-    }
-}
-
-/// Runs the selected cases. If a cluster is up, all run on that one. Clusters that are started for them are taken down again.
-pub(crate) fn suite(kind: Kind, choice: &Choice) -> Result<Tally> {
-    let (chosen, others): (Vec<Case>, Vec<Case>) = cases(kind).into_iter().partition(|case| choice.has(case));
-    if chosen.is_empty() {
-        crate::say(&format!(
-            "no case for the {} cluster matches any of {:?}",
-            kind.name(),
-            choice.names
-        ));
-        return Ok(Tally::default());
-    }
-    let mut tally = Tally {
-        left: if choice.names.is_empty() { others.len() } else { 0 },
-        ..Tally::default()
-    };
-    // Only an interrupted run leaves a small cluster.
-    if Lab::open(kind).is_ok_and(|lab| *lab.shape() == Shape::small()) {
-        Lab::down(kind)?;
-    }
-    let may_shrink = !choice.all && Lab::open(kind).is_err();
-    let (small, usual): (Vec<Case>, Vec<Case>) = chosen.iter().partition(|case| may_shrink && case.is_small);
-    let mut clusters = [(Shape::default(), usual), (Shape::small(), small)];
-    // Both suites run at once, and should not have their six nodes at the same time.
-    if kind == Kind::Docker {
-        clusters.reverse();
-    }
-    for (shape, cases) in clusters.iter().filter(|(_, cases)| !cases.is_empty()) {
-        play(kind, shape, cases, choice, &mut tally)?;
-    }
-    Ok(tally)
 }
 
 /// The topics get one in this many of their records, except for the long cases: some of these need archives that take a while.
 const SHARE: u64 = 5;
 
-/// Runs cases one after the other on the same cluster.
-fn play(kind: Kind, shape: &Shape, cases: &[Case], choice: &Choice, tally: &mut Tally) -> Result<()> {
-    let program = crate::test::kbo_program()?;
-    let was_up = Lab::open(kind).is_ok();
-    let lab = Lab::up_in(kind, shape).context("the cluster did not start")?;
-    let mut world = World::new(lab, program)?;
-    if !(was_up || choice.all || cases.iter().any(|case| case.is_long)) {
-        world.share = SHARE;
-    }
-    let outcome = cases.iter().try_for_each(|case| {
-        let first = attempt(&mut world, case)?;
-        let second = (first.is_err() && choice.again).then(|| attempt(&mut world, case));
-        tally.count(first, second.transpose()?);
-        Ok(())
-    });
-    if !was_up {
-        drop(world);
+/// Runs the selected journeys, each on a new cluster. If a cluster is up, all run on that one.
+pub(crate) fn suite(kind: Kind, choice: &Choice) -> Result<Tally> {
+    // Only an interrupted run leaves a small cluster.
+    if Lab::open(kind).is_ok_and(|lab| *lab.shape() == Shape::small()) {
         Lab::down(kind)?;
     }
-    outcome
-}
-
-/// Runs a case. If it fails, prints the output of kbo and repairs the cluster.
-fn attempt(world: &mut World, case: &Case) -> Result<Attempt> {
-    let begun = Instant::now();
-    let seen = world.kbo.runs();
-    let result = (case.prove)(world).and_then(|()| world.is_whole());
-    let seconds = begun.elapsed().as_secs();
-    let notes = world.notes.drain(..).collect::<Vec<_>>().join(", ");
-    let name = format!("{} {}", world.lab.kind().name(), case.name);
-    let Err(error) = result else {
-        let notes = if notes.is_empty() { notes } else { format!(" [{notes}]") };
-        crate::say(&format!("{name} ... ok ({seconds} s){notes}"));
-        return Ok(Ok(()));
-    };
-    crate::say(&format!("{name} ... FAILED ({seconds} s): {error:#}"));
-    crate::say(world.kbo.output_since(seen).trim_end());
-    world
-        .mend()
-        .context("the cluster cannot be repaired, skipping the remaining cases")?;
-    Ok(Err(format!("{name}: {error:#}")))
+    let was_up = Lab::open(kind).is_ok();
+    let mut tally = Tally::default();
+    for journey in journeys(kind, choice) {
+        let is_small = journey.name == TWO_NODES;
+        let mut world = World::up(kind, &if is_small { Shape::small() } else { Shape::default() })?;
+        if !(was_up || journey.steps.iter().any(|case| case.is_long)) {
+            world.share = SHARE;
+        }
+        let played = journey.steps.iter().try_for_each(|case| {
+            let verdict = world.play(case);
+            let has_failed = verdict.is_err();
+            tally.count(verdict);
+            if has_failed { world.mend() } else { Ok(()) }
+        });
+        if !was_up {
+            drop(world);
+            Lab::down(kind)?;
+        }
+        played.context("the cluster cannot be repaired, skipping the remaining cases")?;
+    }
+    Ok(tally)
 }
 
 /// Waits until kbo allows the next instant backup.
@@ -319,6 +193,27 @@ pub(crate) fn rest_since(frozen: Instant) {
 pub(crate) const WHOLE: Duration = Duration::from_secs(120);
 
 impl World {
+    /// Starts a cluster unless one is up. kbo has not run yet, so a failure is the lab's own, and the start is tried twice.
+    pub(crate) fn up(kind: Kind, shape: &Shape) -> Result<Self> {
+        let program = crate::test::kbo_program()?;
+        let lab = Lab::up_in(kind, shape).or_else(|error| {
+            crate::say(&format!("lab: the cluster did not start, trying again: {error:#}"));
+            Lab::up_in(kind, shape)
+        });
+        Self::new(lab.context("the cluster did not start")?, program)
+    }
+
+    /// Runs a case. If it fails, prints the output of kbo, and the cluster needs [`World::mend`].
+    pub(crate) fn play(&mut self, case: &Case) -> Verdict {
+        let (begun, seen) = (Instant::now(), self.kbo.runs());
+        let result = (case.prove)(self).and_then(|()| self.is_whole());
+        let verdict = verdict(&format!("{} {}", self.lab.kind().name(), case.name), begun, result);
+        for note in self.notes.drain(..) {
+            crate::say(&format!("    {note}"));
+        }
+        verdict.inspect_err(|_| crate::say(self.kbo.output_since(seen).trim_end()))
+    }
+
     /// Checks that all nodes run and all replicas are in sync. No files or processes of kbo may be left on the nodes.
     pub(crate) fn is_whole(&self) -> Result<()> {
         let down: Vec<String> = nodes::containers(&self.lab)?

@@ -4,10 +4,15 @@ use anyhow::{Result, bail};
 
 use super::{Case, World, nodes};
 
+const UNDER_BROKERS: Case = Case::new("controllers_are_not_stopped_under_brokers", controllers_under_brokers);
+const ONE_BROKER: Case = Case::new("one_broker_is_stopped_and_started", one_broker);
+
+pub(super) const DOCKER_CASES: &[Case] = &[UNDER_BROKERS, ONE_BROKER];
+
 pub(super) const CASES: &[Case] = &[
-    Case::new("controllers_are_not_stopped_under_brokers", controllers_under_brokers),
+    UNDER_BROKERS,
     Case::new("a_restart_starts_controllers_first_and_in_order", restart_in_order).long(),
-    Case::new("one_broker_is_stopped_and_started", one_broker),
+    ONE_BROKER,
 ];
 
 fn controllers_under_brokers(world: &mut World) -> Result<()> {

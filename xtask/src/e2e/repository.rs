@@ -57,7 +57,7 @@ pub(super) fn configured(world: &World) -> Result<(Kbo, PathBuf)> {
 pub(super) fn beside_store(kbo: &Kbo, config: &Path) -> Result<(Kbo, PathBuf)> {
     let scratch = kbo.scratch();
     let repository = scratch.join("repository");
-    // Of an attempt before this one.
+    // Of an earlier case.
     for left in [&repository, &scratch.join("repository-password")] {
         let _ = fs::remove_dir_all(left).or_else(|_| fs::remove_file(left));
     }

@@ -11,40 +11,53 @@ use super::world::text;
 use super::{Case, World, data, nodes, tls};
 use crate::lab::{DOMAIN, Key, Set, Usage, Validity, secured};
 
+/// Other cases expect a cluster without TLS.
+const SECURED: &str = "secured";
+
 /// These run in order, on a cluster that the first one secures. Each takes minutes.
 pub(super) const CASES: &[Case] = &[
     Case::new(
         "a_plaintext_cluster_becomes_a_secured_one_with_stores_that_kbo_makes_and_brings",
         secure,
     )
+    .step_of(SECURED)
     .long(),
     Case::new(
         "every_mechanism_of_a_secured_cluster_lets_kbo_in_by_credentials_of_its_own",
         entered,
     )
+    .step_of(SECURED)
     .long(),
-    Case::new("a_secured_cluster_is_backed_up_and_restored", survives).long(),
+    Case::new("a_secured_cluster_is_backed_up_and_restored", survives)
+        .step_of(SECURED)
+        .long(),
     Case::new(
         "a_backup_of_a_secured_cluster_is_rehearsed_copied_and_replayed",
         elsewhere,
     )
+    .step_of(SECURED)
     .long(),
     Case::new(
         "a_renewed_secured_set_is_rolled_out_without_a_lost_record_and_taken_back",
         renewed,
     )
+    .step_of(SECURED)
     .long(),
     Case::new(
         "bad_sets_are_refused_and_no_node_of_the_secured_cluster_is_touched",
         refused,
     )
+    .step_of(SECURED)
     .long(),
     Case::new(
         "a_node_that_cannot_be_staged_leaves_all_nodes_of_the_secured_cluster_untouched",
         unstaged,
     )
+    .step_of(SECURED)
     .long(),
-    Case::new("a_secured_cluster_goes_back_to_plaintext_by_a_restore", back).long(),
+    Case::new("a_secured_cluster_goes_back_to_plaintext_by_a_restore", back)
+        .step_of(SECURED)
+        .long(),
 ];
 
 fn secure(world: &mut World) -> Result<()> {

@@ -12,7 +12,7 @@ use super::{Case, WHOLE, World, data, nodes, repository};
 use crate::lab::{Kind, Lab, Served, Shape};
 
 pub(super) const CASES: &[Case] = &[
-    Case::new("single_topics_come_back_exactly_and_all_others_stay", cold),
+    Case::new("single_topics_come_back_exactly_and_all_others_stay", cold).long(),
     Case::new(
         "single_topics_come_back_from_an_instant_backup_in_a_repository",
         instant,

@@ -25,7 +25,7 @@ const LOST: &str = "lost-since";
 pub(super) const TOPICS: [&str; 2] = ["plain", "transactional"];
 
 /// The state that cells share.
-pub(super) struct Stage {
+pub(crate) struct Stage {
     /// The cluster and its kbo.
     pub(super) world: World,
     /// kbo with short timeouts, and a store on a separate disk.
@@ -49,8 +49,8 @@ pub(super) struct Stage {
 
 impl Stage {
     /// Starts the cluster, fills it with some data and backs it up.
-    pub(super) fn set() -> Result<Self> {
-        let program = crate::test::kbo_with(&["shifted-clock"])?;
+    pub(crate) fn set() -> Result<Self> {
+        let program = crate::test::kbo_program()?;
         let lab = Lab::up(Kind::Ssh).context("the cluster did not start")?;
         let runs = lab.dir().with_file_name("faults-runs");
         // An earlier matrix that was killed may have left its disk mounted.

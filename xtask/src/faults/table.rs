@@ -1,6 +1,6 @@
 //! Results of the cells. They are kept between runs of the matrix, printed as a table, and summed up for docs/reliability.md.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
@@ -13,6 +13,8 @@ use crate::played::Played;
 pub(super) struct Row {
     /// `held`, `BROKEN: ` with the reason, or the reason why the fault is not possible on this machine.
     pub(super) verdict: String,
+    /// The commit on which it was played.
+    pub(super) commit: String,
     /// Exit code of kbo, or `killed`.
     pub(super) exit: String,
     /// Seconds during which fewer than two brokers accepted connections.
@@ -40,7 +42,7 @@ impl Table {
     }
 
     /// Whether the cell has passed.
-    pub(super) fn holds(&self, cell: &Cell) -> bool {
+    fn holds(&self, cell: &Cell) -> bool {
         self.0.get(&cell.name()).is_some_and(|row| row.verdict == "held")
     }
 
@@ -50,8 +52,10 @@ impl Table {
         let line = |cell: &Cell| Some(format!("- `{}`: {}", cell.name(), self.0.get(&cell.name())?.verdict));
         let others: Vec<String> = cells.iter().filter(|cell| !self.holds(cell)).filter_map(line).collect();
         let (all, played) = (cells.len(), held + others.len());
+        let commits: BTreeSet<&str> = self.0.values().map(|row| row.commit.as_str()).collect();
         format!(
-            "Of {all} cells, {played} were played and {held} held.\n\n{}",
+            "Of {all} cells, {played} were played and {held} held. Commits: {}.\n\n{}",
+            Vec::from_iter(commits).join(", "),
             others.join("\n")
         )
     }
@@ -60,7 +64,7 @@ impl Table {
     /// cells.
     pub(super) fn markdown(&self, cells: &[Cell]) -> String {
         let mut text = String::from(
-            "| Fault | Phase | Exit code of kbo | Window | Cluster afterwards | Verdict |\n|---|---|---|---|---|---|\n",
+            "| Fault | Phase | Exit code of kbo | Window | Cluster afterwards | Verdict | Commit |\n|---|---|---|---|---|---|---|\n",
         );
         let mut others: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for cell in cells {
@@ -70,13 +74,13 @@ impl Table {
             };
             let window = row.window.map_or_else(String::new, |seconds| format!("{seconds:.0} s"));
             text.push_str(&format!(
-                "| {} | {} | {} | {window} | {} | {} |\n",
-                cell.fault.what, cell.phase.name, row.exit, row.after, row.verdict
+                "| {} | {} | {} | {window} | {} | {} | {} |\n",
+                cell.fault.what, cell.phase.name, row.exit, row.after, row.verdict, row.commit
             ));
         }
         if !others.is_empty() {
             let count: usize = others.values().map(Vec::len).sum();
-            text.push_str(&format!("\nNot in this table ({count}); `--all` runs them too:\n\n"));
+            text.push_str(&format!("\nNever played ({count}):\n\n"));
         }
         for (fault, phases) in others {
             text.push_str(&format!("- `{fault}`: {}\n", phases.join(", ")));

@@ -131,5 +131,5 @@ pub(crate) fn sample(world: &mut World) -> Result<()> {
 fn conclude(table: &Table) -> Result<()> {
     let table = table.to_string();
     print(&table);
-    reliability::record("instant", &table)
+    reliability::record_rows("instant", &table)
 }

@@ -7,13 +7,15 @@ use anyhow::Result;
 use serde::{Deserialize, Serialize};
 
 use super::history::Checked;
-use crate::played::Played;
+use crate::played::{self, Played};
 
 /// Result of one round: a backup, and possibly its restore.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct Round {
     /// Type of the cluster and version of Kafka.
     pub(super) cluster: String,
+    /// The commit on which it was played.
+    pub(super) commit: String,
     /// Longest time that a node was frozen, in milliseconds.
     pub(super) frozen_ms: Option<u64>,
     /// Longest time that a partition went without an acknowledgement during the backup, in milliseconds.
@@ -81,8 +83,12 @@ impl Table {
         FILE.load()
     }
 
-    /// Adds a result and saves it immediately, because the run may be interrupted at any time.
-    pub(super) fn note(&mut self, round: Round) -> Result<()> {
+    /// Adds a result and saves it immediately, because the run may be interrupted at any time. It replaces the rounds of other commits
+    /// on the same cluster.
+    pub(super) fn note(&mut self, mut round: Round) -> Result<()> {
+        played::commit()?.clone_into(&mut round.commit);
+        self.0
+            .retain(|other| other.cluster != round.cluster || other.commit == round.commit);
         self.0.push(round);
         FILE.keep(self)
     }
@@ -109,7 +115,7 @@ impl fmt::Display for Table {
         }
         f.write_str(
             "| Cluster | Backups | Looked through | Frozen for | Longest wait for an acknowledgement | Restored and checked | \
-             Records checked | Violations |\n|---|---|---|---|---|---|---|---|\n",
+             Records checked | Violations | Commit |\n|---|---|---|---|---|---|---|---|---|\n",
         )?;
         for (cluster, rounds) in &clusters {
             let of = |figure: fn(&Round) -> Option<u64>| {
@@ -127,12 +133,13 @@ impl fmt::Display for Table {
             };
             writeln!(
                 f,
-                "| {cluster} | {backups} | {} | {} | {} | {restored} | {} | {} |",
+                "| {cluster} | {backups} | {} | {} | {} | {restored} | {} | {} | {} |",
                 rounds.iter().filter(|round| round.inconsistent.is_some()).count(),
                 of(|round| round.frozen_ms),
                 of(|round| round.gap_ms),
                 checked().map(|checked| checked.records).sum::<usize>(),
-                rounds.iter().flat_map(|round| round.violations()).count()
+                rounds.iter().flat_map(|round| round.violations()).count(),
+                rounds[0].commit
             )?;
         }
         let mut violations = clusters
@@ -154,6 +161,7 @@ mod tests {
     fn round(frozen: u64, checked: Option<Checked>) -> Round {
         Round {
             cluster: "docker, Kafka 4.1.1".to_owned(),
+            commit: "0badcafe".to_owned(),
             frozen_ms: Some(frozen),
             gap_ms: Some(2 * frozen),
             checked,
@@ -210,7 +218,8 @@ mod tests {
             broken,
         ]);
         let text = table.to_string();
-        let row = "| docker, Kafka 4.1.1 | 4 | 1 | 20 ms, at most 54 ms | 40 ms, at most 108 ms | 2 | 150 | 1 |\n";
+        let row =
+            "| docker, Kafka 4.1.1 | 4 | 1 | 20 ms, at most 54 ms | 40 ms, at most 108 ms | 2 | 150 | 1 | 0badcafe |\n";
         assert!(text.contains(row), "{text}");
         assert!(text.ends_with("\n\n- docker, Kafka 4.1.1: kbo failed\n"), "{text}");
         assert_eq!(Table::default().to_string(), "No rounds have been run yet.\n");

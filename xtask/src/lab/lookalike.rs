@@ -2,6 +2,7 @@
 //! or pulls the real ones.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result};
 
@@ -91,6 +92,13 @@ fn is_debian(image: &str) -> bool {
 
 /// Builds a folder of `xtask/lab/images` on the lab's image with this version of Kafka.
 fn build(folder: &str, tag: &str, version: &str, network: &str) -> Result<()> {
+    /// Even a build that finds every layer takes a processor for seconds.
+    static BUILT: Mutex<Vec<String>> = Mutex::new(vec![]);
+    let built = || BUILT.lock().unwrap_or_else(PoisonError::into_inner);
+    // The engine of an earlier build may be gone, with its images.
+    if built().iter().any(|other| other == tag) && docker().args(["image", "inspect", tag]).succeeds() {
+        return Ok(());
+    }
     let _lock = paths::lock()?;
     let context = paths::source("images")?;
     let base = image::load(version)?;
@@ -102,5 +110,7 @@ fn build(folder: &str, tag: &str, version: &str, network: &str) -> Result<()> {
         .args(debian)
         .arg("--file")
         .args([context.join(folder).join("Dockerfile"), context])
-        .run()
+        .run()?;
+    built().push(tag.to_owned());
+    Ok(())
 }

@@ -46,11 +46,6 @@ pub(super) fn build(mutants: &[Mutant]) -> Result<Built> {
         say("mutants: building the tests with all mutants in them");
         let output = cargo_command()?
             .args(["test", "--no-run", "--tests", "--message-format=json"])
-            // Optimising takes longer than these tests run.
-            .args(
-                ["kbo-core", "kbo-testing", "\"*\""]
-                    .map(|name| format!("--config=profile.dev.package.{name}.opt-level=0")),
-            )
             .args(CRATES.iter().flat_map(|name| ["--package", name]))
             .current_dir(&tree)
             .env("CARGO_TARGET_DIR", folder.join("build"))

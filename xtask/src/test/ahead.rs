@@ -3,8 +3,8 @@
 
 use std::thread::JoinHandle;
 
-use super::{CLIPPY, DOC, NICE, PROGRAMS, cargo_with};
-use crate::{lab, s3, say};
+use super::{CLIPPY, NICE, PROGRAMS, cargo_with};
+use crate::{lab, say};
 
 /// Work in the background.
 pub(super) struct Ahead {
@@ -27,32 +27,20 @@ impl Ahead {
         }
     }
 
-    /// Builds the programs of others.
-    pub(super) fn tools() -> Self {
-        Self::when_idle("the S3 server", || {
-            let _ = s3::built(s3::Server::default());
-        })
-    }
-
-    /// Runs lints and rustdoc. They lock cargo's target directory, so all tests have to be built by now.
+    /// Runs the lints. They lock cargo's target directory, so all tests have to be built by now.
     pub(super) fn lints() -> Self {
-        Self::when_idle("lints and documentation", || {
-            // A low priority does not count against containers, which have control groups of their own. So leave them half of the processors.
-            let jobs = std::thread::available_parallelism().map_or(1, |all| all.get().div_ceil(2));
-            for args in [&CLIPPY[..], &DOC] {
-                let _ = cargo_with(args).map(|mut cargo| cargo.env("CARGO_BUILD_JOBS", jobs.to_string()).output());
-            }
-        })
-    }
-
-    fn when_idle(what: &'static str, work: fn()) -> Self {
-        let thread = std::thread::spawn(move || {
+        let thread = std::thread::spawn(|| {
             // On Linux the priority belongs to the thread, and the programs that it starts inherit it.
             if rustix::process::nice(NICE).is_ok() {
-                work();
+                // A low priority does not count against containers, which have control groups of their own. So leave them half of the processors.
+                let jobs = std::thread::available_parallelism().map_or(1, |all| all.get().div_ceil(2));
+                let _ = cargo_with(&CLIPPY).map(|mut cargo| cargo.env("CARGO_BUILD_JOBS", jobs.to_string()).output());
             }
         });
-        Self { what, thread }
+        Self {
+            what: "the lints",
+            thread,
+        }
     }
 
     /// Waits until it is done.

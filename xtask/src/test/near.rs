@@ -178,7 +178,7 @@ impl Near {
         programs.retain(|program| {
             self.changed.contains(&program.package) || program.is_unit && self.users.contains(&program.package)
         });
-        unit::run(&programs, false)
+        unit::run(&programs)
     }
 }
 

@@ -1,12 +1,12 @@
 //! The test programs of the workspace, and how each is started.
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
-use anyhow::{Context, Result, bail};
+use anyhow::Result;
 use serde_json::Value;
 
-use crate::test::{EVERYTHING, cargo_command};
+use crate::test::artefacts;
 
 /// A test program.
 pub(crate) struct Program {
@@ -14,36 +14,22 @@ pub(crate) struct Program {
     pub(super) name: String,
     /// Whether it holds the tests that stand in the sources themselves.
     pub(crate) is_unit: bool,
-    /// Its file and the folder of its crate; `None` for the examples in the documentation, which cargo compiles and runs.
-    file: Option<(PathBuf, PathBuf)>,
+    /// Its file and the folder of its crate.
+    file: (PathBuf, PathBuf),
 }
 
 impl Program {
-    /// The examples in the documentation of all crates.
-    pub(crate) fn documentation() -> Self {
-        Self {
-            package: "workspace".to_owned(),
-            name: "documentation".to_owned(),
-            is_unit: false,
-            file: None,
-        }
-    }
-
     pub(super) fn title(&self) -> String {
         let name = if self.is_unit { "sources" } else { &self.name };
         format!("{}/{name}", self.package)
     }
 
     /// Starts it as cargo does. Further arguments go to the test harness.
-    pub(super) fn command(&self) -> Result<Command> {
-        let Some((file, folder)) = &self.file else {
-            let mut cargo = cargo_command()?;
-            cargo.args(EVERYTHING).args(["--doc", "--no-fail-fast", "--"]);
-            return Ok(cargo);
-        };
+    pub(super) fn command(&self) -> Command {
+        let (file, folder) = &self.file;
         let mut command = Command::new(file);
         command.current_dir(folder).env("CARGO_MANIFEST_DIR", folder);
-        Ok(command)
+        command
     }
 
     /// A shell script in place of a test program.
@@ -58,25 +44,14 @@ impl Program {
             package: package.to_owned(),
             name: name.to_owned(),
             is_unit: false,
-            file: Some((file, folder.to_owned())),
+            file: (file, folder.to_owned()),
         }
     }
 }
 
 /// Builds all test programs.
 pub(crate) fn built() -> Result<Vec<Program>> {
-    let output = cargo_command()?
-        .args(EVERYTHING)
-        .args(["--no-run", "--message-format=json-render-diagnostics"])
-        .stderr(Stdio::inherit())
-        .output()
-        .context("cannot run cargo test")?;
-    if !output.status.success() {
-        bail!("the tests do not build ({})", output.status);
-    }
-    let text = String::from_utf8_lossy(&output.stdout);
-    let messages = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-    Ok(messages.filter_map(|message| program(&message)).collect())
+    Ok(artefacts()?.iter().filter_map(program).collect())
 }
 
 /// What a message of cargo tells of a test program; nothing where it is about something else.
@@ -96,7 +71,7 @@ fn program(message: &Value) -> Option<Program> {
         package: package.to_owned(),
         name: target["name"].as_str()?.to_owned(),
         is_unit: target["kind"][0] != "test",
-        file: Some((message["executable"].as_str()?.into(), folder)),
+        file: (message["executable"].as_str()?.into(), folder),
     })
 }
 

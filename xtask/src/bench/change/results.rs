@@ -10,7 +10,7 @@ use crate::bench::memory::{AGENT, CENTRE};
 use crate::bench::table::Wanted::{self, AtLeast, AtMost};
 use crate::bench::table::{Figure, HEAD, machine};
 use crate::lab::Kind;
-use crate::played::Played;
+use crate::played::{self, Played};
 use crate::reliability::{record_figures, table};
 
 const PLAYED: Played = Played("xtask/src/bench/change/played.json");
@@ -25,6 +25,8 @@ pub(super) type Values = BTreeMap<String, f64>;
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Results {
     machine: String,
+    #[serde(default)]
+    commit: String,
     pub(super) peers: BTreeSet<String>,
     /// By size and column.
     cells: BTreeMap<u64, BTreeMap<String, Values>>,
@@ -41,14 +43,17 @@ fn times(one: Option<f64>, other: Option<f64>) -> Entry {
 }
 
 impl Results {
-    /// Figures of another machine are dropped.
+    /// Figures of another machine, or of other sources, are dropped.
     pub(super) fn load() -> Result<Self> {
         let (earlier, machine) = (PLAYED.load::<Self>()?, machine()?);
-        Ok(if earlier.machine == machine {
+        let commit = played::commit()?.to_owned();
+        let is_same = earlier.commit == commit || played::has_the_sources_of(&earlier.commit);
+        Ok(if earlier.machine == machine && is_same {
             earlier
         } else {
             Self {
                 machine,
+                commit,
                 ..Self::default()
             }
         })

@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 
-use super::{Case, Scene};
+use super::{Case, RESTORES, Scene};
 use crate::e2e::kbo::Kbo;
 use crate::e2e::repository::{beside_store, restic_on};
 use crate::e2e::{data, nodes, text};
@@ -19,11 +19,12 @@ pub(super) const CASES: &[Case] = &[
         from_a_repository,
     )
     .long(),
-    Case::new("the_examples_of_the_library_back_up_and_restore_the_cluster", embedded),
+    Case::new("the_examples_of_the_library_back_up_and_restore_the_cluster", embedded).step_of(RESTORES),
     Case::new(
         "a_volume_outlives_a_script_that_discards_it_when_kafka_stops",
         discarded,
-    ),
+    )
+    .long(),
 ];
 
 fn from_a_repository(scene: &mut Scene) -> Result<()> {

@@ -4,17 +4,18 @@ use std::os::unix::fs::MetadataExt;
 
 use anyhow::{Context, Result, ensure};
 
-use super::{Case, SEGMENT, Scene};
+use super::{Case, RESTORES, SEGMENT, Scene};
 use crate::e2e::data;
 use crate::e2e::kbo::{Ran, Running};
 
 pub(super) const CASES: &[Case] = &[
-    Case::new("records_written_during_a_topics_restore_or_its_undo_come_back", topic),
-    Case::new("records_written_before_a_killed_restore_is_undone_come_back", whole),
+    Case::new("records_written_during_a_topics_restore_or_its_undo_come_back", topic).long(),
+    Case::new("records_written_before_a_killed_restore_is_undone_come_back", whole).step_of(RESTORES),
     Case::new(
         "a_reused_segment_gets_its_tail_back_after_a_kill_and_a_rollback",
         reused,
-    ),
+    )
+    .long(),
 ];
 
 impl Scene {

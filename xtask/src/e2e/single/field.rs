@@ -13,23 +13,25 @@ pub(super) const CASES: &[Case] = &[
     Case::new(
         "field_data_without_a_volume_survives_compose_down_and_a_killed_restore",
         no_volume,
-    ),
+    )
+    .long(),
     Case::new("field_the_nodes_own_stores_are_credentials_and_come_back", ssl_secrets),
-    Case::new("the_examples_of_the_library_deploy_certificates", certificates),
+    Case::new("the_examples_of_the_library_deploy_certificates", certificates).long(),
     Case::new("field_the_first_lines_of_the_readme_work", readme),
-    Case::new("field_bitnami_needs_two_commands_and_no_helper_lingers", bitnami),
+    Case::new("field_bitnami_needs_two_commands_and_no_helper_lingers", bitnami).long(),
     Case::new("field_confluent_needs_two_commands", |scene| {
         two_commands(scene, Image::CONFLUENT, &[])
-    }),
-    Case::new("field_a_shared_network_allows_only_instant_backups", shared_network),
+    })
+    .long(),
+    Case::new("field_a_shared_network_allows_only_instant_backups", shared_network).long(),
     Case::new("field_a_tmpfs_allows_only_instant_backups", |scene| {
         only_instant(scene, &["--tmpfs=/tmp/kraft-combined-logs:uid=1000"], "tmpfs")
-    }),
+    })
+    .long(),
     Case::new("field_rm_allows_only_instant_backups_also_without_a_network", |scene| {
         only_instant(scene, &["--rm", "--network=none", "--hostname=localhost"], "--rm")
     })
     .long(),
-    Case::new("field_apache_passes_its_row_of_the_matrix", super::matrix::apache),
     Case::new(
         "field_a_shell_as_pid_1_and_a_controller_on_localhost_need_two_commands",
         |scene| two_commands(scene, Image::APACHE, &[VOLUME, SHELL_PID_1, CONTROLLER_LOCALHOST]),
@@ -43,7 +45,7 @@ pub(super) const CASES: &[Case] = &[
     .long(),
     Case::new("field_after_compose_down_the_hint_is_compose_up", compose_down).long(),
     Case::new("field_an_anonymous_volume_is_warned_of_and_kept", anonymous_volume).long(),
-    Case::new("field_an_unused_directory_is_refused", unused_dir),
+    Case::new("field_an_unused_directory_is_refused", unused_dir).long(),
 ];
 
 pub(super) const VOLUME: &str = "

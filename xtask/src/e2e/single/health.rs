@@ -6,9 +6,9 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use super::{Case, SEGMENT, Scene, text};
+use super::{Case, RESTORES, SEGMENT, Scene, text};
 
-pub(super) const CASES: &[Case] = &[Case::new("a_restore_records_the_health_of_its_backup", health)];
+pub(super) const CASES: &[Case] = &[Case::new("a_restore_records_the_health_of_its_backup", health).step_of(RESTORES)];
 
 fn health(scene: &mut Scene) -> Result<()> {
     scene.start()?;

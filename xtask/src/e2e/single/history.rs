@@ -4,14 +4,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 
-use super::{Case, Scene};
+use super::{Case, RESTORES, Scene};
 use crate::e2e::rest_since;
 use crate::lab::Single;
 
 pub(super) const CASES: &[Case] = &[
-    Case::new("a_wiped_cluster_does_not_displace_the_last_good_backup", wiped),
+    Case::new("a_wiped_cluster_does_not_displace_the_last_good_backup", wiped).step_of(RESTORES),
     Case::new("a_directory_that_kafka_does_not_use_is_refused", unused).long(),
-    Case::new("a_recreated_container_keeps_its_anonymous_volume", anonymous),
+    Case::new("a_recreated_container_keeps_its_anonymous_volume", anonymous).long(),
 ];
 
 fn wiped(scene: &mut Scene) -> Result<()> {

@@ -5,7 +5,7 @@ use std::fs;
 
 use anyhow::{Context, Result, ensure};
 
-use super::{Case, Scene, text};
+use super::{Case, RESTORES, Scene, text};
 use crate::lab::{self, Single};
 
 pub(super) const CASES: &[Case] = &[
@@ -14,8 +14,8 @@ pub(super) const CASES: &[Case] = &[
         format,
     ),
     Case::new("a_restore_says_how_bitnami_gets_to_read_its_configuration", bitnami).long(),
-    Case::new("a_rehearsal_keeps_the_state_of_share_groups", share_groups),
-    Case::new("a_before_hook_stops_the_consumers_of_a_restored_topic", hook),
+    Case::new("a_rehearsal_keeps_the_state_of_share_groups", share_groups).long(),
+    Case::new("a_before_hook_stops_the_consumers_of_a_restored_topic", hook).step_of(RESTORES),
 ];
 
 /// An image of one case. It is removed with the node.

@@ -73,25 +73,33 @@ impl Row<'_> {
     }
 }
 
+fn name((image, version): (Image, &str)) -> String {
+    format!("{}:{version}", image.name)
+}
+
+/// The rows, as `--row` takes them.
+pub(crate) fn names() -> [String; ROWS.len()] {
+    ROWS.map(name)
+}
+
 /// Runs the rows, and records each as soon as it has ended.
 ///
 /// # Errors
 ///
 /// Fails if no row matches, or if an image cannot be had or does not start.
 pub fn run(args: &Args) -> Result<ExitCode> {
-    let name = |(image, version): (Image, &str)| format!("{}:{version}", image.name);
     let mut rows = ROWS.to_vec();
     rows.retain(|row| args.row.is_empty() || args.row.iter().any(|part| name(*row).contains(part)));
     rows.retain(|(image, version)| !args.real_images || image.published(version).is_some());
-    ensure!(
-        !rows.is_empty(),
-        "no row matches; there are {}",
-        ROWS.map(name).join(", ")
-    );
+    ensure!(!rows.is_empty(), "no row matches; there are {}", names().join(", "));
     lab::possible()?;
     Image::use_real(args.real_images);
+    let commit = crate::played::commit()?;
     let program = crate::test::kbo_program()?;
-    let head = format!("| Image and Kafka | {} |", COLUMNS.map(|(name, _)| name).join(" | "));
+    let head = format!(
+        "| Image and Kafka | {} | Commit |",
+        COLUMNS.map(|(name, _)| name).join(" | ")
+    );
     lab::with_engine(|| {
         let mut code = ExitCode::SUCCESS;
         for (image, version) in rows {
@@ -101,20 +109,13 @@ pub fn run(args: &Args) -> Result<ExitCode> {
                 None => format!("`{}` (look-alike), {version}", image.name),
             };
             let cells = passed.map(|passed| if passed { "yes" } else { "**fails**" });
-            reliability::record_supported(&head, format!("| {label} | {} |", cells.join(" | ")))?;
+            reliability::record_supported(&head, format!("| {label} | {} | {commit} |", cells.join(" | ")))?;
             if passed.contains(&false) {
                 code = ExitCode::FAILURE;
             }
         }
         Ok(code)
     })
-}
-
-/// The row that every run of the tests plays.
-pub(super) fn apache(scene: &mut Scene) -> Result<()> {
-    let passed = play(scene, Image::APACHE, &Single::version())?;
-    ensure!(!passed.contains(&false), "a column has failed, see above");
-    Ok(())
 }
 
 fn play(scene: &Scene, image: Image, version: &str) -> Result<[bool; COLUMNS.len()]> {

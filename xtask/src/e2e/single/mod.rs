@@ -1,4 +1,4 @@
-//! End-to-end tests on one combined node. Each case has a node of its own, and several run at once, because they mostly wait for Kafka.
+//! End-to-end tests on one combined node. Each journey has a node of its own, and several run at once, because they mostly wait for Kafka.
 
 mod basics;
 mod disasters;
@@ -20,6 +20,7 @@ mod served;
 pub(crate) mod services;
 mod stack;
 
+use std::cmp::Reverse;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -29,17 +30,20 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use super::kbo::Kbo;
-use super::{Attempt, Choice, Tally, text};
+use super::{Choice, Journey, Tally, Verdict, text, verdict};
 use crate::lab::{self, Single};
 
-/// Cases that run at once.
+/// Journeys that run at once.
 const AT_ONCE: usize = 3;
+
+/// The journey of the cases that need only the usual node, as [`Scene::start`] gives it.
+const RESTORES: &str = "restores";
 
 /// The first segment of the topic `orders`, in a log dir.
 const SEGMENT: &str = "orders-0/00000000000000000000.log";
 
 /// A case on one node.
-pub(super) type Case = super::Case<Scene>;
+pub(crate) type Case = super::Case<Scene>;
 
 /// The cases, those that take longest first.
 pub(super) fn cases() -> Vec<Case> {
@@ -67,11 +71,13 @@ pub(super) fn cases() -> Vec<Case> {
 }
 
 /// A node that does not run yet, and a kbo without a kbo.toml.
-pub(super) struct Scene {
+pub(crate) struct Scene {
     node: Single,
     kbo: Kbo,
     /// Has kbo.toml, the store `cold`, and the output of every run in `runs`.
     dir: PathBuf,
+    /// Whether an earlier step of the journey has left the node running.
+    is_inherited: bool,
 }
 
 impl Scene {
@@ -82,17 +88,37 @@ impl Scene {
             fs::remove_dir_all(&dir).with_context(|| format!("cannot empty {}", dir.display()))?;
         }
         let kbo = Kbo::new(program.to_owned(), dir.join("kbo.toml"), dir.join("runs"))?;
-        Ok(Self { node, kbo, dir })
+        Ok(Self {
+            node,
+            kbo,
+            dir,
+            is_inherited: false,
+        })
     }
 
-    /// Starts the node, and writes a kbo.toml for it.
+    /// The scene for the next step of a journey: the same Kafka without its topics and groups, and no backups.
+    fn cleared(mut self) -> Result<Self> {
+        self.node.client(&["release"])?;
+        self.node.client(&["forget"])?;
+        for store in ["cold", "repository"].map(|name| self.dir.join(name)) {
+            if store.exists() {
+                fs::remove_dir_all(&store).with_context(|| format!("cannot remove {}", store.display()))?;
+            }
+        }
+        self.is_inherited = true;
+        Ok(self)
+    }
+
+    /// Starts the node unless an earlier step has, and writes a kbo.toml for it.
     fn start(&mut self) -> Result<()> {
         self.start_with(Single::DATA)
     }
 
     /// The same with another log dir.
     fn start_with(&mut self, data: &str) -> Result<()> {
-        self.node.create()?;
+        if !std::mem::take(&mut self.is_inherited) {
+            self.node.create()?;
+        }
         let text = format!(
             "[cluster]\nname = \"single\"\n\n[storage]\ncold = {:?}\n\n[docker]\nhost = {:?}\n\n\
              [[node]]\nname = {:?}\nrole = \"combined\"\ntransport = \"docker\"\ndata = {data:?}\n",
@@ -160,51 +186,57 @@ impl Scene {
     }
 }
 
-/// Runs the selected cases.
+/// The cases of the long tier.
+pub(crate) fn long_cases() -> Vec<Case> {
+    cases().into_iter().filter(|case| case.is_long).collect()
+}
+
+/// A case that shares no Kafka is a journey by itself. Those with most steps come first.
+pub(super) fn journeys(choice: &Choice) -> Vec<Journey<Scene>> {
+    let mut journeys = choice.journeys(cases(), |case| case.journey.unwrap_or(case.name));
+    journeys.sort_by_key(|journey| Reverse(journey.steps.len()));
+    journeys
+}
+
+/// Runs the selected journeys.
 pub(crate) fn suite(choice: &Choice) -> Result<Tally> {
-    let (chosen, others): (Vec<Case>, Vec<Case>) = cases().into_iter().partition(|case| choice.has(case));
-    let mut tally = Tally {
-        left: if choice.names.is_empty() { others.len() } else { 0 },
-        ..Tally::default()
-    };
-    let program = crate::test::kbo_program()?;
-    let queue = Mutex::new(chosen.iter());
+    let journeys = journeys(choice);
+    let queue = Mutex::new(journeys.iter());
     let next = || queue.lock().ok().and_then(|mut queue| queue.next());
+    let mut tally = Tally::default();
     lab::with_engine(|| {
-        let image = Single::prepare()?;
-        let play = |case| attempt(case, &image, &program);
+        let (image, program) = (Single::prepare()?, crate::test::kbo_program()?);
         let work = || {
-            std::iter::from_fn(next)
-                .map(|case| (case, play(case)))
-                .collect::<Vec<_>>()
+            let played = std::iter::from_fn(next).flat_map(|journey| play(&journey.steps, &image, &program));
+            played.collect::<Vec<_>>()
         };
-        let rows = std::thread::scope(|scope| [(); AT_ONCE].map(|()| scope.spawn(work)).map(|row| row.join()));
-        for row in rows {
-            for (case, first) in row.ok().context("a case has panicked")? {
-                // Alone, because some cases race against Kafka's timers, and lose on a busy machine.
-                let second = (first.is_err() && choice.again).then(|| play(case));
-                tally.count(first, second);
-            }
+        for row in std::thread::scope(|scope| [(); AT_ONCE].map(|()| scope.spawn(work)).map(|row| row.join())) {
+            let verdicts = row.ok().context("a case has panicked")?;
+            verdicts.into_iter().for_each(|verdict| tally.count(verdict));
         }
         Ok(())
     })?;
     Ok(tally)
 }
 
-/// Runs a case. If it fails, prints the output of kbo.
-fn attempt(case: &Case, image: &str, program: &Path) -> Attempt {
-    let begun = Instant::now();
-    let mut output = String::new();
-    let result = Scene::new(image, program).and_then(|mut scene| {
-        (case.prove)(&mut scene).inspect_err(|_| output = scene.kbo.output_since(scene.kbo.runs().saturating_sub(3)))
-    });
-    let (name, seconds) = (case.name, begun.elapsed().as_secs());
-    match &result {
-        Ok(()) => crate::say(&format!("single {name} ... ok ({seconds} s)")),
-        Err(error) => crate::say(&format!(
-            "single {name} ... FAILED ({seconds} s): {error:#}\n{}",
-            output.trim_end()
-        )),
-    }
-    result.map_err(|error| format!("single {name}: {error:#}"))
+/// Runs one case on a node of its own. An engine must be running.
+pub(crate) fn alone(case: Case) -> Result<Verdict> {
+    let verdicts = play(&[case], &Single::prepare()?, &crate::test::kbo_program()?);
+    Ok(verdicts.into_iter().collect())
+}
+
+/// Runs cases on the same node. After one that fails, prints the output of kbo, and goes on with a new node.
+fn play(steps: &[Case], image: &str, program: &Path) -> Vec<Verdict> {
+    let mut shared: Option<Scene> = None;
+    let mut step = |case: &Case| {
+        let (begun, mut output) = (Instant::now(), String::new());
+        let scene = shared.take().map_or_else(|| Scene::new(image, program), Scene::cleared);
+        let result = scene.and_then(|mut scene| {
+            let proven = (case.prove)(&mut scene);
+            output = scene.kbo.output_since(scene.kbo.runs().saturating_sub(3));
+            proven.map(|()| shared = Some(scene))
+        });
+        verdict(&format!("single {}", case.name), begun, result).inspect_err(|_| crate::say(output.trim_end()))
+    };
+    steps.iter().map(&mut step).collect()
 }

@@ -8,10 +8,8 @@ use serde_json::Value;
 use super::{Case, Scene};
 use crate::e2e::kbo::Ran;
 
-pub(super) const CASES: &[Case] = &[Case::new(
-    "records_are_compared_counted_and_replayed_as_kafka_has_them",
-    records,
-)];
+pub(super) const CASES: &[Case] =
+    &[Case::new("records_are_compared_counted_and_replayed_as_kafka_has_them", records).long()];
 
 /// A part of the case. It gets the id of the backup.
 type Step = (&'static str, fn(&mut Scene, &str) -> Result<()>);

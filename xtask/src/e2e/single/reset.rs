@@ -11,7 +11,7 @@ use crate::e2e::{data, find, left_in_store};
 use crate::lab::{Image, Single};
 
 pub(super) const CASES: &[Case] = &[
-    Case::new("the_examples_of_the_library_reset_between_two_cases", embedded),
+    Case::new("the_examples_of_the_library_reset_between_two_cases", embedded).long(),
     Case::new("two_resets_give_the_same_digest_and_leave_nothing", |scene| {
         resets(scene, 2, true)
     }),

@@ -5,19 +5,22 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-use super::{Case, Scene, text};
+use super::{Case, RESTORES, Scene, text};
 
 pub(super) const CASES: &[Case] = &[
+    Case::new("a_restore_holds_a_topic_until_it_is_released", held).step_of(RESTORES),
     Case::new(
         "a_backup_older_than_its_retention_stays_served_until_its_holds_are_released",
         old,
-    ),
-    Case::new("no_producer_id_is_issued_twice_after_a_restore", producers),
+    )
+    .long(),
+    Case::new("no_producer_id_is_issued_twice_after_a_restore", producers).long(),
     Case::new(
         "a_restore_that_kafka_does_not_serve_is_undone_or_called_unproven",
         disproven,
-    ),
-    Case::new("a_restore_that_acls_hide_is_proven_by_the_next_start", denied),
+    )
+    .long(),
+    Case::new("a_restore_that_acls_hide_is_proven_by_the_next_start", denied).long(),
 ];
 
 /// Long enough for several of Kafka's checks, as [`old`] sets them.
@@ -33,6 +36,27 @@ impl Scene {
     fn five_producers(&mut self, topic: &str) -> Result<()> {
         (0..5).try_for_each(|_| self.produce(topic, 1))
     }
+}
+
+fn held(scene: &mut Scene) -> Result<()> {
+    scene.start()?;
+    scene.create_topic("brief", &["retention.ms=60000"])?;
+    scene.produce("brief", 100)?;
+    let backup = scene.back_up()?;
+    // A topic is held once the backup's age is a tenth of its retention.
+    std::thread::sleep(Duration::from_secs(6));
+    scene.kbo.expect(0, &["restore", &backup, "--yes"])?;
+    scene.kbo.expect(0, &["status"])?.says("brief: retention.ms")?;
+    let extended = scene.retention("brief")?;
+    ensure!(extended >= Some(66_000), "the retention is {extended:?}");
+    scene.has_records("brief", 100)?;
+    scene.kbo.expect(0, &["release"])?;
+    let released = scene.retention("brief")?;
+    ensure!(
+        released == Some(60_000),
+        "after the release the retention is {released:?}"
+    );
+    Ok(())
 }
 
 fn old(scene: &mut Scene) -> Result<()> {

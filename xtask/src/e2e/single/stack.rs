@@ -19,7 +19,7 @@ use crate::e2e::nodes::wait_until;
 use crate::lab::{self, Image, Single};
 
 pub(super) const CASES: &[Case] = &[
-    Case::new("a_stack_goes_back_to_one_instant", |scene| rounds(scene, 1)),
+    Case::new("a_stack_goes_back_to_one_instant", |scene| rounds(scene, 1)).long(),
     Case::new("twenty_times_a_stack_returns_to_one_instant", |scene| rounds(scene, 20)).long(),
     Case::new("a_stack_is_recovered_after_a_kill_at_each_step", |scene| {
         kills(scene, Undoer::Recover)

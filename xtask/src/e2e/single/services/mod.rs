@@ -19,7 +19,7 @@ use crate::lab::{Machine, Served, Single, with_engine};
 
 pub(super) const CASES: &[Case] = &[
     Case::new("a_service_is_found_backed_up_and_restored", basics),
-    Case::new("timers_and_their_sandbox_work_under_systemd", timers::prove),
+    Case::new("timers_and_their_sandbox_work_under_systemd", timers::prove).long(),
     Case::new("what_systemd_does_to_a_service_gets_its_verdict", verdicts::prove).long(),
     Case::new("services_of_every_installation_are_found", installations::prove).long(),
     Case::new("three_services_pass_the_main_cases", cluster::main_cases).long(),

@@ -1,0 +1,132 @@
+//! What the long tier consists of.
+
+use crate::e2e::{self, single};
+use crate::faults::{self, Cell};
+use crate::lab::Kind;
+use crate::{matrix, unit};
+
+/// The smallest part of the long tier that passes or fails.
+pub(super) struct Check {
+    /// The row in docs/reliability.md that counts it.
+    pub(super) group: &'static str,
+    /// Its name in the record. It begins with the group.
+    pub(super) name: String,
+    /// Seconds that it is taken to need until it has passed once.
+    pub(super) guess: u64,
+    pub(super) work: Work,
+}
+
+/// What a check does.
+pub(super) enum Work {
+    /// A case on a node of its own.
+    Single(single::Case),
+    /// A case on six nodes.
+    Shared(Kind, e2e::Case),
+    /// A cell of the fault matrix.
+    Cell(Cell),
+    /// Tests of a crate.
+    Tests(&'static unit::Long),
+    /// Another task of xtask, by its arguments.
+    Task(String),
+}
+
+/// The simulation plays so many seeds, in ranges that each take minutes.
+const SEEDS: u64 = 100_000;
+const RANGE: u64 = 10_000;
+
+/// The clusters and disturbances of the instant rounds.
+const INSTANT: [&str; 11] = [
+    "--rounds 20",
+    "--ssh",
+    "--kafka 3.9.1",
+    "--librdkafka",
+    "--kafka 4.1.1 --combined --dynamic-quorum --log-dirs 2 --transactions 1 --rounds 8 --every 1",
+    "--kafka 4.1.1 --around kill --rounds 7",
+    "--kafka 4.1.1 --around controller --rounds 7",
+    "--kafka 4.1.1 --around stop --rounds 7",
+    "--around start --rounds 7",
+    "--around elect --rounds 7",
+    "--around topic --rounds 7",
+];
+
+/// Further tasks, each with a guess of its minutes.
+const TASKS: [(&str, u64); 11] = [
+    ("test --suite doc", 5),
+    ("test --suite core", 2),
+    ("test --suite s3", 8),
+    ("test --suite dist", 5),
+    ("test --suite restic", 15),
+    ("semver", 20),
+    ("demo", 8),
+    ("damage", 20),
+    ("fuzz --minutes 1", 25),
+    ("soak --minutes 15", 25),
+    ("mutants", 25),
+];
+
+/// All checks. Those that need the same cluster stand together, so that they share it.
+pub(super) fn all() -> Vec<Check> {
+    let mut all = vec![];
+    let mut add = |group, name: &str, minutes: u64, work| {
+        all.push(Check {
+            group,
+            name: format!("{group} {name}"),
+            guess: 60 * minutes,
+            work,
+        });
+    };
+    for tests in unit::LONG {
+        add("tests", &tests.name(), 1, Work::Tests(tests));
+    }
+    for case in single::long_cases() {
+        add("single", case.name, 2, Work::Single(case));
+    }
+    for kind in [Kind::Docker, Kind::Ssh] {
+        for case in e2e::long_cases(kind) {
+            add(kind.name(), case.name, 2, Work::Shared(kind, case));
+        }
+    }
+    for first in (0..SEEDS / RANGE).map(|range| range * RANGE) {
+        let task = Work::Task(format!("sim --first {first} --seeds {RANGE}"));
+        add("seeds", &format!("{first}..{}", first + RANGE), 5, task);
+    }
+    for options in INSTANT {
+        add("instant", options, 6, Work::Task(format!("instant {options}")));
+    }
+    for row in matrix::names() {
+        add("matrix", &row, 4, Work::Task(format!("matrix --row {row}")));
+    }
+    for (task, minutes) in TASKS {
+        add("task", task, minutes, Work::Task(task.to_owned()));
+    }
+    for cell in faults::in_turns(faults::matrix()) {
+        add("faults", &cell.name(), 1, Work::Cell(cell));
+    }
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use clap::Parser;
+
+    use super::*;
+
+    #[test]
+    fn no_two_checks_share_a_name() {
+        let all = all();
+        let names: BTreeSet<&String> = all.iter().map(|check| &check.name).collect();
+        assert_eq!(names.len(), all.len());
+    }
+
+    #[test]
+    fn every_task_is_one_that_xtask_knows() {
+        for check in all() {
+            if let Work::Task(arguments) = check.work {
+                let parsed = crate::Cli::try_parse_from(["xtask"].into_iter().chain(arguments.split(' ')));
+                assert!(parsed.is_ok(), "{arguments}");
+            }
+        }
+    }
+}

@@ -1,0 +1,205 @@
+//! When each check of the long tier last passed, and so whose turn it is.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::Result;
+use serde::{Deserialize, Serialize};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+use super::checks::Check;
+use crate::e2e::Verdict;
+use crate::played::{self, Played};
+use crate::reliability;
+
+const FILE: Played = Played("xtask/src/long/played.json");
+
+/// By the names of the checks.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Record(BTreeMap<String, Entry>);
+
+#[derive(Default, Serialize, Deserialize)]
+struct Entry {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    passed: Option<Pass>,
+    /// A failure since that pass.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    failed: Option<Failure>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Pass {
+    commit: String,
+    /// In UTC, so that times sort as text.
+    time: String,
+    seconds: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Failure {
+    commit: String,
+    error: String,
+}
+
+impl Record {
+    /// Forgets the checks that no longer exist.
+    pub(super) fn load(all: &[Check]) -> Result<Self> {
+        let mut record: Self = FILE.load()?;
+        record.0.retain(|name, _| all.iter().any(|check| check.name == *name));
+        Ok(record)
+    }
+
+    fn pass(&self, check: &Check) -> Option<&Pass> {
+        self.0.get(&check.name)?.passed.as_ref()
+    }
+
+    fn failure(&self, check: &Check) -> Option<&Failure> {
+        self.0.get(&check.name)?.failed.as_ref()
+    }
+
+    /// Puts first what has never passed, and then what passed longest ago.
+    pub(super) fn in_turn<'a>(&self, mut checks: Vec<&'a Check>) -> Vec<&'a Check> {
+        checks.sort_by_key(|check| self.pass(check).map(|pass| &pass.time));
+        checks
+    }
+
+    /// How long a check should take.
+    pub(super) fn seconds(&self, check: &Check) -> u64 {
+        self.pass(check).map_or(check.guess, |pass| pass.seconds)
+    }
+
+    /// Keeps how a check has ended on a commit, and returns what that counts as.
+    pub(super) fn note(&mut self, check: &Check, commit: &str, time: Duration, verdict: Verdict) -> Result<Verdict> {
+        let pass = Pass {
+            commit: commit.to_owned(),
+            time: OffsetDateTime::now_utc().replace_nanosecond(0)?.format(&Rfc3339)?,
+            seconds: time.as_secs(),
+        };
+        let verdict = self.enter(check, pass, verdict, played::has_the_sources_of);
+        FILE.keep(self).map(|()| verdict)
+    }
+
+    /// A pass does not make up for a failure of the same sources: what fails now and then may be a race that loses data.
+    fn enter(&mut self, check: &Check, pass: Pass, verdict: Verdict, is_unchanged: fn(&str) -> bool) -> Verdict {
+        let entry = self.0.entry(check.name.clone()).or_default();
+        if let Err(error) = &verdict {
+            let (commit, error) = (pass.commit, format!("{error:.300}"));
+            entry.failed = Some(Failure { commit, error });
+            return verdict;
+        }
+        if let Some(Failure { commit, error }) = entry.failed.as_ref().filter(|failure| is_unchanged(&failure.commit)) {
+            return Err(format!(
+                "{}: this pass does not count, because the sources are those of its failure on {commit}; find the cause of: {error}",
+                check.name
+            ));
+        }
+        (entry.passed, entry.failed) = (Some(pass), None);
+        Ok(())
+    }
+
+    /// A check and its last pass, for `--list`.
+    pub(super) fn line(&self, check: &Check) -> String {
+        let passed = self.pass(check).map(|pass| format!("{} {}", pass.time, pass.commit));
+        let failed = self
+            .failure(check)
+            .map(|failure| format!("  FAILED on {}", failure.commit));
+        let (passed, seconds) = (passed.as_deref().unwrap_or("never"), self.seconds(check));
+        format!(
+            "{passed:<29} {seconds:>5} s  {}{}",
+            check.name,
+            failed.unwrap_or_default()
+        )
+    }
+
+    /// A row for each group, and a list of the checks whose last run failed.
+    pub(super) fn table(&self, all: &[Check]) -> String {
+        let row = |group: &[Check]| {
+            let holding = group.iter().filter(|check| self.failure(check).is_none());
+            let passes: Vec<&Pass> = holding.filter_map(|check| self.pass(check)).collect();
+            let oldest = passes.iter().min_by_key(|pass| &pass.time);
+            format!(
+                "| {} | {} | {} | {} | {} |",
+                group[0].group,
+                group.len(),
+                passes.len(),
+                passes.iter().map(|pass| pass.seconds).sum::<u64>().div_ceil(60),
+                oldest.map_or("", |pass| &pass.commit)
+            )
+        };
+        let rows: Vec<String> = all.chunk_by(|one, next| one.group == next.group).map(row).collect();
+        let failed = |check: &Check| {
+            Some(format!(
+                "\n- `{}` failed on {}.",
+                check.name,
+                self.failure(check)?.commit
+            ))
+        };
+        format!(
+            "{}\n{}",
+            reliability::table(
+                "| Group | Checks | Passed | Their minutes | Commit of the oldest pass |",
+                &rows
+            ),
+            all.iter().filter_map(failed).collect::<String>()
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::long::checks::Work;
+
+    fn checks() -> [Check; 3] {
+        ["a", "b", "c"].map(|name| Check {
+            group: "task",
+            name: name.to_owned(),
+            guess: 60,
+            work: Work::Task(String::new()),
+        })
+    }
+
+    fn on(commit: &str, day: u8) -> Pass {
+        Pass {
+            commit: commit.to_owned(),
+            time: format!("2026-01-{day:02}T00:00:00Z"),
+            seconds: 90,
+        }
+    }
+
+    #[test]
+    fn what_has_gone_longest_without_a_pass_comes_first() {
+        let (checks, mut record) = (checks(), Record::default());
+        let turn = |record: &Record| -> String {
+            let queue = record.in_turn(checks.iter().collect());
+            queue.iter().map(|check| check.name.as_str()).collect()
+        };
+        assert_eq!(turn(&record), "abc");
+        record.enter(&checks[0], on("new", 10), Ok(()), |_| false).unwrap();
+        record.enter(&checks[2], on("old", 9), Ok(()), |_| false).unwrap();
+        assert_eq!(turn(&record), "bca");
+        assert_eq!(checks.each_ref().map(|check| record.seconds(check)), [90, 60, 90]);
+        assert!(record.table(&checks).contains("| task | 3 | 2 | 3 | old |"));
+    }
+
+    #[test]
+    fn a_failure_stands_until_the_sources_change() {
+        let (checks, mut record) = (checks(), Record::default());
+        let check = &checks[0];
+        record.enter(check, on("first", 1), Ok(()), |_| true).unwrap();
+        let lost = Err("a record is lost".to_owned());
+        assert_eq!(record.enter(check, on("second", 2), lost.clone(), |_| true), lost);
+        let repeated = record.enter(check, on("second", 3), Ok(()), |commit| commit == "second");
+        assert!(repeated.unwrap_err().contains("a record is lost"));
+        let table = record.table(&checks);
+        assert!(
+            table.contains("| 3 | 0 |") && table.ends_with("- `a` failed on second."),
+            "{table}"
+        );
+        assert!(record.line(check).contains("first"));
+
+        record.enter(check, on("third", 4), Ok(()), |_| false).unwrap();
+        assert!(record.table(&checks).ends_with("| task | 3 | 1 | 2 | third |\n"));
+    }
+}

@@ -1,0 +1,107 @@
+//! The cluster that stays up from one check to the next, as long as they need the same.
+
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail};
+
+use super::checks::{Check, Work};
+use crate::e2e::{Verdict, World, single};
+use crate::faults::Stage;
+use crate::lab::{Kind, Lab, Shape};
+use crate::{say, unit};
+
+/// What a check runs on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Need {
+    /// It brings what it needs.
+    Nothing,
+    /// Six nodes, which only the cases of one journey share.
+    Cluster(Kind, Option<&'static str>),
+    /// The VMs, prepared for the fault matrix.
+    Stage,
+}
+
+impl Need {
+    fn of(work: &Work) -> Self {
+        match work {
+            Work::Shared(kind, case) => Self::Cluster(*kind, case.long_journey()),
+            Work::Cell(_) => Self::Stage,
+            Work::Single(_) | Work::Tests(_) | Work::Task(_) => Self::Nothing,
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Stand {
+    /// What is up. `None` at first, and after a failure.
+    has: Option<Need>,
+    world: Option<World>,
+    stage: Option<Stage>,
+    /// What did not come up. It is not tried again for each of its checks.
+    broken: Vec<Need>,
+}
+
+impl Stand {
+    /// Runs a check, and returns its verdict and its time without the start of a cluster.
+    ///
+    /// # Errors
+    /// The lab has failed before kbo ran.
+    pub(super) fn play(&mut self, check: &Check) -> Result<(Verdict, Duration)> {
+        self.provide(Need::of(&check.work))?;
+        let begun = Instant::now();
+        let named = |result: Result<()>| result.map_err(|error| format!("{}: {error:#}", check.name));
+        let verdict = match &check.work {
+            Work::Single(case) => single::alone(*case)?,
+            Work::Shared(_, case) => self.world.as_mut().context("no cluster is up")?.play(case),
+            Work::Cell(cell) => named(cell.hold(self.stage.as_mut().context("no cluster is up")?)),
+            Work::Tests(tests) => named(unit::run_long(tests)),
+            Work::Task(arguments) => named(task(arguments)),
+        };
+        // What a failure has left must not fail the next check.
+        if verdict.is_err() {
+            self.has = None;
+        }
+        Ok((verdict, begun.elapsed()))
+    }
+
+    fn provide(&mut self, need: Need) -> Result<()> {
+        if self.has == Some(need) {
+            return Ok(());
+        }
+        if self.broken.contains(&need) {
+            bail!("its cluster has not come up for an earlier check");
+        }
+        self.clear()?;
+        let provided = match need {
+            Need::Nothing => Ok(()),
+            Need::Cluster(kind, _) => World::up(kind, &Shape::default()).map(|world| self.world = Some(world)),
+            Need::Stage => Stage::set().map(|stage| self.stage = Some(stage)),
+        };
+        provided.inspect_err(|error| {
+            say(&format!("lab: {error:#}"));
+            self.broken.push(need);
+        })?;
+        self.has = Some(need);
+        Ok(())
+    }
+
+    /// Takes both clusters down, also those of an interrupted run.
+    pub(super) fn clear(&mut self) -> Result<()> {
+        (self.has, self.world, self.stage) = (None, None, None);
+        let is_ours = |kind: &Kind| Lab::open(*kind).is_ok();
+        Kind::ALL.into_iter().filter(is_ours).try_for_each(Lab::down)
+    }
+}
+
+/// Runs xtask once more.
+fn task(arguments: &str) -> Result<()> {
+    // The link leads to this program also after cargo has replaced its file.
+    let mut xtask = Command::new("/proc/self/exe");
+    // With CI=true, `test` refuses to run one suite alone.
+    let status = xtask.args(arguments.split(' ')).env_remove("CI").status();
+    match status.context("cannot run xtask")? {
+        status if status.success() => Ok(()),
+        status => bail!("`cargo xtask {arguments}` ended with {status}"),
+    }
+}

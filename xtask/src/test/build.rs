@@ -1,0 +1,125 @@
+//! Builds the programs that tests run. All have the features of the whole workspace, so that no crate is compiled twice.
+
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use std::sync::OnceLock;
+
+use anyhow::{Context, Result, bail};
+use serde_json::Value;
+
+use crate::{lab, say};
+
+/// cargo, in the workspace.
+pub(crate) fn cargo_command() -> Result<Command> {
+    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    command.current_dir(lab::workspace()?);
+    // `cargo run` has set these for xtask. The build script of ring watches them, so all that depends on it would be compiled again.
+    for (name, _) in std::env::vars_os() {
+        if name
+            .to_str()
+            .is_some_and(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_"))
+        {
+            command.env_remove(name);
+        }
+    }
+    Ok(command)
+}
+
+/// Builds kbo and returns the path of the program. If KBO_UNDER_TEST is set, returns that path instead.
+pub(crate) fn kbo_program() -> Result<PathBuf> {
+    under_test().map_or_else(|| program(programs()?, "kbo"), Ok)
+}
+
+/// The program that KBO_UNDER_TEST names.
+pub(crate) fn under_test() -> Option<PathBuf> {
+    let program = std::env::var_os("KBO_UNDER_TEST").filter(|program| !program.is_empty());
+    program.map(PathBuf::from)
+}
+
+/// Builds kbo as quickly as possible: without optimisation, librdkafka and S3, and with the machine's OpenSSL where that links.
+pub(crate) fn kbo_for_demo() -> Result<PathBuf> {
+    const QUICKLY: [&str; 4] = ["-p", "kbo-cli", "--no-default-features", "--profile=demo"];
+    if let Some(program) = under_test() {
+        return Ok(program);
+    }
+    let folder = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
+    if PathBuf::from(&folder).join("libcrypto.a").exists() {
+        let openssl = [
+            "--config=env.OPENSSL_NO_VENDOR='1'",
+            "--config=env.OPENSSL_STATIC='1'",
+            "--config=env.OPENSSL_INCLUDE_DIR='/usr/include'",
+            &format!("--config=env.OPENSSL_LIB_DIR='{folder}'"),
+        ];
+        match build(&[QUICKLY, openssl].concat()).and_then(|built| program(&built, "kbo")) {
+            Ok(program) => return Ok(program),
+            Err(_) => say("trying again with OpenSSL built from source"),
+        }
+    }
+    program(&build(&QUICKLY)?, "kbo")
+}
+
+/// Builds an example of the library and returns its path.
+pub(crate) fn example(name: &str) -> Result<PathBuf> {
+    let beside = under_test().map(|program| program.with_file_name("examples"));
+    match beside.map(|folder| folder.join(name)).filter(|built| built.is_file()) {
+        Some(built) => Ok(built),
+        None => program(programs()?, name),
+    }
+}
+
+/// Cargo is asked only once, because it would wait for the lints that run beside the tests.
+static EVERYTHING: OnceLock<Vec<Value>> = OnceLock::new();
+static PROGRAMS: OnceLock<Vec<Value>> = OnceLock::new();
+
+/// With the examples, cargo turns on the features that only tests need.
+const SELECTION: [&str; 5] = ["--workspace", "--all-features", "--bin", "kbo", "--examples"];
+
+/// Builds kbo, the examples and all test programs, and returns what cargo tells of them.
+pub(crate) fn artefacts() -> Result<&'static [Value]> {
+    once(&EVERYTHING, &[&SELECTION[..], &["--tests"]].concat())
+}
+
+/// The same without the test programs, unless they are built already.
+fn programs() -> Result<&'static [Value]> {
+    EVERYTHING
+        .get()
+        .map_or_else(|| once(&PROGRAMS, &SELECTION), |built| Ok(built))
+}
+
+fn once(cell: &'static OnceLock<Vec<Value>>, selection: &[&str]) -> Result<&'static [Value]> {
+    if let Some(built) = cell.get() {
+        return Ok(built);
+    }
+    let built = build(selection)?;
+    Ok(cell.get_or_init(|| built))
+}
+
+/// The path of the program called `name` in cargo's messages.
+fn program(messages: &[Value], name: &str) -> Result<PathBuf> {
+    let is_it = |message: &&Value| message["target"]["name"] == name && message["profile"]["test"] == false;
+    let program = messages
+        .iter()
+        .filter(is_it)
+        .find_map(|message| message["executable"].as_str());
+    Ok(program
+        .with_context(|| format!("cargo did not report a program {name}"))?
+        .into())
+}
+
+/// Runs `cargo build`, and returns its messages.
+fn build(selection: &[&str]) -> Result<Vec<Value>> {
+    let output = cargo_command()?
+        .args(["build", "--message-format=json-render-diagnostics"])
+        .args(selection)
+        .stderr(Stdio::inherit())
+        .output()
+        .context("cannot run cargo build")?;
+    if !output.status.success() {
+        bail!("cargo build ended with {}", output.status);
+    }
+    let text = String::from_utf8_lossy(&output.stdout);
+    Ok(text
+        .lines()
+        .filter_map(|line| serde_json::from_str(line).ok())
+        .collect())
+}
