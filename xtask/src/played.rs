@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::{Command, Output};
 use std::sync::OnceLock;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -35,29 +35,43 @@ impl Played {
     }
 }
 
-/// For git, the files that a result depends on: all but the documents and the records that the tasks write.
-const SOURCES: [&str; 3] = [".", ":!*.md", ":!*/played.json"];
+/// For git, the files that a result depends on: all but those into which the tasks write their results.
+const SOURCES: [&str; 5] = [
+    ".",
+    ":!*/played.json",
+    ":!docs/performance.md",
+    ":!docs/reliability.md",
+    ":!docs/supported.md",
+];
 
-/// The commit that this run measures, with `-dirty` if its sources have changes. The first answer stays, as the programs do that were
-/// built from it.
+/// The commit that this run measures. The first answer stays, as the programs do that were built from it.
 pub(crate) fn commit() -> Result<&'static str> {
     static COMMIT: OnceLock<String> = OnceLock::new();
+    if crate::test::under_test().is_some() {
+        return Ok("unknown (KBO_UNDER_TEST)");
+    }
     if let Some(commit) = COMMIT.get() {
         return Ok(commit);
     }
-    let head = git(&["rev-parse", "--short=8", "HEAD"])?;
-    ensure!(
-        head.status.success(),
-        "results name their commit, so run this in a clone: git finds none here"
-    );
-    let head = String::from_utf8(head.stdout)?.trim().to_owned();
-    let dirty = if has_the_sources_of(&head) { "" } else { "-dirty" };
-    Ok(COMMIT.get_or_init(|| head + dirty))
+    let head = String::from_utf8(git(&["rev-parse", "--short=8", "HEAD"])?.stdout)?;
+    let name = sources_beside(head.trim())
+        .context("results name their commit, so run this in a clone: git finds none here")?;
+    Ok(COMMIT.get_or_init(|| name))
 }
 
-/// Whether the sources are exactly those of a commit. One that git does not know, such as a dirty one, has others.
-pub(crate) fn has_the_sources_of(commit: &str) -> bool {
-    git(&[&["diff", "--quiet", commit, "--"], &SOURCES[..]].concat()).is_ok_and(|diff| diff.status.success())
+/// Whether the sources are exactly those that [`commit`] has given this name.
+pub(crate) fn has_the_sources_of(name: &str) -> bool {
+    let commit = name.split_once('-').map_or(name, |(commit, _)| commit);
+    sources_beside(commit).is_some_and(|now| now == name)
+}
+
+/// Names the sources by a commit, and by a checksum of how they differ from it. `None` if git does not know the commit.
+fn sources_beside(commit: &str) -> Option<String> {
+    let diff = git(&[&["diff", "--no-ext-diff", commit, "--"], &SOURCES[..]].concat()).ok()?;
+    diff.status.success().then(|| match &diff.stdout[..] {
+        [] => commit.to_owned(),
+        changes => format!("{commit}-dirty-{:08x}", crc32c::crc32c(changes)),
+    })
 }
 
 fn git(arguments: &[&str]) -> Result<Output> {

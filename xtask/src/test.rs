@@ -292,7 +292,7 @@ fn near(base: &str) -> Result<ExitCode> {
 /// Installs and builds what all tests need.
 pub(crate) fn prepare() -> Result<()> {
     lab::install(&[BUILD, PROGRAMS].concat())?;
-    kbo_program()?;
+    artefacts()?;
     lab::prepare()
 }
 

@@ -52,7 +52,6 @@ pub(crate) fn run(programs: &[Program]) -> Result<()> {
 ///
 /// Fails if one of them does, or if there is none.
 pub(crate) fn run_long(tests: &Long) -> Result<()> {
-    lab::install(tests.needs)?;
     let program = built()?.into_iter().find(|program| program.title() == tests.program);
     let program = program.with_context(|| format!("there is no test program {}", tests.program))?;
     let mut command = program.command();

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 
 use super::kbo::{Ran, signal};
 use super::nodes::{self, wait_until};
@@ -22,14 +22,10 @@ const LIMIT: Duration = Duration::from_secs(60);
 const POLICIES: [(usize, &str); 3] = [(1, "no"), (2, "unless-stopped"), (3, "always")];
 
 fn restarts(world: &mut World) -> Result<()> {
-    if !world.lab.may_restart_engine()? {
-        let why = "the lab did not start this machine's engine, so it must not restart it";
-        if std::env::var_os("CI").is_some_and(|value| value == "true") {
-            bail!("{why}: CI=true does not allow skipped tests");
-        }
-        crate::say(&format!("!! NOT TESTED: {why}"));
-        return Ok(());
-    }
+    ensure!(
+        world.lab.may_restart_engine()?,
+        "this case restarts the engine, so the lab must have started it; stop dockerd first"
+    );
     let backup = world.full()?;
     for (number, policy) in POLICIES {
         set_policy(world, number, policy)?;

@@ -14,13 +14,13 @@ use crate::lab::{DOMAIN, Key, Set, Usage, Validity, secured};
 /// Other cases expect a cluster without TLS.
 const SECURED: &str = "secured";
 
-/// These run in order, on a cluster that the first one secures. Each takes minutes.
+/// Each takes minutes. The first needs a new cluster, and the others share one that they secure.
 pub(super) const CASES: &[Case] = &[
     Case::new(
         "a_plaintext_cluster_becomes_a_secured_one_with_stores_that_kbo_makes_and_brings",
         secure,
     )
-    .step_of(SECURED)
+    .step_of("securing")
     .long(),
     Case::new(
         "every_mechanism_of_a_secured_cluster_lets_kbo_in_by_credentials_of_its_own",
@@ -446,9 +446,7 @@ fn unreachable(world: &World) -> Result<PathBuf> {
 
 fn back(world: &mut World) -> Result<()> {
     let backup = world.full()?;
-    if !world.lab.is_secured() {
-        bail!("the cluster is not secured; run this case after the other secured cases");
-    }
+    need(world)?;
     world.kbo.expect(0, &["restore", &backup.id, "--yes"])?;
     secured::forget(&world.lab)?;
     world.lab.wait_ready(super::WHOLE)?;

@@ -60,11 +60,19 @@ impl Cell {
         format!("{}/{}", self.phase.name, self.fault.name)
     }
 
+    /// Fails if this machine cannot have the cell's fault.
+    pub(crate) fn is_possible(&self, stage: &Stage) -> Result<()> {
+        (self.fault.lacks)(stage).map_or(Ok(()), |lack| bail!("not possible here: {lack}"))
+    }
+
     /// Plays the cell, and records its row. After a failure the stage needs [`Stage::mend`].
     ///
     /// # Errors
-    /// Fails unless the cell holds, also if this machine cannot have its fault.
+    /// Fails unless the cell holds.
     pub(crate) fn hold(&self, stage: &mut Stage) -> Result<()> {
+        if stage.backup.is_empty() {
+            stage.back_up().context("the backup that the cells begin with")?;
+        }
         let begun = Instant::now();
         let (row, run) = play(stage, self)?;
         let (seconds, run) = (begun.elapsed().as_secs(), run.as_secs());
@@ -131,7 +139,10 @@ pub fn run(args: &Args) -> Result<ExitCode> {
     lab::possible()?;
     let (mut stage, mut code) = (Stage::set()?, ExitCode::SUCCESS);
     for cell in &in_turns(cells) {
-        if let Err(error) = cell.hold(&mut stage) {
+        if let Err(error) = cell.is_possible(&stage) {
+            say(&format!("!! NOT RUN: {}: {error:#}", cell.name()));
+            code = ExitCode::FAILURE;
+        } else if let Err(error) = cell.hold(&mut stage) {
             say(&format!("!! FAILED: {}: {error:#}", cell.name()));
             code = ExitCode::FAILURE;
             stage.mend().context("the cluster cannot be repaired")?;
@@ -150,9 +161,6 @@ fn play(stage: &mut Stage, cell: &Cell) -> Result<(Row, Duration)> {
         window: None,
         after: String::new(),
     };
-    if let Some(lack) = (cell.fault.lacks)(stage) {
-        return Ok((row(format!("not possible here: {lack}")), Duration::ZERO));
-    }
     let seen_runs = stage.world.kbo.runs();
     let watch = Watch::begin(&stage.world.lab)?;
     let begun = Instant::now();

@@ -34,7 +34,7 @@ pub(crate) struct Stage {
     pub(super) node: String,
     /// Mount point of the store's disk.
     pub(super) store: String,
-    /// Id of the backup that restores use.
+    /// Id of the backup that restores use; empty before the first cell.
     pub(super) backup: String,
     /// Digest of the records at the time of that backup.
     pub(super) backed_up: Value,
@@ -48,7 +48,7 @@ pub(crate) struct Stage {
 }
 
 impl Stage {
-    /// Starts the cluster, fills it with some data and backs it up.
+    /// Starts the cluster. kbo does not run yet, so a failure is the lab's.
     pub(crate) fn set() -> Result<Self> {
         let program = crate::test::kbo_program()?;
         let lab = Lab::up(Kind::Ssh).context("the cluster did not start")?;
@@ -66,7 +66,7 @@ impl Stage {
         let disk = Disk::mounted(&world, "store")?;
         let kbo = impatient(&world.kbo).with("KBO_STORAGE_COLD", &disk.0);
         let client = world.lab.client_serving()?;
-        let mut stage = Self {
+        Ok(Self {
             proxy: super::network::proxy(&world.lab, &node)?,
             client,
             kbo,
@@ -77,12 +77,10 @@ impl Stage {
             now: Value::Null,
             _disk: disk,
             world,
-        };
-        stage.back_up()?;
-        Ok(stage)
+        })
     }
 
-    /// Backs up the current data for later restores.
+    /// Fills the cluster with some data, and backs it up for later restores.
     pub(super) fn back_up(&mut self) -> Result<()> {
         self.wait_ready()?;
         if self.client(&["list"])?["topics"].get(SINCE).is_some() {

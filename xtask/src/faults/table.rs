@@ -11,7 +11,7 @@ use crate::played::Played;
 /// Result of one cell.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Row {
-    /// `held`, `BROKEN: ` with the reason, or the reason why the fault is not possible on this machine.
+    /// `held`, or `BROKEN: ` with the reason.
     pub(super) verdict: String,
     /// The commit on which it was played.
     pub(super) commit: String,

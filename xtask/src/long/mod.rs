@@ -50,6 +50,10 @@ pub fn run(args: &Args) -> Result<ExitCode> {
     }
 
     lab::possible()?;
+    ensure!(
+        test::under_test().is_none(),
+        "the record is about this clone's kbo; unset KBO_UNDER_TEST"
+    );
     let commit = played::commit()?;
     test::prepare()?;
     let (begun, mut tally, mut left) = (Instant::now(), Tally::default(), vec![]);
@@ -57,12 +61,23 @@ pub fn run(args: &Args) -> Result<ExitCode> {
     lab::with_engine(|| {
         let mut stand = Stand::default();
         let played = queue.into_iter().try_for_each(|check| {
+            if let Some(failure) = record.standing_failure(check).filter(|_| args.only.is_empty()) {
+                tally.failed.push(failure);
+                return Ok(());
+            }
             if limit.is_some_and(|limit| begun.elapsed().as_secs() + record.seconds(check) > limit) {
                 left.push(check);
                 return Ok(());
             }
             say(&format!("== {}", check.name));
-            match stand.play(check) {
+            let played = stand.play(check);
+            // Tasks build again, and would have tested the changes.
+            ensure!(
+                played::has_the_sources_of(commit),
+                "the sources have changed since the run began, so `{}` is not recorded; to work meanwhile, run it in another clone",
+                check.name
+            );
+            match played {
                 Ok((verdict, time)) => tally.count(record.note(check, commit, time, verdict)?),
                 // kbo has not run, so the check may be repeated.
                 Err(error) => tally.failed.push(format!("{}: the lab failed: {error:#}", check.name)),

@@ -58,9 +58,21 @@ impl Record {
         self.0.get(&check.name)?.failed.as_ref()
     }
 
-    /// Puts first what has never passed, and then what passed longest ago.
+    /// The last pass, unless the check has failed since.
+    fn holding(&self, check: &Check) -> Option<&Pass> {
+        self.pass(check).filter(|_| self.failure(check).is_none())
+    }
+
+    /// The last failure, if no pass could make up for it yet.
+    pub(super) fn standing_failure(&self, check: &Check) -> Option<String> {
+        let Failure { commit, error } = self.failure(check)?;
+        played::has_the_sources_of(commit)
+            .then(|| format!("on {commit}, whose sources these are, and not repeated: {error}"))
+    }
+
+    /// Puts first what has failed or never passed, and then what passed longest ago.
     pub(super) fn in_turn<'a>(&self, mut checks: Vec<&'a Check>) -> Vec<&'a Check> {
-        checks.sort_by_key(|check| self.pass(check).map(|pass| &pass.time));
+        checks.sort_by_key(|check| self.holding(check).map(|pass| &pass.time));
         checks
     }
 
@@ -115,8 +127,7 @@ impl Record {
     /// A row for each group, and a list of the checks whose last run failed.
     pub(super) fn table(&self, all: &[Check]) -> String {
         let row = |group: &[Check]| {
-            let holding = group.iter().filter(|check| self.failure(check).is_none());
-            let passes: Vec<&Pass> = holding.filter_map(|check| self.pass(check)).collect();
+            let passes: Vec<&Pass> = group.iter().filter_map(|check| self.holding(check)).collect();
             let oldest = passes.iter().min_by_key(|pass| &pass.time);
             format!(
                 "| {} | {} | {} | {} | {} |",
@@ -181,6 +192,10 @@ mod tests {
         assert_eq!(turn(&record), "bca");
         assert_eq!(checks.each_ref().map(|check| record.seconds(check)), [90, 60, 90]);
         assert!(record.table(&checks).contains("| task | 3 | 2 | 3 | old |"));
+        record
+            .enter(&checks[0], on("newer", 11), Err(String::new()), |_| false)
+            .unwrap_err();
+        assert_eq!(turn(&record), "abc");
     }
 
     #[test]

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail};
 use super::checks::{Check, Work};
 use crate::e2e::{Verdict, World, single};
 use crate::faults::Stage;
-use crate::lab::{Kind, Lab, Shape};
+use crate::lab::{self, Kind, Lab, Shape};
 use crate::{say, unit};
 
 /// What a check runs on.
@@ -49,6 +49,11 @@ impl Stand {
     /// The lab has failed before kbo ran.
     pub(super) fn play(&mut self, check: &Check) -> Result<(Verdict, Duration)> {
         self.provide(Need::of(&check.work))?;
+        match (&check.work, &self.stage) {
+            (Work::Tests(tests), _) => lab::install(tests.needs)?,
+            (Work::Cell(cell), Some(stage)) => cell.is_possible(stage)?,
+            _ => {}
+        }
         let begun = Instant::now();
         let named = |result: Result<()>| result.map_err(|error| format!("{}: {error:#}", check.name));
         let verdict = match &check.work {

@@ -9,7 +9,7 @@ pub(crate) struct Long {
     /// The variable that makes them long. Without it they are a small sample, which every run has.
     pub(super) size: Option<(&'static str, &'static str)>,
     /// Programs that only they need, each with its Debian package.
-    pub(super) needs: &'static [(&'static str, &'static str)],
+    pub(crate) needs: &'static [(&'static str, &'static str)],
 }
 
 const fn long(program: &'static str, filter: &'static str) -> Long {

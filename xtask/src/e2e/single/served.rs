@@ -19,7 +19,7 @@ pub(super) const CASES: &[Case] = &[
         "a_restore_that_kafka_does_not_serve_is_undone_or_called_unproven",
         disproven,
     )
-    .long(),
+    .step_of(RESTORES),
     Case::new("a_restore_that_acls_hide_is_proven_by_the_next_start", denied).long(),
 ];
 

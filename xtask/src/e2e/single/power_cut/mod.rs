@@ -9,7 +9,7 @@ mod site;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 
 use super::{Case, Scene};
@@ -95,14 +95,19 @@ fn cuts(scene: &mut Scene, kind: Kind) -> Result<()> {
     for pair in phases.windows(2).filter(|pair| is_chosen(&pair[0])) {
         let (phase, next) = (&pair[0], &pair[1]);
         let moment = || format!("cut after {phase}");
-        for _ in 0..ATTEMPTS {
-            if trial.cut_between(phase, next, First::Recover).with_context(moment)? {
-                break;
+        // A cut that comes late is judged too, but leaves this moment untried.
+        let mut cut = |first| {
+            for _ in 0..ATTEMPTS {
+                if trial.cut_between(phase, next, first)? {
+                    return Ok(());
+                }
             }
-        }
+            bail!("{ATTEMPTS} cuts came too late")
+        };
+        cut(First::Recover).with_context(moment)?;
         // Kafka could truncate what the replaced data share with the restored ones.
         if kind == Kind::Reset && phase == "swapping" {
-            trial.cut_between(phase, next, First::Kafka).with_context(moment)?;
+            cut(First::Kafka).with_context(moment)?;
         }
     }
     if !kind.restores() {
