@@ -15,7 +15,7 @@ use crate::e2e::{self, Choice, Tally};
 use crate::lab::{self, Kind};
 use crate::{dist, reference, restic, s3, tidy, unit};
 use ahead::Ahead;
-pub(crate) use build::{artefacts, cargo_command, example, kbo_for_demo, kbo_program, under_test};
+pub(crate) use build::{artefacts, cargo_command, example, kbo_for_benchmarks, kbo_for_demo, kbo_program, under_test};
 use near::Near;
 use starts::Starts;
 pub(crate) use summary::minutes;

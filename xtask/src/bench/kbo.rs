@@ -40,30 +40,7 @@ impl Kbo {
 
     /// Uses a release build, or the program that KBO_UNDER_TEST names, on a cluster of the lab.
     pub(super) fn release(lab: &Lab) -> Result<Self> {
-        if let Some(program) = crate::test::under_test() {
-            return Ok(Self::new(std::path::absolute(program)?, lab));
-        }
-        crate::say("bench: building kbo (release)");
-        let output = crate::test::cargo_command()?
-            .args([
-                "build",
-                "--release",
-                "-p",
-                "kbo-cli",
-                "--message-format=json-render-diagnostics",
-            ])
-            .stderr(Stdio::inherit())
-            .output()
-            .context("cannot run cargo build")?;
-        if !output.status.success() {
-            bail!("cargo build --release -p kbo-cli failed ({})", output.status);
-        }
-        let text = String::from_utf8_lossy(&output.stdout);
-        let messages = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-        let program = messages
-            .filter_map(|message| message.get("executable")?.as_str().map(PathBuf::from))
-            .next_back();
-        Ok(Self::new(program.context("cargo named no executable")?, lab))
+        Ok(Self::new(std::path::absolute(crate::test::kbo_for_benchmarks()?)?, lab))
     }
 
     /// Runs a command to its end. Returns its JSON document.
