@@ -131,12 +131,13 @@ fn full_pipe() -> (std::io::PipeReader, PipeWriter) {
 
 #[test]
 fn asked_twice_a_run_that_hangs_beyond_all_deadlines_is_ended_by_force_and_says_so() {
-    const SIGINT: u32 = 2;
+    const SIGTERM: u32 = 15;
     let scene = Scene::new();
     let (_reader, writer) = full_pipe();
     // The JSON document goes to a reader that never reads, which no deadline covers.
     let mut run = Running::by("exec \"$0\" --json backup", &scene, writer.into());
-    await_that("it listens", || run.handles(SIGINT));
+    // The shell handles SIGINT too, until it has become kbo. Only kbo handles SIGTERM, and it listens to SIGINT first.
+    await_that("it listens", || run.handles(SIGTERM));
     run.signal("-INT");
     // Two signals sent at once would arrive as one.
     await_that("it has heard", || {
