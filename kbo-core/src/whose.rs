@@ -344,7 +344,7 @@ impl Trail {
             (Some(_), None) if now.state == ContainerState::Stopped => {
                 return match self.is_failed_start() {
                     true => Whose::Ours,
-                    false => Whose::Theirs("ended after this run had started it".to_owned()),
+                    false => Whose::Theirs("was started by kbo and ended".to_owned()),
                 };
             }
             (Some(_), None) => return Whose::Theirs("was removed".to_owned()),
@@ -382,7 +382,7 @@ impl Trail {
                 ))
             }
             false if now.is_unstarted_since(before) => {
-                Whose::Theirs(format!("ended at {}, after this run had started it", now.finished))
+                Whose::Theirs(format!("was started by kbo and ended at {}", now.finished))
             }
             false if self.starting && self.awaited && !is_ready && lifetime(now).is_some_and(|ran| ran < COMES_UP) => {
                 Whose::OursPerhaps(format!("ended at {}, before this run had seen it ready", now.finished))

@@ -173,7 +173,9 @@ fn what_ended_within_a_minute_of_a_start_that_nobody_saw_through_is_started_and_
     ]);
     let whose = |finished| whose(&entries, &node(Role::Broker), &of(finished));
     assert!(matches!(whose("2026-11-29T12:00:30Z"), Whose::OursPerhaps(what) if what.contains("within a minute")));
-    assert!(matches!(whose("2026-11-29T12:05:00Z"), Whose::Theirs(_)));
+    // It goes before "since run R stopped it".
+    let told = "was started by kbo and ended at 2026-11-29T12:05:00Z";
+    assert_eq!(whose("2026-11-29T12:05:00Z"), Whose::Theirs(told.to_owned()));
 }
 
 #[test]

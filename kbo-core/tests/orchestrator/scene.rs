@@ -191,6 +191,8 @@ impl Scene {
             let recovered = orchestrator.recover().await.expect("a recovery");
             for report in &recovered.runs {
                 assert_ne!(report.outcome, Outcome::NeedsPerson, "{label}: {report:#?}");
+                let lacks_cause = report.verdict.ends_with(": ") || report.verdict.contains(": ;");
+                assert!(!lacks_cause, "{label}: {}", report.verdict);
             }
             assert!(recovered.unswept.is_empty(), "{label}: {:?}", recovered.unswept);
             assert!(recovered.refused.is_empty(), "{label}: {:?}", recovered.refused);

@@ -174,7 +174,11 @@ fn verdict(report: &Report, plan: &Plan, damage: &[String], kept: bool, beyond_r
         (None, Some(frozen)) => format!(", cluster frozen for {frozen} ms"),
         (None, None) => String::new(),
     };
-    let first = report.failures.first().map(ToString::to_string).unwrap_or_default();
+    // A run that a recovery has undone may have no failure of its own.
+    let first = (report.failures.first()).map_or_else(
+        || "the kbo that began it did not finish".to_owned(),
+        ToString::to_string,
+    );
     let last = report.failures.last().map(ToString::to_string).unwrap_or_default();
     let last = last + &not_back(std::slice::from_ref(report));
     match report.outcome {
@@ -237,7 +241,7 @@ fn verdict(report: &Report, plan: &Plan, damage: &[String], kept: bool, beyond_r
                 "{what} failed and THE CLUSTER NEEDS MANUAL INTERVENTION: {last}; run `kbo status`, then `kbo recover`"
             )
         }
-        Outcome::Refused if !first.is_empty() => {
+        Outcome::Refused if !report.failures.is_empty() => {
             format!("{what} refused, nothing was stopped: {first}{}", attention(report))
         }
         Outcome::Refused => format!("{what} refused, nothing was touched"),
