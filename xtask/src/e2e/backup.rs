@@ -13,7 +13,8 @@ use super::{Case, World, data, nodes};
 const UNDER_LOAD: Case = Case::new(
     "a_backup_under_load_is_restored_after_100_mb_more_and_a_deleted_topic",
     under_load,
-);
+)
+.replicated();
 
 pub(super) const DOCKER_CASES: &[Case] = &[UNDER_LOAD];
 

@@ -8,6 +8,7 @@ use super::World;
 
 /// The journeys of a shared cluster. A case belongs to the first, unless it says otherwise.
 pub(super) const SIX_NODES: &str = "six-nodes";
+pub(super) const THREE_NODES: &str = "three-nodes";
 pub(super) const TWO_NODES: &str = "two-nodes";
 
 /// An end-to-end test case, which runs on a `W`.
@@ -58,9 +59,15 @@ impl<W> Case<W> {
         self.step_of(TWO_NODES)
     }
 
+    /// Marks a case that needs replicas or a quorum, and for which three combined nodes are enough.
+    pub(super) const fn replicated(self) -> Self {
+        self.step_of(THREE_NODES)
+    }
+
     /// Its journey in the long tier, where all clusters have six nodes.
     pub(crate) fn long_journey(&self) -> Option<&'static str> {
-        self.journey.filter(|journey| *journey != TWO_NODES)
+        self.journey
+            .filter(|journey| ![TWO_NODES, THREE_NODES].contains(journey))
     }
 }
 

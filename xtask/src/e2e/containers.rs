@@ -24,7 +24,8 @@ pub(super) const CASES: &[Case] = &[
     Case::new(
         "a_rolling_restart_loses_no_record_and_never_serves_with_two_nodes_down",
         rolling,
-    ),
+    )
+    .replicated(),
     Case::new(
         "a_stopped_cluster_is_formatted_only_by_its_name_and_comes_up_empty",
         formatted,

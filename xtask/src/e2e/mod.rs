@@ -50,7 +50,7 @@ use anyhow::{Context, Result, bail};
 
 use crate::lab::{Kind, Lab, Shape};
 pub(crate) use case::{Case, Choice, Tally, Verdict};
-use case::{Journey, SIX_NODES, TWO_NODES, verdict};
+use case::{Journey, SIX_NODES, THREE_NODES, TWO_NODES, verdict};
 pub(crate) use store::{left_in_store, system};
 pub(crate) use world::{World, find, text};
 
@@ -131,10 +131,21 @@ pub(crate) fn names() -> Vec<&'static str> {
         .collect()
 }
 
-/// The cases of the long tier for a cluster. It plays all on six nodes, and so also those that other runs play on two.
+/// The cases of the long tier for a cluster. It plays all on six nodes, also those that other runs play on fewer.
 pub(crate) fn long_cases(kind: Kind) -> Vec<Case> {
-    let is_long = |case: &Case| case.is_long || case.journey == Some(TWO_NODES);
-    cases(kind).into_iter().filter(is_long).collect()
+    cases(kind)
+}
+
+/// The cluster of a journey.
+fn shape(journey: &str) -> Shape {
+    match journey {
+        TWO_NODES => Shape::small(),
+        THREE_NODES => Shape {
+            combined: true,
+            ..Shape::default()
+        },
+        _ => Shape::default(),
+    }
 }
 
 fn journeys(kind: Kind, choice: &Choice) -> Vec<Journey<World>> {
@@ -164,8 +175,7 @@ pub(crate) fn suite(kind: Kind, choice: &Choice) -> Result<Tally> {
     let was_up = Lab::open(kind).is_ok();
     let mut tally = Tally::default();
     for journey in journeys(kind, choice) {
-        let is_small = journey.name == TWO_NODES;
-        let mut world = World::up(kind, &if is_small { Shape::small() } else { Shape::default() })?;
+        let mut world = World::up(kind, &shape(journey.name))?;
         if !(was_up || journey.steps.iter().any(|case| case.is_long)) {
             world.share = SHARE;
         }

@@ -4,8 +4,8 @@ use anyhow::{Result, bail};
 
 use super::{Case, World, nodes};
 
-const UNDER_BROKERS: Case = Case::new("controllers_are_not_stopped_under_brokers", controllers_under_brokers);
-const ONE_BROKER: Case = Case::new("one_broker_is_stopped_and_started", one_broker);
+const UNDER_BROKERS: Case = Case::new("controllers_are_not_stopped_under_brokers", controllers_under_brokers).small();
+const ONE_BROKER: Case = Case::new("one_broker_is_stopped_and_started", one_broker).replicated();
 
 pub(super) const DOCKER_CASES: &[Case] = &[UNDER_BROKERS, ONE_BROKER];
 
@@ -17,7 +17,8 @@ pub(super) const CASES: &[Case] = &[
 
 fn controllers_under_brokers(world: &mut World) -> Result<()> {
     let before = nodes::containers(&world.lab)?;
-    let controllers: Vec<String> = (1..=3).map(|number| world.controller(number)).collect();
+    let mut controllers: Vec<String> = (1..=3).map(|number| world.controller(number)).collect();
+    controllers.dedup();
     let names: Vec<&str> = controllers.iter().map(String::as_str).collect();
     world.kbo.expect(3, &[&["stop"], &names[..]].concat())?;
     nodes::untouched(&world.lab, &before)
