@@ -162,6 +162,6 @@ pub(crate) async fn blocking<T: Send + 'static>(
     action: &'static str,
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, StoreError> {
-    let done = tokio::task::spawn_blocking(work).await;
+    let done = kbo_archive::store::on_thread(work).await;
     done.map_err(|join| Error::io(action, "the repository")(io::Error::other(join)))?
 }

@@ -13,6 +13,7 @@ use kbo_core::config::raw::{Raw, RawNode, TransportKind};
 use kbo_core::config::{Config, ConfigError};
 use kbo_core::ssh_config::SshConfig;
 use kbo_repository::{Backend, Bucket, Directory};
+use serde::Deserialize;
 
 use crate::definition::without_secrets;
 use crate::error::{Error, OrUsage};
@@ -58,7 +59,7 @@ pub(crate) fn of_text(text: &str, file: &Path) -> Result<Config, Error> {
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
     misspelt(names)?;
     let figment = Figment::from(Toml::string(text)).merge(environment());
-    let raw: Raw = figment.extract().map_err(|error| describe(&error, file))?;
+    let raw = extracted(&figment).map_err(|error| describe(&error, file))?;
     let mut config = checked(&raw, home.as_deref()).map_err(|error| error.of(file.display()))?;
     let second = config.storage.second.iter_mut().map(|second| &mut second.repository);
     for repository in config.storage.repository.iter_mut().chain(second) {
@@ -77,9 +78,7 @@ pub fn repository_at(place: &str) -> Result<Arc<dyn Backend>, Error> {
         return Ok(Arc::new(Directory::new(place)));
     }
     misspelt(std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()))?;
-    let raw: Raw = Figment::from(environment())
-        .extract()
-        .map_err(|error| describe(&error, Path::new(place)))?;
+    let raw = extracted(&Figment::from(environment())).map_err(|error| describe(&error, Path::new(place)))?;
     let found = bucket(place, &raw.s3, std::env::home_dir().as_deref());
     Ok(Arc::new(Bucket::new(
         &found.map_err(|error| Error::usage(error.to_string()))?,
@@ -105,11 +104,22 @@ pub fn load_for(file: &Path, home: Option<&Path>) -> Result<Config, Error> {
 
 /// Like [`load_for`], with the file as it is written.
 pub(crate) fn load_with_raw(file: &Path, home: Option<&Path>) -> Result<(Config, Raw), Error> {
-    let raw: Raw = Figment::from(Toml::string(&text(file)?))
-        .extract()
-        .map_err(|error| describe(&error, file))?;
+    let raw = extracted(&Figment::from(Toml::string(&text(file)?))).map_err(|error| describe(&error, file))?;
     let config = checked(&raw, home).map_err(|error| error.of(file.display()))?;
     Ok((config, raw))
+}
+
+/// Does what [`Figment::extract`] does, which compiles the reader of each table four times, for types that kbo does not use.
+pub(crate) fn extracted(figment: &Figment) -> Result<Raw, Box<figment::Error>> {
+    Raw::deserialize(&figment.find_value("")?).map_err(|mut error| {
+        // A place inside a list has the source of the list.
+        let mut keys = (0..=error.path.len())
+            .rev()
+            .map(|length| error.path[..length].join("."));
+        error.metadata = keys.find_map(|key| figment.find_metadata(&key)).cloned();
+        error.profile = Some(figment.profile().clone());
+        Box::new(error)
+    })
 }
 
 fn checked(raw: &Raw, home: Option<&Path>) -> Result<Config, Error> {
@@ -190,9 +200,7 @@ fn with_stand_in(raw: &Raw, key: &str) -> Option<Raw> {
 /// # Errors
 /// Fails if the configuration is not valid.
 pub fn parse(text: &str) -> Result<Config, Error> {
-    let raw: Raw = Figment::from(Toml::string(text))
-        .extract()
-        .map_err(|error| Error::usage(error.to_string()))?;
+    let raw = extracted(&Figment::from(Toml::string(text))).map_err(|error| Error::usage(error.to_string()))?;
     checked(&raw, std::env::home_dir().as_deref())
 }
 

@@ -226,6 +226,6 @@ fn kafka_access(config: &Config) -> Result<KafkaAccess, Error> {
 
 /// Does work that blocks on a thread of its own.
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
-    let done = tokio::task::spawn_blocking(work).await;
+    let done = kbo_archive::store::on_thread(work).await;
     done.map_err(|error| Error::new(Outcome::Failed, format!("a thread died: {error}")))
 }

@@ -30,7 +30,7 @@ pub(super) fn format(path: &Path, why: impl Into<String>) -> StoreError {
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, StoreError> {
-    match tokio::task::spawn_blocking(work).await {
+    match super::thread::on_thread(work).await {
         Ok(result) => result,
         Err(join) => Err(StoreError::Io {
             action: "finish an operation on",

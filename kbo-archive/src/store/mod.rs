@@ -45,6 +45,7 @@ mod selection;
 mod served;
 mod share;
 mod sweep;
+mod thread;
 mod transfer;
 mod verify;
 mod verify_store;
@@ -68,6 +69,8 @@ pub use outgoing::Outgoing;
 pub use process::{ProcessStore, Services, StoreProgram, serve};
 pub use select::{PassedOver, SelectError, Selected, Selector, Wanted, Why, mentions, select};
 pub use served::{Pruned, Served, ServedWriter};
+#[doc(hidden)]
+pub use thread::on_thread;
 pub use transfer::{Receiver, Transfer, export, export_to_file, import, recode_into, recode_with_list, unpack};
 pub use verify::{ArchiveSource, ArchiveSource as Held, verify_backup, verify_deep, verify_held};
 pub use verify_store::verify_store;

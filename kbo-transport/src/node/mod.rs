@@ -297,7 +297,7 @@ where
     T: Send + 'static,
     E: Into<NodeError> + Send + 'static,
 {
-    match tokio::task::spawn_blocking(work).await {
+    match kbo_archive::store::on_thread(work).await {
         Ok(outcome) => outcome.map_err(Into::into),
         Err(error) if error.is_panic() => Err(NodeError::new(
             NodeErrorKind::Agent,

@@ -59,7 +59,7 @@ fn section(text: &str, name: &str) -> Option<Raw> {
     let first = lines.next()?;
     let rest = lines.take_while(|line| heading(line).is_none() && !is_other(line));
     let alone = std::iter::once(first).chain(rest).collect::<Vec<_>>().join("\n");
-    Figment::from(Toml::string(&alone)).extract().ok()
+    crate::config::extracted(&Figment::from(Toml::string(&alone))).ok()
 }
 
 #[cfg(test)]
