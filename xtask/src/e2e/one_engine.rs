@@ -39,7 +39,8 @@ fn restarts(world: &mut World) -> Result<()> {
 }
 
 fn backup_and_restore(world: &mut World, backup: &super::world::Backup) -> Result<()> {
-    let listed = world.kbo.json(&["list"])?;
+    // The backup may be an earlier case's, and others may have added groups since.
+    let (listed, found) = (world.kbo.json(&["list"])?, data::digest(&world.lab)?);
     let ran = between_two_steps(world, &["backup"])?;
     all_up(world)?;
     // Controllers have the policy `always`, so they run as well. The first node to be checked voids the backup.
@@ -49,7 +50,7 @@ fn backup_and_restore(world: &mut World, backup: &super::world::Backup) -> Resul
     if world.kbo.json(&["list"])? != listed {
         bail!("a backup whose nodes were started in its window is listed");
     }
-    data::unchanged(&world.lab, &backup.digest)?;
+    data::unchanged(&world.lab, &found)?;
 
     data::write_since(&world.lab, 1_000_000)?;
     let written = data::count(&world.lab, data::SINCE)?;
