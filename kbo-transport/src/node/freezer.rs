@@ -74,7 +74,8 @@ impl Freezer {
         let dir = of_service.map(|path| root.join(path));
         let dir = dir.or_else(|| search(&root, id, DEEPEST)).ok_or_else(|| {
             cannot(format!("there is no cgroup of container {id} in {}", root.display()))
-                .hint("does the engine run directly on this machine, and not in another container?")
+                // An engine removes the cgroup before it tells that the container has ended, so asking it would not decide this.
+                .hint("it may have just ended; if it still runs, its engine must run directly on this machine, and not in another container")
         })?;
         let freezer = Self { dir, version };
         let switch = freezer.switch();
@@ -269,6 +270,7 @@ mod tests {
         }
         let none = Freezer::find(&roots, "dd44").unwrap_err();
         assert!(none.message.contains("no cgroup of container dd44"), "{none:?}");
+        assert!(format!("{none:?}").contains("may have just ended"), "{none:?}");
         assert!(
             Freezer::find(&roots[..1], "aa11")
                 .unwrap_err()
