@@ -1,8 +1,11 @@
 //! What befalls the cluster while its nodes are about to be frozen.
 
+use std::net::TcpStream;
+
 use anyhow::{Context, Result, anyhow};
 
 use crate::e2e::kbo::Ran;
+use crate::e2e::nodes::wait_until;
 use crate::e2e::{WHOLE, World};
 
 /// What befalls it. The backup may give up then, and must leave the cluster as it was; one that is made must hold as any other.
@@ -87,6 +90,12 @@ impl Around {
         }
         lab.start(&node)?;
         lab.wait_ready(WHOLE)?;
+        // The brokers are ready without the third controller, but the next preflight is not.
+        for controller in lab.nodes().iter().filter(|node| node.role.is_controller()) {
+            wait_until("a controller listens", WHOLE, || {
+                Ok(TcpStream::connect((controller.ip.as_str(), 9093)).is_ok())
+            })?;
+        }
         Ok(ran)
     }
 }
