@@ -71,8 +71,8 @@ pub fn run(args: &Args) -> Result<ExitCode> {
     let mut rounds = Rounds::begin(args, &mut world)?;
     let mut broken = 0;
     let mut number = 1;
-    // Only backups count as rounds. kbo must give up if a node dies between its look and its freeze, and more than half of the kills land there.
-    for _ in 0..5 * args.rounds {
+    // Only backups count as rounds. kbo may give up on a disturbed cluster, but not more often than it succeeds.
+    for _ in 0..2 * args.rounds {
         if number > args.rounds {
             break;
         }
