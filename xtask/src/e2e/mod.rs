@@ -169,7 +169,7 @@ const SHARE: u64 = 5;
 /// Runs the selected journeys, each on a new cluster. If a cluster is up, all run on that one.
 pub(crate) fn suite(kind: Kind, choice: &Choice) -> Result<Tally> {
     // Only an interrupted run leaves a small cluster.
-    if Lab::open(kind).is_ok_and(|lab| *lab.shape() == Shape::small()) {
+    if Lab::open(kind).is_ok_and(|lab| [TWO_NODES, THREE_NODES].map(shape).contains(lab.shape())) {
         Lab::down(kind)?;
     }
     let was_up = Lab::open(kind).is_ok();
