@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 
 use super::kbo::signal;
-use super::{Case, World, data, nodes};
+use super::{Case, World, data, loaded, nodes};
 
 const UNDER_LOAD: Case = Case::new(
     "a_backup_under_load_is_restored_after_100_mb_more_and_a_deleted_topic",
@@ -86,7 +86,7 @@ fn under_load(world: &mut World) -> Result<()> {
 
     data::write_since(&world.lab, 110_000_000)?;
     world.lab.client_run(["delete", "--topic", "gzip"])?;
-    let written = loaded_files(world)?;
+    let written = loaded::running(world)?;
     let report = world.kbo.json(&["restore", &backup.id, "--yes"])?;
     world.note_window("restore", &report);
     world.lab.wait_ready(super::WHOLE)?;
@@ -95,7 +95,7 @@ fn under_load(world: &mut World) -> Result<()> {
     if data::count(&world.lab, data::SINCE)?.is_some() {
         bail!("a topic created after the backup is still there");
     }
-    is_prefix(&written, &loaded_files(world)?)?;
+    loaded::is_back(&loaded::saved(world, &backup.id)?, &written, &loaded::running(world)?)?;
     let restored = data::count(&world.lab, data::LOADED)?.unwrap_or(0);
     if restored < acked_before {
         bail!("{acked_before} records had been acknowledged before the backup, but only {restored} were restored");
@@ -161,49 +161,7 @@ fn same_stamps(before: &BTreeMap<PathBuf, Stamp>, after: &BTreeMap<PathBuf, Stam
     Ok(())
 }
 
-/// Contents of the first segment of each partition of the loaded topic, from every broker.
-fn loaded_files(world: &World) -> Result<BTreeMap<String, Vec<Vec<u8>>>> {
-    let mut found: BTreeMap<String, Vec<Vec<u8>>> = BTreeMap::new();
-    for node in world.lab.brokers() {
-        for dir in entries(&world.lab.data_path(&node.name)?)? {
-            let name = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
-            if name.starts_with("loaded-") {
-                let file = dir.join("00000000000000000000.log");
-                let bytes = fs::read(&file).with_context(|| format!("cannot read {}", file.display()))?;
-                found.entry(name).or_default().push(bytes);
-            }
-        }
-    }
-    Ok(found)
-}
-
-/// Checks that each restored partition is a prefix of what had been written, and identical on all replicas.
-fn is_prefix(written: &BTreeMap<String, Vec<Vec<u8>>>, restored: &BTreeMap<String, Vec<Vec<u8>>>) -> Result<()> {
-    if written.len() != 3 || written.keys().ne(restored.keys()) {
-        bail!(
-            "partitions of the loaded topic: {:?} before, {:?} after",
-            written.keys(),
-            restored.keys()
-        );
-    }
-    for (partition, replicas) in restored {
-        let whole = &written[partition][0];
-        for replica in replicas {
-            if replica != &replicas[0] {
-                bail!("the replicas of {partition} differ after the restore");
-            }
-            if !whole.starts_with(replica) {
-                bail!("the restored part of {partition} is not a prefix of what had been written");
-            }
-        }
-        if replicas[0].is_empty() {
-            bail!("nothing was restored of {partition}");
-        }
-    }
-    Ok(())
-}
-
-fn entries(dir: &Path) -> Result<Vec<PathBuf>> {
+pub(super) fn entries(dir: &Path) -> Result<Vec<PathBuf>> {
     let read = fs::read_dir(dir).with_context(|| format!("cannot read {}", dir.display()))?;
     read.map(|entry| Ok(entry?.path())).collect()
 }

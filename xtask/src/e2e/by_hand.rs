@@ -65,7 +65,7 @@ fn by_hand(world: &mut World) -> Result<()> {
 }
 
 /// `zstd -dc ARCHIVE | tar -x`
-fn unpack(archive: &Path, target: &Path) -> Result<()> {
+pub(super) fn unpack(archive: &Path, target: &Path) -> Result<()> {
     let mut zstd = Command::new("zstd")
         .arg("-dc")
         .arg(archive)

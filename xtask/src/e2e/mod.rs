@@ -21,6 +21,7 @@ mod jump;
 pub(crate) mod kbo;
 mod layout;
 mod leases;
+mod loaded;
 mod menu;
 pub(crate) mod nodes;
 mod one_engine;
