@@ -23,6 +23,9 @@ use super::{LocalNode, blocking};
 /// Name of the file in a run's work folder that records the frozen cgroup.
 const NOTE: &str = "freezes.json";
 
+/// An engine removes a container's cgroup before it tells that the container has ended. This is the time that it gets for that.
+const ENGINE_LAG: Duration = Duration::from_secs(3);
+
 /// How containers are frozen.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Freezing {
@@ -97,7 +100,14 @@ impl Fence for LocalNode {
                     held => held.ok().and_then(|held| held.files),
                 };
                 self.thaw_for(&CleanRequest::Run(run.clone())).await;
-                let held = self.link(run, datasets, *limit, earlier).await?;
+                let before = self.look().await?;
+                let held = match self.link(before.clone(), run, datasets, *limit, earlier).await {
+                    Ok(held) => held,
+                    Err(error) => {
+                        let now = self.after_its_end(&before).await.ok_or(error)?;
+                        self.link(now, run, datasets, *limit, None).await?
+                    }
+                };
                 self.hold(held);
                 Ok(FenceReport::Linked)
             }
@@ -166,14 +176,27 @@ impl LocalNode {
         self.is_companion() && self.look().await.is_ok_and(|now| now == *before)
     }
 
+    /// How a container stands that has ended since `before`, if it has.
+    async fn after_its_end(&self, before: &ContainerNow) -> Option<ContainerNow> {
+        let until = Instant::now() + ENGINE_LAG;
+        while before.state == ContainerState::Running && Instant::now() < until {
+            let now = self.look().await.ok()?;
+            if now != *before {
+                return Some(now);
+            }
+            tokio::time::sleep(ENGINE_LAG / 50).await;
+        }
+        None
+    }
+
     async fn link(
         &self,
+        now: ContainerNow,
         run: &RunId,
         datasets: &[Dataset],
         limit: Duration,
         earlier: Option<Files>,
     ) -> Result<FenceState, NodeError> {
-        let now = self.look().await?;
         let run = run.clone();
         let others: Vec<Dataset> = datasets.iter().copied().filter(|set| *set != Dataset::Data).collect();
         let (others, data) = (self.spec.dirs_of(&others), self.spec.dirs_of(&[Dataset::Data]));

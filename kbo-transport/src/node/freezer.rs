@@ -74,7 +74,7 @@ impl Freezer {
         let dir = of_service.map(|path| root.join(path));
         let dir = dir.or_else(|| search(&root, id, DEEPEST)).ok_or_else(|| {
             cannot(format!("there is no cgroup of container {id} in {}", root.display()))
-                // An engine removes the cgroup before it tells that the container has ended, so asking it would not decide this.
+                // A slow engine may still say that it runs.
                 .hint("it may have just ended; if it still runs, its engine must run directly on this machine, and not in another container")
         })?;
         let freezer = Self { dir, version };

@@ -190,6 +190,23 @@ async fn a_kafka_that_ends_between_the_links_and_the_freeze_counts_as_down() {
 }
 
 #[tokio::test]
+async fn a_kafka_that_ends_while_its_files_are_linked_counts_as_down() {
+    let (lab, container) = (Lab::new(), Scripted::new());
+    let node = local(&lab, container.roots(), switch());
+    fs::remove_dir_all(container.dir()).unwrap();
+    let engine_notices = async {
+        tokio::time::sleep(Duration::from_millis(300)).await;
+        lab.engine.meddle(ContainerState::Stopped);
+    };
+    let request = link();
+    let (linked, ()) = tokio::join!(node.fence(&request), engine_notices);
+    assert_eq!(linked, Ok(FenceReport::Linked));
+    assert_eq!(freeze(&node).await, Ok(FenceReport::Frozen));
+    assert_eq!(thaw(&node).await.frozen, None);
+    keep(&node).await;
+}
+
+#[tokio::test]
 async fn a_kafka_of_which_it_is_not_certain_that_it_is_down_is_to_be_frozen_again() {
     let (lab, container) = (Lab::new(), Scripted::new());
     let node = local(&lab, container.roots(), switch());
