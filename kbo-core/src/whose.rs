@@ -99,6 +99,8 @@ enum StartState {
     NotStarted,
     /// It was started, and no wait for it has ended yet.
     Booting,
+    /// A recovery found it running, by a start that has no record. If it ends, that is no failed start of this run.
+    Found,
     /// It failed to become ready.
     Failed,
     /// It was seen ready. A wait that fails later does not change that.
@@ -120,6 +122,8 @@ struct Trail {
     on_trial: bool,
     /// Another process has taken over to undo the run.
     taken_over: bool,
+    /// That process has found that the nodes had swapped everything back.
+    is_swapped_back: bool,
     /// Time at which the run stopped it.
     stopped_at: Option<Timestamp>,
     /// The container that the run was about to replace, until the journal names the new one.
@@ -171,7 +175,9 @@ impl Trail {
                     trail.on_trial &= on_trial;
                 }
                 Entry::Kept { .. } => trail.on_trial = false,
-                Entry::TakenOver { .. } => trail.taken_over = true,
+                Entry::TakenOver { nothing_left, .. } => {
+                    (trail.taken_over, trail.is_swapped_back) = (true, *nothing_left);
+                }
                 _ => {}
             }
             if let Member::Companion(companion) = node {
@@ -234,7 +240,7 @@ impl Trail {
                 (self.stop, self.start, self.starting) = (StopState::InDoubt, StartState::NotStarted, false);
             }
             Step::Start { .. } => self.starting = true,
-            Step::Swap { .. } => self.on_trial = true,
+            Step::Swap { .. } => (self.on_trial, self.is_swapped_back) = (true, false),
             // The run itself determines which container has the name now.
             Step::Create { .. } => {
                 self.replaced = self.mark.take().and_then(|mark| mark.incarnation);
@@ -259,6 +265,10 @@ impl Trail {
         if step.node() != Some(node.name()) {
             return;
         }
+        let is_found = outcome == StepOutcome::Start(StartOutcome::AlreadyRunning)
+            && self.taken_over
+            && self.stop != StopState::InDoubt
+            && !self.is_same_run(container);
         if matches!(step, Step::Stop { .. } | Step::Start { .. }) {
             self.end_stop();
             // Without a unit neither removes a container: somebody has been quicker than the look after the step.
@@ -280,7 +290,13 @@ impl Trail {
                 self.starting = false;
             }
             (Step::Start { .. }, _) => {
-                (self.start, self.starting) = (StartState::Booting, false);
+                self.start = if is_found {
+                    StartState::Found
+                } else {
+                    StartState::Booting
+                };
+                self.starting = false;
+                self.on_trial &= !self.is_swapped_back;
                 self.mark = container.cloned().or(self.mark.take());
                 (self.taken_back, self.found_down) = (false, None);
             }
@@ -309,7 +325,7 @@ impl Trail {
         match self.start {
             StartState::NotStarted | StartState::Failed => true,
             StartState::Booting => self.on_trial || !self.taken_over,
-            StartState::Ready => self.on_trial,
+            StartState::Found | StartState::Ready => self.on_trial,
         }
     }
 
@@ -338,16 +354,16 @@ impl Trail {
             };
         };
         let (before, now) = match (&mark.incarnation, &now.incarnation) {
-            (None, None) => return Whose::Ours,
+            (None, None) if self.start != StartState::Found => return Whose::Ours,
             (Some(before), Some(now)) if before.container == now.container => (before, now),
             // The container's unit removes it on stop and creates it again on start, or systemd has forgotten a service.
-            (Some(_), None) if now.state == ContainerState::Stopped => {
+            (_, None) if now.state == ContainerState::Stopped => {
                 return match self.is_failed_start() {
                     true => Whose::Ours,
                     false => Whose::Theirs("was started by kbo and ended".to_owned()),
                 };
             }
-            (Some(_), None) => return Whose::Theirs("was removed".to_owned()),
+            (_, None) => return Whose::Theirs("was removed".to_owned()),
             // systemd had forgotten the service, and knows of a start now.
             (None, Some(now)) if mark.state == ContainerState::Stopped && now.has_run() && !self.starting => {
                 return Whose::Theirs(unrecorded_start(now));

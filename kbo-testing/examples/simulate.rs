@@ -1,6 +1,6 @@
 //! Plays seeds of the simulation. `cargo xtask sim` runs this program.
 //!
-//! - `simulate seeds FIRST COUNT [KIND]...` plays a range, as scenarios of all kinds or of these: plain, proven, topic, reuse, stack.
+//! - `simulate seeds FIRST COUNT [KIND]...` plays a range, as scenarios of all kinds or of these: plain, proven, topic, reuse, stack, services.
 //! - `simulate faults COUNT [NAME]...` prints a table of the planted faults and the seeds that find them.
 //! - `simulate nodes COUNT` measures runs on a large cluster.
 //! - `simulate digest COUNT` prints a hash of all that happens in the first plays. It shows whether a faster simulation
@@ -64,14 +64,18 @@ fn seeds(first: u64, count: u64, kinds: &[&str]) -> ExitCode {
     let all = ["plain", "proven", "topic", "reuse", "stack", "services"]
         .into_iter()
         .zip(scenarios);
+    let mut has_failed = false;
     for (kind, scenario) in all.filter(|(kind, _)| kinds.is_empty() || kinds.contains(kind)) {
         let found = search(first..first + count, scenario, None, ENOUGH, |found| {
             eprintln!("{kind} seed {}: {}", found.seed, found.broken);
         });
         if let Some(found) = found.first() {
             println!("{}", found.explained(&scenario(found.seed)));
-            return ExitCode::FAILURE;
+            has_failed = true;
         }
+    }
+    if has_failed {
+        return ExitCode::FAILURE;
     }
     let seconds = begun.elapsed().as_secs_f64();
     println!("{count} seeds from {first} on in {seconds:.0} s: no invariant was violated");

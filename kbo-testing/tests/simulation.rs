@@ -52,6 +52,28 @@ fn an_undo_does_not_start_what_was_down_when_it_came_to_stop_it() {
 }
 
 #[test]
+fn a_rolling_restart_stops_no_controller_after_another_one_has_died() {
+    play_some(Scenario::played, [15_440, 36_523].into_iter());
+}
+
+#[test]
+fn an_undo_starts_nothing_beside_a_node_that_its_engine_has_brought_back_on_restored_data() {
+    play_some(Scenario::reusing, [8577].into_iter());
+    play_some(Scenario::of_a_topic, [23_324].into_iter());
+}
+
+#[test]
+fn a_recovery_leaves_down_what_an_operator_has_stopped_after_an_unrecorded_start() {
+    play_some(Scenario::proven, [8346].into_iter());
+    play_some(Scenario::of_services, [2936, 9315].into_iter());
+}
+
+#[test]
+fn a_lease_may_start_a_node_that_a_reboot_took_down_at_the_end_of_its_run() {
+    play_some(Scenario::of_a_topic, [23_682].into_iter());
+}
+
+#[test]
 fn a_node_that_cannot_undo_its_reuse_alone_is_repaired_by_the_recovery() {
     let (who, what) = (Who::OfTheOperation, FaultKind::CentreDies);
     let restore = act(RESTORE, vec![(When::Nth(Operation::Start, 4), Fault { who, what })]);

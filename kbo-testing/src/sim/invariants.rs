@@ -173,7 +173,7 @@ impl Expected {
             self.wanted.insert(name, None);
         }
         if !self.is_dirty {
-            stage.cluster.as_found();
+            stage.as_found();
         }
         stage.forget_meddlers();
         Before {

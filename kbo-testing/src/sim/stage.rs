@@ -556,6 +556,20 @@ impl Stage {
         });
     }
 
+    /// Takes the cluster as it is. A node that has fallen may still be started by a lease that its run could not end.
+    pub(super) fn as_found(&self) {
+        let premises = locked(&self.premises);
+        let leased = premises
+            .iter()
+            .filter(|(_, premises)| !premises.board.leases().is_empty());
+        let mut fallen: Vec<&str> = leased.map(|(name, _)| name.as_str()).collect();
+        fallen.retain(|name| self.cluster.with(name, |node| node.fell));
+        self.cluster.as_found();
+        for name in fallen {
+            self.cluster.with(name, |node| node.fell = true);
+        }
+    }
+
     /// All leases and work folders that are left.
     pub(super) fn leftovers(&self) -> Vec<String> {
         let mut left = self.cluster.leftovers();

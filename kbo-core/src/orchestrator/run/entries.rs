@@ -38,6 +38,10 @@ impl Entries {
         self.all().iter().any(is_stop)
     }
 
+    pub(crate) fn is_taken_over(&self) -> bool {
+        self.all().iter().any(|entry| matches!(entry, Entry::TakenOver { .. }))
+    }
+
     pub(crate) fn has_begun(&self, is_it: impl Fn(&Step) -> bool) -> bool {
         let is_intent = |entry: &Entry| matches!(entry, Entry::Intent { step, .. } if is_it(step));
         self.all().iter().any(is_intent)

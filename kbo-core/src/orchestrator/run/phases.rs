@@ -68,6 +68,9 @@ impl Run<'_> {
                 self.window().all_stay_down().await?;
                 self.window().no_broker_has_come_up().await?;
             }
+            if planned.phase == Phase::Rolling && self.stops_controller(&part[0]) {
+                Box::pin(self.window().quorum_survives(&part[0])).await?;
+            }
             match self.plan.companion_started_by(&part[0]) {
                 Some(name) => Box::pin(self.start_companion(&part[0], name)).await?,
                 None => self.together(part).await?,

@@ -104,7 +104,11 @@ impl Run<'_> {
             timeout: timeout.unwrap_or(self.o.settings.stop_timeout),
             lease: self.lease(node),
         };
-        Ok(StepOutcome::Stop(self.o.transport(node)?.stop(&request).await?))
+        let outcome = self.o.transport(node)?.stop(&request).await?;
+        if outcome == StopOutcome::Stopped {
+            self.undo().state().unleased.remove(node);
+        }
+        Ok(StepOutcome::Stop(outcome))
     }
 
     async fn await_quorum(&self) -> Result<(), StepError> {

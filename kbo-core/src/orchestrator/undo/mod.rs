@@ -27,8 +27,8 @@ pub(crate) struct UndoState {
     /// Brokers that this run has stopped stay down because somebody else has stopped their controllers. Or topics
     /// cannot be put back, or a companion exits. No recovery would mend that.
     pub(super) beyond_recovery: bool,
-    /// Nodes that had no lease of the run when its undo began.
-    unleased: BTreeSet<NodeName>,
+    /// Nodes that had no lease of the run when its undo began, and that it has not stopped since.
+    pub(super) unleased: BTreeSet<NodeName>,
     /// Nodes have undone their part of the run on their own while the run went on.
     pub(super) lost: bool,
     /// Nodes where a step failed for a reason that may resolve itself.
@@ -60,6 +60,11 @@ impl Undo<'_> {
         if whose == Whose::Ours && is_unleased && self.is_stop_in_doubt(name, &now) {
             let doubt = "is down, and neither the journal nor the node has a record of who stopped it";
             return Ok(Whose::OursPerhaps(doubt.to_owned()));
+        }
+        // systemd forgets a unit that has stopped, and with it a start that the journal lacks. Only the ended lease tells of that.
+        let is_forgotten = now.incarnation.is_none() && node.role().is_some();
+        if whose == Whose::Ours && is_unleased && is_forgotten && self.entries.is_taken_over() {
+            return Ok(Whose::Theirs("was started and ended".to_owned()));
         }
         Ok(whose)
     }

@@ -181,6 +181,10 @@ impl Undo<'_> {
             if part.iter().any(|step| self.run.stops_controller(step)) {
                 self.run.window().all_stay_down().await.map_err(drop)?;
             }
+            let is_start = |step: &Step| matches!(step, Step::Start { .. }) && self.is_free(step, course, &held);
+            if course.started.is_empty() && part.iter().any(is_start) {
+                Box::pin(self.stop_late_comers(course)).await;
+            }
             // Stops begin at the same moment. Those that fail are retried individually, since a stop is repeatable.
             let is_stop = |step: &Step| matches!(step, Step::Stop { .. });
             let are_free = part
@@ -202,6 +206,20 @@ impl Undo<'_> {
         }
         self.state().away.clear();
         Ok(())
+    }
+
+    /// Before the first start: a node that did not answer still has restored data, and its engine may have started it since.
+    async fn stop_late_comers(&self, course: &mut UndoProgress) {
+        let swaps = course
+            .pending
+            .iter()
+            .filter(|step| matches!(step, Step::SwapBack { .. }));
+        let late: Vec<&NodeName> = swaps.filter_map(Step::node).collect();
+        // They get the short deadline, because the others are down meanwhile.
+        self.state().silent.extend(late.iter().copied().cloned());
+        let looks = self.look_at(late).await;
+        let pending = std::mem::take(&mut course.pending);
+        course.pending = self.run.window().stop_what_is_on_trial(pending, &looks).await;
     }
 
     /// Draws the consequences of a result for the following steps. Returns an error if the undo cannot continue.

@@ -18,6 +18,7 @@ use crate::plan::Step;
 use crate::planted::{self, Planted};
 use crate::ports::node::{ContainerNow, ContainerState, NodeError, NodeErrorKind, Probe, ProbeRequest, StopOutcome};
 use crate::preflight::Finding;
+use crate::text::some_of;
 use crate::whose::{RECREATE, Whose, disturbance, is_started_since, whose_before_start};
 
 /// Deadline for an inspection that only provides information.
@@ -213,6 +214,26 @@ impl WindowWatch<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Before a rolling restart stops a controller: the others must answer themselves. The leader would vouch for one that has died
+    /// since preflight.
+    pub(crate) async fn quorum_survives(&self, stop: &Step) -> Result<(), Halt> {
+        let mut others = self.run.up();
+        others.retain(|node| node.role.is_controller() && Some(&node.name) != stop.node());
+        let answers = join_all(others.iter().map(|node| self.o.answers(node))).await;
+        let silent = others.iter().zip(answers).filter(|(_, answers)| !answers);
+        let silent: Vec<String> = silent.map(|(node, _)| node.name.to_string()).collect();
+        // If all that were up answer, preflight has judged this stop, or was overridden.
+        if silent.is_empty() || others.len() - silent.len() >= self.o.cluster.majority() {
+            return Ok(());
+        }
+        let text = format!(
+            "the quorum would be lost, because there is no answer from {}",
+            some_of(&silent)
+        );
+        let hint = "find the cause with `kbo check`, start what is down with `kbo start`, and run the command again";
+        Err(self.run.fail(&stop.to_string(), stop.node(), &wrong(text, hint)))
     }
 
     /// The better explanation of a failed step, if its container has gone since preflight. The node would blame kbo.toml.
