@@ -61,6 +61,7 @@ import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.ElectionType;
 import org.apache.kafka.common.KafkaException;
+import org.apache.kafka.common.KafkaFuture;
 import org.apache.kafka.common.Node;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.TopicPartitionInfo;
@@ -249,7 +250,17 @@ public final class LabClient {
         Map<String, Object> topics = new TreeMap<>();
         try (Admin admin = admin()) {
             Collection<String> names = admin.listTopics().names().get();
-            for (TopicDescription topic : admin.describeTopics(names).allTopicNames().get().values()) {
+            for (KafkaFuture<TopicDescription> described : admin.describeTopics(names).topicNameValues().values()) {
+                TopicDescription topic;
+                try {
+                    topic = described.get();
+                } catch (ExecutionException error) {
+                    // The broker that listed it had not heard of its deletion yet.
+                    if (error.getCause() instanceof UnknownTopicOrPartitionException) {
+                        continue;
+                    }
+                    throw error;
+                }
                 int isr = topic.partitions().stream().mapToInt(p -> p.isr().size()).min().orElse(0);
                 topics.put(topic.name(), new TreeMap<>(Map.of("partitions", topic.partitions().size(),
                         "replication", topic.partitions().get(0).replicas().size(), "smallest_isr", isr)));
@@ -379,8 +390,24 @@ public final class LabClient {
         if (transactional) {
             result.put("committed", committed);
             result.put("aborted", aborted);
+            waitForMarkers(topic);
         }
         print(result);
+    }
+
+    /** A commit returns before its markers are written, and until then a partition ends earlier for those who read committed records. */
+    private void waitForMarkers(String topic) throws Exception {
+        try (KafkaConsumer<byte[], byte[]> committed = new KafkaConsumer<>(consumerConfig("read_committed"));
+                KafkaConsumer<byte[], byte[]> all = new KafkaConsumer<>(consumerConfig("read_uncommitted"))) {
+            List<TopicPartition> partitions = all.partitionsFor(topic).stream().map(p -> new TopicPartition(topic, p.partition())).toList();
+            long deadline = System.nanoTime() + TimeUnit.SECONDS.toNanos(60);
+            while (!committed.endOffsets(partitions).equals(all.endOffsets(partitions))) {
+                if (System.nanoTime() > deadline) {
+                    throw new IllegalStateException("a transaction in " + topic + " is still open after 60 s");
+                }
+                Thread.sleep(50);
+            }
+        }
     }
 
     /** Runs kafka-producer-perf-test. It gets its values from a file, because making random ones would take most of its time. */

@@ -97,13 +97,13 @@ fn interrupted(world: &mut World) -> Result<()> {
     let before = nodes::containers(&world.lab)?;
     let mut run = world.kbo.spawn(&["backup"])?;
     run.await_steps(&[format!("stop {}", world.broker(3))])?;
-    let second = world.kbo.expect(6, &["backup"])?;
-    second.says(&run.pid().to_string())?;
-    if run.has_ended()? {
-        bail!("the first run ended too early");
-    }
+    // A small cluster is back within seconds.
+    run.signal("-STOP")?;
+    let second = world.kbo.expect(6, &["backup"]);
     // As when the terminal is closed.
     run.signal("-HUP")?;
+    run.signal("-CONT")?;
+    second?.says(&run.pid().to_string())?;
     run.end()?.expect(130)?;
     nodes::as_found(&world.lab, &before)?;
     world.lab.wait_ready(super::WHOLE)?;

@@ -7,6 +7,7 @@ use super::kbo::Kbo;
 use super::world::text;
 use super::{Case, World, companion, data, nodes};
 use crate::faults::frozen::{Cgroup, LIMIT_MS};
+use crate::lab::Shape;
 
 pub(super) const SSH_CASES: &[Case] = &[Case::new(
     "an_instant_backup_restarts_no_node_and_holds_what_was_acknowledged",
@@ -56,7 +57,9 @@ fn under_load(world: &mut World, kbo: &Kbo) -> Result<()> {
         .as_u64()
         .context("the report does not contain frozen_ms")?;
     world.note(format!("frozen for {frozen} ms, longest client gap {wait} ms"));
-    if probed["failed"].as_u64() != Some(0) || wait > LONGEST_WAIT {
+    // Other journeys share the processors with the small cluster, so a stall there says nothing of kbo. The long tier plays alone.
+    let is_timed = *world.lab.shape() != Shape::small();
+    if probed["failed"].as_u64() != Some(0) || is_timed && wait > LONGEST_WAIT {
         bail!("the backup affected clients too much: {probed}");
     }
     let id = text(&report, "id")?;

@@ -50,7 +50,10 @@ fn by_cron(world: &mut World) -> Result<()> {
         let shown = kbo.json(&["schedule", "show"])?;
         let run = shown["data"]["schedules"][0]["last_run"].clone();
         // Without this check, the last run might belong to an earlier case.
-        Ok(Some(shown).filter(|_| run["schedule"] == NAME))
+        let is_ours = run["schedule"] == NAME;
+        // The hook comes after the record of the run and after the metrics.
+        let has_told = fs::read(&marker).is_ok_and(|told| serde_json::from_slice::<Value>(&told).is_ok());
+        Ok(Some(shown).filter(|_| is_ours && (has_told || run["outcome"] != "done")))
     });
     let removed = kbo.run(&["schedule", "remove", NAME])?;
     let shown = outcome?;
@@ -105,5 +108,8 @@ fn scheduled(kbo: &Kbo, seen: impl Fn() -> Result<Option<Value>>) -> Result<Valu
         }
         std::thread::sleep(Duration::from_secs(2));
     }
-    bail!("cron did not make a backup within {} s", LIMIT.as_secs())
+    bail!(
+        "cron did not make a backup and run its hook within {} s",
+        LIMIT.as_secs()
+    )
 }

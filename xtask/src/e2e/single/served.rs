@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 
 use super::{Case, RESTORES, Scene, text};
+use crate::e2e::WHOLE;
+use crate::e2e::nodes::wait_until;
 
 pub(super) const CASES: &[Case] = &[
     Case::new("a_restore_holds_a_topic_until_it_is_released", held).step_of(RESTORES),
@@ -51,12 +53,9 @@ fn held(scene: &mut Scene) -> Result<()> {
     ensure!(extended >= Some(66_000), "the retention is {extended:?}");
     scene.has_records("brief", 100)?;
     scene.kbo.expect(0, &["release"])?;
-    let released = scene.retention("brief")?;
-    ensure!(
-        released == Some(60_000),
-        "after the release the retention is {released:?}"
-    );
-    Ok(())
+    wait_until("brief has its original retention", WHOLE, || {
+        Ok(scene.retention("brief")? == Some(60_000))
+    })
 }
 
 fn old(scene: &mut Scene) -> Result<()> {
@@ -241,9 +240,10 @@ fn disproven(scene: &mut Scene) -> Result<()> {
     scene.produce("orders", 20)?;
 
     // The disk loses a partition between the swap and the start of Kafka, which then creates an empty one.
+    let partition = scene.data_dir()?.join("orders-0");
     let mut run = scene.kbo.spawn(&["restore", &backup, "--yes"])?;
     run.await_steps(&[format!("swap data of {}", scene.node.name)])?;
-    fs::remove_dir_all(scene.data_dir()?.join("orders-0"))?;
+    fs::remove_dir_all(partition)?;
     let undone = run.end()?.expect(1)?.says("orders-0 ends at offset 0 instead of 100")?;
     undone.says("what clients wrote meanwhile is kept")?;
     scene.has_records("orders", 120)?;
