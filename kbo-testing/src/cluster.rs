@@ -44,6 +44,8 @@ pub(super) struct World {
     pub(super) deeds: Vec<(Duration, String)>,
     /// When the first of the stops under way comes to its end.
     pub(super) settles_at: Duration,
+    /// When kbo was last suspended. It acts on what it has seen before.
+    pub(super) suspended: std::ops::Range<Duration>,
     pub(super) may_start: bool,
     /// Whether kbo must neither stop nor start a container.
     pub(super) stays_up: bool,
@@ -99,6 +101,7 @@ impl FakeCluster {
             violations: vec![],
             deeds: vec![],
             settles_at: Duration::MAX,
+            suspended: Duration::ZERO..Duration::ZERO,
             may_start: false,
             stays_up: false,
             is_backing_up: false,

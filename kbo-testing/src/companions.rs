@@ -60,6 +60,11 @@ impl World {
     /// A companion starts once Kafka and the companions before it are ready.
     pub(super) fn check_companion_start(&mut self, name: &NodeName, now: Duration) {
         let place = self.nodes[name].companion;
+        // Kafka may never come if it has lost a controller that kbo must not start.
+        let is_lost = |node: &NodeState| node.role.is_controller() && !node.container.is_up() && !node.stopped_by_kbo;
+        if self.nodes.values().any(is_lost) && !self.was_operational(now) {
+            return;
+        }
         self.forbid_when_calm(name, "was started without waiting for", |other| {
             other.companion < place && other.stopped_by_kbo && !other.listens(now)
         });

@@ -72,7 +72,7 @@ pub(super) struct Lease {
 }
 
 /// Nobody can know yet about events within this period.
-const JUST_NOW: Duration = Duration::from_secs(5);
+pub(super) const JUST_NOW: Duration = Duration::from_secs(5);
 
 /// After this period, everybody who waits for a node has noticed its state.
 const SEEN: Duration = Duration::from_secs(60);

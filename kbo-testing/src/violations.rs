@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::cluster::World;
-use super::state::NodeState;
+use super::state::{JUST_NOW, NodeState};
 use kbo_core::ids::{NodeName, RunId};
 use kbo_core::inventory::Role;
 
@@ -99,10 +99,12 @@ impl World {
         self.violate(text);
     }
 
-    /// Whether there is a quorum, or was one until a moment ago.
-    fn was_operational(&self, now: Duration) -> bool {
+    /// Whether there is a quorum, or was one until a moment ago. The time for which kbo was suspended does not count.
+    pub(super) fn was_operational(&self, now: Duration) -> bool {
+        let is_unseen =
+            |node: &NodeState| now < self.suspended.end + JUST_NOW && self.suspended.contains(&node.ended_at);
         let controllers = || self.nodes.values().filter(|node| node.role.is_controller());
-        let up = controllers().filter(|node| node.votes(now) || node.has_just_ended(now));
+        let up = controllers().filter(|node| node.votes(now) || node.has_just_ended(now) || is_unseen(node));
         up.count() * 2 > controllers().count()
     }
 

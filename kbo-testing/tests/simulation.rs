@@ -60,17 +60,41 @@ fn a_rolling_restart_stops_no_controller_after_another_one_has_died() {
 fn an_undo_starts_nothing_beside_a_node_that_its_engine_has_brought_back_on_restored_data() {
     play_some(Scenario::reusing, [8577].into_iter());
     play_some(Scenario::of_a_topic, [23_324].into_iter());
+    play_some(Scenario::of_a_stack, [22_513].into_iter());
 }
 
 #[test]
 fn a_recovery_leaves_down_what_an_operator_has_stopped_after_an_unrecorded_start() {
     play_some(Scenario::proven, [8346].into_iter());
-    play_some(Scenario::of_services, [2936, 9315].into_iter());
+    play_some(Scenario::of_services, [2936, 9315, 25_843].into_iter());
 }
 
 #[test]
-fn a_lease_may_start_a_node_that_a_reboot_took_down_at_the_end_of_its_run() {
+fn a_recovery_swaps_back_what_an_undo_has_swapped_without_a_journal() {
+    play_some(Scenario::of_a_topic, [13_346, 15_074, 18_396, 19_035].into_iter());
+}
+
+#[test]
+fn an_undo_starts_no_companion_before_every_node_has_its_own_data() {
+    play_some(Scenario::of_a_stack, [10_469, 14_755, 16_403, 18_616].into_iter());
+}
+
+#[test]
+fn a_second_centre_does_not_undo_one_node_of_a_live_run() {
+    play_some(Scenario::of_a_stack, [27_144].into_iter());
+}
+
+#[test]
+fn an_undo_that_leaves_a_topic_shorter_warns_of_its_groups() {
+    play_some(Scenario::of_a_topic, [12_159].into_iter());
+}
+
+#[test]
+fn kbo_is_not_blamed_for_what_it_cannot_know_or_do() {
     play_some(Scenario::of_a_topic, [23_682].into_iter());
+    play_some(Scenario::reusing, [11_375, 19_595].into_iter());
+    play_some(Scenario::of_a_stack, [22_194, 26_514].into_iter());
+    play_some(Scenario::of_services, [15_361].into_iter());
 }
 
 #[test]

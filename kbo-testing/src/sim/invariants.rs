@@ -436,9 +436,15 @@ impl Expected {
     }
 
     /// Updates the expectations after an undisturbed recovery by the second centre.
-    pub(super) fn recovered_beside(&mut self, stage: &Stage, ended: Option<&Ended>) -> Result<(), String> {
+    pub(super) fn recovered_beside(
+        &mut self,
+        stage: &Stage,
+        ended: Option<&Ended>,
+        needs_repair: bool,
+    ) -> Result<(), String> {
         match ended {
-            Some(ended) if ended.outcome.is_done() || ended.outcome == Outcome::NeedsPerson => {
+            // Only the first centre has the backup from which a truncated segment is repaired.
+            Some(ended) if ended.outcome.is_done() || ended.outcome == Outcome::NeedsPerson || needs_repair => {
                 forgive_what_is_told(stage, &ended.attention);
                 self.excuse_reported(&ended.attention);
                 self.beside = Some(false);

@@ -312,7 +312,7 @@ async fn finish(
     stage.say(format_args!("== the end: all faults are over"));
     if expected.knows_another_centre() {
         let recovered = commanded_beside(stage, 99, Job::Recover).await?;
-        expected.recovered_beside(stage, recovered.as_ref())?;
+        expected.recovered_beside(stage, recovered.as_ref(), needs_repair)?;
     }
     let (recovered, _) = commanded(stage, 100, &Act::quiet(Job::Recover, 0)).await?;
     if recovered.as_ref().is_some_and(|ended| ended.outcome == Outcome::Done) {

@@ -500,6 +500,11 @@ impl Stage {
             .with(node.as_str(), |node| now < node.since + UNTIL_THE_LOOK);
         // No engine starts a container on condition that nobody has touched it since the last look.
         let is_unseen = is_unseen || locked(&self.starting).contains(node);
+        // After a reboot nothing keeps systemd from forgetting a service.
+        let is_unseen = is_unseen
+            || self
+                .cluster
+                .with(node.as_str(), |node| node.is_service && !node.is_kept_in_memory);
         self.cluster.operator_starts(node.as_str());
         self.stop_in_view(node);
         self.cluster.with(node.as_str(), |node| node.fell |= is_unseen);
@@ -533,6 +538,8 @@ impl Stage {
         if time > SILENCE {
             self.mute_all();
         }
+        let now = self.clock().elapsed();
+        self.cluster.world().suspended = now..now + time;
         self.tasks.freeze(group);
         let (tasks, clock) = (self.tasks.clone(), self.clock());
         self.tasks.spawn(NATURE, async move {

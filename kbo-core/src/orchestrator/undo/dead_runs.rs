@@ -17,7 +17,7 @@ use crate::orchestrator::{Orchestrator, Prepared};
 use crate::plan::{Plan, Prior};
 use crate::planted::{self, Planted};
 use crate::ports::monitor::MonitorEvent;
-use crate::ports::node::{Claim, LeftUndone};
+use crate::ports::node::{Claim, LeftUndone, NodeErrorKind};
 use crate::ports::store::StoreError;
 use crate::report::{Outcome, Report};
 
@@ -29,7 +29,7 @@ impl Orchestrator {
     /// gone, on a node that lost power during it. The caller must hold the lock and have recovered the runs with
     /// journals.
     ///
-    /// Nodes that are unreachable or in use by somebody else are skipped. Preflight reports them to whoever needs them.
+    /// Nodes that are unreachable are skipped, and while somebody else uses one, nothing is undone. Preflight reports them to whoever needs them.
     /// If a controller would have to stop while brokers run, nothing is undone. The result then has nodes
     /// [on trial](LeftUndone::on_trial), and needs a [recovery](Self::recover).
     pub fn settle(&self) -> BoxFuture<'_, Vec<LeftOnNode>> {
@@ -39,8 +39,15 @@ impl Orchestrator {
     /// The same, also for `unsound` runs: their journals are damaged, so only the nodes know what is left to undo.
     async fn settle_but(&self, unsound: &[RunId]) -> Vec<LeftOnNode> {
         let claim = self.asks_of_the_dead(unsound).await;
-        let mut left = self.claim_of_the_dead(&claim).await;
-        if left.is_empty() {
+        let (mut left, is_in_use) = self.claim_of_the_dead(&claim).await;
+        if is_in_use {
+            // A run whose agent was killed on one node looks dead there, and may have swapped data on the others.
+            let text = "a run of another machine is using the cluster; try again when it has ended";
+            for (_, left) in &mut left {
+                (left.error, left.on_trial) = (Some(text.to_owned()), false);
+            }
+        }
+        if is_in_use || left.is_empty() {
             return left;
         }
         let is_controller = |name: &NodeName| self.cluster.node(name).is_some_and(|node| node.role.is_controller());
@@ -73,7 +80,7 @@ impl Orchestrator {
             leaves_dead: false,
             ..claim
         };
-        self.claim_of_the_dead(&claim).await
+        self.claim_of_the_dead(&claim).await.0
     }
 
     /// The same for a recovery, which restarts brokers that are in the way. Returns the report of that restart unless all
@@ -159,19 +166,22 @@ impl Orchestrator {
         }
     }
 
-    /// Claims all nodes. Returns what dead runs have left there, or had left.
-    async fn claim_of_the_dead(&self, claim: &Claim) -> Vec<LeftOnNode> {
+    /// Claims all nodes. Returns what dead runs have left there, or had left, and whether a live run of another centre holds a node.
+    async fn claim_of_the_dead(&self, claim: &Claim) -> (Vec<LeftOnNode>, bool) {
         let waiting = Unanswered::default();
         let reports =
             self.on_members(|name, transport| waiting.during(name, async move { transport.claim(claim).await }));
-        let mut left = vec![];
+        let (mut left, mut is_in_use) = (vec![], false);
         for (name, report) in self.telling(&waiting, reports).await {
             match report {
                 Ok(report) => left.extend(report.undone.into_iter().map(|undone| (name.clone(), undone))),
-                Err(error) => tracing::warn!("{name}: {error}"),
+                Err(error) => {
+                    is_in_use |= error.kind == NodeErrorKind::Taken;
+                    tracing::warn!("{name}: {error}");
+                }
             }
         }
-        left
+        (left, is_in_use)
     }
 }
 
@@ -186,7 +196,7 @@ impl Undo<'_> {
             leaves_dead: false,
             ..claim.clone()
         };
-        for (name, undone) in self.o.claim_of_the_dead(&claim).await {
+        for (name, undone) in self.o.claim_of_the_dead(&claim).await.0 {
             match &undone.left_down {
                 Some(_) => self.run.attend(format!("{name}: {undone}")),
                 None => self.run.tell_undone(&name, &undone),

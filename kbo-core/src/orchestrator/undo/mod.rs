@@ -61,10 +61,15 @@ impl Undo<'_> {
             let doubt = "is down, and neither the journal nor the node has a record of who stopped it";
             return Ok(Whose::OursPerhaps(doubt.to_owned()));
         }
-        // systemd forgets a unit that has stopped, and with it a start that the journal lacks. Only the ended lease tells of that.
+        // systemd forgets a unit that has stopped, and with it a start that the journal lacks. A lease would have outlived kbo's own stop.
+        // A stop that is meant to last takes none, but keeps a service from being forgotten.
+        let is_unproven = match self.run.lease(name) {
+            Some(_) => is_unleased,
+            None => !self.o.cluster.runner(name).is_container(),
+        };
         let is_forgotten = now.incarnation.is_none() && node.role().is_some();
-        if whose == Whose::Ours && is_unleased && is_forgotten && self.entries.is_taken_over() {
-            return Ok(Whose::Theirs("was started and ended".to_owned()));
+        if whose == Whose::Ours && is_unproven && is_forgotten && self.entries.is_taken_over() {
+            return Ok(Whose::Theirs("may have been started and stopped".to_owned()));
         }
         Ok(whose)
     }

@@ -210,9 +210,10 @@ impl Orchestrator {
                 run.id()
             ));
         }
-        let swapped = run.entries().has_begun(|step| matches!(step, Step::Swap { .. }));
         // First of all, for then no node undoes anything more by itself.
         run.undo().claim_for_undo().await;
+        Box::pin(run.undo().note_unrecorded_swaps()).await;
+        let swapped = run.entries().has_begun(|step| matches!(step, Step::Swap { .. }));
         run.undo().take_over(swapped).await;
         let end = match run.unless_hurried(run.undo().execute(), HURRIED_UNDO).await {
             Event::UndoDone => Phase::RolledBack,

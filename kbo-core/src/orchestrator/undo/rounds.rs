@@ -182,7 +182,7 @@ impl Undo<'_> {
                 self.run.window().all_stay_down().await.map_err(drop)?;
             }
             let is_start = |step: &Step| matches!(step, Step::Start { .. }) && self.is_free(step, course, &held);
-            if course.started.is_empty() && part.iter().any(is_start) {
+            if part.iter().any(is_start) {
                 Box::pin(self.stop_late_comers(course)).await;
             }
             // Stops begin at the same moment. Those that fail are retried individually, since a stop is repeatable.
@@ -208,16 +208,13 @@ impl Undo<'_> {
         Ok(())
     }
 
-    /// Before the first start: a node that did not answer still has restored data, and its engine may have started it since.
+    /// Before a start: a node that did not answer still has restored data, and its engine may have started it since.
     async fn stop_late_comers(&self, course: &mut UndoProgress) {
         let swaps = course
             .pending
             .iter()
             .filter(|step| matches!(step, Step::SwapBack { .. }));
-        let late: Vec<&NodeName> = swaps.filter_map(Step::node).collect();
-        // They get the short deadline, because the others are down meanwhile.
-        self.state().silent.extend(late.iter().copied().cloned());
-        let looks = self.look_at(late).await;
+        let looks = self.glance_at(swaps.filter_map(Step::node).collect()).await;
         let pending = std::mem::take(&mut course.pending);
         course.pending = self.run.window().stop_what_is_on_trial(pending, &looks).await;
     }
@@ -278,7 +275,12 @@ impl Undo<'_> {
         match step {
             Step::AwaitQuorum => self.may_have_quorum(held),
             Step::Start { node } if self.plan.companions.contains(node) => {
-                course.pending.is_empty() || course.is_overdue && !course.pending.contains(&Step::AwaitQuorum)
+                // It must not read from a Kafka whose data are still to be swapped back.
+                let is_needed = |step: &Step| match step {
+                    Step::SwapBack { .. } => self.plan.companion_of(step).is_none(),
+                    step => *step == Step::AwaitQuorum,
+                };
+                course.pending.is_empty() || course.is_overdue && !course.pending.iter().any(is_needed)
             }
             Step::Start { node } | Step::AwaitBroker { node } if is_broker(node) => {
                 !course.pending.contains(&Step::AwaitQuorum)

@@ -10,11 +10,16 @@ use futures_util::future::join_all;
 use super::Undo;
 use crate::ids::NodeName;
 use crate::journal::Entry;
+use crate::plan::Step;
 use crate::planted::{self, Planted};
-use crate::ports::node::{Claim, ContainerNow, NodeError, NodeErrorKind, StartedAlone};
+use crate::ports::node::{Claim, ContainerNow, Held, NodeError, NodeErrorKind, StartedAlone};
+use crate::undo::undo_steps;
 
 /// Deadline for a node that did not answer before.
 const KNOWN_SILENT: Duration = Duration::from_secs(10);
+
+/// Deadline for a look that is repeated while the cluster is down.
+const GLANCE: Duration = Duration::from_secs(2);
 
 /// State of the containers, for the nodes that answered.
 #[derive(Debug, Default)]
@@ -46,6 +51,21 @@ impl Undo<'_> {
             }
         }
         Looks(answered)
+    }
+
+    /// The same for nodes that are known not to answer. Those that still do not are left out.
+    pub(super) async fn glance_at(&self, nodes: Vec<&NodeName>) -> Looks {
+        let looks = nodes.into_iter().map(|name| async move {
+            let now = self.o.within(GLANCE, self.run.window().look(name)).await?.ok()?;
+            Some((name.clone(), now))
+        });
+        Looks(
+            join_all(looks.collect::<Vec<_>>())
+                .await
+                .into_iter()
+                .flatten()
+                .collect(),
+        )
     }
 
     /// Examines a container, with one deadline and no retry.
@@ -131,6 +151,35 @@ impl Undo<'_> {
         self.run.journal_or_log(entry).await;
     }
 
+    /// The undo of a restore of topics swaps partitions, and goes on if the journal cannot be written. Records the swaps that only the nodes
+    /// know of, so that they are swapped back and not swept away.
+    pub(super) async fn note_unrecorded_swaps(&self) {
+        if self.plan.topics.is_none() || self.entries.is_kept() {
+            return;
+        }
+        let known = undo_steps(&self.entries.all(), &self.o.cluster);
+        for (node, held) in self.holdings().await {
+            let is_known = |step: &Step| matches!(step, Step::SwapBack { .. }) && step.node() == Some(&node);
+            let datasets = held.map(|held| held.swapped).unwrap_or_default();
+            if datasets.is_empty() || known.iter().any(is_known) {
+                continue;
+            }
+            let stop = Step::stop(&node);
+            let previous_of = None;
+            for step in [
+                stop,
+                Step::Swap {
+                    node,
+                    datasets,
+                    previous_of,
+                },
+            ] {
+                let (at, container) = (self.o.clock.now(), None);
+                self.run.journal_or_log(Entry::Intent { at, step, container }).await;
+            }
+        }
+    }
+
     /// Records that this process undoes the run of a dead one, or a run that nodes have begun to undo on their own. If
     /// data may have been swapped, also records whether the nodes have undone all of it. If so, the running cluster
     /// need not be stopped again.
@@ -145,20 +194,20 @@ impl Undo<'_> {
 
     /// Whether all nodes answer and none holds swapped data of the run.
     async fn holds_nothing(&self) -> bool {
+        let mut all = self.holdings().await.into_iter();
+        all.all(|(_, held)| held.is_some_and(|held| held.swapped.is_empty()))
+    }
+
+    /// What each node holds of the run; `None` if it does not answer.
+    async fn holdings(&self) -> Vec<(NodeName, Option<Held>)> {
         let held = self.run.on_claimed(
             |plan, name| !plan.is_unswapped_companion(name),
             |name, node| async move { self.in_time(&name, node.holds(self.run.id())).await },
         );
-        let mut nothing = true;
-        for (name, held) in held.await {
-            match held {
-                Ok(held) => nothing &= held.swapped.is_empty(),
-                Err(error) => {
-                    nothing = false;
-                    self.note_silent(&name, &error);
-                }
-            }
-        }
-        nothing
+        let noted = |(name, held): (NodeName, Result<Held, NodeError>)| {
+            let held = held.inspect_err(|error| self.note_silent(&name, error)).ok();
+            (name, held)
+        };
+        held.await.into_iter().map(noted).collect()
     }
 }

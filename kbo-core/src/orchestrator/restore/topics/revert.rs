@@ -168,7 +168,7 @@ impl TopicRestore<'_> {
         let then = self.entries.ends_of(&former.id).unwrap_or_default();
         if let Some((number, (now, then))) = now.iter().zip(&then).enumerate().find(|(_, (now, then))| now < then) {
             self.run.attend(format!(
-                "{name}-{number} ends at offset {now} instead of {then}; `kbo status` shows what is kept"
+                "{name}-{number} ends at offset {now} instead of {then}; `kbo status` shows what is kept; move a group that has read further back with kafka-consumer-groups.sh, or it may skip new records"
             ));
         }
     }
