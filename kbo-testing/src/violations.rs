@@ -27,7 +27,11 @@ impl World {
         }
         let is_controller = self.nodes[name].role.is_controller();
         let broker = self.nodes.iter().find(|(other, node)| {
-            *other != name && node.is_only_broker() && node.container.is_up() && !node.started_by_another
+            *other != name
+                && node.is_only_broker()
+                && node.container.is_up()
+                && !node.started_by_another
+                && !self.is_unseen(node.started_at, now)
         });
         let Some((broker, _)) = broker.filter(|_| is_controller) else {
             return;
@@ -99,12 +103,16 @@ impl World {
         self.violate(text);
     }
 
-    /// Whether there is a quorum, or was one until a moment ago. The time for which kbo was suspended does not count.
+    /// Whether something has happened while kbo was suspended, and kbo has only just resumed.
+    fn is_unseen(&self, at: Duration, now: Duration) -> bool {
+        self.suspended.contains(&at) && now < self.suspended.end + JUST_NOW
+    }
+
+    /// Whether there is a quorum, or was one until a moment ago.
     pub(super) fn was_operational(&self, now: Duration) -> bool {
-        let is_unseen =
-            |node: &NodeState| now < self.suspended.end + JUST_NOW && self.suspended.contains(&node.ended_at);
         let controllers = || self.nodes.values().filter(|node| node.role.is_controller());
-        let up = controllers().filter(|node| node.votes(now) || node.has_just_ended(now) || is_unseen(node));
+        let up = controllers()
+            .filter(|node| node.votes(now) || node.has_just_ended(now) || self.is_unseen(node.ended_at, now));
         up.count() * 2 > controllers().count()
     }
 

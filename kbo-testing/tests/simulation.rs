@@ -80,6 +80,22 @@ fn an_undo_starts_no_companion_before_every_node_has_its_own_data() {
 }
 
 #[test]
+fn a_recovery_that_cannot_swap_back_does_not_sweep_the_replaced_data() {
+    play_some(Scenario::reusing, [35_771, 75_238].into_iter());
+}
+
+#[test]
+fn no_broker_starts_after_its_controller_has_died_during_the_holds() {
+    play_some(Scenario::reusing, [31_138, 80_585].into_iter());
+    play_some(Scenario::of_a_stack, [85_211].into_iter());
+}
+
+#[test]
+fn a_journal_stays_usable_if_the_undo_of_a_topic_could_not_write_one_line() {
+    play_some(Scenario::of_a_stack, [90_491].into_iter());
+}
+
+#[test]
 fn a_second_centre_does_not_undo_one_node_of_a_live_run() {
     play_some(Scenario::of_a_stack, [27_144].into_iter());
 }
@@ -91,10 +107,14 @@ fn an_undo_that_leaves_a_topic_shorter_warns_of_its_groups() {
 
 #[test]
 fn kbo_is_not_blamed_for_what_it_cannot_know_or_do() {
-    play_some(Scenario::of_a_topic, [23_682].into_iter());
+    play_some(
+        Scenario::of_a_topic,
+        [23_682, 50_231, 64_460, 88_937, 90_243].into_iter(),
+    );
+    play_some(Scenario::played, [50_699].into_iter());
     play_some(Scenario::reusing, [11_375, 19_595].into_iter());
     play_some(Scenario::of_a_stack, [22_194, 26_514].into_iter());
-    play_some(Scenario::of_services, [15_361].into_iter());
+    play_some(Scenario::of_services, [15_361, 76_496].into_iter());
 }
 
 #[test]

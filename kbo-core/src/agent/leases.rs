@@ -327,14 +327,18 @@ impl Leases {
         }
     }
 
-    /// Runs of other agents that are alive, or that left a container or data to restore. Their work folders are not
-    /// orphans. Removes leases of dead agents that had nothing but a work folder.
+    /// Runs of other agents that are alive, or that left a container or data to restore, also if this agent has
+    /// [abandoned](Self::abandon) them. Their work folders are not orphans. Removes leases of dead agents that had nothing but a work folder.
     ///
     /// # Errors
     /// Fails if the folder cannot be read.
     pub fn runs_of_others(&mut self) -> Result<Vec<RunId>, NodeError> {
         let mut runs = Vec::new();
-        for found in self.others()? {
+        let mut slips = self.shelf.list()?;
+        slips.retain(|slip| {
+            slip.state != State::Undone && (slip.holder != self.holder || !self.held.contains_key(&slip.run))
+        });
+        for found in slips {
             let duty = self.shelf.read(&found).ok().flatten();
             if self.shelf.is_locked(&found) || duty.is_some_and(|duty| duty.is_grave()) {
                 runs.push(found.run);

@@ -67,12 +67,8 @@ impl<'a> Before<'a> {
             }
             Entry::Keeping { .. } => self.is_keeping = true,
             Entry::Kept { .. } => self.is_kept = true,
-            Entry::Done { .. }
-            | Entry::Failed { .. }
-            | Entry::TakenOver { .. }
-            | Entry::StartedAlone { .. }
-            | Entry::Topic { .. }
-            | Entry::UndoStarted { .. } => {}
+            Entry::Done { step, .. } | Entry::Failed { step, .. } => _ = self.begun.insert(step),
+            Entry::TakenOver { .. } | Entry::StartedAlone { .. } | Entry::Topic { .. } | Entry::UndoStarted { .. } => {}
         }
         Ok(())
     }
@@ -108,7 +104,10 @@ impl<'a> Before<'a> {
     /// An undo continues even if the disk does not accept its lines, and so does the cleanup at the end of a run. Their
     /// outcomes may lack an intent.
     fn may_have_begun(&self, step: &Step) -> bool {
-        let is_of_undo = step.reversal().1 != Failing::Never;
+        let has_topics = self.plan.is_some_and(|plan| plan.topics.is_some());
+        // The undo of a restore of topics has tasks and swaps of its own.
+        let is_of_topics = has_topics && matches!(step, Step::Topics { .. } | Step::Swap { .. });
+        let is_of_undo = step.reversal().1 != Failing::Never || is_of_topics;
         self.begun.contains(step) || self.is_kept || (is_of_undo && !self.begun.is_empty())
     }
 }

@@ -76,11 +76,19 @@ impl fmt::Debug for Ended {
 
 /// The lines that ask for a person's attention, which kbo prints as soon as it knows of them.
 #[derive(Default)]
-pub(super) struct Screen(Mutex<Vec<String>>);
+pub(super) struct Screen(Mutex<Vec<(String, bool)>>);
 
 impl Screen {
+    /// Those that need attention.
     pub(super) fn lines(&self) -> Vec<String> {
-        locked(&self.0).clone()
+        let lines = locked(&self.0).clone().into_iter();
+        lines
+            .filter_map(|(line, attention)| attention.then_some(line))
+            .collect()
+    }
+
+    pub(super) fn warns(&self, text: &str) -> bool {
+        locked(&self.0).iter().any(|(line, _)| line.contains(text))
     }
 
     pub(super) fn clear(&self) {
@@ -90,12 +98,8 @@ impl Screen {
 
 impl Monitor for Screen {
     fn event(&self, event: MonitorEvent) {
-        if let MonitorEvent::Warning {
-            message,
-            attention: true,
-        } = event
-        {
-            locked(&self.0).push(message);
+        if let MonitorEvent::Warning { message, attention } = event {
+            locked(&self.0).push((message, attention));
         }
     }
 }

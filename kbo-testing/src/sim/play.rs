@@ -338,9 +338,7 @@ async fn finish(
         // Others may have stopped controllers, and brokers need them. `kbo start` resolves this.
         Some(ended) if ended.outcome == Outcome::NeedsPerson && stage.was_ever_meddled() => ended.attention,
         // The same if the journal lacks the undo: its failed starts cannot be told from those of others.
-        Some(ended) if ended.outcome == Outcome::NeedsPerson && acts.iter().any(Act::fails_unrecorded) => {
-            ended.attention
-        }
+        Some(ended) if ended.outcome == Outcome::NeedsPerson && Act::fail_unrecorded(acts) => ended.attention,
         other => return Err(format!("without any faults, kbo recover ends with {other:?}")),
     };
     expected.recovered(stage, &told)?;

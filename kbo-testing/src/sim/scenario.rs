@@ -216,12 +216,17 @@ impl Act {
         self.troubles.is_empty() && self.store_fails.is_empty()
     }
 
-    /// Whether the store hangs and a container does not come up.
-    pub(super) fn fails_unrecorded(&self) -> bool {
-        self.troubles
-            .iter()
-            .any(|(_, befallen)| matches!(befallen.what, FaultKind::RefusesToStart(_)))
-            && self.store_fails.iter().any(|(_, how)| matches!(how, StoreFault::Hangs))
+    /// Whether a container does not come up, and its start may lack a record because the store hangs or kbo is suspended.
+    pub(super) fn fail_unrecorded(acts: &[Self]) -> bool {
+        let troubles = || {
+            acts.iter()
+                .flat_map(|act| &act.troubles)
+                .map(|(_, befallen)| &befallen.what)
+        };
+        let mut store_fails = acts.iter().flat_map(|act| &act.store_fails);
+        let is_unrecorded = store_fails.any(|(_, how)| matches!(how, StoreFault::Hangs))
+            || troubles().any(|what| matches!(what, FaultKind::CentreFrozen(_)));
+        is_unrecorded && troubles().any(|what| matches!(what, FaultKind::RefusesToStart(_)))
     }
 
     /// Whether the only faults are lost connections during repeatable requests. They must not make a run fail.

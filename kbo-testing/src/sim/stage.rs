@@ -484,6 +484,8 @@ impl Stage {
             clock.sleep(time).await;
 
             stage.meddle(&node, "its engine has started it");
+            // Nobody intends the end of what has been started in between, either.
+            stage.cluster.engine_stops(node.as_str());
             stage.cluster.engine_restarts(node.as_str());
         });
     }

@@ -165,6 +165,8 @@ pub(super) struct Ledger {
     /// Whether the restore says that it is done; `None` if it has not ended by itself.
     is_restored: Option<bool>,
     told: Vec<String>,
+    /// Whether kbo has warned that it cannot read the groups' last offsets.
+    lacks_offsets: bool,
 }
 
 impl Ledger {
@@ -177,11 +179,13 @@ impl Ledger {
             records: topics.read(TOPIC),
             is_restored: Some(false),
             told: vec![],
+            lacks_offsets: false,
         })
     }
 
     pub(super) fn note(&mut self, stage: &Stage, job: Job, ended: Option<&Ended>) {
         self.told.extend(stage.screen.lines());
+        self.lacks_offsets |= stage.screen.warns("an undo would give groups");
         self.told.extend(ended.iter().flat_map(|ended| ended.attention.clone()));
         if matches!(job, Job::Restore { .. }) {
             let outcome = ended
@@ -255,7 +259,7 @@ impl Ledger {
         if is_replaced && offsets == Some(&at(BEYOND)) && !self.has_told("it may skip new records") {
             return Err("the group is beyond the cut, and kbo has not said so".to_owned());
         }
-        if offsets == Some(&at(OUTDATED)) && !self.has_told("an undo would give groups") {
+        if offsets == Some(&at(OUTDATED)) && !self.lacks_offsets {
             return Err("the group has lost its last commit, and kbo has not said so".to_owned());
         }
         // A topic that is created gets the brokers that run.

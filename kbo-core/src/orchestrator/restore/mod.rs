@@ -30,7 +30,7 @@ use crate::hold::{Defaults, Hold, Restores, Unproven};
 use crate::ids::{BackupId, NodeName};
 use crate::inventory::Node;
 use crate::machine::{Operation, Phase};
-use crate::plan::{PlannedServing, TopicTask};
+use crate::plan::{PlannedServing, Step, TopicTask};
 use crate::planted::{self, Mistake};
 use crate::ports::data::reuse::Traffic;
 use crate::ports::node::{KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind};
@@ -44,6 +44,9 @@ pub use serving_plan::ServingOptions;
 
 /// How long a request is repeated for which Kafka is not ready.
 const PATIENCE: Duration = Duration::from_secs(15);
+
+/// For so long after a quorum was seen, brokers start without another look at it.
+const QUORUM_SEEN: Duration = Duration::from_secs(3);
 
 /// Parses the answer to [`KafkaQuestion::Topics`].
 pub type IndexReader = fn(&str) -> Result<Holdings, String>;
@@ -227,11 +230,16 @@ impl Restore<'_> {
     pub(super) async fn serving_task(&self, task: TopicTask) -> Result<(), StepError> {
         match task {
             TopicTask::Prepare => {
+                let from = self.o.clock.monotonic();
                 if !planted::is(Mistake::HeldTooLate) {
                     self.hold(Recipient::Controller).await;
                 }
                 if !planted::is(Mistake::ProducerIdsStay) {
                     self.skip_producer_ids().await;
+                }
+                // Both only warn if the controllers are gone, and a broker would then search for them for minutes.
+                if self.o.elapsed(from) > QUORUM_SEEN && self.plan.has(&Step::AwaitQuorum) {
+                    Box::pin(self.run.perform(&Step::AwaitQuorum)).await?;
                 }
             }
             TopicTask::Verify => {
