@@ -27,11 +27,7 @@ impl World {
         }
         let is_controller = self.nodes[name].role.is_controller();
         let broker = self.nodes.iter().find(|(other, node)| {
-            *other != name
-                && node.is_only_broker()
-                && node.container.is_up()
-                && !node.started_by_another
-                && !self.is_unseen(node.started_at, now)
+            *other != name && node.is_only_broker() && node.container.is_up() && !node.started_by_another
         });
         let Some((broker, _)) = broker.filter(|_| is_controller) else {
             return;

@@ -96,6 +96,11 @@ fn a_journal_stays_usable_if_the_undo_of_a_topic_could_not_write_one_line() {
 }
 
 #[test]
+fn an_undo_that_was_suspended_during_its_claims_asks_the_nodes_again() {
+    play_some(Scenario::of_a_topic, [90_243].into_iter());
+}
+
+#[test]
 fn a_second_centre_does_not_undo_one_node_of_a_live_run() {
     play_some(Scenario::of_a_stack, [27_144].into_iter());
 }
@@ -107,10 +112,7 @@ fn an_undo_that_leaves_a_topic_shorter_warns_of_its_groups() {
 
 #[test]
 fn kbo_is_not_blamed_for_what_it_cannot_know_or_do() {
-    play_some(
-        Scenario::of_a_topic,
-        [23_682, 50_231, 64_460, 88_937, 90_243].into_iter(),
-    );
+    play_some(Scenario::of_a_topic, [23_682, 50_231, 64_460, 88_937].into_iter());
     play_some(Scenario::played, [50_699].into_iter());
     play_some(Scenario::reusing, [11_375, 19_595].into_iter());
     play_some(Scenario::of_a_stack, [22_194, 26_514].into_iter());

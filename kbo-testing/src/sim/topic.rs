@@ -262,6 +262,10 @@ impl Ledger {
         if offsets == Some(&at(OUTDATED)) && !self.lacks_offsets {
             return Err("the group has lost its last commit, and kbo has not said so".to_owned());
         }
+        let wanted = wanted.map(|(shape, wanted)| match offsets == Some(&at(OUTDATED)) {
+            true => (shape, Some(at(OUTDATED))),
+            false => (shape, wanted),
+        });
         // A topic that is created gets the brokers that run.
         let [now, wanted] =
             [now, wanted].map(|topic| topic.map(|(shape, offsets)| (shape.replicas.len(), &shape.config, offsets)));

@@ -96,6 +96,16 @@ impl Undo<'_> {
     /// Claims the nodes for an undo. It is fine if they have undone their part already, or are doing so. A node that
     /// cannot be claimed now will fail in its steps.
     pub(super) async fn claim_for_undo(&self) {
+        let (from, silent) = (self.o.clock.monotonic(), self.state().silent.clone());
+        self.claim_once().await;
+        // Only a process that was suspended outlasts the deadline. The answers are lost, and the nodes may have gone on alone.
+        if self.o.elapsed(from) > self.o.settings.node_timeout + KNOWN_SILENT {
+            self.state().silent = silent;
+            Box::pin(self.claim_once()).await;
+        }
+    }
+
+    async fn claim_once(&self) {
         let claim = &self.run.claim_of(!self.entries.is_kept()).await;
         let claims = self.run.on_claimed(
             |_, _| true,
