@@ -471,6 +471,11 @@ pub(crate) fn is_not_back(entries: &[Entry], node: Member<'_>) -> bool {
     trail.stop != StopState::NotRequested && trail.start != StartState::Ready
 }
 
+/// Whether the run's last start of the container has failed.
+pub(crate) fn has_failed_to_start(entries: &[Entry], node: Member<'_>) -> bool {
+    Trail::of(entries, node).start == StartState::Failed
+}
+
 /// Whether the journal lacks the result of a stop of this very container. If the container still runs, the engine may be
 /// stopping it; if it is down, only the node's lease tells whether the stop was this run's.
 pub(crate) fn is_stop_in_doubt(entries: &[Entry], node: Member<'_>, now: &ContainerNow) -> bool {

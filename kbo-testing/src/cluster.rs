@@ -395,6 +395,7 @@ fn running(node: Member<'_>, id: i32, shape: Shape) -> NodeState {
         companion: node.role().is_none().then_some(id),
         is_service: !node.runner().is_container(),
         is_kept_in_memory: false,
+        has_rebooted: false,
         sharers: vec![],
         guests: vec![],
         exit_code: None,

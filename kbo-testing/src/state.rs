@@ -84,6 +84,8 @@ pub struct NodeState {
     pub(super) is_service: bool,
     /// Whether kbo has stopped the service, and keeps systemd from forgetting it.
     pub(super) is_kept_in_memory: bool,
+    /// Whether its machine has rebooted.
+    pub(super) has_rebooted: bool,
     /// Role of the node. It means nothing for a companion.
     pub role: Role,
     /// A companion's place in the start order; `None` for a node of Kafka.

@@ -339,8 +339,9 @@ impl Leases {
             slip.state != State::Undone && (slip.holder != self.holder || !self.held.contains_key(&slip.run))
         });
         for found in slips {
-            let duty = self.shelf.read(&found).ok().flatten();
-            if self.shelf.is_locked(&found) || duty.is_some_and(|duty| duty.is_grave()) {
+            let duty = self.shelf.read(&found);
+            let may_be_grave = duty.map_or(true, |duty| duty.is_some_and(|duty| duty.is_grave()));
+            if self.shelf.is_locked(&found) || may_be_grave {
                 runs.push(found.run);
             } else {
                 let _ = self.shelf.remove(&found);

@@ -444,7 +444,11 @@ impl Expected {
     ) -> Result<(), String> {
         match ended {
             // Only the first centre has the backup from which a truncated segment is repaired.
-            Some(ended) if ended.outcome.is_done() || ended.outcome == Outcome::NeedsPerson || needs_repair => {
+            Some(ended)
+                if ended.outcome.is_done()
+                    || ended.outcome == Outcome::NeedsPerson
+                    || needs_repair && ended.outcome == Outcome::Failed =>
+            {
                 forgive_what_is_told(stage, &ended.attention);
                 self.excuse_reported(&ended.attention);
                 self.beside = Some(false);

@@ -218,15 +218,13 @@ impl Act {
 
     /// Whether a container does not come up, and its start may lack a record because the store hangs or kbo is suspended.
     pub(super) fn fail_unrecorded(acts: &[Self]) -> bool {
-        let troubles = || {
-            acts.iter()
-                .flat_map(|act| &act.troubles)
-                .map(|(_, befallen)| &befallen.what)
-        };
-        let mut store_fails = acts.iter().flat_map(|act| &act.store_fails);
-        let is_unrecorded = store_fails.any(|(_, how)| matches!(how, StoreFault::Hangs))
-            || troubles().any(|what| matches!(what, FaultKind::CentreFrozen(_)));
-        is_unrecorded && troubles().any(|what| matches!(what, FaultKind::RefusesToStart(_)))
+        let has = |act: &Self, is_it: fn(&FaultKind) -> bool| act.troubles.iter().any(|(_, fault)| is_it(&fault.what));
+        let mut since_refusal =
+            (acts.iter()).skip_while(|act| !has(act, |what| matches!(what, FaultKind::RefusesToStart(_))));
+        since_refusal.any(|act| {
+            act.store_fails.iter().any(|(_, how)| matches!(how, StoreFault::Hangs))
+                || has(act, |what| matches!(what, FaultKind::CentreFrozen(_)))
+        })
     }
 
     /// Whether the only faults are lost connections during repeatable requests. They must not make a run fail.

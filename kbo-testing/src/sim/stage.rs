@@ -472,7 +472,9 @@ impl Stage {
         self.away(node, self.clock().elapsed() + time);
         self.tasks.kill(self.group_of(node));
         self.each_wire(node, |wire| wire.mute(self));
-        self.cluster.with(node.as_str(), |node| node.is_kept_in_memory = false);
+        self.cluster.with(node.as_str(), |node| {
+            (node.is_kept_in_memory, node.has_rebooted) = (false, true)
+        });
         self.engine_restarts(node, time);
     }
 
@@ -504,9 +506,9 @@ impl Stage {
         let is_unseen = is_unseen || locked(&self.starting).contains(node);
         // After a reboot nothing keeps systemd from forgetting a service.
         let is_unseen = is_unseen
-            || self
-                .cluster
-                .with(node.as_str(), |node| node.is_service && !node.is_kept_in_memory);
+            || self.cluster.with(node.as_str(), |node| {
+                node.is_service && node.has_rebooted && !node.is_kept_in_memory
+            });
         self.cluster.operator_starts(node.as_str());
         self.stop_in_view(node);
         self.cluster.with(node.as_str(), |node| node.fell |= is_unseen);

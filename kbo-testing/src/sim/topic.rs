@@ -253,6 +253,9 @@ impl Ledger {
         let wanted = if self.is_restored.unwrap_or(is_replaced) {
             Some((&backup, Some(at(restored))))
         } else {
+            // Whether kbo has warned of an outdated commit is checked below.
+            let is_outdated = now.as_ref().is_some_and(|(_, offsets)| *offsets == Some(at(OUTDATED)));
+            let before = if is_outdated { OUTDATED } else { before };
             self.found.as_ref().map(|found| (&found.shape, Some(at(before))))
         };
         let offsets = now.as_ref().and_then(|(_, offsets)| offsets.as_ref());
@@ -262,10 +265,6 @@ impl Ledger {
         if offsets == Some(&at(OUTDATED)) && !self.lacks_offsets {
             return Err("the group has lost its last commit, and kbo has not said so".to_owned());
         }
-        let wanted = wanted.map(|(shape, wanted)| match offsets == Some(&at(OUTDATED)) {
-            true => (shape, Some(at(OUTDATED))),
-            false => (shape, wanted),
-        });
         // A topic that is created gets the brokers that run.
         let [now, wanted] =
             [now, wanted].map(|topic| topic.map(|(shape, offsets)| (shape.replicas.len(), &shape.config, offsets)));

@@ -29,7 +29,7 @@ impl Orchestrator {
     /// gone, on a node that lost power during it. The caller must hold the lock and have recovered the runs with
     /// journals.
     ///
-    /// Nodes that are unreachable are skipped, and while somebody else uses one, nothing is undone. Preflight reports them to whoever needs them.
+    /// Nodes that are unreachable are skipped, and while somebody else uses one, nothing is undone. Preflight reports both.
     /// If a controller would have to stop while brokers run, nothing is undone. The result then has nodes
     /// [on trial](LeftUndone::on_trial), and needs a [recovery](Self::recover).
     pub fn settle(&self) -> BoxFuture<'_, Vec<LeftOnNode>> {

@@ -15,7 +15,7 @@ use super::run::Part;
 use crate::ids::NodeName;
 use crate::plan::Step;
 use crate::ports::node::{ContainerNow, ContainerState, NodeError, NodeErrorKind};
-use crate::whose::{RECREATE, Whose, is_stop_in_doubt, whose_member};
+use crate::whose::{RECREATE, Whose, has_failed_to_start, is_stop_in_doubt, whose_member};
 use takeover::Looks;
 
 /// The part of a run that undoes it.
@@ -62,12 +62,13 @@ impl Undo<'_> {
             return Ok(Whose::OursPerhaps(doubt.to_owned()));
         }
         // systemd forgets a unit that has stopped, and with it a start that the journal lacks. A lease would have outlived kbo's own stop.
-        // A stop that is meant to last takes none, but keeps a service from being forgotten.
+        // A stop that is meant to last takes none, but keeps a service from being forgotten for an hour.
         let is_unproven = match self.run.lease(name) {
             Some(_) => is_unleased,
             None => !self.o.cluster.runner(name).is_container(),
         };
-        let is_forgotten = now.incarnation.is_none() && node.role().is_some();
+        let is_forgotten =
+            now.incarnation.is_none() && node.role().is_some() && !has_failed_to_start(&self.entries.all(), node);
         if whose == Whose::Ours && is_unproven && is_forgotten && self.entries.is_taken_over() {
             return Ok(Whose::Theirs("may have been started and stopped".to_owned()));
         }
