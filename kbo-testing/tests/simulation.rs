@@ -6,7 +6,9 @@ use kbo_core::agent::Operation;
 use kbo_core::manifest::BackupKind;
 use kbo_core::plan::Mode;
 use kbo_testing::Shape;
-use kbo_testing::sim::{Act, Beside, Fault, FaultKind, Job, Scenario, When, Who, breaks, play, shrink};
+use kbo_testing::sim::{
+    Act, Beside, Fault, FaultKind, Job, Mishap, Scenario, SingleTopic, StoreFault, When, Who, breaks, play, shrink,
+};
 
 /// The seeds to play.
 fn seeds() -> std::ops::Range<u64> {
@@ -66,7 +68,7 @@ fn an_undo_starts_nothing_beside_a_node_that_its_engine_has_brought_back_on_rest
 #[test]
 fn a_recovery_leaves_down_what_an_operator_has_stopped_after_an_unrecorded_start() {
     play_some(Scenario::proven, [8346].into_iter());
-    play_some(Scenario::of_services, [2936, 9315, 25_843].into_iter());
+    play_some(Scenario::of_services, [2936, 9315, 25_843, 64_796].into_iter());
 }
 
 #[test]
@@ -286,6 +288,52 @@ fn brokers_stop_before_a_controller_that_has_to_stop_for_a_dead_run_of_another_c
         plant(None);
         assert!(broken.is_some_and(|broken| broken.contains("the controller x1 was stopped while the broker")));
     }
+}
+
+/// The store hangs, so the restore of a topic fails, and its undo swaps the deleted partitions in without a journal. Then kbo dies.
+#[test]
+fn a_node_that_is_away_when_a_recovery_begins_is_asked_for_unrecorded_swaps_later() {
+    let mut reached = 0;
+    for line in 54..60 {
+        let (who, what) = (Who::OfTheOperation, FaultKind::CentreDies);
+        let mut restore = act(RESTORE, vec![(When::Nth(Operation::Swap, 2), Fault { who, what })]);
+        restore.store_fails.push((line, StoreFault::Hangs));
+        let mut scenario = restored(Shape::new(0, 3, 0), restore);
+        let (mishap, rate) = (Mishap::Recreated, 0);
+        (scenario.lacks, scenario.topic) = (Some(0), Some(SingleTopic { mishap, rate }));
+        let (who, what) = (Who::Node(0), FaultKind::Away(Duration::from_secs(20)));
+        scenario
+            .acts
+            .push(act(Job::Recover, vec![(When::Number(0), Fault { who, what })]));
+        let played = play(&scenario);
+        let trace = played.trace.join("\n");
+        assert_eq!(played.broken, None, "line {line}: {trace}");
+        let (before, since) = trace.split_once("x1: Away").unwrap_or_default();
+        reached += usize::from(!before.contains("swapped back") && since.contains("x1 is swapped back\n"));
+    }
+    assert!(reached > 0, "no recovery has swapped back the node that was away");
+}
+
+#[test]
+fn a_second_centre_removes_no_work_folder_of_a_live_run_whose_agent_was_killed() {
+    let (who, what) = (Who::OfTheOperation, FaultKind::AgentsKilled);
+    let troubles = vec![(When::Nth(Operation::Claim, 6), Fault { who, what })];
+    let mut backup = act(Job::Backup(BackupKind::Cluster), troubles);
+    backup.beside = Some(Beside {
+        after: 60,
+        job: Job::Recover,
+    });
+    let scenario = Scenario {
+        boots_in: Duration::from_secs(150),
+        ..restored(Shape::new(1, 1, 1), backup)
+    };
+    let played = play(&scenario);
+    let trace = played.trace.join("\n");
+    assert_eq!(played.broken, None, "{trace}");
+    assert!(
+        trace.contains("AgentsKilled") && !trace.contains("Backup(Cluster): Failed"),
+        "{trace}"
+    );
 }
 
 #[test]

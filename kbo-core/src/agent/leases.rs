@@ -327,18 +327,14 @@ impl Leases {
         }
     }
 
-    /// Runs of other agents that are alive, or that left a container or data to restore, also if this agent has
-    /// [abandoned](Self::abandon) them. Their work folders are not orphans. Removes leases of dead agents that had nothing but a work folder.
+    /// Runs of other agents that are alive, or that left a container or data to restore. Their work folders are not orphans.
+    /// Removes leases of dead agents that had nothing but a work folder.
     ///
     /// # Errors
     /// Fails if the folder cannot be read.
     pub fn runs_of_others(&mut self) -> Result<Vec<RunId>, NodeError> {
         let mut runs = Vec::new();
-        let mut slips = self.shelf.list()?;
-        slips.retain(|slip| {
-            slip.state != State::Undone && (slip.holder != self.holder || !self.held.contains_key(&slip.run))
-        });
-        for found in slips {
+        for found in self.others()? {
             let duty = self.shelf.read(&found);
             let may_be_grave = duty.map_or(true, |duty| duty.is_some_and(|duty| duty.is_grave()));
             if self.shelf.is_locked(&found) || may_be_grave {
@@ -429,9 +425,11 @@ impl Leases {
     }
 
     /// Leases on this node that belong to other agents.
+    /// The leases that this agent does not hold, also those that it has [abandoned](Self::abandon).
     fn others(&self) -> Result<Vec<LeaseName>, NodeError> {
+        let is_held = |slip: &LeaseName| slip.holder == self.holder && self.held.contains_key(&slip.run);
         let mut slips = self.shelf.list()?;
-        slips.retain(|slip| slip.holder != self.holder && slip.state != State::Undone);
+        slips.retain(|slip| !is_held(slip) && slip.state != State::Undone);
         Ok(slips)
     }
 }

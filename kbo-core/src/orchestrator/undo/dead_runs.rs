@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 
 use super::Undo;
+use super::recovery::Recovered;
 use crate::ids::{NodeName, RunId};
 use crate::machine::Operation;
 use crate::orchestrator::run::Run;
@@ -33,11 +34,12 @@ impl Orchestrator {
     /// If a controller would have to stop while brokers run, nothing is undone. The result then has nodes
     /// [on trial](LeftUndone::on_trial), and needs a [recovery](Self::recover).
     pub fn settle(&self) -> BoxFuture<'_, Vec<LeftOnNode>> {
-        Box::pin(async move { self.settle_but(&[]).await })
+        Box::pin(async move { self.settle_but(&[]).await.0 })
     }
 
-    /// The same, also for `unsound` runs: their journals are damaged, so only the nodes know what is left to undo.
-    async fn settle_but(&self, unsound: &[RunId]) -> Vec<LeftOnNode> {
+    /// The same, also for `unsound` runs: their journals are damaged, so only the nodes know what is left to undo. Also
+    /// returns whether a live run of another centre holds a node.
+    async fn settle_but(&self, unsound: &[RunId]) -> (Vec<LeftOnNode>, bool) {
         let claim = self.asks_of_the_dead(unsound).await;
         let (mut left, is_in_use) = self.claim_of_the_dead(&claim).await;
         if is_in_use {
@@ -48,7 +50,7 @@ impl Orchestrator {
             }
         }
         if is_in_use || left.is_empty() {
-            return left;
+            return (left, is_in_use);
         }
         let is_controller = |name: &NodeName| self.cluster.node(name).is_some_and(|node| node.role.is_controller());
         let stops_controller = left.iter().any(|(name, left)| left.on_trial && is_controller(name))
@@ -74,35 +76,38 @@ impl Orchestrator {
             for (_, left) in &mut left {
                 left.error = Some(text.clone());
             }
-            return left;
+            return (left, false);
         }
         let claim = Claim {
             leaves_dead: false,
             ..claim
         };
-        self.claim_of_the_dead(&claim).await.0
+        self.claim_of_the_dead(&claim).await
     }
 
-    /// The same for a recovery, which restarts brokers that are in the way. Returns the report of that restart unless all
-    /// went well.
+    /// The same for a recovery, which restarts brokers that are in the way. The report of that restart is added unless all
+    /// went well. Returns whether a live run of another centre holds a node.
     ///
     /// With `others`, runs of this store still need their leases on the nodes. A restart would end them, so there is none.
     pub(super) async fn settle_in_order(
         &self,
         unsound: &[RunId],
         others: bool,
-    ) -> Result<(Vec<LeftOnNode>, Option<Report>), StoreError> {
-        let left = self.settle_but(unsound).await;
+        recovered: &mut Recovered,
+    ) -> Result<bool, StoreError> {
+        let (left, is_in_use) = self.settle_but(unsound).await;
         if others || !left.iter().any(|(_, left)| left.on_trial) {
-            return Ok((left, None));
+            recovered.undone.extend(left);
+            return Ok(is_in_use);
         }
         let (prior, _) = self.states().await;
         let brokers = self.running_brokers(&prior).unwrap_or_default();
         if brokers.is_empty() {
-            return Ok((left, None));
+            recovered.undone.extend(left);
+            return Ok(is_in_use);
         }
         let report = self.settle_without(&brokers, prior, unsound).await?;
-        let still = self.settle_but(unsound).await;
+        let (still, is_in_use) = self.settle_but(unsound).await;
         let is_left =
             |(name, left): &LeftOnNode| still.iter().any(|(node, still)| node == name && still.run == left.run);
         let undone = left.into_iter().filter(|left| !is_left(left)).map(|(name, left)| {
@@ -113,8 +118,11 @@ impl Orchestrator {
             };
             (name, undone)
         });
-        let all = undone.chain(still.iter().cloned()).collect();
-        Ok((all, Some(report).filter(|report| report.outcome != Outcome::Done)))
+        recovered.undone.extend(undone.chain(still.iter().cloned()));
+        recovered
+            .runs
+            .extend(Some(report).filter(|report| report.outcome != Outcome::Done));
+        Ok(is_in_use)
     }
 
     /// Restarts the brokers. Before they start again, the nodes undo the dead runs.

@@ -29,10 +29,12 @@ pub(crate) struct UndoState {
     pub(super) beyond_recovery: bool,
     /// Nodes that had no lease of the run when its undo began, and that it has not stopped since.
     pub(super) unleased: BTreeSet<NodeName>,
-    /// Nodes have undone their part of the run on their own while the run went on.
+    /// What this process knows of the nodes is outdated, as when they have undone their part on their own while the run went on.
     pub(super) lost: bool,
     /// Nodes where a step failed for a reason that may resolve itself.
     pub(super) silent: BTreeSet<NodeName>,
+    /// Nodes that may have swapped partitions without a record in the journal, and have not answered that question yet.
+    pub(super) unasked: BTreeSet<NodeName>,
     /// Nodes that the undo skips for now.
     pub(super) away: BTreeSet<NodeName>,
     /// Nodes that somebody else has stopped. They stay down.
@@ -67,10 +69,12 @@ impl Undo<'_> {
             Some(_) => is_unleased,
             None => !self.o.cluster.runner(name).is_container(),
         };
-        let is_forgotten =
-            now.incarnation.is_none() && node.role().is_some() && !has_failed_to_start(&self.entries.all(), node);
+        let is_forgotten = now.incarnation.is_none() && node.role().is_some();
         if whose == Whose::Ours && is_unproven && is_forgotten && self.entries.is_taken_over() {
-            return Ok(Whose::Theirs("may have been started and stopped".to_owned()));
+            return Ok(match has_failed_to_start(&self.entries.all(), node) {
+                true => Whose::OursPerhaps("ended before this run had seen it ready".to_owned()),
+                false => Whose::Theirs("may have been started and stopped".to_owned()),
+            });
         }
         Ok(whose)
     }

@@ -151,9 +151,7 @@ impl Orchestrator {
         let unsound_runs: Vec<RunId> = unsound.iter().map(|(journal, _)| journal.run().clone()).collect();
         // The nodes first undo what no journal can: an undo below takes over all other leases of this store's runs.
         if !unsound.is_empty() {
-            let (left, restarted) = self.settle_in_order(&unsound_runs, !kept.is_empty()).await?;
-            recovered.undone.extend(left);
-            recovered.runs.extend(restarted);
+            self.settle_in_order(&unsound_runs, !kept.is_empty(), recovered).await?;
         }
         for (journal, begun, entries) in sound {
             let (report, end) = self.undo_dead(journal, begun, entries).await;
@@ -162,11 +160,16 @@ impl Orchestrator {
             }
             recovered.runs.push(report);
         }
-        let (left, restarted) = self.settle_in_order(&unsound_runs, !kept.is_empty()).await?;
-        recovered.undone.extend(left);
-        recovered.runs.extend(restarted);
-        (recovered.swept, recovered.unswept) = self.sweep(&kept).await;
-        if kept.is_empty() {
+        let is_in_use = self.settle_in_order(&unsound_runs, !kept.is_empty(), recovered).await?;
+        // The work folder of a live run looks like an orphan on a node whose agent was killed.
+        match is_in_use {
+            true => self.monitor.event(MonitorEvent::Warning {
+                message: "a run of another machine is using the cluster, so no work folders are removed".to_owned(),
+                attention: false,
+            }),
+            false => (recovered.swept, recovered.unswept) = self.sweep(&kept).await,
+        }
+        if kept.is_empty() && !is_in_use {
             Box::pin(self.release_bases()).await;
         }
         if !planted::is(Planted::UnfinishedStay) {

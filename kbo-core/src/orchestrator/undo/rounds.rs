@@ -109,7 +109,8 @@ impl Undo<'_> {
             tries += 1;
             self.run.results().failures.truncate(failures);
             self.run.warn(
-                "some nodes have undone the run on their own while kbo was suspended; checking them again".to_owned(),
+                "some nodes have changed while kbo was suspended or could not reach them; checking them again"
+                    .to_owned(),
             );
         }
     }
@@ -310,14 +311,27 @@ impl Undo<'_> {
     /// Performs a step of the undo. If the node may come back, the step is postponed. Otherwise it is tried twice,
     /// since the connection may have caused the failure.
     async fn undo_step(&self, step: &Step) -> Attempt {
+        let postponed = |node, error: NodeError| {
+            let failure = Failure::new(&step.to_string(), Some(node), error.message, error.hint);
+            Attempt::Postponed(Some(failure))
+        };
+        if let Some(node) = step.node() {
+            match self.finds_unrecorded_swap(node).await {
+                Ok(false) => {}
+                Ok(true) => {
+                    self.state().lost = true;
+                    return Attempt::Failed;
+                }
+                Err(error) => return postponed(node, error),
+            }
+        }
         match self.is_somebody_elses(step).await {
             Ok(true) => return Attempt::LeftAlone,
             Ok(false) => {}
             // The step would only wait for the same node again.
             Err(error) => {
                 if let Some(node) = step.node().filter(|_| error.kind.may_pass()) {
-                    let failure = Failure::new(&step.to_string(), Some(node), error.message, error.hint);
-                    return Attempt::Postponed(Some(failure));
+                    return postponed(node, error);
                 }
             }
         }

@@ -167,27 +167,41 @@ impl Undo<'_> {
         if self.plan.topics.is_none() || self.entries.is_kept() {
             return;
         }
-        let known = undo_steps(&self.entries.all(), &self.o.cluster);
         for (node, held) in self.holdings().await {
-            let is_known = |step: &Step| matches!(step, Step::SwapBack { .. }) && step.node() == Some(&node);
-            let datasets = held.map(|held| held.swapped).unwrap_or_default();
-            if datasets.is_empty() || known.iter().any(is_known) {
-                continue;
-            }
-            let stop = Step::stop(&node);
-            let previous_of = None;
-            for step in [
-                stop,
-                Step::Swap {
-                    node,
-                    datasets,
-                    previous_of,
-                },
-            ] {
-                let (at, container) = (self.o.clock.now(), None);
-                self.run.journal_or_log(Entry::Intent { at, step, container }).await;
+            match held {
+                Some(held) => _ = self.note_swap(node, held).await,
+                None => _ = self.state().unasked.insert(node),
             }
         }
+    }
+
+    /// The same for a node that was silent then, before any step on it. Returns whether the journal lacked a swap.
+    pub(super) async fn finds_unrecorded_swap(&self, name: &NodeName) -> Result<bool, NodeError> {
+        if !self.state().unasked.contains(name) {
+            return Ok(false);
+        }
+        let held = self.in_time(name, self.o.transport(name)?.holds(self.run.id())).await?;
+        self.state().unasked.remove(name);
+        Ok(self.note_swap(name.clone(), held).await)
+    }
+
+    /// Returns whether the node has a swap that the journal lacked.
+    async fn note_swap(&self, node: NodeName, held: Held) -> bool {
+        let is_known = |step: &Step| matches!(step, Step::SwapBack { .. }) && step.node() == Some(&node);
+        if held.swapped.is_empty() || undo_steps(&self.entries.all(), &self.o.cluster).iter().any(is_known) {
+            return false;
+        }
+        let stop = Step::stop(&node);
+        let swap = Step::Swap {
+            node,
+            datasets: held.swapped,
+            previous_of: None,
+        };
+        for step in [stop, swap] {
+            let (at, container) = (self.o.clock.now(), None);
+            self.run.journal_or_log(Entry::Intent { at, step, container }).await;
+        }
+        true
     }
 
     /// Records that this process undoes the run of a dead one, or a run that nodes have begun to undo on their own. If

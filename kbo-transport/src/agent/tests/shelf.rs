@@ -47,6 +47,21 @@ fn owner(store: &str) -> Owner {
 }
 
 #[tokio::test]
+async fn an_agent_still_tells_of_a_lease_that_it_has_abandoned_and_can_adopt_it_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut agent = leases(dir.path(), "b1", "x");
+    agent.note(&run(2), GRACE, |duty| duty.start = true).unwrap();
+    agent.abandon(&run(2));
+    let facts = agent.facts().unwrap();
+    assert!(
+        matches!(&facts[..], [lease] if lease.window_open && !lease.is_alive),
+        "{facts:?}"
+    );
+    assert_eq!(agent.adopt_dead(&ours()).await.unwrap(), [run(2)]);
+    assert!(agent.is_ours(&run(2)) && agent.facts().unwrap().is_empty());
+}
+
+#[tokio::test]
 async fn a_living_lease_of_another_centre_is_not_taken_and_a_dead_one_is_adopted() {
     let dir = tempfile::tempdir().unwrap();
     let (mut one, mut two) = (leases(dir.path(), "b1", "x"), leases(dir.path(), "b1", "y"));
