@@ -21,6 +21,10 @@ pub(crate) fn seed(lab: &Lab) -> Result<()> {
 pub(crate) fn seed_less(lab: &Lab, share: u64) -> Result<()> {
     let list = lab.client_run(["list"])?;
     let missing = |topic: &str| list["topics"].get(topic).is_none();
+    // An earlier case may have left it. Then it would be in the next backup.
+    if !missing(SINCE) {
+        lab.client_run(["delete", "--topic", SINCE])?;
+    }
     let fill = |topic: &str| fill(topic, share, |args| lab.client_run(args));
     let wanted: Vec<&str> = TOPICS
         .into_iter()

@@ -47,8 +47,7 @@ fn bars(world: &mut World) -> Result<()> {
         }
         let seen = terminal
             .await_that("a bar", |seen| {
-                let is_moving = |line: &str| line.starts_with("  ") && line.contains('%');
-                seen.lines().any(|line| line.starts_with(phase)) && seen.lines().any(is_moving)
+                seen.lines().any(|line| line.starts_with(phase)) && has_bar(seen)
             })
             .map_err(told)?;
         if phase == "staging" {
@@ -56,11 +55,18 @@ fn bars(world: &mut World) -> Result<()> {
         }
         let status = terminal.end().map_err(told)?;
         let left = terminal.seen();
-        if status.code() != Some(0) || left.contains('%') || left.contains("is down for") {
+        if status.code() != Some(0) || has_bar(&left) || left.contains("is down for") {
             bail!("{command:?} ended with {status}, leaving:\n{left}\nBefore that, the screen was:\n{seen}");
         }
     }
     Ok(())
+}
+
+/// A bar ends in a word such as `14%`. A warning about a disk that is nearly full says `18 %`.
+fn has_bar(screen: &str) -> bool {
+    screen
+        .split_whitespace()
+        .any(|word| word.len() > 1 && word.ends_with('%'))
 }
 
 /// Time limit for each step: querying the nodes, backing up the configuration, planning a restore.

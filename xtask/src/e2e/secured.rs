@@ -170,10 +170,6 @@ fn elsewhere(world: &mut World) -> Result<()> {
 fn survives(world: &mut World) -> Result<()> {
     need(world)?;
     let digest = world.seeded()?;
-    // An earlier case may have left this topic. Then it would be in the backup.
-    if data::count(&world.lab, data::SINCE)?.is_some() {
-        world.lab.client_run(["delete", "--topic", data::SINCE])?;
-    }
     let probe = world.lab.probe(data::LOADED)?;
     let report = world.kbo.json(&["backup"])?;
     let probed = probe.finish()?;
@@ -281,7 +277,7 @@ const BAD: &[Bad] = &[
         usage: Usage::Both,
         parts: WHOLE_SET,
         reason: "not valid for kafka-broker-1.lab.kbo.test",
-        remedy: "have a certificate for this name issued",
+        remedy: "request a certificate for this name",
     },
     Bad {
         name: "key-less",
@@ -290,7 +286,7 @@ const BAD: &[Bad] = &[
         usage: Usage::Both,
         parts: &["ca", "crt", "fullchain"],
         reason: "no private key",
-        remedy: "put the private key",
+        remedy: "add the certificate's private key",
     },
     Bad {
         name: "chain-less",
@@ -298,7 +294,7 @@ const BAD: &[Bad] = &[
         domain: DOMAIN,
         usage: Usage::Both,
         parts: &["crt", "key"],
-        reason: "issuer is not in the files",
+        reason: "do not contain the certificate's issuer",
         remedy: "chain",
     },
     // The controllers of the secured cluster require client certificates.
@@ -308,7 +304,7 @@ const BAD: &[Bad] = &[
         domain: DOMAIN,
         usage: Usage::Servers,
         parts: WHOLE_SET,
-        reason: "does not allow clients",
+        reason: "is not valid for clients",
         remedy: "a certificate with both usages",
     },
 ];
