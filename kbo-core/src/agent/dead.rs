@@ -19,12 +19,19 @@ impl<H: Host> Agent<H> {
         }
         // If the engine does not answer, the container may be running.
         let is_up = self.glance().await.is_none_or(|now| now.state.is_up());
-        let told = dead.into_iter().map(|(_, duty)| LeftUndone {
-            on_trial: is_up && !duty.swapped.is_empty() && !duty.agreed,
-            run: duty.run,
-            owner: duty.owner,
-            error: Some("the node was only asked what is left".to_owned()),
-            left_down: None,
+        let told = dead.into_iter().map(|(found, duty)| {
+            let has_tried = self.leases.has_abandoned(&found);
+            let error = match has_tried {
+                true => "the node has tried in vain",
+                false => "the node was only asked what is left",
+            };
+            LeftUndone {
+                on_trial: is_up && !duty.swapped.is_empty() && !duty.agreed && !has_tried,
+                run: duty.run,
+                owner: duty.owner,
+                error: Some(error.to_owned()),
+                left_down: None,
+            }
         });
         Ok(told.collect())
     }
@@ -39,7 +46,9 @@ impl<H: Host> Agent<H> {
         }
         let adopted = self.leases.adopt_dead(&self.claimant(None)).await?;
         self.await_inherited_stop().await;
-        let mut undone = vec![];
+        // A recovery that asks again must not take silence for success. A run has been told once.
+        let is_for_a_run = self.standing.claim.as_ref().is_some_and(|claim| claim.run.is_some());
+        let mut undone = if is_for_a_run { vec![] } else { self.tell_dead().await? };
         for duty in self
             .leases
             .duties()

@@ -138,6 +138,9 @@ impl Leases {
     /// Fails if a file cannot be read or written.
     pub async fn take(&mut self, claimant: &Claimant) -> Result<Taken, NodeError> {
         for found in self.others()? {
+            if self.has_abandoned(&found) {
+                continue;
+            }
             let is_alive = self.shelf.is_locked(&found);
             if claimant.runs.contains(&found.run) && !self.is_of_another_centre(claimant, &found) {
                 if found.state == State::Undoing && is_alive {
@@ -229,7 +232,7 @@ impl Leases {
     pub async fn adopt_dead(&mut self, claimant: &Claimant) -> Result<Vec<RunId>, NodeError> {
         let mut adopted = Vec::new();
         for (found, _) in self.dead(claimant)? {
-            if self.take_over(&found).await? {
+            if !self.has_abandoned(&found) && self.take_over(&found).await? {
                 adopted.push(found.run);
             }
         }
@@ -320,11 +323,17 @@ impl Leases {
         Ok(facts)
     }
 
-    /// Leaves a run's lease on the disk for the next agent.
+    /// Leaves a run's lease on the disk for the next agent. This one goes on telling of it, and never takes it again: another try
+    /// would hold up the run that it serves.
     pub fn abandon(&mut self, run: &RunId) {
         if let Some(Held { slip: Some(slip), .. }) = self.held.remove(run) {
             self.shelf.leave(&slip);
         }
+    }
+
+    /// Whether one of the [other](Self::others) leases is left from this agent.
+    pub(super) fn has_abandoned(&self, found: &LeaseName) -> bool {
+        found.holder == self.holder
     }
 
     /// Runs of other agents that are alive, or that left a container or data to restore. Their work folders are not orphans.

@@ -97,13 +97,13 @@ impl Orchestrator {
     ) -> Result<bool, StoreError> {
         let (left, is_in_use) = self.settle_but(unsound).await;
         if others || !left.iter().any(|(_, left)| left.on_trial) {
-            recovered.undone.extend(left);
+            recovered.note_left(left);
             return Ok(is_in_use);
         }
         let (prior, _) = self.states().await;
         let brokers = self.running_brokers(&prior).unwrap_or_default();
         if brokers.is_empty() {
-            recovered.undone.extend(left);
+            recovered.note_left(left);
             return Ok(is_in_use);
         }
         let report = self.settle_without(&brokers, prior, unsound).await?;
@@ -118,7 +118,7 @@ impl Orchestrator {
             };
             (name, undone)
         });
-        recovered.undone.extend(undone.chain(still.iter().cloned()));
+        recovered.note_left(undone.chain(still.iter().cloned()));
         recovered
             .runs
             .extend(Some(report).filter(|report| report.outcome != Outcome::Done));

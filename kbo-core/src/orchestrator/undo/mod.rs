@@ -8,8 +8,9 @@ pub(super) mod dead_runs;
 pub(super) mod recovery;
 mod rounds;
 pub(super) mod takeover;
+mod unrecorded;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::run::Part;
 use crate::ids::NodeName;
@@ -33,8 +34,8 @@ pub(crate) struct UndoState {
     pub(super) lost: bool,
     /// Nodes where a step failed for a reason that may resolve itself.
     pub(super) silent: BTreeSet<NodeName>,
-    /// Nodes that may have swapped partitions without a record in the journal, and have not answered that question yet.
-    pub(super) unasked: BTreeSet<NodeName>,
+    /// Nodes that may have swapped partitions without a record in the journal, with the reason why they have not told yet.
+    unasked: BTreeMap<NodeName, NodeError>,
     /// Nodes that the undo skips for now.
     pub(super) away: BTreeSet<NodeName>,
     /// Nodes that somebody else has stopped. They stay down.

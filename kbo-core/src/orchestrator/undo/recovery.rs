@@ -41,6 +41,16 @@ pub struct Recovered {
 }
 
 impl Recovered {
+    /// The nodes may be asked twice. The first failure has the cause.
+    pub(super) fn note_left(&mut self, left: impl IntoIterator<Item = LeftOnNode>) {
+        for (node, left) in left {
+            let is_told = |(other, told): &LeftOnNode| *other == node && told.run == left.run && told.error.is_some();
+            if left.error.is_none() || !self.undone.iter().any(is_told) {
+                self.undone.push((node, left));
+            }
+        }
+    }
+
     /// Whether the nodes could undo all runs without a journal.
     pub fn undone_all(&self) -> bool {
         self.undone.iter().all(|(_, undone)| undone.error.is_none())

@@ -76,6 +76,12 @@ impl Undo<'_> {
             return self.undo_where(|_, _| true).await;
         };
         let mut event = Box::pin(self.undo_nodes()).await;
+        while event == Event::UndoDone && Box::pin(self.ask_again()).await {
+            event = Box::pin(self.undo_nodes()).await;
+        }
+        if event == Event::UndoDone && self.tell_unasked() {
+            return Event::UndoFailed;
+        }
         if event == Event::UndoDone {
             event = Box::pin(topics.undo_topics()).await;
         }
@@ -315,14 +321,18 @@ impl Undo<'_> {
             let failure = Failure::new(&step.to_string(), Some(node), error.message, error.hint);
             Attempt::Postponed(Some(failure))
         };
-        if let Some(node) = step.node() {
-            match self.finds_unrecorded_swap(node).await {
-                Ok(false) => {}
-                Ok(true) => {
-                    self.state().lost = true;
-                    return Attempt::Failed;
-                }
-                Err(error) => return postponed(node, error),
+        if let Some(node) = step.node().filter(|node| self.state().unasked.contains_key(*node)) {
+            if Box::pin(self.ask_again()).await || self.state().lost {
+                self.state().lost = true;
+                let message = "the nodes are not as the journal has them".to_owned();
+                let hint = "run `kbo recover` again".to_owned();
+                self.run.add_failure(&step.to_string(), Some(node), message, Some(hint));
+                return Attempt::Failed;
+            }
+            // A node that answers but cannot tell may stop and start. Only a sweep would take away what a swap has replaced.
+            let must_wait = |error: &&NodeError| error.kind.may_pass() || matches!(step, Step::Clean { .. });
+            if let Some(error) = self.state().unasked.get(node).filter(must_wait) {
+                return postponed(node, error.clone());
             }
         }
         match self.is_somebody_elses(step).await {

@@ -10,10 +10,8 @@ use futures_util::future::join_all;
 use super::Undo;
 use crate::ids::NodeName;
 use crate::journal::Entry;
-use crate::plan::Step;
 use crate::planted::{self, Planted};
 use crate::ports::node::{Claim, ContainerNow, Held, NodeError, NodeErrorKind, StartedAlone};
-use crate::undo::undo_steps;
 
 /// Deadline for a node that did not answer before.
 const KNOWN_SILENT: Duration = Duration::from_secs(10);
@@ -73,7 +71,7 @@ impl Undo<'_> {
         self.in_time(name, self.run.window().look(name)).await
     }
 
-    async fn in_time<T>(
+    pub(super) async fn in_time<T>(
         &self,
         name: &NodeName,
         answer: impl Future<Output = Result<T, NodeError>>,
@@ -88,7 +86,7 @@ impl Undo<'_> {
         })?
     }
 
-    fn note_silent(&self, name: &NodeName, error: &NodeError) {
+    pub(super) fn note_silent(&self, name: &NodeName, error: &NodeError) {
         tracing::warn!("{name}: {error}");
         self.state().note_error(Some(name), error);
     }
@@ -159,49 +157,6 @@ impl Undo<'_> {
             on_trial: alone.on_trial,
         };
         self.run.journal_or_log(entry).await;
-    }
-
-    /// The undo of a restore of topics swaps partitions, and goes on if the journal cannot be written. Records the swaps that only the nodes
-    /// know of, so that they are swapped back and not swept away.
-    pub(super) async fn note_unrecorded_swaps(&self) {
-        if self.plan.topics.is_none() || self.entries.is_kept() {
-            return;
-        }
-        for (node, held) in self.holdings().await {
-            match held {
-                Some(held) => _ = self.note_swap(node, held).await,
-                None => _ = self.state().unasked.insert(node),
-            }
-        }
-    }
-
-    /// The same for a node that was silent then, before any step on it. Returns whether the journal lacked a swap.
-    pub(super) async fn finds_unrecorded_swap(&self, name: &NodeName) -> Result<bool, NodeError> {
-        if !self.state().unasked.contains(name) {
-            return Ok(false);
-        }
-        let held = self.in_time(name, self.o.transport(name)?.holds(self.run.id())).await?;
-        self.state().unasked.remove(name);
-        Ok(self.note_swap(name.clone(), held).await)
-    }
-
-    /// Returns whether the node has a swap that the journal lacked.
-    async fn note_swap(&self, node: NodeName, held: Held) -> bool {
-        let is_known = |step: &Step| matches!(step, Step::SwapBack { .. }) && step.node() == Some(&node);
-        if held.swapped.is_empty() || undo_steps(&self.entries.all(), &self.o.cluster).iter().any(is_known) {
-            return false;
-        }
-        let stop = Step::stop(&node);
-        let swap = Step::Swap {
-            node,
-            datasets: held.swapped,
-            previous_of: None,
-        };
-        for step in [stop, swap] {
-            let (at, container) = (self.o.clock.now(), None);
-            self.run.journal_or_log(Entry::Intent { at, step, container }).await;
-        }
-        true
     }
 
     /// Records that this process undoes the run of a dead one, or a run that nodes have begun to undo on their own. If

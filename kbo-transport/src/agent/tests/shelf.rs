@@ -47,7 +47,7 @@ fn owner(store: &str) -> Owner {
 }
 
 #[tokio::test]
-async fn an_agent_still_tells_of_a_lease_that_it_has_abandoned_and_can_adopt_it_again() {
+async fn an_agent_still_tells_of_a_lease_that_it_has_abandoned_and_leaves_it_to_the_next() {
     let dir = tempfile::tempdir().unwrap();
     let mut agent = leases(dir.path(), "b1", "x");
     agent.note(&run(2), GRACE, |duty| duty.start = true).unwrap();
@@ -57,8 +57,12 @@ async fn an_agent_still_tells_of_a_lease_that_it_has_abandoned_and_can_adopt_it_
         matches!(&facts[..], [lease] if lease.window_open && !lease.is_alive),
         "{facts:?}"
     );
-    assert_eq!(agent.adopt_dead(&ours()).await.unwrap(), [run(2)]);
-    assert!(agent.is_ours(&run(2)) && agent.facts().unwrap().is_empty());
+    assert_eq!(agent.adopt_dead(&ours()).await.unwrap(), []);
+    let (owner, runs) = (None, vec![run(2)]);
+    assert_eq!(agent.take(&Claimant { owner, runs }).await.unwrap(), Taken::Done);
+    agent.drop_all();
+    let mut next = leases(dir.path(), "b1", "y");
+    assert_eq!(next.adopt_dead(&ours()).await.unwrap(), [run(2)]);
 }
 
 #[tokio::test]
