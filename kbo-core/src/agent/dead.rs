@@ -19,17 +19,13 @@ impl<H: Host> Agent<H> {
         }
         // If the engine does not answer, the container may be running.
         let is_up = self.glance().await.is_none_or(|now| now.state.is_up());
-        let told = dead.into_iter().map(|(found, duty)| {
-            let has_tried = self.leases.has_abandoned(&found);
-            let error = match has_tried {
-                true => "the node has tried in vain",
-                false => "the node was only asked what is left",
-            };
+        let told = dead.into_iter().map(|(_, duty)| {
+            let failure = self.given_up.get(&duty.run).cloned();
             LeftUndone {
-                on_trial: is_up && !duty.swapped.is_empty() && !duty.agreed && !has_tried,
+                on_trial: is_up && !duty.swapped.is_empty() && !duty.agreed && failure.is_none(),
                 run: duty.run,
                 owner: duty.owner,
-                error: Some(error.to_owned()),
+                error: failure.or_else(|| Some("the node was only asked what is left".to_owned())),
                 left_down: None,
             }
         });
@@ -75,6 +71,7 @@ impl<H: Host> Agent<H> {
                 }
                 DutyOutcome::Failed(why) => {
                     self.leases.abandon(&duty.run);
+                    self.given_up.insert(duty.run.clone(), why.clone());
                     (Some(why), None)
                 }
             };

@@ -332,7 +332,7 @@ impl Leases {
     }
 
     /// Whether one of the [other](Self::others) leases is left from this agent.
-    pub(super) fn has_abandoned(&self, found: &LeaseName) -> bool {
+    fn has_abandoned(&self, found: &LeaseName) -> bool {
         found.holder == self.holder
     }
 

@@ -1,5 +1,6 @@
 //! The session of one client on one node: it checks who may change what, and records each change before making it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -54,6 +55,8 @@ pub struct Agent<H> {
     pub(super) standing: Standing,
     pub(super) times: AgentTimes,
     pub(super) clock: Arc<dyn Clock>,
+    /// Why this agent could not undo dead runs.
+    pub(super) given_up: BTreeMap<RunId, String>,
 }
 
 impl<H: Host> Agent<H> {
@@ -65,6 +68,7 @@ impl<H: Host> Agent<H> {
             standing,
             times,
             clock,
+            given_up: BTreeMap::new(),
         }
     }
 

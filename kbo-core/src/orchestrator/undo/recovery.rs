@@ -41,13 +41,13 @@ pub struct Recovered {
 }
 
 impl Recovered {
-    /// The nodes may be asked twice. The first failure has the cause.
+    /// The nodes may be asked twice. A later answer replaces a failure.
     pub(super) fn note_left(&mut self, left: impl IntoIterator<Item = LeftOnNode>) {
         for (node, left) in left {
-            let is_told = |(other, told): &LeftOnNode| *other == node && told.run == left.run && told.error.is_some();
-            if left.error.is_none() || !self.undone.iter().any(is_told) {
-                self.undone.push((node, left));
-            }
+            let is_outdated =
+                |(other, told): &LeftOnNode| *other == node && told.run == left.run && told.error.is_some();
+            self.undone.retain(|told| !is_outdated(told));
+            self.undone.push((node, left));
         }
     }
 

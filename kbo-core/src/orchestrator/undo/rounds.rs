@@ -76,7 +76,7 @@ impl Undo<'_> {
             return self.undo_where(|_, _| true).await;
         };
         let mut event = Box::pin(self.undo_nodes()).await;
-        while event == Event::UndoDone && Box::pin(self.ask_again()).await {
+        while event == Event::UndoDone && Box::pin(self.ask_for_swaps()).await {
             event = Box::pin(self.undo_nodes()).await;
         }
         if event == Event::UndoDone && self.tell_unasked() {
@@ -321,15 +321,16 @@ impl Undo<'_> {
             let failure = Failure::new(&step.to_string(), Some(node), error.message, error.hint);
             Attempt::Postponed(Some(failure))
         };
-        if let Some(node) = step.node().filter(|node| self.state().unasked.contains_key(*node)) {
-            if Box::pin(self.ask_again()).await || self.state().lost {
-                self.state().lost = true;
+        // A stop does no harm, and all other steps wait for it.
+        let asks = |node: &&NodeName| !matches!(step, Step::Stop { .. }) && self.state().unasked.contains_key(*node);
+        if let Some(node) = step.node().filter(asks) {
+            if Box::pin(self.ask_for_swaps()).await || self.state().lost {
                 let message = "the nodes are not as the journal has them".to_owned();
                 let hint = "run `kbo recover` again".to_owned();
                 self.run.add_failure(&step.to_string(), Some(node), message, Some(hint));
                 return Attempt::Failed;
             }
-            // A node that answers but cannot tell may stop and start. Only a sweep would take away what a swap has replaced.
+            // A node that answers but cannot tell may start. Only a sweep would take away what a swap has replaced.
             let must_wait = |error: &&NodeError| error.kind.may_pass() || matches!(step, Step::Clean { .. });
             if let Some(error) = self.state().unasked.get(node).filter(must_wait) {
                 return postponed(node, error.clone());

@@ -6,66 +6,61 @@ use futures_util::future::join_all;
 use super::Undo;
 use crate::ids::NodeName;
 use crate::journal::Entry;
-use crate::plan::{Step, TopicTask};
-use crate::ports::node::{Held, NodeError};
+use crate::plan::{PlannedTopics, Step, TopicTask};
+use crate::ports::node::{Held, NodeError, NodeErrorKind};
 use crate::undo::undo_steps;
 
 impl Undo<'_> {
-    /// Asks the nodes that may have such a swap. Those that do not answer are [asked later](Self::ask_again).
+    /// Asks the nodes that may have such a swap. Those that do not answer are [asked again](Self::ask_for_swaps) later.
     pub(super) async fn note_unrecorded_swaps(&self) {
         let has_deleted = self.entries.has_begun(|step| *step == TopicTask::Prepare.into());
-        if let Some(topics) = self
-            .plan
-            .topics
-            .as_ref()
-            .filter(|_| has_deleted && !self.entries.is_kept())
-        {
-            let mut nodes = topics.setting_aside();
-            nodes.retain(|name| self.o.cluster.node(name).is_some() && self.facts.prior.contains_key(name));
-            self.ask_for_swaps(nodes).await;
+        let is_open = has_deleted && !self.entries.is_kept() && !self.entries.has_done(TopicTask::Revert);
+        let holders = self.plan.topics.iter().flat_map(PlannedTopics::setting_aside);
+        for name in holders.filter(|name| is_open && self.o.cluster.node(name).is_some()) {
+            let error = NodeError::new(NodeErrorKind::TimedOut, "it has not been asked yet");
+            self.state().unasked.insert(name, error);
         }
+        self.ask_for_swaps().await;
     }
 
-    /// Asks all nodes that have not answered yet. Returns whether one has a swap that the journal lacked.
-    pub(super) async fn ask_again(&self) -> bool {
+    /// Asks all nodes that have not told yet. Returns whether one has a swap that the journal lacked.
+    pub(super) async fn ask_for_swaps(&self) -> bool {
         let nodes: Vec<NodeName> = self.state().unasked.keys().cloned().collect();
-        self.ask_for_swaps(nodes).await
-    }
-
-    /// Reports the nodes that have not answered yet. Returns whether there are any.
-    pub(super) fn tell_unasked(&self) -> bool {
-        let unasked = self.state().unasked.clone();
-        for (name, error) in &unasked {
-            let hint = format!("run `kbo recover` once {name} answers");
-            (self.run).add_failure(
-                "ask for swapped partitions",
-                Some(name),
-                error.message.clone(),
-                Some(hint),
-            );
-        }
-        !unasked.is_empty()
-    }
-
-    async fn ask_for_swaps(&self, nodes: impl IntoIterator<Item = NodeName>) -> bool {
-        let asked = nodes.into_iter().map(|name| async move {
-            let held = self.held_on(&name).await;
-            (name, held)
-        });
+        let asked = nodes.iter().map(|name| self.held_on(name));
         let mut has_found = false;
-        for (name, held) in join_all(asked.collect::<Vec<_>>()).await {
+        for (name, held) in nodes.iter().zip(join_all(asked.collect::<Vec<_>>()).await) {
+            // Steps run side by side, and another one may have had the answer first.
+            if self.state().unasked.remove(name).is_none() {
+                continue;
+            }
             match held {
-                Ok(held) => {
-                    self.state().unasked.remove(&name);
-                    has_found |= self.note_swap(name, held).await;
-                }
+                Ok(held) => has_found |= self.note_swap(name.clone(), held).await,
                 Err(error) => {
-                    self.note_silent(&name, &error);
-                    self.state().unasked.insert(name, error);
+                    self.note_silent(name, &error);
+                    self.state().unasked.insert(name.clone(), error);
                 }
             }
         }
         has_found
+    }
+
+    /// Reports the nodes that have not told. Returns whether a later recovery should wait for one of them. If none will ever tell, what was
+    /// set aside stays, and the journal may close: an open one would refuse the restore that mends the node.
+    pub(super) fn tell_unasked(&self) -> bool {
+        let unasked = self.state().unasked.clone();
+        for (name, error) in &unasked {
+            let hint = match error.kind.may_pass() {
+                true => Some(format!(
+                    "run `kbo recover` once {name} answers, or remove it from kbo.toml"
+                )),
+                false => error.hint.clone(),
+            };
+            let step = "ask for swapped partitions";
+            self.run.add_failure(step, Some(name), error.message.clone(), hint);
+        }
+        let may_answer = unasked.values().any(|error| error.kind.may_pass());
+        self.state().beyond_recovery |= !unasked.is_empty() && !may_answer;
+        may_answer
     }
 
     async fn held_on(&self, name: &NodeName) -> Result<Held, NodeError> {
@@ -78,6 +73,7 @@ impl Undo<'_> {
         if held.swapped.is_empty() || undo_steps(&self.entries.all(), &self.o.cluster).iter().any(is_known) {
             return false;
         }
+        self.state().lost = true;
         let stop = Step::stop(&node);
         let swap = Step::Swap {
             node,
