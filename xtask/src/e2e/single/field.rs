@@ -341,7 +341,7 @@ fn anonymous_volume(scene: &mut Scene) -> Result<()> {
     project.has(&records)?;
     project.compose(DOWN)?;
     project.up()?;
-    project.kbo.expect(3, INSTANT)?.says("kbo adopt")?;
+    project.kbo.expect(3, &["backup", "--instant"])?.says("kbo adopt")?;
 
     // The way out in the warning's hint.
     project.compose(WIPE)?;

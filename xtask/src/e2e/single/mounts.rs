@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 
 use anyhow::{Result, ensure};
 
-use super::project::{INSTANT, Project, RESTORE};
+use super::project::{Project, RESTORE};
 use super::{Case, Scene};
 use crate::lab::{Image, Single};
 
@@ -43,7 +43,7 @@ fn mounts(scene: &mut Scene) -> Result<()> {
     project.client = login.split(' ').map(|setting| format!("-X{setting}")).collect();
     project.up()?;
     let records = project.produce("orders")?;
-    for args in [&["check"], INSTANT, &["report"]] {
+    for args in [&["check"][..], &["backup", "--instant"], &["report"]] {
         let ran = project.kbo.expect(0, args)?.says("/etc/kafka/jaas.conf")?;
         ensure!(
             !ran.tells("/etc/kafka/secrets"),
