@@ -462,6 +462,7 @@ fn running(node: Member<'_>, id: i32, shape: Shape) -> NodeState {
         freezes_late: Duration::ZERO,
         changes_too_much: false,
         cannot_freeze: false,
+        work_unreadable: false,
         no_freezer: false,
         metadata_unreadable: false,
         fencing: None,

@@ -440,8 +440,11 @@ impl Host for FakeHost {
     async fn swapped(&self, run: &RunId) -> Result<Vec<Dataset>, NodeError> {
         self.disk().await;
         let mut world = self.world();
-        let work = self.node(&mut world).work.get(run);
-        Ok(work
+        let node = self.node(&mut world);
+        if node.work_unreadable {
+            return Err(NodeError::new(NodeErrorKind::Io, "the work folder cannot be read"));
+        }
+        Ok((node.work.get(run))
             .map(|work| work.replaced.keys().copied().collect())
             .unwrap_or_default())
     }

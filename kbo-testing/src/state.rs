@@ -219,6 +219,8 @@ pub struct NodeState {
     pub changes_too_much: bool,
     /// Whether the container has threads that cannot be frozen.
     pub cannot_freeze: bool,
+    /// Whether the work folders cannot be read, so that the node cannot tell what it has swapped.
+    pub work_unreadable: bool,
     /// Whether the agent has no access to a freezer.
     pub no_freezer: bool,
     /// Whether the metadata log in the snapshot of an instant backup cannot be read.

@@ -314,6 +314,56 @@ fn a_node_that_is_away_when_a_recovery_begins_is_asked_for_unrecorded_swaps_late
     assert!(reached > 0, "no recovery has swapped back the node that was away");
 }
 
+/// Requests of the restore of a topic that has to be deleted: the topic is about to be, and it has been created again.
+const BEFORE_DELETION: When = When::Nth(Operation::Topics, 38);
+const AFTER_DELETION: When = When::Nth(Operation::Topics, 50);
+
+/// kbo dies in the restore of a topic, and this befalls x1 for longer than the recoveries take. Returns the trace of each from its verdict on.
+fn verdicts<const N: usize>(at: When, what: fn(Duration) -> FaultKind, recoveries: [Job; N]) -> [String; N] {
+    let who = Who::Node(0);
+    let befalls = [what(Duration::from_secs(3000)), FaultKind::CentreDies].map(|what| (at, Fault { who, what }));
+    let mut scenario = restored(Shape::new(0, 3, 0), act(RESTORE, befalls.into()));
+    let (mishap, rate) = (Mishap::Recreated, 0);
+    (scenario.lacks, scenario.topic) = (Some(0), Some(SingleTopic { mishap, rate }));
+    scenario.acts.extend(recoveries.map(|job| act(job, vec![])));
+    let played = play(&scenario);
+    let trace = played.trace.join("\n");
+    assert_eq!(played.broken, None, "{trace}");
+    let recoveries = trace.split("== ").filter(|part| part.starts_with("Recover"));
+    let mut verdicts =
+        recoveries.filter_map(|part| Some(part.split_once(": ").filter(|(job, _)| !job.contains('\n'))?.1));
+    [(); N].map(|()| verdicts.next().unwrap_or_default().to_owned())
+}
+
+#[test]
+fn a_recovery_waits_for_a_holder_of_the_topic_until_it_is_removed_from_the_configuration() {
+    let recoveries = [Job::Recover, Job::RecoverWithoutFirst, Job::RecoverWithoutFirst];
+    for (at, verdict) in [(BEFORE_DELETION, "Attention"), (AFTER_DELETION, "NeedsPerson")] {
+        let [waits, ends, after] = verdicts(at, FaultKind::Away, recoveries);
+        assert!(
+            waits.starts_with("NeedsPerson") && waits.contains("remove it from kbo.toml"),
+            "{waits}"
+        );
+        assert!(ends.starts_with(verdict), "{ends}");
+        assert_eq!(
+            ends.contains("x1 had a replica, and is no longer in kbo.toml"),
+            at == AFTER_DELETION,
+            "{ends}"
+        );
+        assert!(after.starts_with("Done"), "{after}");
+    }
+}
+
+#[test]
+fn a_recovery_ends_without_refilling_a_topic_whose_holder_cannot_tell_of_its_swaps() {
+    let [ends, after] = verdicts(AFTER_DELETION, FaultKind::WorkUnreadable, [Job::Recover; 2]);
+    assert!(
+        ends.starts_with("NeedsPerson") && ends.contains("x1 had a replica, and cannot tell"),
+        "{ends}"
+    );
+    assert!(after.starts_with("Done"), "{after}");
+}
+
 #[test]
 fn a_second_centre_removes_no_work_folder_of_a_live_run_whose_agent_was_killed() {
     let (who, what) = (Who::OfTheOperation, FaultKind::AgentsKilled);

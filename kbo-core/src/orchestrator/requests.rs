@@ -22,7 +22,12 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(15);
 impl Orchestrator {
     /// The transport of a node.
     pub(super) fn transport(&self, name: &NodeName) -> Result<Arc<dyn NodeTransport>, NodeError> {
-        let missing = || NodeError::new(NodeErrorKind::State, format!("{name} has no transport"));
+        let missing = || {
+            NodeError::new(
+                NodeErrorKind::State,
+                format!("{name} is not among the configured nodes"),
+            )
+        };
         self.nodes.get(name).cloned().ok_or_else(missing)
     }
 

@@ -14,7 +14,7 @@ use crate::{Effect, FakeCluster, Faults, MemoryStore, Moment};
 use kbo_core::cancel::Urgency;
 use kbo_core::container::Body;
 use kbo_core::ids::NodeName;
-use kbo_core::inventory::{Dataset, Node};
+use kbo_core::inventory::{Cluster, Dataset, Node};
 use kbo_core::manifest::{BackupKind, Manifest};
 use kbo_core::orchestrator::{
     BackupRequest, CreateRequest, Formatting, Orchestrator, Prepared, Recovered, RestoreRequest, RotationRequest,
@@ -144,6 +144,13 @@ pub(super) fn orchestrator(stage: &Arc<Stage>, centre: &Centre, store: MemorySto
     orchestrator
 }
 
+/// Takes the first node out of the configuration.
+pub(super) fn forget_first(orchestrator: &mut Orchestrator) {
+    let mut nodes = orchestrator.cluster.start_order().to_vec();
+    orchestrator.nodes.remove(&nodes.remove(0).name);
+    orchestrator.cluster = Cluster::new(nodes, None).expect("the other nodes are a cluster");
+}
+
 /// Carries out a job from beginning to end. If there is a cluster to be `proven`, restores and starts do that.
 pub(super) async fn command(orchestrator: &Orchestrator, job: Job, proven: Option<&FakeCluster>) -> Ended {
     let purpose = format!("{job:?}");
@@ -165,7 +172,7 @@ pub(super) async fn command(orchestrator: &Orchestrator, job: Job, proven: Optio
 type Under<'a> = (&'a dyn StoreLock, Option<&'a FakeCluster>);
 
 async fn under_lock(orchestrator: &Orchestrator, job: Job, lock: Under<'_>) -> Ended {
-    if job == Job::Recover {
+    if matches!(job, Job::Recover | Job::RecoverWithoutFirst) {
         return match orchestrator.recover().await {
             Ok(recovered) => Ended::of_recovery(&recovered),
             Err(_) => Ended::with(Outcome::Failed),
@@ -254,7 +261,7 @@ async fn ordered(orchestrator: &Orchestrator, job: Job, lock: Under<'_>) -> Ende
             run(orchestrator, orchestrator.prepare_format(&request), lock, None).await
         }
         Job::Deploy => deploying::deploy(orchestrator).await,
-        Job::Recover | Job::Produce => Ended::with(Outcome::Done),
+        Job::Recover | Job::RecoverWithoutFirst | Job::Produce => Ended::with(Outcome::Done),
     }
 }
 

@@ -250,7 +250,10 @@ fn centre_of(number: usize, side: Side) -> Centre {
 /// Starts a command on a centre after this number of seconds.
 fn sent(stage: &Arc<Stage>, centre: &Centre, store: MemoryStore, after: u64, job: Job) -> oneshot::Receiver<Ended> {
     let (end, ended) = oneshot::channel();
-    let orchestrator = centre::orchestrator(stage, centre, store);
+    let mut orchestrator = centre::orchestrator(stage, centre, store);
+    if job == Job::RecoverWithoutFirst {
+        centre::forget_first(&mut orchestrator);
+    }
     let (clock, of) = (stage.clock(), Arc::clone(stage));
     let is_beside = centre.side == Side::Beside;
     stage.tasks.spawn(centre.group, async move {

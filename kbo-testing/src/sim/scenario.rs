@@ -76,6 +76,8 @@ pub enum Job {
     Rolling,
     /// `kbo recover`
     Recover,
+    /// The same, with a kbo.toml that lacks the first node
+    RecoverWithoutFirst,
     /// `kbo rotate`
     Rotate,
     /// `kbo previous restore` of the most recently replaced data
@@ -148,6 +150,7 @@ pub enum FaultKind {
     StopsSlowly,
     DiskFull(Duration),
     DiskHangs(Duration),
+    WorkUnreadable(Duration),
     NodeClock(i64),
     CentreClock(i64),
     OperatorStops,

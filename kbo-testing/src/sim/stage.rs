@@ -355,6 +355,7 @@ impl Stage {
                 .with(name, |node| node.stop_takes = Duration::from_secs(400)),
             FaultKind::DiskFull(time) => self.cluster.with(name, |node| node.disk_full = now + time),
             FaultKind::DiskHangs(time) => self.cluster.with(name, |node| node.disk_hangs = now + time),
+            FaultKind::WorkUnreadable(time) => self.for_a_while(&node, time, |node, on| node.work_unreadable = on),
             FaultKind::NodeClock(seconds) => {
                 self.cluster
                     .with(name, |node| node.skew = SignedDuration::from_secs(seconds));

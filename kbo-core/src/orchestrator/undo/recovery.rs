@@ -292,3 +292,31 @@ impl Orchestrator {
             .collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ports::node::LeftUndone;
+
+    fn left(node: &str, error: Option<&str>) -> LeftOnNode {
+        let left = LeftUndone {
+            run: "20261122T030000Z".parse().unwrap(),
+            owner: None,
+            error: error.map(str::to_owned),
+            left_down: None,
+            on_trial: false,
+        };
+        (node.parse().unwrap(), left)
+    }
+
+    #[test]
+    fn a_later_answer_of_a_node_replaces_its_failure_and_no_other() {
+        let mut recovered = Recovered::default();
+        recovered.note_left([left("b1", Some("on trial")), left("b2", Some("no space"))]);
+        recovered.note_left([left("b1", None)]);
+        assert_eq!(recovered.undone, [left("b2", Some("no space")), left("b1", None)]);
+        assert!(!recovered.undone_all());
+        recovered.note_left([left("b2", None)]);
+        assert!(recovered.undone_all());
+    }
+}

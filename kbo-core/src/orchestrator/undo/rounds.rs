@@ -322,7 +322,7 @@ impl Undo<'_> {
             Attempt::Postponed(Some(failure))
         };
         // A stop does no harm, and all other steps wait for it.
-        let asks = |node: &&NodeName| !matches!(step, Step::Stop { .. }) && self.state().unasked.contains_key(*node);
+        let asks = |node: &&NodeName| !matches!(step, Step::Stop { .. }) && self.is_unasked(node);
         if let Some(node) = step.node().filter(asks) {
             if Box::pin(self.ask_for_swaps()).await || self.state().lost {
                 let message = "the nodes are not as the journal has them".to_owned();

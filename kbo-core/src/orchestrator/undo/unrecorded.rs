@@ -10,6 +10,12 @@ use crate::plan::{PlannedTopics, Step, TopicTask};
 use crate::ports::node::{Held, NodeError, NodeErrorKind};
 use crate::undo::undo_steps;
 
+/// Whether a node that has failed so may tell a later recovery.
+fn may_tell(error: &NodeError) -> bool {
+    use NodeErrorKind::{Damaged, Io, State};
+    !matches!(error.kind, Damaged | Io | State)
+}
+
 impl Undo<'_> {
     /// Asks the nodes that may have such a swap. Those that do not answer are [asked again](Self::ask_for_swaps) later.
     pub(super) async fn note_unrecorded_swaps(&self) {
@@ -49,18 +55,23 @@ impl Undo<'_> {
     pub(super) fn tell_unasked(&self) -> bool {
         let unasked = self.state().unasked.clone();
         for (name, error) in &unasked {
-            let hint = match error.kind.may_pass() {
+            let hint = match may_tell(error) {
                 true => Some(format!(
-                    "run `kbo recover` once {name} answers, or remove it from kbo.toml"
+                    "run `kbo recover` once {name} answers; if it is gone for good, remove it from kbo.toml"
                 )),
                 false => error.hint.clone(),
             };
             let step = "ask for swapped partitions";
             self.run.add_failure(step, Some(name), error.message.clone(), hint);
         }
-        let may_answer = unasked.values().any(|error| error.kind.may_pass());
+        let may_answer = unasked.values().any(may_tell);
         self.state().beyond_recovery |= !unasked.is_empty() && !may_answer;
         may_answer
+    }
+
+    /// Whether a node may have a swap that it has not told of.
+    pub(crate) fn is_unasked(&self, name: &NodeName) -> bool {
+        self.state().unasked.contains_key(name)
     }
 
     async fn held_on(&self, name: &NodeName) -> Result<Held, NodeError> {

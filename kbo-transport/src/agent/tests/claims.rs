@@ -285,6 +285,28 @@ async fn what_a_dead_run_has_left_is_only_told_to_who_asks_for_no_more() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "thorough"), ignore = "waits for real grace periods")]
+async fn an_agent_that_has_failed_to_undo_a_dead_run_tells_each_recovery_why() {
+    let lab = Lab::new();
+    let node = lab.node();
+    node.claim(&claim("theirs", false)).await.unwrap();
+    node.stop(&lab.stop(50)).await.unwrap();
+    lab.kill_agents().await;
+    drop(node);
+    lab.engine.fail_starts(u32::MAX);
+    let second = lab.node();
+    let recovers = Claim {
+        run: None,
+        ..another("ours")
+    };
+    let failed = second.claim(&recovers).await.unwrap().undone;
+    assert!(matches!(&failed[..], [left] if left.error.is_some()), "{failed:?}");
+    let calls = lab.engine.calls();
+    assert_eq!(second.claim(&recovers).await.unwrap().undone, failed);
+    assert_eq!(lab.engine.calls(), calls);
+}
+
+#[tokio::test]
 async fn what_a_run_with_a_journal_has_left_is_left_to_its_journal() {
     let lab = Lab::new();
     let node = lab.node();

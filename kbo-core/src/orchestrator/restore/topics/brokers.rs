@@ -51,15 +51,17 @@ impl<'a> Brokers<'a> {
         Ok(())
     }
 
+    /// The brokers of the plan that kbo.toml still names. One that is gone for good may be removed before a recovery.
+    pub(super) fn configured(&self) -> impl Iterator<Item = &NodeName> {
+        (self.plan.brokers.keys()).filter(|name| self.o.cluster.node(name).is_some())
+    }
+
     /// Asks one node, or all in turn.
     async fn ask(&self, only: Option<&NodeName>, admin: Admin) -> Result<TopicsAnswer, StepError> {
         let (request, from) = (TopicsRequest::Admin(admin), self.o.clock.monotonic());
         loop {
             let mut reasons = vec![];
-            for node in self.plan.brokers.keys() {
-                if only.is_some_and(|only| only != node) {
-                    continue;
-                }
+            for node in only.map_or_else(|| self.configured().collect(), |only| vec![only]) {
                 match self.o.transport(node)?.topics(&request).await {
                     Ok(TopicsAnswer::NotYet(why)) => reasons.push(format!("{node}: {why}")),
                     Ok(answer) => return Ok(answer),
@@ -133,7 +135,7 @@ impl<'a> Brokers<'a> {
     /// The groups of all coordinators.
     pub(super) async fn groups(&self) -> Result<Vec<LiveGroup>, StepError> {
         let mut all = vec![];
-        for node in self.plan.brokers.keys() {
+        for node in self.configured() {
             match self.ask(Some(node), Admin::Groups).await? {
                 TopicsAnswer::Groups(groups) => all.extend(groups),
                 other => return unexpected(&other),
@@ -151,7 +153,7 @@ impl<'a> Brokers<'a> {
         self.alter(topic, shape).await?;
         let (request, suspended) = (TopicsRequest::Admin(Admin::Config(topic.to_owned())), shape.suspended());
         let (from, mut removed) = (self.o.clock.monotonic(), shape.clone());
-        for node in self.plan.brokers.keys() {
+        for node in self.configured() {
             while let Ok(TopicsAnswer::Config(mut further)) = self.o.transport(node)?.topics(&request).await {
                 further.retain(|key, _| !shape.config.contains_key(key));
                 let Some(key) = further.keys().next() else { break };

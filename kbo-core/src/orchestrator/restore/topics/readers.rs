@@ -95,7 +95,7 @@ impl Brokers<'_> {
     pub(super) async fn states(&self, mut names: Vec<String>) -> Result<BTreeMap<String, GroupState>, StepError> {
         let (mut states, from) = (BTreeMap::new(), self.o.clock.monotonic());
         loop {
-            for node in self.plan.brokers.keys() {
+            for node in self.configured() {
                 for some in names.chunks(AT_ONCE) {
                     if let ServingAnswer::Groups(told) =
                         self.o.ask_node(node, &ServingRequest::Groups(some.to_vec())).await?

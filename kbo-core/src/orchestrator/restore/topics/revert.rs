@@ -183,6 +183,18 @@ impl TopicRestore<'_> {
         {
             return Ok(None);
         }
+        if let Some(former) = topic.deleted()
+            && let Some((holder, why)) = self.holder_out_of_reach(name, former)
+        {
+            // Its empty replica could become the leader, and the others would cut off what was put back.
+            if now.is_some() {
+                self.brokers.configure(name, &former.shape).await?;
+            }
+            let text =
+                format!("{name} was deleted, and kbo does not put its records back: {holder} had a replica, and {why}");
+            let commands = commands_for_partitions(self.run.id());
+            return Err(wrong(text, format!("restore the topic again; {commands}")));
+        }
         let may_go = async |now: &Described| {
             let found = ends(self.brokers.extents(name, &now.replicas).await?);
             let noted = self.entries.ends_of(&now.id).unwrap_or_default();
@@ -227,6 +239,16 @@ impl TopicRestore<'_> {
             _ => {}
         }
         Ok(None)
+    }
+
+    /// A node that had a replica of a deleted topic and cannot take it back, and why.
+    fn holder_out_of_reach(&self, name: &str, former: &FormerTopic) -> Option<(NodeName, &'static str)> {
+        let mut holders = self.plan.spread(name, &former.shape.replicas).into_keys();
+        holders.find_map(|holder| match self.o.cluster.node(&holder) {
+            None => Some((holder, "is no longer in kbo.toml")),
+            Some(_) if self.run.undo().is_unasked(&holder) => Some((holder, "cannot tell what it has swapped")),
+            Some(_) => None,
+        })
     }
 
     /// Sends a request that deletes the topic, if there is one. A client may write to it at the last moment.
