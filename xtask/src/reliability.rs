@@ -10,6 +10,7 @@ const END: &str = "<!-- end -->";
 
 const RELIABILITY: &str = "docs/reliability.md";
 const PERFORMANCE: &str = "docs/performance.md";
+const SUPPORTED: &str = "docs/supported.md";
 
 fn path(document: &str) -> Result<PathBuf> {
     Ok(crate::lab::workspace()?.join(document))
@@ -58,7 +59,7 @@ pub(crate) fn table(head: &str, rows: &[String]) -> String {
 /// # Errors
 /// As [`record`].
 pub(crate) fn record_supported(head: &str, row: String) -> Result<()> {
-    change("docs/supported.md", "matrix", |old| {
+    change(SUPPORTED, "matrix", |old| {
         let table = merged(old, head, &[row]);
         let mut lines: Vec<&str> = table.lines().collect();
         lines[2..].sort_unstable();
@@ -131,6 +132,7 @@ mod tests {
         for task in ["long", "mutants", "faults", "instant", "damage", "fuzz", "soak"] {
             assert!(has_place(RELIABILITY, task), "{task}");
         }
+        assert!(has_place(SUPPORTED, "matrix"));
         for task in [
             "bench",
             "bench --local",
