@@ -71,6 +71,14 @@ pub(crate) fn unconfigured(entries: &[Entry], cluster: &Cluster) -> Vec<NodeName
     lacking.cloned().collect()
 }
 
+/// Members whose data the undo would have to swap back, and which are no longer in `cluster`.
+pub(crate) fn left_swapped(entries: &[Entry], cluster: &Cluster) -> Vec<NodeName> {
+    let history = History::by(entries);
+    let swapped = history.swapped.iter().map(|(node, _)| node);
+    let left = swapped.filter(|name| !history.operational && cluster.member(name).is_none());
+    left.cloned().collect()
+}
+
 /// Whether all brokers of a restore of whole log dirs have served clients on the restored data, which may have their records.
 pub(crate) fn has_served(entries: &[Entry]) -> bool {
     let is_whole = |plan: &Plan| plan.operation == Operation::Restore && plan.topics.is_none();
@@ -245,6 +253,8 @@ pub fn undo_steps(entries: &[Entry], cluster: &Cluster) -> Vec<Step> {
         let swapped = history
             .swapped
             .iter()
+            // The recovery of a restore of topics has seen that such a broker does not run.
+            .filter(|(node, _)| plan.topics.is_none() || cluster.member(node).is_some())
             .map(|(node, datasets)| (node.clone(), datasets.clone()));
         if !planted::is(Planted::NothingSwappedBack) {
             steps.extend(swapped.map(|(node, datasets)| Step::SwapBack { node, datasets }));

@@ -258,20 +258,42 @@ const RESTORE: Job = Job::Restore { keep: false };
 
 /// The centre of a restore dies, and so does the agent of the only controller, which runs on restored data. The brokers
 /// come back on their own. Then another centre recovers.
-#[test]
-fn brokers_stop_before_a_controller_that_has_to_stop_for_a_dead_run_of_another_centre() {
-    let controller = 3;
+fn with_a_controller_on_trial(more: Option<(When, Fault)>) -> Scenario {
     let strikes = |who, what| (When::Nth(Operation::Start, 1), Fault { who, what });
-    let troubles = vec![
-        strikes(Who::Node(controller), FaultKind::AgentsKilled),
+    let mut troubles = vec![
+        strikes(CONTROLLER, FaultKind::AgentsKilled),
         strikes(Who::OfTheOperation, FaultKind::CentreDies),
     ];
+    troubles.extend(more);
     let mut restore = act(RESTORE, troubles);
     restore.beside = Some(Beside {
         after: 600,
         job: Job::Recover,
     });
-    let scenario = restored(Shape::new(0, 1, 3), restore);
+    restored(Shape::new(0, 1, 3), restore)
+}
+
+const CONTROLLER: Who = Who::Node(3);
+
+#[test]
+fn a_node_that_falls_silent_while_the_brokers_stop_is_not_said_to_have_undone_a_dead_run() {
+    let (who, what) = (CONTROLLER, FaultKind::Away(Duration::from_secs(3000)));
+    // The restore has stopped four nodes.
+    let stop_of_the_recovery = When::Nth(Operation::Stop, 4);
+    let played = play(&with_a_controller_on_trial(Some((
+        stop_of_the_recovery,
+        Fault { who, what },
+    ))));
+    let trace = played.trace.join("\n");
+    assert_eq!(played.broken, None, "{trace}");
+    let (first, _) = trace.split_once("== the end").unwrap();
+    assert!(first.contains("x1: a dead run cannot be undone yet"), "{first}");
+    assert!(!first.contains("x1: a dead run was undone"), "{first}");
+}
+
+#[test]
+fn brokers_stop_before_a_controller_that_has_to_stop_for_a_dead_run_of_another_centre() {
+    let scenario = with_a_controller_on_trial(None);
     let played = play(&scenario);
     assert_eq!(played.broken, None, "{}", played.trace.join("\n"));
     let at = |what: &str| {
@@ -320,11 +342,19 @@ const AFTER_DELETION: When = When::Nth(Operation::Topics, 50);
 
 /// kbo dies in the restore of a topic, and this befalls x1 for longer than the recoveries take. Returns the trace of each from its verdict on.
 fn verdicts<const N: usize>(at: When, what: fn(Duration) -> FaultKind, recoveries: [Job; N]) -> [String; N] {
+    verdicts_after(Mishap::Recreated, at, what, recoveries)
+}
+
+fn verdicts_after<const N: usize>(
+    mishap: Mishap,
+    at: When,
+    what: fn(Duration) -> FaultKind,
+    recoveries: [Job; N],
+) -> [String; N] {
     let who = Who::Node(0);
     let befalls = [what(Duration::from_secs(3000)), FaultKind::CentreDies].map(|what| (at, Fault { who, what }));
     let mut scenario = restored(Shape::new(0, 3, 0), act(RESTORE, befalls.into()));
-    let (mishap, rate) = (Mishap::Recreated, 0);
-    (scenario.lacks, scenario.topic) = (Some(0), Some(SingleTopic { mishap, rate }));
+    (scenario.lacks, scenario.topic) = (Some(0), Some(SingleTopic { mishap, rate: 0 }));
     scenario.acts.extend(recoveries.map(|job| act(job, vec![])));
     let played = play(&scenario);
     let trace = played.trace.join("\n");
@@ -352,6 +382,29 @@ fn a_recovery_waits_for_a_holder_of_the_topic_until_it_is_removed_from_the_confi
         );
         assert!(after.starts_with("Done"), "{after}");
     }
+}
+
+/// All brokers have been started on the restored partitions.
+const ON_TRIAL: When = When::Nth(Operation::Topics, 56);
+
+#[test]
+fn a_recovery_goes_on_without_a_removed_holder_of_restored_partitions_only_if_that_is_down() {
+    let [refuses] = verdicts(ON_TRIAL, FaultKind::Away, [Job::RecoverWithoutFirst]);
+    assert!(
+        refuses.contains("x1 is no longer in kbo.toml, but still runs"),
+        "{refuses}"
+    );
+    let [ends, after] = verdicts(ON_TRIAL, FaultKind::Reboot, [Job::RecoverWithoutFirst; 2]);
+    assert!(ends.contains("it may hold restored data"), "{ends}");
+    assert!(after.starts_with("Done"), "{after}");
+}
+
+#[test]
+fn a_topic_that_was_created_with_a_removed_holder_stays_and_gets_its_settings() {
+    let (at, recoveries) = (When::Nth(Operation::Swap, 1), [Job::RecoverWithoutFirst; 2]);
+    let [ends, after] = verdicts_after(Mishap::Deleted, at, FaultKind::Reboot, recoveries);
+    assert!(ends.contains("orders was created for the restore, and stays"), "{ends}");
+    assert!(after.starts_with("Done"), "{after}");
 }
 
 #[test]

@@ -25,7 +25,7 @@ impl<H: Host> Agent<H> {
                 on_trial: is_up && !duty.swapped.is_empty() && !duty.agreed && failure.is_none(),
                 run: duty.run,
                 owner: duty.owner,
-                error: failure.or_else(|| Some("the node was only asked what is left".to_owned())),
+                error: failure.or_else(|| Some(LeftUndone::ONLY_ASKED.to_owned())),
                 left_down: None,
             }
         });

@@ -364,7 +364,7 @@ impl Orchestrator {
     }
 
     /// The registered brokers, from the first broker that answers.
-    async fn registered(&self, brokers: &[&Node]) -> Option<Vec<BrokerState>> {
+    pub(super) async fn registered(&self, brokers: &[&Node]) -> Option<Vec<BrokerState>> {
         for node in brokers {
             if let Ok(KafkaAnswer::Brokers(registered)) = self.kafka(node, KafkaQuestion::Brokers).await {
                 return Some(registered);

@@ -134,6 +134,18 @@ pub struct LeftUndone {
     pub on_trial: bool,
 }
 
+impl LeftUndone {
+    /// The error of a node that has not tried the undo.
+    pub(crate) const ONLY_ASKED: &str = "the node was only asked what is left";
+
+    /// Says why the node is not asked for the undo. If it has tried and failed, that cause stays.
+    pub(crate) fn waits_because(&mut self, why: &str) {
+        if self.error.as_ref().is_none_or(|error| error == Self::ONLY_ASKED) {
+            self.error = Some(why.to_owned());
+        }
+    }
+}
+
 /// What a node holds for a run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Held {

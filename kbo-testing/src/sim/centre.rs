@@ -37,6 +37,8 @@ pub(super) struct Ended {
     pub(super) attention: Vec<String>,
     /// What the verdict says about nodes that are not back. Unlike `attention`, this does not excuse a later recovery.
     pub(super) not_back: String,
+    /// What a recovery says about dead runs that have no journal here.
+    pub(super) settled: Vec<String>,
     /// The backup that was restored or pinned.
     pub(super) source: Option<Manifest>,
 }
@@ -48,6 +50,7 @@ impl Ended {
             report: None,
             attention: vec![],
             not_back: String::new(),
+            settled: vec![],
             source: None,
         }
     }
@@ -56,6 +59,7 @@ impl Ended {
         Self {
             attention: attention_of_recovery(recovered),
             not_back: not_back(&recovered.runs),
+            settled: (recovered.undone.iter().map(|(node, left)| format!("{node}: {left}"))).collect(),
             ..Self::with(recovered.outcome())
         }
     }
@@ -353,6 +357,7 @@ async fn run(
     };
     let report = orchestrator.execute(prepared, lock).await;
     Ended {
+        settled: vec![],
         outcome: report.outcome,
         attention: attention_of_run(&report),
         not_back: not_back(std::slice::from_ref(&report)),

@@ -283,6 +283,9 @@ async fn awaited(stage: &Arc<Stage>, job: Job, ended: oneshot::Receiver<Ended>) 
             if !ended.not_back.is_empty() {
                 stage.say(format_args!("   {}", ended.not_back));
             }
+            for text in &ended.settled {
+                stage.say(format_args!("   {text}"));
+            }
             for text in &ended.attention {
                 stage.say(format_args!("   attention: {text}"));
             }

@@ -4,6 +4,7 @@
 //! nodes first only report what is left. If brokers are in the way, a recovery restarts them, and the nodes undo the dead
 //! runs in between.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -18,12 +19,42 @@ use crate::orchestrator::{Orchestrator, Prepared};
 use crate::plan::{Plan, Prior};
 use crate::planted::{self, Planted};
 use crate::ports::monitor::MonitorEvent;
-use crate::ports::node::{Claim, LeftUndone, NodeErrorKind};
+use crate::ports::node::{Claim, LeftUndone, NodeError, NodeErrorKind};
 use crate::ports::store::StoreError;
 use crate::report::{Outcome, Report};
 
 /// A dead run that had to be undone on a node.
 pub type LeftOnNode = (NodeName, LeftUndone);
+
+/// What the nodes have said about dead runs.
+#[derive(Default)]
+struct Answers {
+    /// What dead runs have left, or had left.
+    left: Vec<LeftOnNode>,
+    /// The nodes that could not be claimed.
+    unclaimed: BTreeMap<NodeName, NodeError>,
+}
+
+impl Answers {
+    /// Whether a live run of another centre holds a node.
+    fn is_in_use(&self) -> bool {
+        self.unclaimed.values().any(|error| error.kind == NodeErrorKind::Taken)
+    }
+
+    /// Adds what nodes had left before and no longer tell of. It is undone only where the node has answered.
+    fn since(mut self, earlier: Vec<LeftOnNode>) -> Self {
+        for (name, mut left) in earlier {
+            if self.left.iter().any(|(node, now)| *node == name && now.run == left.run) {
+                continue;
+            }
+            let failure = self.unclaimed.get(&name);
+            left.error = failure.map(|error| format!("the node cannot be asked again: {error}"));
+            left.on_trial &= failure.is_some();
+            self.left.push((name, left));
+        }
+        self
+    }
+}
 
 impl Orchestrator {
     /// Makes the nodes undo dead runs that have no journal in this store. An example is a run of another store that is
@@ -34,23 +65,25 @@ impl Orchestrator {
     /// If a controller would have to stop while brokers run, nothing is undone. The result then has nodes
     /// [on trial](LeftUndone::on_trial), and needs a [recovery](Self::recover).
     pub fn settle(&self) -> BoxFuture<'_, Vec<LeftOnNode>> {
-        Box::pin(async move { self.settle_but(&[]).await.0 })
+        Box::pin(async move { self.settle_but(&[]).await.left })
     }
 
-    /// The same, also for `unsound` runs: their journals are damaged, so only the nodes know what is left to undo. Also
-    /// returns whether a live run of another centre holds a node.
-    async fn settle_but(&self, unsound: &[RunId]) -> (Vec<LeftOnNode>, bool) {
+    /// The same, also for `unsound` runs: their journals are damaged, so only the nodes know what is left to undo.
+    async fn settle_but(&self, unsound: &[RunId]) -> Answers {
         let claim = self.asks_of_the_dead(unsound).await;
-        let (mut left, is_in_use) = self.claim_of_the_dead(&claim).await;
+        let mut answers = self.claim_of_the_dead(&claim).await;
+        let is_in_use = answers.is_in_use();
+        let left = &mut answers.left;
         if is_in_use {
             // A run whose agent was killed on one node looks dead there, and may have swapped data on the others.
             let text = "a run of another machine is using the cluster; try again when it has ended";
-            for (_, left) in &mut left {
-                (left.error, left.on_trial) = (Some(text.to_owned()), false);
+            for (_, left) in &mut *left {
+                left.waits_because(text);
+                left.on_trial = false;
             }
         }
         if is_in_use || left.is_empty() {
-            return (left, is_in_use);
+            return answers;
         }
         let is_controller = |name: &NodeName| self.cluster.node(name).is_some_and(|node| node.role.is_controller());
         let stops_controller = left.iter().any(|(name, left)| left.on_trial && is_controller(name))
@@ -73,16 +106,19 @@ impl Orchestrator {
                     silent.join(", ")
                 );
             }
-            for (_, left) in &mut left {
-                left.error = Some(text.clone());
+            for (_, left) in left {
+                left.waits_because(&text);
             }
-            return (left, false);
+            return answers;
         }
         let claim = Claim {
             leaves_dead: false,
             ..claim
         };
-        self.claim_of_the_dead(&claim).await
+        let later = self.claim_of_the_dead(&claim).await;
+        // A node that has answered has told what it undid.
+        left.retain(|(name, _)| later.unclaimed.contains_key(name));
+        later.since(answers.left)
     }
 
     /// The same for a recovery, which restarts brokers that are in the way. The report of that restart is added unless all
@@ -95,7 +131,8 @@ impl Orchestrator {
         others: bool,
         recovered: &mut Recovered,
     ) -> Result<bool, StoreError> {
-        let (left, is_in_use) = self.settle_but(unsound).await;
+        let answers = self.settle_but(unsound).await;
+        let (is_in_use, left) = (answers.is_in_use(), answers.left);
         if others || !left.iter().any(|(_, left)| left.on_trial) {
             recovered.note_left(left);
             return Ok(is_in_use);
@@ -107,18 +144,9 @@ impl Orchestrator {
             return Ok(is_in_use);
         }
         let report = self.settle_without(&brokers, prior, unsound).await?;
-        let (still, is_in_use) = self.settle_but(unsound).await;
-        let is_left =
-            |(name, left): &LeftOnNode| still.iter().any(|(node, still)| node == name && still.run == left.run);
-        let undone = left.into_iter().filter(|left| !is_left(left)).map(|(name, left)| {
-            let undone = LeftUndone {
-                error: None,
-                on_trial: false,
-                ..left
-            };
-            (name, undone)
-        });
-        recovered.note_left(undone.chain(still.iter().cloned()));
+        let answers = self.settle_but(unsound).await.since(left);
+        let is_in_use = answers.is_in_use();
+        recovered.note_left(answers.left);
         recovered
             .runs
             .extend(Some(report).filter(|report| report.outcome != Outcome::Done));
@@ -174,22 +202,22 @@ impl Orchestrator {
         }
     }
 
-    /// Claims all nodes. Returns what dead runs have left there, or had left, and whether a live run of another centre holds a node.
-    async fn claim_of_the_dead(&self, claim: &Claim) -> (Vec<LeftOnNode>, bool) {
+    /// Claims all nodes.
+    async fn claim_of_the_dead(&self, claim: &Claim) -> Answers {
         let waiting = Unanswered::default();
         let reports =
             self.on_members(|name, transport| waiting.during(name, async move { transport.claim(claim).await }));
-        let (mut left, mut is_in_use) = (vec![], false);
+        let mut answers = Answers::default();
         for (name, report) in self.telling(&waiting, reports).await {
             match report {
-                Ok(report) => left.extend(report.undone.into_iter().map(|undone| (name.clone(), undone))),
+                Ok(report) => (answers.left).extend(report.undone.into_iter().map(|undone| (name.clone(), undone))),
                 Err(error) => {
-                    is_in_use |= error.kind == NodeErrorKind::Taken;
                     tracing::warn!("{name}: {error}");
+                    answers.unclaimed.insert(name, error);
                 }
             }
         }
-        (left, is_in_use)
+        answers
     }
 }
 
@@ -204,7 +232,7 @@ impl Undo<'_> {
             leaves_dead: false,
             ..claim.clone()
         };
-        for (name, undone) in self.o.claim_of_the_dead(&claim).await.0 {
+        for (name, undone) in self.o.claim_of_the_dead(&claim).await.left {
             match &undone.left_down {
                 Some(_) => self.run.attend(format!("{name}: {undone}")),
                 None => self.run.tell_undone(&name, &undone),

@@ -6,6 +6,7 @@
 pub(super) mod bad_journals;
 pub(super) mod dead_runs;
 pub(super) mod recovery;
+mod removed;
 mod rounds;
 pub(super) mod takeover;
 mod unrecorded;

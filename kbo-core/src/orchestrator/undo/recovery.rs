@@ -19,7 +19,6 @@ use crate::ports::monitor::MonitorEvent;
 use crate::ports::node::{CleanRequest, NodeError};
 use crate::ports::store::StoreError;
 use crate::report::{Outcome, Report};
-use crate::undo::{forgotten, unconfigured};
 
 /// Result of a recovery.
 #[derive(Debug, Default)]
@@ -204,24 +203,10 @@ impl Orchestrator {
             plan.last_voters = plan.last_to_stop(&self.cluster, &prior);
         }
         let prepared = Prepared::of_dead_run(plan, prior, self.clock.now());
-        let forgotten = forgotten(&entries, &self.cluster);
-        let unconfigured = unconfigured(&entries, &self.cluster);
         let run = Run::new(self, prepared, journal, entries, None);
-        for name in &unconfigured {
-            let message =
-                format!("the run has replaced the data of {name}, and the configuration no longer names them");
-            let hint = format!("name them again in kbo.toml, or without one run `kbo recover --with-data {name}`");
-            run.add_failure("undo the run", Some(name), message, Some(hint));
-        }
-        if !unconfigured.is_empty() {
-            // Kafka must not go back alone. All leases stay with their agents, which undo the whole stack.
+        if !run.undo().may_leave_removed().await {
+            // All leases stay with their agents, which undo the whole stack.
             return (run.finish(Phase::Stuck).await, Phase::Stuck);
-        }
-        for name in forgotten {
-            run.attend(format!(
-                "{name} was stopped by run {} and is no longer in kbo.toml: it may be down, and kbo does not start it",
-                run.id()
-            ));
         }
         // First of all, for then no node undoes anything more by itself.
         run.undo().claim_for_undo().await;
@@ -307,6 +292,15 @@ mod tests {
             on_trial: false,
         };
         (node.parse().unwrap(), left)
+    }
+
+    #[test]
+    fn the_reason_for_a_wait_does_not_replace_the_cause_of_a_failure() {
+        for (before, after) in [(LeftUndone::ONLY_ASKED, "in use"), ("no space", "no space")] {
+            let (_, mut left) = left("b1", Some(before));
+            left.waits_because("in use");
+            assert_eq!(left.error.as_deref(), Some(after));
+        }
     }
 
     #[test]

@@ -28,6 +28,10 @@ fn is_final(error: &StepError) -> bool {
     matches!(error, StepError::Node(error) if matches!(error.kind, NodeErrorKind::State | NodeErrorKind::Refused))
 }
 
+/// A topic with a replica on a broker that is gone cannot be restored in place.
+const START_OVER: &str =
+    "copy what clients may have written since, delete the topic if it exists, and restore it again";
+
 fn not_back() -> StepError {
     StepError::Other("the deleted partitions are not back yet; they are kept beside the log dirs".to_owned())
 }
@@ -183,17 +187,30 @@ impl TopicRestore<'_> {
         {
             return Ok(None);
         }
+        let today = now.map(|now| &now.replicas);
         if let Some(former) = topic.deleted()
-            && let Some((holder, why)) = self.holder_out_of_reach(name, former)
+            && let Some((holder, why)) = self.out_of_reach(name, [Some(&former.shape.replicas), today])
         {
             // Its empty replica could become the leader, and the others would cut off what was put back.
             if now.is_some() {
                 self.brokers.configure(name, &former.shape).await?;
             }
-            let text =
-                format!("{name} was deleted, and kbo does not put its records back: {holder} had a replica, and {why}");
+            let text = format!(
+                "{name} was deleted, and kbo puts back neither its records nor its groups' offsets: {holder} had a replica, and {why}"
+            );
             let commands = commands_for_partitions(self.run.id());
-            return Err(wrong(text, format!("restore the topic again; {commands}")));
+            return Err(wrong(
+                text,
+                format!("{START_OVER}; as far as other brokers have kept them, {commands}"),
+            ));
+        }
+        if topic.former.is_none()
+            && today == Some(&topic.shape.replicas)
+            && let Some((holder, why)) = self.out_of_reach(name, [today])
+        {
+            self.brokers.configure(name, &topic.shape).await?;
+            let text = format!("{name} was created for the restore, and stays: {holder} has a replica, and {why}");
+            return Err(wrong(text, START_OVER));
         }
         let may_go = async |now: &Described| {
             let found = ends(self.brokers.extents(name, &now.replicas).await?);
@@ -241,9 +258,14 @@ impl TopicRestore<'_> {
         Ok(None)
     }
 
-    /// A node that had a replica of a deleted topic and cannot take it back, and why.
-    fn holder_out_of_reach(&self, name: &str, former: &FormerTopic) -> Option<(NodeName, &'static str)> {
-        let mut holders = self.plan.spread(name, &former.shape.replicas).into_keys();
+    /// A node among these replicas that cannot take part in the undo, and why.
+    fn out_of_reach<'r>(
+        &self,
+        name: &str,
+        replicas: impl IntoIterator<Item = Option<&'r Vec<Vec<i32>>>>,
+    ) -> Option<(NodeName, &'static str)> {
+        let mut holders =
+            (replicas.into_iter().flatten()).flat_map(|replicas| self.plan.spread(name, replicas).into_keys());
         holders.find_map(|holder| match self.o.cluster.node(&holder) {
             None => Some((holder, "is no longer in kbo.toml")),
             Some(_) if self.run.undo().is_unasked(&holder) => Some((holder, "cannot tell what it has swapped")),
