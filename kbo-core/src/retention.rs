@@ -401,8 +401,8 @@ pub(crate) fn discount_pause(
                 (longest, second) = (longest.max(pause), second.max(longest.min(pause)));
             }
             // The last backup but one has lived through a single pause. The one before it tells whether that is usual.
-            if first > 0 && times.len() - first <= 3 {
-                second = second.max(created.duration_since(times[first - 1]));
+            if let Some(before) = times[..first].last().filter(|_| times.len() - first <= 3) {
+                second = second.max(created.duration_since(*before));
             }
             let unusual = (longest - second).min(LONG_PAUSE);
             let age = now.duration_since(created) - unusual;

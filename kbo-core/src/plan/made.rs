@@ -116,6 +116,9 @@ mod tests {
             "cluster id: kboLabSshCluster00001Q\nlog dirs: /a /b\nproperties file: /etc/kafka/server.properties\n\
              arguments: --standalone\nimage: kafka"
         );
+        let properties = String::new();
+        let text = PlannedFormat { properties, ..planned }.to_string();
+        assert!(text.contains("\nsettings: those that the node has\n"), "{text}");
     }
 
     #[test]

@@ -300,3 +300,6 @@ impl Plan {
         self.steps().any(|step| matches!(step, Step::Stop { .. }))
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,5 +1,8 @@
 //! Retention of artificial and random stores, with the reasons.
 
+mod modes;
+mod pauses;
+
 use proptest::prelude::*;
 
 use super::*;

@@ -224,6 +224,9 @@ fn step_of(words: &str) -> Step {
         "unswap" => Step::SwapBack { node, datasets },
         "replace" => Step::Create { node, replace: true },
         "unreplace" => Step::TakeBack { node },
+        "prepare" => TopicTask::Prepare.into(),
+        "verify" => TopicTask::Verify.into(),
+        "revert" => TopicTask::Revert.into(),
         "drop" => Step::DropReplaced { node },
         "clean" | "keep" | "hold" => Step::Clean {
             node,
@@ -364,4 +367,75 @@ fn a_run_that_had_done_its_work_is_not_reverted_however_often_it_is_recovered() 
     is_undone(&stop, "stop b1, stop b1=stopped, dead, undo, dead", "");
     let restart = plan_of(Operation::Restart, &[(Phase::Stopping, "stop b1")]);
     is_undone(&restart, "stop b1, stop b1=stopped, dead", "start b1");
+}
+
+fn name(name: &str) -> NodeName {
+    name.parse().unwrap()
+}
+
+/// The cluster with the companion `db`, which has these directories.
+fn with_db(data: &[&str]) -> Cluster {
+    let mut db = Companion::new(name("db"), "db");
+    db.data = data.iter().map(|dir| (*dir).to_owned()).collect();
+    cluster().with_companions(vec![db]).unwrap()
+}
+
+/// A journal of a run that has found the nodes and `db` running.
+fn journal(operation: Operation, of_topics: bool, journal: &str) -> Vec<Entry> {
+    let mut plan = plan_of(operation, &[]);
+    plan.companions = vec![name("db")];
+    plan.topics = of_topics.then(|| crate::plan::PlannedTopics {
+        topics: BTreeMap::new(),
+        brokers: BTreeMap::new(),
+        groups: BTreeMap::new(),
+        displaced_by: None,
+    });
+    let prior = ["c1", "b1", "b2", "db"].map(|member| (name(member), ContainerState::Running));
+    let begin = Entry::begin(Timestamp::UNIX_EPOCH, "0.0.0", plan, prior.into());
+    [begin].into_iter().chain(journal.split(", ").map(entry_of)).collect()
+}
+
+#[test]
+fn a_companion_stops_for_the_undo_only_if_it_may_have_read_restored_data() {
+    for (of_topics, lines, expected) in [
+        (false, "stop b1", ""),
+        (false, "stop db, dead", "start db"),
+        (false, "stop db, swap b1", "start db"),
+        (false, "stop db, swap b1, start db", "stop db, start db"),
+        (false, "stop db, swap b1, start db, undo, stop db=down", "start db"),
+        // Its agent may have started it.
+        (false, "stop db, swap b1, dead", "stop db, start db"),
+        (true, "stop db, prepare topics, dead", "stop db, start db"),
+        (
+            true,
+            "stop db, prepare topics, undo, revert topics=done, dead",
+            "start db",
+        ),
+        (false, "stop db, prepare topics, dead", "start db"),
+    ] {
+        let mut steps = undo_steps(&journal(Operation::Restore, of_topics, lines), &with_db(&[]));
+        steps.retain(|step| step.node() == Some(&name("db")));
+        assert_eq!(shown(&steps).join(", "), expected, "{lines}");
+    }
+}
+
+#[test]
+fn swaps_that_the_configuration_cannot_undo_are_named() {
+    let restore = |lines| journal(Operation::Restore, false, lines);
+    let db = [name("db")];
+    assert_eq!(unconfigured(&restore("swap db"), &with_db(&[])), db);
+    assert_eq!(unconfigured(&restore("swap db"), &with_db(&["/db"])), []);
+    assert_eq!(left_swapped(&restore("swap b1, swap db"), &cluster()), db);
+    for nothing_to_undo in ["swap b1", "swap db, kept", "swap db, unswap db=done"] {
+        assert_eq!(unconfigured(&restore(nothing_to_undo), &cluster()), []);
+        assert_eq!(left_swapped(&restore(nothing_to_undo), &cluster()), []);
+    }
+}
+
+#[test]
+fn only_a_restore_of_whole_log_dirs_has_served_once_its_proof_begins() {
+    assert!(has_served(&journal(Operation::Restore, false, "verify topics")));
+    assert!(!has_served(&journal(Operation::Restore, false, "start b1")));
+    assert!(!has_served(&journal(Operation::Restore, true, "verify topics")));
+    assert!(!has_served(&journal(Operation::Start, false, "verify topics")));
 }

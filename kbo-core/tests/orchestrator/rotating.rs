@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use jiff::SignedDuration;
+use kbo_core::health::{Check, Verdict};
 use kbo_core::ids::BackupId;
 use kbo_core::manifest::BackupKind;
 use kbo_core::orchestrator::{BackupRequest, RotationRequest};
 use kbo_core::ports::node::NodeErrorKind;
 use kbo_core::ports::store::{BackupStore, Pin};
 use kbo_core::report::Outcome;
-use kbo_core::retention::{Policies, Policy};
+use kbo_core::retention::{Candidate, Condition, Policies, Policy};
 use kbo_testing::{Effect, Faults, Moment, Shape};
 
 use crate::scene::{Alone, BACKUP, RESTORE, Scene, backup};
@@ -276,4 +277,15 @@ async fn low_space_is_told_after_a_run_too() {
         .iter()
         .any(|finding| finding.message.starts_with("the store: "));
     assert!(before, "{:?}", report.findings);
+}
+
+#[tokio::test]
+async fn a_cold_backup_counts_as_good_until_a_check_finds_its_bytes_damaged() {
+    let (scene, ids) = with_backups(1).await;
+    let mut listed = scene.store.list().await.unwrap().remove(0);
+    let candidate = Candidate::of(&listed);
+    assert_eq!((candidate.condition, candidate.instant), (Condition::Good, false));
+    let verdict = Verdict::failed(Check::Bytes, "0.0.0", "a checksum differs");
+    listed.health.take(&verdict, ids[0].time());
+    assert_eq!(Candidate::of(&listed).condition, Condition::Incomplete);
 }

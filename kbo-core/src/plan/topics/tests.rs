@@ -406,5 +406,54 @@ fn a_cut_names_the_records_that_are_lost_because_the_backup_ends_before_them() {
     for (end, is_told) in [(100, false), (9000, true)] {
         let (_, told) = chosen(&then, &changed(|topic| held(topic).replica.end = end));
         assert_eq!(told.contains("t-0 from offset 100 to 9000"), is_told, "{told}");
+        assert_eq!(told.contains("written since the backup"), is_told, "{told}");
     }
+}
+
+#[test]
+fn a_cut_at_the_first_offset_keeps_nothing() {
+    let then = changed(|topic| {
+        let replica = &mut held(topic).replica;
+        replica.cut = Some(crate::topics::Cut {
+            offset: 0,
+            backup_end: 100,
+            records: 100,
+        });
+        replica.end = 0;
+    });
+    let (plan, _) = chosen(&then, &Picture::default());
+    assert!(plan.rewinds());
+    assert_eq!(
+        plan.lines()[1],
+        "t-0 is CUT at offset 0 of 100, which leaves out 100 records and keeps none"
+    );
+}
+
+#[test]
+fn holders_are_those_of_the_deleted_topic_and_of_the_restored_one() {
+    let then = changed(|topic| held(topic).replica.bytes = 500);
+    let (plan, _) = chosen(&then, &picture("b", &[&[2], &[2]]));
+    assert_eq!(plan.holders(), [name(1), name(2)].into());
+    assert_eq!([1, 2].map(|id| plan.bytes_on(&name(id))), [500, 0]);
+    assert!(!plan.rewinds());
+}
+
+#[test]
+fn a_partition_is_sole_if_it_has_one_replica() {
+    let is_sole = |replicas| {
+        chosen(&picture("a", &[replicas]), &Picture::default()).0.topics["t"].partitions[0]
+            .1
+            .is_sole
+    };
+    assert!(is_sole(&[1]) && !is_sole(&[1, 2]));
+}
+
+#[test]
+fn companions_stop_first_for_the_restore_of_a_topic() {
+    let (plan, cluster, mut prior) = planned(&SEPARATE, &[1]);
+    let app = crate::inventory::Companion::new("app".parse().unwrap(), "app");
+    prior.insert(app.name.clone(), ContainerState::Running);
+    let cluster = cluster.with_companions(vec![app]).unwrap();
+    let plan = Plan::restore_topics(plan.run, plan.topics.unwrap(), &cluster, &prior);
+    assert_eq!(stops(plan.steps()), ["app", "n1"]);
 }
