@@ -252,3 +252,13 @@ async fn a_cluster_that_others_have_started_and_used_gets_no_groups_back_and_no_
     let again = power(&scene, Operation::Restart).await;
     assert_eq!((report.discarded, again.discarded), (vec![], vec![]));
 }
+
+#[tokio::test]
+async fn the_coordinators_of_every_broker_are_checked_also_after_a_clean_stop() {
+    for job in [Job::Backup(BackupKind::Cluster), Job::Restore { keep_previous: false }] {
+        let operations = Scene::operations(Shape::THREE_AND_THREE, job).await;
+        let since_the_starts = operations.iter().rev().take_while(|one| !one.contains("start"));
+        let checks = since_the_starts.filter(|one| one.contains("topics"));
+        assert_eq!(checks.count(), 3, "{operations:?}");
+    }
+}

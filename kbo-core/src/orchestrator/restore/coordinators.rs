@@ -1,4 +1,4 @@
-//! Kafka starts on an instant backup as after a crash, and a group coordinator can hang then (docs/instant.md).
+//! A group coordinator can hang after a start, also after a clean stop (docs/restores.md).
 
 use std::time::Duration;
 
@@ -6,22 +6,15 @@ use futures_util::future::join_all;
 
 use super::Restore;
 use crate::ids::NodeName;
-use crate::machine::Operation;
 use crate::ports::topics::{Admin, TopicsAnswer, TopicsRequest};
 
 /// How long a broker's coordinators are waited for. It takes 5 s to notice one that hangs.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 impl Restore<'_> {
-    /// Waits until the group coordinators answer, if the run may have started brokers on an instant backup. A restore of a stopped cluster
-    /// leaves that to a later start, which does not know where the data are from.
+    /// Waits until the group coordinators answer, once the run has started brokers.
     pub(crate) async fn wake_coordinators(&self) {
-        let (plan, source) = (self.plan, self.facts.source.as_ref());
-        let is_due = match plan.operation {
-            Operation::Restore => plan.topics.is_none() && source.is_some_and(|backup| !backup.consistency.is_cold()),
-            operation => matches!(operation, Operation::Start | Operation::Create),
-        };
-        if !is_due || self.run.is_undoing() || self.o.cancel.is_asked() {
+        if self.run.is_undoing() || self.o.cancel.is_asked() {
             return;
         }
         let brokers = self.run.up().into_iter().filter(|node| node.role.is_broker());
@@ -41,12 +34,15 @@ impl Restore<'_> {
     async fn wake(&self, node: &NodeName) -> Result<(), String> {
         let (request, from) = (TopicsRequest::Admin(Admin::WakeCoordinators), self.o.clock.monotonic());
         let transport = self.o.transport(node).map_err(|error| error.to_string())?;
+        // Kafka starts on an instant backup as after a crash, where this is most likely.
+        let is_as_crashed = self.plan.topics.is_none()
+            && (self.facts.source.as_ref()).is_some_and(|backup| !backup.consistency.is_cold());
         loop {
             let why = match transport.topics(&request).await {
                 Ok(TopicsAnswer::NotYet(why)) => why,
                 Ok(_) => return Ok(()),
-                Err(error) if self.plan.operation == Operation::Restore => return Err(error.to_string()),
-                // Such as for lack of ACLs, which nothing else in a start needs.
+                Err(error) if is_as_crashed => return Err(error.to_string()),
+                // Such as for lack of ACLs, which nothing else in this run may need.
                 Err(error) => {
                     tracing::info!("{node}: its group coordinators are not checked: {error}");
                     return Ok(());

@@ -1,7 +1,7 @@
-//! Group coordinators that hang after a crash.
+//! Group coordinators that hang after a start.
 //!
 //! A coordinator listens to the high watermark of its partition only once it has loaded it (`CoordinatorRuntime`), so it can miss the last
-//! advance. Until the next write it then serves older offsets, or makes consumers wait for ever. Seen with Kafka 4.1.1.
+//! advance. Until the next write it then serves older offsets, or makes consumers wait for ever. Seen with Kafka 4.1.1 and 4.4.0.
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{DeleteGroupsRequest, GroupId};
