@@ -10,6 +10,8 @@ use crate::ports::topics::{Admin, TopicsAnswer, TopicsRequest};
 
 /// How long a broker's coordinators are waited for. It takes 5 s to notice one that hangs.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// How much longer the answer to the last request may take. A silent node must not hold up a run for its whole timeout.
+const LAST_ANSWER: Duration = Duration::from_secs(10);
 
 impl Restore<'_> {
     /// Waits until the group coordinators answer, once the run has started brokers.
@@ -17,11 +19,15 @@ impl Restore<'_> {
         if self.run.is_undoing() || self.o.cancel.is_asked() {
             return;
         }
-        let brokers = self.run.up().into_iter().filter(|node| node.role.is_broker());
-        let woken = brokers.map(async |node| {
-            self.wake(&node.name)
-                .await
-                .map_err(|why| format!("{}: {why}", node.name))
+        // A broker that was no part of the cluster, and that the run has not waited for, would not answer.
+        let is_awaited = |name: &NodeName| self.plan.starts(name) && !self.plan.fenced.contains(name);
+        let mut brokers = self.run.up();
+        brokers.retain(|node| node.role.is_broker());
+        brokers.retain(|node| !self.facts.degraded.fenced.contains(&node.name) || is_awaited(&node.name));
+        let woken = brokers.into_iter().map(async |node| {
+            let woken = self.o.within(PATIENCE + LAST_ANSWER, self.wake(&node.name)).await;
+            let woken = woken.unwrap_or_else(|| Err("no answer".to_owned()));
+            woken.map_err(|why| format!("{}: {why}", node.name))
         });
         // Mostly they fail for the same reason.
         if let Some(why) = join_all(woken).await.into_iter().find_map(Result::err) {
@@ -48,8 +54,11 @@ impl Restore<'_> {
                     return Ok(());
                 }
             };
-            let waited = self.o.elapsed(from);
-            if waited >= PATIENCE || self.o.cancel.is_asked() {
+            // They may only be loading, which is no reason for a warning.
+            if self.o.cancel.is_asked() {
+                return Ok(());
+            }
+            if self.o.elapsed(from) >= PATIENCE {
                 return Err(why);
             }
             self.o.clock.sleep(self.o.settings.poll).await;

@@ -118,6 +118,10 @@ impl Orchestrator {
         let later = self.claim_of_the_dead(&claim).await;
         // A node that has answered has told what it undid.
         left.retain(|(name, _)| later.unclaimed.contains_key(name));
+        for (name, left) in &mut *left {
+            // Only a controller is a reason to restart the brokers.
+            left.on_trial &= is_controller(name);
+        }
         later.since(answers.left)
     }
 
