@@ -116,8 +116,13 @@ mod tests {
             "cluster id: kboLabSshCluster00001Q\nlog dirs: /a /b\nproperties file: /etc/kafka/server.properties\n\
              arguments: --standalone\nimage: kafka"
         );
-        let properties = String::new();
-        let text = PlannedFormat { properties, ..planned }.to_string();
+        let of_a_service = PlannedFormat {
+            container: Body(json!({})).into(),
+            properties: String::new(),
+            ..planned
+        };
+        let text = of_a_service.to_string();
+        assert!(text.ends_with("\nprogram: kafka-storage of the node"), "{text}");
         assert!(text.contains("\nsettings: those that the node has\n"), "{text}");
     }
 
