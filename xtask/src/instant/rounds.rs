@@ -87,12 +87,7 @@ impl<'a> Rounds<'a> {
         let is_restored = number.is_multiple_of(self.args.every) || number == self.args.rounds;
         if let Err(error) = self.attempt(is_restored, &mut round) {
             say(self.world.kbo.output_since(seen).trim_end());
-            // The containers are gone by the time somebody reads this.
-            for node in self.world.lab.nodes() {
-                for error in self.world.lab.last_errors(&node.name).unwrap_or_default() {
-                    say(&format!("{}: {error}", node.name));
-                }
-            }
+            self.world.lab.keep_logs(&format!("instant round {number}"));
             round.broken = Some(format!("{error:#}").replace('\n', " "));
         }
         round.seconds = begun.elapsed().as_secs();

@@ -16,6 +16,7 @@ mod image;
 mod kafka;
 mod librdkafka;
 mod life;
+mod logs;
 mod lookalike;
 mod machine;
 mod node;

@@ -132,7 +132,7 @@ impl Lab {
     }
 
     /// Returns a docker command for the engine that runs the node's container.
-    fn docker(&self, node: &Node) -> Result<Cmd> {
+    pub(super) fn docker(&self, node: &Node) -> Result<Cmd> {
         match self.kind {
             Kind::Ssh => Ok(vm::enter(self.vm_pid(node)?).args(["docker", "--host", engine::SOCKET])),
             Kind::Docker => Ok(engine::docker()),
@@ -169,22 +169,6 @@ impl Lab {
     pub fn kill(&self, node: &str) -> Result<()> {
         let node = self.node(node)?;
         self.docker(node)?.args(["kill", &node.name]).run()
-    }
-
-    /// Returns the last errors that a node's Kafka has logged, each with the line after it.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the engine reports an error.
-    pub fn last_errors(&self, node: &str) -> Result<Vec<String>> {
-        const MOST: usize = 10;
-        let node = self.node(node)?;
-        let log = self.docker(node)?.args(["logs", &node.name]).output()?;
-        let lines: Vec<&str> = log.lines().collect();
-        let errors = lines.windows(2).rev().filter(|pair| pair[0].contains(" ERROR "));
-        let mut errors: Vec<String> = errors.take(MOST).map(|pair| pair.join("\n  ")).collect();
-        errors.reverse();
-        Ok(errors)
     }
 
     /// Whether the lab may restart the engine. For the cluster of containers, this is only allowed if the lab started

@@ -66,6 +66,8 @@ impl Stand {
         // What a failure has left must not fail the next check.
         if verdict.is_err() {
             self.has = None;
+            let labs = Kind::ALL.into_iter().filter_map(|kind| Lab::open(kind).ok());
+            labs.for_each(|lab| lab.keep_logs(&check.name));
         }
         Ok((verdict, begun.elapsed()))
     }
