@@ -230,8 +230,8 @@ fn impatient(kbo: &Kbo) -> Kbo {
         ("KBO_LIMITS_STORE_TIMEOUT_SECONDS", "5"),
         ("KBO_LIMITS_NODE_TIMEOUT_SECONDS", "10"),
         ("KBO_SSH_IDLE_TIMEOUT_SECONDS", "10"),
-        ("KBO_KAFKA_READY_TIMEOUT_SECONDS", "90"),
-        ("KBO_KAFKA_ISR_TIMEOUT_SECONDS", "60"),
+        ("KBO_KAFKA_READY_TIMEOUT_SECONDS", "45"),
+        ("KBO_KAFKA_ISR_TIMEOUT_SECONDS", "30"),
     ]
     .into_iter()
     .fold(kbo.clone(), |kbo, (name, value)| kbo.with(name, value))
