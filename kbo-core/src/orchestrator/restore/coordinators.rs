@@ -43,6 +43,7 @@ impl Restore<'_> {
         // Kafka starts on an instant backup as after a crash, where this is most likely.
         let is_as_crashed = self.plan.topics.is_none()
             && (self.facts.source.as_ref()).is_some_and(|backup| !backup.consistency.is_cold());
+        let mut told = None;
         loop {
             let why = match transport.topics(&request).await {
                 Ok(TopicsAnswer::NotYet(why)) => why,
@@ -54,6 +55,10 @@ impl Restore<'_> {
                     return Ok(());
                 }
             };
+            if told.as_ref() != Some(&why) {
+                tracing::info!("{node}: waiting for its group coordinators: {why}");
+                told = Some(why.clone());
+            }
             // They may only be loading, which is no reason for a warning.
             if self.o.cancel.is_asked() {
                 return Ok(());
