@@ -91,7 +91,8 @@ impl Phase {
             if let Some(frozen) = cgroup.catch(&mut run)? {
                 return Ok((run, Some(frozen)));
             }
-            run.end()?;
+            // Only a freeze that was too short for the lab is a reason to try again.
+            run.end()?.expect(0)?;
             stage
                 .listed()?
                 .difference(&before)
