@@ -41,7 +41,7 @@ const REMOVED: Case = Case::new(
     removed_and_run,
 )
 .small();
-const OTHERWISE: Case = Case::new("another_definition_is_shown_and_left_alone_until_recreate", otherwise).long();
+const OTHERWISE: Case = Case::new("another_definition_is_shown_and_left_alone_until_recreate", otherwise).small();
 const FAILED: Case = Case::new("a_replacement_that_does_not_come_up_is_taken_back", taken_back).long();
 const LOST: Case = Case::new("lost_nodes_are_made_again_from_what_a_backup_captured", lost).long();
 

@@ -18,6 +18,7 @@ pub(super) const CASES: &[Case] = &[
     Case::new("field_the_nodes_own_stores_are_credentials_and_come_back", ssl_secrets),
     Case::new("the_examples_of_the_library_deploy_certificates", certificates).long(),
     Case::new("field_the_first_lines_of_the_readme_work", readme),
+    Case::new("field_a_service_of_the_project_goes_back_with_kafka", with_data),
     Case::new("field_bitnami_needs_two_commands_and_no_helper_lingers", bitnami).long(),
     Case::new("field_confluent_needs_two_commands", |scene| {
         two_commands(scene, Image::CONFLUENT, &[])
@@ -91,6 +92,16 @@ services:
     command: [sleep, infinity]
     labels: [kbo.companion=false]";
 
+/// It reads its one file when it starts.
+const APP: &str = "
+services:
+  app:
+    image: ${IMAGE}
+    user: root
+    entrypoint: [sh, -c, 'trap exit TERM; cp /app/state /tmp/read; sleep infinity & wait']
+    volumes: ['app:/app']
+volumes: {app: {}}";
+
 const SSL_SECRETS: &str = "
 services:
   kafka:
@@ -122,6 +133,21 @@ const WIPE: &[&str] = &["down", "--timeout=0", "--volumes"];
 fn two_commands(scene: &Scene, image: Image, changes: &[&str]) -> Result<()> {
     let project = Project::filled(scene, image, changes)?;
     project.restores(RESTORE, &project.backs_up(&["backup"])?)
+}
+
+fn with_data(scene: &mut Scene) -> Result<()> {
+    let project = Project::filled(scene, Image::APACHE, &[VOLUME, APP])?;
+    let app = |script: &str| project.compose(&["exec", "-T", "app", "sh", "-c", script]);
+    app("echo first >/app/state")?;
+    let records = project.backs_up(&[INSTANT, &["--with-data", "app"]].concat())?;
+    app("echo second | tee /app/state >/tmp/read")?;
+    project.restores(RESTORE, &records)?;
+    let found = app("cat /app/state /tmp/read")?;
+    ensure!(
+        found.split_whitespace().eq(["first", "first"]),
+        "the service has, and has read at its start: {found}"
+    );
+    Ok(())
 }
 
 /// A new volume gets another random cluster id.

@@ -16,7 +16,7 @@ pub(super) const CASES: &[Case] = &[
         old,
     )
     .long(),
-    Case::new("no_producer_id_is_issued_twice_after_a_restore", producers).long(),
+    Case::new("no_producer_id_is_issued_twice_after_a_restore", producers),
     Case::new(
         "a_restore_that_kafka_does_not_serve_is_undone_or_called_unproven",
         disproven,
