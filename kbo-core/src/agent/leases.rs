@@ -433,7 +433,6 @@ impl Leases {
         }
     }
 
-    /// Leases on this node that belong to other agents.
     /// The leases that this agent does not hold, also those that it has [abandoned](Self::abandon).
     fn others(&self) -> Result<Vec<LeaseName>, NodeError> {
         let is_held = |slip: &LeaseName| slip.holder == self.holder && self.held.contains_key(&slip.run);
