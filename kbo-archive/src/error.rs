@@ -107,7 +107,7 @@ impl Error {
                 io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
                     Some("free some space on that filesystem and try again")
                 }
-                io::ErrorKind::PermissionDenied => Some("run kbo as root on the node, or set `become = true` for it"),
+                io::ErrorKind::PermissionDenied => Some(hint_at_denial(rustix::process::geteuid().is_root())),
                 io::ErrorKind::ReadOnlyFilesystem => {
                     Some("the filesystem is read-only: check the kernel log for the reason, then remount it read-write")
                 }
@@ -129,6 +129,16 @@ fn is_no_space(error: &io::Error) -> bool {
 fn is_interruption(error: &io::Error) -> bool {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<StreamError>());
     matches!(inner, Some(StreamError::Interrupted))
+}
+
+fn hint_at_denial(is_root: bool) -> &'static str {
+    match is_root {
+        true => {
+            "even root is denied: look for an immutable flag on it or its parents (`lsattr -d`), for SELinux or AppArmor, for NFS \
+             with root_squash, or for an owner that a rootless engine does not map"
+        }
+        false => "run kbo as root on the node, or set `become = true` for it",
+    }
 }
 
 impl From<Error> for NodeError {
@@ -205,6 +215,12 @@ mod tests {
             error.message
         );
         assert!(error.hint.is_some());
+    }
+
+    #[test]
+    fn root_is_not_told_to_become_root() {
+        assert!(hint_at_denial(false).contains("become = true"));
+        assert!(!hint_at_denial(true).contains("become = true") && hint_at_denial(true).contains("lsattr"));
     }
 
     #[test]
