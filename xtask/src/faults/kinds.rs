@@ -450,11 +450,11 @@ fn to_the_brim(mount: &str) -> String {
     format!("{filled}; if head -c 64M /dev/zero >> {mount}/filler 2>/dev/null; then exit 1; fi")
 }
 
-/// Returns a script that freezes a filesystem. A background process thaws it after 300 s, in case the matrix is
-/// killed.
+/// Returns a script that freezes a filesystem. A background process thaws it after 600 s, in case the matrix is
+/// killed. That is long after kbo has given up a transfer that stands still.
 fn freeze(mount: &str) -> String {
     let later = later(mount);
-    format!("(sleep 300; fsfreeze --unfreeze {mount}) >/dev/null 2>&1 & echo $! > {later}; fsfreeze --freeze {mount}")
+    format!("(sleep 600; fsfreeze --unfreeze {mount}) >/dev/null 2>&1 & echo $! > {later}; fsfreeze --freeze {mount}")
 }
 
 /// Returns a script that thaws the filesystem and ends the background process, which might otherwise thaw it during a

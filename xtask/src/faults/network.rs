@@ -69,11 +69,25 @@ pub(super) fn deafen(stage: &Stage) -> Result<()> {
     chained(&[&["-p", "tcp", "-s", &node(stage)?.ip, "--sport", "22", "-j", "DROP"]])
 }
 
-/// Drops every eighth packet from the node.
+/// Drops every eighth packet from the node. The answer to a SYN always has the identification 0, so it is spared.
 pub(super) fn lose(stage: &Stage) -> Result<()> {
     let ip = &node(stage)?.ip;
     chained(&[&[
-        "-p", "tcp", "-s", ip, "--sport", "22", "-m", "u32", "--u32", EIGHTH, "-j", "DROP",
+        "-p",
+        "tcp",
+        "-s",
+        ip,
+        "--sport",
+        "22",
+        "--tcp-flags",
+        "SYN",
+        "NONE",
+        "-m",
+        "u32",
+        "--u32",
+        EIGHTH,
+        "-j",
+        "DROP",
     ]])
 }
 
