@@ -162,6 +162,9 @@ fn remove_one(spec: &DirSpec, all: &[DirSpec], request: &CleanRequest, report: &
             report.removed.push(run);
         }
     }
+    if let CleanRequest::Orphans { keep } = request {
+        report.removed.extend(place.remove_empty(keep)?);
+    }
     match place.sync_beside() {
         // The directory never existed: nothing to clean.
         Err(Error::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => Ok(()),

@@ -195,6 +195,13 @@ impl Place {
     /// # Errors
     /// Fails if the folder cannot be read. A missing one is not an error.
     pub fn runs(&self) -> Result<Vec<RunId>, Error> {
+        let mut runs = self.shared_runs()?;
+        runs.retain(|run| fs::symlink_metadata(self.folder(run)).is_ok());
+        Ok(runs)
+    }
+
+    /// The runs that have a folder at this place, be it for another directory or empty, oldest first.
+    fn shared_runs(&self) -> Result<Vec<RunId>, Error> {
         let root = self.root();
         let entries = match fs::read_dir(&root) {
             Ok(entries) => entries,
@@ -204,12 +211,7 @@ impl Place {
         let mut runs = Vec::new();
         for entry in entries {
             let entry = entry.at("read", &root)?;
-            let run = entry.file_name().to_str().and_then(|name| name.parse::<RunId>().ok());
-            if let Some(run) = run
-                && fs::symlink_metadata(self.folder(&run)).is_ok()
-            {
-                runs.push(run);
-            }
+            runs.extend(entry.file_name().to_str().and_then(|name| name.parse::<RunId>().ok()));
         }
         runs.sort();
         Ok(runs)
@@ -228,6 +230,15 @@ impl Place {
         };
         self.prune(Some(run));
         Ok(removed)
+    }
+
+    /// Removes the empty folders of runs except those in `keep`, and returns these runs. A removal that was cut short or denied leaves
+    /// such a folder, and it belongs to no directory.
+    pub(crate) fn remove_empty(&self, keep: &[RunId]) -> Result<Vec<RunId>, Error> {
+        let mut runs = self.shared_runs()?;
+        runs.retain(|run| !keep.contains(run) && fs::remove_dir(self.root().join(run.as_str())).is_ok());
+        self.prune(None);
+        Ok(runs)
     }
 
     /// Removes the shared folders if they are empty, that is, if no other directory or run uses them.
