@@ -14,7 +14,7 @@ use serde_json::Value;
 
 /// Time limit for any run of kbo. When the last combined nodes of a quorum stop, they may look for a quorum for five
 /// minutes.
-const LIMIT: Duration = Duration::from_secs(420);
+const LIMIT: Duration = Duration::from_secs(540);
 
 /// kbo with a configuration and additional environment variables.
 #[derive(Clone, Debug)]

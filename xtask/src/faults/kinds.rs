@@ -461,7 +461,7 @@ fn freeze(mount: &str) -> String {
 /// later cell.
 fn thaw(mount: &str) -> String {
     let later = later(mount);
-    format!("kill $(cat {later}) 2>/dev/null; rm -f {later}; fsfreeze --unfreeze {mount} 2>/dev/null || true")
+    format!("kill $(cat {later}) 2>/dev/null || true; rm -f {later}; fsfreeze --unfreeze {mount} 2>/dev/null || true")
 }
 
 /// Returns the path of the file with the pid of the background process.

@@ -22,7 +22,9 @@ impl Lab {
     }
 
     fn keep_log(&self, node: &Node, failed: &str) -> Result<()> {
-        let log = self.docker(node)?.args(["logs", &node.name]).output()?;
+        let said = self.docker(node)?.args(["logs", &node.name]).finish()?;
+        // The JVM prints uncaught errors to stderr, as docker does its own.
+        let log = said.stdout + &said.stderr;
         for error in last_errors(&log) {
             say(&format!("{}: {error}", node.name));
         }
