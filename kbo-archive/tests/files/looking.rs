@@ -1,7 +1,7 @@
 //! Inspecting directories, proving a clean stop and sweeping: nothing else changes, and nothing is left behind.
 
 use std::fs;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, symlink};
+use std::os::unix::fs::{MetadataExt, symlink};
 use std::os::unix::net::UnixListener;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -138,22 +138,21 @@ fn orphans_are_listed_and_swept_but_those_to_keep() {
 }
 
 #[test]
-fn what_a_removal_has_left_half_way_is_swept() {
-    let machine = Machine::broker();
-    let root = machine.root.path().join(".kbo");
-    let sweep = |keep| clean::remove(&machine.dirs, &CleanRequest::Orphans { keep }).unwrap();
-    snapshot::take(&run(), &machine.dirs).unwrap();
-    for folder in fs::read_dir(root.join(run().as_str())).unwrap() {
-        fs::remove_dir_all(folder.unwrap().path()).unwrap();
+fn what_a_removal_has_left_half_way_goes_with_a_sweep_or_with_the_next_run() {
+    let sweep = |keep| CleanRequest::Orphans { keep };
+    for (request, removed, beside) in [
+        (sweep(vec![run()]), vec![], &[".kbo", "data"][..]),
+        (sweep(vec![]), vec![run()], &["data"]),
+        (CleanRequest::Run(other_run()), vec![], &["data"]),
+    ] {
+        let machine = Machine::broker();
+        snapshot::take(&run(), &machine.dirs).unwrap();
+        for folder in fs::read_dir(machine.root.path().join(".kbo").join(run().as_str())).unwrap() {
+            fs::remove_dir_all(folder.unwrap().path()).unwrap();
+        }
+        assert_eq!(clean::remove(&machine.dirs, &request).unwrap().removed, removed);
+        assert_eq!(machine.beside(), beside, "{request:?}");
     }
-    assert_eq!(sweep(vec![run()]).removed, []);
-    assert!(root.join(run().as_str()).exists());
-    assert_eq!(sweep(vec![]).removed, [run()]);
-    assert_eq!(machine.beside(), ["data"]);
-
-    fs::DirBuilder::new().mode(0o700).create(&root).unwrap();
-    sweep(vec![]);
-    assert_eq!(machine.beside(), ["data"]);
 }
 
 #[test]

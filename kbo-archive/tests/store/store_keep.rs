@@ -125,7 +125,7 @@ async fn a_removal_cut_short_at_any_point_shows_nothing_and_is_finished_by_the_s
         assert!(store.list().await.unwrap().is_empty(), "{gone}");
         assert!(store.manifest(&id(ID)).await.is_err());
         store.sweep().await.unwrap();
-        assert!(!trash.exists(), "{gone}");
+        assert!(!trash.parent().unwrap().exists(), "{gone}");
         // The id can be used again.
         backup(&store, &id(ID), BackupKind::Data, &[("c1", b"new")]).await;
         assert_eq!(store.list().await.unwrap().len(), 1);

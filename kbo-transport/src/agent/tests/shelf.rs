@@ -46,6 +46,23 @@ fn owner(store: &str) -> Owner {
     }
 }
 
+#[test]
+fn a_lease_that_was_never_put_in_place_is_removed_unless_its_agent_may_be_at_it() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::create_dir(dir.path().join(".kbo")).unwrap();
+    let draft = |holder: &str, text: &str| {
+        let path = dir.path().join(format!(".kbo/lease-{}-b1.{holder}.new", run(1)));
+        fs::write(&path, text).unwrap();
+        (fs::File::open(&path).unwrap(), path)
+    };
+    let (dead, old, fresh, alive) = (draft("a", "{"), draft("b", ""), draft("c", ""), draft("d", "{"));
+    old.0.set_modified(std::time::UNIX_EPOCH).unwrap();
+    alive.0.lock().unwrap();
+    leases(dir.path(), "b1", "x").remove_notes(|_| true).unwrap();
+    let stays = [dead, old, fresh, alive].map(|(_, path)| path.exists());
+    assert_eq!(stays, [false, false, true, true]);
+}
+
 #[tokio::test]
 async fn an_agent_still_tells_of_a_lease_that_it_has_abandoned_and_leaves_it_to_the_next() {
     let dir = tempfile::tempdir().unwrap();
