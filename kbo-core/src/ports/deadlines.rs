@@ -21,6 +21,8 @@ use crate::ports::stream::{ByteSink, ByteSource, CutKey, Query, Response, Stream
 
 /// How long a stream may stand still.
 const STALL: Duration = Duration::from_secs(300);
+/// How often a stream is looked at within its limit. A stall is noticed up to one such interval late.
+const LOOKS: u32 = 1;
 /// Lower bound for copying, linking and hashing, in bytes per second. It limits snapshots that have to copy, and the
 /// check of unpacked data.
 const SLOWEST: u64 = 10 << 20;
@@ -87,19 +89,6 @@ impl DeadlineNode {
         );
         NodeError::new(NodeErrorKind::TimedOut, text).hint(self.runner.why_it_hangs())
     }
-
-    /// Completes when no chunk has moved for `limit`. Time that the other end of the stream spends on a chunk does not
-    /// count.
-    async fn stalled(&self, limit: Duration, flow: &Flow) {
-        loop {
-            let before = flow.count.load(Ordering::Relaxed);
-            self.clock.expire(limit).await;
-            let is_same = before == flow.count.load(Ordering::Relaxed);
-            if is_same && !flow.elsewhere.load(Ordering::Relaxed) {
-                return;
-            }
-        }
-    }
 }
 
 #[async_trait]
@@ -149,7 +138,7 @@ impl Decorator for DeadlineNode {
         tokio::select! {
             biased;
             done = self.inner.archive(request, &mut meter) => done,
-            () = self.stalled(STALL, flow) => Err(self.late(STALL, "send more of its archive")),
+            () = flow.stalled(&*self.clock, STALL) => Err(self.late(STALL, "send more of its archive")),
         }
     }
 
@@ -161,7 +150,7 @@ impl Decorator for DeadlineNode {
         tokio::select! {
             biased;
             done = self.inner.stage(request, &mut meter) => done,
-            () = self.stalled(limit, flow) => Err(self.late(limit, "unpack more of the archive")),
+            () = flow.stalled(&*self.clock, limit) => Err(self.late(limit, "unpack more of the archive")),
         }
     }
 
@@ -194,6 +183,18 @@ struct Meter<'f, 's, S: ?Sized> {
 }
 
 impl Flow {
+    /// Completes when no chunk has moved for `limit`. Time that the other end of the stream spends on a chunk does not
+    /// count.
+    async fn stalled(&self, clock: &dyn Clock, limit: Duration) {
+        let mut still = 0;
+        while still < LOOKS {
+            let before = self.count.load(Ordering::Relaxed);
+            clock.expire(limit / LOOKS).await;
+            let is_still = before == self.count.load(Ordering::Relaxed) && !self.elsewhere.load(Ordering::Relaxed);
+            still = if is_still { still + 1 } else { 0 };
+        }
+    }
+
     /// Waits for the other end of the stream.
     async fn other_end<T>(&self, work: impl Future<Output = T>) -> T {
         self.count.fetch_add(1, Ordering::Relaxed);
@@ -228,5 +229,50 @@ impl<'s> ByteSink for Meter<'_, '_, dyn ByteSink + 's> {
 impl<'s> ByteSource for Meter<'_, '_, dyn ByteSource + 's> {
     async fn next(&mut self) -> Result<Option<Bytes>, StreamError> {
         self.flow.other_end(self.stream.next()).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use jiff::Timestamp;
+
+    use super::*;
+
+    /// A stream that moves up to a certain second, and its time.
+    struct Trickle {
+        flow: Flow,
+        until: u64,
+        now: AtomicU64,
+    }
+
+    #[async_trait]
+    impl Clock for Trickle {
+        fn now(&self) -> Timestamp {
+            Timestamp::UNIX_EPOCH
+        }
+
+        fn monotonic(&self) -> Duration {
+            Duration::from_secs(self.now.load(Ordering::Relaxed))
+        }
+
+        async fn sleep(&self, time: Duration) {
+            if self.now.fetch_add(time.as_secs(), Ordering::Relaxed) < self.until {
+                self.flow.other_end(async {}).await;
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_stall_is_noticed_soon_after_its_limit_whenever_it_begins() {
+        for until in [0, 1, 299, 301, 1000] {
+            let stream = Trickle {
+                flow: Flow::default(),
+                until,
+                now: AtomicU64::new(0),
+            };
+            stream.flow.stalled(&stream, STALL).await;
+            let waited = stream.monotonic().as_secs() - until;
+            assert!((300..=330).contains(&waited), "{waited} s after second {until}");
+        }
     }
 }
