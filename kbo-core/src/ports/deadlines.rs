@@ -22,7 +22,7 @@ use crate::ports::stream::{ByteSink, ByteSource, CutKey, Query, Response, Stream
 /// How long a stream may stand still.
 const STALL: Duration = Duration::from_secs(300);
 /// How often a stream is looked at within its limit. A stall is noticed up to one such interval late.
-const LOOKS: u32 = 1;
+const LOOKS: u32 = 10;
 /// Lower bound for copying, linking and hashing, in bytes per second. It limits snapshots that have to copy, and the
 /// check of unpacked data.
 const SLOWEST: u64 = 10 << 20;
