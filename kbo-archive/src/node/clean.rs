@@ -162,8 +162,10 @@ fn remove_one(spec: &DirSpec, all: &[DirSpec], request: &CleanRequest, report: &
             report.removed.push(run);
         }
     }
-    if let CleanRequest::Orphans { keep } = request {
-        report.removed.extend(place.remove_empty(keep)?);
+    match request {
+        CleanRequest::Orphans { keep } => report.removed.extend(place.remove_empty(keep)?),
+        // No preflight counts them as orphans, so no sweep would be planned for them.
+        _ => drop(place.remove_empty(&[])),
     }
     match place.sync_beside() {
         // The directory never existed: nothing to clean.

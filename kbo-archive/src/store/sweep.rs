@@ -53,6 +53,7 @@ pub(super) fn sweep(layout: &Layout) -> Result<Vec<BackupId>, StoreError> {
         }
         if found.trash {
             remove_tree(&found.dir)?;
+            drop_empty_dates(&found.dir);
         } else {
             discard(&found.dir, &found.id)?;
         }

@@ -14,7 +14,7 @@ use std::io::{Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use kbo_archive::work::{self, Place};
 use kbo_core::agent::{Duty, LeaseName, Shelf, State};
@@ -23,6 +23,11 @@ use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 
 use crate::node::{LEASES, NodeSpec};
+
+/// The extension of a lease until it is complete.
+const DRAFT: &str = "new";
+/// No agent takes so long from creating a draft to locking it.
+const LONGEST_EMPTY: Duration = Duration::from_secs(600);
 
 /// Identifies a lease through the renames of its holder. One that is being taken over is not the new holder's own yet.
 type Key = (RunId, String, bool);
@@ -182,33 +187,42 @@ impl Shelf for DiskShelf {
             return Ok(false);
         };
         let path = self.place(slip);
-        let temporary = self.path(slip, "new");
+        let temporary = self.path(slip, DRAFT);
         let mut tries = 0;
         let mut file = loop {
-            fs::DirBuilder::new()
-                .recursive(true)
-                .mode(0o700)
-                .create(folder)
-                .map_err(|error| failed("create", folder, &error))?;
-            check_public(folder)?;
-            match OpenOptions::new()
-                .create(true)
-                .truncate(true)
-                .read(true)
-                .write(true)
-                .open(&temporary)
-            {
-                Ok(file) => break file,
-                // Another process found the directory empty and removed it at the same moment.
-                Err(error) if error.kind() == std::io::ErrorKind::NotFound && tries < 8 => tries += 1,
-                Err(error) => return Err(failed("create", &temporary, &error)),
+            // Another process may find the directory empty, and remove it at the same moment.
+            let is_race = |error: &std::io::Error| {
+                tries < 8
+                    && matches!(
+                        error.kind(),
+                        std::io::ErrorKind::NotFound | std::io::ErrorKind::AlreadyExists
+                    )
+            };
+            match fs::DirBuilder::new().recursive(true).mode(0o700).create(folder) {
+                Ok(()) => {
+                    check_public(folder)?;
+                    let mut options = OpenOptions::new();
+                    match options
+                        .create(true)
+                        .truncate(true)
+                        .read(true)
+                        .write(true)
+                        .open(&temporary)
+                    {
+                        Ok(file) => break file,
+                        Err(error) if is_race(&error) => {}
+                        Err(error) => return Err(failed("create", &temporary, &error)),
+                    }
+                }
+                Err(error) if is_race(&error) => {}
+                Err(error) => return Err(failed("create", folder, &error)),
             }
+            tries += 1;
         };
         let mark = self.marks_in(folder).next().unwrap_or_default();
-        let written = file
-            .write_all(mark.as_bytes())
+        let written = (file.try_lock().map_err(std::io::Error::from))
+            .and_then(|()| file.write_all(mark.as_bytes()))
             .and_then(|()| append(&mut file, duty))
-            .and_then(|()| file.try_lock().map_err(std::io::Error::from))
             .and_then(|()| fs::rename(&temporary, &path))
             .and_then(|()| File::open(folder)?.sync_all());
         match written {
@@ -276,12 +290,33 @@ impl Shelf for DiskShelf {
         let aliases = self.aliases();
         for folder in self.folder.iter().chain(aliases.values().map(|(folder, _)| folder)) {
             let was_there = folder.exists();
+            remove_dead_drafts(folder);
             // The directory stays if it still contains work of another run or directory.
             work::tidy(folder);
             if was_there && !folder.exists() {
                 // An empty folder that comes back harms nobody.
                 let _ = sync_removal(folder);
             }
+        }
+    }
+}
+
+/// Removes leases whose agents have died before they could put them in place. An agent locks the file before its first write, so only an
+/// empty one has to be judged by its age.
+fn remove_dead_drafts(folder: &Path) {
+    if check_public(folder).is_err() {
+        return;
+    }
+    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+        let path = entry.path();
+        let is_draft =
+            entry.file_name().as_encoded_bytes().starts_with(b"lease-") && path.extension() == Some(DRAFT.as_ref());
+        let is_old = |meta: &fs::Metadata| {
+            meta.modified()
+                .is_ok_and(|time| time.elapsed().is_ok_and(|age| age > LONGEST_EMPTY))
+        };
+        if is_draft && entry.metadata().is_ok_and(|meta| meta.len() > 0 || is_old(&meta)) && !is_locked(&path) {
+            let _ = fs::remove_file(&path);
         }
     }
 }
