@@ -11,10 +11,10 @@ use kbo_core::ports::node::{ContainerState, NodeErrorKind};
 use kbo_core::report::Outcome;
 use kbo_testing::{Effect, FakeCluster, Faults, Moment, Recorder, Shape};
 
-use crate::scene::{BACKUP, RESTORE, Scene};
+use crate::scene::{BACKUP, Job, RESTORE, Scene};
 
 /// The operations on nodes, with their numbers. The store has its own deadlines.
-async fn of_nodes(shape: Shape, job: crate::scene::Job) -> Vec<(usize, String)> {
+async fn of_nodes(shape: Shape, job: Job) -> Vec<(usize, String)> {
     let operations = Scene::operations(shape, job).await.into_iter().enumerate();
     operations
         .filter(|(_, what)| !what.starts_with("store") && !what.starts_with("journal"))
@@ -78,7 +78,16 @@ async fn a_node_that_hangs_for_good_keeps_no_other_node_down_and_is_named() {
             let label = format!("{job:?}: frozen at operation {at}, {what}");
             let scene = Scene::new(shape, job).await;
             let faults = Faults::none(scene.cluster.clock()).and(at, Moment::Before, Effect::Freeze);
-            let report = scene.run(&scene.orchestrator(Some(&faults))).await;
+            let mut orchestrator = scene.orchestrator(Some(&faults));
+            let undone_from = Arc::new(UndoneFrom(scene.cluster.clone(), Mutex::default()));
+            orchestrator.monitor = undone_from.clone();
+            let report = scene.run(&orchestrator).await;
+            let undone_from = *undone_from.1.lock().expect("no panic");
+            if !undone_from.is_zero() {
+                // Removing files may take half an hour, but not on a node that has stopped answering.
+                let took = scene.cluster.clock().elapsed() - undone_from;
+                assert!(took < Duration::from_secs(1800), "{label}: the undo took {took:?}");
+            }
             scene.check(&report, &label);
             if report.outcome != Outcome::NeedsPerson {
                 continue;
@@ -103,6 +112,26 @@ async fn a_node_that_hangs_for_good_keeps_no_other_node_down_and_is_named() {
             scene.check_next_backup(&label).await;
         }
     }
+}
+
+#[tokio::test]
+async fn a_linked_restore_that_is_undone_does_not_wait_for_the_hung_node_again() {
+    let links = |cluster: &FakeCluster| cluster.serving(|serving| serving.links = true);
+    let linked = || Scene::with(Shape::THREE_AND_THREE, Job::ProvenRestore, links);
+    let usual = linked().await;
+    let faults = Faults::none(usual.cluster.clock());
+    usual.run(&usual.orchestrator(Some(&faults))).await;
+    let staging = faults.operations().iter().position(|what| what == "b1: stage");
+
+    let scene = linked().await;
+    let faults = Faults::none(scene.cluster.clock()).and(staging.expect("b1 stages"), Moment::Before, Effect::Freeze);
+    let from = scene.cluster.clock().elapsed();
+    let report = scene.run(&scene.orchestrator(Some(&faults))).await;
+    scene.check(&report, "frozen in staging");
+    let took = scene.cluster.clock().elapsed() - from;
+    assert!(took < Duration::from_secs(1200), "{took:?}\n{report:#?}");
+    faults.mend();
+    scene.check_recovery("frozen in staging").await;
 }
 
 #[tokio::test]

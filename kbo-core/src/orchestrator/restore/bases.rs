@@ -103,7 +103,8 @@ impl Restore<'_> {
         if has_base && is_clean {
             self.o.forget_bases(|run| run == self.run.id()).await;
         }
-        if self.run.is_restore() || !self.plan.leftovers.swept.is_empty() {
+        let all_answer = self.run.undo().state().unclaimed.is_empty();
+        if all_answer && (self.run.is_restore() || !self.plan.leftovers.swept.is_empty()) {
             self.o.release_bases().await;
         }
     }

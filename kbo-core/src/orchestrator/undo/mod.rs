@@ -35,6 +35,8 @@ pub(crate) struct UndoState {
     pub(super) lost: bool,
     /// Nodes where a step failed for a reason that may resolve itself.
     pub(super) silent: BTreeSet<NodeName>,
+    /// Nodes that have not answered the undo's claim. Their disks may hang, so they get no request with a long deadline.
+    pub(super) unclaimed: BTreeSet<NodeName>,
     /// Nodes that may have swapped partitions without a record in the journal, with the reason why they have not told yet.
     unasked: BTreeMap<NodeName, NodeError>,
     /// Nodes that the undo skips for now.

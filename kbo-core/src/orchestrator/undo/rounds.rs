@@ -336,6 +336,12 @@ impl Undo<'_> {
                 return postponed(node, error.clone());
             }
         }
+        // Removing files has a long deadline, which a disk that hangs would use up.
+        if let Step::Clean { node, .. } = step
+            && let Err(error) = Box::pin(self.claim_late(node)).await
+        {
+            return postponed(node, error);
+        }
         match self.is_somebody_elses(step).await {
             Ok(true) => return Attempt::LeftAlone,
             Ok(false) => {}

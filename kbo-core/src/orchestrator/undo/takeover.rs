@@ -11,7 +11,9 @@ use super::Undo;
 use crate::ids::NodeName;
 use crate::journal::Entry;
 use crate::planted::{self, Planted};
-use crate::ports::node::{Claim, ContainerNow, Held, NodeError, NodeErrorKind, StartedAlone};
+use crate::ports::node::{
+    Claim, ClaimReport, ContainerNow, Held, NodeError, NodeErrorKind, NodeTransport, StartedAlone,
+};
 
 /// Deadline for a node that did not answer before.
 const KNOWN_SILENT: Duration = Duration::from_secs(10);
@@ -107,35 +109,64 @@ impl Undo<'_> {
         let claim = &self.run.claim_of(!self.entries.is_kept()).await;
         let claims = self.run.on_claimed(
             |_, _| true,
-            |name, node| async move {
-                // A companion that has not agreed to anything may have come back on its own.
-                let claim = Claim {
-                    undoing: claim.undoing || self.plan.starts_late(&name),
-                    ..claim.clone()
-                };
-                self.in_time(&name, node.claim(&claim)).await
-            },
+            |name, node| async move { self.ask_claim(&name, &*node, claim).await },
         );
         for (name, report) in claims.await {
             match report {
-                Ok(report) => {
-                    if !report.holds {
-                        self.state().unleased.insert(name.clone());
-                    }
-                    // The node has returned to its previous state or is about to, so this process's knowledge of it is
-                    // outdated.
-                    self.state().lost |= report.fired && !planted::is(Planted::UndoneAloneUnknown);
-                    report
-                        .undone
-                        .iter()
-                        .for_each(|undone| self.run.tell_undone(&name, undone));
-                    for alone in report.started.into_iter().filter(|alone| alone.run == *self.run.id()) {
-                        self.state().lost |= !planted::is(Planted::UndoneAloneUnknown);
-                        self.note_started_alone(&name, alone).await;
-                    }
+                Ok(report) => self.note_claim(&name, report).await,
+                Err(error) => {
+                    self.note_silent(&name, &error);
+                    self.state().unclaimed.extend(error.kind.may_pass().then_some(name));
                 }
-                Err(error) => self.note_silent(&name, &error),
             }
+        }
+    }
+
+    /// Claims a node again if it has not answered before. Fails if it still does not.
+    pub(super) async fn claim_late(&self, name: &NodeName) -> Result<(), NodeError> {
+        let is_unclaimed = self.state().unclaimed.contains(name);
+        let Some(node) = self.o.nodes.get(name).filter(|_| is_unclaimed) else {
+            return Ok(());
+        };
+        let claim = self.run.claim_of(!self.entries.is_kept()).await;
+        self.state().silent.insert(name.clone());
+        match self.ask_claim(name, &**node, &claim).await {
+            Ok(report) => self.note_claim(name, report).await,
+            Err(error) if error.kind.may_pass() => return Err(error),
+            // The step will say what is wrong.
+            Err(error) => self.note_silent(name, &error),
+        }
+        Ok(())
+    }
+
+    async fn ask_claim(
+        &self,
+        name: &NodeName,
+        node: &dyn NodeTransport,
+        claim: &Claim,
+    ) -> Result<ClaimReport, NodeError> {
+        // A companion that has not agreed to anything may have come back on its own.
+        let claim = Claim {
+            undoing: claim.undoing || self.plan.starts_late(name),
+            ..claim.clone()
+        };
+        self.in_time(name, node.claim(&claim)).await
+    }
+
+    async fn note_claim(&self, name: &NodeName, report: ClaimReport) {
+        self.state().unclaimed.remove(name);
+        if !report.holds {
+            self.state().unleased.insert(name.clone());
+        }
+        // The node has returned to its previous state or is about to, so this process's knowledge of it is outdated.
+        self.state().lost |= report.fired && !planted::is(Planted::UndoneAloneUnknown);
+        report
+            .undone
+            .iter()
+            .for_each(|undone| self.run.tell_undone(name, undone));
+        for alone in report.started.into_iter().filter(|alone| alone.run == *self.run.id()) {
+            self.state().lost |= !planted::is(Planted::UndoneAloneUnknown);
+            self.note_started_alone(name, alone).await;
         }
     }
 
