@@ -254,7 +254,9 @@ async fn a_disk_with_little_room_is_looked_at_before_it_can_be_full() {
         }
         clock.monotonic()
     };
+    // Any poll of the run may move the fake clock, so the time is read after each one, and not in a random order.
     tokio::select! {
+        biased;
         report = scene.run(&orchestrator) => panic!("{report:#?}"),
         (one, next) = async { (look(1).await, look(2).await) } => assert_eq!((next - one).as_secs(), 4),
     }
