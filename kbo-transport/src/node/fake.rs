@@ -23,6 +23,7 @@ struct Inner {
     state: ContainerState,
     starts: u32,
     starts_after_a_look: bool,
+    looks: usize,
     calls: Vec<String>,
     stop_takes: Duration,
     failing_starts: u32,
@@ -39,6 +40,7 @@ impl FakeEngine {
             state,
             starts: 1,
             starts_after_a_look: false,
+            looks: 0,
             calls: Vec::new(),
             stop_takes: Duration::ZERO,
             failing_starts: 0,
@@ -59,6 +61,11 @@ impl FakeEngine {
     /// The requests in order, such as `stop 10` and `start`.
     pub(crate) fn calls(&self) -> Vec<String> {
         self.inner.lock().unwrap().calls.clone()
+    }
+
+    /// How often a container has been inspected.
+    pub(crate) fn looks(&self) -> usize {
+        self.inner.lock().unwrap().looks
     }
 
     pub(crate) fn stop_takes(&self, time: Duration) {
@@ -125,6 +132,7 @@ impl Engine for FakeEngine {
     }
 
     async fn inspect(&self, container: &str) -> Result<Option<Inspected>, NodeError> {
+        self.inner.lock().unwrap().looks += 1;
         let state = if is_aside(container) {
             let inner = self.inner.lock().unwrap();
             if inner.bodies.contains_key(container) {

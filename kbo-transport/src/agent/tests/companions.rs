@@ -296,8 +296,9 @@ async fn an_agent_alone_gives_a_companion_that_ends_without_an_error_one_more_st
     drop(node);
     for _ in 0..2 {
         until("it is started", || lab.engine.state().is_up()).await;
-        // So that the agent sees it running.
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        // The agent takes it for ready after two rounds, each with a few looks.
+        let looks = lab.engine.looks();
+        until("the agent has seen it run", || lab.engine.looks() > looks + 12).await;
         lab.engine.meddle(ContainerState::Stopped);
     }
     lab.agents_ended().await;
