@@ -84,7 +84,7 @@ impl Undo<'_> {
         if held.swapped.is_empty() || undo_steps(&self.entries.all(), &self.o.cluster).iter().any(is_known) {
             return false;
         }
-        self.run.absences().lost = true;
+        self.state().lost = true;
         let stop = Step::stop(&node);
         let swap = Step::Swap {
             node,
