@@ -214,22 +214,22 @@ fn an_encryption_that_asks_for_too_much_is_refused_before_it_is_begun() {
         &pkcs8,
     );
     let block = &pem::blocks(&pem).whole[0];
-    // INTEGER 2048 becomes 0x7fff_ffff, so the lengths of the enclosing values grow by two.
-    let at = block
-        .data
-        .windows(4)
-        .position(|four| four == [2, 2, 8, 0])
-        .expect("the rounds");
     let mut der = block.data.to_vec();
-    der.splice(at..at + 4, [2, 4, 0x05, 0xff, 0xff, 0xff]);
-    for sequence in 0..at {
-        let inside = |end: usize| sequence + 2 + end > at;
-        if der[sequence] == 0x30 && der[sequence + 1] == 0x81 && inside(usize::from(der[sequence + 2]) + 1) {
-            der[sequence + 2] += 2;
-        } else if der[sequence] == 0x30 && der[sequence + 1] < 0x80 && inside(usize::from(der[sequence + 1])) {
-            der[sequence + 1] += 2;
-        }
+    // The salt is random and may look like anything, so the rounds are found by the structure, not by a search.
+    let mut at = 0;
+    while der[at] != 2 {
+        let length = if der[at + 1] == 0x81 { at + 2 } else { at + 1 };
+        at = match der[at] {
+            // Each sequence on the way encloses the rounds, which grow by two bytes.
+            0x30 => {
+                der[length] += 2;
+                length + 1
+            }
+            _ => length + 1 + usize::from(der[length]),
+        };
     }
+    assert_eq!(der[at..at + 4], [2, 2, 8, 0], "INTEGER 2048");
+    der.splice(at..at + 4, [2, 4, 0x05, 0xff, 0xff, 0xff]);
     let error = Key::from_encrypted_pkcs8(&der, Some(&Secret::new("x"))).unwrap_err();
     assert!(matches!(error, KeyError::TooCostly(_)), "{error:?}");
 }
