@@ -8,19 +8,23 @@
 //! | Where | What |
 //! |---|---|
 //! | `facts.rs`, `prepare.rs`, `requests.rs` | the look at the cluster, what all plans share, and how nodes are asked |
-//! | `run/` | the execution of any plan; `run/steps.rs` leads from a step to its code |
+//! | `driver/` | the execution of any plan; `steps.rs` and `checks.rs` lead from the runbook to the subjects below |
 //! | `backup/`, `restore/`, `containers/` | the plans and steps of these operations |
 //! | `replaced/` | the point of no return, and the data that a restore has replaced |
 //! | `undo/` | the undo of a failed run, and the recovery of dead ones |
 //! | `window/` | containers that others start or stop during a run |
 //! | `readiness/` | the waits for Kafka and its companions |
+//! | `companions.rs`, `space.rs` | companions that fail, and disks that fill |
 //! | `rotation/`, `reformats.rs`, `mounts.rs` | which backups expire, which history they belong to, and which mounts they hold |
+//! | `run/` | what all subjects share of a run: journal, claims and results. It knows none of them |
 //!
 //! The large entry points return boxed futures. The body of an `async fn` is compiled in each crate that awaits it, so
 //! every test program would compile the whole orchestrator again after each change.
 
 mod backup;
+mod companions;
 mod containers;
+mod driver;
 mod facts;
 mod mounts;
 mod prepare;
@@ -32,6 +36,7 @@ mod rest;
 mod restore;
 mod rotation;
 mod run;
+mod space;
 mod undo;
 mod window;
 

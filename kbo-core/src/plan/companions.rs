@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::runbook::Work;
+use super::work::Work;
 use super::{Plan, Prior, Step};
 use crate::ids::NodeName;
 use crate::inventory::Companion;

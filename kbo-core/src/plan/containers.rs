@@ -1,6 +1,6 @@
 //! Plans for containers (rolling restart, creation, removal) and for formatting log dirs.
 
-use super::runbook::{self, Replaced, Work};
+use super::work::{self, Replaced, Work};
 use super::{Plan, Prior, needs_start, was_up};
 use crate::ids::{NodeName, RunId};
 use crate::inventory::{Cluster, Dataset, Node};
@@ -21,7 +21,7 @@ impl Plan {
     /// node must be ready and every ISR complete before the next one stops.
     pub fn rolling(run: RunId, chosen: &[NodeName], cluster: &Cluster, prior: &Prior) -> Self {
         let work = Work {
-            rolled: runbook::nodes(cluster, |node| is_chosen(node, chosen) && was_up(prior, node)),
+            rolled: work::nodes(cluster, |node| is_chosen(node, chosen) && was_up(prior, node)),
             ..Work::new(Operation::RollingRestart, cluster)
         };
         Self::of(run, &work)
@@ -38,13 +38,13 @@ impl Plan {
         let is_replaced = |node: &Node| creation(&node.name) == Some(Creation::Replacement);
         let created = |node: &Node| Some((node.name.clone(), creation(&node.name)? == Creation::Replacement));
         let work = Work {
-            stopped: runbook::nodes(cluster, |node| is_replaced(node) && was_up(prior, node)),
+            stopped: work::nodes(cluster, |node| is_replaced(node) && was_up(prior, node)),
             created: cluster.start_order().iter().filter_map(created).collect(),
-            started: runbook::nodes(cluster, |node| {
+            started: work::nodes(cluster, |node| {
                 // A node that was running before its container was replaced is started again.
                 is_replaced(node) && was_up(prior, node) || needs_start(prior, node) && started(&node.name)
             }),
-            unready: runbook::nodes(cluster, |node| was_up(prior, node) && !is_replaced(node)),
+            unready: work::nodes(cluster, |node| was_up(prior, node) && !is_replaced(node)),
             ..Work::new(Operation::Create, cluster)
         };
         Self::of(run, &work)
@@ -54,8 +54,8 @@ impl Plan {
     pub fn remove(run: RunId, chosen: &[NodeName], cluster: &Cluster, prior: &Prior) -> Self {
         let exists = |node: &Node| prior.get(&node.name) != Some(&ContainerState::Missing);
         let work = Work {
-            stopped: runbook::nodes(cluster, |node| is_chosen(node, chosen) && was_up(prior, node)),
-            removed: runbook::nodes(cluster, |node| is_chosen(node, chosen) && exists(node)),
+            stopped: work::nodes(cluster, |node| is_chosen(node, chosen) && was_up(prior, node)),
+            removed: work::nodes(cluster, |node| is_chosen(node, chosen) && exists(node)),
             ..Work::new(Operation::Remove, cluster)
         };
         Self::of(run, &work)
@@ -64,7 +64,7 @@ impl Plan {
     /// Plans to format the log dirs of the nodes in `chosen`, or of all if it is empty. They are formatted beside the
     /// live ones and then swapped in.
     pub fn format(run: RunId, chosen: &[NodeName], cluster: &Cluster) -> Self {
-        let formatted = runbook::nodes(cluster, |node| is_chosen(node, chosen));
+        let formatted = work::nodes(cluster, |node| is_chosen(node, chosen));
         let nodes = || formatted.iter().cloned();
         let work = Work {
             swapped: nodes().map(|node| (node, vec![Dataset::Data])).collect(),

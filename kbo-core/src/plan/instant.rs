@@ -1,7 +1,7 @@
 //! Plans an instant backup: nothing is stopped, and all nodes are frozen for a moment.
 
 use super::Plan;
-use super::runbook::{self, Work};
+use super::work::{self, Work};
 use crate::ids::{BackupId, RunId};
 use crate::inventory::Cluster;
 use crate::machine::Operation;
@@ -11,7 +11,7 @@ impl Plan {
     /// Plans an instant backup of a `kind` that includes data.
     pub fn instant(run: RunId, id: BackupId, kind: BackupKind, cluster: &Cluster) -> Self {
         let work = Work {
-            read: runbook::datasets(cluster, |node| super::datasets_of(node, kind)),
+            read: work::datasets(cluster, |node| super::datasets_of(node, kind)),
             ..Work::new(Operation::InstantBackup, cluster)
         };
         Self {

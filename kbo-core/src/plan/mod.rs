@@ -1,11 +1,12 @@
 //! The plan of a run as data. `--dry-run` prints it, the journal records it, and the run executes it unchanged.
 //!
-//! `runbook.rs` has the phases of every operation in order. The other modules select the nodes and make the other
+//! `runbook.rs` has the phases of every operation in order, with their checks. The other modules select the nodes and make the other
 //! decisions.
 //!
 //! A run may do less than its plan: before it removes something it checks again, and keeps whatever has changed since. It never does
 //! more to nodes or backups, except for its undo. The plan does not list the upkeep of the store: its creation, upgrade and permissions.
 
+mod checks;
 mod companions;
 mod containers;
 mod groups;
@@ -19,6 +20,7 @@ mod serving;
 mod shown;
 mod step;
 mod topics;
+mod work;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,20 +34,22 @@ use crate::manifest::BackupKind;
 use crate::ports::node::{ContainerState, NodeFacts};
 use crate::replaced::Kept;
 use crate::rotation::PlannedRotation;
-use runbook::Work;
+use work::Work;
 
 pub use crate::machine::Mode;
+pub(crate) use checks::Check;
 pub use containers::Creation;
 pub use groups::{Groups, Overlap};
 pub use leftovers::Leftovers;
 pub use made::{PlannedContainer, PlannedFormat};
 pub use restore::Previous;
 pub use reversal::{Failing, Undo};
-pub(crate) use runbook::starts;
+pub(crate) use runbook::{Manner, Section};
 pub use serving::PlannedServing;
 pub use step::Step;
 pub(crate) use topics::Choice;
 pub use topics::{FormerTopic, PlannedTopic, PlannedTopics, TopicTask};
+pub(crate) use work::starts;
 
 /// One phase with its steps.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -213,9 +217,9 @@ impl Plan {
             BackupKind::Config => Operation::HotBackup,
             BackupKind::Cluster | BackupKind::Data => Operation::ColdBackup,
         };
-        let up = runbook::nodes(cluster, |node| was_up(prior, node));
+        let up = work::nodes(cluster, |node| was_up(prior, node));
         let work = Work {
-            read: runbook::datasets(cluster, |node| datasets_of(node, kind)),
+            read: work::datasets(cluster, |node| datasets_of(node, kind)),
             started: up.clone(),
             stopped: up,
             ..Work::new(operation, cluster)
@@ -242,9 +246,9 @@ impl Plan {
             _ => false,
         };
         let work = Work {
-            stopped: runbook::members(cluster, |node| is_chosen(node) && was_up(prior, node)),
-            started: runbook::members(cluster, |node| is_chosen(node) && is_started(node)),
-            unready: runbook::nodes(cluster, |node| operation == Operation::Start && was_up(prior, node)),
+            stopped: work::members(cluster, |node| is_chosen(node) && was_up(prior, node)),
+            started: work::members(cluster, |node| is_chosen(node) && is_started(node)),
+            unready: work::nodes(cluster, |node| operation == Operation::Start && was_up(prior, node)),
             ..Work::new(operation, cluster)
         };
         Self::of(run, &work)
@@ -272,6 +276,11 @@ impl Plan {
             Step::Swap { previous_of, .. } => previous_of.as_ref(),
             _ => None,
         })
+    }
+
+    /// Whether the run restores the data of a whole cluster, and sees to it that Kafka serves them.
+    pub(crate) fn restores_cluster(&self) -> bool {
+        self.operation == Operation::Restore && self.serving.is_some() && self.topics.is_none()
     }
 
     pub(crate) fn has(&self, step: &Step) -> bool {

@@ -1,6 +1,6 @@
 //! Plans that replace data: the restore of a backup, and the return to data that a restore has replaced.
 
-use super::runbook::{self, Replaced, Work};
+use super::work::{self, Replaced, Work};
 use super::{Plan, Prior, was_up};
 use crate::ids::RunId;
 use crate::inventory::{Cluster, Dataset, Member};
@@ -41,13 +41,13 @@ impl Plan {
             Previous::UntilReady if !was_up(prior, node) && !held(node).is_empty() => Replaced::KeptUntilReady,
             Previous::UntilReady | Previous::Discard => Replaced::Deleted,
         };
-        let up = runbook::members(cluster, |node| was_up(prior, node));
+        let up = work::members(cluster, |node| was_up(prior, node));
         let nodes = cluster
             .members()
             .filter(|node| node.role().is_some() || !held(*node).is_empty());
         let work = Work {
-            staged: runbook::datasets(cluster, held),
-            swapped: runbook::datasets(cluster, held),
+            staged: work::datasets(cluster, held),
+            swapped: work::datasets(cluster, held),
             cleaned: nodes.map(|node| (node.name().clone(), replaced(node))).collect(),
             started: up.clone(),
             stopped: up,
@@ -103,9 +103,9 @@ impl Plan {
             .members()
             .filter(|node| node.role().is_some() || !held(*node).is_empty());
         let work = Work {
-            stopped: runbook::members(cluster, |node| was_up(prior, node)),
-            started: runbook::members(cluster, |node| restart && was_up(prior, node)),
-            swapped: runbook::datasets(cluster, held),
+            stopped: work::members(cluster, |node| was_up(prior, node)),
+            started: work::members(cluster, |node| restart && was_up(prior, node)),
+            swapped: work::datasets(cluster, held),
             previous_of: Some(of.clone()),
             cleaned: nodes.map(|node| (node.name().clone(), replaced(node))).collect(),
             ..Work::new(Operation::Restore, cluster)

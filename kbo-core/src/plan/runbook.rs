@@ -1,17 +1,204 @@
-//! The runbook: what runs do, phase by phase.
+//! The runbook: what each operation does and checks, from top to bottom.
+//!
+//! A plan records the steps of each section. Its checks follow from the operation, so no journal has them.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use super::{Plan, PlannedPhase, PlannedTopics, Step, TopicTask};
-use crate::ids::{NodeName, RunId};
-use crate::inventory::{Cluster, Dataset, Member, Node};
+use super::checks::Check::{self, *};
+use super::work::Work;
+use super::{Plan, PlannedPhase, Step};
+use crate::ids::RunId;
 use crate::machine::{Operation, Phase};
-use crate::planted::{self, Planted};
+
+const COLD_BACKUP: &[Section] = &[
+    STOP,
+    // Make sure that every node has stopped cleanly.
+    Section::new(Phase::Proving, |work| work.prove()),
+    SNAPSHOT.after(&[SnapshotsAtRest]),
+    START,
+    SETTLE,
+    ARCHIVE.before(&[ShareLock]),
+    COMMIT,
+    CLEAN.manner(Manner::Unpinning),
+];
+
+const INSTANT_BACKUP: &[Section] = &[
+    // Link the files. The cluster runs.
+    Section::new(Phase::Linking, |work| work.link()),
+    // Freeze all nodes at one instant, take what has changed since, and thaw them.
+    Section::new(Phase::Freezing, |_| vec![Step::Fence]),
+    ARCHIVE.before(&[ShareLock]),
+    COMMIT,
+    CLEAN.manner(Manner::Unpinning),
+];
+
+const HOT_BACKUP: &[Section] = &[SNAPSHOT, ARCHIVE, COMMIT, CLEAN.manner(Manner::Unpinning)];
+
+const RESTORE: &[Section] = &[
+    // Unpack the backup beside the live data, and verify it. The cluster runs.
+    Section::new(Phase::Staging, |work| work.stage())
+        .before(&[NoteSources])
+        .manner(Manner::Watched),
+    STOP.before(&[RecallRestore, ReadProducerIds]),
+    SWAP.before(&[AllAtRest]).after(&[CompanionsStayDown, NoMixedData]),
+    // Its steps include the proof that Kafka serves the backup.
+    START
+        .before(&[ReadRestored, UndoDeadRuns, BrokersWait])
+        .after(&[RestoredCompanionsRun, NoteUnproven, PointOfNoReturn])
+        .on_failure(&[ForgetStarts]),
+    SETTLE,
+    CLEAN,
+];
+
+const STOP_NODES: &[Section] = &[STOP.guards(&[StoppedStayDown, NoNewBroker])];
+
+const START_NODES: &[Section] = &[
+    START.before(&[RecallRestore, UndoDeadRuns, BrokersWait]),
+    SETTLE.after(&[NoteUnproven, CompanionsReached, CompanionsRun, AllStarted]),
+];
+
+const RESTART: &[Section] = &[STOP.guards(&[StoppedStayDown, NoNewBroker]), START, SETTLE];
+
+const ROLLING_RESTART: &[Section] = &[
+    // Restart one node at a time, each ready and every ISR whole before the next.
+    Section::new(Phase::Rolling, |work| work.roll()).guards(&[QuorumSurvives]),
+];
+
+const CREATE: &[Section] = &[
+    STOP,
+    // Create containers. A container that is replaced is set aside.
+    Section::new(Phase::Creating, |work| work.create()),
+    START,
+    SETTLE,
+    CLEAN,
+];
+
+const REMOVE: &[Section] = &[
+    STOP,
+    // Remove containers. Their data stay.
+    Section::new(Phase::Removing, |work| work.remove()),
+];
+
+const FORMAT: &[Section] = &[
+    // Format new log dirs beside those in place. The nodes are down.
+    Section::new(Phase::Formatting, |work| work.format()),
+    SWAP.after(&[NoteUnproven, PointOfNoReturn]),
+    CLEAN,
+];
+
+/// Stop the companions and then the brokers, last to first, then the controllers. The cluster is down from here on.
+const STOP: Section = Section::new(Phase::Stopping, |work| work.stopping())
+    .before(&[RecallRestore])
+    .guards(&[StoppedStayDown]);
+
+/// Take the snapshots: hardlinks, in milliseconds.
+const SNAPSHOT: Section = Section::new(Phase::Snapshotting, |work| work.snapshot());
+
+/// Replace the live data with the staged data: one rename per directory. The previous data are kept.
+const SWAP: Section = Section::new(Phase::Swapping, |work| work.swap());
+
+/// Start the controllers, wait for their quorum, then start the brokers one by one. The cluster is up again.
+const START: Section = Section::new(Phase::Starting, |work| work.comeback().0).before(&[UndoDeadRuns, BrokersWait]);
+
+/// Wait until every partition has its leader and its ISR. Then start the companions; those with data have come before.
+const SETTLE: Section = Section::new(Phase::Settling, |work| work.comeback().1).after(&[NoteUnproven, CompanionsRun]);
+
+/// Stream the archives into the store. Each node's snapshot goes as soon as its archives are durable.
+const ARCHIVE: Section = Section::new(Phase::Archiving, |work| work.archive()).manner(Manner::Watched);
+
+/// Write the manifest: from here on there is a backup.
+const COMMIT: Section = Section::new(Phase::Committing, |_| vec![Step::Commit]);
+
+/// Remove the work folders, and the replaced data unless it is kept.
+const CLEAN: Section = Section::new(Phase::Cleaning, |work| work.clean()).manner(Manner::Sweeping);
+
+/// One phase of an operation.
+pub(crate) struct Section {
+    phase: Phase,
+    pub(crate) before: &'static [Check],
+    steps: fn(&Work<'_>) -> Vec<Step>,
+    /// Before each stop of a controller.
+    pub(crate) guards: &'static [Check],
+    pub(crate) manner: Manner,
+    pub(crate) after: &'static [Check],
+    /// Before the undo, if the phase has failed or was interrupted.
+    pub(crate) on_failure: &'static [Check],
+}
+
+/// How the steps of a section are taken.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Manner {
+    /// The first failure ends the phase.
+    Strict,
+    /// So does a disk that runs full. A snapshot that cannot be removed does not: that is tried again at the end.
+    Watched,
+    /// A failure is only a warning, since the next run cleans up.
+    Sweeping,
+    /// The same, for the snapshots that are still there.
+    Unpinning,
+}
+
+impl Section {
+    /// The section of an operation for this phase, if it has one.
+    pub(crate) fn of(operation: Operation, phase: Phase) -> Option<&'static Self> {
+        sections(operation).iter().find(|section| section.phase == phase)
+    }
+
+    const fn new(phase: Phase, steps: fn(&Work<'_>) -> Vec<Step>) -> Self {
+        Self {
+            phase,
+            before: &[],
+            steps,
+            guards: &[],
+            manner: Manner::Strict,
+            after: &[],
+            on_failure: &[],
+        }
+    }
+
+    const fn before(self, before: &'static [Check]) -> Self {
+        Self { before, ..self }
+    }
+
+    const fn guards(self, guards: &'static [Check]) -> Self {
+        Self { guards, ..self }
+    }
+
+    const fn manner(self, manner: Manner) -> Self {
+        Self { manner, ..self }
+    }
+
+    const fn after(self, after: &'static [Check]) -> Self {
+        Self { after, ..self }
+    }
+
+    const fn on_failure(self, on_failure: &'static [Check]) -> Self {
+        Self { on_failure, ..self }
+    }
+}
+
+fn sections(operation: Operation) -> &'static [Section] {
+    match operation {
+        Operation::ColdBackup => COLD_BACKUP,
+        Operation::InstantBackup => INSTANT_BACKUP,
+        Operation::HotBackup => HOT_BACKUP,
+        Operation::Restore => RESTORE,
+        Operation::Stop => STOP_NODES,
+        Operation::Start => START_NODES,
+        Operation::Restart => RESTART,
+        Operation::RollingRestart => ROLLING_RESTART,
+        Operation::Create => CREATE,
+        Operation::Remove => REMOVE,
+        Operation::Format => FORMAT,
+    }
+}
 
 impl Plan {
     /// The plan that does this work.
     pub(super) fn of(run: RunId, work: &Work<'_>) -> Self {
-        let plan = Self::new(run, work.operation, Self::phases(work));
+        let phases = sections(work.operation).iter().map(|section| PlannedPhase {
+            phase: section.phase,
+            steps: (section.steps)(work),
+        });
+        let plan = Self::new(run, work.operation, phases.collect());
         let names = work.cluster.companions().iter().map(|companion| companion.name.clone());
         let companions = names
             .filter(|name| plan.steps().any(|step| step.node() == Some(name)))
@@ -24,352 +211,6 @@ impl Plan {
             ..plan
         }
     }
-
-    /// Everything that a run can do, in the one order in which any run does it. An operation has the phases that
-    /// [`Operation::phases`] names.
-    fn phases(work: &Work<'_>) -> Vec<PlannedPhase> {
-        let (start, settle) = work.start_companions(work.start(), work.settle());
-        let runbook = [
-            // Unpack the backup beside the live data, and verify it. The cluster runs.
-            (Phase::Staging, work.stage()),
-            // Format new log dirs beside those in place. The nodes are down.
-            (Phase::Formatting, work.format()),
-            // Link the files for an instant backup. The cluster runs.
-            (Phase::Linking, work.link()),
-            // Freeze all nodes at one instant, take what has changed since, and thaw them.
-            (Phase::Freezing, vec![Step::Fence]),
-            // Stop the companions and then the brokers, last to first, then the controllers. The cluster is down from here on.
-            (
-                Phase::Stopping,
-                [
-                    work.copy_ahead(),
-                    work.stop_companions(),
-                    work.prepare_topics(),
-                    work.stop(),
-                ]
-                .concat(),
-            ),
-            // Make sure that every node has stopped cleanly.
-            (Phase::Proving, work.prove()),
-            // Take the snapshots: hardlinks, in milliseconds.
-            (Phase::Snapshotting, work.snapshot()),
-            // Replace the live data with the staged data: one rename per directory. The previous data are kept.
-            (Phase::Swapping, work.swap()),
-            // Create containers. A container that is replaced is set aside.
-            (Phase::Creating, work.create()),
-            // Remove containers. Their data stay.
-            (Phase::Removing, work.remove()),
-            // Or restart one node at a time, each ready and every ISR whole before the next.
-            (Phase::Rolling, work.roll()),
-            // Start the controllers, wait for their quorum, then start the brokers one by one. The cluster is up again.
-            (Phase::Starting, start),
-            // Wait until every partition has its leader and its ISR. Then start the companions; those with data have come before.
-            (Phase::Settling, settle),
-            // Stream the archives into the store. Each node's snapshot goes as soon as its archives are durable.
-            (Phase::Archiving, work.archive()),
-            // Write the manifest: from here on there is a backup.
-            (Phase::Committing, vec![Step::Commit]),
-            // Remove the work folders, and the replaced data unless it is kept.
-            (Phase::Cleaning, work.clean()),
-        ];
-        let is_due = |phase: Phase| work.operation.phases().contains(&phase);
-        let due = runbook.into_iter().filter(|(phase, _)| is_due(*phase));
-        due.map(|(phase, steps)| PlannedPhase { phase, steps }).collect()
-    }
-}
-
-/// What a run has to do, node by node. The order is the cluster's.
-pub(super) struct Work<'a> {
-    pub(super) operation: Operation,
-    pub(super) cluster: &'a Cluster,
-    pub(super) stopped: BTreeSet<NodeName>,
-    pub(super) started: BTreeSet<NodeName>,
-    /// Up already. If such brokers are among the started, they are waited for last, so that they keep no other broker down.
-    pub(super) unready: BTreeSet<NodeName>,
-    /// Restarted one at a time.
-    pub(super) rolled: BTreeSet<NodeName>,
-    /// Read by a backup.
-    pub(super) read: BTreeMap<NodeName, Vec<Dataset>>,
-    /// Unpacked from a backup.
-    pub(super) staged: BTreeMap<NodeName, Vec<Dataset>>,
-    pub(super) swapped: BTreeMap<NodeName, Vec<Dataset>>,
-    /// The earlier run whose replaced data are put back, instead of what is staged.
-    pub(super) previous_of: Option<RunId>,
-    /// Containers that are created, and whether each replaces one.
-    pub(super) created: BTreeMap<NodeName, bool>,
-    pub(super) removed: BTreeSet<NodeName>,
-    pub(super) formatted: BTreeSet<NodeName>,
-    /// Work folders that are removed in the end, and what becomes of replaced data there.
-    pub(super) cleaned: BTreeMap<NodeName, Replaced>,
-    /// For a restore of single topics: the nodes stage their partitions, and tasks around the window change Kafka's metadata.
-    pub(super) topics: Option<&'a PlannedTopics>,
-}
-
-/// What happens to the replaced data of a node.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Replaced {
-    Deleted,
-    KeptUntilReady,
-    Kept,
-}
-
-/// The names of the nodes that match.
-pub(super) fn nodes(cluster: &Cluster, matches: impl Fn(&Node) -> bool) -> BTreeSet<NodeName> {
-    let nodes = cluster.start_order().iter().filter(|node| matches(node));
-    nodes.map(|node| node.name.clone()).collect()
-}
-
-/// The names of the nodes and companions that match.
-pub(super) fn members(cluster: &Cluster, matches: impl Fn(Member<'_>) -> bool) -> BTreeSet<NodeName> {
-    let members = cluster.members().filter(|member| matches(*member));
-    members.map(|member| member.name().clone()).collect()
-}
-
-/// Datasets of all nodes, and of the companions that have any.
-pub(super) fn datasets(cluster: &Cluster, of: impl Fn(Member<'_>) -> Vec<Dataset>) -> BTreeMap<NodeName, Vec<Dataset>> {
-    let members = cluster
-        .members()
-        .filter(|member| member.role().is_some() || !of(*member).is_empty());
-    members.map(|member| (member.name().clone(), of(member))).collect()
-}
-
-impl<'a> Work<'a> {
-    /// Nothing yet.
-    pub(super) fn new(operation: Operation, cluster: &'a Cluster) -> Self {
-        Self {
-            operation,
-            cluster,
-            stopped: BTreeSet::new(),
-            started: BTreeSet::new(),
-            unready: BTreeSet::new(),
-            rolled: BTreeSet::new(),
-            read: BTreeMap::new(),
-            staged: BTreeMap::new(),
-            swapped: BTreeMap::new(),
-            previous_of: None,
-            created: BTreeMap::new(),
-            removed: BTreeSet::new(),
-            formatted: BTreeSet::new(),
-            cleaned: BTreeMap::new(),
-            topics: None,
-        }
-    }
-
-    /// The values of the nodes that have one, in start order.
-    fn each<'s, T>(&'s self, of: &'s BTreeMap<NodeName, T>) -> impl Iterator<Item = (NodeName, &'s T)> {
-        let names = self.cluster.members().map(Member::name);
-        names.filter_map(|name| Some((name.clone(), of.get(name)?)))
-    }
-
-    /// As above, but only if the phase has steps.
-    fn each_filled<'s>(
-        &'s self,
-        of: &'s BTreeMap<NodeName, Vec<Dataset>>,
-    ) -> impl Iterator<Item = (NodeName, Vec<Dataset>)> {
-        let filled = self.each(of).filter(|(_, datasets)| !datasets.is_empty());
-        filled.map(|(node, datasets)| (node, datasets.clone()))
-    }
-
-    fn stage(&self) -> Vec<Step> {
-        let mut steps = vec![];
-        for (name, datasets) in self.each(&self.staged) {
-            for &dataset in datasets {
-                let node = name.clone();
-                steps.push(Step::Stage { node, dataset });
-            }
-        }
-        for name in self.swapped.keys() {
-            let partitions = self.topics.iter().flat_map(|topics| topics.staged_on(name));
-            for from in BTreeSet::from_iter(partitions.map(|(from, _)| from.clone())) {
-                let node = name.clone();
-                steps.push(Step::StagePartitions { node, from });
-            }
-        }
-        steps
-    }
-
-    /// Kafka creates a topic only while its brokers run, and knows a partition only by the id that it gave it.
-    fn prepare_topics(&self) -> Vec<Step> {
-        let Some(topics) = self.topics else { return vec![] };
-        let mut steps = vec![TopicTask::Check.into()];
-        steps.extend(topics.setting_aside().into_iter().map(|node| Step::SetAside { node }));
-        steps.push(TopicTask::Prepare.into());
-        steps
-    }
-
-    fn format(&self) -> Vec<Step> {
-        let nodes = self.cluster.start_order().iter().map(|node| node.name.clone());
-        let formatted = nodes.filter(|name| self.formatted.contains(name));
-        formatted.map(|node| Step::Format { node }).collect()
-    }
-
-    fn link(&self) -> Vec<Step> {
-        let linked = self.each(&self.read);
-        let link = |(node, datasets): (NodeName, &Vec<Dataset>)| Step::Link {
-            node,
-            datasets: datasets.clone(),
-        };
-        linked.map(link).collect()
-    }
-
-    /// The files of companions cannot be linked, so a cold backup copies them while all still runs. Their snapshots only catch up.
-    fn copy_ahead(&self) -> Vec<Step> {
-        let mut links = self.link();
-        links.retain(|step| step.node().is_some_and(|name| self.cluster.companion(name).is_some()));
-        links
-    }
-
-    fn stop(&self) -> Vec<Step> {
-        let order: Vec<&Node> = match planted::is(Planted::ControllersStopFirst) {
-            true => self.cluster.start_order().iter().collect(),
-            false => self.cluster.stop_order().collect(),
-        };
-        let stopped = order.into_iter().filter(|node| self.stopped.contains(&node.name));
-        stopped.map(|node| Step::stop(&node.name)).collect()
-    }
-
-    fn prove(&self) -> Vec<Step> {
-        let nodes = self.cluster.start_order().iter();
-        let prove = |node: &Node| Step::ProveClean {
-            node: node.name.clone(),
-        };
-        nodes.map(prove).collect()
-    }
-
-    fn snapshot(&self) -> Vec<Step> {
-        let read = self.each_filled(&self.read);
-        read.map(|(node, datasets)| Step::Snapshot { node, datasets }).collect()
-    }
-
-    fn swap(&self) -> Vec<Step> {
-        let swapped = self.each_filled(&self.swapped);
-        let swap = |(node, datasets)| Step::Swap {
-            node,
-            datasets,
-            previous_of: self.previous_of.clone(),
-        };
-        swapped.map(swap).collect()
-    }
-
-    fn create(&self) -> Vec<Step> {
-        let created = self.each(&self.created);
-        created
-            .map(|(node, replace)| Step::Create {
-                node,
-                replace: *replace,
-            })
-            .collect()
-    }
-
-    fn remove(&self) -> Vec<Step> {
-        let nodes = self.cluster.stop_order().map(|node| node.name.clone());
-        let removed = nodes.filter(|name| self.removed.contains(name));
-        removed.map(|node| Step::Remove { node }).collect()
-    }
-
-    fn roll(&self) -> Vec<Step> {
-        let rolled = self.cluster.select(|node| self.rolled.contains(&node.name));
-        rolled.into_iter().flat_map(roll).collect()
-    }
-
-    fn start(&self) -> Vec<Step> {
-        let mut steps = starts(self.cluster, |node| self.started.contains(&node.name));
-        steps.sort_by_key(|step| matches!(step, Step::AwaitBroker { node } if self.unready.contains(node)));
-        // The last step before the point of no return.
-        steps.extend(self.topics.map(|_| Step::from(TopicTask::Verify)));
-        steps
-    }
-
-    fn settle(&self) -> Vec<Step> {
-        let waits = |step: &Step| matches!(step, Step::AwaitBroker { .. });
-        let task =
-            |task: TopicTask, is_due: fn(&PlannedTopics) -> bool| self.topics.is_some_and(is_due).then(|| task.into());
-        let steps = [
-            task(TopicTask::Configure, |_| true),
-            self.start().iter().any(waits).then_some(Step::AwaitIsr),
-            task(TopicTask::Commit, |topics| !topics.groups.is_empty()),
-            task(TopicTask::DropAside, |topics| !topics.setting_aside().is_empty()),
-        ];
-        steps.into_iter().flatten().collect()
-    }
-
-    fn archive(&self) -> Vec<Step> {
-        let read = self.each_filled(&self.read);
-        let of_node = |(node, datasets): (NodeName, Vec<Dataset>)| {
-            // A snapshot keeps files on the node's disk that Kafka deletes, so it is removed as soon as it is archived.
-            let clean = clean(node.clone(), Replaced::Deleted);
-            let archive = move |dataset| Step::Archive {
-                node: node.clone(),
-                dataset,
-            };
-            datasets.into_iter().map(archive).chain([clean])
-        };
-        read.flat_map(of_node).collect()
-    }
-
-    fn clean(&self) -> Vec<Step> {
-        // Kafka's data and those of companions can only go back together, so all stay if some do.
-        let do_all_stay = self
-            .cleaned
-            .values()
-            .any(|replaced| *replaced == Replaced::KeptUntilReady)
-            && self.cleaned.keys().any(|name| self.cluster.companion(name).is_some());
-        let folders = self.each(&self.cleaned).map(|(node, replaced)| {
-            clean(
-                node,
-                if do_all_stay {
-                    Replaced::KeptUntilReady
-                } else {
-                    *replaced
-                },
-            )
-        });
-        let containers = self.each(&self.created).filter(|(_, replaces)| **replaces);
-        let containers = containers.map(|(node, _)| Step::DropReplaced { node });
-        folders.chain(containers).collect()
-    }
-}
-
-fn clean(node: NodeName, replaced: Replaced) -> Step {
-    Step::Clean {
-        node,
-        keep_previous: replaced == Replaced::Kept,
-        until_ready: replaced == Replaced::KeptUntilReady,
-    }
-}
-
-/// Steps that start nodes in order. Each start is followed by the necessary wait.
-pub(crate) fn starts(cluster: &Cluster, wanted: impl Fn(&Node) -> bool) -> Vec<Step> {
-    let start = |node: &&Node| Step::start(&node.name);
-    let wait = |node: &&Node| Step::AwaitBroker {
-        node: node.name.clone(),
-    };
-    let wanted = cluster.select(wanted).into_iter();
-    let (controllers, brokers): (Vec<&Node>, Vec<&Node>) = wanted.partition(|node| node.role.is_controller());
-    let mut steps: Vec<Step> = controllers.iter().map(start).collect();
-    if planted::is(Planted::BrokersFirst) {
-        steps.splice(0..0, brokers.iter().map(start));
-    }
-    if !steps.is_empty() || !brokers.is_empty() {
-        steps.push(Step::AwaitQuorum);
-    }
-    steps.extend(controllers.iter().filter(|node| node.role.is_broker()).map(wait));
-    steps.extend(brokers.iter().flat_map(|node| [start(node), wait(node)]));
-    steps
-}
-
-/// A node's part of a rolling restart.
-fn roll(node: &Node) -> Vec<Step> {
-    let name = || node.name.clone();
-    let mut steps = vec![Step::Stop { node: name() }, Step::Start { node: name() }];
-    if node.role.is_controller() {
-        steps.push(Step::AwaitQuorum);
-    }
-    if node.role.is_broker() {
-        steps.push(Step::AwaitBroker { node: name() });
-    }
-    steps.push(Step::AwaitIsr);
-    steps
 }
 
 #[cfg(test)]
@@ -378,22 +219,9 @@ mod tests {
 
     #[test]
     fn the_runbook_has_every_phase_of_every_operation_in_its_order() {
-        let node = Node {
-            name: "x1".parse().unwrap(),
-            role: crate::inventory::Role::Combined,
-            container: "x1".to_owned(),
-            config: None,
-            other_config: BTreeMap::new(),
-            data: vec!["/data".to_owned()],
-            node_id: None,
-            unit: None,
-            runner: Default::default(),
-        };
-        let cluster = Cluster::new(vec![node], None).unwrap();
         for operation in Operation::ALL {
-            let planned = Plan::phases(&Work::new(operation, &cluster));
-            let planned: Vec<Phase> = planned.iter().map(|planned| planned.phase).collect();
-            assert_eq!(planned, operation.phases()[1..], "{operation:?}");
+            let phases: Vec<Phase> = sections(operation).iter().map(|section| section.phase).collect();
+            assert_eq!(phases, operation.phases()[1..], "{operation:?}");
         }
     }
 }

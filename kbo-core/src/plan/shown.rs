@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::{Plan, Previous, Step, TopicTask};
+use super::{Check, Plan, PlannedPhase, Previous, Section, Step, TopicTask};
 use crate::ids::NodeName;
 use crate::machine::Operation;
 
@@ -24,32 +24,7 @@ impl fmt::Display for Plan {
                 true => ", nodes side by side",
                 false => "",
             };
-            section(
-                f,
-                format_args!("{}{manner}", planned.phase),
-                self.parts(&planned.steps).map(|part| match part {
-                    [Step::Swap { node, .. }] if self.topics.is_some() => {
-                        format!("swap the topics' partitions on {node}")
-                    }
-                    [
-                        Step::Topics {
-                            task: TopicTask::Commit,
-                        },
-                    ] if self.topics.is_none() => {
-                        "commit the offsets of groups that would expire, and read them back".to_owned()
-                    }
-                    [Step::Start { node }] if self.starts_on_trial(node) && !self.is_unswapped_companion(node) => {
-                        format!("start {node} and wait until it is ready, or undo the restore")
-                    }
-                    [Step::Start { node }] if self.companions.contains(node) => {
-                        format!("start {node} and wait until it is ready")
-                    }
-                    [Step::Link { node, .. }] if self.companions.contains(node) => {
-                        format!("copy data of {node} beforehand")
-                    }
-                    part => shown(part),
-                }),
-            )?;
+            section(f, format_args!("{}{manner}", planned.phase), self.lines_of(planned))?;
         }
         section(f, "replaced data", self.replaced())?;
         section(
@@ -122,6 +97,50 @@ pub(super) fn shown(part: &[Step]) -> String {
 }
 
 impl Plan {
+    /// The steps of a phase between its checks; nothing if it has no steps.
+    fn lines_of(&self, planned: &PlannedPhase) -> Vec<String> {
+        let steps: Vec<String> = self.parts(&planned.steps).map(|part| self.line_of(part)).collect();
+        let Some(section) = Section::of(self.operation, planned.phase).filter(|_| !steps.is_empty()) else {
+            return steps;
+        };
+        let lines = |checks: &[Check]| {
+            let lines = checks.iter().filter_map(|check| check.line(self));
+            Vec::from_iter(lines.map(str::to_owned))
+        };
+        [
+            lines(section.before),
+            steps,
+            lines(section.guards),
+            lines(section.after),
+        ]
+        .concat()
+    }
+
+    fn line_of(&self, part: &[Step]) -> String {
+        match part {
+            [Step::Swap { node, .. }] if self.topics.is_some() => {
+                format!("swap the topics' partitions on {node}")
+            }
+            [
+                Step::Topics {
+                    task: TopicTask::Commit,
+                },
+            ] if self.topics.is_none() => {
+                "commit the offsets of groups that would expire, and read them back".to_owned()
+            }
+            [Step::Start { node }] if self.starts_on_trial(node) && !self.is_unswapped_companion(node) => {
+                format!("start {node} and wait until it is ready, or undo the restore")
+            }
+            [Step::Start { node }] if self.companions.contains(node) => {
+                format!("start {node} and wait until it is ready")
+            }
+            [Step::Link { node, .. }] if self.companions.contains(node) => {
+                format!("copy data of {node} beforehand")
+            }
+            part => shown(part),
+        }
+    }
+
     /// What happens to the data that this run replaces, and to those that earlier runs have replaced.
     fn replaced(&self) -> Vec<String> {
         let run = &self.run;

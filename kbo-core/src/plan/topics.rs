@@ -12,7 +12,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::runbook::{self, Replaced, Work};
+use super::work::{self, Replaced, Work};
 use super::{Plan, Prior, Step, was_up};
 use crate::ids::{NodeName, RunId};
 use crate::inventory::{Cluster, Dataset};
@@ -241,7 +241,7 @@ fn cut_line(partition: &StagedPartition) -> Option<String> {
 impl Plan {
     /// Plans a restore of single topics.
     pub(crate) fn restore_topics(run: RunId, topics: PlannedTopics, cluster: &Cluster, prior: &Prior) -> Self {
-        let holders = runbook::nodes(cluster, |node| !topics.staged_on(&node.name).is_empty());
+        let holders = work::nodes(cluster, |node| !topics.staged_on(&node.name).is_empty());
         let mut work = Work::swap_partitions(&holders, cluster, prior).restarting(prior, |_| !holders.is_empty());
         work.topics = Some(&topics).filter(|_| !holders.is_empty());
         let plan = Self::of(run, &work);
@@ -263,7 +263,7 @@ impl<'a> Work<'a> {
     /// would make the others follow it. If they take the quorum with them, all brokers stop.
     fn swap_partitions(holders: &BTreeSet<NodeName>, cluster: &'a Cluster, prior: &Prior) -> Self {
         let keeps_quorum = cluster.has_majority(|node| was_up(prior, node) && !holders.contains(&node.name));
-        let stopped = runbook::nodes(cluster, |node| {
+        let stopped = work::nodes(cluster, |node| {
             holders.contains(&node.name) || !keeps_quorum && node.role.is_broker() && was_up(prior, node)
         });
         Self {

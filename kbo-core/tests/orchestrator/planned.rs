@@ -139,3 +139,21 @@ fn a_start_includes_a_companion_whose_unit_has_removed_its_container() {
     );
     assert_eq!(plan.companions, ["app1".parse().unwrap()]);
 }
+
+#[tokio::test]
+async fn a_plan_shows_its_checks_where_they_are_made() {
+    let scene = Scene::new(Shape::new(1, 0, 2), RESTORE).await;
+    let orchestrator = scene.orchestrator(None);
+    let text = backup(&orchestrator).await.plan.to_string();
+    let expected = "  check that no node has run since its stop\nstarting:\n  check that no broker runs before its controllers\n  start c1\n";
+    assert!(text.contains(expected), "{text}");
+
+    let manifest = scene.store.manifest_of(&scene.visible[0]).expect("a manifest");
+    let request = restoring(manifest, vec![kbo_core::inventory::Dataset::Data]);
+    let text = orchestrator.prepare_restore(request).await.plan.to_string();
+    assert!(
+        text.contains("from here on the run is not undone\nsettling:\n"),
+        "{text}"
+    );
+    assert!(!text.contains("companions"), "{text}");
+}

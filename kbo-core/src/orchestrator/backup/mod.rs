@@ -12,7 +12,7 @@ mod upkeep;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::run::Part;
+use super::run::{Part, Run};
 use crate::ids::NodeName;
 use crate::inventory::Dataset;
 use crate::manifest::{ArchiveRecord, FenceProof};
@@ -21,6 +21,12 @@ use crate::report::NodeReport;
 
 /// The part of a run that makes a backup.
 pub(crate) type Backup<'a> = Part<'a, BackupState>;
+
+impl Run<'_> {
+    pub(super) fn backup(&self) -> Backup<'_> {
+        self.part()
+    }
+}
 
 /// What the steps of a backup have collected for its manifest and its report.
 #[derive(Default)]

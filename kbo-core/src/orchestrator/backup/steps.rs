@@ -8,9 +8,9 @@ use super::Backup;
 use crate::ids::NodeName;
 use crate::inventory::Dataset;
 use crate::journal::StepOutcome;
-use crate::machine::{Operation, Phase};
+use crate::machine::Phase;
 use crate::manifest::ArchiveRecord;
-use crate::orchestrator::run::{Halt, StepError, wrong};
+use crate::orchestrator::run::{StepError, wrong};
 use crate::plan::{PlannedPhase, Step};
 use crate::planted::{self, Planted};
 use crate::ports::data::reuse::{ReuseRequest, Scrutiny};
@@ -127,17 +127,10 @@ impl Backup<'_> {
         Ok(())
     }
 
-    /// Makes the archives, unless a node's disk becomes too full to keep its snapshot. In that case all snapshots are
-    /// removed at once, starting with that node's, and the undo does the rest.
-    pub(crate) async fn archive_watched(&self, planned: &PlannedPhase) -> Result<(), Halt> {
-        self.share_lock().await;
-        self.run.watched(planned).await
-    }
-
     /// The cluster is running, and nothing more will be stopped or replaced. Backups of configuration need not wait for
     /// hours of archiving.
-    async fn share_lock(&self) {
-        if let (Some(lock), Operation::ColdBackup | Operation::InstantBackup) = (self.run.lock, self.plan.operation)
+    pub(crate) async fn share_lock(&self) {
+        if let Some(lock) = self.run.lock
             && let Err(error) = lock.share().await
         {
             tracing::warn!(

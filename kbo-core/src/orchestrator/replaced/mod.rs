@@ -6,7 +6,7 @@ mod point_of_no_return;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::readiness::Expected;
-use super::run::Part;
+use super::run::{Part, Run};
 use super::{Facts, Orchestrator, Prepared};
 use crate::ids::{NodeName, RunId};
 use crate::inventory::{Companion, Dataset, Member, Node};
@@ -24,6 +24,12 @@ pub type KeptData = (Vec<Kept>, Vec<(NodeName, NodeError)>);
 
 /// The part of a run that decides what becomes of replaced data.
 pub(crate) type ReplacedData<'a> = Part<'a, ReplacedState>;
+
+impl Run<'_> {
+    pub(super) fn replaced(&self) -> ReplacedData<'_> {
+        self.part()
+    }
+}
 
 /// What has become of replaced data.
 #[derive(Default)]

@@ -17,23 +17,12 @@ use super::ReplacedData;
 use crate::ids::NodeName;
 use crate::inventory::Dataset;
 use crate::journal::Entry;
-use crate::machine::{Operation, Phase};
 use crate::orchestrator::requests::FIRST_PAUSE;
 use crate::orchestrator::run::{Halt, StepError};
 use crate::planted::{self, Planted};
 use crate::ports::node::{NodeError, NodeTransport};
 
 impl ReplacedData<'_> {
-    /// Whether the phase that has just ended has put data in place, so that the run must now decide whether to keep
-    /// them.
-    pub(crate) fn is_at_return(&self, phase: Phase) -> bool {
-        match self.plan.operation {
-            Operation::Restore => phase == Phase::Starting,
-            Operation::Format => phase == Phase::Swapping,
-            _ => false,
-        }
-    }
-
     /// The point of no return, passed by all nodes or none.
     pub(crate) async fn pass_point_of_no_return(&self) -> Result<(), Halt> {
         let (run, id) = (self.run, self.run.id());

@@ -23,7 +23,7 @@ use futures_util::future::join_all;
 
 use super::Orchestrator;
 use super::readiness::is_for_now;
-use super::run::{Part, StepError};
+use super::run::{Part, Run, StepError};
 use crate::cancel::Urgency;
 use crate::health::Verdict;
 use crate::hold::{Defaults, Hold, Restores, Unproven};
@@ -72,6 +72,12 @@ pub(crate) struct ServingFacts {
 
 /// The part of a run that restores data, or proves an earlier restore.
 pub(crate) type Restore<'a> = Part<'a, RestoreState>;
+
+impl Run<'_> {
+    pub(super) fn restore(&self) -> Restore<'_> {
+        self.part()
+    }
+}
 
 /// What a restore has learnt and done.
 #[derive(Debug, Default)]
@@ -254,39 +260,39 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// Reads what the tasks need, at the last moment at which the nodes have it.
-    pub(super) async fn look_before(&self, phase: Phase) {
-        if phase == Phase::Staging {
-            self.note_companions().await;
+    /// Tells the store what a return to the replaced data will need.
+    pub(super) async fn note_sources(&self) {
+        self.note_companions().await;
+        if self.plan.serving.is_some() {
+            self.note_base().await;
         }
-        let facts = &self.facts.serving;
-        let Some(planned) = &self.plan.serving else {
+    }
+
+    /// Takes what the tasks need from preflight.
+    pub(super) fn recall(&self) {
+        let (facts, mut serving) = (&self.facts.serving, self.state());
+        serving.settings.clone_from(&facts.settings);
+        serving.expectation.clone_from(&facts.options.expectation);
+    }
+
+    /// Reads the first producer id that the cluster has not issued, at the last moment at which the nodes have it.
+    pub(super) async fn read_producer_ids(&self) {
+        let next = self.o.cluster_settings().await.next_producer_id;
+        self.state().replaced_producer_id = next;
+    }
+
+    /// Reads what the tasks need from the swapped data.
+    pub(super) async fn read_restored(&self) {
+        let Some(planned) = self.planned_serving() else {
             return;
         };
-        let is_whole_restore = self.run.is_restore() && self.planned_serving().is_some();
-        match phase {
-            Phase::Staging => self.note_base().await,
-            // Staging may have taken hours.
-            Phase::Stopping if is_whole_restore => {
-                let next = self.o.cluster_settings().await.next_producer_id;
-                self.state().replaced_producer_id = next;
-            }
-            Phase::Starting if is_whole_restore => {
-                let settings = self.o.cluster_settings().await;
-                let expectation = match &facts.options.expectation {
-                    Some(expectation) => expectation.clone(),
-                    None => self.expectation_of_files(planned).await,
-                };
-                let mut serving = self.state();
-                (serving.settings, serving.expectation) = (settings, Some(expectation));
-            }
-            Phase::Stopping | Phase::Creating | Phase::Starting => {
-                let mut serving = self.state();
-                serving.settings.clone_from(&facts.settings);
-                serving.expectation.clone_from(&facts.options.expectation);
-            }
-            _ => {}
-        }
+        let settings = self.o.cluster_settings().await;
+        let expectation = match &self.facts.serving.options.expectation {
+            Some(expectation) => expectation.clone(),
+            None => self.expectation_of_files(planned).await,
+        };
+        let mut serving = self.state();
+        (serving.settings, serving.expectation) = (settings, Some(expectation));
     }
 
     /// What the swapped data hold, for want of an index.
@@ -308,13 +314,11 @@ impl Restore<'_> {
     }
 
     /// Tells the store whether the next start has something to prove. A restore does that before its point of no return.
-    pub(super) async fn note_unproven(&self, phase: Phase) {
-        let operation = self.plan.operation;
-        let is_due = self.run.replaced().is_at_return(phase) || phase == Phase::Settling;
+    pub(super) async fn note_unproven(&self) {
         let unproven = match self.planned_serving() {
-            Some(planned) if is_due => self.unproven(planned),
-            None if is_due && operation == Operation::Format && self.facts.serving.has_unproven => None,
-            _ => return,
+            Some(planned) => self.unproven(planned),
+            None if self.plan.operation == Operation::Format && self.facts.serving.has_unproven => None,
+            None => return,
         };
         let moved_to = self.producer_ids_moved_to();
         let is_disproven = self.state().is_disproven;

@@ -1,6 +1,6 @@
 //! What a run has done so far, by the entries of its journal.
 
-use std::sync::MutexGuard;
+use std::sync::{Mutex, MutexGuard};
 
 use super::Shared;
 use crate::ids::NodeName;
@@ -13,6 +13,10 @@ use crate::ports::node::StopOutcome;
 pub(crate) struct Entries(Shared<Vec<Entry>>);
 
 impl Entries {
+    pub(super) fn of(entries: Vec<Entry>) -> Self {
+        Self(Shared(Mutex::new(entries)))
+    }
+
     pub(crate) fn all(&self) -> MutexGuard<'_, Vec<Entry>> {
         self.0.lock()
     }

@@ -1,18 +1,14 @@
 //! A run in progress: what all operations share.
 //!
-//! [`Run`] drives the phases, journals the steps and collects warnings and failures. What only one subject needs is a [`Part`] with a state
+//! [`Run`] has the plan and the journal, and collects warnings and failures. What only one subject needs is a [`Part`] with a state
 //! of its own, in that subject's folder.
 
 pub(super) mod claim;
-mod companions;
 mod entries;
-pub(super) mod execute;
 mod gate;
-mod outcome;
-mod phases;
-mod space;
-mod steps;
+pub(super) mod hurry;
 
+use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -20,11 +16,6 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 
-use super::backup::{Backup, BackupState};
-use super::replaced::{ReplacedData, ReplacedState};
-use super::restore::{Restore, RestoreState};
-use super::undo::{Undo, UndoState};
-use super::window::{WindowState, WindowWatch};
 use super::{Facts, Orchestrator, Prepared};
 use crate::ids::{NodeName, RunId};
 use crate::inventory::Node;
@@ -35,7 +26,7 @@ use crate::plan::{Plan, Step};
 use crate::planted::{self, Planted};
 use crate::ports::journal::Journal;
 use crate::ports::monitor::MonitorEvent;
-use crate::ports::node::{Claim, ContainerNow, ContainerState, NodeError, NodeErrorKind};
+use crate::ports::node::{Claim, ContainerNow, ContainerState, Lease, NodeError, NodeErrorKind};
 use crate::ports::store::{BackupWriter, StoreError, StoreLock};
 use crate::ports::stream::StreamError;
 use crate::preflight::Finding;
@@ -67,7 +58,7 @@ impl StepError {
         }
     }
 
-    fn is_interruption(&self) -> bool {
+    pub(super) fn is_interruption(&self) -> bool {
         match self {
             StepError::Node(error) => error.kind == NodeErrorKind::Interrupted,
             StepError::Interrupted(_) => true,
@@ -101,21 +92,41 @@ impl<T: Default> Shared<T> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn take(&self) -> T {
+    pub(super) fn take(&self) -> T {
         std::mem::take(&mut self.lock())
     }
 }
 
-/// What changes during a run, by subject.
+/// What changes during a run: a state of each type, made when it is first asked for. So the run need not know its subjects.
 #[derive(Default)]
-struct States {
-    entries: Entries,
-    results: Shared<Results>,
-    backup: Shared<BackupState>,
-    restore: Shared<RestoreState>,
-    undo: Shared<UndoState>,
-    replaced: Shared<ReplacedState>,
-    window: Shared<WindowState>,
+pub(super) struct States(OnceLock<(Box<dyn Any + Send + Sync>, Box<States>)>);
+
+impl States {
+    pub(super) fn of<S: Default + Send + 'static>(&self) -> &Shared<S> {
+        let (state, others) = self.0.get_or_init(|| (Box::<Shared<S>>::default(), Box::default()));
+        state.downcast_ref().unwrap_or_else(|| others.of())
+    }
+}
+
+/// Which nodes a run cannot count on.
+#[derive(Default)]
+pub(super) struct Absences {
+    /// What this process knows of the nodes is outdated, as when they have undone their part on their own while the run went on.
+    pub(super) lost: bool,
+    /// Nodes where a step failed for a reason that may resolve itself.
+    pub(super) silent: BTreeSet<NodeName>,
+    /// Nodes that the undo skips for now.
+    pub(super) away: BTreeSet<NodeName>,
+    /// Nodes that somebody else has stopped. They stay down.
+    pub(super) left_alone: BTreeSet<NodeName>,
+}
+
+impl Absences {
+    /// Learns from a failed request whether the lease is lost, or the node may answer later.
+    pub(super) fn note_error(&mut self, node: Option<&NodeName>, error: &NodeError) {
+        self.lost |= error.kind == NodeErrorKind::LeaseLost;
+        self.silent.extend(node.filter(|_| error.kind.may_pass()).cloned());
+    }
 }
 
 /// A run as one subject sees it: with that subject's state `S`, and its methods.
@@ -145,7 +156,7 @@ pub(super) struct Results {
     pub(super) first_stop: Option<(Timestamp, Duration)>,
     pub(super) interrupted: bool,
     /// The lines of `attention` about companions that did not become ready.
-    failed_starts: Vec<String>,
+    pub(super) failed_starts: Vec<String>,
     /// Companions that have been reported as down or not ready.
     pub(super) named_down: BTreeSet<NodeName>,
     /// See [`Report::not_back`](crate::report::Report::not_back). It is known at the end of the run.
@@ -157,8 +168,9 @@ pub(crate) struct Run<'a> {
     pub(super) o: &'a Orchestrator,
     pub(super) plan: Plan,
     pub(super) facts: Facts,
-    findings: Vec<Finding>,
-    states: States,
+    pub(super) findings: Vec<Finding>,
+    pub(super) states: States,
+    entries: Entries,
     pub(super) journal: Box<dyn Journal>,
     /// The lock of the cluster's runs, to be shared once the run only makes archives; none where a dead run is undone.
     pub(super) lock: Option<&'a dyn StoreLock>,
@@ -211,14 +223,13 @@ impl<'a> Run<'a> {
             Some((name.clone(), now))
         });
         let seen = Shared(Mutex::new(seen.collect()));
-        let states = States::default();
-        *states.entries.all() = entries;
         Self {
             o,
             plan,
             facts,
             findings,
-            states,
+            states: States::default(),
+            entries: Entries::of(entries),
             journal,
             lock: None,
             failed: Arc::new(AtomicBool::new(false)),
@@ -236,43 +247,28 @@ impl<'a> Run<'a> {
         self.seen.lock()
     }
 
-    pub(super) fn backup(&self) -> Backup<'_> {
-        self.part(&self.states.backup)
-    }
-
-    pub(super) fn restore(&self) -> Restore<'_> {
-        self.part(&self.states.restore)
-    }
-
-    pub(super) fn undo(&self) -> Undo<'_> {
-        self.part(&self.states.undo)
-    }
-
-    pub(super) fn replaced(&self) -> ReplacedData<'_> {
-        self.part(&self.states.replaced)
-    }
-
-    pub(super) fn window(&self) -> WindowWatch<'_> {
-        self.part(&self.states.window)
-    }
-
-    fn part<'r, S>(&'r self, state: &'r Shared<S>) -> Part<'r, S> {
+    /// The run as the subject with this state sees it.
+    pub(super) fn part<S: Default + Send + 'static>(&self) -> Part<'_, S> {
         Part {
             run: self,
             o: self.o,
             plan: &self.plan,
             facts: &self.facts,
             entries: self.entries(),
-            state,
+            state: self.states.of(),
         }
     }
 
     pub(super) fn entries(&self) -> &Entries {
-        &self.states.entries
+        &self.entries
     }
 
     pub(super) fn results(&self) -> MutexGuard<'_, Results> {
-        self.states.results.lock()
+        self.states.of().lock()
+    }
+
+    pub(super) fn absences(&self) -> MutexGuard<'_, Absences> {
+        self.states.of().lock()
     }
 
     pub(super) fn is_restore(&self) -> bool {
@@ -289,7 +285,7 @@ impl<'a> Run<'a> {
 
     /// Nodes that should be running at the end, without those that the undo skips for now.
     pub(super) fn up(&self) -> Vec<&'a Node> {
-        let away = self.undo().state().away.clone();
+        let away = self.absences().away.clone();
         let mut up = self.up_with_away();
         up.retain(|node| !away.contains(&node.name));
         up
@@ -297,7 +293,7 @@ impl<'a> Run<'a> {
 
     /// Nodes that should be running at the end, without those that somebody else has stopped.
     pub(super) fn up_with_away(&self) -> Vec<&'a Node> {
-        let left_alone = self.undo().state().left_alone.clone();
+        let left_alone = self.absences().left_alone.clone();
         let is_due =
             |name: &NodeName| (self.facts.was_up(name) || self.plan.starts(name)) && !left_alone.contains(name);
         self.o.cluster.select(|node| is_due(&node.name))
@@ -335,7 +331,7 @@ impl<'a> Run<'a> {
     /// Records the failure of a step, and what it tells the undo of the node.
     pub(super) fn fail(&self, step: &str, node: Option<&NodeName>, error: &StepError) -> Halt {
         if let StepError::Node(error) = error {
-            self.undo().state().note_error(node, error);
+            self.absences().note_error(node, error);
         }
         self.add_failure(step, node, chain(error), error.hint());
         Halt::Failed
@@ -373,6 +369,40 @@ impl<'a> Run<'a> {
             .iter()
             .rposition(|failure| failure.node.as_ref() == step.node() && failure.step == text)?;
         Some(failures.remove(at))
+    }
+
+    pub(crate) fn stops_controller(&self, step: &Step) -> bool {
+        let node = step.node().and_then(|name| self.o.cluster.node(name));
+        matches!(step, Step::Stop { .. }) && node.is_some_and(|node| node.role.is_controller())
+    }
+
+    /// A stop that is meant to last takes no lease.
+    pub(crate) fn lease(&self, name: &NodeName) -> Option<Lease> {
+        let lasting = matches!(self.plan.operation, Operation::Stop | Operation::Remove);
+        (!lasting).then_some(Lease {
+            grace: self.o.settings.lease_grace,
+            turn: self.plan.turn(name),
+        })
+    }
+
+    /// Expected `node.id` of these nodes after the run: from the restored backup if there is one, else from kbo.toml or
+    /// `meta.properties`.
+    pub(crate) fn node_ids(&self, nodes: &[&Node]) -> BTreeSet<i32> {
+        let from_backup = |name: &NodeName| {
+            if let Some(topics) = &self.plan.topics {
+                return topics.brokers.get(name).copied();
+            }
+            let source = self.facts.source.as_ref()?;
+            source.nodes.iter().find(|node| &node.name == name)?.node_id
+        };
+        nodes
+            .iter()
+            .filter_map(|node| {
+                from_backup(&node.name)
+                    .or(node.node_id)
+                    .or_else(|| self.facts.node_id(&node.name))
+            })
+            .collect()
     }
 
     pub(super) fn close_window(&self) {

@@ -13,15 +13,21 @@ mod unrecorded;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::run::Part;
+use super::run::{Part, Run};
 use crate::ids::NodeName;
 use crate::plan::Step;
-use crate::ports::node::{ContainerNow, ContainerState, NodeError, NodeErrorKind};
+use crate::ports::node::{ContainerNow, ContainerState, NodeError};
 use crate::whose::{RECREATE, Whose, has_failed_to_start, is_stop_in_doubt, whose_member};
 use takeover::Looks;
 
 /// The part of a run that undoes it.
 pub(crate) type Undo<'a> = Part<'a, UndoState>;
+
+impl Run<'_> {
+    pub(super) fn undo(&self) -> Undo<'_> {
+        self.part()
+    }
+}
 
 /// What an undo knows of the nodes beside the journal. Some of it is learnt before the undo begins.
 #[derive(Default)]
@@ -31,26 +37,10 @@ pub(crate) struct UndoState {
     pub(super) beyond_recovery: bool,
     /// Nodes that had no lease of the run when its undo began, and that it has not stopped since.
     pub(super) unleased: BTreeSet<NodeName>,
-    /// What this process knows of the nodes is outdated, as when they have undone their part on their own while the run went on.
-    pub(super) lost: bool,
-    /// Nodes where a step failed for a reason that may resolve itself.
-    pub(super) silent: BTreeSet<NodeName>,
     /// Nodes that have not answered the undo's claim. Their disks may hang, so they get no request with a long deadline.
     pub(super) unclaimed: BTreeSet<NodeName>,
     /// Nodes that may have swapped partitions without a record in the journal, with the reason why they have not told yet.
     unasked: BTreeMap<NodeName, NodeError>,
-    /// Nodes that the undo skips for now.
-    pub(super) away: BTreeSet<NodeName>,
-    /// Nodes that somebody else has stopped. They stay down.
-    pub(super) left_alone: BTreeSet<NodeName>,
-}
-
-impl UndoState {
-    /// Learns from a failed request whether the lease is lost, or the node may answer later.
-    pub(super) fn note_error(&mut self, node: Option<&NodeName>, error: &NodeError) {
-        self.lost |= error.kind == NodeErrorKind::LeaseLost;
-        self.silent.extend(node.filter(|_| error.kind.may_pass()).cloned());
-    }
 }
 
 impl Undo<'_> {
@@ -94,12 +84,12 @@ impl Undo<'_> {
     /// # Errors
     /// Fails if the container cannot be inspected.
     pub(super) async fn is_stopped_by_another(&self, name: &NodeName) -> Result<bool, NodeError> {
-        if self.state().left_alone.contains(name) {
+        if self.run.absences().left_alone.contains(name) {
             return Ok(true);
         }
         Ok(match self.whose(name).await? {
             Whose::Theirs(what) => {
-                self.state().left_alone.insert(name.clone());
+                self.run.absences().left_alone.insert(name.clone());
                 let remedy = match self.run.seen().get(name).map(|now| now.state) {
                     Some(ContainerState::Missing) => RECREATE.to_owned(),
                     _ => format!("`kbo start {name}` starts it"),
@@ -145,14 +135,14 @@ impl Undo<'_> {
                 continue;
             }
             if looks.of(&node.name).is_some_and(|now| !now.state.is_up()) {
-                self.state().left_alone.insert(node.name.clone());
+                self.run.absences().left_alone.insert(node.name.clone());
                 let text = format!(
                     "{} is down, but this run has not stopped it: it stays down",
                     self.o.cluster.called(&node.name)
                 );
                 self.run.attend(text);
             } else if !self.facts.was_up(&node.name) && steps.contains(&Step::stop(&node.name)) {
-                self.state().left_alone.insert(node.name.clone());
+                self.run.absences().left_alone.insert(node.name.clone());
             }
         }
     }

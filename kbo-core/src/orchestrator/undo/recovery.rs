@@ -10,7 +10,7 @@ use crate::ids::{NodeName, RunId};
 use crate::journal::Entry;
 use crate::machine::{Event, Operation, Phase};
 use crate::orchestrator::run::Run;
-use crate::orchestrator::run::execute::HURRIED_UNDO;
+use crate::orchestrator::run::hurry::HURRIED_UNDO;
 use crate::orchestrator::{Facts, LeftOnNode, Orchestrator, Prepared, RefusedJournal};
 use crate::plan::{Plan, Prior, Step};
 use crate::planted::{self, Planted};

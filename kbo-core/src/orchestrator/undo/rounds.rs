@@ -109,7 +109,7 @@ impl Undo<'_> {
         let mut tries = 1;
         loop {
             let event = self.undo_once(is_due).await;
-            if event == Event::UndoDone || !self.state().lost || tries == RESTARTS {
+            if event == Event::UndoDone || !self.run.absences().lost || tries == RESTARTS {
                 return event;
             }
             tries += 1;
@@ -124,7 +124,7 @@ impl Undo<'_> {
     async fn undo_once(&self, is_due: fn(&Plan, &Step) -> bool) -> Event {
         self.claim_for_undo().await;
         let mut course = UndoProgress::default();
-        let has_lost = std::mem::take(&mut self.state().lost);
+        let has_lost = std::mem::take(&mut self.run.absences().lost);
         if self.entries.is_kept() {
             course.failed = !self.run.replaced().end_leases(self.o.settings.lease_grace).await
                 && !self.run.replaced().is_known_to_all().await;
@@ -150,7 +150,7 @@ impl Undo<'_> {
         self.run.window().put_in_order(&course.pending, Some(looks)).await;
         // Nodes on which the run failed because they do not answer come last, so that the others need not wait for
         // them.
-        let mut last = std::mem::take(&mut self.state().silent);
+        let mut last = std::mem::take(&mut self.run.absences().silent);
         let mut pauses = Pauses::new(self.o);
         while !course.pending.is_empty() {
             let left = course.pending.len();
@@ -203,7 +203,7 @@ impl Undo<'_> {
             let steps = part.iter().filter(|step| !course.is_vain(step, self.plan));
             let (due, later): (Vec<&Step>, Vec<&Step>) = steps.partition(|step| self.is_free(step, course, &held));
             course.pending.extend(later.into_iter().cloned());
-            self.state().away.clone_from(&held);
+            self.run.absences().away.clone_from(&held);
             let tried = join_all(due.iter().map(|step| self.undo_step(step))).await;
             let mut may_go_on = Ok(());
             for (step, tried) in due.into_iter().zip(tried) {
@@ -211,7 +211,7 @@ impl Undo<'_> {
             }
             may_go_on?;
         }
-        self.state().away.clear();
+        self.run.absences().away.clear();
         Ok(())
     }
 
@@ -253,7 +253,7 @@ impl Undo<'_> {
                 held.extend(node);
                 course.pending.push(step.clone());
             }
-            Attempt::Failed if self.state().lost => return Err(()),
+            Attempt::Failed if self.run.absences().lost => return Err(()),
             Attempt::Failed => self.note(step, course).await?,
         }
         Ok(())
@@ -324,7 +324,7 @@ impl Undo<'_> {
         // A stop does no harm, and all other steps wait for it.
         let asks = |node: &&NodeName| !matches!(step, Step::Stop { .. }) && self.is_unasked(node);
         if let Some(node) = step.node().filter(asks) {
-            if Box::pin(self.ask_for_swaps()).await || self.state().lost {
+            if Box::pin(self.ask_for_swaps()).await || self.run.absences().lost {
                 let message = "the nodes are not as the journal has them".to_owned();
                 let hint = "run `kbo recover` again".to_owned();
                 self.run.add_failure(&step.to_string(), Some(node), message, Some(hint));
@@ -354,12 +354,14 @@ impl Undo<'_> {
         }
         let mut failures = vec![];
         for is_second in [false, true] {
-            self.state().silent.clear();
+            self.run.absences().silent.clear();
             match self.run.step(step).await {
                 Ok(()) => return Attempt::Done,
                 Err(Halt::Failed | Halt::Interrupted) => {}
             }
-            let is_silent = step.node().is_some_and(|node| self.state().silent.contains(node));
+            let is_silent = step
+                .node()
+                .is_some_and(|node| self.run.absences().silent.contains(node));
             // Other steps of the same part may have failed in the meantime.
             failures.extend(self.run.withdrawn(step));
             if is_silent {
@@ -481,7 +483,7 @@ impl Undo<'_> {
                 let up = up.iter().filter(|node| node.role.is_controller()).count();
                 let down = self.controllers_left_down().await.len();
                 // A quorum that did not exist before the run never comes, and the run could never be closed.
-                down > 0 && (all - down <= all / 2) || !self.state().left_alone.is_empty() && up <= all / 2
+                down > 0 && (all - down <= all / 2) || !self.run.absences().left_alone.is_empty() && up <= all / 2
             }
             _ => false,
         })
@@ -495,7 +497,7 @@ impl Undo<'_> {
         let controllers = self.o.cluster.controllers().into_iter();
         let down: Vec<&NodeName> = controllers.filter(is_down).map(|node| &node.name).collect();
         let mut unseen = down.clone();
-        unseen.retain(|name| !self.state().left_alone.contains(*name));
+        unseen.retain(|name| !self.run.absences().left_alone.contains(*name));
         let looks = self.look_at(unseen).await;
         down.into_iter()
             .filter(|name| !looks.is_up(name))
@@ -522,7 +524,7 @@ impl Undo<'_> {
             // A broker is left out only if that is known to be right. Without a quorum its stop takes minutes, during which it
             // looks as if it ran.
             let needs_start = match looks.of(node) {
-                None => !self.state().left_alone.contains(node),
+                None => !self.run.absences().left_alone.contains(node),
                 Some(now) if now.state.is_up() => self.is_stop_in_doubt(node, now),
                 Some(_) => !self.is_stopped_by_another(node).await.unwrap_or(false),
             };

@@ -78,7 +78,7 @@ impl Undo<'_> {
         name: &NodeName,
         answer: impl Future<Output = Result<T, NodeError>>,
     ) -> Result<T, NodeError> {
-        let limit = match self.state().silent.contains(name) {
+        let limit = match self.run.absences().silent.contains(name) {
             true => KNOWN_SILENT,
             false => self.o.settings.node_timeout,
         };
@@ -90,17 +90,17 @@ impl Undo<'_> {
 
     pub(super) fn note_silent(&self, name: &NodeName, error: &NodeError) {
         tracing::warn!("{name}: {error}");
-        self.state().note_error(Some(name), error);
+        self.run.absences().note_error(Some(name), error);
     }
 
     /// Claims the nodes for an undo. It is fine if they have undone their part already, or are doing so. A node that
     /// cannot be claimed now will fail in its steps.
     pub(super) async fn claim_for_undo(&self) {
-        let (from, silent) = (self.o.clock.monotonic(), self.state().silent.clone());
+        let (from, silent) = (self.o.clock.monotonic(), self.run.absences().silent.clone());
         self.claim_once().await;
         // Only a process that was suspended outlasts the deadline. The answers are lost, and the nodes may have gone on alone.
         if self.o.elapsed(from) > self.o.settings.node_timeout + KNOWN_SILENT {
-            self.state().silent = silent;
+            self.run.absences().silent = silent;
             Box::pin(self.claim_once()).await;
         }
     }
@@ -129,7 +129,7 @@ impl Undo<'_> {
             return Ok(());
         };
         let claim = self.run.claim_of(!self.entries.is_kept()).await;
-        self.state().silent.insert(name.clone());
+        self.run.absences().silent.insert(name.clone());
         match self.ask_claim(name, &**node, &claim).await {
             Ok(report) => self.note_claim(name, report).await,
             Err(error) if error.kind.may_pass() => return Err(error),
@@ -159,13 +159,13 @@ impl Undo<'_> {
             self.state().unleased.insert(name.clone());
         }
         // The node has returned to its previous state or is about to, so this process's knowledge of it is outdated.
-        self.state().lost |= report.fired && !planted::is(Planted::UndoneAloneUnknown);
+        self.run.absences().lost |= report.fired && !planted::is(Planted::UndoneAloneUnknown);
         report
             .undone
             .iter()
             .for_each(|undone| self.run.tell_undone(name, undone));
         for alone in report.started.into_iter().filter(|alone| alone.run == *self.run.id()) {
-            self.state().lost |= !planted::is(Planted::UndoneAloneUnknown);
+            self.run.absences().lost |= !planted::is(Planted::UndoneAloneUnknown);
             self.note_started_alone(name, alone).await;
         }
     }

@@ -84,7 +84,7 @@ impl Undo<'_> {
         if held.swapped.is_empty() || undo_steps(&self.entries.all(), &self.o.cluster).iter().any(is_known) {
             return false;
         }
-        self.state().lost = true;
+        self.run.absences().lost = true;
         let stop = Step::stop(&node);
         let swap = Step::Swap {
             node,

@@ -199,7 +199,7 @@ impl WindowWatch<'_> {
             .into_iter()
             .filter(|name| self.o.cluster.companion(name).is_none())
             .all(|name| plan.steps().any(|step| step.node() == Some(name)));
-        if !is_whole || !matches!(plan.operation, Operation::Stop | Operation::Restart) {
+        if !is_whole {
             return Ok(());
         }
         for name in down {

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::run::{Halt, Part, StepError, wrong};
+use super::run::{Halt, Part, Run, StepError, wrong};
 use super::undo::takeover::Looks;
 use crate::ids::NodeName;
 use crate::inventory::Member;
@@ -32,6 +32,12 @@ const LOOK_AGAIN: Duration = Duration::from_secs(30);
 
 /// The part of a run that watches what others do to its containers.
 pub(crate) type WindowWatch<'a> = Part<'a, WindowState>;
+
+impl Run<'_> {
+    pub(super) fn window(&self) -> WindowWatch<'_> {
+        self.part()
+    }
+}
 
 /// Containers that others have started in the window.
 #[derive(Default)]
@@ -52,77 +58,65 @@ pub(crate) struct WindowState {
 const STOPS: usize = 3;
 
 impl WindowWatch<'_> {
-    /// Before a phase: stops containers that others have started and that would interfere.
-    pub(super) async fn before(&self, phase: Phase) {
-        let Some(planned) = self.plan.phase(phase) else {
-            return;
-        };
-        match phase {
-            Phase::Swapping if self.run.is_restore() => {
-                // Whatever it has read since is about to be replaced.
-                for name in self.plan.companions.iter().rev() {
-                    let is_due = self.plan.is_unswapped_companion(name) && self.plan.stops(name);
-                    if is_due && self.look_briefly(name).await.is_ok_and(|now| now.state.is_up()) {
-                        self.stop_again(name, "before Kafka's data are replaced").await;
-                    }
-                }
-                self.stop_what_runs(&planned.steps).await;
+    /// Before the swaps: stops containers that others have started.
+    pub(super) async fn bring_to_rest(&self, swaps: &[Step]) {
+        // Whatever it has read since is about to be replaced.
+        for name in self.plan.companions.iter().rev() {
+            let is_due = self.plan.is_unswapped_companion(name) && self.plan.stops(name);
+            if is_due && self.look_briefly(name).await.is_ok_and(|now| now.state.is_up()) {
+                self.stop_again(name, "before Kafka's data are replaced").await;
             }
-            Phase::Starting => {
-                self.run.undo().undo_the_dead().await;
-                self.put_in_order(&planned.steps, None).await;
-            }
-            _ => {}
         }
+        self.stop_what_runs(swaps).await;
     }
 
-    /// After a phase: fails if containers that others have started invalidate its result.
-    pub(super) async fn after(&self, phase: Phase) -> Result<(), Halt> {
-        let operation = self.plan.operation;
-        if phase == Phase::Swapping && !self.plan.companions.is_empty() {
-            // One without data has no step that would notice a start by its own agent.
-            self.all_stay_down().await?;
-        }
-        let looks = match phase {
-            Phase::Snapshotting => operation == Operation::ColdBackup,
-            // Nodes with old and with restored data may have been in contact.
-            Phase::Swapping => operation == Operation::Restore && self.state().old,
-            _ => false,
-        };
-        let Some(planned) = self.plan.phase(phase).filter(|_| looks) else {
+    /// After the snapshots: fails if a node was started since its stop.
+    pub(super) async fn snapshots_were_at_rest(&self, snapshots: &[Step]) -> Result<(), Halt> {
+        let void =
+            |name: &NodeName, what: &str| (!planted::is(Planted::VoidSnapshotKept)).then(|| self.void(name, what));
+        self.undisturbed(snapshots, "check every node after the snapshots", void)
+            .await
+    }
+
+    /// After the swaps: fails if nodes with old and with restored data may have been in contact.
+    pub(super) async fn data_were_apart(&self, swaps: &[Step]) -> Result<(), Halt> {
+        if !self.state().old {
             return Ok(());
-        };
-        if phase == Phase::Swapping && self.state().restored {
+        }
+        if self.state().restored {
             let text = "something other than kbo started nodes with old and with restored data side by side: the restored data may be damaged";
             let first = self.o.cluster.start_order().first();
             let runner = first.map(|node| node.runner).unwrap_or_default();
             let error = NodeError::new(NodeErrorKind::State, text).hint(runner.who_started());
             return Err(self.run.fail("keep every node down for the swaps", None, &error.into()));
         }
-        let nodes: BTreeSet<&NodeName> = planned.steps.iter().filter_map(Step::node).collect();
+        let damaged = |name: &NodeName, what: &str| {
+            let text = format!(
+                "{} {what} on restored data while other nodes still ran on old data: the restored data may be damaged",
+                self.o.cluster.called(name)
+            );
+            Some(NodeError::new(NodeErrorKind::State, text).hint(self.o.cluster.runner(name).who_started()))
+        };
+        self.undisturbed(swaps, "check every node after the swaps", damaged)
+            .await
+    }
+
+    /// Fails for each node of `steps` that does not answer, or that somebody else has started. `harm` says what that means.
+    async fn undisturbed(
+        &self,
+        steps: &[Step],
+        check: &str,
+        harm: impl Fn(&NodeName, &str) -> Option<NodeError>,
+    ) -> Result<(), Halt> {
+        let nodes: BTreeSet<&NodeName> = steps.iter().filter_map(Step::node).collect();
         let looked = nodes
             .into_iter()
             .map(|name| async move { (name, self.disturbed(name).await) });
         let mut ended = Ok(());
         for (name, looked) in join_all(looked).await {
-            let error = match looked {
-                Ok(None) => continue,
-                Ok(Some(_)) if phase == Phase::Snapshotting && planted::is(Planted::VoidSnapshotKept) => continue,
-                Ok(Some(what)) if phase == Phase::Snapshotting => self.void(name, &what),
-                Ok(Some(what)) => {
-                    let text = format!(
-                        "{} {what} on restored data while other nodes still ran on old data: the restored data may be damaged",
-                        self.o.cluster.called(name)
-                    );
-                    NodeError::new(NodeErrorKind::State, text).hint(self.o.cluster.runner(name).who_started())
-                }
-                Err(error) => error,
-            };
-            let step = match phase {
-                Phase::Snapshotting => "check every node after the snapshots",
-                _ => "check every node after the swaps",
-            };
-            ended = Err(self.run.fail(step, Some(name), &error.into()));
+            if let Some(error) = looked.map_or_else(Some, |what| harm(name, &what?)) {
+                ended = Err(self.run.fail(check, Some(name), &error.into()));
+            }
         }
         ended
     }
@@ -266,7 +260,7 @@ impl WindowWatch<'_> {
             if let Some(failure) = self.run.withdrawn(&stop) {
                 self.run.warn(failure.to_string());
             }
-            self.run.undo().state().silent.remove(name);
+            self.run.absences().silent.remove(name);
         }
         true
     }

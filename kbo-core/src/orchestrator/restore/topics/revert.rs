@@ -58,7 +58,7 @@ impl TopicRestore<'_> {
             // An open journal would keep `kbo start` from starting what others have stopped.
             let (states, _) = self.o.states().await;
             let is_down = |name: &NodeName| states.get(name).is_some_and(|state| !state.is_up());
-            if !are_back || self.run.undo().state().left_alone.is_empty() && !plan.brokers.keys().any(is_down) {
+            if !are_back || self.run.absences().left_alone.is_empty() && !plan.brokers.keys().any(is_down) {
                 return Event::UndoFailed;
             }
             let text = format!("{} may be empty or without retention", some_of(&plan.names()));

@@ -1,11 +1,14 @@
 //! The outcome of a run: its report and the one-line verdict.
 
-use super::States;
-use super::claim::purpose;
-
 use crate::machine::{Operation, Phase};
 use crate::manifest::FenceProof;
 use crate::orchestrator::Prepared;
+use crate::orchestrator::backup::BackupState;
+use crate::orchestrator::replaced::ReplacedState;
+use crate::orchestrator::restore::RestoreState;
+use crate::orchestrator::run::claim::purpose;
+use crate::orchestrator::run::{Results, States};
+use crate::orchestrator::undo::UndoState;
 use crate::plan::Plan;
 use crate::planted::{self, Planted};
 use crate::replaced::Kept;
@@ -19,18 +22,18 @@ pub(super) fn refused(prepared: Prepared) -> Report {
 
 pub(super) fn unstarted(prepared: Prepared, outcome: Outcome, verdict: &str, failure: Option<Failure>) -> Report {
     let states = States::default();
-    states.results.lock().failures.extend(failure);
-    let mut report = report(prepared, &states, Phase::Refused);
+    states.of::<Results>().lock().failures.extend(failure);
+    let mut report = report(prepared, &states, false, Phase::Refused);
     report.outcome = outcome;
     verdict.clone_into(&mut report.verdict);
     report
 }
 
-pub(super) fn report(prepared: Prepared, states: &States, phase: Phase) -> Report {
-    let (results, backup) = (states.results.take(), states.backup.take());
-    let (restore, replaced) = (states.restore.take(), states.replaced.take());
-    let kept = states.entries.is_kept();
-    let beyond_recovery = states.undo.lock().beyond_recovery && phase == Phase::RolledBack;
+/// `kept` says whether the run has passed its point of no return.
+pub(super) fn report(prepared: Prepared, states: &States, kept: bool, phase: Phase) -> Report {
+    let (results, backup) = (states.of::<Results>().take(), states.of::<BackupState>().take());
+    let (restore, replaced) = (states.of::<RestoreState>().take(), states.of::<ReplacedState>().take());
+    let beyond_recovery = states.of::<UndoState>().lock().beyond_recovery && phase == Phase::RolledBack;
     let outcome = match phase {
         Phase::Done if !backup.damage.is_empty() => Outcome::Damaged,
         Phase::Done if !results.attention.is_empty() => Outcome::Attention,

@@ -2,7 +2,7 @@
 
 use futures_util::future::join_all;
 
-use super::{Halt, Run, wrong};
+use super::run::{Halt, Run, wrong};
 use crate::ids::NodeName;
 use crate::inventory::Companion;
 use crate::job::has_completed;
@@ -82,7 +82,7 @@ impl Run<'_> {
         let is_whole = prior
             .iter()
             .all(|(name, state)| *state != ContainerState::Stopped || plan.starts(name));
-        if plan.operation != Operation::Start || !is_whole {
+        if !is_whole {
             return;
         }
         for (name, facts) in &self.facts.companions {
@@ -107,7 +107,7 @@ impl Run<'_> {
                 true => self.facts.was_up(name) && plan.operation != Operation::Stop,
                 false => plan.starts(name) || self.facts.was_up(name) && !plan.stops(name),
             };
-            should_run && !self.results().named_down.contains(name) && !self.undo().state().left_alone.contains(name)
+            should_run && !self.results().named_down.contains(name) && !self.absences().left_alone.contains(name)
         };
         let due: Vec<_> = self
             .o

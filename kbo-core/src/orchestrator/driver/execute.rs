@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 
-use super::Run;
 use super::outcome::{refused, report, unstarted};
 use crate::cancel::Urgency;
 use crate::ids::{NodeName, RunId};
 use crate::inventory::Member;
 use crate::journal::Entry;
 use crate::machine::{Event, Operation, Phase, next};
+use crate::orchestrator::run::Run;
+use crate::orchestrator::run::hurry::{HURRIED_END, HURRIED_STEP, HURRIED_UNDO};
 use crate::orchestrator::{Orchestrator, Prepared};
 use crate::plan::Plan;
 use crate::planted::{self, Planted};
@@ -128,11 +129,6 @@ async fn give_up(journal: &dyn Journal, writer: Option<&dyn BackupWriter>) {
     }
 }
 
-/// After a second Ctrl-C: how long the current step, the undo and the end of the run may still take.
-const HURRIED_STEP: Duration = Duration::from_secs(1);
-pub(crate) const HURRIED_UNDO: Duration = Duration::from_secs(5);
-const HURRIED_END: Duration = Duration::from_secs(2);
-
 /// How many consecutive seconds to try for an unused id. No operator starts that many runs at once.
 const SECONDS_TRIED: u32 = 60;
 
@@ -199,28 +195,6 @@ impl Run<'_> {
         }
         self.sweep_leftovers().await;
         Event::PhaseDone
-    }
-
-    /// Runs `work`, but abandons it `patience` after the operator has interrupted twice.
-    pub(crate) async fn unless_hurried(&self, work: impl Future<Output = Event>, patience: Duration) -> Event {
-        let cancel = &self.o.cancel;
-        tokio::select! {
-            biased;
-            event = work => return event,
-            () = async {
-                cancel.reached(Urgency::Hurry).await;
-                self.o.clock.expire(patience).await;
-            } => {}
-        }
-        if !self.is_undoing() {
-            self.results().interrupted = true;
-            return Event::Interrupted;
-        }
-        let grace = self.o.settings.lease_grace.as_secs();
-        let hint = format!("each node undoes its own part {grace} s after kbo is gone, and `kbo recover` the rest");
-        let message = "aborted because kbo was interrupted twice".to_owned();
-        self.add_failure("undo the run", None, message, Some(hint));
-        Event::UndoFailed
     }
 
     fn advance(&self, operation: Operation, phase: Phase, event: Event) -> Phase {
@@ -309,10 +283,11 @@ impl Run<'_> {
         self.o.monitor.event(MonitorEvent::Ended);
         let not_back = self.not_back();
         self.results().not_back = not_back;
+        let kept = self.entries().is_kept();
         let (plan, findings, facts) = (self.plan, self.findings, self.facts);
         Report {
             rotation,
-            ..report(Prepared { plan, findings, facts }, &self.states, phase)
+            ..report(Prepared { plan, findings, facts }, &self.states, kept, phase)
         }
     }
 

@@ -3,17 +3,17 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::{Run, StepError};
 use crate::cancel::Urgency;
 use crate::ids::NodeName;
 use crate::inventory::{Companion, Node};
 use crate::journal::StepOutcome;
 use crate::machine::Operation;
 use crate::orchestrator::readiness::Expected;
+use crate::orchestrator::run::{Run, StepError};
 use crate::plan::Step;
 use crate::planted::{self, Planted};
 use crate::ports::monitor::{MonitorEvent, Waiting};
-use crate::ports::node::{CleanRequest, ContainerRequest, Lease, StartOutcome, StopOutcome, StopRequest};
+use crate::ports::node::{CleanRequest, ContainerRequest, StartOutcome, StopOutcome, StopRequest};
 use crate::text::some_of;
 
 /// How long a failing start is retried before the run is undone.
@@ -115,7 +115,7 @@ impl Run<'_> {
         if planted::is(Planted::NoWaitForQuorum) {
             return Ok(());
         }
-        let away = self.undo().state().away.clone();
+        let away = self.absences().away.clone();
         let up = self.up_with_away();
         let (found_up, undoing) = (self.found_up(), self.is_undoing());
         self.o.await_quorum(&up, &away, &found_up, undoing).await?;
@@ -190,15 +190,6 @@ impl Run<'_> {
         }
     }
 
-    /// A stop that is meant to last takes no lease.
-    pub(crate) fn lease(&self, name: &NodeName) -> Option<Lease> {
-        let lasting = matches!(self.plan.operation, Operation::Stop | Operation::Remove);
-        (!lasting).then_some(Lease {
-            grace: self.o.settings.lease_grace,
-            turn: self.plan.turn(name),
-        })
-    }
-
     async fn await_isr(&self) -> Result<StepOutcome, StepError> {
         let up = self.up();
         let expected = match (&self.facts.partitions, self.plan.operation) {
@@ -240,26 +231,6 @@ impl Run<'_> {
             }
         }
         Ok(StepOutcome::Done)
-    }
-
-    /// Expected `node.id` of these nodes after the run: from the restored backup if there is one, else from kbo.toml or
-    /// `meta.properties`.
-    pub(crate) fn node_ids(&self, nodes: &[&Node]) -> BTreeSet<i32> {
-        let from_backup = |name: &NodeName| {
-            if let Some(topics) = &self.plan.topics {
-                return topics.brokers.get(name).copied();
-            }
-            let source = self.facts.source.as_ref()?;
-            source.nodes.iter().find(|node| &node.name == name)?.node_id
-        };
-        nodes
-            .iter()
-            .filter_map(|node| {
-                from_backup(&node.name)
-                    .or(node.node_id)
-                    .or_else(|| self.facts.node_id(&node.name))
-            })
-            .collect()
     }
 }
 

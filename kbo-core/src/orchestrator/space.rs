@@ -13,11 +13,11 @@ use std::time::Duration;
 
 use futures_util::future::{pending, select_all};
 
-use super::{Halt, Run};
+use super::run::{Halt, Run};
 use crate::ids::NodeName;
 use crate::inventory::Dataset;
 use crate::machine::{Operation, Phase};
-use crate::plan::{PlannedPhase, Step};
+use crate::plan::Step;
 use crate::ports::node::{DirFacts, DirSpace, FactsRequest, NodeError, NodeErrorKind};
 use crate::ports::store::Space;
 use crate::report::chain;
@@ -37,8 +37,8 @@ fn pause(free: impl Iterator<Item = u64>) -> Duration {
 
 impl Run<'_> {
     /// Makes archives, or stages them. Once a disk is too full, the work folders go.
-    pub(crate) async fn watched(&self, planned: &PlannedPhase) -> Result<(), Halt> {
-        let mut archiving = Box::pin(self.side_by_side(planned));
+    pub(crate) async fn watched(&self, streams: impl Future<Output = Result<(), Halt>>) -> Result<(), Halt> {
+        let mut archiving = Box::pin(streams);
         let (node, error) = tokio::select! {
             biased;
             ended = &mut archiving => return ended,

@@ -5,71 +5,54 @@ use std::sync::atomic::Ordering;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 
-use super::{Halt, Run};
 use crate::ids::NodeName;
 use crate::journal::Entry;
 use crate::machine::{Event, Operation, Phase};
-use crate::plan::{PlannedPhase, Step};
+use crate::orchestrator::run::{Halt, Run};
+use crate::plan::{Check, Manner, PlannedPhase, Section, Step};
 use crate::planted::{self, Planted};
 use crate::ports::monitor::MonitorEvent;
 use crate::report::chain;
 
 impl Run<'_> {
-    /// Performs all steps of a phase.
-    pub(crate) async fn phase(&self, phase: Phase) -> Event {
-        Box::pin(self.restore().look_before(phase)).await;
-        self.window().before(phase).await;
-        let mut result = match self.plan.phase(phase) {
-            None => Ok(()),
-            Some(planned) if phase == Phase::Archiving => self.backup().archive_watched(planned).await,
-            Some(planned) if phase == Phase::Staging => self.watched(planned).await,
-            Some(_) if phase == Phase::Cleaning && self.plan.operation.makes_backup() => {
-                self.side_by_side(&self.backup().still_pinned()).await
-            }
-            Some(planned) if planned.is_parallel() => self.side_by_side(planned).await,
-            Some(planned) => self.one_by_one(planned).await,
+    /// Performs a phase as the runbook has it.
+    pub(super) async fn phase(&self, phase: Phase) -> Event {
+        let Some(section) = Section::of(self.plan.operation, phase) else {
+            return Event::PhaseDone;
         };
-        if result.is_ok() {
-            result = self.window().after(phase).await;
-        }
-        if result.is_ok() && phase == Phase::Starting {
-            result = Box::pin(self.confirm_companions()).await;
-        }
-        if result.is_ok() {
-            Box::pin(self.restore().note_unproven(phase)).await;
-        }
-        if result.is_ok() && self.replaced().is_at_return(phase) {
-            result = self.replaced().pass_point_of_no_return().await;
-        }
-        if result.is_ok() && phase == Phase::Settling {
-            self.name_companions_unreached();
-            // Before replaced data are removed, which stay if the run needs attention.
-            Box::pin(self.name_companions_down()).await;
-            // A start has tried all companions, whether or not one has failed.
-            if self.plan.operation == Operation::Start && !self.results().failures.is_empty() {
-                result = Err(Halt::Failed);
+        let steps = self.plan.phase(phase).map_or(&[][..], |planned| &planned.steps);
+        let performed = async {
+            self.checks(section.before, steps).await?;
+            if let Some(planned) = self.plan.phase(phase) {
+                self.steps(planned, section).await?;
             }
+            self.checks(section.after, steps).await
+        };
+        let Err(halt) = performed.await else {
+            return Event::PhaseDone;
+        };
+        match self.checks(section.on_failure, steps).await.err().unwrap_or(halt) {
+            Halt::Interrupted => Event::Interrupted,
+            Halt::Failed => Event::StepFailed,
         }
-        if result.is_err() && phase == Phase::Starting && self.is_restore() && !self.plan.companions.is_empty() {
-            self.forget_starts();
-        }
-        match result {
-            Ok(()) => Event::PhaseDone,
-            Err(Halt::Interrupted) => Event::Interrupted,
-            Err(Halt::Failed) => Event::StepFailed,
+    }
+
+    async fn steps(&self, planned: &PlannedPhase, section: &Section) -> Result<(), Halt> {
+        let manner = section.manner;
+        match manner {
+            Manner::Watched => self.watched(self.side_by_side(planned, manner)).await,
+            Manner::Unpinning => self.side_by_side(&self.backup().still_pinned(), manner).await,
+            _ if planned.is_parallel() => self.side_by_side(planned, manner).await,
+            _ => self.one_by_one(planned, section.guards).await,
         }
     }
 
     /// Runs the steps in the plan's order, one at a time except within a group.
-    async fn one_by_one(&self, planned: &PlannedPhase) -> Result<(), Halt> {
+    async fn one_by_one(&self, planned: &PlannedPhase, guards: &[Check]) -> Result<(), Halt> {
         for part in self.plan.parts(&planned.steps).collect::<Vec<_>>() {
             self.unless_interrupted(planned.phase)?;
-            if planned.phase == Phase::Stopping && part.iter().any(|step| self.stops_controller(step)) {
-                self.window().all_stay_down().await?;
-                self.window().no_broker_has_come_up().await?;
-            }
-            if planned.phase == Phase::Rolling && self.stops_controller(&part[0]) {
-                Box::pin(self.window().quorum_survives(&part[0])).await?;
+            if part.iter().any(|step| self.stops_controller(step)) {
+                self.checks(guards, part).await?;
             }
             match self.plan.companion_started_by(&part[0]) {
                 Some(name) => Box::pin(self.start_companion(&part[0], name)).await?,
@@ -77,11 +60,6 @@ impl Run<'_> {
             }
         }
         self.unless_interrupted(planned.phase)
-    }
-
-    pub(crate) fn stops_controller(&self, step: &Step) -> bool {
-        let node = step.node().and_then(|name| self.o.cluster.node(name));
-        matches!(step, Step::Stop { .. }) && node.is_some_and(|node| node.role.is_controller())
     }
 
     /// Performs steps that start at the same moment. All intents are in the journal before the first action.
@@ -100,7 +78,7 @@ impl Run<'_> {
     }
 
     /// Works on several nodes at the same time, up to a limit. Each node's own steps run in order.
-    pub(super) async fn side_by_side(&self, planned: &PlannedPhase) -> Result<(), Halt> {
+    async fn side_by_side(&self, planned: &PlannedPhase, manner: Manner) -> Result<(), Halt> {
         let mut by_node: Vec<(Option<&NodeName>, Vec<&Step>)> = vec![];
         for step in &planned.steps {
             match by_node.iter_mut().find(|(node, _)| *node == step.node()) {
@@ -114,18 +92,15 @@ impl Run<'_> {
                 if self.failed.load(Ordering::Relaxed) {
                     return Ok(());
                 }
-                if planned.phase == Phase::Archiving && matches!(step, Step::Clean { .. }) {
-                    self.backup().unpin_archived(step).await;
-                    continue;
-                }
-                if planned.phase == Phase::Cleaning {
-                    self.sweep_step(&self.replaced().as_it_turned_out(step)).await;
-                    continue;
-                }
-                let result = self.step(step).await;
-                if result.is_err() {
-                    self.failed.store(true, Ordering::Relaxed);
-                    return result;
+                match (manner, step) {
+                    (Manner::Watched, Step::Clean { .. }) => self.backup().unpin_archived(step).await,
+                    (Manner::Sweeping | Manner::Unpinning, _) => {
+                        self.sweep_step(&self.replaced().as_it_turned_out(step)).await;
+                    }
+                    _ => self
+                        .step(step)
+                        .await
+                        .inspect_err(|_| self.failed.store(true, Ordering::Relaxed))?,
                 }
             }
             Ok(())
@@ -177,7 +152,7 @@ impl Run<'_> {
         !matches!(step, Step::Clean { .. }) && !self.entries().is_kept()
     }
 
-    pub(super) async fn intend(&self, step: &Step) -> Result<(), Halt> {
+    pub(crate) async fn intend(&self, step: &Step) -> Result<(), Halt> {
         if planted::is(Planted::NoIntents) {
             return Ok(());
         }
@@ -200,7 +175,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    pub(super) async fn carry_out(&self, step: &Step) -> Result<(), Halt> {
+    pub(crate) async fn carry_out(&self, step: &Step) -> Result<(), Halt> {
         let text = step.to_string();
         let from = self.o.clock.monotonic();
         let needs_record = self.needs_record(step);
