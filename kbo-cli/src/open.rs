@@ -15,6 +15,7 @@ pub(crate) fn kbo(config: Config, global: &Global, progress: &Progress, cancel: 
     let (progress, quiet) = (progress.clone(), global.quiet);
     let query = Mutex::new(None);
     Kbo::new(config)
+        .configure(|config| config.settings.trusts_restarts = global.trust_restart)
         .program_is_this()
         .passphrases(passphrases::asking(global.passphrases.as_deref()))
         .cancel(cancel)

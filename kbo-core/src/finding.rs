@@ -30,6 +30,8 @@ pub enum FindingKind {
     UnfinishedCopy,
     /// A disk is too full for the run, or nearly so.
     LowSpace,
+    /// A restart of the node would harm its data or its clients.
+    HarmfulRestart,
     /// Nothing but people reacts to it.
     Other,
 }

@@ -11,6 +11,7 @@ pub mod container;
 pub mod deploy;
 mod finding;
 pub mod floor;
+pub mod hazard;
 pub mod health;
 pub mod hold;
 pub mod ids;

@@ -1,5 +1,7 @@
 //! The comparison of a running cluster with a backup: what Kafka has to serve after a restore, and what it was seen to serve.
 
+mod baseline;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -11,6 +13,7 @@ use crate::manifest::Manifest;
 use crate::ports::serving::LiveTopic;
 use crate::text::some_of;
 use crate::topics::{COMMITS, Committed, Holdings, Picture, Topic, is_internal};
+pub(crate) use baseline::{Baseline, Ends};
 
 /// What Kafka has to serve once a backup is restored. Its own topics are left out: they show in the groups.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -319,7 +322,9 @@ pub(crate) struct Comparison<'a> {
     denied: BTreeMap<&'a String, String>,
     /// Partitions that end below the backup's committed end.
     short: Vec<String>,
-    /// The same for those that were degraded in the backup.
+    /// Whether one of them has no records at all.
+    pub(crate) has_emptied: bool,
+    /// The same as `short` for those that were degraded in the backup.
     degraded: Vec<String>,
     /// Records that Kafka has deleted since its start, by topic.
     pub(crate) deleted: BTreeMap<String, Vec<String>>,
@@ -345,6 +350,7 @@ impl<'a> Comparison<'a> {
             open: (expectation.topics.iter().map(|(name, topic)| (name, open(topic)))).collect(),
             denied: BTreeMap::new(),
             short: vec![],
+            has_emptied: false,
             degraded: vec![],
             deleted: BTreeMap::new(),
             lacking: 0,
@@ -409,6 +415,7 @@ impl<'a> Comparison<'a> {
                 self.degraded.push(text);
             } else {
                 self.short.push(text);
+                self.has_emptied |= end == 0;
             }
         } else if readable < committed {
             return false;

@@ -40,6 +40,10 @@ pub struct Settings {
     pub node_free_floor: FreeFloor,
     /// How backups get consistent data.
     pub mode: Mode,
+    /// Whether somebody has asked for cold backups. Otherwise a backup is an instant one where a stop would do harm.
+    pub insists_on_cold: bool,
+    /// Whether to stop and start nodes although their set-up looks as if that did harm.
+    pub trusts_restarts: bool,
     /// A node that was frozen for an instant backup thaws by itself after this time.
     pub freeze_limit: Duration,
     /// Accept nodes that did not stop cleanly, and record this in the manifest.
@@ -81,6 +85,8 @@ impl Default for Settings {
             warn_free_percent: 20,
             node_free_floor: FreeFloor::Usual,
             mode: Mode::Cold,
+            insists_on_cold: false,
+            trusts_restarts: false,
             freeze_limit: Duration::from_millis(500),
             allow_unclean: false,
             allow_degraded: false,

@@ -2,6 +2,7 @@
 
 use jiff::Timestamp;
 
+use super::clock::wall_time;
 use super::packing::size_of;
 use super::state::{Image, NodeState};
 use kbo_core::ids::NodeName;
@@ -96,6 +97,7 @@ fn log_dir_facts(node: &NodeState, index: usize, path: &str) -> LogDirFacts {
     let mut facts = LogDirFacts::new(path);
     facts.lock = if dir.locked { LogDirLock::Held } else { LogDirLock::Free };
     facts.meta = dir.meta;
+    facts.formatted = node.wiped().and_then(|at| wall_time(at).checked_add(node.skew).ok());
     facts
 }
 
@@ -172,6 +174,8 @@ fn setup(node: &NodeState) -> KafkaSetup {
     let is_elsewhere = node.writes_elsewhere();
     KafkaSetup {
         needs: vec![],
+        advertised: vec![],
+        hazards: node.hazards.clone(),
         in_container: paths.clone().filter(|_| node.unmounted).cloned().collect(),
         source: "server.properties".to_owned(),
         node_id: Some(node.node_id),

@@ -156,6 +156,9 @@ pub(super) fn run_container(node: &mut NodeState, now: std::time::Duration) {
     node.started_by_another = false;
     node.fell = false;
     node.ran_on_restored = restored;
+    if node.wipes {
+        node.wipe(now);
+    }
     if node.cuts_shared {
         node.cut_shared();
     }

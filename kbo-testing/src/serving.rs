@@ -34,6 +34,8 @@ pub struct Serving {
     pub links: bool,
     /// Records that the brokers lack at the end of each partition.
     pub lacks: i64,
+    /// Whether a client deletes the topics as soon as a broker has been started again.
+    pub is_deleted_by_starts: bool,
     /// Whether kbo may not change anything.
     pub denies: bool,
     /// Whether kbo may not ask for topics.
@@ -192,7 +194,10 @@ impl World {
             );
             (name.clone(), LiveTopic::Known { id, led })
         };
-        names.iter().map(topic).collect()
+        let mut brokers = self.nodes.values().filter(|node| node.is_broker());
+        let is_gone = self.serving.is_deleted_by_starts && self.nodes[broker].starts > 1
+            || brokers.all(|node| node.wiped().is_some());
+        names.iter().filter(|_| !is_gone).map(topic).collect()
     }
 
     fn groups(&self) -> ServingAnswer {

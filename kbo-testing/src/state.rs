@@ -8,6 +8,7 @@ use jiff::SignedDuration;
 use super::clock::wall_time;
 use super::fencing::Fencing;
 use super::files::FilesDir;
+use kbo_core::hazard::Hazard;
 use kbo_core::ids::{ClusterId, NodeName, RunId};
 use kbo_core::inventory::{Dataset, Role};
 use kbo_core::ports::node::{
@@ -116,6 +117,12 @@ pub struct NodeState {
     pub topic_ids: Vec<String>,
     /// From this start of its container on, counted from 1, Kafka writes to its default directory instead of those in kbo.toml.
     pub elsewhere_from_start: Option<u32>,
+    /// What its start scripts show.
+    pub hazards: Vec<Hazard>,
+    /// Whether each start empties its log dirs and formats them again, whatever its scripts show.
+    pub wipes: bool,
+    /// When a start has last done that.
+    pub(super) wiped_at: Option<Duration>,
     /// The run that has left the container frozen, because its agent and its switch were both killed.
     pub frozen_by: Option<RunId>,
     /// `cluster.id` in its `meta.properties`.
@@ -268,6 +275,20 @@ impl NodeState {
         for image in self.live.get_mut(&Dataset::Data).into_iter().flatten().flatten() {
             image.clean = true;
         }
+    }
+
+    /// Empties the log dirs and formats them again.
+    pub(super) fn wipe(&mut self, now: Duration) {
+        for image in self.live.get_mut(&Dataset::Data).into_iter().flatten().flatten() {
+            image.files.retain(|name, _| name == "meta.properties");
+        }
+        self.wiped_at = Some(now);
+    }
+
+    /// When its present log dirs were formatted by a start.
+    pub(super) fn wiped(&self) -> Option<Duration> {
+        let mut images = self.live.get(&Dataset::Data).into_iter().flatten().flatten();
+        self.wiped_at.filter(|_| images.all(|image| image.files.len() <= 1))
     }
 
     pub(super) fn writes_elsewhere(&self) -> bool {

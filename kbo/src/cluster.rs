@@ -265,7 +265,8 @@ impl Cluster {
         Ok(self.0.orchestrator.needs_recovery().await?)
     }
 
-    /// Plans a backup: `BackupKind::Cluster` stops the cluster for seconds, `BackupKind::Config` stops nothing.
+    /// Plans a backup: `BackupKind::Cluster` stops the cluster for seconds, `BackupKind::Config` stops nothing. If a node would not
+    /// survive a stop, the backup is an instant one, unless `settings.insists_on_cold` is set.
     ///
     /// ```no_run
     /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
@@ -280,6 +281,9 @@ impl Cluster {
         let orchestrator = &self.orchestrator_with(&[]);
         let preparing = orchestrator.prepare_backup(request);
         let mut plan = self.planned_with(orchestrator, preparing, of_files()).await?;
+        if plan.would_do_harm() && !orchestrator.settings.insists_on_cold {
+            plan = Box::pin(self.plan_instant_instead(orchestrator.clone(), request)).await?;
+        }
         if kind != BackupKind::Config {
             self.warn_of_unasked(&mut plan);
         }
@@ -546,6 +550,7 @@ impl Cluster {
             discards.retain(|kept| unknown.is_empty() && whole.contains(kept));
         }
         let mut plan = Plan::new(self, orchestrator.cluster.clone(), prepared);
+        plan.warn_of_compose_hooks(self.config());
         let mountinfo = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
         plan.spare_own_container(&mountinfo, self.config().discovered.is_some());
         self.unless_interrupted(self.guard_unfinished_copy(&mut plan)).await?;

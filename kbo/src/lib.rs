@@ -141,6 +141,7 @@ mod error;
 mod event;
 #[doc(hidden)]
 pub mod files;
+mod harm;
 pub mod hooks;
 pub mod import;
 pub mod init;

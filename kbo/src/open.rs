@@ -228,14 +228,9 @@ impl Kbo {
         let program = self.program.found().await?;
         let monitor: Arc<dyn Monitor> = Arc::new(Watched(Arc::clone(&self.watch)));
         let config = self.config;
-        let nodes = transports(&config, &self.reach, &program, &monitor, &mut self.passphrases)?;
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
-        let patience = config.settings.node_timeout;
-        let punctual = |node: Arc<dyn NodeTransport>| -> Arc<dyn NodeTransport> {
-            let runner = config.cluster.runner(node.name());
-            Arc::new(DeadlineNode::new(node, Arc::clone(&clock), patience).run_by(runner))
-        };
-        let nodes = nodes.into_iter().map(|(name, node)| (name, punctual(node))).collect();
+        let nodes = transports(&config, &self.reach, &program, &monitor, &mut self.passphrases)?;
+        let nodes = punctual(nodes, &config, &clock);
         let store = ProcessStore::new(
             &config.storage.cold,
             program.of_store()?,
@@ -279,7 +274,33 @@ impl Kbo {
     }
 }
 
+type Transports = BTreeMap<NodeName, Arc<dyn NodeTransport>>;
+
+/// Gives every request its deadline.
+fn punctual(nodes: Transports, config: &Config, clock: &Arc<dyn Clock>) -> Transports {
+    let punctual = |node: Arc<dyn NodeTransport>| -> Arc<dyn NodeTransport> {
+        let runner = config.cluster.runner(node.name());
+        Arc::new(DeadlineNode::new(node, Arc::clone(clock), config.settings.node_timeout).run_by(runner))
+    };
+    nodes.into_iter().map(|(name, node)| (name, punctual(node))).collect()
+}
+
 impl Cluster {
+    /// The same orchestrator for instant backups. An agent in a helper container needs more rights for those, so it gets another.
+    pub(crate) fn freezing(&self, mut orchestrator: Orchestrator) -> Result<Orchestrator, Error> {
+        let mut config = self.config().clone();
+        (config.settings.mode, orchestrator.settings.mode) = (Mode::Instant, Mode::Instant);
+        let reach = Reach::Nodes {
+            planned: planned(&config),
+            makes_volumes: false,
+        };
+        let (program, mut passphrases) = (&self.0.program, self.0.passphrases.clone());
+        let mut nodes = transports(&config, &reach, program, &orchestrator.monitor, &mut passphrases)?;
+        nodes.retain(|name, _| matches!(config.access.get(name), Some(Access::Docker { .. })));
+        orchestrator.nodes.extend(punctual(nodes, &config, &orchestrator.clock));
+        Ok(orchestrator)
+    }
+
     /// Opens the stores of another configuration, with the program, events and cancellation of this one.
     pub(crate) async fn open_stores(&self, config: Config) -> Result<Cluster, Error> {
         let mut kbo = Kbo::new(config).store_alone().cancel(self.cancel().clone());

@@ -41,6 +41,17 @@ pub struct Plan {
     pub(crate) finishes_copy: bool,
     /// Whether it is a reset.
     pub(crate) requires_proof: bool,
+    /// The orchestrator that has made it, if the cluster's own cannot run it.
+    pub(crate) runner: Option<Runner>,
+}
+
+/// An orchestrator with connections of its own.
+pub(crate) struct Runner(pub(crate) kbo_core::orchestrator::Orchestrator);
+
+impl std::fmt::Debug for Runner {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Runner").finish_non_exhaustive()
+    }
 }
 
 impl Plan {
@@ -57,6 +68,7 @@ impl Plan {
             replaces_by: None,
             finishes_copy: false,
             requires_proof: false,
+            runner: None,
         }
     }
 

@@ -17,6 +17,7 @@ use kbo_core::text::quoted;
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::event::Event;
+use crate::harm::Addresses;
 use crate::plan::Plan;
 use crate::recovery::Recovery;
 
@@ -138,7 +139,9 @@ impl Session {
             plan.refuse("only configuration backups are allowed while another run is archiving");
         }
         let (orchestrator, marks) = (self.orchestrator_of(&plan), self.mark_companions(&mut plan));
+        let addresses = Box::pin(Addresses::before(&plan)).await;
         let mut report = orchestrator.execute(plan.prepared, &*self.lock).await;
+        Box::pin(addresses.after(&mut report)).await;
         Box::pin(marks.clear(&self, &report)).await;
         if let Some(id) = report.id.as_ref().filter(|_| report.operation.makes_backup())
             && let Some(added) = self.stores().added(id).await

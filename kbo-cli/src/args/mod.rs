@@ -64,6 +64,9 @@ pub(crate) struct Global {
     /// Also back up the volumes of this Compose service, such as a database; a restore of that backup replaces them
     #[arg(long, global = true, value_name = "SERVICE", value_delimiter = ',')]
     pub(crate) with_data: Vec<String>,
+    /// Stop and start nodes even if their command, scripts or ports look as if that did harm
+    #[arg(long, global = true, env = "KBO_TRUST_RESTART", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) trust_restart: bool,
     /// Work on the backups of the second repository
     // `kbo diff` has an argument with the id `second`.
     #[arg(id = "on_second", long = "second", global = true)]

@@ -19,6 +19,7 @@ pub(super) fn configured(mut kbo: Kbo, args: &BackupArgs) -> Kbo {
         config.settings.only_backs_up = true;
         config.settings.allow_unclean = args.allow_unclean;
         config.settings.allow_degraded |= args.allow_degraded;
+        config.settings.insists_on_cold |= args.cold;
         config.settings.mode = mode_of(args.instant, args.cold).unwrap_or(config.settings.mode);
     })
 }

@@ -62,6 +62,7 @@ pub(super) fn inherited(global: &Global, environment: Option<&Path>) -> Vec<Stri
     words.extend(global.compose.iter().map(|project| format!("--compose={project}")));
     words.extend(global.container.iter().map(|name| format!("--container={name}")));
     words.extend(global.with_data.iter().map(|name| format!("--with-data={name}")));
+    words.extend(global.trust_restart.then(|| "--trust-restart".to_owned()));
     match (global.quiet, global.verbose) {
         (true, _) => words.push("-q".to_owned()),
         (false, 0) => {}
@@ -129,6 +130,7 @@ mod tests {
             compose: None,
             container: None,
             with_data: vec![],
+            trust_restart: false,
             second: false,
             json: false,
             verbose,

@@ -2,6 +2,7 @@
 
 mod bars;
 mod story;
+mod waits;
 
 use std::io::IsTerminal;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -187,6 +188,9 @@ impl Monitor for Progress {
             }
             MonitorEvent::StepFinished { step, seconds, error } => {
                 self.turn(|story, _| story.finishes(&step, error.is_none()));
+                if error.is_none() && self.turn(|story, _| story.waits.ends(&step)) {
+                    self.says(Tone::Faint, format!("   that took {seconds:.0} s"));
+                }
                 match error {
                     Some(error) => {
                         tracing::info!(%step, seconds, %error, "failed");
@@ -202,7 +206,9 @@ impl Monitor for Progress {
             }
             MonitorEvent::Waiting(waiting) => {
                 tracing::info!(text = %waiting, "waiting");
-                self.says(Tone::Faint, format!("   waiting for {}", waiting.briefly()));
+                if let Some(line) = self.turn(|story, now| story.waits.begins(&waiting, now)) {
+                    self.says(Tone::Faint, line);
+                }
             }
             MonitorEvent::Answering { node } => {
                 tracing::info!(%node, "answers again");

@@ -6,6 +6,7 @@ use std::time::Duration;
 use kbo::types::{NodeName, Operation, Phase, Plan, PlannedPhase, Step};
 
 use super::bars::{self, Moving};
+use super::waits::Waits;
 use crate::canvas::Size;
 use crate::paint::{Span, Tone};
 
@@ -21,6 +22,7 @@ pub(super) struct RunProgress {
     /// Transfers of the current phase, by node.
     moving: BTreeMap<String, Moving>,
     task: Option<Task>,
+    pub(super) waits: Waits,
 }
 
 /// The current phase.
@@ -57,6 +59,7 @@ impl RunProgress {
     /// Enters the next phase. Returns the line of the previous one.
     pub(super) fn enters(&mut self, phase: Phase, now: Duration) -> Option<Vec<Span>> {
         let told = self.closes(now);
+        self.waits = Waits::since(now);
         if is_up(phase) {
             self.down_since = None;
         }
@@ -77,6 +80,7 @@ impl RunProgress {
     }
 
     pub(super) fn starts(&mut self, step: Step, now: Duration) {
+        self.waits.since = now;
         // Kafka serves while its companions stop and start.
         match &step {
             Step::Stop { node } if self.has_window && !self.companions.contains(node) => {

@@ -297,6 +297,45 @@ fn two_single_nodes_with_the_ids_of_their_image_are_two_clusters() {
 }
 
 #[test]
+fn the_first_line_names_a_broker_that_is_no_kafka_with_kraft_and_no_other_cluster_is_offered() {
+    let temp = tempfile::tempdir().unwrap();
+    let confluent = ["/etc/confluent/docker/run"];
+    let cases: [(&[&str], &[&str], &str); 2] = [
+        (
+            &confluent,
+            &["KAFKA_ZOOKEEPER_CONNECT=z:2181"],
+            "kafka runs with ZooKeeper, and kbo needs KRaft",
+        ),
+        (
+            &["rpk", "redpanda", "start"],
+            &[],
+            "kafka runs Redpanda, and kbo needs Apache Kafka",
+        ),
+    ];
+    for (command, environment, cause) in cases {
+        for arguments in [&["backup"][..], &["check", "--compose", "old"], &["init", "--dry-run"]] {
+            let engine = two_clusters()
+                .with(
+                    "topics",
+                    "old",
+                    &["kafka-topics", "--create"],
+                    &["KAFKA_ZOOKEEPER_CONNECT=x"],
+                    &[],
+                )
+                .with("kafka", "old", command, environment, &[]);
+            let output = engine.started_in("old", temp.path()).kbo(temp.path(), arguments);
+            let said = String::from_utf8_lossy(&output.stderr);
+            assert_eq!(output.status.code(), Some(2), "{said}");
+            assert!(said.lines().next().unwrap().contains(cause), "{said}");
+            assert!(
+                said.contains("apache/kafka") && !said.contains("--compose") && !said.contains("up -d"),
+                "{said}"
+            );
+        }
+    }
+}
+
+#[test]
 fn a_project_is_remembered_when_it_is_down_and_named_when_a_file_wins_over_it() {
     let temp = tempfile::tempdir().unwrap();
     let home = temp.path();

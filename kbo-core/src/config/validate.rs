@@ -223,6 +223,7 @@ fn settings(raw: &Raw) -> Result<Settings, ConfigError> {
         )?,
         parallel_nodes,
         mode: raw.backup.mode.unwrap_or(default.mode),
+        insists_on_cold: raw.backup.mode == Some(crate::plan::Mode::Cold),
         freeze_limit: freeze_limit(raw, default.freeze_limit)?,
         level,
         threads: raw.archive.threads.unwrap_or(default.threads),

@@ -4,6 +4,7 @@ mod body;
 mod captured;
 mod difference;
 mod existing;
+mod ports;
 mod redact;
 mod service;
 mod volumes;
@@ -20,6 +21,8 @@ pub use difference::{Difference, differences};
 pub(crate) use difference::{pairs, wanted_variable, words};
 pub use existing::compose_up;
 pub(crate) use existing::{command_names, variable};
+#[doc(hidden)]
+pub use ports::{PublishedPort, published_ports};
 pub use redact::redact;
 pub use service::{ServiceRecord, unit_words};
 pub use volumes::anonymous_volume;

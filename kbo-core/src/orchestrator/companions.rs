@@ -21,6 +21,7 @@ impl Run<'_> {
         if self.results().window.is_none() {
             self.close_window();
         }
+        Box::pin(self.harm().note_ends()).await;
         self.intend(step).await?;
         let started = self.carry_out(step).await;
         // If its host does not answer, the undo keeps trying.

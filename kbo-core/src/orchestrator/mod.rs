@@ -13,6 +13,7 @@
 //! | `replaced/` | the point of no return, and the data that a restore has replaced |
 //! | `undo/` | the undo of a failed run, and the recovery of dead ones |
 //! | `window/` | containers that others start or stop during a run |
+//! | `harm/` | what a start has done to records, ports and topics |
 //! | `readiness/` | the waits for Kafka and its companions |
 //! | `companions.rs`, `space.rs` | companions that fail, and disks that fill |
 //! | `rotation/`, `reformats.rs`, `mounts.rs` | which backups expire, which history they belong to, and which mounts they hold |
@@ -26,6 +27,7 @@ mod companions;
 mod containers;
 mod driver;
 mod facts;
+mod harm;
 mod mounts;
 mod prepare;
 mod readiness;

@@ -11,7 +11,7 @@ use crate::inventory::{Member, Node, Role};
 use crate::machine::Operation;
 use crate::plan::{Leftovers, Overlap, Plan, Prior, Step};
 use crate::ports::node::ContainerState;
-use crate::preflight::{Finding, Purpose, Topics, in_tmpfs_volumes, refuses, supervised_by_another};
+use crate::preflight::{Finding, Purpose, Topics, harmed_by, in_tmpfs_volumes, refuses, supervised_by_another};
 use crate::replaced::Kept;
 use crate::text::some_of;
 
@@ -23,6 +23,9 @@ impl Orchestrator {
             let facts = look.facts.node(&node.name);
             look.findings
                 .extend(facts.and_then(|facts| crate::preflight::hindered(&plan, node, facts)));
+            let doubted = facts.filter(|_| !self.settings.trusts_restarts);
+            look.findings
+                .extend(doubted.and_then(|facts| harmed_by(&plan, node, facts)));
         }
         let kept = Kept::of(&self.cluster, look.facts.reached());
         look.findings.extend(kept.iter().flat_map(Kept::mixtures));

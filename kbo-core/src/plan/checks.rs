@@ -3,7 +3,7 @@
 //! A check is not journalled, and has no undo. Where one has to change a node, it takes a step.
 
 use super::{Plan, Step};
-use crate::machine::Phase;
+use crate::machine::{Operation, Phase};
 
 /// A check before or after the steps of a phase. One that fails ends the run like a failed step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,6 +48,16 @@ pub(crate) enum Check {
     CompanionsRun,
     /// A start tries all companions, and fails afterwards if one did.
     AllStarted,
+    /// No start has formatted a log dir again.
+    NoReformat,
+    /// Kafka serves what it has served before the stop.
+    RecordsKept,
+    /// Whether the start has wiped the restored data. The undo must not start such a node on its own data.
+    RestoredWiped,
+    /// Names the ports that the engine has moved.
+    PortsKept,
+    /// Names the topics that have grown since the companions were started.
+    TopicsGrown,
     /// Lets backups of configuration in: nothing more is stopped or replaced.
     ShareLock,
 }
@@ -65,6 +75,12 @@ impl Check {
                 .skip_while(|step| **step != Step::AwaitQuorum)
                 .any(|step| matches!(step, Step::Start { .. }) && plan.companion_of(step).is_none()),
             Check::RestoredCompanionsRun => plan.companions.iter().any(|name| plan.starts_on_trial(name)),
+            Check::NoReformat | Check::RecordsKept => {
+                plan.started_nodes().next().is_some()
+                    && !plan.replaces_log_dirs()
+                    && plan.operation != Operation::Create
+            }
+            Check::TopicsGrown => plan.restores_cluster() && plan.companions.iter().any(|name| plan.starts(name)),
             _ => true,
         }
     }
@@ -86,6 +102,8 @@ impl Check {
             Check::RestoredCompanionsRun => "check that the companions still run on their restored data",
             Check::PointOfNoReturn => "check that every node keeps the new data; from here on the run is not undone",
             Check::CompanionsRun if has_companions => "check that the companions still run",
+            Check::RecordsKept if plan.stops_anything() => "check that Kafka has the topics and records that it had",
+            Check::TopicsGrown => "name the topics that have grown since the companions started",
             _ => return None,
         };
         self.is_due(plan).then_some(line)

@@ -34,6 +34,7 @@ use crate::manifest::BackupKind;
 use crate::ports::node::{ContainerState, NodeFacts};
 use crate::replaced::Kept;
 use crate::rotation::PlannedRotation;
+use crate::served::Baseline;
 use work::Work;
 
 pub use crate::machine::Mode;
@@ -136,6 +137,9 @@ pub struct Plan {
     /// For a restore of data, and for the start after an unproven one: the holds, and what else Kafka needs to serve it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub serving: Option<PlannedServing>,
+    /// What the cluster holds when a run begins that stops or starts nodes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) baseline: Option<Box<Baseline>>,
 }
 
 /// State of every container before the run. Nodes that were down are neither stopped nor started.
@@ -199,6 +203,7 @@ impl Plan {
             unhealthy: BTreeSet::new(),
             topics: None,
             serving: None,
+            baseline: None,
         }
     }
 
@@ -302,6 +307,23 @@ impl Plan {
             _ => None,
         };
         self.steps().filter_map(of_node).flatten().collect()
+    }
+
+    /// The nodes of Kafka that the plan starts.
+    pub(crate) fn started_nodes(&self) -> impl Iterator<Item = &NodeName> {
+        let starts = self.steps().filter(|step| matches!(step, Step::Start { .. }));
+        starts
+            .filter_map(Step::node)
+            .filter(|name| !self.companions.contains(name))
+    }
+
+    /// Whether the plan puts other data in the place of whole log dirs.
+    pub(crate) fn replaces_log_dirs(&self) -> bool {
+        let is_it = |step: &Step| matches!(step, Step::Swap { datasets, .. } if datasets.contains(&Dataset::Data));
+        self.topics.is_none()
+            && self
+                .steps()
+                .any(|step| is_it(step) && self.companion_of(step).is_none())
     }
 
     /// Whether the plan stops any node.

@@ -43,8 +43,8 @@ const RESTORE: &[Section] = &[
     START
         .before(&[ReadRestored, UndoDeadRuns, BrokersWait])
         .after(&[RestoredCompanionsRun, NoteUnproven, PointOfNoReturn])
-        .on_failure(&[ForgetStarts]),
-    SETTLE,
+        .on_failure(&[ForgetStarts, RestoredWiped]),
+    SETTLE.after(&[RecordsKept, NoteUnproven, TopicsGrown, CompanionsRun, PortsKept]),
     CLEAN,
 ];
 
@@ -52,14 +52,17 @@ const STOP_NODES: &[Section] = &[STOP.guards(&[StoppedStayDown, NoNewBroker])];
 
 const START_NODES: &[Section] = &[
     START.before(&[RecallRestore, UndoDeadRuns, BrokersWait]),
-    SETTLE.after(&[NoteUnproven, CompanionsReached, CompanionsRun, AllStarted]),
+    SETTLE.after(&[RecordsKept, NoteUnproven, CompanionsReached, CompanionsRun, AllStarted]),
 ];
 
 const RESTART: &[Section] = &[STOP.guards(&[StoppedStayDown, NoNewBroker]), START, SETTLE];
 
 const ROLLING_RESTART: &[Section] = &[
     // Restart one node at a time, each ready and every ISR whole before the next.
-    Section::new(Phase::Rolling, |work| work.roll()).guards(&[QuorumSurvives]),
+    Section::new(Phase::Rolling, |work| work.roll())
+        .guards(&[QuorumSurvives])
+        .turns(&[NoReformat, RecordsKept])
+        .after(&[PortsKept]),
 ];
 
 const CREATE: &[Section] = &[
@@ -99,7 +102,9 @@ const SWAP: Section = Section::new(Phase::Swapping, |work| work.swap());
 const START: Section = Section::new(Phase::Starting, |work| work.comeback().0).before(&[UndoDeadRuns, BrokersWait]);
 
 /// Wait until every partition has its leader and its ISR. Then start the companions; those with data have come before.
-const SETTLE: Section = Section::new(Phase::Settling, |work| work.comeback().1).after(&[NoteUnproven, CompanionsRun]);
+const SETTLE: Section = Section::new(Phase::Settling, |work| work.comeback().1)
+    .before(&[NoReformat])
+    .after(&[RecordsKept, NoteUnproven, CompanionsRun, PortsKept]);
 
 /// Stream the archives into the store. Each node's snapshot goes as soon as its archives are durable.
 const ARCHIVE: Section = Section::new(Phase::Archiving, |work| work.archive()).manner(Manner::Watched);
@@ -117,6 +122,8 @@ pub(crate) struct Section {
     steps: fn(&Work<'_>) -> Vec<Step>,
     /// Before each stop of a controller.
     pub(crate) guards: &'static [Check],
+    /// After each node's turn in a rolling restart.
+    pub(crate) turns: &'static [Check],
     pub(crate) manner: Manner,
     pub(crate) after: &'static [Check],
     /// Before the undo, if the phase has failed or was interrupted.
@@ -148,6 +155,7 @@ impl Section {
             before: &[],
             steps,
             guards: &[],
+            turns: &[],
             manner: Manner::Strict,
             after: &[],
             on_failure: &[],
@@ -160,6 +168,10 @@ impl Section {
 
     const fn guards(self, guards: &'static [Check]) -> Self {
         Self { guards, ..self }
+    }
+
+    const fn turns(self, turns: &'static [Check]) -> Self {
+        Self { turns, ..self }
     }
 
     const fn manner(self, manner: Manner) -> Self {

@@ -111,6 +111,7 @@ impl Plan {
             lines(section.before),
             steps,
             lines(section.guards),
+            lines(section.turns),
             lines(section.after),
         ]
         .concat()

@@ -49,7 +49,11 @@ pub trait NodeContainer: Named {
 /// Asks whether a companion is ready. Its host knows how to find out.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
-pub struct ProbeRequest {}
+pub struct ProbeRequest {
+    /// Asks for [`Probe::HasWorked`] instead. A host that cannot tell gives any other answer.
+    #[serde(default)]
+    pub asks_for_work: bool,
+}
 
 /// The answer to a [`ProbeRequest`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,6 +68,8 @@ pub enum Probe {
     NotYet(String),
     /// The same, although it has had the time to start.
     Unhealthy(String),
+    /// The processor time that it has used since its start.
+    HasWorked(Duration),
 }
 
 /// How to stop a container, and for which run.

@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use crate::hazard::Hazard;
 use crate::ids::{ClusterId, RunId};
 use crate::inventory::Dataset;
 use crate::manifest::Sha256;
@@ -233,6 +234,12 @@ pub struct KafkaSetup {
     /// Mounted files and directories beside the data that Kafka may need, as paths in the container. Only if the configuration was requested.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub needs: Vec<String>,
+    /// Host and port of its advertised listeners.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub advertised: Vec<(String, u16)>,
+    /// What makes a restart of its container harmful.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub hazards: Vec<Hazard>,
 }
 
 impl KafkaSetup {

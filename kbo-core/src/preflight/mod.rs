@@ -2,6 +2,7 @@
 
 mod companions;
 mod degraded;
+mod hazards;
 mod identity;
 mod instant;
 mod kafka;
@@ -22,6 +23,7 @@ pub use crate::finding::{Finding, FindingKind, Severity};
 pub(crate) use companions::Stack;
 pub use degraded::Degraded;
 pub(crate) use degraded::{broken_partitions, is_leaderless};
+pub(crate) use hazards::{harmed_by, wiped_by_its_start};
 pub(crate) use locks::{Unlocked, other_directory};
 pub(crate) use log_dirs::{in_anonymous_volumes, in_tmpfs_volumes};
 pub(crate) use members::retired_partitions;

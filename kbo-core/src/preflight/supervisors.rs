@@ -84,7 +84,7 @@ pub(crate) fn supervised_by_another(stopped: &[Member<'_>], node: Member<'_>, fa
 }
 
 /// The steps that carry the records over into a container that is made differently.
-fn move_out(change: &str) -> String {
+pub(super) fn move_out(change: &str) -> String {
     format!(
         "`kbo backup --instant` needs no stop. For all else: stop the producers, take that backup, recreate the container under its name {change}, and run `kbo restore latest`"
     )

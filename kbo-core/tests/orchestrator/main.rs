@@ -14,6 +14,7 @@ mod faults;
 mod groups;
 #[cfg(feature = "thorough")]
 mod hangs;
+mod harm;
 mod instant;
 #[cfg(feature = "thorough")]
 mod interruptions;

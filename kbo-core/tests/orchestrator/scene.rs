@@ -142,6 +142,9 @@ impl Scene {
             Job::Backup(_) | Job::Instant(_) if done => {
                 assert_eq!(new.len(), 1, "a backup done is visible: {}", context())
             }
+            Job::Backup(_) if report.id.is_some() => {
+                assert_eq!((new.len(), report.outcome), (1, Outcome::NeedsPerson), "{}", context())
+            }
             // A store that dies during the commit may have completed it. If it shows the backup, the backup is
             // complete.
             _ if report

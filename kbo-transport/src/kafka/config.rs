@@ -41,6 +41,10 @@ pub struct NodeKafkaConfig {
     pub own: Quiet,
 }
 
+pub(crate) const WITH_ZOOKEEPER: &str = "runs with ZooKeeper, and kbo needs KRaft";
+
+pub(crate) const TO_KRAFT: &str = "replace it by a Kafka without ZooKeeper, such as the image apache/kafka; to keep its records, migrate it as in the chapter \"ZooKeeper to KRaft Migration\" of Kafka 3.9's documentation";
+
 /// A listener address of the form `NAME://host:port`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Endpoint {
@@ -95,12 +99,12 @@ impl NodeKafkaConfig {
         let get = |key: &str| properties.get(key).map(str::trim).filter(|v| !v.is_empty());
 
         let Some(roles) = get("process.roles") else {
+            if get("zookeeper.connect").is_some() {
+                return Err(NodeError::new(NodeErrorKind::State, format!("it {WITH_ZOOKEEPER}")).hint(TO_KRAFT));
+            }
             let error = NodeError::new(NodeErrorKind::State, format!("no process.roles in {whence}"));
-            return Err(if get("zookeeper.connect").is_some() {
-                error.hint("this Kafka uses ZooKeeper; kbo only supports KRaft clusters")
-            } else {
-                error.hint("the node's `config` directory must contain the properties file with which Kafka is started")
-            });
+            return Err(error
+                .hint("the node's `config` directory must contain the properties file with which Kafka is started"));
         };
         let mut config = Self {
             source: told.source.clone(),

@@ -3,10 +3,12 @@
 //! Kafka images contain all of Kafka's tools, and a properties file that describes a node. Only the command, and the
 //! scripts that it runs, show whether a container is a node.
 
+mod hazards;
 mod shell;
 
 use std::collections::BTreeMap;
 
+pub(crate) use hazards::Premises;
 use shell::{PREFIXES, UNKNOWN, is_assignment};
 
 /// The process of a container, as configured in the engine.
@@ -236,7 +238,7 @@ impl Following<'_> {
         let at = first.map_or(at, |first| at + 1 + first);
         let script = &words[at];
         // Look in all places at once, so that missing files can be fetched together for the next pass.
-        let texts: Vec<String> = (self.places(script, depth).iter())
+        let texts: Vec<String> = (places(script, depth, &self.working_dir, &self.variables).iter())
             .filter_map(|path| (self.file)(path))
             .collect();
         match texts.first() {
@@ -281,20 +283,6 @@ impl Following<'_> {
         }
     }
 
-    /// Possible paths of a program. In scripts, a name without a path usually is a function or a system program, so it
-    /// is skipped.
-    fn places(&self, program: &str, depth: usize) -> Vec<String> {
-        if depth > 0 && !program.contains('/') {
-            return vec![];
-        }
-        if program.contains('/') {
-            return vec![absolute(&self.working_dir, program)];
-        }
-        let path = self.variables.get("PATH").map(String::as_str);
-        let folders = path.unwrap_or("/usr/local/bin:/usr/bin:/bin").split(':');
-        folders.map(|folder| absolute(folder, program)).collect()
-    }
-
     /// Finds the properties file in the words after the server's name.
     fn file_behind(&self, words: &[String]) -> Option<String> {
         let end = words.iter().position(|word| is_override(word)).unwrap_or(words.len());
@@ -302,6 +290,20 @@ impl Following<'_> {
         let file = words().find(|word| is_properties(word)).or_else(|| words().next())?;
         (!file.contains(UNKNOWN)).then(|| absolute(&self.working_dir, file))
     }
+}
+
+/// Possible paths of a program. In scripts, a name without a path usually is a function or a system program, so it
+/// is skipped.
+fn places(program: &str, depth: usize, working_dir: &str, variables: &BTreeMap<String, String>) -> Vec<String> {
+    if program.contains('/') {
+        return vec![absolute(working_dir, program)];
+    }
+    if depth > 0 {
+        return vec![];
+    }
+    let path = variables.get("PATH").map(String::as_str);
+    let folders = path.unwrap_or("/usr/local/bin:/usr/bin:/bin").split(':');
+    folders.map(|folder| absolute(folder, program)).collect()
 }
 
 /// The script in `sh -c SCRIPT`, and the words after it.

@@ -48,7 +48,8 @@ pub use properties::parse as parse_properties;
 pub(crate) use version::version_in;
 
 // Whether a container is a Kafka node at all, for the survey.
-pub(crate) use launch::{Image, Launch, Starts};
+pub(crate) use config::{TO_KRAFT, WITH_ZOOKEEPER};
+pub(crate) use launch::{Image, Launch, Premises, Starts};
 pub(crate) use sources::EffectiveConfig;
 pub(crate) use surroundings::MAX_FILE;
 

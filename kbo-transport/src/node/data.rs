@@ -45,12 +45,17 @@ impl NodeData for LocalNode {
                 exit_cause = self.exit_cause(found, None).await;
                 sharers = self.judge_dirs(&found.facts, &mut dirs, links).await?;
             } else {
-                let (config, _) = self.kafka_config(found).await;
+                let (config, around) = self.kafka_config(found).await;
                 exit_cause = self.exit_cause(found, config.as_ref().ok()).await;
                 if let (Ok(config), true) = (&config, request.datasets.contains(&Dataset::Config)) {
                     needs = self.needs(found, config).await;
                 }
-                kafka = Some(config.map(|config| self.setup(found, &config)));
+                let mut setup = config.map(|config| self.setup(found, &config));
+                if let Ok(setup) = &mut setup {
+                    let of_scripts = self.hazards(found, setup, &around, kafka_version.as_deref()).await;
+                    setup.hazards.splice(..0, of_scripts);
+                }
+                kafka = Some(setup);
             }
             unit = match &self.service {
                 Some(service) => service.unit_facts().await,

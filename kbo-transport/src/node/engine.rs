@@ -25,6 +25,11 @@ pub trait Engine: Send + Sync {
         Ok(Vec::new())
     }
 
+    /// The processor time that the running container has used; `None` if the engine cannot tell.
+    async fn processor_time(&self, _container: &str) -> Option<Duration> {
+        None
+    }
+
     /// Reads a small file from anywhere in the container; `None` if the engine cannot provide it. It may contain
     /// secrets.
     async fn file(&self, _container: &str, _path: &str) -> Option<Vec<u8>> {

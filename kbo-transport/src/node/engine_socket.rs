@@ -9,7 +9,7 @@ use bollard::errors::Error as BollardError;
 use bollard::models::{ContainerCreateBody, ContainerInspectResponse, ContainerStateStatusEnum as Status};
 use bollard::query_parameters::{
     KillContainerOptions, LogsOptions, RemoveContainerOptions, RenameContainerOptions, StartContainerOptions,
-    StopContainerOptions, WaitContainerOptions,
+    StatsOptions, StopContainerOptions, WaitContainerOptions,
 };
 use futures_util::{StreamExt, TryStreamExt};
 use jiff::Timestamp;
@@ -149,6 +149,16 @@ impl Engine for EngineSocket {
         let container = checked(container)?;
         let lines = containers::command_lines(self.client().await?, container).await;
         lines.map_err(|error| self.failed(&format!("list the processes of {container}"), &error))
+    }
+
+    async fn processor_time(&self, container: &str) -> Option<Duration> {
+        let once = StatsOptions {
+            stream: false,
+            one_shot: true,
+        };
+        let mut stats = self.client().await.ok()?.stats(checked(container).ok()?, Some(once));
+        let used = stats.next().await?.ok()?.cpu_stats?.cpu_usage?.total_usage?;
+        Some(Duration::from_nanos(used))
     }
 
     async fn is_filled(&self, container: &str, path: &str) -> bool {

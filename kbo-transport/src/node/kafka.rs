@@ -123,16 +123,23 @@ impl LocalNode {
                 Ok::<_, NodeError>(config)
             })
             .await;
-            let wanted = around.lent.wanted();
-            rounds += 1;
-            if wanted.is_empty() || rounds > LOOKS {
+            if !self.lend(&around.lent, entrance, &mut rounds).await {
                 return (config, around);
             }
-            for path in wanted {
-                let bytes = self.file(entrance, &path).await;
-                around.lent.lend(&path, bytes);
-            }
         }
+    }
+
+    /// Fetches the files that a reading has missed. Returns whether another reading is due.
+    pub(super) async fn lend(&self, lent: &EngineFiles, entrance: Option<Member>, rounds: &mut u32) -> bool {
+        let wanted = lent.wanted();
+        *rounds += 1;
+        if wanted.is_empty() || *rounds > LOOKS {
+            return false;
+        }
+        for path in wanted {
+            lent.lend(&path, self.file(entrance, &path).await);
+        }
+        true
     }
 
     fn config_dir(&self) -> Option<PathBuf> {

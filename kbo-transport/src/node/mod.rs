@@ -12,6 +12,7 @@ pub(crate) mod fake;
 mod fence;
 mod format;
 mod freezer;
+mod hazards;
 mod host;
 mod kafka;
 mod log_dirs;
@@ -391,7 +392,11 @@ impl NodeContainer for LocalNode {
         container.ask(request).await
     }
 
-    async fn probe(&self, _request: &ProbeRequest) -> Result<Probe, NodeError> {
+    async fn probe(&self, request: &ProbeRequest) -> Result<Probe, NodeError> {
+        if request.asks_for_work {
+            let used = self.engine.processor_time(&self.spec.container).await;
+            return Ok(used.map_or(Probe::Running, Probe::HasWorked));
+        }
         self.readiness().await
     }
 }

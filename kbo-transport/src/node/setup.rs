@@ -7,6 +7,7 @@ use kbo_archive::metadata;
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{FileId, KafkaDir, KafkaSetup, Mount, NodeError, NodeErrorKind, TopicSettings};
 
+use super::hazards::drawn_ports;
 use super::paths::on_node;
 use super::{Inspected, LocalNode, NodeSpec, blocking};
 use crate::kafka::NodeKafkaConfig;
@@ -55,6 +56,8 @@ fn setup(spec: &NodeSpec, mounts: &[Mount], config: &NodeKafkaConfig) -> KafkaSe
         remote_storage: is_on("remote.log.storage.system.enable"),
         in_container: vec![],
         needs: vec![],
+        hazards: vec![],
+        advertised: (config.advertised.iter().map(|one| (one.host.clone(), one.port))).collect(),
         voters: config.voters.iter().map(|(id, ..)| *id).collect(),
     }
 }
@@ -63,6 +66,7 @@ impl LocalNode {
     /// The same for a container in which log dirs without a volume may have been found.
     pub(super) fn setup(&self, container: &Inspected, config: &NodeKafkaConfig) -> KafkaSetup {
         let mut setup = setup(&self.spec, &container.facts.mounts, config);
+        setup.hazards = drawn_ports(container, config);
         let others = setup.default_log_dir.iter_mut().chain(&mut setup.metadata_log_dir);
         for dir in setup.log_dirs.iter_mut().chain(others) {
             if self.unmounted_at(container, &dir.path).is_some() {

@@ -8,8 +8,9 @@ use kbo_core::container::anonymous_volume;
 use kbo_core::inventory::Role;
 use kbo_core::ports::node::MetaProperties;
 
+use super::foreign::other_broker;
 use super::{Ignored, Place, Surveyed};
-use crate::kafka::{EffectiveConfig, EngineFiles, Image, Launch, Process, Starts, Surroundings};
+use crate::kafka::{EffectiveConfig, EngineFiles, Image, Launch, Process, Starts, Surroundings, WITH_ZOOKEEPER};
 
 /// A container as described by the engine. The environment may contain secrets, so only roles, ids and paths are taken
 /// from it.
@@ -47,7 +48,10 @@ impl InspectedContainer {
             Process::of_server(&words, &self.process.working_dir)
         })?;
         let told = EffectiveConfig::read(around, &server).ok()?;
-        told.get("process.roles").is_some().then_some(told)
+        told.get("process.roles")
+            .or(told.get("zookeeper.connect"))
+            .is_some()
+            .then_some(told)
     }
 
     /// Whether the environment defines Kafka roles.
@@ -151,7 +155,7 @@ pub(super) fn node(seen: &InspectedContainer, lent: &EngineFiles) -> Result<Surv
         locate: Arc::new(move |path| is_machine.then(|| path.into())),
         lent: lent.clone(),
     };
-    let (evidence, launch, process) = suspicion(seen, &around)?;
+    let (evidence, launch, process) = suspicion(seen, &around).map_err(|why| other_broker(seen).unwrap_or(why))?;
     let told = EffectiveConfig::read(&around, &process).map_err(|error| error.message)?;
     let running = seen.running(&around);
     let is_running_kafka = running.is_some();
@@ -160,7 +164,11 @@ pub(super) fn node(seen: &InspectedContainer, lent: &EngineFiles) -> Result<Surv
     let files = files.map(|path| path.to_string_lossy().into_owned());
     let path = files.min_by_key(|path| seen.place(path).on_node.is_none());
     let told = running.unwrap_or(told);
-    let (role, roles) = role(&told, path.as_deref(), &launch)?;
+    let needs_zookeeper = told.get("process.roles").is_none() && told.get("zookeeper.connect").is_some();
+    if needs_zookeeper {
+        return Err(format!("it {WITH_ZOOKEEPER}"));
+    }
+    let (role, roles) = role(&told, path.as_deref(), &launch).map_err(|why| other_broker(seen).unwrap_or(why))?;
     // A file from the image itself counts only if the image's own script would start a node with it.
     let is_meant = path
         .as_ref()

@@ -4,6 +4,7 @@
 //! kbo copies itself to the node, surveys the engine there and prints one line. An engine that can be reached from here
 //! is queried directly.
 
+mod foreign;
 mod judge;
 mod mounts;
 mod placed;

@@ -39,12 +39,7 @@ impl Dependencies {
             let mut its = services.iter().filter(|one| one.name == name);
             its.any(|one| one.label("depends_on").is_some_and(|label| label.contains(':')))
         };
-        // `docker compose -f /dev/stdin` names no file.
-        for file in files
-            .iter()
-            .filter(|file| has_files && !file.starts_with("/dev") && file.is_file())
-        {
-            let document = config::read(file).ok().and_then(|text| yaml::parse(&text).ok());
+        for document in files.iter().filter(|_| has_files).map(|file| document(file)) {
             let Some(Value::Table(services)) = document.as_ref().and_then(|document| document.get("services")) else {
                 continue;
             };
@@ -82,6 +77,33 @@ impl Dependencies {
         }
         found
     }
+}
+
+fn document(file: &Path) -> Option<Value> {
+    // `docker compose -f /dev/stdin` names no file.
+    let is_file = !file.starts_with("/dev") && file.is_file();
+    yaml::parse(&config::read(is_file.then_some(file)?).ok()?).ok()
+}
+
+/// The hooks that the files on this machine give the service of the container with these labels.
+pub(crate) fn compose_hooks(labels: &serde_json::Value) -> Vec<&'static str> {
+    let label = |name: &str| {
+        labels[format!("com.docker.compose.{name}")]
+            .as_str()
+            .unwrap_or_default()
+    };
+    let files = label("project.config_files").split_terminator(',');
+    let documents: Vec<Value> = files
+        .filter_map(|name| document(&Path::new(label("project.working_dir")).join(name)))
+        .collect();
+    let has = |hook: &&str| {
+        documents.iter().any(|one| {
+            one.get("services")
+                .and_then(|all| all.get(label("service"))?.get(hook))
+                .is_some()
+        })
+    };
+    ["post_start", "pre_stop"].into_iter().filter(has).collect()
 }
 
 /// What the label would say. Links, shared volumes and a shared network are dependencies too.

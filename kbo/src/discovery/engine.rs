@@ -6,7 +6,7 @@ use kbo_core::config::clear_tcp;
 use kbo_core::container::compose_up;
 use kbo_core::manifest::Sha256;
 use kbo_core::ports::node::NodeError;
-use kbo_transport::survey::{self, Placed, Survey, Surveyed};
+use kbo_transport::survey::{self, Ignored, Placed, Survey, Surveyed};
 use sha2::Digest;
 
 use super::marks::Mark;
@@ -141,6 +141,24 @@ impl Engine {
         survey::of_containers(&self.host, |name| names.contains(&name))
             .await
             .map_err(refused)
+    }
+
+    /// The containers of a choice that are no nodes. There is no time limit: without them, an error has no cause.
+    pub(super) async fn ignored(&self, choice: &Choice) -> Vec<Ignored> {
+        let choice = self.narrowed(choice);
+        if !self.all.iter().any(|placed| is_meant(&choice, placed)) {
+            return vec![];
+        }
+        let survey = self.survey(|placed| is_meant(&choice, placed)).await;
+        survey.map(|survey| survey.ignored).unwrap_or_default()
+    }
+
+    /// The error if one of them is a broker with which kbo does not work.
+    pub(super) fn other_broker(&self, ignored: &[Ignored]) -> Option<Error> {
+        let (left, hint) = ignored.iter().find_map(|left| Some((left, left.remedy()?)))?;
+        let service = self.named(&left.container)?.labels.get("com.docker.compose.service");
+        let name = service.unwrap_or(&left.container);
+        Some(Error::usage(format!("{name} {}", left.why.trim_start_matches("it "))).hint(hint))
     }
 
     /// The Kafka nodes that Compose has started from a folder. For this folder they are those of [`Choice::Here`].

@@ -73,7 +73,7 @@ impl Cluster {
     pub(crate) fn orchestrator_of(&self, plan: &Plan) -> Orchestrator {
         Orchestrator {
             cluster: plan.stack.clone(),
-            ..self.0.orchestrator.clone()
+            ..plan.runner.as_ref().map_or(&self.0.orchestrator, |own| &own.0).clone()
         }
     }
 

@@ -32,6 +32,7 @@ use kbo_transport::survey::Survey;
 use tokio::time::timeout;
 
 use crate::{Cluster, Error, Event, Outcome, config};
+pub(crate) use dependencies::compose_hooks;
 pub(crate) use draft::absolute;
 pub use draft::{DiscoveredCompanion, DiscoveredNode, Drafted, Drafting, Site};
 use engine::Engine;
@@ -220,6 +221,10 @@ pub async fn find(choice: &Choice) -> Result<Option<Found>, Error> {
     };
     match found {
         None if *choice != Choice::Here => Err(nothing(choice, engine).await),
+        None => match &engine {
+            Ok(engine) => engine.other_broker(&engine.ignored(choice).await).map_or(Ok(None), Err),
+            Err(_) => Ok(None),
+        },
         found => Ok(found),
     }
 }
@@ -242,19 +247,17 @@ async fn nothing(choice: &Choice, engine: Result<Engine, Error>) -> Error {
         Err(_) if *choice == Choice::Here && !has_project => return error,
         Err(error) => return error,
     };
+    let ignored = engine.ignored(choice).await;
+    if let Some(error) = engine.other_broker(&ignored) {
+        return error;
+    }
     let mut hints = vec![];
     if has_project {
         hints.push("if this folder's Compose project has Kafka nodes, start them: docker compose up -d".to_owned());
     }
+    hints.extend(ignored.iter().map(|left| format!("{}: {}", left.container, left.why)));
     let mut choices: Vec<String> = Origin::all().iter().map(Origin::option).collect();
     if let Ok(Ok(survey)) = timeout(GLANCE, engine.survey(|_| true)).await {
-        let is_meant = |name: &str| {
-            engine
-                .named(name)
-                .is_some_and(|placed| engine::is_meant(choice, placed))
-        };
-        let ignored = survey.ignored.iter().filter(|left| is_meant(&left.container));
-        hints.extend(ignored.map(|left| format!("{}: {}", left.container, left.why)));
         choices.extend(
             survey
                 .nodes

@@ -408,7 +408,9 @@ impl RunHooks {
         };
         let id = record.map_or(&job.restores, |run| &run.id).as_ref();
         let store = self.audience.store.display().to_string();
+        let is_instant = report.is_some_and(|report| report.operation == kbo_core::machine::Operation::InstantBackup);
         let mode = self.mode.map(|mode| match mode {
+            Mode::Cold if is_instant => "instant",
             Mode::Cold => "cold",
             Mode::Instant => "instant",
         });

@@ -38,6 +38,8 @@ pub(crate) struct BackupState {
     killed: BTreeSet<NodeName>,
     /// Whether kbo has given up because a companion's changes do not fit into the freeze.
     pub(super) is_refused: bool,
+    /// Whether all snapshots are taken, and no node has run meanwhile.
+    pub(super) are_snapshots_proven: bool,
     snapshots: BTreeMap<NodeName, SnapshotReport>,
     archives: Vec<ArchiveRecord>,
     /// Bytes that each node has read for them.

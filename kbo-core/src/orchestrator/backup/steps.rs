@@ -218,6 +218,31 @@ impl Backup<'_> {
         join_all(others.map(|step| self.run.step(step))).await;
     }
 
+    /// Whether there are proven snapshots that are in no backup yet.
+    pub(crate) fn has_unsaved_snapshots(&self) -> bool {
+        let state = self.state();
+        state.are_snapshots_proven && !state.committed
+    }
+
+    /// Makes the backup of a run whose cluster has not come back, unless its archives have failed before.
+    pub(crate) async fn rescue(&self) {
+        let is_saving = |step: &Step| matches!(step, Step::Archive { .. } | Step::Commit);
+        if self.entries.has_begun(is_saving) {
+            return;
+        }
+        self.run.results().must_finish = true;
+        for step in self.plan.steps().filter(|step| is_saving(step)).collect::<Vec<_>>() {
+            if self.run.step(step).await.is_err() {
+                let why = self.run.withdrawn(step).map(|failure| format!(": {failure}"));
+                self.run.warn(format!(
+                    "the snapshots could not be made a backup{}",
+                    why.unwrap_or_default()
+                ));
+                return;
+            }
+        }
+    }
+
     /// Removes the unfinished backup.
     pub(crate) async fn abandon(&self) -> Result<(), StepError> {
         match &self.run.writer {

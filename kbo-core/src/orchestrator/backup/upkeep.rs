@@ -16,7 +16,7 @@ impl Backup<'_> {
     pub(crate) async fn rotate(&self, phase: Phase) -> Option<Rotation> {
         let policies = self.o.settings.retention.as_ref()?;
         let planned = self.plan.rotation.as_ref()?;
-        if phase != Phase::Done || !self.state().is_sound() {
+        if phase != Phase::Done || !self.state().is_sound() || self.run.harm().has_wiped() {
             return None;
         }
         let request = RotationRequest {

@@ -21,7 +21,10 @@ impl Run<'_> {
             Check::StoppedStayDown | Check::CompanionsStayDown => self.window().all_stay_down().await?,
             Check::NoNewBroker => self.window().no_broker_has_come_up().await?,
             Check::QuorumSurvives => self.window().quorum_survives(&steps[0]).await?,
-            Check::SnapshotsAtRest => self.window().snapshots_were_at_rest(steps).await?,
+            Check::SnapshotsAtRest => {
+                self.window().snapshots_were_at_rest(steps).await?;
+                self.backup().state().are_snapshots_proven = true;
+            }
             Check::AllAtRest => self.window().bring_to_rest(steps).await,
             Check::NoMixedData => self.window().data_were_apart(steps).await?,
             Check::UndoDeadRuns => self.undo().undo_the_dead().await,
@@ -34,6 +37,11 @@ impl Run<'_> {
             Check::CompanionsRun => self.name_companions_down().await,
             Check::AllStarted if self.results().failures.is_empty() => {}
             Check::AllStarted => return Err(Halt::Failed),
+            Check::NoReformat => self.harm().find_reformats().await,
+            Check::RecordsKept => self.harm().check_records().await?,
+            Check::RestoredWiped => self.harm().judge_failed_restore().await,
+            Check::PortsKept => self.harm().name_moved_ports().await,
+            Check::TopicsGrown => self.harm().name_grown_topics().await,
             Check::ShareLock => self.backup().share_lock().await,
         }
         Ok(())

@@ -36,6 +36,7 @@ impl Orchestrator {
                 return refused(prepared);
             }
             prepared.plan.unhealthy = Box::pin(self.unhealthy(&prepared)).await;
+            prepared.plan.baseline = Box::pin(self.baseline(&prepared)).await;
             if self.cancel.is_asked() {
                 return unstarted(prepared, Outcome::Interrupted, INTERRUPTED, None);
             }
@@ -321,6 +322,7 @@ impl Run<'_> {
     async fn end(&self, phase: Phase) -> Option<Rotation> {
         Box::pin(self.name_companions_down()).await;
         self.backup().abandon_unfinished().await;
+        Box::pin(self.harm().tell_wipe()).await;
         self.replaced().discard_or_keep(phase).await;
         if phase != Phase::Stuck {
             Box::pin(self.restore().release_bases()).await;

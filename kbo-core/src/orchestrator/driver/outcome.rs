@@ -4,6 +4,7 @@ use crate::machine::{Operation, Phase};
 use crate::manifest::FenceProof;
 use crate::orchestrator::Prepared;
 use crate::orchestrator::backup::BackupState;
+use crate::orchestrator::harm::HarmState;
 use crate::orchestrator::replaced::ReplacedState;
 use crate::orchestrator::restore::RestoreState;
 use crate::orchestrator::run::claim::purpose;
@@ -34,7 +35,9 @@ pub(super) fn report(prepared: Prepared, states: &States, kept: bool, phase: Pha
     let (results, backup) = (states.of::<Results>().take(), states.of::<BackupState>().take());
     let (restore, replaced) = (states.of::<RestoreState>().take(), states.of::<ReplacedState>().take());
     let beyond_recovery = states.of::<UndoState>().lock().beyond_recovery && phase == Phase::RolledBack;
+    let harm = states.of::<HarmState>().take();
     let outcome = match phase {
+        _ if harm.wipe.is_some() => Outcome::NeedsPerson,
         Phase::Done if !backup.damage.is_empty() => Outcome::Damaged,
         Phase::Done if !results.attention.is_empty() => Outcome::Attention,
         Phase::Done => Outcome::Done,
@@ -76,7 +79,7 @@ pub(super) fn report(prepared: Prepared, states: &States, kept: bool, phase: Pha
         nodes,
         rotation: None,
         traffic: restore.traffic,
-        served: restore.served.filter(|_| phase == Phase::Done),
+        served: restore.served.filter(|_| phase == Phase::Done && harm.wipe.is_none()),
         holds: if outcome.is_done() { restore.held } else { vec![] },
         kept: replaced.kept,
         discarded: replaced.discarded,
@@ -95,7 +98,14 @@ pub(super) fn report(prepared: Prepared, states: &States, kept: bool, phase: Pha
         failures: results.failures,
         verdict: String::new(),
     };
-    report.verdict = verdict(&report, &prepared.plan, &backup.damage, kept, beyond_recovery);
+    report.verdict = verdict(&report, &prepared.plan, &backup.damage, &harm, kept, beyond_recovery);
+    if let Some(id) = report
+        .id
+        .as_ref()
+        .filter(|_| backup.committed && phase != Phase::Done && harm.wipe.is_none())
+    {
+        report.verdict += &format!("; backup {id} has the data from before the stop");
+    }
     report.verdict.push_str(&kept_data_note(&report));
     if let Some(served) = &report.served {
         report.verdict = served.verdict(&report.verdict, &report.holds);
@@ -156,7 +166,14 @@ fn kept_data_note(report: &Report) -> String {
 }
 
 /// The one-line summary of a run.
-fn verdict(report: &Report, plan: &Plan, damage: &[String], kept: bool, beyond_recovery: bool) -> String {
+fn verdict(
+    report: &Report,
+    plan: &Plan,
+    damage: &[String],
+    harm: &HarmState,
+    kept: bool,
+    beyond_recovery: bool,
+) -> String {
     let id = plan.backup.as_ref().map(|(id, _)| id.to_string()).unwrap_or_default();
     let what = match report.operation {
         Operation::ColdBackup | Operation::HotBackup | Operation::InstantBackup => format!("backup {id}"),
@@ -184,7 +201,12 @@ fn verdict(report: &Report, plan: &Plan, damage: &[String], kept: bool, beyond_r
     );
     let last = report.failures.last().map(ToString::to_string).unwrap_or_default();
     let last = last + &not_back(std::slice::from_ref(report));
+    let found = match &harm.doubt {
+        Some(why) => format!("what was stopped is started again, but not seen to have all its records ({why})"),
+        None => "the cluster is as it was found".to_owned(),
+    };
     match report.outcome {
+        _ if harm.wipe.is_some() => format!("{what}: THE CLUSTER NEEDS MANUAL INTERVENTION: {last}"),
         Outcome::Done | Outcome::Attention => {
             let size = match report.operation {
                 operation if operation.makes_backup() => {
@@ -219,19 +241,16 @@ fn verdict(report: &Report, plan: &Plan, damage: &[String], kept: bool, beyond_r
             format!("{what} failed; removed containers stay removed, data are unchanged: {first}")
         }
         Outcome::Failed if report.attention.is_empty() => {
-            format!("{what} failed, the cluster is as it was found{window}: {first}")
+            format!("{what} failed, {found}{window}: {first}")
         }
         Outcome::Failed => format!(
-            "{what} failed, the cluster is as it was found except for what others did{window}: {first}{}",
+            "{what} failed, {found} except for what others did{window}: {first}{}",
             attention(report)
         ),
         Outcome::Interrupted if matches!(report.operation, Operation::Start | Operation::Create) => {
             format!("{what} interrupted; started nodes keep running")
         }
-        Outcome::Interrupted => format!(
-            "{what} interrupted, the cluster is as it was found{window}{}",
-            attention(report)
-        ),
+        Outcome::Interrupted => format!("{what} interrupted, {found}{window}{}", attention(report)),
         Outcome::NeedsPerson if kept => {
             format!("{what}: the new data are in place and stay, but THE CLUSTER NEEDS MANUAL INTERVENTION: {last}")
         }

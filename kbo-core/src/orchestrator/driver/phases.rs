@@ -9,7 +9,7 @@ use crate::ids::NodeName;
 use crate::journal::Entry;
 use crate::machine::{Event, Operation, Phase};
 use crate::orchestrator::run::{Halt, Run};
-use crate::plan::{Check, Manner, PlannedPhase, Section, Step};
+use crate::plan::{Manner, PlannedPhase, Section, Step};
 use crate::planted::{self, Planted};
 use crate::ports::monitor::MonitorEvent;
 use crate::report::chain;
@@ -43,20 +43,23 @@ impl Run<'_> {
             Manner::Watched => self.watched(self.side_by_side(planned, manner)).await,
             Manner::Unpinning => self.side_by_side(&self.backup().still_pinned(), manner).await,
             _ if planned.is_parallel() => self.side_by_side(planned, manner).await,
-            _ => self.one_by_one(planned, section.guards).await,
+            _ => self.one_by_one(planned, section).await,
         }
     }
 
     /// Runs the steps in the plan's order, one at a time except within a group.
-    async fn one_by_one(&self, planned: &PlannedPhase, guards: &[Check]) -> Result<(), Halt> {
+    async fn one_by_one(&self, planned: &PlannedPhase, section: &Section) -> Result<(), Halt> {
         for part in self.plan.parts(&planned.steps).collect::<Vec<_>>() {
             self.unless_interrupted(planned.phase)?;
             if part.iter().any(|step| self.stops_controller(step)) {
-                self.checks(guards, part).await?;
+                self.checks(section.guards, part).await?;
             }
             match self.plan.companion_started_by(&part[0]) {
                 Some(name) => Box::pin(self.start_companion(&part[0], name)).await?,
                 None => self.together(part).await?,
+            }
+            if part == [Step::AwaitIsr] {
+                self.checks(section.turns, part).await?;
             }
         }
         self.unless_interrupted(planned.phase)
@@ -119,7 +122,7 @@ impl Run<'_> {
             Phase::Settling => self.is_restore() || self.plan.operation == Operation::Create,
             _ => false,
         };
-        if self.o.cancel.is_asked() && !is_past_return {
+        if self.o.cancel.urgency() >= self.interruption() && !is_past_return {
             self.results().interrupted = true;
             return Err(Halt::Interrupted);
         }

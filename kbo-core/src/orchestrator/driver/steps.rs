@@ -192,13 +192,19 @@ impl Run<'_> {
 
     async fn await_isr(&self) -> Result<StepOutcome, StepError> {
         let up = self.up();
-        let expected = match (&self.facts.partitions, self.plan.operation) {
+        // Partitions that a start has wiped would be waited for in vain.
+        let has_reformats = self.harm().has_reformats();
+        let before = self.facts.partitions.as_ref().filter(|_| !has_reformats);
+        let expected = match (before, self.plan.operation) {
             (Some(before), Operation::ColdBackup | Operation::Restart | Operation::RollingRestart) => {
                 Expected::AsBefore(before)
             }
             _ => Expected::On(self.node_ids(&up)),
         };
-        let short = self.o.await_isr(&up, expected, self.restore().is_empty()).await;
+        let short = self
+            .o
+            .await_isr(&up, expected, has_reformats || self.restore().is_empty())
+            .await;
         Box::pin(self.restore().wake_coordinators()).await;
         if !short.is_empty() && !self.is_undoing() && self.o.cancel.urgency() >= Urgency::Hurry {
             // Nobody waited for the result, so it says nothing about the state that the run left behind.

@@ -117,9 +117,15 @@ impl Run<'_> {
         if matches!(now.state, ContainerState::Running | ContainerState::Paused) {
             // A database listens before it has recovered its data, and may still fail at that.
             let may_fail = matches!(companion.ready, Readiness::Port(_)) && steady > STEADY && lasted < STEADY;
-            return Ok(match transport.probe(&ProbeRequest::default()).await? {
+            let probe = transport.probe(&ProbeRequest::default()).await?;
+            if probe == Probe::Running {
+                self.harm().state().unprobed.insert(companion.name.clone());
+            }
+            return Ok(match probe {
                 Probe::Ready if !may_fail => None,
-                Probe::Ready | Probe::Running => (lasted < steady).then(|| "it has only just started".to_owned()),
+                Probe::Ready | Probe::Running | Probe::HasWorked(_) => {
+                    (lasted < steady).then(|| "it has only just started".to_owned())
+                }
                 Probe::NotYet(why) | Probe::Unhealthy(why) => Some(why),
             });
         }

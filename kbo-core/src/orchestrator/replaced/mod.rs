@@ -263,7 +263,12 @@ impl ReplacedData<'_> {
     pub(super) async fn discard_or_keep(&self, phase: Phase) {
         let before = Kept::of(&self.o.cluster, self.facts.reached()).into_iter();
         let planned = &self.plan.discards;
-        let goes = |kept: &Kept| phase == Phase::Done && planned.contains(kept);
+        let goes = |kept: &Kept| {
+            phase == Phase::Done
+                && !self.run.harm().has_reformats()
+                && !self.run.harm().has_wiped()
+                && planned.contains(kept)
+        };
         let (going, mut staying): (Vec<Kept>, Vec<Kept>) = before.filter(|kept| kept.until_ready).partition(goes);
         for kept in going {
             match self.unready(&kept).await {

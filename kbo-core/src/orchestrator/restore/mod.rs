@@ -40,6 +40,7 @@ use crate::report::chain;
 use crate::served::{Expectation, Served};
 use crate::topics::Holdings;
 
+pub(super) use proof::AT_ONCE as TOPICS_AT_ONCE;
 pub use serving_plan::ServingOptions;
 
 /// How long a request is repeated for which Kafka is not ready.
@@ -106,7 +107,9 @@ pub(crate) struct RestoreState {
     /// Whether a start has found that Kafka does not serve the restore.
     pub(super) is_disproven: bool,
     /// What the proof says of the backup.
-    verdict: Option<Verdict>,
+    pub(super) verdict: Option<Verdict>,
+    /// Whether the proof has failed the restore.
+    pub(super) is_unserved: bool,
 }
 
 impl RestoreState {
@@ -148,7 +151,7 @@ impl Orchestrator {
     }
 
     /// Sends a request to one node. Whatever may pass is [`ServingAnswer::NotYet`].
-    async fn ask_node(&self, name: &NodeName, request: &ServingRequest) -> Result<ServingAnswer, NodeError> {
+    pub(super) async fn ask_node(&self, name: &NodeName, request: &ServingRequest) -> Result<ServingAnswer, NodeError> {
         let named = |text: &dyn std::fmt::Display| format!("{name}: {text}");
         match self.transport(name)?.serving(request).await {
             Ok(ServingAnswer::NotYet(why)) => Ok(ServingAnswer::NotYet(named(&why))),

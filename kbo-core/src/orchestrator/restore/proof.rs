@@ -18,14 +18,14 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// The same if brokers are down, whose partitions may stay without a leader.
 const BRIEF: Duration = Duration::from_secs(10);
 /// Topics in one request.
-const AT_ONCE: usize = 2000;
+pub(crate) const AT_ONCE: usize = 2000;
 
 impl Restore<'_> {
     /// Fails if Kafka certainly does not serve the backup, and the run can still be undone.
     pub(super) async fn prove(&self) -> Result<(), StepError> {
         let expectation = self.expectation();
         let mut comparison = Comparison::new(&expectation);
-        let silence = self.compare(&mut comparison).await;
+        let silence = self.compare(&mut comparison, self.patience()).await;
         let faults = comparison.faults();
         let mut served = comparison.served(silence.as_deref());
         let was_in_service = self.facts.serving.was_in_service;
@@ -46,6 +46,7 @@ impl Restore<'_> {
             let text = format!("Kafka does not serve the restored data: {}", some_of(&faults));
             if self.run.is_restore() {
                 let hint = "look for these names in the brokers' logs; to keep such a restore, run `kbo stop`, the restore with the backup's id, and `kbo start`";
+                self.state().is_unserved = true;
                 return Err(wrong(text, hint));
             }
             self.run.attend(format!(
@@ -95,12 +96,12 @@ impl Restore<'_> {
         }
     }
 
-    pub(super) fn patience(&self) -> Duration {
+    pub(crate) fn patience(&self) -> Duration {
         if self.are_all_brokers_up() { PATIENCE } else { BRIEF }
     }
 
     /// Asks the brokers until all is judged, or nothing changes any more. Returns why a broker has not answered the last time.
-    async fn compare(&self, comparison: &mut Comparison<'_>) -> Option<String> {
+    pub(crate) async fn compare(&self, comparison: &mut Comparison<'_>, patience: Duration) -> Option<String> {
         let brokers = having(&self.run.up(), Recipient::Broker);
         let mut from = self.o.clock.monotonic();
         loop {
@@ -123,7 +124,7 @@ impl Restore<'_> {
             if comparison.left() < left {
                 from = self.o.clock.monotonic();
             }
-            if comparison.open().is_empty() || !may_answer || !self.o.waits(from, self.patience()).await {
+            if comparison.open().is_empty() || !may_answer || !self.o.waits(from, patience).await {
                 return silence;
             }
         }

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 
 use super::{Run, StepError};
-use crate::cancel::Cancel;
+use crate::cancel::{Cancel, Urgency};
 use crate::ports::node::NodeError;
 use crate::ports::query::{Answer, Inquiry};
 use crate::ports::store::{ArchiveWriter, StoreError};
@@ -20,6 +20,7 @@ pub(crate) struct Gate<F> {
     /// Bytes that have been read from it.
     pub(crate) delivered: u64,
     cancel: Cancel,
+    ends_at: Urgency,
     failed: Arc<AtomicBool>,
     error: Option<StreamError>,
 }
@@ -30,6 +31,7 @@ impl Run<'_> {
             file,
             delivered: 0,
             cancel: self.o.cancel.clone(),
+            ends_at: self.interruption(),
             failed: Arc::clone(&self.failed),
             error: None,
         }
@@ -47,7 +49,7 @@ impl<F> Gate<F> {
 
     /// The file, unless the run is ending.
     fn pass(&mut self) -> Result<&mut F, StreamError> {
-        if self.cancel.is_asked() || self.failed.load(Ordering::Relaxed) {
+        if self.cancel.urgency() >= self.ends_at || self.failed.load(Ordering::Relaxed) {
             return Err(StreamError::Interrupted);
         }
         Ok(&mut self.file)

@@ -17,6 +17,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 
 use super::{Facts, Orchestrator, Prepared};
+use crate::cancel::Urgency;
 use crate::ids::{NodeName, RunId};
 use crate::inventory::Node;
 use crate::journal::Entry;
@@ -155,6 +156,8 @@ pub(super) struct Results {
     pub(super) phases: Vec<PhaseTime>,
     pub(super) first_stop: Option<(Timestamp, Duration)>,
     pub(super) interrupted: bool,
+    /// Whether the run may hold the only copy of the data, so that only a second Ctrl-C ends it.
+    pub(super) must_finish: bool,
     /// The lines of `attention` about companions that did not become ready.
     pub(super) failed_starts: Vec<String>,
     /// Companions that have been reported as down or not ready.
@@ -277,6 +280,15 @@ impl<'a> Run<'a> {
 
     pub(super) fn id(&self) -> &RunId {
         &self.plan.run
+    }
+
+    /// From which urgency on the run gives up its work.
+    pub(super) fn interruption(&self) -> Urgency {
+        if self.results().must_finish {
+            Urgency::Hurry
+        } else {
+            Urgency::Gentle
+        }
     }
 
     pub(super) fn is_undoing(&self) -> bool {

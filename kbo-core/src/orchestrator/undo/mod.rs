@@ -5,6 +5,7 @@
 
 pub(super) mod bad_journals;
 pub(super) mod dead_runs;
+mod left_down;
 pub(super) mod recovery;
 mod removed;
 mod rounds;

@@ -24,7 +24,6 @@ use crate::planted::{self, Planted};
 use crate::ports::monitor::{MonitorEvent, Waiting};
 use crate::ports::node::NodeError;
 use crate::report::Failure;
-use crate::text::some_of;
 use crate::undo::undo_steps;
 use crate::whose::Whose;
 
@@ -39,7 +38,7 @@ const COMPANIONS_WAIT: Duration = Duration::from_secs(30);
 const RESTARTS: usize = 5;
 
 #[derive(Default)]
-struct UndoProgress {
+pub(super) struct UndoProgress {
     /// Remaining steps, in order.
     pending: Vec<Step>,
     /// Nodes that are out of reach, with their last failure.
@@ -47,13 +46,13 @@ struct UndoProgress {
     /// Nodes whose data or container could not be restored. Nothing more is done to them.
     given_up: BTreeSet<NodeName>,
     /// Nodes that did not start. They are not waited for.
-    not_started: BTreeSet<NodeName>,
+    pub(super) not_started: BTreeSet<NodeName>,
     /// Nodes that this undo has started.
     started: BTreeSet<NodeName>,
     /// Something could not be restored to its previous state.
     failed: bool,
     /// The controllers do not come up, so waiting for brokers is pointless.
-    no_quorum: bool,
+    pub(super) no_quorum: bool,
     /// Companions no longer wait for those before them that are out of reach.
     is_overdue: bool,
 }
@@ -148,6 +147,43 @@ impl Undo<'_> {
         course.pending = self.run.window().stop_what_is_on_trial(steps, &looks).await;
         course.pending.retain(|step| is_due(self.plan, step));
         self.run.window().put_in_order(&course.pending, Some(looks)).await;
+        // The snapshots become a backup if the cluster does not come back, so they go only when that is known.
+        let has_snapshots = self.run.backup().has_unsaved_snapshots();
+        let waits = |step: &mut Step| has_snapshots && step.reversal().1 == Failing::Leftover;
+        let mut sweeps: Vec<Step> = course.pending.extract_if(.., waits).collect();
+        let Ok(away) = self.rounds(&mut course).await else {
+            return Event::UndoFailed;
+        };
+        let has_started = !course.started.is_empty();
+        self.have_stayed_up(&mut course).await;
+        if self.run.results().first_stop.is_some() && self.run.results().window.is_none() {
+            self.run.close_window();
+        }
+        if has_started && away.is_empty() {
+            Box::pin(self.run.harm().check_undo(!course.failed)).await;
+        }
+        let has_wiped = self.run.harm().has_wiped();
+        let is_down = course.failed || self.state().beyond_recovery;
+        let may_rescue = away.is_empty() && !self.run.absences().lost && self.o.cancel.urgency() < Urgency::Hurry;
+        if has_snapshots && (has_wiped || is_down) && may_rescue {
+            Box::pin(self.run.backup().rescue()).await;
+        }
+        let are_needed = has_wiped && self.run.backup().has_unsaved_snapshots();
+        if !are_needed && !sweeps.is_empty() {
+            sweeps.retain(|step| step.node().is_none_or(|name| !away.contains(name)));
+            course.pending = sweeps;
+            course.failed |= self.rounds(&mut course).await.is_err();
+        }
+        if course.failed {
+            Event::UndoFailed
+        } else {
+            Event::UndoDone
+        }
+    }
+
+    /// Tries the pending steps until they are done or their time is over. Returns the nodes that have not answered, or an error if
+    /// the undo cannot continue.
+    async fn rounds(&self, course: &mut UndoProgress) -> Result<BTreeSet<NodeName>, ()> {
         // Nodes on which the run failed because they do not answer come last, so that the others need not wait for
         // them.
         let mut last = std::mem::take(&mut self.run.absences().silent);
@@ -155,29 +191,22 @@ impl Undo<'_> {
         while !course.pending.is_empty() {
             let left = course.pending.len();
             course.is_overdue |= self.o.elapsed(pauses.from) >= COMPANIONS_WAIT;
-            if self.round(&mut course, &last).await.is_err() {
-                self.give_up(&mut course);
-                return Event::UndoFailed;
+            if self.round(course, &last).await.is_err() {
+                self.give_up(course);
+                return Err(());
             }
             let had_last = !std::mem::take(&mut last).is_empty();
             if course.pending.len() < left {
                 // Progress restarts the time limit.
                 pauses = Pauses::new(self.o);
             }
-            if !course.pending.is_empty() && !had_last && !pauses.pause(&course).await {
+            if !course.pending.is_empty() && !had_last && !pauses.pause(course).await {
                 break;
             }
         }
-        self.give_up(&mut course);
-        self.have_stayed_up(&mut course).await;
-        if self.run.results().first_stop.is_some() && self.run.results().window.is_none() {
-            self.run.close_window();
-        }
-        if course.failed {
-            Event::UndoFailed
-        } else {
-            Event::UndoDone
-        }
+        let away = course.away.keys().cloned().collect();
+        self.give_up(course);
+        Ok(away)
     }
 
     /// Tries each step once, unless an earlier step stands in its way. Returns an error if the undo cannot continue.
@@ -470,77 +499,6 @@ impl Undo<'_> {
             }
             self.run.results().failures.push(failure);
         }
-    }
-
-    /// Whether somebody else has stopped the container that the step would start, or too many controllers for the
-    /// quorum that it would wait for.
-    async fn is_somebody_elses(&self, step: &Step) -> Result<bool, NodeError> {
-        Ok(match step {
-            Step::Start { node } => self.is_stopped_by_another(node).await?,
-            Step::AwaitQuorum => {
-                let all = self.o.cluster.controllers().len();
-                let up = self.run.up_with_away();
-                let up = up.iter().filter(|node| node.role.is_controller()).count();
-                let down = self.controllers_left_down().await.len();
-                // A quorum that did not exist before the run never comes, and the run could never be closed.
-                down > 0 && (all - down <= all / 2) || !self.run.absences().left_alone.is_empty() && up <= all / 2
-            }
-            _ => false,
-        })
-    }
-
-    /// The controllers that somebody else has stopped, before the run or since, and has not started again.
-    async fn controllers_left_down(&self) -> Vec<String> {
-        let up = self.run.up_with_away();
-        let is_down =
-            |node: &&Node| self.facts.prior.contains_key(&node.name) && !up.iter().any(|up| up.name == node.name);
-        let controllers = self.o.cluster.controllers().into_iter();
-        let down: Vec<&NodeName> = controllers.filter(is_down).map(|node| &node.name).collect();
-        let mut unseen = down.clone();
-        unseen.retain(|name| !self.run.absences().left_alone.contains(*name));
-        let looks = self.look_at(unseen).await;
-        down.into_iter()
-            .filter(|name| !looks.is_up(name))
-            .map(ToString::to_string)
-            .collect()
-    }
-
-    /// Draws the consequences for the other nodes.
-    async fn leave_alone(&self, step: &Step, course: &mut UndoProgress) {
-        if let Some(node) = step.node() {
-            course.not_started.insert(node.clone());
-            return;
-        }
-        // Brokers cannot run without controllers. Those that this run has stopped still have to be started, which is up
-        // to the operator.
-        course.no_quorum = true;
-        let is_broker = |node: &&NodeName| self.o.cluster.node(node).is_some_and(|node| !node.role.is_controller());
-        let steps = undo_steps(&self.entries.all(), &self.o.cluster);
-        let starts = steps.iter().filter(|step| matches!(step, Step::Start { .. }));
-        let brokers: Vec<&NodeName> = starts.filter_map(Step::node).filter(is_broker).collect();
-        let looks = self.look_at(brokers.iter().copied()).await;
-        let mut stranded = vec![];
-        for node in brokers {
-            // A broker is left out only if that is known to be right. Without a quorum its stop takes minutes, during which it
-            // looks as if it ran.
-            let needs_start = match looks.of(node) {
-                None => !self.run.absences().left_alone.contains(node),
-                Some(now) if now.state.is_up() => self.is_stop_in_doubt(node, now),
-                Some(_) => !self.is_stopped_by_another(node).await.unwrap_or(false),
-            };
-            if needs_start {
-                stranded.push(node.to_string());
-            }
-        }
-        if stranded.is_empty() {
-            return;
-        }
-        let controllers = some_of(&self.controllers_left_down().await);
-        let message = format!("too few controllers are running, and kbo has no record of stopping {controllers}");
-        let hint = "`kbo start` starts the controllers and then the brokers".to_owned();
-        self.state().beyond_recovery = true;
-        self.run
-            .add_failure(&format!("start {}", some_of(&stranded)), None, message, Some(hint));
     }
 }
 

@@ -1,15 +1,25 @@
 //! A minimal shell parser that finds the programs a script starts, with their arguments.
 
 mod branches;
+mod conditions;
+mod flow;
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::iter::Peekable;
-use std::str::Chars;
 
 use branches::Branches;
+use flow::Flow;
+pub(super) use flow::{Command, End, Setting, is_strict};
 
 /// Placeholder for text that only the shell can determine, such as `$(hostname)` or an unset variable.
 pub(super) const UNKNOWN: char = '\u{0}';
+
+/// Follows [`UNKNOWN`] for a variable that nothing has set.
+const UNSET: char = '\u{1}';
+
+/// Follows [`UNKNOWN`] for a random id, which is another at each start.
+pub(super) const DRAWN: char = '\u{2}';
 
 /// Words that may precede a command or an assignment.
 pub(super) const PREFIXES: [&str; 11] = [
@@ -23,8 +33,20 @@ const LONGEST: usize = 1000;
 /// included. For a `case` with a known word, only the matching branch is. `variables` also contains the script's
 /// arguments as `1`, `2` and so on.
 pub(super) fn commands(script: &str, variables: &BTreeMap<String, String>) -> Vec<Vec<String>> {
+    let commands = read(script, variables, Setting::default()).into_iter();
+    commands.map(|command| command.words).collect()
+}
+
+/// The same, with what is known about each command: whether it runs, and what follows if it fails.
+pub(super) fn read(script: &str, variables: &BTreeMap<String, String>, setting: Setting<'_>) -> Vec<Command> {
+    let line = Cell::new(1);
+    let mut chars = script
+        .chars()
+        .inspect(|c| line.set(line.get() + usize::from(*c == '\n')));
+    let chars: &mut dyn Iterator<Item = char> = &mut chars;
     let mut reading = Reading {
-        chars: script.chars().peekable(),
+        chars: chars.peekable(),
+        line: &line,
         variables: variables.clone(),
         assigned: BTreeMap::new(),
         commands: vec![],
@@ -32,17 +54,20 @@ pub(super) fn commands(script: &str, variables: &BTreeMap<String, String>) -> Ve
         word: None,
         is_target: false,
         branches: Branches::default(),
+        flow: Flow::new(variables, setting),
     };
     reading.all();
     reading.commands
 }
 
 struct Reading<'a> {
-    chars: Peekable<Chars<'a>>,
+    chars: Peekable<&'a mut dyn Iterator<Item = char>>,
+    /// The line of the next character.
+    line: &'a Cell<usize>,
     variables: BTreeMap<String, String>,
     /// Variables that the script itself has set.
     assigned: BTreeMap<String, String>,
-    commands: Vec<Vec<String>>,
+    commands: Vec<Command>,
     words: Vec<String>,
     /// The current word.
     word: Option<String>,
@@ -50,6 +75,7 @@ struct Reading<'a> {
     is_target: bool,
     /// The surrounding `case` statements and loops.
     branches: Branches,
+    flow: Flow<'a>,
 }
 
 impl Reading<'_> {
@@ -79,22 +105,33 @@ impl Reading<'_> {
                         self.word = None;
                     }
                     self.end_word();
-                    while self.chars.next_if(|&c| matches!(c, '>' | '<' | '&' | '-')).is_some() {}
+                    let more = std::iter::from_fn(|| self.chars.next_if(|&c| matches!(c, '>' | '<' | '&' | '-')));
+                    self.flow.opens_document = matches!((c, &*more.collect::<String>()), ('<', "<" | "<-"));
                     self.is_target = true;
                 }
                 ';' if self.chars.next_if_eq(&';').is_some() => {
-                    self.end_command(';');
+                    self.end_command(End::Line);
                     self.branches.end_branch();
                 }
-                ';' | '&' | '|' | '\n' | '(' | ')' => self.end_command(c),
+                '&' if self.chars.next_if_eq(&'&').is_some() => self.end_command(End::And),
+                '|' if self.chars.next_if_eq(&'|').is_some() => self.end_command(End::Or),
+                '(' if self.chars.next_if_eq(&')').is_some() => self.end_command(End::Function),
+                ';' | '\n' => self.end_command(End::Line),
+                '&' => self.end_command(End::Background),
+                '|' => self.end_command(End::Pipe),
+                '(' => self.end_command(End::Open),
+                ')' => self.end_command(End::Close),
                 c if c.is_whitespace() => self.end_word(),
                 c => self.push(c.encode_utf8(&mut [0; 4])),
             }
         }
-        self.end_command('\n');
+        self.end_command(End::Line);
     }
 
     fn push(&mut self, text: &str) {
+        if self.words.is_empty() && self.word.is_none() {
+            self.flow.line = self.line.get();
+        }
         self.word.get_or_insert_default().push_str(text);
     }
 
@@ -119,9 +156,8 @@ impl Reading<'_> {
     }
 
     fn backticks(&mut self) {
-        while self.chars.next_if(|&c| c != '`').is_some() {}
-        self.chars.next();
-        self.push(UNKNOWN.encode_utf8(&mut [0; 4]));
+        let inner: String = self.chars.by_ref().take_while(|&c| c != '`').collect();
+        self.push(&output(&inner));
     }
 
     /// Parses the expansion after a `$`.
@@ -131,16 +167,13 @@ impl Reading<'_> {
                 let inner = self.bracketed('{', '}');
                 self.parameter(&inner)
             }
-            Some('(') => {
-                self.bracketed('(', ')');
-                None
-            }
+            Some('(') => Some(output(&self.bracketed('(', ')'))),
             Some(c) if c.is_ascii_alphabetic() || *c == '_' => {
                 let mut name = String::new();
                 while let Some(c) = self.chars.next_if(|c| c.is_ascii_alphanumeric() || *c == '_') {
                     name.push(c);
                 }
-                self.variables.get(&name).cloned()
+                self.parameter(&name)
             }
             Some(c @ '0'..='9') => {
                 let name = c.to_string();
@@ -184,7 +217,7 @@ impl Reading<'_> {
     }
 
     /// Expands `${NAME}`, `${NAME:-default}` and `${HOSTNAME##*-}`, which extracts the ordinal from a host name.
-    fn parameter(&self, inner: &str) -> Option<String> {
+    fn parameter(&mut self, inner: &str) -> Option<String> {
         if inner.len() > LONGEST {
             return None;
         }
@@ -192,16 +225,20 @@ impl Reading<'_> {
             .find(|c: char| !c.is_ascii_alphanumeric() && c != '_')
             .unwrap_or(inner.len());
         let (name, rest) = inner.split_at(length);
+        self.flow.expands(name);
         let value = self.value(name);
-        if rest.is_empty() {
-            return value.cloned();
+        if rest.is_empty() || rest.starts_with(":?") || rest.starts_with('?') {
+            let is_named = name.starts_with(|c: char| !c.is_ascii_digit());
+            return value
+                .cloned()
+                .or_else(|| is_named.then(|| [UNKNOWN, UNSET].iter().collect()));
         }
         for operator in [":-", ":=", "-", "="] {
             if let Some(default) = rest.strip_prefix(operator) {
                 let counts = |value: &&String| !value.is_empty() || !operator.starts_with(':');
                 return match value.filter(counts) {
                     Some(value) => Some(value.clone()),
-                    None => Some(text(default, &self.variables)),
+                    None => Some(self.flow.default(text(default, &self.variables))),
                 };
             }
         }
@@ -218,6 +255,7 @@ impl Reading<'_> {
     fn end_word(&mut self) {
         let Some(word) = self.word.take() else { return };
         if std::mem::take(&mut self.is_target) {
+            self.flow.redirects(word);
             return;
         }
         // An assignment `NAME=value`, alone or before a command.
@@ -239,12 +277,27 @@ impl Reading<'_> {
         self.words.push(word);
     }
 
-    fn end_command(&mut self, by: char) {
+    fn end_command(&mut self, end: End) {
         self.end_word();
         self.is_target = false;
-        self.commands
-            .extend(self.branches.pass(std::mem::take(&mut self.words), by));
+        let words = std::mem::take(&mut self.words);
+        if self.branches.is_at_patterns(&words) {
+            self.flow.keywords(&words);
+            self.branches.pass(words, end == End::Close);
+            return;
+        }
+        let commands = self.flow.pass(&words, end, self.branches.is_sure(), &self.variables);
+        if self.branches.pass(words, false).is_some() {
+            self.commands.extend(commands);
+        }
     }
+}
+
+/// The placeholder for what a command prints.
+fn output(command: &str) -> String {
+    let has = |words: &[&str]| words.iter().any(|word| command.contains(word));
+    let draws = has(&["random-uuid", "uuidgen", "/random/uuid", "/dev/urandom"]) && !has(&["||", "&&", "if "]);
+    [UNKNOWN].into_iter().chain(draws.then_some(DRAWN)).collect()
 }
 
 /// Expands a default value, which may contain variables.
@@ -268,12 +321,13 @@ mod tests {
 
     fn read(script: &str) -> Vec<Vec<String>> {
         let variables = [("ID", "7"), ("HOSTNAME", "kafka-a-3"), ("EMPTY", "")];
-        commands(
-            script,
-            &variables
-                .map(|(name, value)| (name.to_owned(), value.to_owned()))
-                .into(),
-        )
+        let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let mut commands = commands(script, &variables.into());
+        commands
+            .iter_mut()
+            .flatten()
+            .for_each(|word| word.retain(|c| c != UNSET));
+        commands
     }
 
     #[test]

@@ -222,7 +222,7 @@ fn a_missing_or_wrong_key_is_named() {
 #[test]
 fn zookeeper_is_recognised() {
     let error = read(None, &env(&[("KAFKA_ZOOKEEPER_CONNECT", "z:2181")]), &[]).unwrap_err();
-    assert!(error.hint.unwrap().contains("ZooKeeper"));
+    assert!(error.message.contains("runs with ZooKeeper, and kbo needs KRaft"));
 }
 
 const PROVIDERS: &str = "process.roles=broker\nconfig.providers=env,file,dir,vault\n\

@@ -3,7 +3,7 @@ ARG BASE
 FROM $BASE
 USER root
 COPY common /usr/share/lab
-COPY confluent/run confluent/configure confluent/ensure confluent/launch /etc/confluent/docker/
+COPY confluent/run confluent/configure confluent/ensure confluent/launch confluent/bash-config /etc/confluent/docker/
 RUN . /usr/share/lab/steps.sh; add_appuser; link_tools /usr/bin ""; \
     mkdir -p /usr/share/java /etc/kafka/secrets /home/appuser; mv /opt/kafka/libs /usr/share/java/kafka; rm -r /opt/kafka; \
     cp /usr/share/lab/*.properties /etc/kafka; \

@@ -4,6 +4,7 @@ mod basics;
 mod disasters;
 mod displaced;
 mod field;
+mod harm;
 mod health;
 mod history;
 mod images;
@@ -58,6 +59,7 @@ pub(super) fn cases() -> Vec<Case> {
         reset::CASES,
         history::CASES,
         field::CASES,
+        harm::CASES,
         mounts::CASES,
         release::CASES,
         served::CASES,

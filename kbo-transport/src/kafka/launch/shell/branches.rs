@@ -3,6 +3,7 @@
 
 use kbo_core::ssh_config::matches;
 
+use super::conditions::Fit;
 use super::{PREFIXES, UNKNOWN};
 
 /// The current position in a script.
@@ -33,17 +34,21 @@ enum At {
     Passed,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Fit {
-    Not,
-    Perhaps,
-    Surely,
-}
-
 impl Branches {
     /// Whether a command at this position may run.
     pub(super) fn count(&self) -> bool {
         self.cases.iter().all(|case| case.at == At::Branch)
+    }
+
+    /// Whether every surrounding `case` takes the branch with this position.
+    pub(super) fn is_sure(&self) -> bool {
+        self.count() && self.cases.iter().all(|case| case.is_done)
+    }
+
+    /// Whether these words begin a `case`, or are patterns of one.
+    pub(super) fn is_at_patterns(&self, words: &[String]) -> bool {
+        let expects = self.cases.last().is_some_and(|case| matches!(case.at, At::Patterns(_)));
+        case_in(words).is_some() || expects && words.first().is_none_or(|word| word != "esac")
     }
 
     /// Whether the script's original arguments are still valid. Loops may shift them, and functions have their own.
@@ -58,8 +63,8 @@ impl Branches {
         }
     }
 
-    /// Processes a command that ended with the character `by`. Returns it if it is a real command that may run.
-    pub(super) fn pass(&mut self, mut words: Vec<String>, by: char) -> Option<Vec<String>> {
+    /// Processes a command, or patterns of which a `)` ends the last. Returns it if it is a real command that may run.
+    pub(super) fn pass(&mut self, mut words: Vec<String>, is_last: bool) -> Option<Vec<String>> {
         if let Some(at) = case_in(&words) {
             let patterns = words.split_off(at + 3);
             self.cases.push(Case {
@@ -76,7 +81,7 @@ impl Branches {
         if let Some(case) = self.cases.last_mut()
             && let At::Patterns(best) = case.at
         {
-            case.patterns(&words, best, by == ')');
+            case.patterns(&words, best, is_last);
             return None;
         }
         self.follow(&words);

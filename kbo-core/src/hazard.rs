@@ -1,0 +1,84 @@
+//! What a stop and a start of a node would do to its data or its clients.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// Something in a node's set-up that makes a restart harmful.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Hazard {
+    /// What happens at each start.
+    pub deed: Deed,
+    /// The line or the setting that does it, without secrets.
+    pub place: String,
+}
+
+/// What happens at each start of a node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Deed {
+    /// A log dir is emptied.
+    Empties {
+        /// Its path in the container.
+        dir: String,
+    },
+    /// The log dirs are formatted with a new cluster id. That fails if they have one.
+    DrawsId,
+    /// The log dirs are formatted without `--ignore-formatted`. That fails if they are.
+    InsistsOnFormat,
+    /// The engine chooses the port that Kafka advertises.
+    DrawsPort {
+        /// The port on the machine, until the next stop.
+        outer: u16,
+        /// The port in the container.
+        inner: String,
+    },
+}
+
+impl Hazard {
+    /// A deed, and the line or the setting that does it.
+    pub fn new(deed: Deed, place: String) -> Self {
+        Self { deed, place }
+    }
+
+    pub(crate) fn wipes(&self) -> bool {
+        matches!(self.deed, Deed::Empties { .. })
+    }
+
+    /// How a container without it differs. `id` is the cluster id of the node's data.
+    pub(crate) fn remedy(&self, id: &str) -> String {
+        let place = &self.place;
+        match &self.deed {
+            Deed::Empties { .. } => format!("without {place}"),
+            Deed::DrawsId => format!("with the fixed cluster id {id} for {place}"),
+            Deed::InsistsOnFormat => format!("with --ignore-formatted for {place}"),
+            Deed::DrawsPort { outer, inner } => {
+                format!(
+                    "with a fixed port (`-p {outer}:{inner}`; in Testcontainers, bind the port instead of exposing it)"
+                )
+            }
+        }
+    }
+}
+
+impl fmt::Display for Hazard {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let place = &self.place;
+        match &self.deed {
+            Deed::Empties { dir } => write!(f, "{place} empties the log dir {dir} at each start"),
+            Deed::DrawsId => write!(
+                f,
+                "{place} formats with a new cluster id at each start, which fails on a log dir that has one"
+            ),
+            Deed::InsistsOnFormat => write!(f, "{place} fails on a log dir that is formatted"),
+            Deed::DrawsPort { outer, .. } => {
+                write!(
+                    f,
+                    "{place} has the port {outer}, and the engine draws another at each start, where no client looks"
+                )
+            }
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! What a start has done to the cluster. kbo does not control the scripts and the engine that make a start, so it looks afterwards.
+
+mod baseline;
+mod growth;
+mod ports;
+mod wipes;
+
+use std::collections::BTreeSet;
+
+use super::run::{Part, Run};
+use crate::ids::NodeName;
+use crate::served::Ends;
+
+/// The part of a run that compares the cluster before and after its starts.
+pub(crate) type Harm<'a> = Part<'a, HarmState>;
+
+impl Run<'_> {
+    pub(super) fn harm(&self) -> Harm<'_> {
+        self.part()
+    }
+}
+
+/// What the comparisons have found.
+#[derive(Default)]
+pub(crate) struct HarmState {
+    /// Nodes whose start has formatted a log dir again.
+    reformatted: BTreeSet<NodeName>,
+    /// Whether one of them has another cluster id now.
+    has_new_id: bool,
+    /// Whether somebody has replaced a container since the baseline was taken, and perhaps its data.
+    is_replaced: bool,
+    /// What shows that a start has wiped data.
+    pub(super) wipe: Option<String>,
+    /// Nodes that have wiped restored data. The undo gives them their own back, and leaves them down.
+    wipers: BTreeSet<NodeName>,
+    /// Why the last comparison has not shown all records.
+    pub(super) doubt: Option<String>,
+    /// The lines that the run has said, so that its undo does not repeat them.
+    told: BTreeSet<String>,
+    /// The topics before the first companion was started on a restored cluster; `Some(None)` if they are unknown.
+    before_companions: Option<Option<Ends>>,
+    /// Companions that have no way to show that their start is over.
+    pub(super) unprobed: BTreeSet<NodeName>,
+}
+
+impl Harm<'_> {
+    pub(super) fn has_wiped(&self) -> bool {
+        self.state().wipe.is_some()
+    }
+
+    pub(super) fn has_reformats(&self) -> bool {
+        !self.state().reformatted.is_empty()
+    }
+
+    /// Says something unless it has been said.
+    fn tell(&self, text: String, needs_attention: bool) {
+        let is_new = self.state().told.insert(text.clone());
+        match (is_new, needs_attention) {
+            (true, true) => self.run.attend(text),
+            (true, false) => self.run.warn(text),
+            (false, _) => {}
+        }
+    }
+}

@@ -1,0 +1,283 @@
+//! Finds out whether a start has wiped data, and says where the records are.
+//!
+//! Clients delete topics, and retention deletes records. So a missing topic is a wipe only beside something that neither can do: a log
+//! dir that was formatted again, a metadata log that has shrunk, or a partition that has kept its id and begins anew.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use jiff::Timestamp;
+
+use super::Harm;
+use super::baseline::LOOK;
+use crate::cancel::Urgency;
+use crate::ids::NodeName;
+use crate::inventory::Dataset;
+use crate::journal::Entry;
+use crate::machine::Operation;
+use crate::manifest::BackupKind;
+use crate::orchestrator::run::Halt;
+use crate::plan::Step;
+use crate::ports::node::{FactsRequest, NodeFacts};
+use crate::preflight::wiped_by_its_start;
+use crate::served::{Baseline, Comparison};
+use crate::text::some_of;
+
+/// How long a comparison waits for topics once all partitions have their leaders, or a log dir is known to be new.
+const BRIEF: Duration = Duration::from_secs(3);
+
+/// The time for a whole comparison.
+const COMPARISON: Duration = Duration::from_secs(60);
+
+fn listed<'a>(names: impl IntoIterator<Item = &'a NodeName>) -> String {
+    some_of(&Vec::from_iter(names.into_iter().map(NodeName::to_string)))
+}
+
+impl Harm<'_> {
+    /// The facts of the nodes whose start the run has begun.
+    async fn started(&self, datasets: &[Dataset]) -> BTreeMap<NodeName, NodeFacts> {
+        let away = self.run.absences().away.clone();
+        let is_started = |name: &NodeName| self.entries.has_begun(|step| *step == Step::start(name));
+        let nodes = self
+            .o
+            .cluster
+            .select(|node| is_started(&node.name) && !away.contains(&node.name));
+        let request = &FactsRequest {
+            datasets: datasets.to_vec(),
+        };
+        let looks = nodes.into_iter().map(|node| async move {
+            let transport = self.o.transport(&node.name).ok()?;
+            Some((
+                node.name.clone(),
+                self.o.within(LOOK, transport.facts(request)).await?.ok()?,
+            ))
+        });
+        join_all(looks.collect::<Vec<_>>())
+            .await
+            .into_iter()
+            .flatten()
+            .collect()
+    }
+
+    /// Whether a log dir is younger than this time. Its age is by the node's own clock.
+    fn is_formatted_since(&self, facts: &NodeFacts, since: Timestamp) -> bool {
+        let passed = self.o.clock.now().duration_since(since);
+        let mut ages = facts
+            .log_dirs
+            .iter()
+            .filter_map(|dir| Some(facts.clock.duration_since(dir.formatted?)));
+        ages.any(|age| !age.is_negative() && age < passed)
+    }
+
+    /// Notes the nodes whose start has formatted a log dir again.
+    pub(crate) async fn find_reformats(&self) {
+        let Some(baseline) = &self.plan.baseline else { return };
+        for (name, facts) in self.started(&[]).await {
+            let (Some(before), Ok(Some(container))) = (baseline.containers.get(&name), &facts.container) else {
+                continue;
+            };
+            let has_unit = self.o.cluster.node(&name).is_some_and(|node| node.unit.is_some());
+            if container.id != *before && !has_unit && self.plan.operation != Operation::Create {
+                self.state().is_replaced = true;
+            } else if self.is_formatted_since(&facts, baseline.taken) {
+                let mut ids = facts
+                    .log_dirs
+                    .iter()
+                    .filter_map(|dir| dir.meta.as_ref()?.cluster_id.as_ref());
+                let mut state = self.state();
+                state.has_new_id |= ids.any(|id| baseline.cluster_id.as_ref().is_some_and(|old| old != id));
+                state.reformatted.insert(name);
+            }
+        }
+    }
+
+    /// The comparison once the partitions are in sync. A rolling restart ends at the first node that has lost anything.
+    pub(crate) async fn check_records(&self) -> Result<(), Halt> {
+        self.compare(Some(BRIEF)).await;
+        if self.plan.operation != Operation::RollingRestart || !(self.has_wiped() || self.has_reformats()) {
+            return Ok(());
+        }
+        let text = "the next node is not restarted, because it may have the last copy of some records";
+        self.run.add_failure("the rolling restart", None, text.to_owned(), None);
+        Err(Halt::Failed)
+    }
+
+    /// The comparison after an undo has started nodes. Kafka is asked only if `is_up`.
+    pub(crate) async fn check_undo(&self, is_up: bool) {
+        // The baseline does not describe new data that stay.
+        if self.entries.is_kept() || self.has_wiped() {
+            return;
+        }
+        if self.o.cancel.urgency() >= Urgency::Hurry {
+            self.state().doubt = Some("kbo was interrupted twice".to_owned());
+            return;
+        }
+        self.find_reformats().await;
+        self.compare((is_up || self.has_reformats()).then(|| self.run.restore().patience()))
+            .await;
+        self.name_moved_ports().await;
+    }
+
+    /// Kafka is asked only if there is `patience` for that.
+    async fn compare(&self, patience: Option<Duration>) {
+        let is_replaced = self.state().is_replaced;
+        let doubt = match self.plan.baseline.as_ref().zip(patience) {
+            _ if self.has_wiped() => return,
+            _ if self.plan.baseline.is_none() => Some("the kbo that began the run did not note them".to_owned()),
+            _ if is_replaced => Some("a container has been replaced since".to_owned()),
+            None => Some("the cluster is not up".to_owned()),
+            Some((baseline, patience)) => {
+                let patience = if self.has_reformats() { BRIEF } else { patience };
+                self.compare_with(baseline, patience).await
+            }
+        };
+        self.state().doubt = doubt;
+    }
+
+    /// Returns why not all records were seen.
+    async fn compare_with(&self, baseline: &Baseline, patience: Duration) -> Option<String> {
+        let (expectation, restore) = (baseline.topics.expectation(), self.run.restore());
+        let mut comparison = Comparison::new(&expectation);
+        let silence = self
+            .o
+            .within(COMPARISON, restore.compare(&mut comparison, patience))
+            .await;
+        let faults = comparison.faults();
+        let (reformatted, has_new_id) = {
+            let state = self.state();
+            (state.reformatted.clone(), state.has_new_id)
+        };
+        let has_shrunk = async || {
+            let now = self.o.metadata_end(&self.run.up()).await;
+            now.is_some() && now < baseline.metadata_end
+        };
+        let lost = match faults.is_empty() {
+            true => "its cluster id is another".to_owned(),
+            false => some_of(&faults),
+        };
+        if has_new_id || !faults.is_empty() && !reformatted.is_empty() {
+            self.note_wipe(format!(
+                "{} has formatted its log dirs again, and {lost}",
+                listed(&reformatted)
+            ));
+        } else if comparison.has_emptied || !faults.is_empty() && has_shrunk().await {
+            self.note_wipe(lost);
+        } else if comparison.is_short() {
+            self.tell(
+                format!("records were lost between the stop and the start: {lost}"),
+                true,
+            );
+        } else if !reformatted.is_empty() {
+            let names = listed(&reformatted);
+            self.tell(
+                format!("the start of {names} has formatted log dirs again: see its command and start scripts"),
+                true,
+            );
+        }
+        if !faults.is_empty() {
+            return Some(some_of(&faults));
+        }
+        let unproven = comparison.served(silence.flatten().as_deref()).unproven;
+        unproven.into_iter().next().or(baseline.doubt.clone())
+    }
+
+    fn note_wipe(&self, evidence: String) {
+        // Whatever needs attention keeps replaced data from being removed.
+        self.run.attend("a start has wiped the data".to_owned());
+        self.run.results().must_finish = self.plan.operation.makes_backup();
+        self.state().wipe = Some(evidence);
+    }
+
+    /// After a restore has failed while it started the nodes. If they have wiped its data, the backup is not to blame.
+    pub(crate) async fn judge_failed_restore(&self) {
+        let begun = self.entries.all().iter().find_map(|entry| match entry {
+            Entry::Intent {
+                at,
+                step: Step::Start { .. },
+                ..
+            } => Some(*at),
+            _ => None,
+        });
+        let is_unserved = self.run.restore().state().is_unserved;
+        let Some(begun) = begun.filter(|_| self.plan.replaces_log_dirs() && self.o.cancel.urgency() < Urgency::Hurry)
+        else {
+            return;
+        };
+        let mut nodes = self.started(if is_unserved { &[Dataset::Data] } else { &[] }).await;
+        let dirs = || nodes.values().flat_map(|facts| &facts.dirs);
+        let are_empty = dirs().next().is_some() && dirs().all(|dir| dir.error.is_none() && !dir.has_records);
+        nodes.retain(|_, facts| is_unserved && are_empty || self.is_formatted_since(facts, begun));
+        if !nodes.is_empty() {
+            self.run.restore().state().verdict = None;
+            self.note_wipe(format!(
+                "the restored records are gone from the log dirs of {}",
+                listed(nodes.keys())
+            ));
+            self.state().wipers = nodes.into_keys().collect();
+        }
+    }
+
+    /// Before an undo starts a node: whether that would wipe its data. A recovery has had no preflight, so it asks now.
+    pub(crate) async fn would_wipe(&self, name: &NodeName) -> bool {
+        if self.state().wipers.contains(name) {
+            return true;
+        }
+        let is_due = self.facts.nodes.is_empty() && !self.o.settings.trusts_restarts;
+        let Some(node) = self.o.cluster.node(name).filter(|_| is_due) else {
+            return false;
+        };
+        let facts = self.o.within(LOOK, self.o.log_dirs_now(name)).await;
+        let Some(finding) = facts.and_then(|facts| wiped_by_its_start(node, &facts.ok()?)) else {
+            return false;
+        };
+        let step = Step::start(name).to_string();
+        self.run.add_failure(&step, Some(name), finding.message, finding.hint);
+        true
+    }
+
+    /// At the end of a run: says what was wiped, and where the records are.
+    pub(crate) async fn tell_wipe(&self) {
+        let Some(evidence) = self.state().wipe.clone() else {
+            return;
+        };
+        let id = self
+            .plan
+            .backup
+            .as_ref()
+            .map(|(id, _)| id.to_string())
+            .unwrap_or_default();
+        let mend = "change the command or script that does this at each start";
+        let is_committed = self.run.backup().state().committed;
+        let wipers = listed(&self.state().wipers);
+        let hint = if !wipers.is_empty() {
+            format!(
+                "backup {id} is sound. The data from before this run are kept on {wipers}, which stays down because a start would wipe them too: run `kbo backup` to save them, {mend}, and restore again"
+            )
+        } else if is_committed {
+            format!("backup {id} has all records: {mend}, and run `kbo restore {id}`")
+        } else if self.run.backup().has_unsaved_snapshots() {
+            let run = self.run.id();
+            format!(
+                "what is left of the snapshots is in .kbo/{run}, beside or in the log dirs, until kbo's next run: copy it now; {}",
+                self.last_backup().await
+            )
+        } else {
+            format!("{mend}; {}", self.last_backup().await)
+        };
+        let text = format!("a start has wiped the data: {evidence}");
+        self.run.add_failure("compare the records", None, text, Some(hint));
+    }
+
+    async fn last_backup(&self) -> String {
+        let Some(Ok(listed)) = self.o.within(LOOK, self.o.store.overview()).await else {
+            return "`kbo list` shows the backups".to_owned();
+        };
+        let manifests = listed.iter().filter_map(|backup| backup.manifest.as_ref().ok());
+        let own = manifests.filter(|one| one.cluster == self.o.name && one.kind != BackupKind::Config);
+        match own.map(|one| &one.id).max() {
+            Some(id) => format!("`kbo restore {id}` brings back the records of the newest backup"),
+            None => "there is no backup of them".to_owned(),
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! Findings about nodes that would not survive their next start.
+
+use super::supervisors::move_out;
+use super::{Finding, FindingKind};
+use crate::hazard::Hazard;
+use crate::inventory::{Dataset, Node};
+use crate::machine::Operation;
+use crate::plan::Plan;
+use crate::ports::node::NodeFacts;
+
+const OVERRIDE: &str = "if kbo is wrong, --trust-restart overrides this";
+
+fn hazards(facts: &NodeFacts) -> impl Iterator<Item = &Hazard> {
+    facts.kafka.iter().flatten().flat_map(|setup| &setup.hazards)
+}
+
+fn is_formatted(facts: &NodeFacts) -> bool {
+    facts.log_dirs.iter().any(|dir| dir.meta.is_some())
+}
+
+/// What the node does at each start, and how a container differs that does not.
+fn described(facts: &NodeFacts) -> Option<(String, String)> {
+    let id = facts
+        .log_dirs
+        .iter()
+        .find_map(|dir| dir.meta.as_ref()?.cluster_id.as_ref());
+    let id = id.map_or_else(|| "of the backup".to_owned(), ToString::to_string);
+    let told = hazards(facts).map(|hazard| (hazard.to_string(), hazard.remedy(&id)));
+    let (deeds, remedies): (Vec<_>, Vec<_>) = told.unzip();
+    (!deeds.is_empty()).then(|| (deeds.join(", and "), remedies.join(" and ")))
+}
+
+/// The refusal to start a node that is down, if its start would wipe its data.
+pub(crate) fn wiped_by_its_start(node: &Node, facts: &NodeFacts) -> Option<Finding> {
+    let (deeds, remedies) = described(facts)?;
+    let is_down = matches!(&facts.container, Ok(Some(container)) if !container.state.is_up());
+    let hint = format!(
+        "run `kbo backup`, which leaves it down; recreate the container under its name {remedies}, and run `kbo restore latest`; {OVERRIDE}"
+    );
+    let finding = Finding::refusal(format!("a start would wipe its data: {deeds}"));
+    (is_down && is_formatted(facts) && hazards(facts).any(Hazard::wipes)).then(|| finding.on(&node.name).hint(hint))
+}
+
+/// The finding about a node whose start does harm, by what the plan does with it.
+pub(crate) fn harmed_by(plan: &Plan, node: &Node, facts: &NodeFacts) -> Option<Finding> {
+    let ((deeds, remedies), name) = (described(facts)?, &node.name);
+    let text = format!("it would not survive a stop: {deeds}");
+    let mut finding = match plan.operation {
+        Operation::Remove | Operation::Format | Operation::HotBackup => return None,
+        _ if plan.stops(name) => Finding::refusal(text).hint(format!("{}; {OVERRIDE}", move_out(&remedies))),
+        _ if plan.swapped_datasets(name).contains(&Dataset::Data) => {
+            Finding::refusal(format!("it would not start on the restored data: {deeds}")).hint(format!(
+                "run `kbo backup` if it has records; recreate the container under its name {remedies}, and restore again; {OVERRIDE}"
+            ))
+        }
+        // A new container may have another command.
+        _ if plan.containers.contains_key(name) || !is_formatted(facts) => return None,
+        _ if plan.starts(name) => wiped_by_its_start(node, facts).unwrap_or_else(|| Finding::warning(deeds)),
+        operation if operation.makes_backup() => Finding::note(text).hint(format!(
+            "a restore needs a stop: for that, recreate the container under its name {remedies}; {OVERRIDE}"
+        )),
+        _ => return None,
+    };
+    finding.kind = FindingKind::HarmfulRestart;
+    Some(finding.on(name))
+}

@@ -1,0 +1,101 @@
+//! What a cluster has held before a run, and has to hold after each start on the same data.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::{Comparison, Expectation, ExpectedPartition, ExpectedTopic, counted};
+use crate::ids::{ClusterId, NodeName};
+use crate::ports::serving::LiveTopic;
+
+/// A cluster before its stop. The journal has it, so that a recovery can compare too.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Baseline {
+    pub(crate) taken: Timestamp,
+    pub(crate) cluster_id: Option<ClusterId>,
+    /// The ids of the containers whose log dirs were formatted.
+    pub(crate) containers: BTreeMap<NodeName, String>,
+    /// The high watermark of the metadata log.
+    pub(crate) metadata_end: Option<i64>,
+    pub(crate) topics: Ends,
+    /// Why it may lack topics.
+    pub(crate) doubt: Option<String>,
+}
+
+/// The id of each topic, and the high watermark of each of its partitions that has a leader.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Ends(BTreeMap<String, (String, Vec<(i32, i64)>)>);
+
+impl Ends {
+    /// Takes the answer of a broker. Returns why it does not tell of some topic.
+    pub(crate) fn add(&mut self, told: BTreeMap<String, LiveTopic>) -> Option<String> {
+        let mut denial = None;
+        for (name, topic) in told {
+            match topic {
+                LiveTopic::Denied(why) => denial = Some(format!("kbo may not ask for {name}: {why}")),
+                LiveTopic::Known { id, led } => {
+                    let (known, ends) = self.0.entry(name).or_insert_with(|| (id.clone(), vec![]));
+                    // Brokers disagree while a client makes the topic again.
+                    let led = led.into_iter().filter(|_| *known == id);
+                    ends.extend(led.map(|(number, [_, readable, _])| (number, readable)));
+                }
+            }
+        }
+        denial
+    }
+
+    /// The topics that have grown since `earlier`, with the growth. Those whose names begin with `_` belong to Kafka or to tools
+    /// that write to them at each start.
+    pub(crate) fn grown_since(&self, earlier: &Self) -> Vec<String> {
+        let topics = self.0.iter().filter(|(name, _)| !name.starts_with('_'));
+        let grown = topics.filter_map(|(name, (id, ends))| {
+            let before = earlier.0.get(name).filter(|(known, _)| known == id);
+            let before: Option<BTreeMap<i32, i64>> = before.map(|(_, ends)| ends.iter().copied().collect());
+            let growth = ends.iter().filter_map(|(number, end)| match &before {
+                Some(before) => u64::try_from(end - before.get(number)?).ok(),
+                None => u64::try_from(*end).ok(),
+            });
+            let growth: u64 = growth.sum();
+            (growth > 0).then(|| format!("{name} by {}", counted(growth, "record")))
+        });
+        grown.collect()
+    }
+
+    /// What Kafka has to serve if it has lost nothing.
+    pub(crate) fn expectation(&self) -> Expectation {
+        let partition = |(number, end): &(i32, i64)| {
+            let expected = ExpectedPartition {
+                committed: *end,
+                end: *end,
+                ..ExpectedPartition::default()
+            };
+            (*number, expected)
+        };
+        let topic = |(id, ends): &(String, Vec<(i32, i64)>)| ExpectedTopic {
+            id: Some(id.clone()),
+            // Its size is unknown. It was whole, so it is missed even without records.
+            bytes: 1,
+            partitions: ends.iter().map(partition).collect(),
+            ..ExpectedTopic::default()
+        };
+        Expectation {
+            topics: self.0.iter().map(|(name, ends)| (name.clone(), topic(ends))).collect(),
+            ..Expectation::default()
+        }
+    }
+}
+
+impl Comparison<'_> {
+    /// Whether a partition has kept its id and lost its end. No client can do that, and no retention.
+    pub(crate) fn is_short(&self) -> bool {
+        !self.short.is_empty()
+    }
+}
+
+#[test]
+fn the_baseline_of_a_journal_is_read_and_written_as_it_is() {
+    let line = include_str!("../../testdata/journal-baseline.jsonl").trim_end();
+    let entry: crate::journal::Entry = serde_json::from_str(line).unwrap();
+    assert_eq!(serde_json::to_string(&entry).unwrap(), line);
+}

@@ -1,0 +1,327 @@
+//! Finds what a container's command and scripts do to Kafka's data at every start.
+//!
+//! Only what surely happens counts. A script that hides its deed is caught by the comparison after the start.
+
+use std::collections::BTreeMap;
+
+use kbo_core::hazard::{Deed, Hazard};
+use kbo_core::ssh_config::matches;
+use kbo_core::text::clip;
+
+use super::shell::{self, Command, DRAWN, End, Setting, UNKNOWN, is_assignment, is_strict};
+use super::{
+    CHORES, DEEPEST, Process, SHELLS, Starts, absolute, base, has, is_interpreter, meaning, places, program, shell_line,
+};
+
+/// The images' own scripts are known, and are read only if something is mounted over them.
+const OF_IMAGES: [&str; 4] = [
+    "/etc/kafka/docker/",
+    "/etc/confluent/docker/",
+    "/opt/bitnami/scripts/",
+    "/__cacert_entrypoint.sh",
+];
+
+/// Those of them that format with `CLUSTER_ID`, and fail if the data have another.
+const FORMATTERS: [&str; 4] = [
+    "/etc/kafka/docker/run",
+    "/etc/kafka/docker/launch",
+    "/etc/confluent/docker/run",
+    "/etc/confluent/docker/ensure",
+];
+
+/// Options of `find` that do not keep it from finding all of a log dir, and their usual values.
+const UNSELECTIVE: &str =
+    "-mindepth -maxdepth -depth -xdev -delete -print -exec -type f d 0 1 rm -r -f -rf -fr -R -Rf -- {} + ;";
+
+/// So many scripts are read for one container.
+const MOST_SCRIPTS: usize = 50;
+
+/// What is known of a container apart from its command.
+pub(crate) struct Premises<'a> {
+    pub(crate) environment: &'a [(String, String)],
+    pub(crate) log_dirs: &'a [String],
+    /// The targets of its mounts.
+    pub(crate) mounts: &'a [String],
+    /// Whether `format --ignore-formatted` fails on another cluster id, as it does since Kafka 3.7.
+    pub(crate) compares_ids: bool,
+    /// The text of one of its files.
+    pub(crate) file: &'a dyn Fn(&str) -> Option<String>,
+}
+
+impl Premises<'_> {
+    /// What the process does to the log dirs whenever it starts; of each deed the first place.
+    pub(crate) fn hazards(&self, process: &Process) -> Vec<Hazard> {
+        let mut walk = Walk {
+            premises: self,
+            working_dir: process.working_dir.clone(),
+            scripts: 0,
+            found: vec![],
+        };
+        let site = Site {
+            place: "its command".to_owned(),
+            file: None,
+            variables: self.environment.iter().cloned().collect(),
+            is_vital: true,
+            is_opaque: false,
+            depth: 0,
+        };
+        walk.run(&process.command, &site);
+        walk.found
+    }
+}
+
+/// Where a command stands.
+#[derive(Clone)]
+struct Site {
+    place: String,
+    file: Option<String>,
+    variables: BTreeMap<String, String>,
+    /// Whether Kafka does not start if the command fails.
+    is_vital: bool,
+    is_opaque: bool,
+    depth: usize,
+}
+
+struct Walk<'a> {
+    premises: &'a Premises<'a>,
+    working_dir: String,
+    scripts: usize,
+    found: Vec<Hazard>,
+}
+
+impl Walk<'_> {
+    fn run(&mut self, words: &[String], site: &Site) {
+        let Some((at, path)) = program(words).filter(|_| site.depth <= DEEPEST) else {
+            return;
+        };
+        let (name, arguments, mut site) = (base(path), &words[at + 1..], site.clone());
+        let assignments = words[..at].iter().filter(|word| is_assignment(word));
+        let assignments = assignments.filter_map(|word| word.split_once('='));
+        (site.variables).extend(assignments.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        match name {
+            "cd" => self.working_dir = absolute(&self.working_dir, arguments.first().map_or("/", String::as_str)),
+            "rm" | "mv" | "find" => self.removal(name, arguments, &site),
+            "." | "source" => {
+                site.is_opaque = true;
+                self.file(arguments, &site, false);
+            }
+            _ if SHELLS.contains(&name) => {
+                let options = arguments.iter().take_while(|word| word.starts_with('-'));
+                let is_strict = is_strict(options.clone().map(String::as_str));
+                match shell_line(&words[at..]) {
+                    Some((script, rest)) => self.script(script, rest, 0, &site, is_strict),
+                    None => self.file(&arguments[options.count()..], &site, is_strict),
+                }
+            }
+            _ if is_storage_tool(name, arguments) => self.format(arguments, &site),
+            _ if has(CHORES, name) || is_interpreter(name) || path.contains(UNKNOWN) => {}
+            _ if matches!(meaning(path, &site.variables), Some(Starts::Server | Starts::Other(_))) => {}
+            _ => self.file(&words[at..], &site, false),
+        }
+    }
+
+    /// Follows the script that the first word names.
+    fn file(&mut self, words: &[String], site: &Site, is_strict: bool) {
+        let Some((name, arguments)) = words.split_first() else {
+            return;
+        };
+        let draws = site.variables.get("CLUSTER_ID").is_some_and(|id| id.contains(DRAWN));
+        let is_own = self
+            .premises
+            .mounts
+            .iter()
+            .any(|mount| std::path::Path::new(name).starts_with(mount));
+        if FORMATTERS.contains(&name.as_str()) && draws && !is_own {
+            self.note(Deed::DrawsId, "CLUSTER_ID=$(...)", site);
+        }
+        let is_read = (is_own || !OF_IMAGES.iter().any(|known| name.starts_with(known))) && !name.contains(UNKNOWN);
+        self.scripts += usize::from(name.contains('/'));
+        let paths = places(name, site.depth, &self.working_dir, &site.variables).into_iter();
+        let paths = paths.filter(|_| is_read && self.scripts <= MOST_SCRIPTS);
+        // All places are asked for at once, so that missing files are fetched together.
+        let texts: Vec<_> = paths
+            .filter_map(|path| Some(((self.premises.file)(&path)?, path)))
+            .collect();
+        match texts.into_iter().next().filter(|(text, _)| !text.contains('\0')) {
+            Some((text, path)) => {
+                let options = text
+                    .lines()
+                    .next()
+                    .filter(|line| line.starts_with("#!"))
+                    .unwrap_or_default();
+                let is_foreign = options.split([' ', '/']).any(is_interpreter);
+                let site = Site {
+                    file: Some(path),
+                    ..site.clone()
+                };
+                let is_strict = is_strict || shell::is_strict(options.split(' '));
+                self.script(if is_foreign { "" } else { &text }, arguments, 1, &site, is_strict);
+            }
+            // An entrypoint runs its arguments.
+            None if site.depth == 0 => self.run(arguments, site),
+            None => {}
+        }
+    }
+
+    /// Follows a script. `from` is the number of its first argument.
+    fn script(&mut self, text: &str, arguments: &[String], from: usize, outer: &Site, is_strict: bool) {
+        let mut variables = outer.variables.clone();
+        variables.extend((from..).zip(arguments).map(|(at, word)| (at.to_string(), word.clone())));
+        let setting = Setting {
+            log_dirs: self.premises.log_dirs,
+            is_strict,
+            is_opaque: outer.is_opaque,
+        };
+        let commands = shell::read(text, &variables, setting);
+        let is_vital = outer.is_vital || commands.iter().any(starts_kafka);
+        let site = |command: &Command| {
+            let mut site = outer.clone();
+            site.variables.extend((*command.exports).clone());
+            (site.depth, site.is_opaque) = (outer.depth + 1, command.is_opaque);
+            if let Some(file) = outer.file.as_ref().filter(|_| from > 0) {
+                site.place = format!("line {} of {file}", command.line);
+            }
+            site
+        };
+        for (at, command) in commands.iter().enumerate().filter(|(_, command)| command.is_sure) {
+            let mut site = site(command);
+            site.is_vital = is_vital && ends_script(&commands[at..]);
+            self.run(&command.words, &site);
+        }
+        // Many entrypoints end with `exec "$@"`.
+        if let Some(last) = commands
+            .last()
+            .filter(|_| text.contains("\"$@\"") || text.contains("$*"))
+        {
+            let site = Site {
+                place: outer.place.clone(),
+                ..site(last)
+            };
+            self.run(arguments, &site);
+        }
+    }
+
+    fn removal(&mut self, name: &str, arguments: &[String], site: &Site) {
+        let is_option = |word: &&String| word.starts_with('-');
+        let mut paths: Vec<&String> = arguments.iter().filter(|word| !is_option(word)).collect();
+        match name {
+            "rm" => {
+                let is_deep =
+                    |word: &String| word == "--recursive" || !word.starts_with("--") && word.contains(['r', 'R']);
+                paths.retain(|_| arguments.iter().filter(is_option).any(is_deep));
+            }
+            "mv" if arguments.iter().any(|word| word == "-t") => paths.clear(),
+            "mv" => _ = paths.pop(),
+            _ => {
+                let count = arguments
+                    .iter()
+                    .take_while(|word| !is_option(word) && *word != "!")
+                    .count();
+                paths.truncate(if finds_all(&arguments[count..]) { count } else { 0 });
+            }
+        }
+        let patterns = paths
+            .into_iter()
+            .filter(|path| !path.is_empty())
+            .flat_map(|path| alternatives(path));
+        let patterns: Vec<String> = patterns.map(|path| absolute(&self.working_dir, &path)).collect();
+        let is_emptied = |dir: &&String| patterns.iter().any(|pattern| covers(pattern, dir));
+        if let Some(dir) = self.premises.log_dirs.iter().find(is_emptied) {
+            let line = format!("{name} {}", arguments.join(" ")).replace(UNKNOWN, "$...");
+            let line: String = line.chars().filter(|c| !c.is_control()).collect();
+            self.note(Deed::Empties { dir: dir.clone() }, &clip(&line, 120), site);
+        }
+    }
+
+    /// Its arguments may have passwords, so they are not shown.
+    fn format(&mut self, arguments: &[String], site: &Site) {
+        let has_word = |words: &[&str]| arguments.iter().any(|word| words.contains(&word.as_str()));
+        if !site.is_vital || !has_word(&["format"]) {
+            return;
+        }
+        let (draws, ignores) = (
+            arguments.iter().any(|word| word.contains(DRAWN)),
+            has_word(&["-g", "--ignore-formatted"]),
+        );
+        if draws && (self.premises.compares_ids || !ignores) {
+            self.note(Deed::DrawsId, "kafka-storage format", site);
+        }
+        // An argument that is unknown may be that option.
+        let is_value =
+            |pair: &[String]| pair[0].starts_with('-') || !pair[1].contains(UNKNOWN) || pair[1].starts_with('-');
+        if !ignores && arguments.windows(2).all(is_value) {
+            self.note(Deed::InsistsOnFormat, "kafka-storage format", site);
+        }
+    }
+
+    fn note(&mut self, deed: Deed, line: &str, site: &Site) {
+        if self.found.iter().all(|known| known.deed != deed) {
+            self.found
+                .push(Hazard::new(deed, format!("`{line}` in {}", site.place)));
+        }
+    }
+}
+
+fn is_storage_tool(name: &str, arguments: &[String]) -> bool {
+    let runs_class = name == "java" || name.starts_with("kafka-run-class");
+    name.starts_with("kafka-storage") || runs_class && arguments.iter().any(|word| word == "kafka.tools.StorageTool")
+}
+
+fn starts_kafka(command: &Command) -> bool {
+    let starts = |word: &String| matches!(meaning(word, &BTreeMap::new()), Some(Starts::Server | Starts::Image(_)));
+    program(&command.words).is_some_and(|(at, name)| !has(CHORES, base(name)) && command.words[at..].iter().any(starts))
+}
+
+/// Whether the rest of a script is skipped, or it fails, if the first of its remaining commands does.
+fn ends_script(commands: &[Command]) -> bool {
+    let [first, rest @ ..] = commands else { return false };
+    let joined = commands.iter().take_while(|command| command.end == End::And).count();
+    let is_exit = |command: &Command| command.words.first().is_some_and(|word| word == "exit");
+    first.is_checked
+        || first.words.iter().any(|word| word == "exec")
+        || first.end == End::Or && rest.first().is_some_and(is_exit)
+        || joined + 1 >= commands.len()
+        || rest[..joined].iter().any(starts_kafka)
+}
+
+/// Whether `find` with these options deletes everything, or all but what it names after a `!`.
+fn finds_all(options: &[String]) -> bool {
+    let mut words = options.iter().map(String::as_str);
+    let mut deletes = false;
+    while let Some(word) = words.next() {
+        deletes |= matches!(word, "-delete" | "rm");
+        if matches!(word, "!" | "-not") {
+            if words.nth(1).is_none_or(|name| matches(name, METADATA)) {
+                return false;
+            }
+        } else if !has(UNSELECTIVE, word) {
+            return false;
+        }
+    }
+    // Files alone are not deleted in a partition if the search stays above them.
+    deletes && !(options.contains(&"f".to_owned()) && options.contains(&"-maxdepth".to_owned()))
+}
+
+/// Every log dir of a node has partitions. This one stands for them.
+const METADATA: &str = "__cluster_metadata-0";
+
+/// Whether a pattern matches the partitions of a log dir, or a directory above them.
+fn covers(pattern: &str, dir: &str) -> bool {
+    let parts = |path| str::split(path, '/').filter(|part| !part.is_empty());
+    let mut names = parts(dir).chain([METADATA]);
+    parts(pattern).all(|part| names.next().is_some_and(|name| matches(part, name)))
+}
+
+/// Expands `/tmp/{a,b}`.
+fn alternatives(word: &str) -> Vec<String> {
+    let parts = word
+        .split_once('{')
+        .and_then(|(before, rest)| Some((before, rest.split_once('}')?)));
+    match parts {
+        Some((before, (inner, after))) => inner.split(',').map(|one| format!("{before}{one}{after}")).collect(),
+        None => vec![word.to_owned()],
+    }
+}
+
+#[cfg(test)]
+mod tests;
