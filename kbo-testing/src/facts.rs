@@ -97,7 +97,8 @@ fn log_dir_facts(node: &NodeState, index: usize, path: &str) -> LogDirFacts {
     let mut facts = LogDirFacts::new(path);
     facts.lock = if dir.locked { LogDirLock::Held } else { LogDirLock::Free };
     facts.meta = dir.meta;
-    facts.formatted = node.wiped().and_then(|at| wall_time(at).checked_add(node.skew).ok());
+    let formatted = node.wiped().or(node.wipes.then_some(std::time::Duration::ZERO));
+    facts.formatted = formatted.and_then(|at| wall_time(at).checked_add(node.skew).ok());
     facts
 }
 

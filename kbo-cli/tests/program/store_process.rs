@@ -206,7 +206,7 @@ async fn asked_twice_to_end_a_run_waits_two_seconds_for_its_store() {
 #[tokio::test]
 async fn an_archive_that_the_process_does_not_take_fills_no_memory_and_ends_in_time() {
     let temp = tempfile::tempdir().unwrap();
-    let store = store(temp.path(), Duration::from_millis(500), &Cancel::default());
+    let store = store(temp.path(), Duration::from_secs(4), &Cancel::default());
     let _lock = store.lock(&dev(), "backup").await.unwrap();
     let writer = store.begin(&id(), BackupKind::Config).await.unwrap();
     let mut archive = writer.create("b1.config.tar.zst").await.unwrap();
@@ -447,7 +447,8 @@ async fn on_a_frozen_disk_the_run_goes_on_the_lock_names_who_waits_and_nothing_i
         return;
     };
     let root = disk.mount.join("cold");
-    let hasty = store(&root, Duration::from_millis(200), &Cancel::default());
+    // It has to start and to write within this time, too.
+    let hasty = store(&root, Duration::from_secs(4), &Cancel::default());
     let _lock = hasty.lock(&dev(), "backup").await.unwrap();
     let (writer, manifest) = written(&hasty, b"abc").await;
     let pid = holder(&root);

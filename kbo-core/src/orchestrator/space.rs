@@ -50,7 +50,7 @@ impl Run<'_> {
         // A stream that cannot end blocks the connection that is needed to remove the snapshot.
         drop(archiving);
         // For a restore, these steps would say that it is kept. Its undo does nothing else anyway.
-        if !self.is_restore() {
+        if !self.is_restore() && !self.harm().has_wiped() {
             self.backup().unpin(&node).await;
         }
         Err(Halt::Failed)

@@ -54,6 +54,8 @@ pub(crate) enum Check {
     RecordsKept,
     /// Whether the start has wiped the restored data. The undo must not start such a node on its own data.
     RestoredWiped,
+    /// The same for a restore whose proof has neither failed nor succeeded.
+    UnprovenWiped,
     /// Names the ports that the engine has moved.
     PortsKept,
     /// Names the topics that have grown since the companions were started.

@@ -42,7 +42,7 @@ const RESTORE: &[Section] = &[
     // Its steps include the proof that Kafka serves the backup.
     START
         .before(&[ReadRestored, UndoDeadRuns, BrokersWait])
-        .after(&[RestoredCompanionsRun, NoteUnproven, PointOfNoReturn])
+        .after(&[UnprovenWiped, RestoredCompanionsRun, NoteUnproven, PointOfNoReturn])
         .on_failure(&[ForgetStarts, RestoredWiped]),
     SETTLE.after(&[RecordsKept, NoteUnproven, TopicsGrown, CompanionsRun, PortsKept]),
     CLEAN,

@@ -10,6 +10,9 @@ use crate::ports::node::NodeFacts;
 
 const OVERRIDE: &str = "if kbo is wrong, --trust-restart overrides this";
 
+/// A backup's configuration may have the script as it was.
+const RESTORE: &str = "kbo restore latest --only data";
+
 fn hazards(facts: &NodeFacts) -> impl Iterator<Item = &Hazard> {
     facts.kafka.iter().flatten().flat_map(|setup| &setup.hazards)
 }
@@ -35,7 +38,7 @@ pub(crate) fn wiped_by_its_start(node: &Node, facts: &NodeFacts) -> Option<Findi
     let (deeds, remedies) = described(facts)?;
     let is_down = matches!(&facts.container, Ok(Some(container)) if !container.state.is_up());
     let hint = format!(
-        "run `kbo backup`, which leaves it down; recreate the container under its name {remedies}, and run `kbo restore latest`; {OVERRIDE}"
+        "run `kbo backup`, which leaves it down; recreate the container under its name {remedies}, and run `{RESTORE}`; {OVERRIDE}"
     );
     let finding = Finding::refusal(format!("a start would wipe its data: {deeds}"));
     (is_down && is_formatted(facts) && hazards(facts).any(Hazard::wipes)).then(|| finding.on(&node.name).hint(hint))
@@ -47,10 +50,10 @@ pub(crate) fn harmed_by(plan: &Plan, node: &Node, facts: &NodeFacts) -> Option<F
     let text = format!("it would not survive a stop: {deeds}");
     let mut finding = match plan.operation {
         Operation::Remove | Operation::Format | Operation::HotBackup => return None,
-        _ if plan.stops(name) => Finding::refusal(text).hint(format!("{}; {OVERRIDE}", move_out(&remedies))),
+        _ if plan.stops(name) => Finding::refusal(text).hint(format!("{}; {OVERRIDE}", move_out(&remedies, RESTORE))),
         _ if plan.swapped_datasets(name).contains(&Dataset::Data) => {
             Finding::refusal(format!("it would not start on the restored data: {deeds}")).hint(format!(
-                "run `kbo backup` if it has records; recreate the container under its name {remedies}, and restore again; {OVERRIDE}"
+                "run `kbo backup` if it has records; recreate the container under its name {remedies}, and restore with --only data; {OVERRIDE}"
             ))
         }
         // A new container may have another command.

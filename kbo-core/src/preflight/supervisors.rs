@@ -9,6 +9,8 @@ use crate::inventory::{FOR_A_USER, Member, Node, Runner};
 use crate::machine::Mode;
 use crate::ports::node::{ContainerFacts, NodeFacts, Storage, UnitFacts};
 
+const RESTORE: &str = "kbo restore latest";
+
 /// Exit status of a Kafka that was terminated (128 + SIGTERM).
 const TERMINATED: &str = "143";
 
@@ -84,9 +86,9 @@ pub(crate) fn supervised_by_another(stopped: &[Member<'_>], node: Member<'_>, fa
 }
 
 /// The steps that carry the records over into a container that is made differently.
-pub(super) fn move_out(change: &str) -> String {
+pub(super) fn move_out(change: &str, restore: &str) -> String {
     format!(
-        "`kbo backup --instant` needs no stop. For all else: stop the producers, take that backup, recreate the container under its name {change}, and run `kbo restore latest`"
+        "`kbo backup --instant` needs no stop. For all else: stop the producers, take that backup, recreate the container under its name {change}, and run `{restore}`"
     )
 }
 
@@ -107,7 +109,7 @@ fn lost_with_a_stop(node: Member<'_>, facts: &NodeFacts) -> Option<Finding> {
             )
         }
     };
-    Some(Finding::refusal(text).on(node.name()).hint(move_out(change)))
+    Some(Finding::refusal(text).on(node.name()).hint(move_out(change, RESTORE)))
 }
 
 /// The refusal for containers in the node's network namespace, which ends with the stop. Of the nodes that are `stopped` with it,
@@ -168,7 +170,7 @@ fn auto_remove(node: Member<'_>, container: &ContainerFacts) -> Option<(String, 
             node.container()
         ),
         match node {
-            Member::Node(_) => move_out("without --rm (`docker update` cannot change that)"),
+            Member::Node(_) => move_out("without --rm (`docker update` cannot change that)", RESTORE),
             Member::Companion(_) => "recreate it without --rm, or take its [[companion]] out of kbo.toml".to_owned(),
         },
     ))

@@ -7,20 +7,50 @@ use serde::{Deserialize, Serialize};
 
 use super::{Comparison, Expectation, ExpectedPartition, ExpectedTopic, counted};
 use crate::ids::{ClusterId, NodeName};
+use crate::ports::node::NodeFacts;
 use crate::ports::serving::LiveTopic;
 
 /// A cluster before its stop. The journal has it, so that a recovery can compare too.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Baseline {
-    pub(crate) taken: Timestamp,
     pub(crate) cluster_id: Option<ClusterId>,
-    /// The ids of the containers whose log dirs were formatted.
-    pub(crate) containers: BTreeMap<NodeName, String>,
+    /// The nodes whose log dirs were formatted.
+    pub(crate) nodes: BTreeMap<NodeName, Formats>,
     /// The high watermark of the metadata log.
     pub(crate) metadata_end: Option<i64>,
     pub(crate) topics: Ends,
     /// Why it may lack topics.
     pub(crate) doubt: Option<String>,
+}
+
+/// What tells the log dirs of a node from others that take their place.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Formats {
+    /// The id of its container.
+    pub(crate) container: String,
+    /// `directory.id` of each, and when it was formatted.
+    dirs: Vec<(Option<String>, Option<Timestamp>)>,
+}
+
+impl Formats {
+    pub(crate) fn of(facts: &NodeFacts) -> Option<Self> {
+        let dirs = facts.log_dirs.iter();
+        Some(Self {
+            container: facts.container.as_ref().ok()?.as_ref()?.id.clone(),
+            dirs: dirs
+                .map(|dir| (dir.directory_id().map(str::to_owned), dir.formatted))
+                .collect(),
+        })
+    }
+
+    /// Whether a log dir has been formatted again. Kafka adds the id to one from before 3.7, which is no new format.
+    pub(crate) fn are_newer_than(&self, earlier: &Self) -> bool {
+        earlier.dirs.iter().zip(&self.dirs).any(|pair| match pair {
+            ((Some(old), _), (Some(new), _)) => old != new,
+            ((None, Some(old)), (None, Some(new))) => old != new,
+            _ => false,
+        })
+    }
 }
 
 /// The id of each topic, and the high watermark of each of its partitions that has a leader.

@@ -108,7 +108,9 @@ async fn a_backup_whose_start_wipes_is_committed_says_so_and_rotates_nothing() {
             "{report:#?}"
         );
         let id = report.id.as_ref().unwrap();
-        assert!(report.verdict.contains("wiped") && report.verdict.contains(&format!("`kbo restore {id}`")));
+        assert!(
+            report.verdict.contains("wiped") && report.verdict.contains(&format!("`kbo restore {id} --only data`"))
+        );
         assert_eq!(scene.store.visible(), std::slice::from_ref(id));
     }
 }
@@ -151,7 +153,11 @@ async fn a_restart_and_a_recovery_call_a_wipe_that_and_name_the_newest_backup() 
     let scene = Scene::with(Shape::SINGLE, Job::ProvenRestore, wipes).await;
     let report = power(&scene.orchestrator(None), Operation::Restart).await;
     assert_eq!(report.outcome, Outcome::NeedsPerson, "{report:#?}");
-    assert!(report.verdict.contains(&format!("`kbo restore {}`", scene.visible[0])));
+    assert!(
+        report
+            .verdict
+            .contains(&format!("`kbo restore {} --only data`", scene.visible[0]))
+    );
 
     let scene = Scene::with(Shape::SINGLE, BACKUP, wipes).await;
     killed_in_the_window(&scene).await;

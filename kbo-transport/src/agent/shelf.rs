@@ -29,6 +29,16 @@ const DRAFT: &str = "new";
 /// No agent takes so long from creating a draft to locking it.
 const LONGEST_EMPTY: Duration = Duration::from_secs(600);
 
+/// A file with its lock. Closing it would not be enough: a child that another thread is starting shares the lock until its `exec`.
+#[derive(Debug)]
+struct Locked(File);
+
+impl Drop for Locked {
+    fn drop(&mut self) {
+        let _ = self.0.unlock();
+    }
+}
+
 /// Identifies a lease through the renames of its holder. One that is being taken over is not the new holder's own yet.
 type Key = (RunId, String, bool);
 
@@ -42,7 +52,7 @@ pub struct DiskShelf {
     folder: Option<PathBuf>,
     node: NodeName,
     /// The leases that this agent has created. The open files hold the locks.
-    open: BTreeMap<RunId, File>,
+    open: BTreeMap<RunId, Locked>,
     /// The work root of each log dir, with the first line of this node's leases there.
     marks: Vec<(PathBuf, String)>,
     /// Folder and node name of the leases that were found by their first line.
@@ -227,7 +237,7 @@ impl Shelf for DiskShelf {
             .and_then(|()| File::open(folder)?.sync_all());
         match written {
             Ok(()) => {
-                self.open.insert(slip.run.clone(), file);
+                self.open.insert(slip.run.clone(), Locked(file));
                 Ok(true)
             }
             Err(error) => {
@@ -239,7 +249,7 @@ impl Shelf for DiskShelf {
 
     fn append(&mut self, slip: &LeaseName, duty: &Duty) -> Result<(), NodeError> {
         let path = self.place(slip);
-        let Some(file) = self.open.get_mut(&slip.run) else {
+        let Some(Locked(file)) = self.open.get_mut(&slip.run) else {
             let error = std::io::Error::other("this agent did not create it");
             return Err(failed("write", &path, &error));
         };

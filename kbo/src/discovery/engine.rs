@@ -153,12 +153,15 @@ impl Engine {
         survey.map(|survey| survey.ignored).unwrap_or_default()
     }
 
-    /// The error if one of them is a broker with which kbo does not work.
+    /// The error if one of them is a broker with which kbo does not work. It has no hint, which would be printed before the cause.
     pub(super) fn other_broker(&self, ignored: &[Ignored]) -> Option<Error> {
-        let (left, hint) = ignored.iter().find_map(|left| Some((left, left.remedy()?)))?;
+        let (left, remedy) = ignored.iter().find_map(|left| Some((left, left.remedy()?)))?;
         let service = self.named(&left.container)?.labels.get("com.docker.compose.service");
         let name = service.unwrap_or(&left.container);
-        Some(Error::usage(format!("{name} {}", left.why.trim_start_matches("it "))).hint(hint))
+        Some(Error::usage(format!(
+            "{name} {}: {remedy}",
+            left.why.trim_start_matches("it ")
+        )))
     }
 
     /// The Kafka nodes that Compose has started from a folder. For this folder they are those of [`Choice::Here`].

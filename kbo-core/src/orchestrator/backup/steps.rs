@@ -7,8 +7,8 @@ use futures_util::future::join_all;
 use super::Backup;
 use crate::ids::NodeName;
 use crate::inventory::Dataset;
-use crate::journal::StepOutcome;
-use crate::machine::Phase;
+use crate::journal::{Entry, StepOutcome};
+use crate::machine::{Operation, Phase};
 use crate::manifest::ArchiveRecord;
 use crate::orchestrator::run::{StepError, wrong};
 use crate::plan::{PlannedPhase, Step};
@@ -218,16 +218,23 @@ impl Backup<'_> {
         join_all(others.map(|step| self.run.step(step))).await;
     }
 
-    /// Whether there are proven snapshots that are in no backup yet.
+    /// Whether the journal has all snapshots of a cold backup, and no commit.
     pub(crate) fn has_unsaved_snapshots(&self) -> bool {
-        let state = self.state();
-        state.are_snapshots_proven && !state.committed
+        let entries = self.entries.all();
+        let is_done = |step: &Step| {
+            entries
+                .iter()
+                .any(|entry| matches!(entry, Entry::Done { step: done, .. } if done == step))
+        };
+        let mut snapshots = self.plan.steps().filter(|step| matches!(step, Step::Snapshot { .. }));
+        self.plan.operation == Operation::ColdBackup && snapshots.all(is_done) && !is_done(&Step::Commit)
     }
 
-    /// Makes the backup of a run whose cluster has not come back, unless its archives have failed before.
+    /// Makes the backup of a run whose cluster has not come back, unless its archives have failed before. A recovery
+    /// cannot: what the manifest needs has died with the run.
     pub(crate) async fn rescue(&self) {
         let is_saving = |step: &Step| matches!(step, Step::Archive { .. } | Step::Commit);
-        if self.entries.has_begun(is_saving) {
+        if !self.state().are_snapshots_proven || self.entries.has_begun(is_saving) {
             return;
         }
         self.run.results().must_finish = true;

@@ -40,6 +40,7 @@ impl Run<'_> {
             Check::NoReformat => self.harm().find_reformats().await,
             Check::RecordsKept => self.harm().check_records().await?,
             Check::RestoredWiped => self.harm().judge_failed_restore().await,
+            Check::UnprovenWiped => self.harm().judge_unproven_restore().await?,
             Check::PortsKept => self.harm().name_moved_ports().await,
             Check::TopicsGrown => self.harm().name_grown_topics().await,
             Check::ShareLock => self.backup().share_lock().await,

@@ -36,7 +36,6 @@ impl Orchestrator {
                 return refused(prepared);
             }
             prepared.plan.unhealthy = Box::pin(self.unhealthy(&prepared)).await;
-            prepared.plan.baseline = Box::pin(self.baseline(&prepared)).await;
             if self.cancel.is_asked() {
                 return unstarted(prepared, Outcome::Interrupted, INTERRUPTED, None);
             }
@@ -50,6 +49,7 @@ impl Orchestrator {
                 Ok(begun) => begun,
                 Err(error) => return unbegun(prepared, &error),
             };
+            prepared.plan.baseline = Box::pin(self.baseline(&prepared)).await;
             if self.elapsed(asked) > LONG_WAIT {
                 // Somebody else's lock was waited for. The containers may have changed meanwhile.
                 let moved = self.moved(&prepared).await;

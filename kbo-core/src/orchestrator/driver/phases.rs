@@ -96,6 +96,8 @@ impl Run<'_> {
                     return Ok(());
                 }
                 match (manner, step) {
+                    // The archives count only once they are committed.
+                    (Manner::Watched, Step::Clean { .. }) if self.harm().has_wiped() => {}
                     (Manner::Watched, Step::Clean { .. }) => self.backup().unpin_archived(step).await,
                     (Manner::Sweeping | Manner::Unpinning, _) => {
                         self.sweep_step(&self.replaced().as_it_turned_out(step)).await;

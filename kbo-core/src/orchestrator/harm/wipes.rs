@@ -13,15 +13,15 @@ use super::Harm;
 use super::baseline::LOOK;
 use crate::cancel::Urgency;
 use crate::ids::NodeName;
-use crate::inventory::Dataset;
+use crate::inventory::{Dataset, Node};
 use crate::journal::Entry;
 use crate::machine::Operation;
 use crate::manifest::BackupKind;
 use crate::orchestrator::run::Halt;
 use crate::plan::Step;
-use crate::ports::node::{FactsRequest, NodeFacts};
+use crate::ports::node::{FactsRequest, LogDirFacts, NodeFacts, Storage};
 use crate::preflight::wiped_by_its_start;
-use crate::served::{Baseline, Comparison};
+use crate::served::{Baseline, Comparison, Formats};
 use crate::text::some_of;
 
 /// How long a comparison waits for topics once all partitions have their leaders, or a log dir is known to be new.
@@ -60,27 +60,27 @@ impl Harm<'_> {
             .collect()
     }
 
-    /// Whether a log dir is younger than this time. Its age is by the node's own clock.
-    fn is_formatted_since(&self, facts: &NodeFacts, since: Timestamp) -> bool {
+    /// Whether the restored log dirs of a node have lost their format since this time, or got another. Their age is by its own clock.
+    fn has_lost_format(&self, facts: &NodeFacts, since: Timestamp) -> bool {
         let passed = self.o.clock.now().duration_since(since);
-        let mut ages = facts
-            .log_dirs
-            .iter()
-            .filter_map(|dir| Some(facts.clock.duration_since(dir.formatted?)));
-        ages.any(|age| !age.is_negative() && age < passed)
+        let dirs = || facts.log_dirs.iter();
+        let mut ages = dirs().filter_map(|dir| Some(facts.clock.duration_since(dir.formatted?)));
+        let is_up = matches!(&facts.container, Ok(Some(container)) if container.state.is_up());
+        let is_bare = |dir: &LogDirFacts| dir.meta.is_none() && (is_up || dir.storage == Storage::Mount);
+        ages.any(|age| !age.is_negative() && age < passed) || dirs().next().is_some() && dirs().all(is_bare)
     }
 
     /// Notes the nodes whose start has formatted a log dir again.
     pub(crate) async fn find_reformats(&self) {
         let Some(baseline) = &self.plan.baseline else { return };
         for (name, facts) in self.started(&[]).await {
-            let (Some(before), Ok(Some(container))) = (baseline.containers.get(&name), &facts.container) else {
+            let Some((before, now)) = baseline.nodes.get(&name).zip(Formats::of(&facts)) else {
                 continue;
             };
             let has_unit = self.o.cluster.node(&name).is_some_and(|node| node.unit.is_some());
-            if container.id != *before && !has_unit && self.plan.operation != Operation::Create {
+            if now.container != before.container && !has_unit && self.plan.operation != Operation::Create {
                 self.state().is_replaced = true;
-            } else if self.is_formatted_since(&facts, baseline.taken) {
+            } else if now.are_newer_than(before) {
                 let mut ids = facts
                     .log_dirs
                     .iter()
@@ -152,11 +152,15 @@ impl Harm<'_> {
             let now = self.o.metadata_end(&self.run.up()).await;
             now.is_some() && now < baseline.metadata_end
         };
-        let lost = match faults.is_empty() {
-            true => "its cluster id is another".to_owned(),
-            false => some_of(&faults),
+        // The controllers alone have the topics. If none has been seen again, nothing speaks for their survival.
+        let is_reformatted = |node: &&Node| reformatted.contains(&node.name);
+        let is_blank = expectation.topics.is_empty() && self.o.cluster.controllers().iter().all(is_reformatted);
+        let lost = match (faults.is_empty(), has_new_id) {
+            (false, _) => some_of(&faults),
+            (true, true) => "the cluster id is another".to_owned(),
+            (true, false) => "the cluster begins anew".to_owned(),
         };
-        if has_new_id || !faults.is_empty() && !reformatted.is_empty() {
+        if has_new_id || is_blank || !faults.is_empty() && !reformatted.is_empty() {
             self.note_wipe(format!(
                 "{} has formatted its log dirs again, and {lost}",
                 listed(&reformatted)
@@ -191,6 +195,9 @@ impl Harm<'_> {
 
     /// After a restore has failed while it started the nodes. If they have wiped its data, the backup is not to blame.
     pub(crate) async fn judge_failed_restore(&self) {
+        if self.has_wiped() {
+            return;
+        }
         let begun = self.entries.all().iter().find_map(|entry| match entry {
             Entry::Intent {
                 at,
@@ -207,7 +214,7 @@ impl Harm<'_> {
         let mut nodes = self.started(if is_unserved { &[Dataset::Data] } else { &[] }).await;
         let dirs = || nodes.values().flat_map(|facts| &facts.dirs);
         let are_empty = dirs().next().is_some() && dirs().all(|dir| dir.error.is_none() && !dir.has_records);
-        nodes.retain(|_, facts| is_unserved && are_empty || self.is_formatted_since(facts, begun));
+        nodes.retain(|_, facts| is_unserved && are_empty || self.has_lost_format(facts, begun));
         if !nodes.is_empty() {
             self.run.restore().state().verdict = None;
             self.note_wipe(format!(
@@ -215,6 +222,29 @@ impl Harm<'_> {
                 listed(nodes.keys())
             ));
             self.state().wipers = nodes.into_keys().collect();
+        }
+    }
+
+    /// Fails if the start has wiped the data of a restore that Kafka has not been seen to serve.
+    pub(crate) async fn judge_unproven_restore(&self) -> Result<(), Halt> {
+        let is_unproven =
+            (self.run.restore().state().served.as_ref()).is_some_and(|served| !served.unproven.is_empty());
+        if is_unproven {
+            self.judge_failed_restore().await;
+        }
+        if self.has_wiped() { Err(Halt::Failed) } else { Ok(()) }
+    }
+
+    /// Before the undo of a dead run: the same as for a failed restore, as long as its data are in place on all nodes.
+    pub(crate) async fn judge_dead_restore(&self) {
+        let has_left = |entry: &Entry| match entry {
+            Entry::Intent { step, .. } => matches!(step, Step::SwapBack { .. }),
+            Entry::TakenOver { nothing_left, .. } => *nothing_left,
+            entry => matches!(entry, Entry::StartedAlone { .. } | Entry::Kept { .. }),
+        };
+        let is_in_place = !self.entries.all().iter().any(has_left);
+        if is_in_place && self.plan.operation == Operation::Restore {
+            self.judge_failed_restore().await;
         }
     }
 
@@ -252,10 +282,10 @@ impl Harm<'_> {
         let wipers = listed(&self.state().wipers);
         let hint = if !wipers.is_empty() {
             format!(
-                "backup {id} is sound. The data from before this run are kept on {wipers}, which stays down because a start would wipe them too: run `kbo backup` to save them, {mend}, and restore again"
+                "backup {id} is sound. The data from before this run are kept on {wipers}, which stays down because a start would wipe them too: run `kbo backup` to save them, {mend}, and restore with --only data"
             )
         } else if is_committed {
-            format!("backup {id} has all records: {mend}, and run `kbo restore {id}`")
+            format!("backup {id} has all records: {mend}, and run `kbo restore {id} --only data`")
         } else if self.run.backup().has_unsaved_snapshots() {
             let run = self.run.id();
             format!(
@@ -276,7 +306,7 @@ impl Harm<'_> {
         let manifests = listed.iter().filter_map(|backup| backup.manifest.as_ref().ok());
         let own = manifests.filter(|one| one.cluster == self.o.name && one.kind != BackupKind::Config);
         match own.map(|one| &one.id).max() {
-            Some(id) => format!("`kbo restore {id}` brings back the records of the newest backup"),
+            Some(id) => format!("`kbo restore {id} --only data` brings back the records of the newest backup"),
             None => "there is no backup of them".to_owned(),
         }
     }

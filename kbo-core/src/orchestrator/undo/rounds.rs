@@ -155,12 +155,16 @@ impl Undo<'_> {
             return Event::UndoFailed;
         };
         let has_started = !course.started.is_empty();
-        self.have_stayed_up(&mut course).await;
+        if has_snapshots {
+            self.have_stayed_up(&mut course).await;
+        }
         if self.run.results().first_stop.is_some() && self.run.results().window.is_none() {
             self.run.close_window();
         }
         if has_started && away.is_empty() {
             Box::pin(self.run.harm().check_undo(!course.failed)).await;
+        } else if has_started {
+            self.run.harm().state().doubt = Some("a node does not answer".to_owned());
         }
         let has_wiped = self.run.harm().has_wiped();
         let is_down = course.failed || self.state().beyond_recovery;
@@ -174,6 +178,7 @@ impl Undo<'_> {
             course.pending = sweeps;
             course.failed |= self.rounds(&mut course).await.is_err();
         }
+        self.have_stayed_up(&mut course).await;
         if course.failed {
             Event::UndoFailed
         } else {
@@ -441,7 +446,7 @@ impl Undo<'_> {
     /// Reports containers that ended again after this undo had started them. Nobody may have waited for them, if there
     /// was no quorum or it formed without them.
     async fn have_stayed_up(&self, course: &mut UndoProgress) {
-        let started = std::mem::take(&mut course.started);
+        let started = course.started.clone();
         if planted::is(Planted::EndedAgainUntold) {
             return;
         }
@@ -450,6 +455,7 @@ impl Undo<'_> {
             .iter()
             .filter(|name| looks.of(name).is_some_and(|now| !now.state.is_up()));
         for name in ended.collect::<Vec<_>>() {
+            course.started.remove(name);
             if self.plan.fenced.contains(name) {
                 continue;
             }

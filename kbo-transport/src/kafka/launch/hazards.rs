@@ -100,28 +100,30 @@ impl Walk<'_> {
         (site.variables).extend(assignments.map(|(name, value)| (name.to_owned(), value.to_owned())));
         match name {
             "cd" => self.working_dir = absolute(&self.working_dir, arguments.first().map_or("/", String::as_str)),
+            "pushd" | "popd" => self.working_dir = UNKNOWN.to_string(),
             "rm" | "mv" | "find" => self.removal(name, arguments, &site),
             "." | "source" => {
                 site.is_opaque = true;
-                self.file(arguments, &site, false);
+                self.file(arguments, &site, Some(false));
             }
             _ if SHELLS.contains(&name) => {
                 let options = arguments.iter().take_while(|word| word.starts_with('-'));
                 let is_strict = is_strict(options.clone().map(String::as_str));
                 match shell_line(&words[at..]) {
                     Some((script, rest)) => self.script(script, rest, 0, &site, is_strict),
-                    None => self.file(&arguments[options.count()..], &site, is_strict),
+                    None => self.file(&arguments[options.count()..], &site, Some(is_strict)),
                 }
             }
             _ if is_storage_tool(name, arguments) => self.format(arguments, &site),
             _ if has(CHORES, name) || is_interpreter(name) || path.contains(UNKNOWN) => {}
             _ if matches!(meaning(path, &site.variables), Some(Starts::Server | Starts::Other(_))) => {}
-            _ => self.file(&words[at..], &site, false),
+            _ => self.file(&words[at..], &site, None),
         }
     }
 
-    /// Follows the script that the first word names.
-    fn file(&mut self, words: &[String], site: &Site, is_strict: bool) {
+    /// Follows the script that the first word names. If a shell gets it as an operand, `options` tells whether they make it strict.
+    fn file(&mut self, words: &[String], site: &Site, options: Option<bool>) {
+        let (is_operand, is_strict) = (options.is_some(), options == Some(true));
         let Some((name, arguments)) = words.split_first() else {
             return;
         };
@@ -131,13 +133,16 @@ impl Walk<'_> {
             .mounts
             .iter()
             .any(|mount| std::path::Path::new(name).starts_with(mount));
-        if FORMATTERS.contains(&name.as_str()) && draws && !is_own {
+        if FORMATTERS.contains(&name.as_str()) && draws && !is_own && self.premises.compares_ids {
             self.note(Deed::DrawsId, "CLUSTER_ID=$(...)", site);
         }
         let is_read = (is_own || !OF_IMAGES.iter().any(|known| name.starts_with(known))) && !name.contains(UNKNOWN);
-        self.scripts += usize::from(name.contains('/'));
-        let paths = places(name, site.depth, &self.working_dir, &site.variables).into_iter();
-        let paths = paths.filter(|_| is_read && self.scripts <= MOST_SCRIPTS);
+        // A shell looks for its operand in the working directory. Other names without a path are mostly system programs.
+        let mut paths = Vec::from_iter((is_operand && !name.contains('/')).then(|| absolute(&self.working_dir, name)));
+        let depth = if name.ends_with(".sh") { 0 } else { site.depth };
+        paths.extend(places(name, depth, &self.working_dir, &site.variables));
+        self.scripts += usize::from(!paths.is_empty());
+        let paths = paths.into_iter().filter(|_| is_read && self.scripts <= MOST_SCRIPTS);
         // All places are asked for at once, so that missing files are fetched together.
         let texts: Vec<_> = paths
             .filter_map(|path| Some(((self.premises.file)(&path)?, path)))
@@ -183,7 +188,13 @@ impl Walk<'_> {
             }
             site
         };
-        for (at, command) in commands.iter().enumerate().filter(|(_, command)| command.is_sure) {
+        for (at, command) in commands.iter().enumerate() {
+            if !command.is_sure {
+                if program(&command.words).is_some_and(|(_, name)| name == "cd") {
+                    self.working_dir = UNKNOWN.to_string();
+                }
+                continue;
+            }
             let mut site = site(command);
             site.is_vital = is_vital && ends_script(&commands[at..]);
             self.run(&command.words, &site);
@@ -217,7 +228,11 @@ impl Walk<'_> {
                     .iter()
                     .take_while(|word| !is_option(word) && *word != "!")
                     .count();
-                paths.truncate(if finds_all(&arguments[count..]) { count } else { 0 });
+                paths.truncate(if finds_all(&arguments[count..], self.premises.log_dirs) {
+                    count
+                } else {
+                    0
+                });
             }
         }
         let patterns = paths
@@ -235,6 +250,9 @@ impl Walk<'_> {
 
     /// Its arguments may have passwords, so they are not shown.
     fn format(&mut self, arguments: &[String], site: &Site) {
+        // A variable may have several of them.
+        let arguments = arguments.iter().flat_map(|word| word.split_whitespace());
+        let arguments: Vec<String> = arguments.map(str::to_owned).collect();
         let has_word = |words: &[&str]| arguments.iter().any(|word| words.contains(&word.as_str()));
         if !site.is_vital || !has_word(&["format"]) {
             return;
@@ -247,8 +265,8 @@ impl Walk<'_> {
             self.note(Deed::DrawsId, "kafka-storage format", site);
         }
         // An argument that is unknown may be that option.
-        let is_value =
-            |pair: &[String]| pair[0].starts_with('-') || !pair[1].contains(UNKNOWN) || pair[1].starts_with('-');
+        let takes_value = |word: &str| ["-t", "--cluster-id", "-c", "--config"].contains(&word);
+        let is_value = |pair: &[String]| takes_value(&pair[0]) || !pair[1].starts_with(UNKNOWN);
         if !ignores && arguments.windows(2).all(is_value) {
             self.note(Deed::InsistsOnFormat, "kafka-storage format", site);
         }
@@ -285,13 +303,17 @@ fn ends_script(commands: &[Command]) -> bool {
 }
 
 /// Whether `find` with these options deletes everything, or all but what it names after a `!`.
-fn finds_all(options: &[String]) -> bool {
+fn finds_all(options: &[String], log_dirs: &[String]) -> bool {
     let mut words = options.iter().map(String::as_str);
     let mut deletes = false;
     while let Some(word) = words.next() {
         deletes |= matches!(word, "-delete" | "rm");
         if matches!(word, "!" | "-not") {
-            if words.nth(1).is_none_or(|name| matches(name, METADATA)) {
+            let parts = || log_dirs.iter().flat_map(|dir| dir.split('/').skip(1)).chain([METADATA]);
+            if words
+                .nth(1)
+                .is_none_or(|name| name.contains('/') || parts().any(|part| matches(name, part)))
+            {
                 return false;
             }
         } else if !has(UNSELECTIVE, word) {

@@ -105,7 +105,7 @@ fn announced(scene: &Scene, script: &str, reason: &str) -> Result<()> {
     project.change(MENDED)?;
     project.change(&format!("services: {{kafka: {{environment: {{CLUSTER_ID: '{id}'}}}}}}"))?;
     project.up()?;
-    project.kbo.expect(0, RESTORE)?;
+    project.kbo.expect(0, &[RESTORE, &["--only", "data"]].concat())?;
     project.has(&records)
 }
 

@@ -61,6 +61,7 @@ fn a_script_that_empties_the_log_dir_is_found_however_it_says_so() {
         "find /tmp/logs -mindepth 1 -delete; START",
         "find $KAFKA_LOG_DIRS -mindepth 1 -maxdepth 1 ! -name lost+found -exec rm -rf {} \\; ; START",
         "mv /tmp/logs /tmp/old; START",
+        "cat a >b && IP=$(hostname -i) && rm -rf /tmp/logs/* && exec RUN",
         "if [ -d /tmp/logs ]; then rm -rf /tmp/logs; fi; START",
         "[ -f /tmp/logs/meta.properties ] && rm -rf /tmp/logs/*; START",
         "if [ \"$CLEAN\" = true ]\nthen\n rm -rf /tmp/logs\nfi\nSTART",
@@ -111,6 +112,10 @@ fn healthy_scripts_that_look_similar_are_not_blamed() {
         "echo rm -rf /tmp/logs # rm -rf /tmp/logs\nSTART",
         "find /tmp/logs -name '*.lock' -delete; find /tmp/logs -type f -mtime +7 -delete; find /tmp/logs; START",
         "mv /tmp/seed /tmp/logs; START",
+        "find /tmp -mindepth 1 -maxdepth 1 ! -name logs -exec rm -rf {} +; START",
+        "cd /tmp; pushd /build; rm -rf *; START",
+        "OPTS='-g --standalone'; kafka-storage.sh format -t abc -c x $OPTS && START",
+        "kafka-storage.sh format -t abc -c x --standalone \"${MORE[@]}\" && START",
         "if [ ! -f /tmp/logs/meta.properties ]; then rm -rf /tmp/logs/*; kafka-storage.sh format -t DRAW -c x; fi; START",
         "set -e; [ -f /tmp/logs/meta.properties ] || { rm -rf /tmp/logs/*; kafka-storage.sh format -t DRAW -c x; }; START",
         "test -e /tmp/done || (rm -rf /tmp/logs/* && touch /tmp/done); START",
@@ -157,6 +162,7 @@ fn files_are_followed_and_the_line_is_named_without_its_passwords() {
         line(&["/entry.sh", RUN], &[entry, clean]),
         "`rm -rf /tmp/logs/*` in line 2 of /opt/kafka/clean.sh"
     );
+    assert!(line(&["sh", "-c", "DIR=/tmp/logs bash clean.sh"], &[clean]).contains("line 2"));
     let format =
         format!("#!/bin/bash -e\nkafka-storage format -g -t {ID} -S 'SCRAM-SHA-256=[password=sesame]'\n{START}");
     assert_eq!(

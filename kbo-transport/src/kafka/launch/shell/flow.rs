@@ -9,18 +9,7 @@ use super::conditions::{Fit, test};
 use super::{DRAWN, PREFIXES, UNKNOWN, is_assignment};
 
 /// Programs whose failure is an answer. All others are taken to succeed, unless an `if` asks.
-const QUESTIONS: [&str; 10] = [
-    "grep",
-    "ls",
-    "stat",
-    "cat",
-    "find",
-    "cmp",
-    "diff",
-    "command",
-    "which",
-    "mountpoint",
-];
+const QUESTIONS: [&str; 8] = ["grep", "ls", "stat", "cmp", "diff", "command", "which", "mountpoint"];
 
 /// Commands after which any variable may have another value.
 const SETTERS: [&str; 9] = [
@@ -462,11 +451,7 @@ impl<'a> Flow<'a> {
                 // A directory that can be made only once is a marker.
                 let is_marker = *name == "mkdir" && !rest.iter().any(|word| has_flag(word, '-', 'p'));
                 let asks = QUESTIONS.contains(name) || *name == "[" || self.functions.contains_key(*name);
-                if !(is_asking
-                    || asks
-                    || is_marker
-                    || words.iter().all(|word| is_assignment(word) && word.ends_with(UNKNOWN)))
-                {
+                if !(is_asking || asks || is_marker) {
                     return Fit::Surely;
                 }
             }
