@@ -271,6 +271,9 @@ pub struct Report {
     /// those that ran before it and were last seen down, whoever stopped them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub not_back: Vec<NodeName>,
+    /// Why the nodes that the run has started again were not seen to have all their records.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub uncompared: Option<String>,
     /// Findings of preflight.
     pub findings: Vec<Finding>,
     /// What went wrong, in order; failures of the undo come last.

@@ -21,6 +21,10 @@ pub struct Recovery {
 impl Recovery {
     pub(crate) fn new(details: Recovered) -> Self {
         let outcome = details.outcome();
+        let found = match details.runs.iter().find_map(|run| run.uncompared.as_ref()) {
+            Some(why) => format!("what they stopped is started again, but not seen to have all its records ({why})"),
+            None => "the cluster is as they found it".to_owned(),
+        };
         let mut verdict = match (outcome, details.runs.len()) {
             (Outcome::NeedsPerson, _) if !details.refused.is_empty() => {
                 let refused: Vec<String> = details.refused.iter().map(ToString::to_string).collect();
@@ -29,16 +33,19 @@ impl Recovery {
             (Outcome::NeedsPerson, _) => "recovery failed and THE CLUSTER NEEDS MANUAL INTERVENTION".to_owned(),
             (Outcome::Failed, runs) if details.cut_short.is_some() => format!("{runs} unfinished runs ended"),
             (Outcome::Failed, _) if !details.undone_all() => "dead runs could not be undone on every node".to_owned(),
-            (Outcome::Failed, _) => "the cluster is as it was found, but some nodes could not be cleaned up".to_owned(),
+            (Outcome::Failed, 0) => "no run is unfinished, but some nodes could not be cleaned up".to_owned(),
+            (Outcome::Failed, runs) => {
+                format!("{runs} unfinished runs undone, and {found}; some nodes could not be cleaned up")
+            }
             (Outcome::Attention, runs) => format!(
-                "{runs} unfinished runs ended; the cluster is as they found it, except: NEEDS ATTENTION: {}",
+                "{runs} unfinished runs ended; {found}, except: NEEDS ATTENTION: {}",
                 some_of(&details.attention())
             ),
             (_, 0) if !details.undone.is_empty() => {
                 format!("dead runs undone on {} nodes", details.undone.len())
             }
             (_, 0) => format!("nothing to recover; {} work folders removed", details.swept.len()),
-            (_, runs) => format!("{runs} unfinished runs undone; the cluster is as they found it"),
+            (_, runs) => format!("{runs} unfinished runs undone; {found}"),
         };
         verdict += &kbo_core::report::not_back(&details.runs);
         if let Some(error) = &details.cut_short {

@@ -405,7 +405,10 @@ impl Expected {
         let visible = stage.beside.visible();
         let new: Vec<&BackupId> = visible.iter().filter(|id| !before.beside.contains(id)).collect();
         let is_due = ended.outcome.is_done() && matches!(beside.job, Job::Backup(_));
-        if new.len() != usize::from(is_due) {
+        // Proven snapshots are committed even if the cluster does not come back.
+        let is_rescued =
+            ended.outcome == Outcome::NeedsPerson && matches!(beside.job, Job::Backup(_)) && new.len() == 1;
+        if new.len() != usize::from(is_due || is_rescued) {
             return Err(format!(
                 "second centre: {:?} ended {ended:?} with the new backups {new:?}",
                 beside.job

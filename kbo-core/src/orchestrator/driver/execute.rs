@@ -49,7 +49,12 @@ impl Orchestrator {
                 Ok(begun) => begun,
                 Err(error) => return unbegun(prepared, &error),
             };
-            prepared.plan.baseline = Box::pin(self.baseline(&prepared)).await;
+            // An interrupted run stops nothing, and needs no baseline.
+            prepared.plan.baseline = tokio::select! {
+                biased;
+                baseline = Box::pin(self.baseline(&prepared)) => baseline,
+                () = self.cancel.reached(Urgency::Gentle) => None,
+            };
             if self.elapsed(asked) > LONG_WAIT {
                 // Somebody else's lock was waited for. The containers may have changed meanwhile.
                 let moved = self.moved(&prepared).await;

@@ -94,6 +94,7 @@ pub(super) fn report(prepared: Prepared, states: &States, kept: bool, phase: Pha
             Outcome::NeedsPerson => results.not_back,
             _ => vec![],
         },
+        uncompared: harm.doubt.clone(),
         findings: prepared.findings,
         failures: results.failures,
         verdict: String::new(),
@@ -165,17 +166,10 @@ fn kept_data_note(report: &Report) -> String {
     }
 }
 
-/// The one-line summary of a run.
-fn verdict(
-    report: &Report,
-    plan: &Plan,
-    damage: &[String],
-    harm: &HarmState,
-    kept: bool,
-    beyond_recovery: bool,
-) -> String {
+/// What a run is called in its verdict.
+fn subject(plan: &Plan) -> String {
     let id = plan.backup.as_ref().map(|(id, _)| id.to_string()).unwrap_or_default();
-    let what = match report.operation {
+    match plan.operation {
         Operation::ColdBackup | Operation::HotBackup | Operation::InstantBackup => format!("backup {id}"),
         Operation::Restore => match plan.previous_of() {
             Some(run) => format!("return to the data replaced by run {run}"),
@@ -187,7 +181,19 @@ fn verdict(
             },
         },
         _ => purpose(plan),
-    };
+    }
+}
+
+/// The one-line summary of a run.
+fn verdict(
+    report: &Report,
+    plan: &Plan,
+    damage: &[String],
+    harm: &HarmState,
+    kept: bool,
+    beyond_recovery: bool,
+) -> String {
+    let what = subject(plan);
     let window = match (report.window_seconds, report.frozen_ms) {
         (Some(seconds), _) if plan.topics.is_some() => format!(", brokers down {seconds:.1} s"),
         (Some(seconds), _) => format!(", cluster down {seconds:.1} s"),

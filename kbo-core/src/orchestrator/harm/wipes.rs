@@ -158,7 +158,7 @@ impl Harm<'_> {
         let lost = match (faults.is_empty(), has_new_id) {
             (false, _) => some_of(&faults),
             (true, true) => "the cluster id is another".to_owned(),
-            (true, false) => "the cluster begins anew".to_owned(),
+            (true, false) => "the cluster is a new one".to_owned(),
         };
         if has_new_id || is_blank || !faults.is_empty() && !reformatted.is_empty() {
             self.note_wipe(format!(

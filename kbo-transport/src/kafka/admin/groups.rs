@@ -74,9 +74,9 @@ impl Broker {
         self.check("ListGroups", code, "").map(|()| listed)
     }
 
-    /// Whether a group uses the protocol of KIP-848, as consumer and streams groups do.
+    /// Whether a group uses the consumer protocol of KIP-848.
     pub(super) fn is_of_kip_848(&mut self, group: &str) -> Result<bool, ClientError> {
-        Ok((self.listed()?.iter()).any(|(name, _, kind)| name == group && matches!(&**kind, "consumer" | "streams")))
+        Ok((self.listed()?.iter()).any(|(name, _, kind)| name == group && kind == "consumer"))
     }
 
     /// The groups that this broker coordinates.

@@ -159,8 +159,8 @@ fn seeder(scene: &mut Scene) -> Result<()> {
     let seeded = "timeout 120 sh -c 'until test -e /tmp/seeded; do sleep 1; done'";
     project.compose(&["exec", "-T", "seed", "sh", "-c", seeded])?;
     project.backs_up(&["backup", "--cold", "--name", "seeded"])?;
-    // Not every Compose knows the key, so it comes after the last use of this file.
-    let file = project.folder.join("change-0.yml");
+    // Not every Compose knows the key, so the file has it only while kbo runs.
+    let file = project.folder.join("change-1.yml");
     std::fs::write(&file, format!("{SEEDER}\n    post_start: [{{command: 'true'}}]\n"))?;
     let reset = project.kbo.expect(0, &["reset", "seeded"]);
     std::fs::write(file, SEEDER)?;
