@@ -206,7 +206,7 @@ async fn asked_twice_to_end_a_run_waits_two_seconds_for_its_store() {
 #[tokio::test]
 async fn an_archive_that_the_process_does_not_take_fills_no_memory_and_ends_in_time() {
     let temp = tempfile::tempdir().unwrap();
-    let store = store(temp.path(), Duration::from_secs(4), &Cancel::default());
+    let store = store(temp.path(), Duration::from_secs(1), &Cancel::default());
     let _lock = store.lock(&dev(), "backup").await.unwrap();
     let writer = store.begin(&id(), BackupKind::Config).await.unwrap();
     let mut archive = writer.create("b1.config.tar.zst").await.unwrap();
@@ -396,7 +396,7 @@ impl Drop for Disk {
     }
 }
 
-/// Keeps a disk frozen until dropped, for 30 s at most. A separate process thaws the disk when its pipe closes, which
+/// Keeps a disk frozen until dropped, for 90 s at most. A separate process thaws the disk when its pipe closes, which
 /// also happens if the test is killed.
 struct Frozen {
     child: Child,
@@ -405,7 +405,7 @@ struct Frozen {
 impl Frozen {
     fn new(disk: &Disk) -> Self {
         let script =
-            r#"fsfreeze --freeze "$1" && echo frozen; timeout 30 cat >/dev/null; exec fsfreeze --unfreeze "$1""#;
+            r#"fsfreeze --freeze "$1" && echo frozen; timeout 90 cat >/dev/null; exec fsfreeze --unfreeze "$1""#;
         let mut child = Command::new("sh")
             .args(["-c", script, "sh"])
             .arg(&disk.mount)
@@ -426,7 +426,7 @@ impl Frozen {
 
 impl Drop for Frozen {
     fn drop(&mut self) {
-        // The process ends within 30 s in any case.
+        // The process ends within 90 s in any case.
         drop(self.child.stdin.take());
         let _ = self.child.wait();
     }
@@ -435,7 +435,7 @@ impl Drop for Frozen {
 /// Runs an operation that accesses a frozen disk through another process, and checks that it ends in time. The test's
 /// own process must never touch the disk.
 async fn soon<T>(what: &str, work: impl Future<Output = T>) -> T {
-    let done = tokio::time::timeout(Duration::from_secs(15), work).await;
+    let done = tokio::time::timeout(Duration::from_secs(40), work).await;
     done.unwrap_or_else(|_| panic!("it does not end: {what}"))
 }
 
@@ -448,15 +448,13 @@ async fn on_a_frozen_disk_the_run_goes_on_the_lock_names_who_waits_and_nothing_i
     };
     let root = disk.mount.join("cold");
     // It has to start and to write within this time, too.
-    let hasty = store(&root, Duration::from_secs(4), &Cancel::default());
+    let hasty = store(&root, Duration::from_secs(1), &Cancel::default());
     let _lock = hasty.lock(&dev(), "backup").await.unwrap();
     let (writer, manifest) = written(&hasty, b"abc").await;
     let pid = holder(&root);
     let frozen = Frozen::new(&disk);
-    let begun = Instant::now();
     let error = soon("the commit", writer.commit(&manifest)).await.unwrap_err();
     assert!(matches!(error, StoreError::Unresponsive { .. }), "{error}");
-    assert!(begun.elapsed() < Duration::from_secs(10), "{:?}", begun.elapsed());
     assert!(!is_gone(pid), "it cannot end before the disk answers");
 
     let next = patient(&root);

@@ -46,7 +46,10 @@ fn is_down(scene: &Scene) -> bool {
 /// Kills a backup just before its first start.
 async fn killed_in_the_window(scene: &Scene) {
     let operations = Scene::operations(Shape::SINGLE, BACKUP).await;
-    let at = operations.iter().position(|name| name.ends_with("start")).unwrap();
+    let at = operations
+        .iter()
+        .position(|name| name.ends_with("start"))
+        .expect("a start");
     let faults = Faults::none(scene.cluster.clock()).and(at, Moment::Before, Effect::Hang);
     let orchestrator = scene.orchestrator(Some(&faults));
     tokio::select! {

@@ -89,6 +89,15 @@ impl Aim {
                 RESTORE,
                 [(At::Start, 0..1, Interrupt), (At::Look, 0..100, CentreFrozen(LONG))],
             )],
+            // The third round of claims is that of the undo.
+            Planted::UndoneAloneUnknown => {
+                let at = [At::Stop, At::Swap, At::Start][self.0.usize(..3)];
+                let (claims, away) = (2 * nodes..3 * nodes, Duration::from_secs(self.0.u64(119..300)));
+                vec![self.among(
+                    RESTORE,
+                    [(at, 0..nodes, Interrupt), (At::Claim, claims, CentreFrozen(away))],
+                )]
+            }
             // The run is back just after the grace period, while the agents undo it.
             Planted::FiredLeaseGoesOn => {
                 let away = Duration::from_millis(self.0.u64(119_000..150_000));

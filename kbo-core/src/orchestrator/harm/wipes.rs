@@ -191,6 +191,8 @@ impl Harm<'_> {
         self.run.attend("a start has wiped the data".to_owned());
         self.run.results().must_finish = self.plan.operation.makes_backup();
         self.state().wipe = Some(evidence);
+        // It is not the fault of a backup that was restored.
+        self.run.restore().state().verdict = None;
     }
 
     /// After a restore has failed while it started the nodes. If they have wiped its data, the backup is not to blame.
@@ -206,17 +208,16 @@ impl Harm<'_> {
             } => Some(*at),
             _ => None,
         });
-        let is_unserved = self.run.restore().state().is_unserved;
+        let lacks_topics = self.run.restore().state().lacks_topics;
         let Some(begun) = begun.filter(|_| self.plan.replaces_log_dirs() && self.o.cancel.urgency() < Urgency::Hurry)
         else {
             return;
         };
-        let mut nodes = self.started(if is_unserved { &[Dataset::Data] } else { &[] }).await;
+        let mut nodes = self.started(if lacks_topics { &[Dataset::Data] } else { &[] }).await;
         let dirs = || nodes.values().flat_map(|facts| &facts.dirs);
         let are_empty = dirs().next().is_some() && dirs().all(|dir| dir.error.is_none() && !dir.has_records);
-        nodes.retain(|_, facts| is_unserved && are_empty || self.has_lost_format(facts, begun));
+        nodes.retain(|_, facts| lacks_topics && are_empty || self.has_lost_format(facts, begun));
         if !nodes.is_empty() {
-            self.run.restore().state().verdict = None;
             self.note_wipe(format!(
                 "the restored records are gone from the log dirs of {}",
                 listed(nodes.keys())

@@ -108,8 +108,8 @@ pub(crate) struct RestoreState {
     pub(super) is_disproven: bool,
     /// What the proof says of the backup.
     pub(super) verdict: Option<Verdict>,
-    /// Whether the proof has failed the restore.
-    pub(super) is_unserved: bool,
+    /// Whether the proof has failed because Kafka does not know topics. A disk that loses a partition does not cause that.
+    pub(super) lacks_topics: bool,
 }
 
 impl RestoreState {

@@ -46,7 +46,7 @@ impl Restore<'_> {
             let text = format!("Kafka does not serve the restored data: {}", some_of(&faults));
             if self.run.is_restore() {
                 let hint = "look for these names in the brokers' logs; to keep such a restore, run `kbo stop`, the restore with the backup's id, and `kbo start`";
-                self.state().is_unserved = true;
+                self.state().lacks_topics = !comparison.is_short();
                 return Err(wrong(text, hint));
             }
             self.run.attend(format!(
