@@ -77,6 +77,19 @@ impl Scenario {
 struct Aim(fastrand::Rng);
 
 impl Aim {
+    /// A restore whose undo is suspended during its claims, which are the third round of them.
+    fn suspended_undo(&mut self, nodes: u64) -> Act {
+        let at = [At::Stop, At::Swap, At::Start][self.0.usize(..3)];
+        let frozen = FaultKind::CentreFrozen(Duration::from_secs(self.0.u64(119..300)));
+        self.among(
+            RESTORE,
+            [
+                (at, 0..nodes, FaultKind::Interrupt),
+                (At::Claim, 2 * nodes..3 * nodes, frozen),
+            ],
+        )
+    }
+
     /// `None` if random scenarios find the fault.
     fn acts(&mut self, fault: Planted, nodes: u64) -> Option<Vec<Act>> {
         use FaultKind::{
@@ -89,15 +102,7 @@ impl Aim {
                 RESTORE,
                 [(At::Start, 0..1, Interrupt), (At::Look, 0..100, CentreFrozen(LONG))],
             )],
-            // The third round of claims is that of the undo.
-            Planted::UndoneAloneUnknown => {
-                let at = [At::Stop, At::Swap, At::Start][self.0.usize(..3)];
-                let (claims, away) = (2 * nodes..3 * nodes, Duration::from_secs(self.0.u64(119..300)));
-                vec![self.among(
-                    RESTORE,
-                    [(at, 0..nodes, Interrupt), (At::Claim, claims, CentreFrozen(away))],
-                )]
-            }
+            Planted::UndoneAloneUnknown => vec![self.suspended_undo(nodes)],
             // The run is back just after the grace period, while the agents undo it.
             Planted::FiredLeaseGoesOn => {
                 let away = Duration::from_millis(self.0.u64(119_000..150_000));
