@@ -349,7 +349,7 @@ pub(crate) enum Only {
 
 #[derive(Debug, Default, Args)]
 pub(crate) struct BackupArgs {
-    /// Pin the backup under this name, which works wherever an id does; an earlier backup loses it. Cold unless --instant is given
+    /// Pin the backup under this name, which works wherever an id does; an earlier backup loses it. Cold unless --instant is given or a stop would do harm
     #[arg(long, value_name = "NAME")]
     pub(crate) name: Option<BackupName>,
     /// Back up only this dataset; configuration alone needs no stop
