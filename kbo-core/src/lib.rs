@@ -39,6 +39,7 @@ pub mod secret;
 pub mod served;
 pub mod settings;
 pub mod ssh_config;
+pub mod streams;
 pub mod text;
 pub mod topics;
 pub mod undo;

@@ -122,6 +122,10 @@ mistakes! {
     CompanionUnawaited: "nobody waits for a companion",
     CompanionsLeftDown: "an undo does not start the companions",
     UndoneBehindCompanions: "a companion that has read restored data runs on through the undo",
+    StateStays: "a Streams application keeps its state through a restore",
+    MembersStay: "a companion has to wait for the members that a backup has left in its group",
+    NothingRenewed: "the offsets of an old backup get no new period",
+    WipedSnapshotDropped: "an agent removes the snapshot of a node that a start has wiped",
 }
 
 impl From<Planted> for Mistake {

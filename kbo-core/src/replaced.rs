@@ -51,9 +51,19 @@ pub struct KeptOn {
     /// Whether it has only some partitions of a log dir. They can never take its place.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub partitions_only: bool,
+    /// Whether it is the state of a companion's Streams application, and none of the configured directories.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_streams_state: bool,
     /// Whether a companion was started on a mixture of these data and the live ones, which may have damaged both.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub mixed: bool,
+}
+
+impl KeptOn {
+    /// Whether it is one of the configured directories of this node or companion.
+    pub(crate) fn is_data_of(&self, name: &NodeName) -> bool {
+        self.node == *name && !self.is_streams_state
+    }
 }
 
 impl Kept {
@@ -72,6 +82,7 @@ impl Kept {
                     path: dir.path.clone(),
                     bytes: dir.bytes,
                     partitions_only: dir.partitions_only,
+                    is_streams_state: dir.is_streams_state,
                     mixed: dir.damage.is_some() && cluster.companion(node).is_some(),
                 };
                 kept.entry((dir.run.clone(), dir.until_ready)).or_default().push(on);
@@ -181,7 +192,7 @@ pub fn lacking(node: &Node, kept: &[KeptOn]) -> Vec<String> {
 
 /// The same for a node or a companion. A companion that keeps nothing may have had no part in the restore.
 pub(crate) fn unkept(node: Member<'_>, kept: &[KeptOn]) -> Vec<String> {
-    if node.role().is_none() && kept.iter().all(|dir| dir.node != *node.name()) {
+    if node.role().is_none() && kept.iter().all(|dir| !dir.is_data_of(node.name())) {
         return vec![];
     }
     let datasets: BTreeSet<Dataset> = kept.iter().map(|dir| dir.dataset).collect();

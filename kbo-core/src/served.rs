@@ -13,7 +13,7 @@ use crate::manifest::Manifest;
 use crate::ports::serving::LiveTopic;
 use crate::text::some_of;
 use crate::topics::{COMMITS, Committed, Holdings, Picture, Topic, is_internal};
-pub(crate) use baseline::{Baseline, Ends, Formats};
+pub(crate) use baseline::{Baseline, DrawnPort, Ends, Formats};
 
 /// What Kafka has to serve once a backup is restored. Its own topics are left out: they show in the groups.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -66,7 +66,13 @@ pub fn forgotten(entries: &[Entry], cluster: &Cluster) -> Vec<NodeName> {
 pub(crate) fn unconfigured(entries: &[Entry], cluster: &Cluster) -> Vec<NodeName> {
     let history = History::by(entries);
     let names = history.plan.iter().flat_map(|plan| &plan.companions);
-    let is_swapped = |name: &NodeName| !history.operational && history.swapped.iter().any(|(node, _)| node == name);
+    let has_data = |name: &NodeName| {
+        history
+            .swapped
+            .iter()
+            .any(|(node, datasets)| node == name && !datasets.is_empty())
+    };
+    let is_swapped = |name: &NodeName| !history.operational && has_data(name);
     let lacking = names.filter(|name| is_swapped(name) && !cluster.companion(name).is_some_and(Companion::has_data));
     lacking.cloned().collect()
 }

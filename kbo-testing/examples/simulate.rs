@@ -1,6 +1,7 @@
 //! Plays seeds of the simulation. `cargo xtask sim` runs this program.
 //!
-//! - `simulate seeds FIRST COUNT [KIND]...` plays a range, as scenarios of all kinds or of these: plain, proven, topic, reuse, stack, services.
+//! - `simulate seeds FIRST COUNT [KIND]...` plays a range, as scenarios of all kinds or of these: plain, proven, topic, reuse, stack, services,
+//!   streams, wipe.
 //! - `simulate faults COUNT [NAME]...` prints a table of the planted faults and the seeds that find them.
 //! - `simulate nodes COUNT` measures runs on a large cluster.
 //! - `simulate digest COUNT` prints a hash of all that happens in the first plays. It shows whether a faster simulation
@@ -60,10 +61,14 @@ fn seeds(first: u64, count: u64, kinds: &[&str]) -> ExitCode {
         Scenario::reusing,
         Scenario::of_a_stack,
         Scenario::of_services,
+        Scenario::of_streams,
+        Scenario::wiping,
     ];
-    let all = ["plain", "proven", "topic", "reuse", "stack", "services"]
-        .into_iter()
-        .zip(scenarios);
+    let all = [
+        "plain", "proven", "topic", "reuse", "stack", "services", "streams", "wipe",
+    ]
+    .into_iter()
+    .zip(scenarios);
     let mut has_failed = false;
     for (kind, scenario) in all.filter(|(kind, _)| kinds.is_empty() || kinds.contains(kind)) {
         let found = search(first..first + count, scenario, None, ENOUGH, |found| {
@@ -105,6 +110,8 @@ fn nodes(count: usize) -> ExitCode {
     let scenario = Scenario {
         lacks: None,
         cuts: None,
+        has_streams: false,
+        wipes: false,
         topic: None,
         shape: Shape::new(3, 0, count.saturating_sub(3).max(1)),
         policy: "no",

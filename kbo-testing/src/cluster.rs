@@ -396,6 +396,7 @@ fn running(node: Member<'_>, id: i32, shape: Shape) -> NodeState {
         is_service: !node.runner().is_container(),
         is_kept_in_memory: false,
         has_rebooted: false,
+        streams: None,
         sharers: vec![],
         guests: vec![],
         exit_code: None,

@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use super::cluster::{FakeCluster, World};
-use super::state::NodeState;
+use super::state::{NodeState, Work};
 use kbo_core::ids::{NodeName, RunId};
+use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{ContainerState, Probe};
+use kbo_core::streams::STATE;
 
 impl FakeCluster {
     /// The companions that have run on while Kafka's data were exchanged, and so hold a state that Kafka no longer has.
@@ -59,6 +61,7 @@ impl World {
 
     /// A companion starts once Kafka and the companions before it are ready.
     pub(super) fn check_companion_start(&mut self, name: &NodeName, now: Duration) {
+        self.check_memories(name);
         let place = self.nodes[name].companion;
         // Kafka may never come if it has lost a controller that kbo must not start.
         let is_lost = |node: &NodeState| node.role.is_controller() && !node.container.is_up() && !node.stopped_by_kbo;
@@ -70,10 +73,37 @@ impl World {
         });
     }
 
+    /// On a restored cluster, a companion meets neither its own Streams state nor the members of the backup.
+    fn check_memories(&mut self, name: &NodeName) {
+        let broker = self
+            .nodes
+            .values()
+            .find(|node| node.is_broker() && node.container.is_up());
+        let is_restored = |(run, work): &(&RunId, &Work)| {
+            work.replaced.contains_key(&Dataset::Data) && self.format.as_ref() != Some(run)
+        };
+        let restored = broker.and_then(|broker| broker.work.iter().find(is_restored));
+        let Some((run, _)) = restored.filter(|_| self.is_calm && self.topics.is_none()) else {
+            return;
+        };
+        let companion = &self.nodes[name];
+        let is_aside = companion
+            .work
+            .get(run)
+            .is_some_and(|work| work.replaced.contains_key(&STATE));
+        if companion.streams.is_some() && !is_aside {
+            self.violate(format!(
+                "{name} was started with the Streams state of the replaced data"
+            ));
+        } else if self.serving.is_proven && self.serving.has_members {
+            self.violate(format!("{name} has to wait for the members of the backup"));
+        }
+    }
+
     /// The point of no return follows the readiness of all companions with restored data.
     pub(super) fn check_companions_ready(&mut self, name: &NodeName, run: &RunId, now: Duration) {
         self.forbid_when_calm(name, "lost its replaced data without waiting for", |other| {
-            !other.is_kafka() && other.is_swapped(run) && other.is_booting(now)
+            !other.is_kafka() && other.has_data() && other.is_swapped(run) && other.is_booting(now)
         });
     }
 

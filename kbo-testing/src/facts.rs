@@ -11,6 +11,10 @@ use kbo_core::ports::node::{
     ContainerFacts, ContainerState, DirFacts, EngineFacts, FactsRequest, KafkaDir, KafkaSetup, LeaseFacts, LinkProbe,
     LogDirFacts, LogDirLock, MetaProperties, Mount, NodeError, NodeErrorKind, NodeFacts, Presence, TopicSettings,
 };
+use kbo_core::streams::StreamsState;
+
+/// Where a fake companion has the state of its Streams application.
+pub(super) const STATE_DIR: &str = "/tmp/kafka-streams/app";
 
 /// Collects the requested facts about `node`.
 pub(super) fn of(
@@ -88,6 +92,11 @@ pub(super) fn of(
         guests: node.guests.clone(),
         sharers: node.sharers.clone(),
         readers: vec![],
+        streams: node
+            .streams
+            .iter()
+            .map(|stores| StreamsState::new(STATE_DIR.to_owned(), stores.clone()))
+            .collect(),
         exit_cause: node.fell.then(|| "java.lang.RuntimeException: injected".to_owned()),
     }
 }

@@ -449,6 +449,15 @@ impl Host for FakeHost {
             .unwrap_or_default())
     }
 
+    async fn rescue(&self, run: &RunId) -> Result<(), NodeError> {
+        let mut world = self.world();
+        let node = self.node(&mut world);
+        if node.wiped().is_some() {
+            node.keep_snapshot(run);
+        }
+        Ok(())
+    }
+
     fn role(&self) -> Role {
         self.world().nodes[&self.name].role
     }

@@ -22,6 +22,9 @@ impl World {
             self.check_drop(name, run);
         }
         let node = self.nodes.get_mut(name)?;
+        if keep == Keep::Previous || keep == Keep::UntilReady && node.wiped().is_some() {
+            node.keep_snapshot(run);
+        }
         if node.lease.as_ref().is_some_and(|held| held.run == *run && !held.start) {
             node.lease = None;
         }
@@ -72,6 +75,23 @@ impl World {
     }
 }
 
+impl NodeState {
+    /// Keeps the run's snapshot of Kafka's data as if it had replaced them.
+    pub(super) fn keep_snapshot(&mut self, run: &RunId) {
+        let snapshot = self.work.get(run).and_then(|work| work.snapshot.get(&Dataset::Data));
+        if let Some(images) = snapshot.filter(|_| self.is_kafka()) {
+            let images = [(Dataset::Data, images.iter().cloned().map(Some).collect())].into();
+            self.previous.insert(
+                run.clone(),
+                Previous {
+                    until_ready: false,
+                    images,
+                },
+            );
+        }
+    }
+}
+
 /// The kept data, in the form of the node's facts.
 pub(super) fn kept_dirs(node: &NodeState) -> Vec<KeptDir> {
     let mut kept = vec![];
@@ -82,7 +102,10 @@ pub(super) fn kept_dirs(node: &NodeState) -> Vec<KeptDir> {
             "previous"
         };
         for (dataset, images) in &previous.images {
-            for (dir, image) in node.paths[dataset].iter().zip(images) {
+            let state = [super::facts::STATE_DIR.to_owned()];
+            let is_streams_state = !node.paths.contains_key(dataset);
+            let dirs = node.paths.get(dataset).map_or(&state[..], Vec::as_slice);
+            for (dir, image) in dirs.iter().zip(images.iter().chain([&None])) {
                 kept.push(KeptDir {
                     damage: if node.is_kafka() {
                         node.damage_of(run)
@@ -91,7 +114,8 @@ pub(super) fn kept_dirs(node: &NodeState) -> Vec<KeptDir> {
                     },
                     partitions_only: false,
                     run: run.clone(),
-                    dataset: *dataset,
+                    is_streams_state,
+                    dataset: if is_streams_state { Dataset::Data } else { *dataset },
                     dir: dir.clone(),
                     path: format!("{dir}.{infix}-{run}"),
                     bytes: image.as_ref().map_or(0, |image| size_of(&image.files)),

@@ -42,6 +42,8 @@ pub struct Serving {
     pub hides: bool,
     /// Whether a retention was set while a separate broker ran, which might have deleted records before.
     pub was_late: bool,
+    /// Whether restored groups still have the members of the backup, for whom new ones wait.
+    pub has_members: bool,
     /// The groups that were renewed.
     pub renewed: Vec<String>,
 }
@@ -176,9 +178,13 @@ impl World {
             ServingRequest::Topics(names) => ServingAnswer::Topics(self.led(name, names, now)),
             ServingRequest::Renew { groups, .. } => {
                 self.serving.renewed = groups.keys().cloned().collect();
-                self.groups()
+                self.groups(groups.keys())
             }
-            _ => self.groups(),
+            ServingRequest::Dismiss => {
+                self.serving.has_members = false;
+                self.groups([])
+            }
+            _ => self.groups([&GROUP.to_owned()]),
         })
     }
 
@@ -200,11 +206,12 @@ impl World {
         names.iter().filter(|_| !is_gone).map(topic).collect()
     }
 
-    fn groups(&self) -> ServingAnswer {
+    fn groups<'a>(&self, names: impl IntoIterator<Item = &'a String>) -> ServingAnswer {
         let mut offsets: BTreeMap<String, BTreeMap<i32, i64>> = BTreeMap::new();
         for (topic, partition, _) in &self.partitions {
             offsets.entry(topic.clone()).or_default().insert(*partition, RECORDS);
         }
-        ServingAnswer::Groups([(GROUP.to_owned(), GroupState::Offsets(offsets))].into())
+        let state = |name: &String| (name.clone(), GroupState::Offsets(offsets.clone()));
+        ServingAnswer::Groups(names.into_iter().map(state).collect())
     }
 }

@@ -35,6 +35,8 @@ fn killed_in(topic: Option<SingleTopic>, at: When, later: Option<(u64, FaultKind
         policy: "no",
         lacks: topic.map(|_| 0),
         cuts: None,
+        has_streams: false,
+        wipes: false,
         topic,
         boots_in: Duration::from_secs(2),
         on_mounts: false,

@@ -43,6 +43,16 @@ fn nor_is_it_found_with_companions() {
 }
 
 #[test]
+fn nor_is_it_found_with_streams_applications() {
+    play_all(Scenario::of_streams);
+}
+
+#[test]
+fn a_start_that_wipes_loses_no_snapshot() {
+    play_all(Scenario::wiping);
+}
+
+#[test]
 fn nor_is_it_found_with_services() {
     play_all(Scenario::of_services);
 }
@@ -244,6 +254,8 @@ fn restored(shape: Shape, restore: Act) -> Scenario {
         policy: "no",
         lacks: None,
         cuts: None,
+        has_streams: false,
+        wipes: false,
         topic: None,
         boots_in: Duration::from_secs(2),
         on_mounts: false,

@@ -123,7 +123,7 @@ impl Plan {
         let plan = self.steps();
         let is_swapped = |name: &&NodeName| {
             plan.steps()
-                .any(|step| matches!(step, Step::Swap { node, .. } if node == *name))
+                .any(|step| matches!(step, Step::Swap { node, datasets, .. } if node == *name && !datasets.is_empty()))
         };
         plan.companions.iter().filter(is_swapped).collect()
     }

@@ -2,8 +2,10 @@
 
 mod compaction;
 
-use kbo_archive::topics::{Opened, Rewind, Watch, find_decided, metadata_log, rewind};
+use kbo_archive::topics::{Opened, Rewind, Watch, find_decided, find_shares, metadata_log, rewind};
 use kbo_core::orchestrator::{ServingOptions, TopicRestoreRequest};
+use kbo_core::preflight::Finding;
+use kbo_core::report::chain;
 use kbo_core::served::Expectation;
 use kbo_core::text::some_of;
 use kbo_core::topics::{Picture, Until};
@@ -97,10 +99,17 @@ fn read(
     let mut expectation = Expectation::of(manifest, nodes.clone());
     let mut then = Picture::of(nodes);
     find_decided(opened, &mut then, topics, watch)?;
-    let rewound = until
-        .map(|until| rewind(opened, &mut then, topics, until, watch))
-        .transpose()?;
+    let rewound = until.map(|until| rewind(opened, &mut then, topics, until, watch));
+    let mut rewound = rewound.transpose()?.unwrap_or_default();
+    // The topics may be sound all the same.
+    if let Err(error) = find_shares(opened, &mut then, topics, watch) {
+        let text = format!(
+            "share groups may have read these topics, and do not come back: {}",
+            chain(&error)
+        );
+        rewound.findings.push(Finding::warning(text));
+    }
     expectation.cut(&then);
     serving.expectation = Some(expectation);
-    Ok((then, serving, rewound.unwrap_or_default()))
+    Ok((then, serving, rewound))
 }

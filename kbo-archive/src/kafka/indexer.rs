@@ -78,7 +78,7 @@ impl Indexer {
     pub(crate) fn tail(&mut self, header: &Header) {
         if let Some(replica) = &mut self.replica {
             replica.found.end = replica.found.end.max(header.last_offset.saturating_add(1));
-            replica.found.last_batch = (!header.is_compacted()).then_some(header.crc);
+            replica.found.last_batch = (!header.may_be_rewritten()).then_some(header.crc);
         }
     }
 
@@ -302,7 +302,7 @@ impl ReplicaScan {
 
     fn records(&mut self, header: &Header, batch: &RecordBatch<'_>) {
         let producer = (header.attributes & TRANSACTIONAL != 0).then_some(header.producer);
-        self.scan.tally.last_batch = Some((header.crc, header.is_compacted()));
+        self.scan.tally.last_batch = Some((header.crc, header.may_be_rewritten()));
         if header.attributes & CONTROL != 0 {
             if let (Some(_), Ok(Some(is_committed))) = (producer, is_committed(batch.content)) {
                 self.end_transaction(header, is_committed);

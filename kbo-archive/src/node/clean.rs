@@ -13,6 +13,7 @@ use crate::error::{At, Error};
 use crate::kafka::lock;
 use crate::kafka::rules::{CLEAN_SHUTDOWN, DirClass, broker_epoch, dir_class};
 use crate::node::previous_name::Why;
+use crate::node::snapshot::rescue;
 use crate::node::stage_marker::Marker;
 use crate::node::tails::LogDir;
 use crate::node::work::{DirSpec, Place};
@@ -120,6 +121,11 @@ fn remove_one(spec: &DirSpec, all: &[DirSpec], request: &CleanRequest, report: &
         // An interrupted swap has part of the live data in this folder: finish or revert it first.
         swap::mend(run, spec)?;
         separate(&place, run, request)?;
+        match request {
+            CleanRequest::RunKeepingPrevious(_) => rescue::keep(run, spec)?,
+            CleanRequest::Orphans { .. } => rescue::keep_if_wiped(run, all)?,
+            _ => {}
+        }
         if spec.of_companion && !matches!(request, CleanRequest::Kept(_)) {
             let kept = companion::keep_written(run, all)?;
             report.kept.extend(kept.iter().map(|to| to.display().to_string()));

@@ -51,7 +51,7 @@ pub(crate) fn tree(from: &Path, to: &Path) -> Result<(), Error> {
     finish(&File::open(to).at("open", to)?, &meta, to)
 }
 
-fn file(from: &Path, to: &Path, meta: &Metadata) -> Result<(), Error> {
+pub(super) fn file(from: &Path, to: &Path, meta: &Metadata) -> Result<(), Error> {
     // The owner of the directory may have replaced the file since it was listed.
     let mut source = crate::disk::regular::open_unlinked(from).at("open", from)?;
     if !source.metadata().at("access", from)?.is_file() {

@@ -6,7 +6,7 @@
 //! In a restore, [`stage`] unpacks and verifies the archive, [`swap`] renames the directories (`mount_point` exchanges single
 //! entries), and [`previous_data`] manages what they replaced. [`partitions`] does the same for single topics. [`recovery`]
 //! tells how far a starting Kafka is. [`reuse`] finds what need not be fetched, `tails` lets two log dirs share a segment, and
-//! `repair` mends one that was truncated all the same.
+//! `repair` mends one that was truncated all the same. `streams` sets the state of Kafka Streams applications aside.
 //!
 //! [`files`] replaces small files in a directory, such as certificates, all or none.
 
@@ -26,6 +26,8 @@ pub mod reuse;
 pub mod snapshot;
 pub mod stage;
 mod stage_marker;
+#[doc(hidden)]
+pub mod streams;
 pub mod swap;
 mod tails;
 pub mod work;

@@ -19,7 +19,7 @@ use crate::node::work::{DirSpec, Place};
 use crate::node::{companion, partitions, swap};
 
 /// The data that `run` replaced, whatever the reason they are kept.
-fn found(place: &Place, run: &RunId) -> Option<PathBuf> {
+pub(super) fn found(place: &Place, run: &RunId) -> Option<PathBuf> {
     let paths = [Why::Asked, Why::NotReady].map(|why| path(place, run, why));
     paths
         .into_iter()
@@ -58,6 +58,7 @@ pub fn list(dirs: &[DirSpec]) -> Result<Vec<KeptDir>, Error> {
                     path: label(spec, &place, &entry.path()),
                     bytes: bytes(&entry.path()),
                     partitions_only: why == Why::Partitions,
+                    is_streams_state: false,
                     until_ready: why == Why::NotReady,
                     damage: match spec.of_companion {
                         true => is_mixed.then(|| "the companion was started in the middle of a swap".to_owned()),

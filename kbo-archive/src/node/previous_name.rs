@@ -38,6 +38,14 @@ pub(crate) fn path(place: &Place, run: &RunId, why: Why) -> PathBuf {
     place.beside.join(name)
 }
 
+/// The name of the directory whose replaced data have this name.
+pub(crate) fn live_name(name: &str) -> Option<&str> {
+    [Why::Asked, Why::NotReady].into_iter().find_map(|why| {
+        let (live, run) = name.rsplit_once(why.infix())?;
+        run.parse::<RunId>().is_ok().then_some(live)
+    })
+}
+
 /// Parses a name beside the directory into the run and the reason; `None` if it is not one of kbo's.
 pub(crate) fn parse(place: &Place, name: &str) -> Option<(RunId, Why)> {
     let rest = name.strip_prefix(place.live.file_name()?.to_str()?)?;

@@ -28,7 +28,8 @@ use crate::node::tails::{self, Anchor, LogDir};
 use crate::node::work::{self, DirSpec, Place};
 
 /// The extended attribute of a segment that kbo has verified: see [`seal`].
-pub(super) const VERIFIED: &str = "user.kbo.verified";
+#[doc(hidden)]
+pub const VERIFIED: &str = "user.kbo.verified";
 
 /// More would take the processors from the running broker, and be no faster than its disk.
 const MOST_THREADS: usize = 4;

@@ -106,10 +106,14 @@ impl Marker {
         };
         let unused = Self::unused(place, run);
         File::create(&unused).at("create", &unused)?;
-        let path = Self::marker(place, run);
-        let write = |file: &mut File| Ok(serde_json::to_writer(file, &staged)?);
+        staged.write(place)
+    }
+
+    pub(crate) fn write(&self, place: &Place) -> Result<(), Error> {
+        let path = Self::marker(place, &self.run);
+        let write = |file: &mut File| Ok(serde_json::to_writer(file, self)?);
         atomic::write(&path, &path.with_extension("tmp"), 0o666, write).at("write", &path)?;
-        place.sync(run)
+        place.sync(&self.run)
     }
 
     /// Whether `meta` belongs to the staged directory, rather than the live one. Both are on the same filesystem, so the

@@ -14,6 +14,7 @@ mod opened;
 mod pick;
 mod recount;
 mod rewind;
+mod shares;
 mod tally;
 
 pub use crate::format::index_frame::read as read_index;
@@ -27,6 +28,7 @@ pub use metadata_log::metadata_log;
 pub use opened::{Files, Opened, Watch, pass};
 pub use recount::recount;
 pub use rewind::{Rewind, rewind};
+pub use shares::find_shares;
 pub use tally::{Counted, Tally, tally};
 
 pub(crate) use pick::pick;

@@ -40,7 +40,7 @@ pub(crate) use topics::{CatArgs, DiffArgs, Format, Isolation, ReplayArgs, Topics
     name = "kbo",
     version,
     max_term_width = 110,
-    after_help = "Exit codes: 0 done; 1 failed, the cluster is as it was found; 2 invalid usage or configuration; 3 refused by preflight, nothing changed; 4 failed, the cluster needs manual intervention; 5 a backup is damaged; 6 another run holds the lock; 7 done, but something needs attention; 130 interrupted, the cluster is as it was found."
+    after_help = "Exit codes: 0 done; 1 failed, and undone; 2 invalid usage or configuration; 3 refused by preflight, nothing changed; 4 failed, the cluster needs manual intervention; 5 a backup is damaged; 6 another run holds the lock; 7 done, but something needs attention; 130 interrupted, and undone."
 )]
 pub(crate) struct Cli {
     #[command(flatten)]
@@ -61,7 +61,7 @@ pub(crate) struct Global {
     /// Work on the cluster of this Kafka container, without a kbo.toml
     #[arg(long, global = true, value_name = "NAME", conflicts_with = "compose")]
     pub(crate) container: Option<String>,
-    /// Also back up the volumes of this Compose service, such as a database; a restore of that backup replaces them
+    /// Also back up the volumes of this Compose service, such as a database, and with SERVICE:/PATH a directory of its container; a restore of that backup replaces them
     #[arg(long, global = true, value_name = "SERVICE", value_delimiter = ',')]
     pub(crate) with_data: Vec<String>,
     /// Stop and start nodes even if their command, scripts or ports look as if that did harm

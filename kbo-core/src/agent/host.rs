@@ -33,6 +33,11 @@ pub trait Host: NodeData + NodeContainer + NodeKafka + NodeFiles + Fence {
     /// them.
     async fn reachable(&self, addresses: &[String]) -> Vec<String>;
 
+    /// Before the work folder of a run without a client goes: keeps its snapshots as replaced data, if a start has wiped their log dirs.
+    async fn rescue(&self, _run: &RunId) -> Result<(), NodeError> {
+        Ok(())
+    }
+
     /// The datasets that the run has swapped, according to the disk.
     async fn swapped(&self, run: &RunId) -> Result<Vec<Dataset>, NodeError>;
 }

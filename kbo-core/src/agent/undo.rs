@@ -9,7 +9,7 @@ use super::duty::Duty;
 use super::host::Host;
 use super::leases::Leases;
 use crate::ids::RunId;
-use crate::planted::{self, Planted};
+use crate::planted::{self, Mistake, Planted};
 use crate::ports::clock::Clock;
 use crate::ports::node::{
     CleanRequest, ContainerNow, KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind, StartOutcome, StartedAlone,
@@ -217,7 +217,13 @@ pub(super) async fn carry_out(
         true => CleanRequest::RunKeepingUntilReady(run.clone()),
         false => CleanRequest::Run(run.clone()),
     };
-    if let Err(error) = node.clean(&request).await {
+    let cleaned = async {
+        if !planted::is(Mistake::WipedSnapshotDropped) {
+            node.rescue(run).await?;
+        }
+        node.clean(&request).await
+    };
+    if let Err(error) = cleaned.await {
         tracing::error!(%run, %error, "cannot remove the work folder");
     }
     started
@@ -333,6 +339,7 @@ async fn swap_back(node: &dyn Host, duty: &Duty) -> Result<(), NodeError> {
         run: duty.run.clone(),
         datasets: duty.swapped.clone(),
         previous_of: None,
+        streams: vec![],
     })
     .await
     .map(|_| ())

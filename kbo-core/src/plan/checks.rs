@@ -60,6 +60,8 @@ pub(crate) enum Check {
     PortsKept,
     /// Names the topics that have grown since the companions were started.
     TopicsGrown,
+    /// Names the state of Streams applications that kbo could not set aside.
+    StateAside,
     /// Lets backups of configuration in: nothing more is stopped or replaced.
     ShareLock,
 }
@@ -105,6 +107,7 @@ impl Check {
             Check::PointOfNoReturn => "check that every node keeps the new data; from here on the run is not undone",
             Check::CompanionsRun if has_companions => "check that the companions still run",
             Check::RecordsKept if plan.stops_anything() => "check that Kafka has the topics and records that it had",
+            Check::PortsKept if plan.stops_anything() => "check that ports and advertised addresses work as before",
             Check::TopicsGrown => "name the topics that have grown since the companions started",
             _ => return None,
         };

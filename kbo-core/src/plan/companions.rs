@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::work::Work;
-use super::{Plan, Prior, Step};
+use super::work::{Replaced, Work};
+use super::{Plan, Prior, Step, Streams};
 use crate::ids::NodeName;
 use crate::inventory::Companion;
 use crate::machine::{Operation, Phase};
@@ -27,6 +27,17 @@ impl Work<'_> {
             }
         }
         self
+    }
+
+    /// Sets the state of Streams applications aside. Nothing waits for those that have no other data, because it is only a cache.
+    pub(super) fn setting_aside(mut self, streams: Streams) -> Self {
+        let is_kept = self.cleaned.values().any(|replaced| *replaced == Replaced::Kept);
+        for name in streams.keys() {
+            self.swapped.entry(name.clone()).or_default();
+            let replaced = if is_kept { Replaced::Kept } else { Replaced::Deleted };
+            self.cleaned.entry(name.clone()).or_insert(replaced);
+        }
+        Self { streams, ..self }
     }
 
     pub(super) fn stop_companions(&self) -> Vec<Step> {

@@ -48,7 +48,7 @@ pub use reversal::{Failing, Undo};
 pub(crate) use runbook::{Manner, Section};
 pub use serving::PlannedServing;
 pub use step::Step;
-pub(crate) use topics::Choice;
+pub(crate) use topics::{Choice, positions};
 pub use topics::{FormerTopic, PlannedTopic, PlannedTopics, TopicTask};
 pub(crate) use work::starts;
 
@@ -99,6 +99,9 @@ pub struct Plan {
     /// The companions that have steps, in start order. The start of one includes the wait until it is ready.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub companions: Vec<NodeName>,
+    /// The directories of Streams applications that a restore sets aside, by companion. Each companion has a swap, if need be of no dataset.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub streams: Streams,
     /// Notes for the operator.
     #[serde(default)]
     pub notes: Vec<String>,
@@ -141,6 +144,9 @@ pub struct Plan {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) baseline: Option<Box<Baseline>>,
 }
+
+/// Directories in the containers of companions.
+pub(crate) type Streams = BTreeMap<NodeName, BTreeSet<String>>;
 
 /// State of every container before the run. Nodes that were down are neither stopped nor started.
 pub type Prior = BTreeMap<NodeName, ContainerState>;
@@ -191,6 +197,7 @@ impl Plan {
             leftovers: Leftovers::default(),
             phases,
             companions: vec![],
+            streams: Streams::new(),
             notes: vec![],
             groups: Groups::default(),
             last_voters: BTreeSet::new(),
@@ -307,6 +314,11 @@ impl Plan {
             _ => None,
         };
         self.steps().filter_map(of_node).flatten().collect()
+    }
+
+    /// Whether the plan replaces anything on a node or companion, be it only Streams state.
+    pub(crate) fn swaps(&self, name: &NodeName) -> bool {
+        self.streams.contains_key(name) || !self.swapped_datasets(name).is_empty()
     }
 
     /// The nodes of Kafka that the plan starts.

@@ -1,7 +1,7 @@
 //! Plans that replace data: the restore of a backup, and the return to data that a restore has replaced.
 
 use super::work::{self, Replaced, Work};
-use super::{Plan, Prior, was_up};
+use super::{Plan, Prior, Streams, was_up};
 use crate::ids::RunId;
 use crate::inventory::{Cluster, Dataset, Member};
 use crate::machine::Operation;
@@ -28,6 +28,19 @@ impl Plan {
         previous: Previous,
         cluster: &Cluster,
         prior: &Prior,
+    ) -> Self {
+        Self::restore_with(run, manifest, datasets, previous, cluster, prior, Streams::new())
+    }
+
+    /// The same, which also sets the state of Streams applications aside.
+    pub(crate) fn restore_with(
+        run: RunId,
+        manifest: &Manifest,
+        datasets: &[Dataset],
+        previous: Previous,
+        cluster: &Cluster,
+        prior: &Prior,
+        streams: Streams,
     ) -> Self {
         let held = |node: Member<'_>| -> Vec<Dataset> {
             let datasets = datasets.iter().copied();
@@ -56,7 +69,7 @@ impl Plan {
         Self {
             backup: Some((manifest.id.clone(), manifest.kind)),
             discard_previous: previous == Previous::Discard,
-            ..Self::of(run, &work)
+            ..Self::of(run, &work.setting_aside(streams))
         }
     }
 
@@ -77,6 +90,7 @@ impl Plan {
             restart,
             cluster,
             prior,
+            Streams::new(),
         )
     }
 
@@ -88,6 +102,7 @@ impl Plan {
         restart: bool,
         cluster: &Cluster,
         prior: &Prior,
+        streams: Streams,
     ) -> Self {
         let held = |node: Member<'_>| -> Vec<Dataset> {
             let datasets = [Dataset::Config, Dataset::Data].into_iter();
@@ -110,7 +125,7 @@ impl Plan {
             cleaned: nodes.map(|node| (node.name().clone(), replaced(node))).collect(),
             ..Work::new(Operation::Restore, cluster)
         };
-        Self::of(run, &work)
+        Self::of(run, &work.setting_aside(streams))
     }
 
     /// What happens to replaced data; `None` unless the run is a restore.

@@ -44,7 +44,14 @@ const RESTORE: &[Section] = &[
         .before(&[ReadRestored, UndoDeadRuns, BrokersWait])
         .after(&[UnprovenWiped, RestoredCompanionsRun, NoteUnproven, PointOfNoReturn])
         .on_failure(&[ForgetStarts, RestoredWiped]),
-    SETTLE.after(&[RecordsKept, NoteUnproven, TopicsGrown, CompanionsRun, PortsKept]),
+    SETTLE.after(&[
+        RecordsKept,
+        NoteUnproven,
+        TopicsGrown,
+        CompanionsRun,
+        PortsKept,
+        StateAside,
+    ]),
     CLEAN,
 ];
 
@@ -219,6 +226,7 @@ impl Plan {
         let notes = unready.map(|name| format!("{name} is up but not ready: its start is only a wait"));
         Self {
             companions,
+            streams: work.streams.clone(),
             notes: notes.collect(),
             ..plan
         }

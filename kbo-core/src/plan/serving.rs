@@ -23,6 +23,9 @@ pub struct PlannedServing {
     pub renewed: Vec<String>,
     /// No producer id below this may be issued afterwards; `None` if that cannot happen anyway.
     pub producer_floor: Option<i64>,
+    /// Whether the members that the backup has in its groups are removed before the companions start.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dismisses: bool,
     /// For single topics: whether their records have producer ids that the cluster would issue again.
     pub(crate) ids_collide: bool,
     /// The holds that were in force in the restored data.

@@ -18,6 +18,11 @@ impl fmt::Display for Plan {
             "retention holds",
             self.serving.iter().flat_map(|serving| serving.lines()),
         )?;
+        let dirs = self
+            .streams
+            .iter()
+            .flat_map(|(name, dirs)| dirs.iter().map(move |dir| format!("{name}: {dir}")));
+        section(f, "Streams state that is set aside", dirs)?;
         section(f, "leftovers of dead runs", self.leftovers.lines())?;
         for planned in &self.phases {
             let manner = match planned.is_parallel() && planned.steps.len() > 1 {
@@ -127,7 +132,13 @@ impl Plan {
                     task: TopicTask::Commit,
                 },
             ] if self.topics.is_none() => {
-                "commit the offsets of groups that would expire, and read them back".to_owned()
+                let dismisses = self.serving.as_ref().is_some_and(|serving| serving.dismisses);
+                let first = if dismisses {
+                    "remove the backup's members from their groups; "
+                } else {
+                    ""
+                };
+                format!("{first}commit the offsets of groups that would expire, and read them back")
             }
             [Step::Start { node }] if self.starts_on_trial(node) && !self.is_unswapped_companion(node) => {
                 format!("start {node} and wait until it is ready, or undo the restore")

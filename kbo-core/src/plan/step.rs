@@ -37,7 +37,7 @@ pub enum Step {
     Commit,
     /// Unpack and verify one dataset of the backup, beside the live data.
     Stage { node: NodeName, dataset: Dataset },
-    /// Replace the live directories with the staged ones.
+    /// Replace the live directories with the staged ones, and set aside what [`Plan::streams`](super::Plan::streams) has for the node.
     Swap {
         node: NodeName,
         datasets: Vec<Dataset>,
@@ -147,6 +147,10 @@ impl fmt::Display for Step {
             Step::Archive { node, dataset } => write!(f, "archive {dataset} of {node}"),
             Step::Commit => f.write_str("commit the manifest"),
             Step::Stage { node, dataset } => write!(f, "stage {dataset} of {node}"),
+            Step::Swap { node, datasets, .. } if datasets.is_empty() => write!(f, "swap the Streams state of {node}"),
+            Step::SwapBack { node, datasets } if datasets.is_empty() => {
+                write!(f, "swap back the Streams state of {node}")
+            }
             Step::Swap {
                 node,
                 datasets,

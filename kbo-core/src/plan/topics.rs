@@ -33,6 +33,9 @@ pub struct PlannedTopics {
     pub brokers: BTreeMap<NodeName, i32>,
     /// The offsets to commit, by group.
     pub groups: BTreeMap<String, Vec<Committed>>,
+    /// The offsets at which share groups start, by group.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub shares: BTreeMap<String, Vec<Committed>>,
     /// If the partitions come from the nodes, and not from a backup: the run that has displaced them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub displaced_by: Option<RunId>,
@@ -192,9 +195,7 @@ impl PlannedTopics {
 
     /// The offsets that a group gets, as text.
     pub(crate) fn positions(&self, group: &str) -> String {
-        let offsets = self.groups.get(group).into_iter().flatten();
-        let offsets = offsets.map(|one| format!("offset {} of {}-{}", one.offset, one.topic, one.partition));
-        offsets.collect::<Vec<_>>().join(", ")
+        positions(self.groups.get(group).map_or(&[], Vec::as_slice))
     }
 
     /// One line for each topic, each cut and each group.
@@ -217,8 +218,17 @@ impl PlannedTopics {
             true => format!("group {group} goes back to {}", self.positions(group)),
             false => format!("group {group} goes back to its offsets in these topics"),
         });
-        topics.chain(groups).collect()
+        let shares = self.shares.iter();
+        let shares = shares.map(|(group, offsets)| format!("share group {group} goes back to {}", positions(offsets)));
+        topics.chain(groups).chain(shares).collect()
     }
+}
+
+/// Offsets as text.
+pub(crate) fn positions(offsets: &[Committed]) -> String {
+    let offsets = offsets.iter();
+    let offsets = offsets.map(|one| format!("offset {} of {}-{}", one.offset, one.topic, one.partition));
+    offsets.collect::<Vec<_>>().join(", ")
 }
 
 fn cut_line(partition: &StagedPartition) -> Option<String> {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{PlannedTopics, Step, TopicTask};
+use super::{PlannedTopics, Step, Streams, TopicTask};
 use crate::ids::{NodeName, RunId};
 use crate::inventory::{Cluster, Dataset, Member, Node};
 use crate::machine::Operation;
@@ -23,6 +23,8 @@ pub(super) struct Work<'a> {
     /// Unpacked from a backup.
     pub(super) staged: BTreeMap<NodeName, Vec<Dataset>>,
     pub(super) swapped: BTreeMap<NodeName, Vec<Dataset>>,
+    /// Set aside by the swaps of their companions.
+    pub(super) streams: Streams,
     /// The earlier run whose replaced data are put back, instead of what is staged.
     pub(super) previous_of: Option<RunId>,
     /// Containers that are created, and whether each replaces one.
@@ -76,6 +78,7 @@ impl<'a> Work<'a> {
             read: BTreeMap::new(),
             staged: BTreeMap::new(),
             swapped: BTreeMap::new(),
+            streams: Streams::new(),
             previous_of: None,
             created: BTreeMap::new(),
             removed: BTreeSet::new(),
@@ -182,10 +185,11 @@ impl<'a> Work<'a> {
     }
 
     pub(super) fn swap(&self) -> Vec<Step> {
-        let swapped = self.each_filled(&self.swapped);
-        let swap = |(node, datasets)| Step::Swap {
+        let swapped = self.each(&self.swapped);
+        let swapped = swapped.filter(|(node, datasets)| !datasets.is_empty() || self.streams.contains_key(node));
+        let swap = |(node, datasets): (NodeName, &Vec<Dataset>)| Step::Swap {
             node,
-            datasets,
+            datasets: datasets.clone(),
             previous_of: self.previous_of.clone(),
         };
         swapped.map(swap).collect()
@@ -232,7 +236,9 @@ impl<'a> Work<'a> {
         let steps = [
             task(TopicTask::Configure, |_| true),
             self.start().iter().any(waits).then_some(Step::AwaitIsr),
-            task(TopicTask::Commit, |topics| !topics.groups.is_empty()),
+            task(TopicTask::Commit, |topics| {
+                !topics.groups.is_empty() || !topics.shares.is_empty()
+            }),
             task(TopicTask::DropAside, |topics| !topics.setting_aside().is_empty()),
         ];
         steps.into_iter().flatten().collect()

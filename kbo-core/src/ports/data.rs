@@ -230,6 +230,9 @@ pub struct SwapRequest {
     /// If set, swap in the data that this earlier run replaced and kept, instead of what `run` has staged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous_of: Option<RunId>,
+    /// For a swap: the directories of a companion's Streams applications to set aside, as its facts name them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub streams: Vec<String>,
 }
 
 /// Result of a swap or a swap back.
@@ -248,7 +251,7 @@ pub enum CleanRequest {
     /// Everything of this run: snapshots, staged data and replaced data.
     Run(RunId),
     /// Everything of this run except the replaced data, which are kept as `<directory>.previous-<run>`.
-    /// After a swap back it keeps the restored data instead.
+    /// After a swap back it keeps the restored data instead, and of a backup the snapshots of log dirs.
     RunKeepingPrevious(RunId),
     /// The same, kept as `<directory>.until-ready-<run>` until the node has been ready on the new data. If there was no
     /// directory, an empty one is kept in its place.

@@ -9,6 +9,7 @@ use crate::inventory::Dataset;
 use crate::manifest::Sha256;
 use crate::ports::node::NodeError;
 use crate::ports::owner::LeaseFacts;
+use crate::streams::StreamsState;
 
 /// Selects the facts to collect. Examining large directories takes time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,6 +69,9 @@ pub struct NodeFacts {
     /// The same for those that mount them, or a part of them, read-only. After a swap they go on seeing what it has replaced.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub readers: Vec<(String, String)>,
+    /// The state of a companion's Kafka Streams applications.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub streams: Vec<StreamsState>,
 }
 
 impl NodeFacts {
@@ -191,6 +195,9 @@ pub struct KeptDir {
     /// Whether it has only some partitions of a log dir. They can never take its place.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub partitions_only: bool,
+    /// Whether it is the state of a companion's Streams application, and none of the configured directories.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_streams_state: bool,
     /// Why it cannot be restored: a segment shared with the live data was cut, or a companion has run on a mixture of the two.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub damage: Option<String>,

@@ -36,12 +36,22 @@ pub enum ServingRequest {
     Topics(Vec<String>),
     /// Reads the offsets of those of the groups that the broker coordinates.
     Groups(Vec<String>),
-    /// Commits offsets again, so that they last for another period. Offsets that a group has changed are left alone.
+    /// Gives groups a new period, as if their consumers had just committed these offsets and left. Offsets that a group has changed are
+    /// left alone.
     Renew {
         /// The offsets by group.
         groups: BTreeMap<String, Vec<Committed>>,
-        /// The period, in milliseconds.
+        /// Ignored: the period is the brokers' own.
         period_ms: i64,
+    },
+    /// Removes the members of the groups that the broker coordinates. It answers with the groups in which it may not.
+    Dismiss,
+    /// Lets a share group without members start at these offsets. Only its coordinator answers.
+    StartShares {
+        /// Its `group.id`.
+        group: String,
+        /// Ordered by topic.
+        offsets: Vec<Committed>,
     },
     /// Only checks that kbo is allowed to commit these offsets, by group. Any broker answers, with the groups for which it is not.
     MayRenew(BTreeMap<String, Vec<Committed>>),
@@ -100,7 +110,7 @@ pub enum ServingAnswer {
     Groups(BTreeMap<String, GroupState>),
     /// The replicas that a run has displaced.
     Displaced(Vec<DisplacedReplica>),
-    /// The files are kept, or staged.
+    /// The files are kept or staged, or the share group has its offsets.
     Done,
 }
 
@@ -178,6 +188,6 @@ pub enum GroupState {
     Denied(String),
     /// Its offsets, by topic and partition.
     Offsets(BTreeMap<String, BTreeMap<i32, i64>>),
-    /// It cannot be renewed while it has members, and gets no new period when they leave (KIP-848).
+    /// It cannot be renewed while it has members, and gets no new period when they leave, as a classic group does.
     Busy,
 }

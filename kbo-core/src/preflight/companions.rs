@@ -91,20 +91,18 @@ impl Stack<'_> {
     }
 
     fn is_needed(&self, name: &NodeName) -> bool {
-        self.plan.stops(name) || self.plan.starts(name) || self.moves_data(name)
+        self.plan.stops(name) || self.plan.starts(name) || self.moves_data(name) || self.plan.swaps(name)
     }
 
     fn moves_data(&self, name: &NodeName) -> bool {
         let mut steps = self.plan.steps();
-        steps.any(|step| matches!(step, Step::Archive { node, .. } | Step::Swap { node, .. } if node == name))
+        steps.any(|step| matches!(step, Step::Archive { node, .. } if node == name))
+            || !self.plan.swapped_datasets(name).is_empty()
     }
 
     /// A mount follows its directory through a rename.
     fn reader(&self, name: &NodeName, dir: &str, reader: &str) -> Option<Finding> {
-        let swaps = self
-            .plan
-            .steps()
-            .any(|step| matches!(step, Step::Swap { node, .. } if node == name));
+        let swaps = !self.plan.swapped_datasets(name).is_empty();
         let restarts = self
             .cluster
             .members()

@@ -33,12 +33,21 @@ fn described(facts: &NodeFacts) -> Option<(String, String)> {
     (!deeds.is_empty()).then(|| (deeds.join(", and "), remedies.join(" and ")))
 }
 
+/// How the node comes to differ so.
+fn remade(node: &Node, remedies: &str) -> String {
+    match node.runner.is_container() {
+        true => format!("recreate the container under its name {remedies}"),
+        false => format!("let its unit start it {remedies}, run `systemctl daemon-reload`"),
+    }
+}
+
 /// The refusal to start a node that is down, if its start would wipe its data.
 pub(crate) fn wiped_by_its_start(node: &Node, facts: &NodeFacts) -> Option<Finding> {
     let (deeds, remedies) = described(facts)?;
     let is_down = matches!(&facts.container, Ok(Some(container)) if !container.state.is_up());
     let hint = format!(
-        "run `kbo backup`, which leaves it down; recreate the container under its name {remedies}, and run `{RESTORE}`; {OVERRIDE}"
+        "run `kbo backup`, which leaves it down; {}, and run `{RESTORE}`; {OVERRIDE}",
+        remade(node, &remedies)
     );
     let finding = Finding::refusal(format!("a start would wipe its data: {deeds}"));
     (is_down && is_formatted(facts) && hazards(facts).any(Hazard::wipes)).then(|| finding.on(&node.name).hint(hint))
@@ -48,20 +57,24 @@ pub(crate) fn wiped_by_its_start(node: &Node, facts: &NodeFacts) -> Option<Findi
 pub(crate) fn harmed_by(plan: &Plan, node: &Node, facts: &NodeFacts) -> Option<Finding> {
     let ((deeds, remedies), name) = (described(facts)?, &node.name);
     let text = format!("it would not survive a stop: {deeds}");
+    let remade = remade(node, &remedies);
     let mut finding = match plan.operation {
         Operation::Remove | Operation::Format | Operation::HotBackup => return None,
+        _ if plan.stops(name) && !node.runner.is_container() => {
+            Finding::refusal(text).hint(format!("{remade}; {OVERRIDE}"))
+        }
         _ if plan.stops(name) => Finding::refusal(text).hint(format!("{}; {OVERRIDE}", move_out(&remedies, RESTORE))),
         _ if plan.swapped_datasets(name).contains(&Dataset::Data) => {
             Finding::refusal(format!("it would not start on the restored data: {deeds}")).hint(format!(
-                "run `kbo backup` if it has records; recreate the container under its name {remedies}, and restore with --only data; {OVERRIDE}"
+                "run `kbo backup` if it has records; {remade}, and restore with --only data; {OVERRIDE}"
             ))
         }
         // A new container may have another command.
         _ if plan.containers.contains_key(name) || !is_formatted(facts) => return None,
         _ if plan.starts(name) => wiped_by_its_start(node, facts).unwrap_or_else(|| Finding::warning(deeds)),
-        operation if operation.makes_backup() => Finding::note(text).hint(format!(
-            "a restore needs a stop: for that, recreate the container under its name {remedies}; {OVERRIDE}"
-        )),
+        operation if operation.makes_backup() => {
+            Finding::note(text).hint(format!("a restore needs a stop: for that, {remade}; {OVERRIDE}"))
+        }
         _ => return None,
     };
     finding.kind = FindingKind::HarmfulRestart;

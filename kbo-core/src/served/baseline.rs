@@ -6,6 +6,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::{Comparison, Expectation, ExpectedPartition, ExpectedTopic, counted};
+use crate::container::published_ports;
 use crate::ids::{ClusterId, NodeName};
 use crate::ports::node::NodeFacts;
 use crate::ports::serving::LiveTopic;
@@ -19,8 +20,37 @@ pub(crate) struct Baseline {
     /// The high watermark of the metadata log.
     pub(crate) metadata_end: Option<i64>,
     pub(crate) topics: Ends,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) ports: Vec<DrawnPort>,
     /// Why it may lack topics.
     pub(crate) doubt: Option<String>,
+}
+
+/// A published port that its engine chooses again at each start.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct DrawnPort {
+    pub(crate) of: NodeName,
+    pub(crate) inner: String,
+    pub(crate) outer: u16,
+    pub(crate) is_advertised: bool,
+}
+
+impl DrawnPort {
+    pub(crate) fn all((name, facts): (&NodeName, &NodeFacts)) -> Vec<Self> {
+        let ports = facts
+            .container
+            .iter()
+            .flatten()
+            .flat_map(|one| published_ports(&one.definition));
+        let advertised = || facts.kafka.iter().flatten().flat_map(|setup| &setup.advertised);
+        let drawn = ports.filter(|port| port.is_drawn).map(|port| Self {
+            of: name.clone(),
+            is_advertised: advertised().any(|(_, one)| *one == port.outer),
+            inner: port.inner,
+            outer: port.outer,
+        });
+        drawn.collect()
+    }
 }
 
 /// What tells the log dirs of a node from others that take their place.
@@ -57,6 +87,10 @@ impl Formats {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Ends(BTreeMap<String, (String, Vec<(i32, i64)>)>);
 
+fn is_of_tool(topic: &str) -> bool {
+    topic.starts_with('_') || topic.ends_with("-changelog") || topic.ends_with("-repartition")
+}
+
 impl Ends {
     /// Takes the answer of a broker. Returns why it does not tell of some topic.
     pub(crate) fn add(&mut self, told: BTreeMap<String, LiveTopic>) -> Option<String> {
@@ -76,9 +110,9 @@ impl Ends {
     }
 
     /// The topics that have grown since `earlier`, with the growth. Those whose names begin with `_` belong to Kafka or to tools
-    /// that write to them at each start.
+    /// that write to them at each start, and Streams has its own.
     pub(crate) fn grown_since(&self, earlier: &Self) -> Vec<String> {
-        let topics = self.0.iter().filter(|(name, _)| !name.starts_with('_'));
+        let topics = self.0.iter().filter(|(name, _)| !is_of_tool(name));
         let grown = topics.filter_map(|(name, (id, ends))| {
             let before = earlier.0.get(name).filter(|(known, _)| known == id);
             let before: Option<BTreeMap<i32, i64>> = before.map(|(_, ends)| ends.iter().copied().collect());
@@ -90,6 +124,15 @@ impl Ends {
             (growth > 0).then(|| format!("{name} by {}", counted(growth, "record")))
         });
         grown.collect()
+    }
+
+    /// The topics that had records `earlier`, and have been deleted or made again.
+    pub(crate) fn deleted_since(&self, earlier: &Self) -> Vec<String> {
+        let mut topics = Vec::from_iter(earlier.0.iter().filter(|(name, _)| !is_of_tool(name)));
+        topics.retain(|(name, (id, ends))| {
+            ends.iter().any(|(_, end)| *end > 0) && self.0.get(*name).is_none_or(|(now, _)| now != id)
+        });
+        topics.into_iter().map(|(name, _)| name.clone()).collect()
     }
 
     /// What Kafka has to serve if it has lost nothing.

@@ -158,7 +158,7 @@ pub struct Replica {
     /// What tells how the open transactions of the cluster end. Indexes of kbo 0.2 lack it.
     #[serde(default, skip_serializing_if = "Endings::is_empty")]
     pub endings: Endings,
-    /// The checksum of its last batch, unless compaction has changed that.
+    /// The checksum of its last batch, unless compaction or a restore may have changed that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_batch: Option<u32>,
     /// A sign that records from `start` on were deleted just before an instant backup. It is not certain, or `start` would have moved.

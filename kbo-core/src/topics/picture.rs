@@ -11,6 +11,8 @@ pub struct Picture {
     pub topics: BTreeMap<String, Topic>,
     /// Consumer groups that have committed offsets, ordered by topic and partition.
     pub groups: BTreeMap<String, Vec<Committed>>,
+    /// Where share groups would go on, in the same order. No index has that, so only the restore of single topics fills it in.
+    pub shares: BTreeMap<String, Vec<Committed>>,
     /// The ACLs of all resources, not only of topics.
     pub acls: BTreeSet<Acl>,
     /// SCRAM users, see [`Metadata::users`].
@@ -111,6 +113,7 @@ impl Picture {
         Self {
             topics: topics.collect(),
             groups: BTreeMap::new(),
+            shares: BTreeMap::new(),
             acls: metadata.acls,
             users: metadata.users,
         }

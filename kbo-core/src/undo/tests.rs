@@ -388,6 +388,7 @@ fn journal(operation: Operation, of_topics: bool, journal: &str) -> Vec<Entry> {
         topics: BTreeMap::new(),
         brokers: BTreeMap::new(),
         groups: BTreeMap::new(),
+        shares: BTreeMap::new(),
         displaced_by: None,
     });
     let prior = ["c1", "b1", "b2", "db"].map(|member| (name(member), ContainerState::Running));

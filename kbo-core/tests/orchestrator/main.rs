@@ -39,4 +39,5 @@ mod runbooks;
 mod scene;
 mod serving;
 mod space;
+mod streams;
 mod undisturbed;

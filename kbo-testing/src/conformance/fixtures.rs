@@ -111,6 +111,7 @@ pub(super) fn both(run: &RunId) -> SwapRequest {
         run: run.clone(),
         datasets: BOTH.to_vec(),
         previous_of: None,
+        streams: vec![],
     }
 }
 
@@ -119,6 +120,7 @@ pub(super) fn just(run: &RunId, dataset: Dataset) -> SwapRequest {
         run: run.clone(),
         datasets: vec![dataset],
         previous_of: None,
+        streams: vec![],
     }
 }
 

@@ -163,6 +163,7 @@ pub(super) async fn what_is_kept_is_told_swapped_in_again_and_removed(harness: &
 
     let back = SwapRequest {
         previous_of: Some(first.clone()),
+        streams: vec![],
         ..both(&second)
     };
     assert_eq!(node.data.swap(&back).await, Ok(SwapOutcome::Swapped));

@@ -7,12 +7,16 @@ use super::{FakeHost, state, work};
 use crate::Work;
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{NodeError, SwapOutcome, SwapRequest};
+use kbo_core::streams::STATE;
 
 impl FakeHost {
     /// Checks and prepares a swap. In mount points, this already exchanges the first entries.
     pub(super) fn begin_swap(&self, request: &SwapRequest) -> Result<SwapOutcome, NodeError> {
         let mut world = self.world();
         let node = self.node(&mut world);
+        if node.streams.is_some() && request.datasets.contains(&STATE) && !node.is_swapped(&request.run) {
+            work(node, &request.run).staged.insert(STATE, vec![]);
+        }
         let empty = Work::default();
         let folder = node.work.get(&request.run).unwrap_or(&empty);
         if request
@@ -72,6 +76,7 @@ impl FakeHost {
         if let Some(restored) = world.serving.restored_producer_id {
             world.serving.next_producer_id = restored;
         }
+        world.serving.has_members |= world.nodes[&self.name].is_kafka();
         world.outdate_companions(&self.name, &request.run);
         self.did(&mut world, "is swapped");
     }

@@ -45,6 +45,7 @@ impl FakeHost {
         let kept = |run| KeptDir {
             damage: None,
             partitions_only: true,
+            is_streams_state: false,
             path: format!("data.partitions-{run}"),
             run,
             dataset: Dataset::Data,

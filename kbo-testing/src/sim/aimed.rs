@@ -22,7 +22,9 @@ impl Scenario {
         use Planted::{BarrierByClocks, SwitchNeverFires, ThawedEarly, VoidFenceKept};
         let fault = match fault.into() {
             Mistake::Planted(fault) => fault,
-            Mistake::ProofIgnored | Mistake::HeldTooLate | Mistake::ProducerIdsStay => return Self::proven(seed),
+            Mistake::ProofIgnored | Mistake::NothingRenewed | Mistake::HeldTooLate | Mistake::ProducerIdsStay => {
+                return Self::proven(seed);
+            }
             Mistake::UnprovenForgotten => {
                 let jobs = [
                     BACKUP,
@@ -44,6 +46,13 @@ impl Scenario {
             Mistake::CompanionsRunOn | Mistake::CompanionUnawaited | Mistake::CompanionsLeftDown => {
                 return Self::of_a_stack(seed);
             }
+            Mistake::StateStays | Mistake::MembersStay => {
+                return Self {
+                    acts: [BACKUP, RESTORE].map(|job| Act::quiet(job, 60)).into(),
+                    ..Self::of_streams(seed)
+                };
+            }
+            Mistake::WipedSnapshotDropped => return Self::wiping(seed),
             Mistake::UndoneBehindCompanions => {
                 // The third start is that of the database, so the application runs already.
                 let (who, what) = (Who::OfTheOperation, FaultKind::Interrupt);

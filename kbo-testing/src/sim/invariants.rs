@@ -88,7 +88,8 @@ fn kept(stage: &Stage) -> Option<Content> {
     // A format replaces nothing of a companion.
     let nodes = world.nodes.iter();
     for (name, node) in nodes.filter(|(_, node)| node.is_kafka() || node.previous.contains_key(run)) {
-        for (dataset, images) in &node.previous.get(run)?.images {
+        let images = node.previous.get(run)?.images.iter();
+        for (dataset, images) in images.filter(|(dataset, _)| node.paths.contains_key(dataset)) {
             let files = images
                 .iter()
                 .map(|image| image.as_ref().map(|image| image.files.clone()).unwrap_or_default());

@@ -36,12 +36,14 @@
 //! 10. A node has one undoer. An agent without a client stops, swaps back and starts only under a lease that it has seized, and nobody
 //!     else does any of that meanwhile. Without faults no run loses a lease, even to another centre's run of the same name.
 //! 11. A restore that Kafka does not serve is never called served. Without faults it is undone, holds precede the brokers, the producer ids
-//!     move on, and a start proves a restore onto stopped nodes (`sim/served.rs`).
+//!     move on, old offsets get a new period, and a start proves a restore onto stopped nodes (`sim/served.rs`).
 //! 12. The restore of a topic loses no acknowledged record but those that it has found. Each is in the topic, or kbo has named
 //!     `kbo previous restore`, and that brings it back. Settings and offsets are the backup's or those found, or kbo says so (`sim/topic.rs`).
 //! 13. Rules 2 to 10 hold for companions as for nodes. None runs on with what it has read before Kafka's data were exchanged, unless
 //!     kbo names it or its own agent has started it. A backup stops none without data. Without faults they stop last to first, each starts
 //!     once Kafka and those before it are ready, and those with data are ready before replaced data go (`kbo-testing/src/companions.rs`).
+//!     None then starts on a restored cluster with its Streams state, or beside the members of the backup.
+//! 14. A start that wipes the data is called that. If a backup had all its snapshots, it exists or the nodes keep them (`sim/wipe.rs`).
 //!
 //! Rules 2 and 7 have exceptions, and with two central machines also 1 and 3: the manual lists what kbo does not survive.
 
@@ -64,6 +66,7 @@ mod stack;
 mod stage;
 mod topic;
 mod window;
+mod wipe;
 
 pub use play::{Played, breaks, play, shrink};
 pub use scenario::{Act, Beside, Fault, FaultKind, Job, Scenario, StoreFault, When, Who};

@@ -66,6 +66,8 @@ fn played(scenario: &Scenario, is_told: bool) -> Played {
     cluster.with_all(|node| {
         (node.restart_policy, node.boots_in) = (scenario.policy, scenario.boots_in);
         node.mount_point = scenario.on_mounts;
+        node.wipes = scenario.wipes && node.is_kafka();
+        node.streams = (scenario.has_streams && !node.is_kafka()).then(Default::default);
         node.defined = Some(serde_json::json!({ "Image": "the first" }));
     });
     let tasks = Tasks::default();
@@ -88,8 +90,13 @@ fn played(scenario: &Scenario, is_told: bool) -> Played {
     let mut executor = Executor::new(tasks.clone(), stage.clock(), scenario.order);
     let ended: Arc<Mutex<Option<Result<(), String>>>> = Arc::default();
     let (told, of, acts) = (Arc::clone(&ended), Arc::clone(&stage), scenario.acts.clone());
+    let wipes = scenario.wipes;
     tasks.spawn(stage.nature(), async move {
-        let end = drive(&of, &acts).await;
+        let end = if wipes {
+            drive_wiping(&of, &acts).await
+        } else {
+            drive(&of, &acts).await
+        };
         *told.lock().unwrap_or_else(PoisonError::into_inner) = Some(end);
     });
     let is_over = || ended.lock().unwrap_or_else(PoisonError::into_inner).is_some();
@@ -199,6 +206,17 @@ async fn drive(stage: &Arc<Stage>, acts: &[Act]) -> Result<(), String> {
         stage.timers().await;
     }
     finish(stage, &mut expected, ledger, acts).await
+}
+
+/// Most rules presume that a start is harmless, so this has its own.
+async fn drive_wiping(stage: &Arc<Stage>, acts: &[Act]) -> Result<(), String> {
+    let mut outcomes = vec![];
+    for (number, act) in acts.iter().enumerate() {
+        stage.clock().sleep(Duration::from_secs(act.after)).await;
+        outcomes.extend(commanded(stage, number, act).await?.0.map(|ended| ended.outcome));
+    }
+    stage.clock().sleep(CALM).await;
+    super::wipe::judge(stage, &outcomes)
 }
 
 /// Runs the commands of the act and of the second centre to their ends. The results are `None` if the centre died.

@@ -30,6 +30,10 @@ pub struct Scenario {
     pub topic: Option<SingleTopic>,
     /// If set, restores link what the nodes have, and Kafka truncates that on so many of them.
     pub cuts: Option<usize>,
+    /// Whether the companions are Streams applications.
+    pub has_streams: bool,
+    /// Whether every start wipes a node.
+    pub wipes: bool,
     /// The commands for kbo, in order.
     pub acts: Vec<Act>,
     /// Determines the order of tasks that are ready at the same time.
@@ -269,6 +273,8 @@ impl Scenario {
             shape: shape(&mut dice),
             lacks: None,
             cuts: None,
+            has_streams: false,
+            wipes: false,
             topic: None,
             policy: ["no", "no", "unless-stopped", "always"][dice.usize(..4)],
             boots_in: Duration::from_secs([2, 2, 2, 150][dice.usize(..4)]),

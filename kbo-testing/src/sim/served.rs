@@ -30,9 +30,11 @@ impl Proofs {
         is_calm: bool,
     ) -> Result<(), &'static str> {
         let before = std::mem::replace(self, Self::new(stage));
-        let (was_late, kafka) = stage
-            .cluster
-            .serving(|kafka| (std::mem::take(&mut kafka.was_late), kafka.clone()));
+        let kafka = stage.cluster.serving(|kafka| {
+            let found = kafka.clone();
+            (kafka.was_late, kafka.renewed) = (false, vec![]);
+            found
+        });
         let is_whole = kafka.is_proven && stage.cluster.world().topics.is_none();
         let Some(report) = report.filter(|report| is_whole && report.outcome.is_done()) else {
             return Ok(());
@@ -60,8 +62,12 @@ impl Proofs {
                 "without any faults, a restore stays unproven",
             ),
             (
-                has_asked && is_restore && act.after >= 30 && (was_late || report.holds.is_empty()),
+                has_asked && is_restore && act.after >= 30 && (kafka.was_late || report.holds.is_empty()),
                 "brokers ran on expired records without a hold",
+            ),
+            (
+                has_asked && is_restore && act.after >= 30 && kafka.renewed.is_empty(),
+                "offsets that are about to expire have got no new period",
             ),
             (
                 has_asked && kafka.next_producer_id <= before.next_producer_id,

@@ -26,6 +26,14 @@ impl Scenario {
         scenario
     }
 
+    /// The same with Streams applications in all companions.
+    pub fn of_streams(seed: u64) -> Self {
+        Self {
+            has_streams: true,
+            ..Self::of_a_stack(seed)
+        }
+    }
+
     /// A scenario of any other kind in which some nodes, or all, are services.
     pub fn of_services(seed: u64) -> Self {
         let mut dice = fastrand::Rng::with_seed(seed.rotate_left(12) ^ 0x5e7f);

@@ -21,7 +21,8 @@ pub(crate) async fn upper(docker: &Docker, container: &ContainerInspectResponse)
     if let Some(upper) = driver.and_then(|driver| driver.data.get("UpperDir")) {
         return Some(upper.clone());
     }
-    let id = container.id.as_deref()?;
+    let is_overlay = container.driver.as_ref().is_some_and(|name| name.contains("overlay"));
+    let id = container.id.as_deref().filter(|_| is_overlay)?;
     let note = files::file(docker, id, NOTE).await.unwrap_or_default();
     // An image that was committed from a container has that container's note.
     let noted = String::from_utf8_lossy(&note).strip_prefix(id).and_then(snapshot);

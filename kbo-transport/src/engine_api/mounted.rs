@@ -22,6 +22,12 @@ pub(crate) fn may_be_needed(source: &str, target: &str) -> bool {
         && path.extension().is_none_or(|extension| extension != "sock")
 }
 
+/// Whether a Streams application may have its state in what is mounted at `target`.
+pub(crate) fn may_hold_state(source: &str, target: &str) -> bool {
+    let mut others = OF_MACHINE.split(' ').chain(["/run", "/var/run"]);
+    source.starts_with('/') && source != "/" && !others.any(|other| Path::new(target).starts_with(other))
+}
+
 /// Whether one of two paths is the other, or contains it.
 pub(crate) fn overlap(one: &str, other: &str) -> bool {
     Path::new(one).starts_with(other) || Path::new(other).starts_with(one)

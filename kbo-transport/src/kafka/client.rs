@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{
-    ApiKey, ApiVersionsRequest, DescribeClusterRequest, DescribeQuorumRequest, MetadataRequest, RequestHeader,
+    ApiVersionsRequest, DescribeClusterRequest, DescribeQuorumRequest, MetadataRequest, RequestHeader,
 };
-use kafka_protocol::protocol::{Encodable, StrBytes, encode_request_header_into_buffer};
+use kafka_protocol::protocol::{Encodable, StrBytes};
 use kbo_core::config::Mechanism;
 use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind};
 
@@ -281,13 +281,23 @@ impl Connection {
         request: &R,
     ) -> Result<Vec<u8>, ClientError> {
         let api = R::API;
-        self.correlation += 1;
-        let mut frame = self.frame(api, version, request).map_err(|error| {
-            ClientError::Failed(NodeError::new(
-                NodeErrorKind::State,
-                format!("{api:?} cannot be written: {error}"),
-            ))
+        let frame = self.frame((api as i16, version), api.request_header_version(version), |message| {
+            request.encode(message, version).map_err(|e| e.to_string())
         })?;
+        self.exchange(most, frame, api.response_header_version(version) > 0)
+    }
+
+    /// Like [`Self::call`], for the fields of a flexible request with this key and version.
+    pub(crate) fn call_encoded(&mut self, api: (i16, i16), fields: &[u8]) -> Result<Vec<u8>, ClientError> {
+        let frame = self.frame(api, 2, |message| {
+            // No tagged fields follow.
+            message.extend_from_slice(&[fields, &[0]].concat());
+            Ok(())
+        })?;
+        self.exchange(MAX_FRAME, frame, true)
+    }
+
+    fn exchange(&mut self, most: u32, mut frame: BytesMut, is_flexible: bool) -> Result<Vec<u8>, ClientError> {
         let when = "after the request";
         let sent = self.stream.write_all(&frame).and_then(|()| self.stream.flush());
         // The request may contain a password.
@@ -317,20 +327,30 @@ impl Connection {
                 "closed the connection in the middle of its answer".to_owned(),
             ));
         }
-        self.body(api.response_header_version(version) > 0, response)
+        self.body(is_flexible, response)
     }
 
-    fn frame(&self, api: ApiKey, version: i16, request: &impl Encodable) -> Result<BytesMut, String> {
+    fn frame(
+        &mut self,
+        (key, version): (i16, i16),
+        header_version: i16,
+        fields: impl FnOnce(&mut BytesMut) -> Result<(), String>,
+    ) -> Result<BytesMut, ClientError> {
+        let unwritten = |why: String| {
+            let text = format!("the request with key {key} cannot be written: {why}");
+            ClientError::Failed(NodeError::new(NodeErrorKind::State, text))
+        };
+        self.correlation += 1;
         let header = RequestHeader::default()
-            .with_request_api_key(api as i16)
+            .with_request_api_key(key)
             .with_request_api_version(version)
             .with_correlation_id(self.correlation)
             .with_client_id(Some(StrBytes::from_static_str("kbo")));
         let mut message = BytesMut::new();
         message.extend_from_slice(&[0; 4]);
-        encode_request_header_into_buffer(&mut message, &header).map_err(|e| e.to_string())?;
-        request.encode(&mut message, version).map_err(|e| e.to_string())?;
-        let length = u32::try_from(message.len() - 4).map_err(|e| e.to_string())?;
+        let written = header.encode(&mut message, header_version).map_err(|e| e.to_string());
+        written.and_then(|()| fields(&mut message)).map_err(unwritten)?;
+        let length = u32::try_from(message.len() - 4).map_err(|e| unwritten(e.to_string()))?;
         message[..4].copy_from_slice(&length.to_be_bytes());
         Ok(message)
     }

@@ -49,16 +49,20 @@ requests! {
     // The requests of `admin`, in versions that Kafka 2.8 to 4.1 support. Share groups came with 4.1.
     AllocateProducerIdsRequest: AllocateProducerIds, 0, 0;
     AlterConfigsRequest: AlterConfigs, 2, 2;
+    AlterShareGroupOffsetsRequest: AlterShareGroupOffsets, 0, 0;
     CreateTopicsRequest: CreateTopics, 5, 5;
     DeleteGroupsRequest: DeleteGroups, 2, 2;
     DeleteTopicsRequest: DeleteTopics, 6, 6;
     DescribeConfigsRequest: DescribeConfigs, 4, 4;
+    DescribeGroupsRequest: DescribeGroups, 5, 5;
     DescribeShareGroupOffsetsRequest: DescribeShareGroupOffsets, 0, 0;
     // From version 11 on, followers answer too.
     FetchRequest: Fetch, 11, 11;
     FindCoordinatorRequest: FindCoordinator, 3, 3;
     IncrementalAlterConfigsRequest: IncrementalAlterConfigs, 0, 0;
     InitProducerIdRequest: InitProducerId, 2, 2;
+    JoinGroupRequest: JoinGroup, 6, 6;
+    LeaveGroupRequest: LeaveGroup, 4, 4;
     // Version 5 has the type of a group.
     ListGroupsRequest: ListGroups, 4, 5;
     ListOffsetsRequest: ListOffsets, 6, 6;

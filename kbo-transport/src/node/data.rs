@@ -14,7 +14,7 @@ use kbo_core::ports::node::{
 };
 use kbo_core::ports::stream::{ByteSink, ByteSource};
 
-use super::companion::Sharers;
+use super::companion::{Sharers, either};
 use super::{LocalNode, SnapshotSize, blocking, streams};
 
 #[async_trait]
@@ -32,7 +32,14 @@ impl NodeData for LocalNode {
             tokio::join!(self.engine.facts(), self.inspect(), of_kafka, looking);
         let (mut dirs, links): (Vec<_>, Vec<_>) = dirs?;
         let spec = self.spec.clone();
-        let kept = blocking(move || spec.kept()).await;
+        let (mut kept, mut states) = (blocking(move || spec.kept()).await, vec![]);
+        // If the engine does not answer, that is the finding.
+        if container.is_ok() {
+            kept = self.state_facts().await.and_then(|(found, of_state)| {
+                states = found;
+                Ok([kept?, of_state].concat())
+            });
+        }
         let (mut kafka, mut unit, mut freezer, mut exit_cause) = (None, None, None, None);
         let (mut needs, mut guests, mut sharers) = (vec![], Ok(vec![]), Sharers::default());
         if let Ok(Some(found)) = &mut container {
@@ -84,6 +91,7 @@ impl NodeData for LocalNode {
             dirs,
             sharers: sharers.writers,
             readers: sharers.readers,
+            streams: states,
             leases: Vec::new(),
             kafka,
             unit,
@@ -176,6 +184,10 @@ impl NodeData for LocalNode {
 
     async fn swap(&self, request: &SwapRequest) -> Result<SwapOutcome, NodeError> {
         self.at_rest("a swap").await?;
+        let of_state = self.set_state_aside(request).await?;
+        if self.is_state_alone(request) {
+            return self.unless_started(request, of_state).await;
+        }
         let (run, dirs) = (request.run.clone(), self.spec.dirs_of(&request.datasets));
         let of = request.previous_of.clone();
         let swapped = self.watched(&request.run, move || {
@@ -188,19 +200,24 @@ impl NodeData for LocalNode {
         *self.swapped_for() = self.is_companion().then(|| request.run.clone());
         self.refuse_mixed(&request.run)?;
         self.cover_the_image();
-        self.unless_started(request, swapped).await
+        self.unless_started(request, either(of_state, swapped)).await
     }
 
     async fn swap_back(&self, request: &SwapRequest) -> Result<SwapOutcome, NodeError> {
         let (run, dirs) = (request.run.clone(), self.spec.dirs_of(&request.datasets));
+        let of_state = self.put_state_back(request).await?;
         // If the run has no work folder here, it has swapped nothing, so Kafka need not be stopped.
         if !self.has_work(&run, &dirs).await? {
-            return self.refuse_lost(request).map(|()| SwapOutcome::AlreadySwapped);
+            self.refuse_lost(request)?;
+            return match of_state {
+                SwapOutcome::Swapped => self.unless_started(request, of_state).await,
+                SwapOutcome::AlreadySwapped => Ok(of_state),
+            };
         }
         self.at_rest("swapping back").await?;
         let swapped = self.watched(&request.run, move || swap::swap_back(&run, &dirs)).await?;
         *self.swapped_for() = None;
-        self.unless_started(request, swapped).await
+        self.unless_started(request, either(of_state, swapped)).await
     }
 
     async fn clean(&self, request: &CleanRequest) -> Result<CleanReport, NodeError> {
@@ -212,8 +229,15 @@ impl NodeData for LocalNode {
         self.end_watch().await?;
         *self.swapped_for() = None;
         *self.copies() = None;
-        let (request, dirs) = (request.clone(), self.spec.dirs.clone());
-        blocking(move || clean::remove(&dirs, &request)).await
+        let (asked, dirs) = (request.clone(), self.spec.dirs.clone());
+        let mut report = blocking(move || clean::remove(&dirs, &asked)).await?;
+        for of_state in self.clean_state(request).await? {
+            report.kept.extend(of_state.kept);
+            report.removed.extend(of_state.removed);
+        }
+        report.removed.sort();
+        report.removed.dedup();
+        Ok(report)
     }
 }
 

@@ -38,7 +38,12 @@ impl LocalNode {
             command: container.command.clone(),
             working_dir: container.working_dir.clone(),
         };
+        let others = match &self.service {
+            Some(service) => service.other_commands().await,
+            None => vec![],
+        };
         let read = async || {
+            let others = others.clone();
             let (around, process, log_dirs, mounts) =
                 (around.clone(), process.clone(), log_dirs.clone(), mounts.clone());
             let found = blocking(move || {
@@ -49,7 +54,7 @@ impl LocalNode {
                     compares_ids: !is_old,
                     file: &|path| around.script(path),
                 };
-                Ok::<_, kbo_core::ports::node::NodeError>(premises.hazards(&process))
+                Ok::<_, kbo_core::ports::node::NodeError>(premises.hazards(&others, &process))
             });
             found.await.unwrap_or_default()
         };

@@ -4,18 +4,23 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::future::join_all;
+use kbo_archive::snapshot::rescue;
 use kbo_archive::swap;
 use kbo_core::agent::Host;
 use kbo_core::ids::RunId;
 use kbo_core::inventory::{Companion, Dataset, Role, Runner};
-use kbo_core::ports::node::NodeError;
+use kbo_core::ports::node::{LogDirLock, NodeError, NodeErrorKind};
+use kbo_core::streams::STATE;
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{LocalNode, blocking};
 
 /// Time limit for connecting to a controller's port.
 const ACCEPT: Duration = Duration::from_secs(2);
+/// How long start scripts are waited for. A recovery waits a minute for this agent.
+const SCRIPTS: Duration = Duration::from_secs(45);
+const LOOK: Duration = Duration::from_millis(200);
 
 #[async_trait]
 impl Host for LocalNode {
@@ -58,8 +63,30 @@ impl Host for LocalNode {
         join_all(tried).await.into_iter().flatten().collect()
     }
 
+    async fn rescue(&self, run: &RunId) -> Result<(), NodeError> {
+        let (run, mut dirs) = (run.clone(), self.spec.log_dirs());
+        dirs.retain(|dir| rescue::exists(&run, dir));
+        let until = Instant::now() + SCRIPTS;
+        // The start scripts have done their work once Kafka has locked a log dir.
+        while !dirs.is_empty() {
+            let container = self.inspect().await?.filter(|container| container.facts.state.is_up());
+            let now = self.log_dirs(container.as_ref()).await?;
+            if container.is_none() || now.iter().any(|dir| dir.lock == LogDirLock::Held) {
+                break;
+            }
+            if Instant::now() > until {
+                let text = "Kafka has not started yet, so the snapshots stay until the next run";
+                return Err(NodeError::new(NodeErrorKind::TimedOut, text));
+            }
+            sleep(LOOK).await;
+        }
+        blocking(move || rescue::keep_if_wiped(&run, &dirs)).await
+    }
+
     async fn swapped(&self, run: &RunId) -> Result<Vec<Dataset>, NodeError> {
+        let state = self.is_state_aside(run).await?.then_some(STATE);
         let (run, dirs) = (run.clone(), self.spec.dirs.clone());
-        blocking(move || swap::swapped(&run, &dirs)).await
+        let swapped = blocking(move || swap::swapped(&run, &dirs)).await?;
+        Ok(state.into_iter().chain(swapped).collect())
     }
 }

@@ -105,6 +105,8 @@ pub struct LocalNode {
     swapped_for: Mutex<Option<RunId>>,
     /// What a cold backup has copied of a companion before its stop.
     copies: Mutex<Option<(RunId, kbo_archive::snapshot::Mirror)>>,
+    /// The state of a companion's Streams applications.
+    streams: Mutex<companion::Found>,
     unmounted: Vec<unmounted::Unmounted>,
     /// There was no container in which to look for log dirs without a volume.
     was_missing: bool,
@@ -136,6 +138,7 @@ impl LocalNode {
             fence: Mutex::default(),
             swapped_for: Mutex::default(),
             copies: Mutex::default(),
+            streams: Mutex::default(),
             unmounted: Vec::new(),
             was_missing: false,
         }

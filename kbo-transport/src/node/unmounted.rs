@@ -8,6 +8,7 @@
 
 use std::fs;
 use std::io;
+use std::os::unix::fs::lchown;
 use std::path::{Path, PathBuf};
 
 use kbo_archive::{DirSpec, facts, work};
@@ -23,7 +24,10 @@ use super::{Inspected, LocalNode, blocking};
 /// What a format writes and Kafka then leaves alone. If an image has Kafka's data, one of them is in the image alone.
 const OF_FORMAT: [&str; 2] = ["bootstrap.checkpoint", "meta.properties"];
 
-/// A log dir that exists in one container alone.
+/// The attribute of a directory in a layer that hides the image's. A rootless engine uses the second name.
+pub(super) const OPAQUE: [&str; 2] = ["trusted.overlay.opaque", "user.overlay.opaque"];
+
+/// A directory that exists in one container alone.
 pub(super) struct Unmounted {
     container: String,
     dir: DirSpec,
@@ -58,8 +62,15 @@ impl LocalNode {
         let is_own = |(seen, _): &(String, String)| self.spec.dirs.iter().any(|dir| dir.label == *seen);
         let is_helper = self.spec.seen_paths.iter().any(is_own);
         let may_be = |dir: &DirSpec| is_helper || (dir.dataset == Dataset::Data && !dir.path.exists());
-        if self.is_companion() || self.service.is_some() || !self.spec.dirs.iter().any(may_be) {
+        if self.service.is_some() || !self.spec.dirs.iter().any(|dir| self.is_companion() || may_be(dir)) {
             return Ok(());
+        }
+        if self.is_companion() {
+            // Preflight tells of an engine that does not answer.
+            let Ok(Some(container)) = self.inspect().await else {
+                return Ok(());
+            };
+            return self.find_in_layer(&container.facts).await;
         }
         let Some(container) = self.inspect().await? else {
             self.was_missing = true;
@@ -82,11 +93,8 @@ impl LocalNode {
                 false => (Storage::Memory, self.in_memory(&dir.label, entrance)?),
             };
             self.spec.dirs[at].path = path;
-            self.unmounted.push(Unmounted {
-                container: container.facts.id.clone(),
-                dir: self.spec.dirs[at].clone(),
-                storage,
-            });
+            self.unmounted
+                .push(Unmounted::new(&container.facts, self.spec.dirs[at].clone(), storage));
         }
         Ok(())
     }
@@ -118,8 +126,8 @@ impl LocalNode {
         })
     }
 
-    /// The directory in the layer, once that has all of it.
-    async fn in_layer(&self, dir: &str, entrance: Option<Member>) -> Result<PathBuf, NodeError> {
+    /// Where a directory of the container is in its layer. Its parent exists there.
+    pub(super) async fn place_in_layer(&self, dir: &str) -> Result<PathBuf, NodeError> {
         let name = &self.spec.container;
         let refusal = |why: &str| out_of_reach(name, dir, why);
         let upper = self.engine.layer(name).await;
@@ -138,10 +146,17 @@ impl LocalNode {
         if !has_parent() || path.ancestors().take_while(|step| *step != upper).any(Path::is_symlink) {
             return Err(refusal("a symbolic link leads there").hint("set `data` in kbo.toml to the link's target"));
         }
+        Ok(path)
+    }
+
+    /// The log dir in the layer, once that has all of it.
+    async fn in_layer(&self, dir: &str, entrance: Option<Member>) -> Result<PathBuf, NodeError> {
+        let refusal = |why: &str| out_of_reach(&self.spec.container, dir, why);
+        let path = self.place_in_layer(dir).await?;
         if !self.is_whole(dir, &path, entrance).await {
             if let Some(entrance) = entrance {
                 let dir = dir.to_owned();
-                let copied = blocking(move || Ok::<_, NodeError>(copy_up(entrance, &dir))).await?;
+                let copied = blocking(move || Ok::<_, NodeError>(copy_up(entrance, &dir, &[]))).await?;
                 copied.map_err(|error| refusal(&format!("its files cannot be taken from the image: {error}")))?;
             }
             if !self.is_whole(dir, &path, entrance).await {
@@ -172,9 +187,8 @@ impl LocalNode {
     /// Hides whatever the image has below directories that were swapped in.
     pub(super) fn cover_the_image(&self) {
         for one in self.unmounted.iter().filter(|one| one.storage == Storage::Layer) {
-            // A rootless engine uses the second name.
             let set = |name| rustix::fs::lsetxattr(&one.dir.path, name, b"y", XattrFlags::empty());
-            if let Err(error) = set("trusted.overlay.opaque").or_else(|_| set("user.overlay.opaque")) {
+            if let Err(error) = set(OPAQUE[0]).or_else(|_| set(OPAQUE[1])) {
                 tracing::debug!(dir = one.dir.label, %error, "not marked as opaque");
             }
         }
@@ -182,6 +196,19 @@ impl LocalNode {
 }
 
 impl Unmounted {
+    pub(super) fn new(container: &ContainerFacts, dir: DirSpec, storage: Storage) -> Self {
+        let container = container.id.clone();
+        Self {
+            container,
+            dir,
+            storage,
+        }
+    }
+
+    pub(super) fn is(&self, dir: &DirSpec) -> bool {
+        self.dir == *dir
+    }
+
     /// The lock of a running container. It belongs to the overlay's file, not to the layer's, but Kafka makes the latter with it.
     pub(super) fn lock(&self) -> LogDirLock {
         if !self.dir.path.join(".lock").exists() {
@@ -201,21 +228,28 @@ impl Unmounted {
     }
 }
 
-/// Has the overlay copy the image's files into the layer, which it does when they are opened for writing. Kafka sees no change.
-fn copy_up(entrance: Member, dir: &str) -> io::Result<()> {
+/// Has the overlay copy the image's files into the layer, which it does when they are opened for writing. The container sees no change.
+pub(super) fn copy_up(entrance: Member, dir: &str, mounts: &[String]) -> io::Result<()> {
     let here = entrance
         .reach(dir)
         .ok_or_else(|| io::Error::other("a symbolic link leads there"))?;
+    // Directories, links and running programs cannot be opened for writing. A change of their owner to the same does it too.
+    let touch = |path: &Path| lchown(path, None, None);
+    touch(&here)?;
     let mut entries = fs::read_dir(here)?.collect::<io::Result<Vec<_>>>()?;
     // These tell that the copy is complete.
     entries.sort_by_key(|entry| OF_FORMAT.iter().any(|name| entry.file_name() == *name));
     for entry in entries {
         let path = format!("{dir}/{}", entry.file_name().display());
-        let copied = match entry.file_type()?.is_dir() {
-            true => copy_up(entrance, &path),
-            false => entrance.open(&path, OFlags::WRONLY | OFlags::NOFOLLOW).map(drop),
+        let kind = entry.file_type()?;
+        let copied = match () {
+            () if mounts.iter().any(|mount| Path::new(mount) == Path::new(&path)) => Ok(()),
+            () if kind.is_dir() => copy_up(entrance, &path, mounts),
+            () if !kind.is_file() => touch(&entry.path()),
+            () => entrance.open(&path, OFlags::WRONLY | OFlags::NOFOLLOW).map(drop),
         };
         match copied {
+            Err(error) if error.kind() == io::ErrorKind::ExecutableFileBusy => touch(&entry.path())?,
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }

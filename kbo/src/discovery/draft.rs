@@ -293,11 +293,23 @@ fn add_companion(draft: &mut Draft, neighbour: &Neighbour) -> DiscoveredCompanio
     };
     if let Site::Ssh(host, access) = &neighbour.site {
         (drafted.host, drafted.access) = (Some(host.clone()), access.clone());
-        drafted.data = neighbour
-            .data
-            .iter()
-            .map(|target| service.mounts[target].source.clone())
-            .collect();
+        // A directory of the container's layer keeps its path there.
+        let on_host = |dir: &String| {
+            let mut mounts = service.mounts.iter().rev();
+            let mounted = mounts.find_map(|(target, mount)| Some((mount, Path::new(dir).strip_prefix(target).ok()?)));
+            mounted.map_or_else(
+                || dir.clone(),
+                |(mount, rest)| {
+                    Path::new(&mount.source)
+                        .join(rest)
+                        .components()
+                        .as_path()
+                        .display()
+                        .to_string()
+                },
+            )
+        };
+        drafted.data = neighbour.data.iter().map(on_host).collect();
     }
     // Several hosts may have a container of this name.
     let mut number = 1;

@@ -11,7 +11,7 @@ use kbo_transport::survey::{self, Survey};
 use tokio::time::timeout;
 
 use super::engine::{Engine, refused};
-use super::stack::{Search, is_called};
+use super::stack::{Search, asked, is_called, takes};
 use super::{GLANCE, LOCAL_ENGINE, Site};
 use crate::draft::DraftAccess;
 use crate::{Cluster, Error, Plan, ssh_settings};
@@ -145,12 +145,13 @@ async fn on_host(config: &Config, stack: &Stack, node: &Node, surveys: [(Site, S
 
 /// With a kbo.toml, `--with-data` may only repeat what the file says.
 pub(super) async fn require_in_file(config: &Config, file: &Path, with_data: &[String]) -> Result<(), Error> {
-    let has_data = |name: &str| {
-        let mut companions = config.cluster.companions().iter();
-        companions.any(|one| one.has_data() && (one.name.as_str() == name || one.container == name))
-    };
     for name in with_data {
-        if has_data(name) {
+        let (service, dir) = asked(name);
+        let has_data = |name: &str| {
+            let mut companions = config.cluster.companions().iter();
+            companions.any(|one| takes(one, dir) && (one.name.as_str() == name || one.container == name))
+        };
+        if has_data(service) {
             continue;
         }
         let surveyed = match config.cluster.start_order().last() {

@@ -1,4 +1,4 @@
-//! What runs without a kbo.toml leave for the next search for companions. Each mark is an empty file beside the note, which every
+//! What runs without a kbo.toml leave for the next search for companions. Each mark is a file beside the note, which every
 //! command rewrites without a lock.
 
 use std::fs::{self, File};
@@ -12,6 +12,7 @@ use kbo_core::inventory::Companion;
 use kbo_core::machine::Operation;
 use kbo_core::orchestrator::Orchestrator;
 use kbo_core::plan::Step;
+use kbo_core::ports::node::ContainerFacts;
 use kbo_core::preflight::Finding;
 
 use crate::{Cluster, Outcome, Plan, Report};
@@ -20,7 +21,7 @@ use crate::{Cluster, Outcome, Plan, Report};
 pub(super) enum Mark {
     /// If the container is down, a run may be the cause. The engine cannot tell it from a job that has ended.
     Stopped,
-    /// A run has asked for its data.
+    /// A run has asked for its data. The file has those of its directories that are no mounts, a line each.
     WithData,
 }
 
@@ -102,11 +103,16 @@ impl Cluster {
             return RunMarks::default();
         };
         let (folder, steps) = (&discovered.folder, plan.steps());
-        let (mut lasting, mut passing) = (vec![], vec![]);
+        let (mut lasting, mut passing, mut dirs) = (vec![], vec![], vec![]);
         for companion in plan.stack.companions() {
             let file = |mark: Mark| mark.file(folder, &companion.container);
-            lasting.extend(companion.has_data().then(|| file(Mark::WithData)));
             let (name, prior) = (&companion.name, &plan.prepared.facts.prior);
+            if companion.has_data() {
+                lasting.push(file(Mark::WithData));
+                let facts = plan.prepared.facts.companions.get(name).into_iter().flatten();
+                let container = facts.flat_map(|facts| facts.container.iter().flatten()).next();
+                dirs.extend(container.map(|container| (file(Mark::WithData), unmounted(companion, container))));
+            }
             let stays_down = matches!(steps.operation, Operation::Stop | Operation::Remove | Operation::Format);
             let starts = steps
                 .steps()
@@ -117,11 +123,36 @@ impl Cluster {
                 passing.push((name.clone(), file(Mark::Stopped)));
             }
         }
-        if let Err(error) = create(folder, lasting.iter().chain(passing.iter().map(|(_, file)| file))) {
+        let created = create(folder, lasting.iter().chain(passing.iter().map(|(_, file)| file)));
+        if let Err(error) = created.and_then(|()| dirs.iter().try_for_each(|(file, lines)| fill(file, lines))) {
             plan.refuse(&format!("cannot note the companions in {}: {error}", folder.display()));
         }
         RunMarks(passing)
     }
+}
+
+fn unmounted(companion: &Companion, container: &ContainerFacts) -> String {
+    let is_mount = |dir: &&String| {
+        container
+            .mounts
+            .iter()
+            .any(|mount| Path::new(&mount.destination) == Path::new(dir))
+    };
+    companion
+        .data
+        .iter()
+        .filter(|dir| !is_mount(dir))
+        .map(|dir| dir.clone() + "\n")
+        .collect()
+}
+
+/// In place, because the file's birth tells when the data were first taken.
+fn fill(file: &Path, lines: &str) -> io::Result<()> {
+    if fs::read_to_string(file)? == lines {
+        return Ok(());
+    }
+    fs::write(file, lines)?;
+    File::open(file)?.sync_all()
 }
 
 fn create<'a>(folder: &Path, files: impl Iterator<Item = &'a PathBuf>) -> io::Result<()> {

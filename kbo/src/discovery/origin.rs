@@ -11,7 +11,7 @@ use kbo_core::config::{Config, Discovered};
 use kbo_core::text::quoted;
 use serde::{Deserialize, Serialize};
 
-use super::stack::Neighbour;
+use super::stack::{Neighbour, asked, takes};
 use super::{Choice, is_this_folder, option, several};
 use crate::{Error, Outcome, config};
 
@@ -95,9 +95,9 @@ impl Origin {
             let Some(companion) = of(&noted.container) else {
                 continue;
             };
-            let is_called = |name: &String| *name == noted.service || *name == noted.container;
+            let is_called = |value: &String| [&*noted.service, &noted.container].contains(&asked(value).0);
             if companion.has_data() {
-                lacking.retain(|name| !is_called(name));
+                lacking.retain(|value| !(is_called(value) && takes(companion, asked(value).1)));
                 if !with_data.iter().any(is_called) {
                     discovered.unasked.insert(companion.name.clone(), noted.service.clone());
                 }

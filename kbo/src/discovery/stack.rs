@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::SystemTime;
 
+use kbo_core::inventory::Companion;
 use kbo_transport::survey::{MountContent, Service, ServiceMount, Survey};
 
 use super::Site;
@@ -44,7 +45,7 @@ pub(crate) struct Neighbour {
     pub(super) is_barred: bool,
     /// Whether it has ended, or is meant to.
     pub(super) is_job: bool,
-    /// The mounts that are backed up, by their paths in the container.
+    /// The mounts and other directories that are backed up, by their paths in the container.
     pub(super) data: Vec<String>,
     /// The containers with data for whose sake it is a companion; empty if it is one in any case.
     pub(super) only_with: Vec<String>,
@@ -52,8 +53,23 @@ pub(crate) struct Neighbour {
     pub(crate) warnings: Vec<String>,
 }
 
-pub(super) fn is_called(service: &Service, name: &str) -> bool {
+/// The service or container in a value of `--with-data`, and the directory after its colon.
+pub(super) fn asked(value: &str) -> (&str, Option<&str>) {
+    value
+        .split_once(':')
+        .map_or((value, None), |(name, dir)| (name, Some(dir)))
+}
+
+/// Whether a value of `--with-data` means this service.
+pub(super) fn is_called(service: &Service, value: &str) -> bool {
+    let name = asked(value).0;
     service.name == name || service.container == name
+}
+
+/// Whether the companion has data, and this directory among them.
+pub(super) fn takes(companion: &Companion, dir: Option<&str>) -> bool {
+    let mut data = companion.data.iter();
+    data.any(|outer| dir.is_none_or(|dir| Path::new(dir).starts_with(outer)))
 }
 
 fn is_one_off(service: &Service) -> bool {
@@ -87,6 +103,7 @@ impl Search<'_> {
                 for mut neighbour in self.of_project(site, survey, project) {
                     if self.wants_data(&neighbour.service) {
                         self.choose_data(&mut neighbour, survey, &mut taken).await?;
+                        self.add_dirs(&mut neighbour)?;
                     }
                     all.push(neighbour);
                 }
@@ -246,6 +263,36 @@ impl Search<'_> {
         Ok(())
     }
 
+    /// Adds the directories that are asked for by their paths, or else those that were last.
+    fn add_dirs(self, neighbour: &mut Neighbour) -> Result<(), Error> {
+        let (service, data) = (&neighbour.service, &mut neighbour.data);
+        let values = self.with_data.iter().filter(|value| is_called(service, value));
+        let mut dirs = Vec::from_iter(values.filter_map(|value| asked(value).1));
+        let mark = self.store.map(|store| Mark::WithData.file(store, &service.container));
+        let noted = mark
+            .and_then(|mark| std::fs::read_to_string(mark).ok())
+            .unwrap_or_default();
+        if dirs.is_empty() {
+            dirs.extend(noted.lines());
+        }
+        dirs.sort_unstable();
+        for dir in dirs.into_iter().map(|dir| dir.trim_end_matches('/')) {
+            if !dir.starts_with('/') || dir.split('/').any(|part| part == "..") || is_below(dir, "/proc /sys /dev") {
+                let text = format!(
+                    "--with-data {}:{dir}: that is no directory whose files kbo can replace",
+                    service.name
+                );
+                return Err(
+                    Error::usage(text).hint("name it by its absolute path in the container, such as /var/lib/app")
+                );
+            }
+            if !data.iter().any(|outer| Path::new(dir).starts_with(outer)) {
+                data.push(dir.to_owned());
+            }
+        }
+        Ok(())
+    }
+
     /// Why a restore must not replace what is mounted there.
     fn objection(self, service: &Service, target: &str, mount: &ServiceMount, survey: &Survey) -> Option<&'static str> {
         let holds = |path: &Path| mount.source.starts_with('/') && path.starts_with(&mount.source);
@@ -344,9 +391,15 @@ fn require_data(name: &str, all: &[Neighbour]) -> Result<(), Error> {
     };
     Err(match first.left_out {
         Some(why) => error(&format!("{} cannot be a companion: {why}", first.service.container)),
-        None => error(&[&["it has no volume or folder with data".to_owned()], &first.warnings[..]].concat().join("; ")).hint(
-            "mount a volume where it keeps its data; or run `kbo init`, and name its mounted directories as `data` of a [[companion]]",
-        ),
+        None => error(
+            &[
+                &["it has no volume or folder with data".to_owned()],
+                &first.warnings[..],
+            ]
+            .concat()
+            .join("; "),
+        )
+        .hint(format!("name the directory in its container: --with-data {name}:/PATH")),
     })
 }
 

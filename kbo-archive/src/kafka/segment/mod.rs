@@ -106,6 +106,11 @@ impl Header {
         self.count <= self.last_offset_delta || self.attributes & DELETE_HORIZON != 0
     }
 
+    /// Whether another copy of it may have another checksum: after compaction, or as a marker that a restore has given the epoch 0.
+    pub(crate) fn may_be_rewritten(&self) -> bool {
+        self.is_compacted() || self.attributes & CONTROL != 0 && self.producer_epoch == 0
+    }
+
     /// Whether this can be the header of a v2 batch.
     pub(crate) fn is_plausible(&self) -> bool {
         self.magic == 2

@@ -1,5 +1,6 @@
 //! Makes the copy of a partition fit for a broker that has stopped cleanly, and so will trust every file of it.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Write};
 use std::ops::Range;
@@ -8,7 +9,7 @@ use std::path::Path;
 
 use kbo_core::ports::topics::StagedPartition;
 
-use super::producers::{Producers, is_open_in};
+use super::producers::{Producers, has_transactions, rewind_marker};
 use super::{open, tail};
 use crate::disk::regular;
 use crate::error::{At, Error};
@@ -43,6 +44,27 @@ struct Log {
     /// Each leader epoch with its first offset.
     epochs: Vec<(i32, i64)>,
     producers: Producers,
+    /// Where the last marker of each producer is: the base offset of its segment, its position and its size.
+    markers: BTreeMap<i64, (i64, u64, usize)>,
+}
+
+impl Log {
+    /// Makes the transactional producers fit any state of their coordinators. Returns whether there are any.
+    fn rewind_producers(&mut self, dir: &Path) -> Result<bool, Error> {
+        for (base, at, size) in self.markers.values() {
+            let (path, mut marker) = (dir.join(format!("{base:020}.log")), vec![0; *size]);
+            let rewound = File::options().read(true).write(true).open(&path).and_then(|file| {
+                let modified = file.metadata()?.modified()?;
+                file.read_exact_at(&mut marker, *at)?;
+                rewind_marker(&mut marker);
+                file.write_all_at(&marker, *at)?;
+                file.set_modified(modified)
+            });
+            rewound.at("write", &path)?;
+        }
+        self.producers.rewind();
+        Ok(!self.markers.is_empty())
+    }
 }
 
 /// The content of a segment's indexes. They take half a percent of its size at most.
@@ -119,8 +141,12 @@ impl<'a> Adjustment<'a> {
             }
         }
 
+        // Without commits, the copy goes back into the history that it came from.
+        if self.commits.is_some() {
+            is_changed |= log.rewind_producers(dir)?;
+        }
         match snapshots.last() {
-            Some(path) => is_changed |= is_open_in(&regular::read(path, LONGEST_SNAPSHOT).at("read", path)?),
+            Some(path) => is_changed |= has_transactions(&regular::read(path, LONGEST_SNAPSHOT).at("read", path)?),
             None if self.is_clean && !log.producers.is_empty() => {
                 return Err(refused(
                     "has no producer snapshot, although a clean stop writes one: files are missing",
@@ -186,6 +212,10 @@ impl<'a> Adjustment<'a> {
                         (&mut reader)
                             .take(MARKER.min(header.total - HEADER as u64))
                             .read_to_end(&mut record)?;
+                    }
+                    if !record.is_empty() && header.total == (HEADER + record.len()) as u64 && header.producer >= 0 {
+                        let place = (indexes.base, at, HEADER + record.len());
+                        log.markers.insert(header.producer, place);
                     }
                     indexes
                         .aborted

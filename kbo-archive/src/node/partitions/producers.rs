@@ -25,6 +25,7 @@ struct Producer {
     time: i64,
     /// Of its last batch in this epoch: the last sequence number, the last offset, and the distance from the first.
     last: Option<(i32, i64, i32)>,
+    is_transactional: bool,
 }
 
 impl Producers {
@@ -42,6 +43,7 @@ impl Producers {
             epoch,
             time: header.max_timestamp,
             last,
+            is_transactional: header.attributes & TRANSACTIONAL != 0,
         };
         if header.attributes & CONTROL == 0 {
             // Sequence numbers wrap around to 0.
@@ -101,6 +103,17 @@ impl Producers {
         markers
     }
 
+    /// Gives the transactional producers the epoch that [`rewind_marker`] gives their last markers.
+    pub(super) fn rewind(&mut self) {
+        for producer in self
+            .all
+            .values_mut()
+            .filter(|one| one.is_transactional && one.epoch != 0)
+        {
+            (producer.epoch, producer.last) = (0, None);
+        }
+    }
+
     /// The content of a `.snapshot` file.
     pub(super) fn snapshot(&self) -> Vec<u8> {
         let mut rest = i32::try_from(self.all.len()).unwrap_or(i32::MAX).to_be_bytes().to_vec();
@@ -120,8 +133,39 @@ impl Producers {
     }
 }
 
+/// Sets the epochs of producer and coordinator in a marker to 0, unless it is damaged.
+///
+/// A partition refuses, or takes for repetitions, what has a lower epoch than it knows. After the restore of an older backup the
+/// coordinator issues such epochs again. Kafka goes by a producer's last batch whenever it reads the log, so one marker is enough.
+pub(super) fn rewind_marker(marker: &mut [u8]) {
+    const CRC: usize = 17;
+    const SUMMED: usize = CRC + 4;
+    const EPOCH: usize = 51;
+    /// The end of its record: the value's length, version and coordinator epoch, and the number of headers.
+    const END: [u8; 8] = [12, 0, 0, 0, 0, 0, 0, 0];
+    let Some(end) = marker.len().checked_sub(END.len()).filter(|end| *end > HEADER) else {
+        return;
+    };
+    if marker[CRC..SUMMED] == crc32c::crc32c(&marker[SUMMED..]).to_be_bytes() && marker[end..end + 3] == END[..3] {
+        marker[EPOCH..EPOCH + 2].fill(0);
+        marker[end..].copy_from_slice(&END);
+        let sum = crc32c::crc32c(&marker[SUMMED..]);
+        marker[CRC..SUMMED].copy_from_slice(&sum.to_be_bytes());
+    }
+}
+
 /// Whether a `.snapshot` file has an open transaction. Retention may have deleted all of its records.
 pub(super) fn is_open_in(snapshot: &[u8]) -> bool {
+    has_entry_without(snapshot, &[0xff; 8])
+}
+
+/// The same for any transaction, open or ended.
+pub(super) fn has_transactions(snapshot: &[u8]) -> bool {
+    has_entry_without(snapshot, &[0xff; 12])
+}
+
+/// An entry ends with the coordinator's epoch and the first offset of the open transaction, each [`NONE`] if there is none.
+fn has_entry_without(snapshot: &[u8], end: &[u8]) -> bool {
     let mut entries = snapshot.get(SNAPSHOT_HEAD..).unwrap_or_default().chunks(SNAPSHOT_ENTRY);
-    entries.any(|entry| !entry.ends_with(&i64::from(NONE).to_be_bytes()))
+    entries.any(|entry| !entry.ends_with(end))
 }

@@ -442,6 +442,36 @@ fn open_transactions_are_aborted_in_log_index_and_snapshot() {
 }
 
 #[test]
+fn the_last_marker_of_a_producer_gets_the_epoch_0_and_nothing_else_changes() {
+    let of_epoch = |offset: i64, epoch: i16, coordinator: u8| {
+        let mut records = transactional(offset, 41);
+        records[51..53].copy_from_slice(&epoch.to_be_bytes());
+        let mut producers = producers::Producers::default();
+        producers.add(records.first_chunk().unwrap(), &[]);
+        let mut marker = producers.markers(offset + 10, 7, &[41]);
+        marker[76] = coordinator;
+        let sum = crc32c::crc32c(&marker[21..]);
+        marker[17..21].copy_from_slice(&sum.to_be_bytes());
+        (records, marker)
+    };
+    let ((first, its_end), (second, last)) = (of_epoch(0, 4, 3), of_epoch(11, 5, 3));
+    let with = |last: &[u8]| [&first, &its_end, &second, last].concat();
+    let unclean = |commits| Adjustment {
+        is_clean: false,
+        commits,
+        ..AS_IT_IS
+    };
+    let (end, files) = fitted(&unclean(Some(&[])), &with(&last)).unwrap();
+    assert!(end == 22 && files[LOG] == with(&of_epoch(11, 0, 0).1));
+    assert_eq!(files["00000000000000000022.snapshot"][18..20], [0, 0]);
+
+    let mut damaged = last.clone();
+    damaged[30] ^= 1;
+    assert!(fitted(&unclean(Some(&[])), &with(&damaged)).unwrap().1[LOG] == with(&damaged));
+    assert!(fitted(&unclean(None), &with(&last)).unwrap().1[LOG] == with(&last));
+}
+
+#[test]
 fn a_transaction_whose_commit_was_decided_is_committed_beside_one_that_is_aborted() {
     let log = [transactional(0, 41), transactional(10, 42)].concat();
     let adjustment = Adjustment {

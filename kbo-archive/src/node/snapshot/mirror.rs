@@ -130,9 +130,14 @@ impl Mirror {
     }
 }
 
-/// Whether a backup does without this entry of a companion's directory. Sockets and pipes hold no data.
+/// Whether a backup does without this entry of a companion's directory. Sockets and pipes hold no data, and in a container's layer
+/// the device 0 stands for a file of the image that was deleted.
 pub(crate) fn is_left_out(place: &Place, path: &Path, meta: &Metadata) -> bool {
-    meta.file_type().is_socket() || meta.file_type().is_fifo() || (place.is_mount_point && path == Path::new(FOLDER))
+    let kind = meta.file_type();
+    kind.is_socket()
+        || kind.is_fifo()
+        || (kind.is_char_device() && meta.rdev() == 0)
+        || (place.is_mount_point && path == Path::new(FOLDER))
 }
 
 /// Length and change time. No program can set the latter.

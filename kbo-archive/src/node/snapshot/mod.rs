@@ -10,6 +10,8 @@ mod fence;
 pub(crate) mod index;
 mod mirror;
 mod pack;
+#[doc(hidden)]
+pub mod rescue;
 mod sorter;
 
 pub(crate) use capture::CLONE_FROM;

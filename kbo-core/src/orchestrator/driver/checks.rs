@@ -42,6 +42,7 @@ impl Run<'_> {
             Check::RestoredWiped => self.harm().judge_failed_restore().await,
             Check::UnprovenWiped => self.harm().judge_unproven_restore().await?,
             Check::PortsKept => self.harm().name_moved_ports().await,
+            Check::StateAside => self.restore().name_stale_state(),
             Check::TopicsGrown => self.harm().name_grown_topics().await,
             Check::ShareLock => self.backup().share_lock().await,
         }

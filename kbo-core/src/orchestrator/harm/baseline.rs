@@ -10,7 +10,7 @@ use crate::orchestrator::restore::TOPICS_AT_ONCE;
 use crate::orchestrator::{Orchestrator, Prepared};
 use crate::ports::node::{KafkaAnswer, KafkaQuestion, PartitionState};
 use crate::ports::serving::{ServingAnswer, ServingRequest};
-use crate::served::{Baseline, Ends, Formats};
+use crate::served::{Baseline, DrawnPort, Ends, Formats};
 
 /// A look that takes longer is given up. No run fails for want of one.
 pub(super) const LOOK: Duration = Duration::from_secs(30);
@@ -23,7 +23,10 @@ impl Orchestrator {
         if !stops && plan.started_nodes().next().is_none() {
             return None;
         }
-        let mut baseline = Baseline::default();
+        let mut baseline = Baseline {
+            ports: facts.reached().flat_map(DrawnPort::all).collect(),
+            ..Baseline::default()
+        };
         for (name, node) in facts.reached() {
             let meta = node.log_dirs.iter().find_map(|dir| dir.meta.as_ref());
             if let Some((meta, formats)) = meta.zip(Formats::of(node)) {

@@ -14,6 +14,8 @@ use crate::text::some_of;
 
 /// How long a companion without a test of its readiness is watched at most. It is still starting while it keeps a processor busy.
 const WATCH: Duration = Duration::from_secs(15);
+/// Once a topic has changed, further ones are waited for this long. An application may write for ever.
+const NEXT_TOPIC: Duration = Duration::from_secs(3);
 const INTERVAL: Duration = Duration::from_millis(500);
 /// The processor time in one interval from which on it counts as busy.
 const BUSY: Duration = Duration::from_millis(50);
@@ -42,14 +44,17 @@ impl Harm<'_> {
         };
         let (from, mut worked) = (self.o.clock.monotonic(), self.work().await);
         let mut is_busy = worked.iter().any(Option::is_some);
-        let grown = loop {
-            let grown = self
-                .ends_now()
-                .await
-                .map(|now| now.grown_since(&before))
-                .unwrap_or_default();
-            if !grown.is_empty() || !is_busy || self.o.elapsed(from) >= WATCH || self.o.cancel.is_asked() {
-                break grown;
+        let (mut named, mut named_at) = (0, from);
+        let (grown, deleted) = loop {
+            let now = self.ends_now().await;
+            let changes = now.map(|now| (now.grown_since(&before), now.deleted_since(&before)));
+            let (grown, deleted) = changes.unwrap_or_default();
+            if grown.len() + deleted.len() > named {
+                (named, named_at) = (grown.len() + deleted.len(), self.o.clock.monotonic());
+            }
+            let is_over = named > 0 && self.o.elapsed(named_at) >= NEXT_TOPIC;
+            if is_over || !is_busy || self.o.elapsed(from) >= WATCH || self.o.cancel.is_asked() {
+                break (grown, deleted);
             }
             self.o.clock.sleep(INTERVAL).await;
             let earlier = std::mem::replace(&mut worked, self.work().await);
@@ -57,12 +62,32 @@ impl Harm<'_> {
                 |(then, now): (&Option<Duration>, &Option<Duration>)| then.is_some_and(|then| *now > Some(then + BUSY));
             is_busy = earlier.iter().zip(&worked).any(has_worked);
         };
+        let started = self.plan.companions.iter().filter(|name| self.plan.starts(name));
+        let listed = |names: Vec<&NodeName>| some_of(&Vec::from_iter(names.into_iter().map(NodeName::to_string)));
+        // A Streams application that is left alone keeps its state.
+        let suspects = listed(
+            started
+                .clone()
+                .filter(|name| !self.plan.streams.contains_key(*name))
+                .collect(),
+        );
+        let (started, label) = (
+            listed(started.collect()),
+            "the label kbo.companion=false leaves it alone (with a kbo.toml: take out its [[companion]])",
+        );
         if !grown.is_empty() {
-            let started = self.plan.companions.iter().filter(|name| self.plan.starts(name));
-            self.run.warn(format!(
-                "topics have grown since {} started: {}; if a companion writes sample records at each start, they are there twice now, and the label kbo.companion=false leaves it alone (with a kbo.toml: take out its [[companion]])",
-                some_of(&Vec::from_iter(started.map(NodeName::to_string))),
-                some_of(&grown)
+            let mut text = format!("topics have grown since {started} started: {}", some_of(&grown));
+            if !suspects.is_empty() {
+                text = format!(
+                    "{text}; if {suspects} writes sample records at each start, they are there twice now, and {label}"
+                );
+            }
+            self.run.warn(text);
+        }
+        if !deleted.is_empty() {
+            self.run.attend(format!(
+                "restored topics have been deleted since {started} started: {}; if a companion does that at each start, {label}",
+                some_of(&deleted)
             ));
         }
     }

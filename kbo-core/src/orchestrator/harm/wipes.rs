@@ -21,6 +21,7 @@ use crate::orchestrator::run::Halt;
 use crate::plan::Step;
 use crate::ports::node::{FactsRequest, LogDirFacts, NodeFacts, Storage};
 use crate::preflight::wiped_by_its_start;
+use crate::replaced::Kept;
 use crate::served::{Baseline, Comparison, Formats};
 use crate::text::some_of;
 
@@ -287,17 +288,23 @@ impl Harm<'_> {
             )
         } else if is_committed {
             format!("backup {id} has all records: {mend}, and run `kbo restore {id} --only data`")
-        } else if self.run.backup().has_unsaved_snapshots() {
-            let run = self.run.id();
-            format!(
-                "what is left of the snapshots is in .kbo/{run}, beside or in the log dirs, until kbo's next run: copy it now; {}",
-                self.last_backup().await
-            )
+        } else if let Some(kept) = self.own_kept().await {
+            format!("the records are kept on the nodes: {mend}; then {}", kept.commands())
         } else {
             format!("{mend}; {}", self.last_backup().await)
         };
         let text = format!("a start has wiped the data: {evidence}");
         self.run.add_failure("compare the records", None, text, Some(hint));
+    }
+
+    /// What the nodes have made of the snapshots of a backup that was not committed.
+    async fn own_kept(&self) -> Option<Kept> {
+        let kept = self
+            .plan
+            .operation
+            .makes_backup()
+            .then(|| self.o.within(LOOK, self.o.kept()))?;
+        kept.await?.0.into_iter().find(|kept| kept.run == *self.run.id())
     }
 
     async fn last_backup(&self) -> String {

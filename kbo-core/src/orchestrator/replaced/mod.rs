@@ -4,8 +4,10 @@
 mod point_of_no_return;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use super::readiness::Expected;
+use super::restore::streams_of;
 use super::run::{Part, Run};
 use super::{Facts, Orchestrator, Prepared};
 use crate::ids::{NodeName, RunId};
@@ -18,6 +20,8 @@ use crate::replaced::{Kept, of_every_node, unkept};
 use crate::report::chain;
 use crate::text::some_of;
 use crate::undo::has_served;
+
+const GLANCE: Duration = Duration::from_secs(20);
 
 /// The kept data, and the nodes that could not tell what they keep.
 pub type KeptData = (Vec<Kept>, Vec<(NodeName, NodeError)>);
@@ -55,6 +59,14 @@ impl Orchestrator {
                 Err(error) => unknown.push((name, error)),
             }
         }
+        // The others can keep only Streams state, which is no reason to wait for one that hangs.
+        let others = self.cluster.companions().iter().filter(|one| !one.has_data());
+        let others = others.map(|one| (one.name.clone(), one.name.clone())).collect();
+        let told = self.on_each(others, |name, _| async move {
+            Ok(self.within(GLANCE, self.log_dirs_now(&name)).await)
+        });
+        let told = told.await.into_iter();
+        known.extend(told.filter_map(|(name, facts)| Some((name, facts.ok()??.ok()?))));
         (Kept::of(&self.cluster, &known), unknown)
     }
 
@@ -135,12 +147,18 @@ impl Orchestrator {
         let prior = &look.facts.prior;
         let is_up = |node: &Node| look.facts.was_up(&node.name);
         let restart = self.cluster.has_majority(is_up) || !self.cluster.start_order().iter().any(is_up);
-        let is_kept = |node: Member<'_>, dataset| of_it().any(|dir| dir.node == *node.name() && dir.dataset == dataset);
+        let is_kept =
+            |node: Member<'_>, dataset| of_it().any(|dir| dir.is_data_of(node.name()) && dir.dataset == dataset);
         let returns = |node: Member<'_>, dataset| {
             datasets.contains(&dataset)
                 && (!self.cluster.keeps_config && node.role().is_some() || is_kept(node, dataset))
         };
-        let mut plan = Plan::go_back_where(run, chosen, returns, restart, &self.cluster, prior);
+        let mut streams = streams_of(&look.facts, |name| of_it().any(|dir| dir.is_data_of(name)));
+        streams.retain(|_, _| datasets.contains(&Dataset::Data));
+        for dir in of_it().filter(|dir| dir.is_streams_state) {
+            streams.entry(dir.node.clone()).or_default().insert(dir.dir.clone());
+        }
+        let mut plan = Plan::go_back_where(run, chosen, returns, restart, &self.cluster, prior, streams);
         plan.about = of_run()
             .map(|kept| format!("return to {kept}, as of {:.0}", kept.since))
             .collect();
@@ -253,7 +271,7 @@ impl ReplacedData<'_> {
             until_ready,
         } = &mut step
         {
-            *until_ready |= must_stay && !self.plan.swapped_datasets(node).is_empty();
+            *until_ready |= must_stay && self.plan.swaps(node);
         }
         step
     }

@@ -106,7 +106,7 @@ impl Orchestrator {
         let restores = self.control.restores(&self.name).await.unwrap_or_default();
         let swapped = restores.companions.get(run).into_iter().flatten();
         let refusals = swapped
-            .filter(|name| kept.iter().all(|dir| dir.node != **name))
+            .filter(|name| kept.iter().all(|dir| !dir.is_data_of(name)))
             .map(|name| {
                 let hint = match self.cluster.companion(name).is_some_and(Companion::has_data) {
                     true => "restore a backup instead; the kept data can be copied by hand".to_owned(),

@@ -26,8 +26,16 @@ fn lacking<'a>(offsets: &'a [Committed], now: &BTreeMap<String, BTreeMap<i32, i6
 }
 
 fn offsets_of(expectation: &Expectation, names: &[String]) -> BTreeMap<String, Vec<Committed>> {
-    let with_offsets = |name: &String| Some((name.clone(), expectation.groups.get(name)?.clone()));
-    names.iter().filter_map(with_offsets).collect()
+    let with_offsets = |name: &String| (name.clone(), expectation.groups.get(name).cloned().unwrap_or_default());
+    names.iter().map(with_offsets).collect()
+}
+
+/// The groups that are denied, each with the reason.
+fn denials(states: BTreeMap<String, GroupState>) -> impl Iterator<Item = String> {
+    states.into_iter().filter_map(|(name, state)| match state {
+        GroupState::Denied(why) => Some(format!("{name} ({why})")),
+        _ => None,
+    })
 }
 
 impl Orchestrator {
@@ -44,10 +52,7 @@ impl Orchestrator {
             let Ok(ServingAnswer::Groups(states)) = self.ask_any(&brokers, &request).await else {
                 break;
             };
-            denied.extend(states.into_iter().filter_map(|(name, state)| match state {
-                GroupState::Denied(why) => Some(format!("{name} ({why})")),
-                _ => None,
-            }));
+            denied.extend(denials(states));
         }
         let text = format!(
             "kbo cannot renew the offsets of {}: they may expire at Kafka's first check",
@@ -95,14 +100,46 @@ impl Restore<'_> {
         (served.unproven).extend((!reasons.is_empty()).then(|| format!("of the groups, {}", some_of(&reasons))));
     }
 
+    /// Removes the members that the backup has left in its groups. A companion would wait for their sessions to end.
+    pub(super) async fn dismiss_members(&self) {
+        let brokers = having(&self.run.up(), Recipient::Broker);
+        let asked = brokers
+            .iter()
+            .map(async |node| self.o.ask_any(&[node], &ServingRequest::Dismiss).await);
+        let mut reasons = vec![];
+        for answer in join_all(asked).await {
+            match answer {
+                Ok(ServingAnswer::Groups(states)) => reasons.extend(denials(states)),
+                answer => reasons.extend(answer.err().map(|error| error.to_string())),
+            }
+        }
+        if !reasons.is_empty() {
+            self.run.warn(format!(
+                "companions may have to wait until the sessions of the backup's consumers have ended: {}",
+                some_of(&reasons)
+            ));
+        }
+    }
+
     pub(super) async fn renew_groups(&self) {
         let (expectation, names) = (self.expectation(), self.state().renewing.clone());
+        let left = self.renew(names.clone(), &expectation).await;
+        let mut served = self.state().served.take().unwrap_or_default();
+        self.compare_groups(&expectation, names, &mut served).await;
+        let mut serving = self.state();
+        serving.served = Some(served);
+        // After an interruption the next start sees to those that still have members.
+        serving.renewing = if self.o.cancel.is_asked() { left } else { vec![] };
+    }
+
+    /// Gives groups a new period, with their offsets in `expectation`. Returns those that are in use, or whose old members are not gone yet.
+    pub(super) async fn renew(&self, mut left: Vec<String>, expectation: &Expectation) -> Vec<String> {
         let period_ms = self.state().settings.defaults.offsets_ms;
         let request = |some: &[String]| ServingRequest::Renew {
-            groups: offsets_of(&expectation, some),
+            groups: offsets_of(expectation, some),
             period_ms,
         };
-        let (mut left, mut failed, from) = (names.clone(), vec![], self.o.clock.monotonic());
+        let (mut failed, from) = (vec![], self.o.clock.monotonic());
         while !left.is_empty() {
             let mut states = self.ask_coordinators(&left, request).await;
             left.retain(|name| match states.remove(name) {
@@ -127,12 +164,7 @@ impl Restore<'_> {
                 some_of(&failed)
             ));
         }
-        let mut served = self.state().served.take().unwrap_or_default();
-        self.compare_groups(&expectation, names, &mut served).await;
-        let mut serving = self.state();
-        serving.served = Some(served);
-        // After an interruption the next start sees to those that still have members.
-        serving.renewing = if self.o.cancel.is_asked() { left } else { vec![] };
+        left
     }
 
     /// Asks all brokers until each group's coordinator has answered, or nothing changes any more.

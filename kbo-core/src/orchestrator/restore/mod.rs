@@ -14,6 +14,7 @@ mod proof;
 mod reuse;
 mod serving_plan;
 mod steps;
+mod streams;
 pub(super) mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,6 +43,7 @@ use crate::topics::Holdings;
 
 pub(super) use proof::AT_ONCE as TOPICS_AT_ONCE;
 pub use serving_plan::ServingOptions;
+pub(super) use streams::streams_of;
 
 /// How long a request is repeated for which Kafka is not ready.
 const PATIENCE: Duration = Duration::from_secs(15);
@@ -258,7 +260,15 @@ impl Restore<'_> {
                 self.drain_producer_ids().await?;
                 self.prove().await.inspect_err(|_| self.run.results().window = None)?;
             }
-            _ => self.renew_groups().await,
+            _ => {
+                let dismisses = self.planned_serving().is_some_and(|planned| planned.dismisses);
+                if dismisses && !planted::is(Mistake::MembersStay) {
+                    self.dismiss_members().await;
+                }
+                if !planted::is(Mistake::NothingRenewed) {
+                    self.renew_groups().await;
+                }
+            }
         }
         Ok(())
     }
@@ -269,6 +279,13 @@ impl Restore<'_> {
         if self.plan.serving.is_some() {
             self.note_base().await;
         }
+    }
+
+    /// Asks for attention if an application goes on with state that Kafka no longer has.
+    pub(super) fn name_stale_state(&self) {
+        streams::unreached(self.facts, self.plan)
+            .into_iter()
+            .for_each(|text| self.run.attend(text));
     }
 
     /// Takes what the tasks need from preflight.

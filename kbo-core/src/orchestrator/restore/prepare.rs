@@ -1,5 +1,6 @@
 //! The preflight and the plan of a restore of a whole cluster.
 
+use super::streams_of;
 use crate::container::compose_up;
 use crate::ids::{NodeName, RunId};
 use crate::inventory::Dataset;
@@ -67,7 +68,19 @@ impl Orchestrator {
                 .extend(self.reformats_around(&manifest, &look.facts).await);
         }
         let run = RunId::at(self.clock.now());
-        let mut plan = Plan::restore(run, &used, &datasets, previous, &self.cluster, &look.facts.prior);
+        let streams = match datasets.contains(&Dataset::Data) {
+            true => streams_of(&look.facts, |name| used.companion(name).is_some()),
+            false => [].into(),
+        };
+        let mut plan = Plan::restore_with(
+            run,
+            &used,
+            &datasets,
+            previous,
+            &self.cluster,
+            &look.facts.prior,
+            streams,
+        );
         plan.about = about;
         plan.notes
             .extend(previous.note(&plan).or_else(|| stays(&plan, &look.facts)));

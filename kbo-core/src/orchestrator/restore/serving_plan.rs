@@ -55,6 +55,9 @@ impl Orchestrator {
     pub fn plan_serving<'a>(&'a self, prepared: &'a mut Prepared, options: ServingOptions) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let operation = prepared.plan.operation;
+            if prepared.plan.replaces_log_dirs() {
+                super::streams::judge_stores(prepared, &options);
+            }
             self.count_links(prepared, &options).await;
             if refuses(&prepared.findings) || matches!(operation, Operation::Stop | Operation::Remove) {
                 return;
@@ -229,7 +232,14 @@ impl Orchestrator {
             prepared.findings.push(Finding::warning(text).hint(PERMISSION));
         }
         if prepared.plan.topics.is_none() {
-            (prepared.plan).prove(has_quorum, has_brokers, has_groups && !planned.lets_expire);
+            let plan = &mut prepared.plan;
+            // Once the cluster has been in service, its members are today's.
+            planned.dismisses = !facts.was_in_service && plan.companions.iter().any(|name| plan.starts(name));
+            plan.prove(
+                has_quorum,
+                has_brokers,
+                has_groups && !planned.lets_expire || planned.dismisses,
+            );
         }
         prepared.plan.serving = Some(planned);
     }
@@ -279,10 +289,17 @@ impl Orchestrator {
             "consumers of the groups {} are connected: after the restore {which} can stall or skip records without an error",
             some_of(&names)
         );
+        // A restart does not make an application forget its files.
+        let but = match prepared.plan.topics.is_some() {
+            true => ", and keep no state of these topics on disk",
+            false => ", and keep no state on disk but that of Kafka Streams or of --with-data",
+        };
         (!names.is_empty()).then(
             || match prepared.plan.companions.iter().any(|name| prepared.plan.stops(name)) {
-                true => Finding::warning(format!("{text}, unless they run in companions, which kbo restarts"))
-                    .hint("restart the other consumers and producers after the restore"),
+                true => Finding::warning(format!(
+                    "{text}, unless they run in companions, which kbo restarts{but}"
+                ))
+                .hint("restart the other consumers and producers after the restore"),
                 false => Finding::warning(text).hint("restart them, and the producers, after the restore"),
             },
         )

@@ -21,6 +21,7 @@ use crate::ports::store::StoreError;
 use crate::ports::stream::StreamError;
 use crate::ports::topics::StagedPartition;
 use crate::report::chain;
+use crate::streams::STATE;
 
 impl Restore<'_> {
     /// Stages the archive of `from` on `node`: these partitions, or all of it if there are none.
@@ -187,10 +188,14 @@ impl Restore<'_> {
             Step::Swap { previous_of, .. } => previous_of.clone(),
             _ => None,
         };
+        let state = self.plan.streams.contains_key(node).then_some(STATE);
         let request = SwapRequest {
             run: self.run.id().clone(),
-            datasets: datasets.clone(),
+            datasets: BTreeSet::from_iter(datasets.iter().copied().chain(state))
+                .into_iter()
+                .collect(),
             previous_of,
+            streams: self.plan.streams.get(node).into_iter().flatten().cloned().collect(),
         };
         let transport = self.o.transport(node)?;
         let window = self.run.window();

@@ -162,9 +162,8 @@ impl Orchestrator {
         if !unsound.is_empty() {
             self.settle_in_order(&unsound_runs, !kept.is_empty(), recovered).await?;
         }
-        let mut needed = vec![];
         for (journal, begun, entries) in sound {
-            let (report, end) = self.undo_dead(journal, begun, entries, &mut needed).await;
+            let (report, end) = self.undo_dead(journal, begun, entries).await;
             if end == Phase::Stuck {
                 kept.push(report.run.clone());
             }
@@ -177,7 +176,7 @@ impl Orchestrator {
                 message: "a run of another machine is using the cluster, so no work folders are removed".to_owned(),
                 attention: false,
             }),
-            false => (recovered.swept, recovered.unswept) = self.sweep(&[&kept[..], &needed].concat()).await,
+            false => (recovered.swept, recovered.unswept) = self.sweep(&kept).await,
         }
         if kept.is_empty() && !is_in_use {
             Box::pin(self.release_bases()).await;
@@ -192,14 +191,12 @@ impl Orchestrator {
         Ok(())
     }
 
-    /// Undoes a dead run as its journal tells it. Gives the phase in which that ended, too. The run is added to `needed` if
-    /// only its snapshots have the records.
+    /// Undoes a dead run as its journal tells it. Gives the phase in which that ended, too.
     async fn undo_dead(
         &self,
         journal: Box<dyn Journal>,
         (mut plan, prior, format): (Plan, Prior, u32),
         entries: Vec<Entry>,
-        needed: &mut Vec<RunId>,
     ) -> (Report, Phase) {
         self.monitor.event(MonitorEvent::Phase(Phase::Undoing));
         if format < 2 && plan.groups.is_empty() {
@@ -221,8 +218,6 @@ impl Orchestrator {
             Event::UndoDone => Phase::RolledBack,
             _ => Phase::Stuck,
         };
-        let is_needed = run.harm().has_wiped() && run.backup().has_unsaved_snapshots();
-        needed.extend(is_needed.then(|| run.id().clone()));
         (run.finish(end).await, end)
     }
 

@@ -173,7 +173,12 @@ impl Undo<'_> {
             Box::pin(self.run.backup().rescue()).await;
         }
         let are_needed = has_wiped && self.run.backup().has_unsaved_snapshots();
-        if !are_needed && !sweeps.is_empty() {
+        for step in &mut sweeps {
+            if let Step::Clean { keep_previous, .. } = step {
+                *keep_previous |= are_needed;
+            }
+        }
+        if !sweeps.is_empty() {
             sweeps.retain(|step| step.node().is_none_or(|name| !away.contains(name)));
             course.pending = sweeps;
             course.failed |= self.rounds(&mut course).await.is_err();

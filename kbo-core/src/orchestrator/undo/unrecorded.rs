@@ -8,6 +8,7 @@ use crate::ids::NodeName;
 use crate::journal::Entry;
 use crate::plan::{PlannedTopics, Step, TopicTask};
 use crate::ports::node::{Held, NodeError, NodeErrorKind};
+use crate::streams::STATE;
 use crate::undo::undo_steps;
 
 /// Whether a node that has failed so may tell a later recovery.
@@ -86,9 +87,11 @@ impl Undo<'_> {
         }
         self.run.absences().lost = true;
         let stop = Step::stop(&node);
+        let mut datasets = held.swapped;
+        datasets.retain(|dataset| *dataset != STATE || !self.plan.streams.contains_key(&node));
         let swap = Step::Swap {
             node,
-            datasets: held.swapped,
+            datasets,
             previous_of: None,
         };
         for step in [stop, swap] {

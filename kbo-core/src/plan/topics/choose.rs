@@ -38,12 +38,21 @@ impl Choice<'_> {
         }
         let mut groups = groups_of(self.then, |topic| self.with_groups && topics.contains_key(topic));
         findings.extend(take_back(&topics, &mut groups));
+        let mut shares = shares_of(self.then, &topics);
+        for (group, offsets) in shares.extract_if(.., |_, _| !self.with_groups) {
+            let text = format!(
+                "the share group {group} had reached {}, but will start where its share.auto.offset.reset says, by default at the end",
+                super::positions(&offsets)
+            );
+            findings.push(Finding::warning(text).hint("--groups takes it back to there"));
+        }
         let brokers = self.brokers.clone();
         (
             PlannedTopics {
                 topics,
                 brokers,
                 groups,
+                shares,
                 displaced_by: None,
             },
             findings,
@@ -316,6 +325,19 @@ fn replicas_of(topic: &Topic) -> Vec<Vec<i32>> {
         .values()
         .map(|partition| partition.assigned.replicas.clone())
         .collect()
+}
+
+/// Where the backup's share groups start in the partitions as they are restored.
+fn shares_of(then: &Picture, topics: &BTreeMap<String, PlannedTopic>) -> BTreeMap<String, Vec<Committed>> {
+    let within = |one: &Committed| {
+        let mut partitions = topics.get(&one.topic)?.partitions.iter();
+        let (_, staged) = partitions.find(|(_, staged)| staged.name.number == one.partition)?;
+        let offset = one.offset.max(staged.start).min(staged.end);
+        Some(Committed { offset, ..one.clone() })
+    };
+    let shares = then.shares.iter();
+    let shares = shares.map(|(group, offsets)| (group.clone(), Vec::from_iter(offsets.iter().filter_map(within))));
+    shares.filter(|(_, offsets)| !offsets.is_empty()).collect()
 }
 
 /// The committed offsets in some topics, by group.

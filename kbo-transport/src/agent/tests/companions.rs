@@ -41,6 +41,7 @@ fn staged(lab: &Lab, data: &[PathBuf]) -> (LocalNode, SwapRequest) {
         run: run(),
         datasets: vec![Dataset::Data],
         previous_of: None,
+        streams: vec![],
     };
     (LocalNode::new(spec, None).with_engine(lab.engine.clone()), request)
 }

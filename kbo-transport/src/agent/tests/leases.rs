@@ -59,6 +59,7 @@ pub(super) fn swap() -> SwapRequest {
         run: run(),
         datasets: vec![Dataset::Config],
         previous_of: None,
+        streams: vec![],
     }
 }
 

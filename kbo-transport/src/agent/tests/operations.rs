@@ -73,6 +73,7 @@ async fn what_needs_the_container_stopped_says_so() {
         run: run(),
         datasets: vec![Dataset::Data],
         previous_of: None,
+        streams: vec![],
     };
     assert_kind(node.prove_clean().await, NodeErrorKind::State);
     let data = snapshot_of(&[Dataset::Data]);
@@ -152,6 +153,7 @@ async fn a_backup_and_a_restore_go_through_the_pipe() {
         run: run(),
         datasets: both,
         previous_of: None,
+        streams: vec![],
     };
     assert_eq!(node.swap(&swap).await.unwrap(), SwapOutcome::Swapped);
     assert_eq!(node.swap(&swap).await.unwrap(), SwapOutcome::AlreadySwapped);

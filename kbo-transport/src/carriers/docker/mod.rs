@@ -136,6 +136,8 @@ pub struct DockerCarrier {
     settings: DockerSettings,
     helpers: Helpers,
     looks_inside: bool,
+    /// Whether the helper mounts all places where a companion may have the state of Streams applications.
+    sees_state: bool,
     /// The program, if the current attempt mounts it.
     mounted: Option<LocalProgram>,
 }
@@ -144,6 +146,7 @@ impl DockerCarrier {
     /// Creates a carrier. It does nothing before [`Carrier::open`].
     pub fn new(settings: DockerSettings) -> Self {
         Self {
+            sees_state: settings.is_companion,
             settings,
             helpers: Helpers::default(),
             looks_inside: true,
@@ -394,6 +397,9 @@ impl Carrier for DockerCarrier {
                 may_mount = false;
             } else if carrier.looks_inside && names(&["pid", "cap", "proc", "authorization", "forbidden"]) {
                 carrier.looks_inside = false;
+            } else if carrier.sees_state {
+                // The source of a mount may be gone.
+                carrier.sees_state = false;
             } else {
                 return Err(error);
             }
@@ -429,7 +435,17 @@ impl DockerCarrier {
             Node::Found(node) => {
                 let mut dirs = self.settings.dirs.clone();
                 dirs.extend(self.placed(&self.settings.extra_dirs, node));
-                self.layout_with_layer(&docker, &dirs, node).await?
+                let needs_layer = self.sees_state || self.placed(&dirs, node) != dirs;
+                let upper = if needs_layer {
+                    layer::upper(&docker, node).await
+                } else {
+                    None
+                };
+                let mut layout = self.layout_with_layer(&dirs, node, upper.clone())?;
+                if self.sees_state {
+                    layout.add_state(node.mounts.as_deref().unwrap_or_default(), upper);
+                }
+                layout
             }
             // Skip directories that do not exist yet. They have no contents.
             Node::Planned(node) => {
@@ -443,17 +459,14 @@ impl DockerCarrier {
     }
 
     /// Directories without a volume are in the container's writable layer. The agent checks them, and finds a tmpfs by itself.
-    async fn layout_with_layer(
+    fn layout_with_layer(
         &self,
-        docker: &Docker,
         dirs: &[String],
         node: &ContainerInspectResponse,
+        upper: Option<String>,
     ) -> Result<Layout, NodeError> {
         let placed = self.placed(dirs, node);
-        if placed != dirs
-            && !self.settings.is_companion
-            && let Some(upper) = layer::upper(docker, node).await
-        {
+        if let Some(upper) = upper.filter(|_| placed != dirs) {
             let mut mounts = node.mounts.clone().unwrap_or_default();
             mounts.retain(|mount| mount.typ.as_deref() != Some("tmpfs"));
             mounts.push(MountPoint {

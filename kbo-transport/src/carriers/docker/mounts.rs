@@ -3,6 +3,8 @@
 use bollard::models::MountPoint;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 
+use crate::engine_api::mounted::may_hold_state;
+
 /// The mounts of the helper, and the paths of the node's directories in it.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Layout {
@@ -25,6 +27,25 @@ impl Layout {
     pub(super) fn engine_paths(&self) -> Vec<(String, String)> {
         let sources = self.sources.iter().enumerate();
         sources.map(|(n, source)| (target(n), source.clone())).collect()
+    }
+
+    /// Adds the layer and the writable mounts of a companion, as far as they are not within a source already.
+    pub(super) fn add_state(&mut self, mounts: &[MountPoint], upper: Option<String>) {
+        let mut sources = Vec::from_iter(upper);
+        for mount in mounts.iter().filter(|mount| mount.rw == Some(true)) {
+            let [source, target] = [&mount.source, &mount.destination].map(|path| path.clone().unwrap_or_default());
+            if may_hold_state(&source, &target) {
+                sources.push(normal(&source));
+                self.volumes
+                    .extend(mount.name.clone().filter(|name| !self.volumes.contains(name)));
+            }
+        }
+        sources.sort_by_key(|source| depth(source));
+        for source in sources {
+            if !self.sources.iter().any(|outer| below(outer, &source).is_some()) {
+                self.sources.push(source);
+            }
+        }
     }
 
     /// Finds each directory in the container's mounts.

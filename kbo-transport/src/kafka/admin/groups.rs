@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use kafka_protocol::messages::{
-    DescribeShareGroupOffsetsRequest, FindCoordinatorRequest, GroupId, ListGroupsRequest, OffsetCommitRequest,
-    OffsetFetchRequest,
+    FindCoordinatorRequest, GroupId, ListGroupsRequest, OffsetCommitRequest, OffsetFetchRequest,
 };
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use kbo_core::ports::serving::GroupState;
 use kbo_core::ports::topics::{LiveGroup, PartitionName};
 use kbo_core::topics::Committed;
 
-use super::{Broker, address, owned, partitions, single, structs, text, topic_name};
+use super::protocols::Protocol;
+use super::{Broker, address, owned, partitions, structs, text, topic_name};
 use crate::kafka::client::ClientError;
 use crate::kafka::wire::Reader;
 
@@ -37,6 +37,10 @@ impl Position {
             Self { offset, metadata },
         )
     }
+}
+
+fn has_members(state: &str) -> bool {
+    !matches!(state.to_ascii_lowercase().as_str(), "empty" | "dead")
 }
 
 fn commit_request(group: &str, positions: &Positions) -> OffsetCommitRequest {
@@ -74,44 +78,39 @@ impl Broker {
         self.check("ListGroups", code, "").map(|()| listed)
     }
 
-    /// Whether a group uses the consumer protocol of KIP-848.
-    pub(super) fn is_of_kip_848(&mut self, group: &str) -> Result<bool, ClientError> {
-        Ok((self.listed()?.iter()).any(|(name, _, kind)| name == group && kind == "consumer"))
+    /// Whether a group has another protocol than the classic one.
+    pub(super) fn is_modern(&mut self, group: &str) -> Result<bool, ClientError> {
+        Ok((self.listed()?.iter()).any(|(name, _, kind)| name == group && Protocol::of(kind).is_some()))
     }
 
     /// The groups that this broker coordinates.
     pub(super) fn groups(&mut self) -> Result<Vec<LiveGroup>, ClientError> {
         let mut groups = vec![];
         for (name, state, kind) in self.listed()? {
+            let shares = if kind == "share" {
+                self.shares(&name)?
+            } else {
+                [].into()
+            };
             groups.push(LiveGroup {
-                has_members: !matches!(state.to_ascii_lowercase().as_str(), "empty" | "dead"),
-                shares: if kind == "share" { self.shares(&name)? } else { vec![] },
+                has_members: has_members(&state),
+                shares: shares.into_keys().collect(),
                 name,
             });
         }
         Ok(groups)
     }
 
-    /// The topics of which a share group keeps state.
-    fn shares(&mut self, name: &str) -> Result<Vec<String>, ClientError> {
-        let group = DescribeShareGroupOffsetsRequestGroup::default()
-            .with_group_id(GroupId(text(name)))
-            .with_topics(None);
-        let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![group]);
-        let (topics, code, message) = self.call(&request, |r, _| {
-            single(r, |r| {
-                r.string()?;
-                let topics = structs(r, |r| {
-                    let (topic, _id) = (owned(r)?, r.array::<16>()?);
-                    // Its partitions: number, offset, epoch and error.
-                    structs(r, |r| Ok((r.i32()?, r.i64()?, r.i32()?, r.i16()?, r.string()?)))?;
-                    Ok(topic)
-                })?;
-                Ok((topics, r.i16()?, owned(r)?))
-            })
-        })?;
-        self.check(&format!("DescribeShareGroupOffsets of {name}"), code, &message)
-            .map(|()| topics)
+    /// Removes the members of the groups that this broker coordinates. Returns the groups in which that has failed.
+    pub(super) fn dismiss_all(&mut self) -> Result<BTreeMap<String, GroupState>, ClientError> {
+        let mut denied = BTreeMap::new();
+        for (name, _, kind) in self.listed()?.into_iter().filter(|(_, state, _)| has_members(state)) {
+            match self.dismiss(&name, &kind) {
+                Err(ClientError::Failed(error)) => _ = denied.insert(name, GroupState::Denied(error.message)),
+                dismissed => dismissed?,
+            }
+        }
+        Ok(denied)
     }
 
     /// `host:port` of the broker that coordinates a group.
@@ -124,33 +123,19 @@ impl Broker {
 
     /// Commits offsets at the group's coordinator, and reads them back. Fails if the group has members.
     pub(in crate::kafka) fn commit(&mut self, group: &str, positions: &Positions) -> Result<(), ClientError> {
-        if self.commit_for(group, positions, None)? {
+        if self.try_commit(group, positions)? {
             return Ok(());
         }
         let error = NodeError::new(NodeErrorKind::Refused, format!("the group {group} has members"));
         Err(ClientError::Failed(error.hint("stop its consumers")))
     }
 
-    /// The same, but returns false if the group has members. With `period_ms` the offsets last that long from now, however long the group
-    /// has been empty.
-    pub(super) fn commit_for(
-        &mut self,
-        group: &str,
-        positions: &Positions,
-        period_ms: Option<i64>,
-    ) -> Result<bool, ClientError> {
-        /// The last version of OffsetCommit with a period.
-        const WITH_PERIOD: i16 = 4;
+    /// The same, but returns false if the group has members.
+    pub(super) fn try_commit(&mut self, group: &str, positions: &Positions) -> Result<bool, ClientError> {
         let all: Vec<_> = positions.iter().collect();
         let by_topic = all.chunk_by(|one, next| one.0.topic == next.0.topic);
-        let request = commit_request(group, positions);
-        let codes = match period_ms {
-            Some(ms) => self.call_in(WITH_PERIOD, &request.with_retention_time_ms(ms), |r, _| {
-                partitions(r, Reader::i16)
-            }),
-            None => self.call(&request, |r, _| partitions(r, Reader::i16)),
-        };
-        for (name, code) in codes? {
+        // Without `retention_time_ms`, with which the offsets would expire on a fixed date even while the group is in use.
+        for (name, code) in self.call(&commit_request(group, positions), |r, _| partitions(r, Reader::i16))? {
             if code == ResponseError::UnknownMemberId.code() {
                 return Ok(false);
             }

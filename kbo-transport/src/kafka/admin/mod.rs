@@ -7,8 +7,11 @@
 mod coordinators;
 mod fetch;
 mod groups;
+mod members;
 mod producers;
+mod protocols;
 mod serving;
+mod shares;
 mod topics;
 
 use std::collections::BTreeMap;

@@ -55,8 +55,14 @@ pub(in crate::kafka) fn serve(
         ServingRequest::SkipProducerIds { floor, .. } => broker.issue_up_to(*floor).map(ServingAnswer::Skipped),
         ServingRequest::Topics(names) => broker.served(names).map(ServingAnswer::Topics),
         ServingRequest::Groups(names) => coordinated(names, |name| broker.group_state(name)),
-        ServingRequest::Renew { groups, period_ms } => {
-            coordinated(groups.keys(), |name| broker.renew(name, &groups[name], *period_ms))
+        ServingRequest::Renew { groups, .. } => {
+            let answer = coordinated(groups.keys(), |name| broker.renew(attempt, name, &groups[name]));
+            broker.await_empty(groups.keys());
+            answer
+        }
+        ServingRequest::Dismiss => broker.dismiss_all().map(ServingAnswer::Groups),
+        ServingRequest::StartShares { group, offsets } => {
+            broker.start_shares(group, offsets).map(|()| ServingAnswer::Done)
         }
         ServingRequest::MayRenew(groups) => broker.denied_renewals(groups).map(ServingAnswer::Groups),
         _ => Err(ClientError::Failed(NodeError::new(
@@ -188,7 +194,7 @@ impl Broker {
     }
 
     /// Commits the offsets again that the group has lost, or has not passed. The last commits of an instant backup may be cut off.
-    fn renew(&mut self, group: &str, offsets: &[Committed], period_ms: i64) -> Result<GroupState, ClientError> {
+    fn renew(&mut self, attempt: &Attempt<'_>, group: &str, offsets: &[Committed]) -> Result<GroupState, ClientError> {
         let mut now = self.committed(group, None)?;
         let mut positions: BTreeMap<_, _> = offsets.iter().map(Position::of).collect();
         positions.retain(|name, then| match now.remove(name).filter(|now| now.offset >= 0) {
@@ -196,10 +202,9 @@ impl Broker {
             None => true,
         });
         // A classic group gets a new period when its last member leaves.
-        if !positions.is_empty()
-            && !self.commit_for(group, &positions, Some(period_ms))?
-            && self.is_of_kip_848(group)?
-        {
+        if positions.is_empty() || self.try_commit(group, &positions)? {
+            self.visit(attempt, group)?;
+        } else if self.is_modern(group)? {
             return Ok(GroupState::Busy);
         }
         self.group_state(group)

@@ -50,7 +50,8 @@ pub(crate) struct Premises<'a> {
 
 impl Premises<'_> {
     /// What the process does to the log dirs whenever it starts; of each deed the first place.
-    pub(crate) fn hazards(&self, process: &Process) -> Vec<Hazard> {
+    /// A unit runs `others` between a stop and that start, each with its setting and whether its failure prevents the start.
+    pub(crate) fn hazards(&self, others: &[(&str, Process, bool)], process: &Process) -> Vec<Hazard> {
         let mut walk = Walk {
             premises: self,
             working_dir: process.working_dir.clone(),
@@ -65,6 +66,18 @@ impl Premises<'_> {
             is_opaque: false,
             depth: 0,
         };
+        for (setting, command, is_vital) in others {
+            let (place, is_vital) = (format!("its unit's {setting}="), *is_vital);
+            walk.run(
+                &command.command,
+                &Site {
+                    place,
+                    is_vital,
+                    ..site.clone()
+                },
+            );
+            walk.working_dir.clone_from(&process.working_dir);
+        }
         walk.run(&process.command, &site);
         walk.found
     }
@@ -172,6 +185,13 @@ impl Walk<'_> {
     fn script(&mut self, text: &str, arguments: &[String], from: usize, outer: &Site, is_strict: bool) {
         let mut variables = outer.variables.clone();
         variables.extend((from..).zip(arguments).map(|(at, word)| (at.to_string(), word.clone())));
+        variables.extend(
+            outer
+                .file
+                .clone()
+                .filter(|_| from > 0)
+                .map(|file| ("0".to_owned(), file)),
+        );
         let setting = Setting {
             log_dirs: self.premises.log_dirs,
             is_strict,
@@ -197,7 +217,20 @@ impl Walk<'_> {
             }
             let mut site = site(command);
             site.is_vital = is_vital && ends_script(&commands[at..]);
-            self.run(&command.words, &site);
+            let (words, later) = (&command.words, &commands[at + 1..]);
+            match trapped(words, later) {
+                Some(script) => self.script(
+                    script,
+                    &[],
+                    0,
+                    &Site {
+                        is_vital: false,
+                        ..site
+                    },
+                    false,
+                ),
+                None => self.run(piped(command, later).as_ref().unwrap_or(words), &site),
+            }
         }
         // Many entrypoints end with `exec "$@"`.
         if let Some(last) = commands
@@ -277,6 +310,33 @@ impl Walk<'_> {
             self.found
                 .push(Hazard::new(deed, format!("`{line}` in {}", site.place)));
         }
+    }
+}
+
+/// What a `trap` runs when the container stops, unless the script replaces its shell or sets another trap later.
+fn trapped<'w>(words: &'w [String], later: &[Command]) -> Option<&'w str> {
+    let [trap, script, signals @ ..] = words else {
+        return None;
+    };
+    let is_stop = |signal: &String| ["EXIT", "0", "TERM", "SIGTERM", "15"].contains(&signal.as_str());
+    let cancels = |command: &Command| command.words.iter().any(|word| word == "exec" || word == "trap");
+    (trap == "trap" && signals.iter().any(is_stop) && !later.iter().any(cancels)).then_some(script)
+}
+
+/// The single command that does the same as `find ... | xargs rm` or `ls | xargs rm`.
+fn piped(command: &Command, later: &[Command]) -> Option<Vec<String>> {
+    let next = &later.first().filter(|_| command.end == End::Pipe)?.words;
+    let removal = &next[next
+        .iter()
+        .position(|word| word == "rm")
+        .filter(|_| next[0] == "xargs")?..];
+    let (at, name) = program(&command.words)?;
+    let mut words = command.words[at..].to_vec();
+    words.retain(|word| word != "-print0");
+    match base(name) {
+        "find" => Some([words, vec!["-exec".to_owned()], removal.to_vec()].concat()),
+        "ls" if words[1..].iter().all(|word| word.starts_with('-')) => Some([removal, &["*".to_owned()]].concat()),
+        _ => None,
     }
 }
 

@@ -296,7 +296,8 @@ impl Reading<'_> {
 /// The placeholder for what a command prints.
 fn output(command: &str) -> String {
     let has = |words: &[&str]| words.iter().any(|word| command.contains(word));
-    let draws = has(&["random-uuid", "uuidgen", "/random/uuid", "/dev/urandom"]) && !has(&["||", "&&", "if "]);
+    let draws =
+        has(&["random-uuid", "uuidgen", "/random/uuid", "/dev/urandom", "openssl rand"]) && !has(&["||", "&&", "if "]);
     [UNKNOWN].into_iter().chain(draws.then_some(DRAWN)).collect()
 }
 

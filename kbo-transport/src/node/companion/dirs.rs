@@ -32,7 +32,10 @@ impl LocalNode {
             facts.error = self.misplaced(container, dir).await.or(facts.error.take());
             for (link, target) in links {
                 let seen = self.seen_inside(container, &self.on_host(dir).join(&link)).pop();
-                let Some((_, inside)) = seen else { continue };
+                let in_layer = self.is_in_layer(dir).then(|| Path::new(&dir.label).join(&link));
+                let Some(inside) = in_layer.or(seen.map(|(_, inside)| inside)) else {
+                    continue;
+                };
                 let target = without_dots(&inside.with_file_name(target));
                 if self.has_other_data(container, &target).await {
                     let (link, path) = (link.display(), self.as_configured(container, &target));
@@ -48,18 +51,22 @@ impl LocalNode {
 
     async fn misplaced(&self, container: &ContainerFacts, dir: &DirSpec) -> Option<String> {
         let (name, here) = (&self.spec.container, self.on_host(dir));
+        if self.is_in_layer(dir) {
+            return self
+                .lacking_in_layer(dir)
+                .or(self.inner_mount(container, dir.label.as_ref()).await);
+        }
         let seen = self.seen_inside(container, &here);
-        let has_mounts = container
-            .mounts
-            .iter()
-            .any(|mount| self.source(mount).starts_with(&here));
-        if (seen.is_empty() && !has_mounts) || (self.is_helper() && is_in_memory(container, &dir.label)) {
+        if !self.is_mounted(container, dir) || (self.is_helper() && is_in_memory(container, &dir.label)) {
             let hint = match on_node(&container.mounts, &dir.label).filter(|_| !self.is_helper()) {
                 Some(path) => format!(
                     "with this transport, `data` has the path on the host: {}",
                     path.display()
                 ),
-                None => "mount a volume there, or take it out of `data`".to_owned(),
+                None => {
+                    "kbo cannot take it from this container's layer: mount a volume there, or take it out of `data`"
+                        .to_owned()
+                }
             };
             return Some(format!(
                 "it is in no volume or bind mount of the container {name} ({hint})"
@@ -71,19 +78,38 @@ impl LocalNode {
                     "its volume is mounted only while {name} runs (use transport = \"docker\")"
                 ));
             }
-            for inner in &container.mounts {
-                let at = Path::new(&inner.destination);
-                // A single file that is mounted there is configuration.
-                if at.starts_with(&inside)
-                    && self.has_other_data(container, at).await
-                    && self.engine.is_dir(name, &inner.destination).await
-                {
-                    let path = self.as_configured(container, at);
-                    return Some(format!(
-                        "{name} has another mount at {}, which a backup would lack (add {path} to `data`)",
-                        at.display()
-                    ));
-                }
+            if let Some(inner) = self.inner_mount(container, &inside).await {
+                return Some(inner);
+            }
+        }
+        None
+    }
+
+    /// Whether the container sees the directory of its host, or a part of it.
+    pub(super) fn is_mounted(&self, container: &ContainerFacts, dir: &DirSpec) -> bool {
+        let here = self.on_host(dir);
+        let is_within = |mount| self.source(mount).starts_with(&here);
+        !self.seen_inside(container, &here).is_empty() || container.mounts.iter().any(is_within)
+    }
+
+    fn is_in_layer(&self, dir: &DirSpec) -> bool {
+        self.unmounted.iter().any(|one| one.is(dir))
+    }
+
+    async fn inner_mount(&self, container: &ContainerFacts, inside: &Path) -> Option<String> {
+        let name = &self.spec.container;
+        for inner in &container.mounts {
+            let at = Path::new(&inner.destination);
+            // A single file that is mounted there is configuration.
+            if at.starts_with(inside)
+                && self.has_other_data(container, at).await
+                && self.engine.is_dir(name, &inner.destination).await
+            {
+                let path = self.as_configured(container, at);
+                return Some(format!(
+                    "{name} has another mount at {}, which a backup would lack (add {path} to `data`)",
+                    at.display()
+                ));
             }
         }
         None
@@ -96,6 +122,8 @@ impl LocalNode {
         let there = on_node(&container.mounts, &path).map(|there| self.resolved(&there));
         let is_covered =
             there.is_some_and(|there| self.spec.dirs.iter().any(|dir| there.starts_with(self.on_host(dir))));
+        let is_in_own = |dir: &DirSpec| self.is_in_layer(dir) && inside.starts_with(&dir.label);
+        let is_covered = is_covered || mount.is_none() && self.spec.dirs.iter().any(is_in_own);
         if is_covered || is_in_memory(container, &path) || mount.is_some_and(|mount| !mount.writable) {
             return false;
         }
@@ -151,11 +179,11 @@ impl LocalNode {
         there.as_deref().unwrap_or(inside).display().to_string()
     }
 
-    fn is_helper(&self) -> bool {
+    pub(super) fn is_helper(&self) -> bool {
         !self.spec.seen_paths.is_empty()
     }
 
-    fn on_host(&self, dir: &DirSpec) -> PathBuf {
+    pub(super) fn on_host(&self, dir: &DirSpec) -> PathBuf {
         self.resolved(&self.spec.on_engine(&dir.path))
     }
 

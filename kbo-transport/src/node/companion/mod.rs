@@ -1,7 +1,9 @@
 //! What differs if the container runs a companion: where its leases are, and what guards a swap in place of Kafka's lock.
 
 mod dirs;
+mod layer;
 mod ready;
+mod streams;
 
 use std::path::{Path, PathBuf};
 use std::sync::{MutexGuard, PoisonError};
@@ -11,9 +13,11 @@ use kbo_archive::snapshot::Mirror;
 use kbo_archive::swap;
 use kbo_archive::work::Place;
 use kbo_core::ids::RunId;
+use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{NodeContainer, NodeError, NodeErrorKind, SwapOutcome, SwapRequest};
 
 pub(super) use self::dirs::Sharers;
+pub(super) use self::streams::{Found, either};
 use super::processes::Processes;
 use super::{LocalNode, blocking};
 
@@ -23,6 +27,11 @@ pub(crate) const LEASES: &str = "/var/tmp";
 impl LocalNode {
     pub(super) fn is_companion(&self) -> bool {
         self.spec.companion.is_some()
+    }
+
+    /// Whether the request is about a companion's Streams state, and nothing else.
+    pub(super) fn is_state_alone(&self, request: &SwapRequest) -> bool {
+        self.is_companion() && !request.datasets.contains(&Dataset::Data)
     }
 
     /// The folder for its leases.
@@ -137,7 +146,7 @@ impl LocalNode {
 
     /// For a run without a work folder: fails if it had one. A companion that sees the folder can remove it.
     pub(super) fn refuse_lost(&self, request: &SwapRequest) -> Result<(), NodeError> {
-        if self.is_companion() && self.spec.dirs.is_empty() && !request.datasets.is_empty() {
+        if self.is_companion() && self.spec.dirs.is_empty() && request.datasets.contains(&Dataset::Data) {
             let (name, run) = (&self.spec.node, &request.run);
             let text = format!("run {run} may have replaced data of {name}, which now has none configured");
             return Err(NodeError::new(NodeErrorKind::State, text)

@@ -103,6 +103,15 @@ impl Service {
         self.was_killed.load(Ordering::Relaxed) || self.status().await.is_ok_and(is_recorded)
     }
 
+    /// See [`Status::others`].
+    pub(super) async fn other_commands(&self) -> Vec<(&'static str, Process, bool)> {
+        let Ok((systemctl, status)) = self.status().await else {
+            return vec![];
+        };
+        let account = self.account(systemctl, &status).await;
+        status.others(&account.home, systemctl.user.is_some())
+    }
+
     async fn ask(&self, systemctl: Systemctl) -> Result<Status, NodeError> {
         Status::of(systemctl, &self.unit).await.map_err(|why| {
             let text = format!("systemctl{} show {}: {why}", systemctl.option(), self.unit);

@@ -18,6 +18,9 @@ const PROPERTIES: &str = "--property=Id,LoadState,ActiveState,SubState,FreezerSt
     ExecStart,ExecStop,Environment,EnvironmentFiles,WorkingDirectory,User,Group,FragmentPath,DropInPaths,UnitFileState,Transient,\
     RefuseManualStop,RefuseManualStart,KillMode,PrivateTmp,TimeoutStopUSec,WantedBy,RequiredBy,BoundBy,ConsistsOf,PropagatesStopTo";
 
+/// What may stand before a command, and changes how systemd runs it.
+const PREFIXES: [char; 4] = ['-', '+', '!', ':'];
+
 /// The exit code after SIGKILL.
 pub(super) const KILLED: i64 = 137;
 
@@ -129,6 +132,36 @@ impl Status {
 
     /// `ExecStart=` with its variables expanded. `home` is that of the service's user.
     pub(crate) fn process(&self, home: &str, is_of_user: bool) -> Process {
+        // systemd shows the command without its quotes, so one that has any is taken from the files.
+        let written = self.written("ExecStart").pop();
+        let words = match written.filter(|command| command.contains(['"', '\'', '\\'])) {
+            Some(written) => self.words(&written, home),
+            None => {
+                let shown = self.all("ExecStart").flat_map(commands).last().unwrap_or_default();
+                shown.split_whitespace().map(str::to_owned).collect()
+            }
+        };
+        self.expanded(words, home, is_of_user)
+    }
+
+    /// The same for what else runs between a stop and the next start, each with its setting and whether its failure prevents the start.
+    pub(crate) fn others(&self, home: &str, is_of_user: bool) -> Vec<(&'static str, Process, bool)> {
+        let mut all = vec![];
+        for setting in ["ExecStop", "ExecStopPost", "ExecStartPre"] {
+            for written in self.written(setting) {
+                let mut prefixes = written.chars().take_while(|first| PREFIXES.contains(first));
+                let is_vital = setting == "ExecStartPre" && !prefixes.any(|first| first == '-');
+                all.push((
+                    setting,
+                    self.expanded(self.words(&written, home), home, is_of_user),
+                    is_vital,
+                ));
+            }
+        }
+        all
+    }
+
+    fn expanded(&self, words: Vec<String>, home: &str, is_of_user: bool) -> Process {
         let env = self.environment();
         let expanded = |word: String| match env.iter().find(|(name, _)| word.strip_prefix('$') == Some(name)) {
             Some((_, value)) => unit_words(value),
@@ -145,21 +178,25 @@ impl Status {
             dir => dir,
         };
         Process {
-            command: self.words(home).into_iter().flat_map(expanded).collect(),
+            command: words.into_iter().flat_map(expanded).collect(),
             working_dir: working_dir.to_owned(),
         }
     }
 
-    /// systemd shows the command without its quotes, so one that has any is taken from the files.
-    fn words(&self, home: &str) -> Vec<String> {
+    /// The commands of a setting as the files have them. An empty one removes those before it.
+    fn written(&self, setting: &str) -> Vec<String> {
         let files = self.files().into_iter().map(|(_, text)| text.replace("\\\n", " "));
         let text = files.collect::<Vec<_>>().join("\n");
         let settings = text.lines().filter_map(|line| line.split_once('='));
-        let written = settings.rev().find(|(key, _)| key.trim() == "ExecStart");
-        let Some((_, written)) = written.filter(|(_, command)| command.contains(['"', '\'', '\\'])) else {
-            let shown = self.all("ExecStart").flat_map(commands).last().unwrap_or_default();
-            return shown.split_whitespace().map(str::to_owned).collect();
-        };
+        let all = Vec::from_iter(
+            settings
+                .filter(|(key, _)| key.trim() == setting)
+                .map(|(_, command)| command.trim().to_owned()),
+        );
+        all.rsplit(String::is_empty).next().unwrap_or_default().to_vec()
+    }
+
+    fn words(&self, written: &str, home: &str) -> Vec<String> {
         let name = self.get("Id").trim_end_matches(".service");
         let instance = name.split_once('@').map_or("", |(_, instance)| instance);
         let specified = |word: &String| {
@@ -168,7 +205,7 @@ impl Status {
                 .map(|part| part.replace("%i", instance).replace("%h", home));
             parts.collect::<Vec<_>>().join("%")
         };
-        let words = unit_words(written.trim_start_matches([' ', '-', '+', '!', ':']));
+        let words = unit_words(written.trim_start_matches(PREFIXES));
         words.iter().map(specified).collect()
     }
 }
@@ -240,7 +277,7 @@ mod tests {
     fn the_command_keeps_its_quoted_words_and_gets_its_variables() {
         let dir = tempfile::tempdir().unwrap();
         let at = |name: &str| dir.path().join(name).display().to_string();
-        std::fs::write(at("unit"), "[Service]\nExecStart=/old\n").unwrap();
+        std::fs::write(at("unit"), "[Service]\nExecStartPre=/old\nExecStartPre=\nExecStartPre=+-/bin/rm ${HOME_DIR}\nExecStartPre=/a -b\nExecStart=/old\n").unwrap();
         let drop_in = "[Service]\nExecStart=\nExecStart=-/bin/start \\\n \"${HOME_DIR}/my %i.properties\" $MORE\n";
         std::fs::write(at("drop-in"), drop_in).unwrap();
         std::fs::write(
@@ -255,7 +292,14 @@ mod tests {
             at("drop-in"),
             at("variables")
         );
-        let process = Status(shown).process("/", false);
+        let status = Status(shown);
+        let preparations = status.others("/", false).into_iter();
+        let preparations = preparations.map(|(_, process, is_vital)| (process.command.join(" "), is_vital));
+        assert_eq!(
+            Vec::from_iter(preparations),
+            [("/bin/rm /opt/k".to_owned(), false), ("/a -b".to_owned(), true)]
+        );
+        let process = status.process("/", false);
         assert_eq!(
             process.command,
             ["/bin/start", "/opt/k/my 2.properties", "--override", "a=b"]

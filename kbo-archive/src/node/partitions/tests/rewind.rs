@@ -6,7 +6,7 @@ use super::*;
 use crate::kafka::segment::{CONTROL, TRANSACTIONAL};
 use crate::topics::tests::logs::{LogDir as Backup, PREPARE_COMMIT, WATCH, record, state};
 use crate::topics::tests::{SEGMENT, line};
-use crate::topics::{find_decided, records_of, rewind};
+use crate::topics::{Record, find_decided, records_of, rewind};
 
 /// The time of a generated batch. Those in the tests count from it.
 const ZERO: i64 = 1_700_000_000_000;
@@ -127,7 +127,15 @@ fn a_cut_at_any_offset_keeps_exactly_the_records_before_it_in_every_codec_and_fo
     let before = |log: &[u8], end: i64| {
         let mut lines = vec![];
         records_of(log, &mut |record| {
-            lines.extend((record.offset < end).then(|| line(record)))
+            // The value of a marker is an epoch, which a restore changes.
+            let is_marker = record.key.is_some_and(|key| key.len() == 4 && key.starts_with(&[0; 3]));
+            let value = record.value.filter(|_| !is_marker);
+            lines.extend((record.offset < end).then(|| {
+                line(&Record {
+                    value,
+                    ..record.clone()
+                })
+            }))
         })
         .unwrap();
         lines

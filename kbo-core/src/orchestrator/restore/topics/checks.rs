@@ -145,7 +145,7 @@ impl Brokers<'_> {
         let (groups, rewinds) = (self.groups().await?, self.plan.rewinds());
         for group in &groups {
             let name = &group.name;
-            if group.has_members && self.plan.groups.contains_key(name) {
+            if group.has_members && (self.plan.groups.contains_key(name) || self.plan.shares.contains_key(name)) {
                 let text = format!("the group {name} has members, so its offsets cannot be restored");
                 let other = if rewinds { "" } else { ", or leave out --groups" };
                 in_use(text, &format!("stop its consumers{other}"));
@@ -155,7 +155,7 @@ impl Brokers<'_> {
                     format!(
                         "the share group {name} keeps the state of records in {topic}, which would not fit the restored ones"
                     ),
-                    "stop its consumers, and remove that state with kafka-share-groups.sh --delete-offsets",
+                    "stop its consumers, remove that state with kafka-share-groups.sh --delete-offsets, and restore with --groups: it then starts where it was in the backup, or else at the end",
                 );
             }
         }

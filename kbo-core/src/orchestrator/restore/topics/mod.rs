@@ -3,6 +3,7 @@
 mod brokers;
 mod checks;
 mod displaced;
+mod groups;
 mod offsets;
 mod ownership;
 mod readers;

@@ -87,6 +87,9 @@ impl TopicRestore<'_> {
             for group in self.plan.groups.keys() {
                 self.tell_uncommitted(group, "the run ended before");
             }
+            for group in self.plan.shares.keys() {
+                self.tell_unstarted(group, "the run ended before");
+            }
         }
     }
 

@@ -21,6 +21,7 @@ impl Orchestrator {
             topics: BTreeMap::new(),
             brokers: self.ids_of_running_brokers(facts),
             groups: BTreeMap::new(),
+            shares: BTreeMap::new(),
             displaced_by: Some(kept.run.clone()),
         };
         let mut about = vec![format!("bring back the records that the topics lack, from the {kept}")];

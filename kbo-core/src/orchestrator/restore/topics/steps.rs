@@ -10,7 +10,6 @@ use crate::planted::{self, Mistake};
 use crate::ports::node::CleanRequest;
 use crate::ports::serving::ServingRequest;
 use crate::ports::topics::{Admin, TopicsRequest};
-use crate::report::chain;
 
 /// With these settings Kafka appends to the segments that are linked already, and begins no others.
 const ONE_SEGMENT: [(&str, &str); 2] = [("segment.bytes", "2147483647"), ("segment.ms", "9223372036854775807")];
@@ -52,14 +51,7 @@ impl TopicRestore<'_> {
                     }
                 }
             }
-            TopicTask::Commit => {
-                for (group, offsets) in &self.plan.groups {
-                    match self.brokers.commit(group, offsets, true).await {
-                        Ok(()) => self.run.restore().state().amend(|served| served.groups += 1),
-                        Err(error) => self.tell_uncommitted(group, &chain(&error)),
-                    }
-                }
-            }
+            TopicTask::Commit => self.commit_groups().await,
             // Like all replaced data, they stay if something is not in order.
             TopicTask::DropAside if !self.run.results().attention.is_empty() => {}
             TopicTask::DropAside => self.drop_aside().await?,
@@ -107,16 +99,6 @@ impl TopicRestore<'_> {
             outcomes.push(self.set_aside(&node).await);
         }
         outcomes.into_iter().collect()
-    }
-
-    pub(super) fn tell_uncommitted(&self, group: &str, why: &str) {
-        let how = match self.plan.rewinds() {
-            true => format!("to {}, or it may skip new records", self.plan.positions(group)),
-            false => "as `kbo topics --groups` shows them".to_owned(),
-        };
-        self.run.attend(format!(
-            "the offsets of the group {group} are not restored: {why}; set them with kafka-consumer-groups.sh, {how}"
-        ));
     }
 
     /// Stages the partitions that `node` gets from the archive of `from`.

@@ -25,10 +25,13 @@ fn hazards(command: &[&str], files: &[(&str, &str)], compares_ids: bool) -> Vec<
                 .map(|(_, text)| (*text).to_owned())
         },
     };
-    premises.hazards(&Process {
-        command: command.iter().map(|word| (*word).to_owned()).collect(),
-        working_dir: "/opt/kafka".to_owned(),
-    })
+    premises.hazards(
+        &[],
+        &Process {
+            command: command.iter().map(|word| (*word).to_owned()).collect(),
+            working_dir: "/opt/kafka".to_owned(),
+        },
+    )
 }
 
 /// The deeds of a script, in which `START`, `RUN` and `DRAW` stand for the constants.
@@ -71,8 +74,13 @@ fn a_script_that_empties_the_log_dir_is_found_however_it_says_so() {
         "until nc -z db 1; do sleep 1; done; cub ready || exit 1; (rm -rf /tmp/logs/*); START",
         "case $CLEAN in true) rm -rf /tmp/logs;; esac; START",
         "cat <<EOF >/tmp/x\na=b\nEOF\nrm -rf /tmp/logs; START",
+        "trap 'rm -rf /tmp/logs/*' EXIT; START",
+        "find /tmp/logs -mindepth 1 -print0 | xargs -0 rm -rf; START",
+        "cd /tmp/logs && ls -A | xargs rm -rf; START",
     ];
     let dir = "/tmp/logs".to_owned();
+    let script = "if [ \"$(id -u)\" = 0 ]; then exec gosu kafka \"$0\" \"$@\"; fi\nrm -rf /tmp/logs/*\n";
+    assert_eq!(hazards(&["/entry.sh"], &[("/entry.sh", script)], true).len(), 1);
     assert_all(&scripts, &[Deed::Empties { dir }]);
 }
 
@@ -108,6 +116,9 @@ fn healthy_scripts_that_look_similar_are_not_blamed() {
         "rm -rf /tmp/logs/lost+found && exec RUN",
         "rm -f /tmp/logs/.lock /tmp/logs/*.checkpoint /tmp/logs/__cluster_metadata-0/quorum-state; START",
         "rm -f /tmp/logs/*; START",
+        "trap 'rm -rf /tmp/logs/*' EXIT; exec RUN",
+        "trap 'rm -rf /tmp/logs/*' ERR; START",
+        "find /tmp/logs -name '*.lock' | xargs rm -f; cd /tmp/logs; ls | grep lost | xargs rm -rf; START",
         "rm -rf /tmp/logs-old /tmp/*.log /opt/kafka/logs/* logs $NONE/x \"\"; START",
         "echo rm -rf /tmp/logs # rm -rf /tmp/logs\nSTART",
         "find /tmp/logs -name '*.lock' -delete; find /tmp/logs -type f -mtime +7 -delete; find /tmp/logs; START",

@@ -246,7 +246,11 @@ impl<'a> Flow<'a> {
         }];
         commands.extend(self.call(&rest, is_sure, end));
         self.record(&mut commands, is_sure);
-        self.may_have_ended |= runs != Fit::Not && !is_text && leaves(&rest);
+        // A script that runs itself as another user gets to its later commands all the same.
+        let is_repeated = variables
+            .get("0")
+            .is_some_and(|own| rest.iter().skip(1).any(|word| word == own));
+        self.may_have_ended |= runs != Fit::Not && !is_text && leaves(&rest) && !is_repeated;
         if !rest.is_empty() && end != End::Pipe {
             let result = Some(self.result(&rest, is_asking))
                 .filter(|_| !has_doubt)

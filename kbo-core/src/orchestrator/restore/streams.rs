@@ -1,0 +1,100 @@
+//! Which state of Kafka Streams applications a restore sets aside, and what it says of state that cannot be built again.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::ServingOptions;
+use crate::ids::NodeName;
+use crate::inventory::Dataset;
+use crate::orchestrator::{Facts, Prepared};
+use crate::plan::{Plan, Step, Streams};
+use crate::planted::{self, Mistake};
+use crate::preflight::Finding;
+use crate::streams::StreamsState;
+use crate::text::some_of;
+
+/// The state of companions, except that within the data of those that get other data.
+fn uncovered(facts: &Facts, gets_data: impl Fn(&NodeName) -> bool) -> Vec<(&NodeName, &StreamsState)> {
+    let reached = facts
+        .companions
+        .iter()
+        .filter_map(|(name, facts)| Some((name, facts.as_ref().ok()?)));
+    let states = reached.flat_map(|(name, facts)| facts.streams.iter().map(move |state| (name, state)));
+    let (covered, mut others): (Vec<_>, Vec<_>) = states.partition(|(name, state)| state.is_in_data && gets_data(name));
+    others.retain(|(_, state)| covered.iter().all(|(_, same)| same.process != state.process));
+    others
+}
+
+/// The directories that a restore of Kafka's data sets aside.
+pub(in crate::orchestrator) fn streams_of(facts: &Facts, gets_data: impl Fn(&NodeName) -> bool) -> Streams {
+    let mut streams = BTreeMap::<_, BTreeSet<_>>::new();
+    for (name, state) in uncovered(facts, gets_data) {
+        if !state.is_unreached && !planted::is(Mistake::StateStays) {
+            streams.entry(name.clone()).or_default().insert(state.dir.clone());
+        }
+    }
+    streams
+}
+
+fn left_in(facts: &Facts, plan: &Plan) -> Vec<(NodeName, StreamsState)> {
+    let states = uncovered(facts, |name| plan.swapped_datasets(name).contains(&Dataset::Data));
+    states
+        .into_iter()
+        .map(|(name, state)| (name.clone(), state.clone()))
+        .collect()
+}
+
+/// What a person has to do about state that stays although Kafka's data go back.
+pub(super) fn unreached(facts: &Facts, plan: &Plan) -> Vec<String> {
+    let states = left_in(facts, plan).into_iter();
+    let states = states.filter(|(_, state)| state.is_unreached && plan.replaces_log_dirs());
+    let text = |(name, state): (NodeName, StreamsState)| {
+        format!(
+            "kbo cannot replace the Streams state of {name} in {}, with which it gives wrong results on restored topics: stop {name} and remove that state, or recreate its container",
+            state.dir
+        )
+    };
+    states.map(text).collect()
+}
+
+/// Names the stores that Kafka cannot fill again, and makes the plan keep them. `kbo previous restore` needs the other replaced data too.
+pub(super) fn judge_stores(prepared: &mut Prepared, options: &ServingOptions) {
+    let Prepared { plan, findings, facts } = prepared;
+    let hint =
+        "over SSH, kbo needs root (`become = true`); in a shared or network folder, mount a volume there instead";
+    let unreached = unreached(facts, plan).into_iter();
+    findings.extend(unreached.map(|text| Finding::warning(text).hint(hint)));
+    let today = facts.partitions.iter().flatten().map(|partition| &*partition.topic);
+    let then = options.expectation.iter().flat_map(|known| known.topics.keys());
+    let topics = today.chain(then.map(String::as_str)).collect();
+    for (name, state) in left_in(facts, plan) {
+        let mut kept = facts
+            .node(&name)
+            .into_iter()
+            .flat_map(|facts| facts.kept.iter().flatten());
+        let comes_back = kept.any(|kept| kept.dir == state.dir && Some(&kept.run) == plan.previous_of());
+        let stores = state.unlogged(&topics);
+        if stores.is_empty() || comes_back || !plan.streams.contains_key(&name) {
+            continue;
+        }
+        let fate = match plan.discard_previous {
+            true => "--discard-previous deletes them".to_owned(),
+            false => "all that this run replaces is kept for `kbo previous`".to_owned(),
+        };
+        let (stores, dir) = (some_of(&stores), &state.dir);
+        let text = format!("these stores in {dir} have no changelog topic, so they start empty: {stores}; {fate}");
+        let hint =
+            format!("a backup with `--with-data {name}:{dir}`, or with that directory as `data` in kbo.toml, has them");
+        findings.push(Finding::warning(text).on(&name).hint(hint));
+        let steps = plan.phases.iter_mut().flat_map(|planned| &mut planned.steps);
+        for step in steps.filter(|_| !plan.discard_previous) {
+            if let Step::Clean {
+                keep_previous,
+                until_ready,
+                ..
+            } = step
+            {
+                (*keep_previous, *until_ready) = (true, false);
+            }
+        }
+    }
+}

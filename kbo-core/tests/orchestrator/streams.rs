@@ -1,0 +1,61 @@
+//! The state of Streams applications in companions, and the members that a backup has in their groups.
+
+use kbo_core::inventory::Dataset;
+use kbo_core::orchestrator::RestoreRequest;
+use kbo_core::report::Outcome;
+use kbo_core::streams::STATE;
+use kbo_testing::{FakeCluster, Shape};
+
+use crate::scene::{Alone, Job, Scene, restoring};
+
+const STACK: Shape = Shape::SINGLE.with_companions(&[1, 0]);
+
+fn is_aside(scene: &Scene, name: &str) -> bool {
+    scene.cluster.with(name, |node| node.live.contains_key(&STATE))
+}
+
+fn has_unlogged_store(cluster: &FakeCluster) {
+    cluster.with("app2", |node| node.streams = Some(["counts".to_owned()].into()));
+}
+
+#[tokio::test]
+async fn a_store_without_a_changelog_is_named_and_comes_back_with_the_replaced_data() {
+    let scene = Scene::with(STACK, Job::ProvenRestore, has_unlogged_store).await;
+    let orchestrator = scene.orchestrator(None);
+    let report = scene.run(&orchestrator).await;
+    assert_eq!(report.outcome, Outcome::Done, "{report:#?}");
+    assert!(format!("{:?}", report.findings).contains("no changelog topic, so they start empty: counts"));
+    assert!(is_aside(&scene, "app2") && !is_aside(&scene, "db1"));
+    assert!(!scene.cluster.serving(|kafka| kafka.has_members));
+
+    let (kept, _) = orchestrator.kept().await;
+    assert!(
+        kept[0].complete && !kept[0].until_ready && kept[0].nodes().len() == 3,
+        "{kept:#?}"
+    );
+    let report = orchestrator
+        .execute_alone(orchestrator.prepare_go_back(None).await)
+        .await;
+    assert_eq!(report.outcome, Outcome::Done, "{report:#?}");
+    assert!(scene.cluster.content() == scene.original && orchestrator.kept().await.0.is_empty());
+}
+
+#[tokio::test]
+async fn state_is_set_aside_whenever_all_of_kafkas_data_go_back() {
+    let streams = |cluster: &FakeCluster| cluster.with("db1", |node| node.streams = Some([].into()));
+    let scene = Scene::with(STACK, Job::ProvenRestore, streams).await;
+    let manifest = scene.store.manifest_of(&scene.visible[0]).unwrap();
+    for (dataset, kafka_only, line) in [
+        (Dataset::Data, false, Some("swap data of db1")),
+        (Dataset::Data, true, Some("swap the Streams state of db1")),
+        (Dataset::Config, false, None),
+    ] {
+        let request = RestoreRequest {
+            kafka_only,
+            ..restoring(manifest.clone(), vec![dataset])
+        };
+        let plan = scene.orchestrator(None).prepare_restore(request).await.plan.to_string();
+        assert_eq!(plan.contains("db1: /tmp/kafka-streams/app"), line.is_some(), "{plan}");
+        assert!(line.is_none_or(|line| plan.contains(line)), "{plan}");
+    }
+}
