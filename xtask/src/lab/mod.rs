@@ -53,7 +53,7 @@ pub(crate) use paths::workspace;
 pub use shape::Shape;
 pub use shell::Output;
 pub(crate) use single::Single;
-pub(crate) use stack::stack_programs;
+pub(crate) use stack::{applications, stack_programs};
 pub(crate) use vm::sent_to_vms;
 
 /// Domain of the host names of all nodes.

@@ -1,4 +1,5 @@
-//! The programs around Kafka in `xtask/lab/stack`: a Connect worker, and a writer with its database driver.
+//! The programs around Kafka: a Connect worker and a writer with its database driver (`xtask/lab/stack`), and the clients in
+//! `xtask/lab/applications`.
 
 use std::path::Path;
 
@@ -7,26 +8,41 @@ use anyhow::{Context, Result};
 use super::shell::Cmd;
 use super::{image, packages, paths};
 
+/// Copies a jar from Maven into a folder.
+fn fetch(group: &str, name: &str, version: &str, to: &Path) -> Result<()> {
+    let (_lock, cache) = (paths::lock()?, paths::cache_dir()?.join("stack"));
+    let jar = cache.join(format!("{name}-{version}.jar"));
+    if !jar.exists() {
+        packages::ensure(packages::IMAGE)?;
+        Cmd::new("mvn")
+            .args(["--quiet", "--batch-mode", "dependency:copy"])
+            .arg(format!("-Dartifact={group}:{name}:{version}"))
+            .arg(format!("-DoutputDirectory={}", cache.display()))
+            .run()?;
+    }
+    Cmd::new("cp").arg(jar).arg(to).run()
+}
+
+/// Creates the folder with the applications and what they need beside Kafka's jars. Returns their class path on this machine.
+pub(crate) fn applications(version: &str, to: &Path) -> Result<String> {
+    Cmd::new("cp")
+        .arg("-r")
+        .arg(paths::source("applications")?)
+        .arg(to)
+        .run()?;
+    fetch("org.apache.kafka", "kafka-streams", version, to)?;
+    fetch("org.rocksdb", "rocksdbjni", "10.1.3", to)?;
+    let classes = format!("{0}:{0}/*:{1}/*", to.display(), image::jars(version)?.display());
+    let javac = Cmd::new("javac").args(["--release", "17", "-proc:none", "-cp", &classes]);
+    let compiled = javac.arg(to.join("Applications.java")).run();
+    compiled.context("cannot compile the applications").map(|()| classes)
+}
+
 /// Creates the folder that the containers of the stack mount. The worker itself is among Kafka's jars.
 pub(crate) fn stack_programs(version: &str, to: &Path) -> Result<()> {
     Cmd::new("cp").arg("-r").arg(paths::source("stack")?).arg(to).run()?;
-    let cache = paths::cache_dir()?.join("stack");
-    for (group, name, version) in [
-        ("org.apache.kafka", "connect-file", "3.9.1"),
-        ("org.postgresql", "postgresql", "42.7.7"),
-    ] {
-        let _lock = paths::lock()?;
-        let jar = cache.join(format!("{name}-{version}.jar"));
-        if !jar.exists() {
-            packages::ensure(packages::IMAGE)?;
-            Cmd::new("mvn")
-                .args(["--quiet", "--batch-mode", "dependency:copy"])
-                .arg(format!("-Dartifact={group}:{name}:{version}"))
-                .arg(format!("-DoutputDirectory={}", cache.display()))
-                .run()?;
-        }
-        Cmd::new("cp").arg(jar).arg(to).run()?;
-    }
+    fetch("org.apache.kafka", "connect-file", "3.9.1", to)?;
+    fetch("org.postgresql", "postgresql", "42.7.7", to)?;
     Cmd::new("javac")
         .args(["--release", "17", "-cp"])
         .arg(image::jars(version)?.join(format!("kafka-clients-{version}.jar")))

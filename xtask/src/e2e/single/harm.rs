@@ -1,12 +1,14 @@
 //! Set-ups that a restart harms: scripts that wipe or format, ports that move, and companions that write at each start.
 
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
 use super::field::VOLUME;
 use super::project::{INSTANT, Project, RESTORE};
 use super::{Case, Scene};
+use crate::e2e::nodes::wait_until;
 use crate::lab::{self, Image, Single};
 
 pub(super) const CASES: &[Case] = &[
@@ -27,6 +29,7 @@ pub(super) const CASES: &[Case] = &[
     )
     .long(),
     Case::new("harm_a_hidden_wipe_is_called_that_and_loses_nothing", hidden_wipe).long(),
+    Case::new("harm_a_killed_backup_keeps_what_its_start_has_wiped", killed).long(),
     Case::new("harm_a_backup_exists_although_kafka_cannot_start_again", failed_start).long(),
     Case::new(
         "harm_a_reset_names_a_seeder_a_moved_port_and_the_hooks_of_compose",
@@ -135,6 +138,38 @@ fn hidden_wipe(scene: &mut Scene) -> Result<()> {
     project.has(&second)?;
     project.kbo.expect(0, &["restore", id, "--yes"])?;
     project.has(&first)
+}
+
+fn killed(scene: &mut Scene) -> Result<()> {
+    let mut project = Project::filled(scene, Image::APACHE, &[VOLUME, &command(HIDDEN)])?;
+    for is_alone in [true, false] {
+        let records = project.produce("orders")?;
+        let grace = if is_alone { "5" } else { "600" };
+        let mut run = project
+            .kbo
+            .with("KBO_LIMITS_LEASE_GRACE_SECONDS", grace)
+            .spawn(&["backup"])?;
+        ensure!(run.says("done step=snapshot")?, "the backup has taken no snapshot");
+        run.kill()?;
+        if is_alone {
+            wait_until("the agent has kept the snapshot", Duration::from_secs(180), || {
+                std::thread::sleep(Duration::from_secs(3));
+                Ok(project.kbo.run(&["status"])?.tells("kbo previous restore"))
+            })?;
+        }
+        project
+            .kbo
+            .expect(4, &["recover"])?
+            .says("wiped")?
+            .says("kbo previous restore")?;
+        project.change(MENDED)?;
+        project.up()?;
+        project.kbo.expect(0, &["previous", "restore", "--yes"])?;
+        project.has(&records)?;
+        project.change(&command(HIDDEN))?;
+        project.up()?;
+    }
+    Ok(())
 }
 
 fn failed_start(scene: &mut Scene) -> Result<()> {

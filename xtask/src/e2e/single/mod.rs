@@ -1,5 +1,6 @@
 //! End-to-end tests on one combined node. Each journey has a node of its own, and several run at once, because they mostly wait for Kafka.
 
+mod applications;
 mod basics;
 mod disasters;
 mod displaced;
@@ -51,6 +52,7 @@ pub(super) fn cases() -> Vec<Case> {
     [
         // One line for each file of cases.
         stack::CASES,
+        applications::CASES,
         power_cut::CASES,
         services::CASES,
         records::CASES,

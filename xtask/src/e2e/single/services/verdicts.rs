@@ -41,6 +41,10 @@ fn refusals(site: &Site) -> Result<()> {
     kbo.expect(3, &["backup"])?.says("systemctl thaw kafka.service")?;
     machine.sh("systemctl thaw kafka")?;
 
+    amend(site, &format!("ExecStartPre=/bin/sh -c 'rm -rf {}/*'", super::DATA))?;
+    kbo.expect(3, &["restart"])?.says("ExecStartPre= empties the log dir")?;
+    amend(site, "")?;
+
     let config = std::fs::read_to_string(site.dir.join("kbo.toml"))?;
     for (right, wrong, said) in [
         ("become = true", "", "only root may stop"),
