@@ -71,7 +71,8 @@ impl Host for LocalNode {
         while !dirs.is_empty() {
             let container = self.inspect().await?.filter(|container| container.facts.state.is_up());
             let now = self.log_dirs(container.as_ref()).await?;
-            if container.is_none() || now.iter().any(|dir| dir.lock == LogDirLock::Held) {
+            let is_locked = |lock| matches!(lock, LogDirLock::Held | LogDirLock::Remounted);
+            if container.is_none() || now.iter().any(|dir| is_locked(dir.lock)) {
                 break;
             }
             if Instant::now() > until {

@@ -112,7 +112,7 @@ async fn a_program_is_mounted_if_it_can_run_as_it_is_and_copied_otherwise() {
     let proc = |name: &str| std::fs::read_to_string(format!("/proc/{name}")).unwrap_or_default();
     let field = |format| docker(&["inspect", "-f", format, &node.name]);
     let is_here = proc(&format!("{}/cgroup", field("{{.State.Pid}}"))).contains(&field("{{.Id}}"))
-        && proc("1/mountinfo") == proc("self/mountinfo");
+        && (0..10).any(|_| proc("1/mountinfo") == proc("self/mountinfo"));
     for (mode, is_capable, is_mounted) in [
         (0o755, false, is_here),
         (0o700, false, false),

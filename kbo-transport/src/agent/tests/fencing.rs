@@ -142,20 +142,7 @@ async fn a_container_that_does_not_have_the_holder_of_kafkas_lock_is_not_frozen(
     for container in Frozen::each("sidecar") {
         let lab = lab(&container);
         let node = local(&lab, container.roots(), switch());
-        let log_dir = lab.spec().dirs_of(&[Dataset::Data]).remove(0).path;
-        // A process does not see its own locks.
-        let hold =
-            "import fcntl, sys; lock = open(sys.argv[1], 'w'); fcntl.lockf(lock, fcntl.LOCK_EX); sys.stdin.read()";
-        let mut kafka = std::process::Command::new("python3")
-            .args(["-c", hold])
-            .arg(log_dir.join(".lock"))
-            .stdin(std::process::Stdio::piped())
-            .spawn()
-            .unwrap();
-        while kbo_archive::lock_holder(&log_dir).is_none() {
-            assert_eq!(kafka.try_wait().unwrap(), None);
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        let mut kafka = lab.lock_holder().await;
         let linked = node.fence(&link()).await;
         // That closes its input.
         kafka.wait().unwrap();

@@ -15,7 +15,7 @@ mod streams;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -202,15 +202,46 @@ impl Lab {
         })
     }
 
-    /// Waits until all agents have ended.
+    /// A process that holds Kafka's lock until its input is closed. This one would not see a lock of its own.
+    pub(super) async fn lock_holder(&self) -> std::process::Child {
+        let hold =
+            "import fcntl, sys; lock = open(sys.argv[1], 'w'); fcntl.lockf(lock, fcntl.LOCK_EX); sys.stdin.read()";
+        let mut kafka = std::process::Command::new("python3")
+            .args(["-c", hold])
+            .arg(self.data().join(".lock"))
+            .stdin(std::process::Stdio::piped())
+            .spawn()
+            .unwrap();
+        while kbo_archive::lock_holder(&self.data()).is_none() {
+            assert_eq!(kafka.try_wait().unwrap(), None);
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        kafka
+    }
+
+    /// Waits until all agents have ended. One that has a snapshot waits for Kafka to lock the log dir, so Kafka does.
     pub(super) async fn agents_ended(&self) {
         let agents = std::mem::take(&mut *self.agents.lock().unwrap());
+        let (until, log_dir) = (
+            Instant::now() + Duration::from_secs(20),
+            self.spec().log_dirs().remove(0),
+        );
+        let mut kafka = None;
         for agent in agents {
-            tokio::time::timeout(Duration::from_secs(20), agent)
-                .await
-                .expect("an agent is still running")
-                .unwrap()
-                .unwrap();
+            while !agent.is_finished() {
+                assert!(Instant::now() < until, "an agent is still running");
+                if kafka.is_none()
+                    && self.engine.state().is_up()
+                    && kbo_archive::snapshot::rescue::exists(&run(), &log_dir)
+                {
+                    kafka = Some(self.lock_holder().await);
+                }
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+            agent.await.unwrap().unwrap();
+        }
+        if let Some(mut kafka) = kafka {
+            kafka.wait().unwrap();
         }
     }
 

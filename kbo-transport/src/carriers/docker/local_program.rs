@@ -93,5 +93,6 @@ fn is_trusted(path: &Path) -> bool {
             .is_ok_and(|meta| meta.uid() == 0 && meta.mode() & 0o022 == 0)
     };
     let mounts = |process: &str| fs::read(format!("/proc/{process}/mountinfo")).ok();
-    path.ancestors().all(is_roots) || mounts("self").is_some_and(|own| Some(own) == mounts("1"))
+    // A container that starts between the two reads makes the same list differ.
+    path.ancestors().all(is_roots) || (0..10).any(|_| mounts("self").is_some_and(|own| Some(own) == mounts("1")))
 }
