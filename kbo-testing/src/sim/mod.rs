@@ -51,6 +51,7 @@
 mod aimed;
 mod centre;
 mod deploying;
+mod draws;
 mod executor;
 mod invariants;
 mod line;

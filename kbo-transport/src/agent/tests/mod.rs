@@ -224,7 +224,7 @@ impl Lab {
         let agents = std::mem::take(&mut *self.agents.lock().unwrap());
         let (until, log_dir) = (
             Instant::now() + Duration::from_secs(20),
-            self.spec().log_dirs().remove(0),
+            self.spec().dirs_of(&[Dataset::Data]).remove(0),
         );
         let mut kafka = None;
         for agent in agents {
