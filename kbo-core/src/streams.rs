@@ -26,6 +26,9 @@ pub struct StreamsState {
     pub is_in_data: bool,
     /// Whether kbo cannot set it aside. If only the engine sees it, `dir` is a whole `state.dir`.
     pub is_unreached: bool,
+    /// Whether `dir` is a mount or the layer that kbo could not search to its end. It may have no state at all.
+    #[serde(default)]
+    pub is_unsearched: bool,
 }
 
 impl StreamsState {
@@ -47,9 +50,27 @@ impl StreamsState {
         }
     }
 
+    /// A directory that may hold some.
+    pub fn unsearched(dir: String) -> Self {
+        Self {
+            is_unsearched: true,
+            ..Self::unreached(dir)
+        }
+    }
+
+    fn application(&self) -> &str {
+        self.dir.rsplit('/').next().unwrap_or_default()
+    }
+
+    /// Whether this may be a topic of the application.
+    pub(crate) fn owns(&self, topic: &str) -> bool {
+        let rest = topic.strip_prefix(self.application());
+        !self.is_unreached && rest.is_some_and(|rest| rest.starts_with('-'))
+    }
+
     /// The stores that have no changelog among these topics.
     pub(crate) fn unlogged(&self, topics: &BTreeSet<&str>) -> Vec<String> {
-        let application = self.dir.rsplit('/').next().unwrap_or_default();
+        let application = self.application();
         let is_logged = |store: &&String| topics.contains(&*format!("{application}-{store}-changelog"));
         let unlogged = Vec::from_iter(self.stores.iter().filter(|store| !is_logged(store)).cloned());
         let is_source = |topic: &&String| !topic.ends_with("-changelog") && topics.contains(topic.as_str());

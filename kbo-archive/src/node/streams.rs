@@ -20,20 +20,24 @@ use crate::node::stage_marker::Marker;
 use crate::node::work::{DirSpec, FOLDER, Place};
 use crate::node::{clean, copy, previous_data, previous_name, stage, swap};
 
-/// Streams writes this file into the directory of every application that has a store on disk.
+/// Since 2.8, Streams writes this file into the directory of every application that has a store on disk.
 const PROCESS: &str = "kafka-streams-process-metadata";
 
-/// How many entries a search reads of one directory, and in all. A volume may have millions, and a `state.dir` is near its top.
-const ENTRIES: (usize, usize) = (2000, 50_000);
+/// How many directories a search opens, and how many entries it reads. A volume may have millions, and a `state.dir` is near its top.
+const MOST: (usize, usize) = (50_000, 1_000_000);
 /// Large folders of tools.
 const SKIPPED: [&str; 6] = ["node_modules", ".git", ".m2", ".gradle", ".cache", "site-packages"];
 
-/// The directories of applications below `root`, also those of which only replaced data are left.
-pub fn find(root: &Path) -> BTreeSet<PathBuf> {
+/// The directories of applications below `root`, also those of which only replaced data are left, and whether the search came to its end.
+pub fn find(root: &Path) -> (BTreeSet<PathBuf>, bool) {
+    find_within(root, MOST)
+}
+
+fn find_within(root: &Path, (mut dirs_left, mut entries_left): (usize, usize)) -> (BTreeSet<PathBuf>, bool) {
     let device = |dir: &Path| fs::symlink_metadata(dir).map(|meta| meta.dev()).ok();
-    let (mut found, mut left, mut budget) = (BTreeSet::new(), VecDeque::from([root.to_owned()]), ENTRIES.1);
+    let (mut found, mut left) = (BTreeSet::new(), VecDeque::from([root.to_owned()]));
     let own = device(root);
-    while let Some(dir) = left.pop_front().filter(|_| budget > 0) {
+    while let Some(dir) = left.pop_front() {
         let name = dir.file_name().unwrap_or_default().to_string_lossy();
         if dir != root && name == FOLDER {
             let of_runs = subdirs(&dir).flat_map(|run| subdirs(&run));
@@ -41,32 +45,43 @@ pub fn find(root: &Path) -> BTreeSet<PathBuf> {
             found.extend(staged.filter_map(|work| Some(dir.with_file_name(name_of(&work)?.strip_prefix("d-")?))));
         } else if let Some(live) = previous_name::live_name(&name).filter(|_| dir != root) {
             found.extend(is_state(&dir).then(|| dir.with_file_name(live)));
-        } else if is_state(&dir) {
+        } else if dir.join(PROCESS).is_file() {
             found.insert(dir);
         } else if !SKIPPED.contains(&&*name) && device(&dir) == own {
-            let entries = fs::read_dir(&dir).into_iter().flatten().flatten().take(ENTRIES.0);
-            let entries = entries.inspect(|_| budget = budget.saturating_sub(1));
-            left.extend(entries.filter_map(as_dir));
+            let entries = fs::read_dir(&dir).into_iter().flatten().flatten().take(entries_left);
+            let entries = entries.inspect(|_| entries_left -= 1);
+            let below = Vec::from_iter(entries.filter_map(as_dir).take(dirs_left));
+            if below.iter().any(|dir| is_used_task(dir)) {
+                found.insert(dir);
+            } else {
+                dirs_left -= below.len();
+                left.extend(below);
+            }
         }
     }
-    found
+    (found, dirs_left > 0 && entries_left > 0)
 }
 
 /// Whether an application has its state in this directory.
 pub fn is_state(dir: &Path) -> bool {
-    dir.join(PROCESS).is_file()
+    dir.join(PROCESS).is_file() || subdirs(dir).any(|dir| is_used_task(&dir))
+}
+
+fn is_task(dir: &Path) -> bool {
+    let numbers = name_of(dir).and_then(|name| name.split_once('_'));
+    numbers.is_some_and(|(one, two)| [one, two].iter().all(|number| number.parse::<u32>().is_ok()))
+}
+
+fn is_used_task(dir: &Path) -> bool {
+    is_task(dir) && (dir.join(".checkpoint").is_file() || dir.join("rocksdb").is_dir())
 }
 
 /// What an application has in its directory. It creates and removes a folder beside that, to see whether a swap will work.
 pub fn describe(spec: &DirSpec) -> StreamsState {
-    let is_task = |task: &PathBuf| {
-        let numbers = name_of(task).and_then(|name| name.split_once('_'));
-        numbers.is_some_and(|(one, two)| [one, two].iter().all(|number| number.parse::<u32>().is_ok()))
-    };
     let text =
         |path: PathBuf, most| String::from_utf8_lossy(&regular::read(&path, most).unwrap_or_default()).into_owned();
     let mut state = StreamsState::new(spec.label.clone(), BTreeSet::new());
-    for task in subdirs(&spec.path).filter(is_task) {
+    for task in subdirs(&spec.path).filter(|dir| is_task(dir)) {
         // Stores of windows and sessions are beside the folder of the others.
         let stores = subdirs(&task.join("rocksdb")).chain(subdirs(&task).filter(|dir| !dir.ends_with("rocksdb")));
         state
@@ -79,6 +94,9 @@ pub fn describe(spec: &DirSpec) -> StreamsState {
         state.checkpointed.extend(topics);
     }
     state.process = text(spec.path.join(PROCESS), 200);
+    if let (Ok(meta), "") = (fs::metadata(&spec.path), &*state.process) {
+        state.process = format!("{}:{}", meta.dev(), meta.ino());
+    }
     let probed = probe(spec).inspect_err(|error| tracing::info!(dir = spec.label, %error, "it cannot be set aside"));
     state.is_unreached = probed.is_err();
     state
@@ -130,9 +148,13 @@ pub fn set_aside(run: &RunId, previous_of: Option<&RunId>, spec: &DirSpec) -> Re
 /// The application keeps its process id. Its transactional ids contain that, so it can end the transactions that a backup has left open.
 fn stage_empty(run: &RunId, spec: &DirSpec, place: &Place) -> Result<(), Error> {
     let process = place.live.join(PROCESS);
-    let meta = fs::symlink_metadata(&process).at("access", &process)?;
-    for dir in stage::fresh(run, from_ref(spec), (meta.uid(), meta.gid()))? {
-        copy::file(&process, &dir.join(PROCESS), &meta)?;
+    let id = fs::symlink_metadata(&process).ok();
+    let owner = fs::metadata(&place.live).at("access", &place.live)?;
+    let owner = id.as_ref().unwrap_or(&owner);
+    for dir in stage::fresh(run, from_ref(spec), (owner.uid(), owner.gid()))? {
+        if let Some(meta) = &id {
+            copy::file(&process, &dir.join(PROCESS), meta)?;
+        }
     }
     Marker::declare(place, run, &spec.label, None)
 }
@@ -191,7 +213,7 @@ fn turn(spec: &DirSpec) -> Option<File> {
 
 fn subdirs(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-    entries.take(ENTRIES.1).filter_map(as_dir)
+    entries.take(MOST.0).filter_map(as_dir)
 }
 
 /// Links are not followed: they lead elsewhere in the container than here.
@@ -213,6 +235,34 @@ mod tests {
     const SECOND: &str = "20260102T000000Z";
 
     #[test]
+    fn state_without_a_process_id_is_found_and_a_search_says_when_it_gives_up() {
+        let root = tempfile::tempdir().unwrap();
+        let path = root.path().canonicalize().unwrap().join("a/b/app");
+        for dir in ["a/b/app/0_0/rocksdb/counts", "reports/2026_12"] {
+            fs::create_dir_all(root.path().join(dir)).unwrap();
+        }
+        let root = root.path().canonicalize().unwrap();
+        assert_eq!(find(&root), ([path.clone()].into(), true));
+        assert_eq!(find_within(&root, (2, 100)), ([].into(), false));
+        assert_eq!(find_within(&root, (100, 2)), ([].into(), false));
+        let (spec, run) = (spec_of(&path), FIRST.parse().unwrap());
+        assert_eq!(set_aside(&run, None, &spec).unwrap(), SwapOutcome::Swapped);
+        assert!(!is_state(&path) && find(&root).0.contains(&path));
+        put_back(&run, &spec).unwrap();
+        assert!(is_state(&path));
+    }
+
+    fn spec_of(path: &Path) -> DirSpec {
+        DirSpec {
+            dataset: Dataset::Data,
+            label: "/tmp/kafka-streams/app".to_owned(),
+            path: path.to_owned(),
+            name: None,
+            of_companion: true,
+        }
+    }
+
+    #[test]
     fn state_is_set_aside_kept_found_without_its_directory_and_brought_back() {
         let root = tempfile::tempdir().unwrap();
         let path = root.path().canonicalize().unwrap().join("tmp/kafka-streams/app");
@@ -226,14 +276,8 @@ mod tests {
         }
         fs::write(path.join("1_0/.checkpoint"), "0\n1\nsource 0 7\n").unwrap();
         fs::write(path.join(PROCESS), "id").unwrap();
-        let spec = DirSpec {
-            dataset: Dataset::Data,
-            label: "/tmp/kafka-streams/app".to_owned(),
-            path: path.clone(),
-            name: None,
-            of_companion: true,
-        };
-        let is_found = || find(&root.path().canonicalize().unwrap()) == [path.clone()].into();
+        let spec = spec_of(&path);
+        let is_found = || find(&root.path().canonicalize().unwrap()) == ([path.clone()].into(), true);
         let has_stores = || Vec::from_iter(describe(&spec).stores) == ["counts", "table", "windows"];
         assert!(is_found() && has_stores() && !describe(&spec).is_unreached);
         assert_eq!(Vec::from_iter(describe(&spec).checkpointed), ["source"]);

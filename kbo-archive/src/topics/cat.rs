@@ -30,6 +30,20 @@ pub struct Chosen {
     pub committed_only: bool,
 }
 
+impl Chosen {
+    /// Every record of a topic.
+    pub(super) fn all_of(topic: &str) -> Self {
+        Self {
+            topic: topic.to_owned(),
+            partition: None,
+            offsets: 0..i64::MAX,
+            times: None,
+            key: None,
+            committed_only: false,
+        }
+    }
+}
+
 /// Takes a partition and one of its records. Returns whether more are wanted.
 type Take<'a> = dyn FnMut(i32, &Record<'_>) -> Result<bool, Error> + Send + 'a;
 

@@ -115,14 +115,7 @@ pub(super) fn states(
     watch: &Watch<'_>,
     each: &mut (dyn FnMut(State, i64) + Send),
 ) -> Result<(), Error> {
-    let chosen = Chosen {
-        topic: STATES.to_owned(),
-        partition: None,
-        offsets: 0..i64::MAX,
-        times: None,
-        key: None,
-        committed_only: false,
-    };
+    let chosen = Chosen::all_of(STATES);
     let is_in_sync = |number: i32| {
         let partition = picture
             .topics

@@ -43,14 +43,7 @@ pub fn find_shares(
     }
     let with_id = |name: &String| Some((picture.topics.get(name)?.id.clone()?, name.clone()));
     let names: BTreeMap<String, String> = topics.iter().filter_map(with_id).collect();
-    let chosen = Chosen {
-        topic: STATES.to_owned(),
-        partition: None,
-        offsets: 0..i64::MAX,
-        times: None,
-        key: None,
-        committed_only: false,
-    };
+    let chosen = Chosen::all_of(STATES);
     let mut all = BTreeMap::<_, Progress>::new();
     let mut note = |key: &[u8], value: Option<&[u8]>| -> Result<(), Malformed> {
         let mut key = Reader(key);

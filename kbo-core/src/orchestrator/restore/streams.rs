@@ -20,7 +20,7 @@ fn uncovered(facts: &Facts, gets_data: impl Fn(&NodeName) -> bool) -> Vec<(&Node
         .filter_map(|(name, facts)| Some((name, facts.as_ref().ok()?)));
     let states = reached.flat_map(|(name, facts)| facts.streams.iter().map(move |state| (name, state)));
     let (covered, mut others): (Vec<_>, Vec<_>) = states.partition(|(name, state)| state.is_in_data && gets_data(name));
-    others.retain(|(_, state)| covered.iter().all(|(_, same)| same.process != state.process));
+    others.retain(|(_, state)| state.is_unreached || covered.iter().all(|(_, same)| same.process != state.process));
     others
 }
 
@@ -46,7 +46,7 @@ fn left_in(facts: &Facts, plan: &Plan) -> Vec<(NodeName, StreamsState)> {
 /// What a person has to do about state that stays although Kafka's data go back.
 pub(super) fn unreached(facts: &Facts, plan: &Plan) -> Vec<String> {
     let states = left_in(facts, plan).into_iter();
-    let states = states.filter(|(_, state)| state.is_unreached && plan.replaces_log_dirs());
+    let states = states.filter(|(_, state)| state.is_unreached && !state.is_unsearched && plan.replaces_log_dirs());
     let text = |(name, state): (NodeName, StreamsState)| {
         format!(
             "kbo cannot replace the Streams state of {name} in {}, with which it gives wrong results on restored topics: stop {name} and remove that state, or recreate its container",
@@ -54,6 +54,23 @@ pub(super) fn unreached(facts: &Facts, plan: &Plan) -> Vec<String> {
         )
     };
     states.map(text).collect()
+}
+
+/// Warns of searches that were given up, if there are changelogs of an application whose state was not found.
+fn unsearched(all: &[(&NodeName, &StreamsState)], topics: &BTreeSet<&str>) -> Vec<Finding> {
+    let is_stray = |topic: &&&str| topic.ends_with("-changelog") && !all.iter().any(|(_, state)| state.owns(topic));
+    let Some(topic) = topics.iter().find(is_stray) else {
+        return vec![];
+    };
+    let warning = |(name, state): &(&NodeName, &StreamsState)| {
+        let text = format!(
+            "{} has too many files to search them all, and kbo has not found the Streams state that belongs to {topic}: if it is there, it stays, and gives wrong results on restored topics",
+            state.dir
+        );
+        let hint = "leave `state.dir` at /tmp/kafka-streams, or give it a volume of its own";
+        Finding::warning(text).on(name).hint(hint)
+    };
+    Vec::from_iter(all.iter().filter(|(_, state)| state.is_unsearched).map(warning))
 }
 
 /// Names the stores that Kafka cannot fill again, and makes the plan keep them. `kbo previous restore` needs the other replaced data too.
@@ -66,6 +83,9 @@ pub(super) fn judge_stores(prepared: &mut Prepared, options: &ServingOptions) {
     let today = facts.partitions.iter().flatten().map(|partition| &*partition.topic);
     let then = options.expectation.iter().flat_map(|known| known.topics.keys());
     let topics = today.chain(then.map(String::as_str)).collect();
+    if plan.replaces_log_dirs() {
+        findings.extend(unsearched(&uncovered(facts, |_| false), &topics));
+    }
     for (name, state) in left_in(facts, plan) {
         let mut kept = facts
             .node(&name)
@@ -97,4 +117,21 @@ pub(super) fn judge_stores(prepared: &mut Prepared, options: &ServingOptions) {
             }
         }
     }
+}
+
+#[test]
+fn a_search_that_was_given_up_counts_while_a_changelog_has_no_state() {
+    let name = "app".parse().unwrap();
+    let found = StreamsState::new("/state/shop".to_owned(), BTreeSet::new());
+    let large = StreamsState::unsearched("/files".to_owned());
+    let warnings = |all: &[_], topic| unsearched(all, &["orders", topic].into()).len();
+    assert_eq!(
+        warnings(&[(&name, &found), (&name, &large)], "shop-counts-changelog"),
+        0
+    );
+    assert_eq!(
+        warnings(&[(&name, &found), (&name, &large)], "shopping-counts-changelog"),
+        1
+    );
+    assert_eq!(warnings(&[(&name, &found)], "shopping-counts-changelog"), 0);
 }

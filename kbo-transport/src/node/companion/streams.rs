@@ -30,6 +30,8 @@ pub(in crate::node) struct Found {
     dirs: BTreeMap<PathBuf, String>,
     /// Usual directories with files that this process cannot reach.
     unreached: Vec<String>,
+    /// Mounts, or `/`, with too many files to search them all.
+    unsearched: Vec<String>,
 }
 
 impl Found {
@@ -92,17 +94,19 @@ impl LocalNode {
                 _ => {}
             }
         }
-        let search = move |(root, at): (PathBuf, String)| {
-            streams::find(&root).into_iter().filter_map(move |dir| {
-                let inside: PathBuf = Path::new(&at)
-                    .join(dir.strip_prefix(&root).ok()?)
-                    .components()
-                    .collect();
-                Some((dir, inside.display().to_string()))
-            })
+        let search = move || {
+            found.unsearched.clear();
+            for (root, at) in roots {
+                let (dirs, is_whole) = streams::find(&root);
+                found.dirs.extend(dirs.into_iter().filter_map(|dir| {
+                    let inside = Path::new(&at).join(dir.strip_prefix(&root).ok()?);
+                    Some((dir, PathBuf::from_iter(inside.components()).display().to_string()))
+                }));
+                found.unsearched.extend((!is_whole).then_some(at));
+            }
+            Ok::<_, NodeError>(found)
         };
-        let dirs = blocking(move || Ok::<_, NodeError>(Vec::from_iter(roots.into_iter().flat_map(search))));
-        found.dirs.extend(dirs.await?);
+        let found = blocking(search).await?;
         found.clone_into(&mut self.streams.lock().unwrap_or_else(PoisonError::into_inner));
         Ok(found)
     }
@@ -141,19 +145,13 @@ impl LocalNode {
 
     /// The state that the companion has, and that which runs have kept of it.
     pub(in crate::node) async fn state_facts(&self) -> Result<(Vec<StreamsState>, Vec<KeptDir>), NodeError> {
-        let dirs = self.find_state().await?.specs().into_iter();
+        let found = self.find_state().await?;
+        let unreached = found.unreached.iter().cloned().map(StreamsState::unreached);
+        let unsearched = found.unsearched.iter().cloned().map(StreamsState::unsearched);
+        let (mut states, mut all_kept) = (Vec::from_iter(unreached.chain(unsearched)), vec![]);
+        let dirs = found.specs().into_iter();
         let dirs = Vec::from_iter(dirs.map(|dir| (self.is_in_data(&dir), self.is_data(&dir), dir)));
-        let unreached = self
-            .streams
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .unreached
-            .clone();
         blocking(move || {
-            let (mut states, mut all_kept) = (
-                Vec::from_iter(unreached.into_iter().map(StreamsState::unreached)),
-                vec![],
-            );
             for (is_in_data, is_data, dir) in dirs {
                 let of_state = |one| KeptDir {
                     is_streams_state: true,
