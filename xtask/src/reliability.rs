@@ -58,8 +58,8 @@ pub(crate) fn table(head: &str, rows: &[String]) -> String {
 ///
 /// # Errors
 /// As [`record`].
-pub(crate) fn record_supported(head: &str, row: String) -> Result<()> {
-    change(SUPPORTED, "matrix", |old| {
+pub(crate) fn record_supported(task: &str, head: &str, row: String) -> Result<()> {
+    change(SUPPORTED, task, |old| {
         let table = merged(old, head, &[row]);
         let mut lines: Vec<&str> = table.lines().collect();
         lines[2..].sort_unstable();

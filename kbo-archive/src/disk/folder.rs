@@ -13,6 +13,7 @@ use rustix::io::Errno;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::renames::{self, Atomic};
 use crate::error::{At, Error};
 
 /// How long to wait for another process that has locked the directory.
@@ -29,7 +30,7 @@ const READ: OFlags = OFlags::RDONLY
 /// An open directory.
 #[derive(Debug)]
 pub(crate) struct Folder {
-    fd: OwnedFd,
+    pub(super) fd: OwnedFd,
     /// The path as the operator knows it, for messages.
     label: PathBuf,
 }
@@ -191,7 +192,8 @@ impl Folder {
             match entry.file_name().to_str() {
                 Ok("." | "..") => {}
                 Ok(name) => {
-                    entries.insert(name.to_owned(), entry.ino());
+                    // A listing of FUSE need not have the inodes.
+                    entries.extend(self.ino(name)?.map(|ino| (name.to_owned(), ino)));
                 }
                 Err(_) => {
                     let name = entry.file_name().to_string_lossy();
@@ -324,44 +326,38 @@ impl Folder {
 
     /// Renames an entry into another folder. Fails if the new name is taken.
     pub(crate) fn move_to(&self, name: &str, other: &Folder, new: &str) -> Result<(), Error> {
-        self.rename(name, other, new, RenameFlags::NOREPLACE)
+        self.strike("rename", Path::new(name))?;
+        renames::move_new((&self.fd, name.as_ref()), (&other.fd, new.as_ref())).at("rename", self.path(name))
     }
 
     /// Renames an entry into another folder, replacing an existing entry.
     pub(crate) fn replace(&self, name: &str, other: &Folder, new: &str) -> Result<(), Error> {
-        self.rename(name, other, new, RenameFlags::empty())
-    }
-
-    /// Exchanges two entries atomically. Returns false if the filesystem does not support it.
-    pub(crate) fn exchange(&self, name: &str, other: &Folder) -> Result<bool, Error> {
-        #[cfg(test)]
-        if strike::cannot_exchange() {
-            return Ok(false);
-        }
-        self.strike("exchange", Path::new(name))?;
-        match fs::renameat_with(&self.fd, name, &other.fd, name, RenameFlags::EXCHANGE) {
-            Ok(()) => Ok(true),
-            Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => Ok(false),
-            Err(error) => Err(error).at("exchange", other.path(name)),
-        }
-    }
-
-    fn rename(&self, name: &str, other: &Folder, new: &str, flags: RenameFlags) -> Result<(), Error> {
         self.strike("rename", Path::new(name))?;
-        let renamed = match fs::renameat_with(&self.fd, name, &other.fd, new, flags) {
-            Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => match other.look(new)? {
-                Some(_) if flags == RenameFlags::NOREPLACE => Err(Errno::EXIST),
-                _ => fs::renameat(&self.fd, name, &other.fd, new),
-            },
-            renamed => renamed,
-        };
-        renamed.at("rename", self.path(name))
+        fs::renameat(&self.fd, name, &other.fd, new).at("rename", self.path(name))
+    }
+
+    /// Exchanges two entries in one step.
+    pub(crate) fn exchange(&self, name: &str, other: &Folder, _: Atomic) -> Result<(), Error> {
+        self.strike("exchange", Path::new(name))?;
+        fs::renameat_with(&self.fd, name, &other.fd, name, RenameFlags::EXCHANGE).at("exchange", other.path(name))
     }
 
     /// Creates a hardlink in another folder. Does not follow links.
     pub(crate) fn link(&self, name: &str, other: &Folder, new: &str) -> Result<(), Error> {
         self.strike("link", Path::new(name))?;
         fs::linkat(&self.fd, name, &other.fd, new, AtFlags::empty()).at("link", self.path(name))
+    }
+
+    /// The same for a small file, which is copied on a shared folder: that may have no hardlinks.
+    pub(crate) fn link_or_copy(&self, name: &str, other: &Folder, new: &str) -> Result<(), Error> {
+        let Some((file, stat)) = self.read(name)?.filter(|_| renames::is_shared(&self.fd)) else {
+            return self.link(name, other, new);
+        };
+        let bytes = self.read_small(name, 1 << 20)?.unwrap_or_default();
+        other.write(new, &bytes, Some((stat.st_uid, stat.st_gid)), stat.st_mode & 0o7777)?;
+        let time = file.metadata().and_then(|meta| meta.modified());
+        let dated = other.read(new)?.map_or(Ok(()), |(copy, _)| copy.set_modified(time?));
+        dated.at("set the time of", other.path(new))
     }
 
     /// Removes an entry and everything in it, if it exists.
@@ -471,6 +467,20 @@ pub(crate) mod strike {
         LEFT.set(at);
         DIES.set(dies);
         IS_DEAD.set(false);
+    }
+
+    /// Plans no failure until this is dropped.
+    pub(crate) struct Pause(Option<usize>, bool);
+
+    pub(crate) fn pause() -> Pause {
+        Pause(LEFT.take(), IS_DEAD.take())
+    }
+
+    impl Drop for Pause {
+        fn drop(&mut self) {
+            LEFT.set(self.0);
+            IS_DEAD.set(self.1);
+        }
     }
 
     /// Whether the planned failure has not happened yet.

@@ -12,6 +12,7 @@ pub(crate) mod output;
 pub(crate) mod patch;
 pub(crate) mod pipe;
 pub mod regular;
+pub(crate) mod renames;
 pub mod standard_streams;
 pub(crate) mod tree;
 pub(crate) mod write_behind;

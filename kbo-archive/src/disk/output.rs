@@ -85,6 +85,15 @@ pub(crate) fn set_attributes(
     rustix::fs::futimens(&fd, &times(mtime)).at("set the time of", path)
 }
 
+/// Sets the owner without following a link, unless it is right: a shared folder may refuse every change.
+pub(crate) fn set_owner(path: &Path, owner: (u32, u32)) -> io::Result<()> {
+    let now = rustix::fs::lstat(path)?;
+    match (now.st_uid, now.st_gid) == owner {
+        true => Ok(()),
+        false => std::os::unix::fs::lchown(path, Some(owner.0), Some(owner.1)),
+    }
+}
+
 pub(crate) fn times(mtime: Timestamp) -> Timestamps {
     let nanos = mtime.as_nanosecond();
     // Both conversions succeed: a Timestamp's seconds fit an i64, and the rest is below 10^9.

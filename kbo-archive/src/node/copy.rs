@@ -2,11 +2,12 @@
 
 use std::fs::{self, File, Metadata};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, lchown, symlink};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, symlink};
 use std::path::Path;
 
 use rustix::fs::{AtFlags, CWD};
 
+use crate::disk::output::set_owner;
 use crate::disk::output::{set_attributes, times};
 use crate::disk::tree::{self, is_gone};
 use crate::error::{At, Error};
@@ -38,7 +39,7 @@ pub(crate) fn tree(from: &Path, to: &Path) -> Result<(), Error> {
         } else if kind.is_symlink() {
             let target = fs::read_link(&from).at("read", &from)?;
             symlink(target, &to).at("link", &to)?;
-            lchown(&to, Some(found.meta.uid()), Some(found.meta.gid())).at("set the owner of", &to)?;
+            set_owner(&to, (found.meta.uid(), found.meta.gid())).at("set the owner of", &to)?;
             let times = times(tree::mtime(&found.meta));
             rustix::fs::utimensat(CWD, to.as_path(), &times, AtFlags::SYMLINK_NOFOLLOW).at("set the time of", &to)?;
         } else {

@@ -7,17 +7,19 @@ use std::path::{Path, PathBuf};
 
 use kbo_core::manifest::Sha256;
 use kbo_core::ports::node::{
-    DirFacts, DirSpace, FileId, LinkProbe, LogDirFacts, LogDirLock, MetaProperties, NodeError, Presence,
+    DirFacts, DirSpace, FileId, LinkProbe, LogDirFacts, LogDirLock, MetaProperties, NodeError, NodeErrorKind, Presence,
 };
 use rustix::fs::{Mode, OFlags};
 use sha2::Digest;
 
+use crate::disk::renames::PROBE;
 use crate::disk::tree::{self, DirEntry, is_gone};
 use crate::error::Error;
 use crate::kafka::checkpoint::Offsets;
 use crate::kafka::rules::{self, DirClass, HIGH_WATERMARKS, Rule};
 use crate::kafka::{lock, meta_properties};
 use crate::node::snapshot::{CLONE_FROM, is_left_out};
+use crate::node::swap;
 use crate::node::work::{self, DirSpec, FOLDER, Place};
 
 /// Maximum number of names listed for each kind of problem.
@@ -27,7 +29,7 @@ const MAX_LISTED: usize = 100;
 const MAX_LINKS: usize = 10_000;
 
 /// Collects what preflight needs to know about a directory. It changes nothing, except that it creates and removes a
-/// hardlink beside the directory. It never fails: [`DirFacts::error`] says what could not be determined.
+/// hardlink and some folders beside the directory. It never fails: [`DirFacts::error`] says what could not be determined.
 pub fn dir_facts(spec: &DirSpec) -> DirFacts {
     dir_facts_and_links(spec).0
 }
@@ -63,12 +65,17 @@ pub fn dir_facts_and_links(spec: &DirSpec) -> (DirFacts, Vec<(PathBuf, PathBuf)>
         has_partitions: false,
         has_records: false,
         locked: false,
+        irreplaceable: None,
     };
     if let Err(error) = Place::of(spec).and_then(|place| look(spec, &place, &mut facts, &mut links)) {
-        let NodeError { message, hint, .. } = NodeError::from(error);
-        facts.error = Some(hint.map_or_else(|| message.clone(), |hint| format!("{message} ({hint})")));
+        facts.error = Some(told(error));
     }
     (facts, links)
+}
+
+fn told(error: Error) -> String {
+    let NodeError { message, hint, .. } = NodeError::from(error);
+    hint.map_or_else(|| message.clone(), |hint| format!("{message} ({hint})"))
 }
 
 /// The identity of a log dir and the state of its lock. It reads one small file, and changes nothing.
@@ -157,12 +164,26 @@ fn look(spec: &DirSpec, place: &Place, facts: &mut DirFacts, links: &mut Vec<(Pa
     look.top_level(&found).at("read", &place.live)?;
     let (sample, clonable) = (look.sample.take().map(|(path, _)| path), look.clonable);
     facts.link = probe_link(place, sample.as_deref().filter(|_| !spec.of_companion));
+    if !matches!(facts.link, LinkProbe::NoFolder(_)) {
+        let hindrance = swap::refuse_irreplaceable(place)
+            .and_then(|()| swap::probe(place))
+            .err();
+        facts.irreplaceable = hindrance
+            .filter(|error| error.kind() != NodeErrorKind::NoSpace)
+            .map(told);
+    }
     if clonable > 0 && sample.is_some_and(|sample| can_clone(place, &sample)) {
         facts.copied_bytes -= clonable;
     }
     if spec.is_log_dir() {
         let holds = |name: &str| found.iter().any(|found| found.text() == Some(name));
         facts.has_meta = holds("meta.properties");
+        let is_log_dir = |name: &&String| place.live.join(name).join("meta.properties").is_file();
+        if let Some(inner) = facts.unknown_dirs.iter().find(is_log_dir).filter(|_| !facts.has_meta) {
+            facts.irreplaceable = Some(format!(
+                "it is no log dir, but contains one, {inner} (mount that one, or move it out)"
+            ));
+        }
         facts.clean_marker = holds(rules::CLEAN_SHUTDOWN);
         let classes = || {
             found
@@ -379,7 +400,7 @@ fn probe_link(place: &Place, file: Option<&Path>) -> LinkProbe {
         return LinkProbe::NoFolder(kbo_core::report::chain(&error));
     }
     let Some(file) = file else {
-        remove_probes(place);
+        remove_link(place);
         return LinkProbe::Untried;
     };
     let result = (|| {
@@ -398,7 +419,7 @@ fn probe_link(place: &Place, file: Option<&Path>) -> LinkProbe {
             "the work folder is repeatedly removed by something else",
         ))
     })();
-    remove_probes(place);
+    remove_link(place);
     match result {
         Ok(()) => LinkProbe::Works,
         // Kafka removed the file in the meantime: no result.
@@ -420,6 +441,14 @@ fn can_clone(place: &Place, file: &Path) -> bool {
 
 /// Removes what a killed probe left behind.
 pub(crate) fn remove_probes(place: &Place) {
+    let entries = fs::read_dir(place.root()).into_iter().flatten().flatten();
+    for probe in entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(PROBE)) {
+        fs::remove_dir_all(probe.path()).ok();
+    }
+    remove_link(place);
+}
+
+fn remove_link(place: &Place) {
     fs::remove_file(place.root().join(probe_name(place))).ok();
     place.prune(None);
 }

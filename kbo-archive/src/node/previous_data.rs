@@ -2,7 +2,7 @@
 //! a mount point.
 
 use std::fs;
-use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use kbo_core::ids::RunId;
@@ -10,6 +10,7 @@ use kbo_core::inventory::Dataset;
 use kbo_core::kept::PARTITIONS_OF;
 use kbo_core::ports::node::KeptDir;
 
+use crate::disk::output::set_owner;
 use crate::disk::tree::{is_gone, optional};
 use crate::error::{At, Error};
 use crate::node::previous_name::{Why, parse, path};
@@ -123,7 +124,7 @@ pub(crate) fn keep(place: &Place, run: &RunId, why: Why) -> Result<Option<PathBu
     } else if why == Why::NotReady && swap::is_swapped(run, place)? && found(place, run).is_none() {
         let live = fs::symlink_metadata(&place.live).at("access", &place.live)?;
         fs::create_dir(&to).at("create", &to)?;
-        chown(&to, Some(live.uid()), Some(live.gid())).at("set the owner of", &to)?;
+        set_owner(&to, (live.uid(), live.gid())).at("set the owner of", &to)?;
         fs::set_permissions(&to, fs::Permissions::from_mode(live.mode() & 0o7777)).at("set the mode of", &to)?;
     } else {
         return Ok(None);
@@ -160,7 +161,7 @@ pub fn stage(run: &RunId, of: &RunId, dirs: &[DirSpec]) -> Result<(), Error> {
         found_all.push((spec, place, kept));
     }
     for (spec, place, kept) in found_all {
-        swap::probe(&place.create(run)?)?;
+        place.create(run)?;
         Marker::declare(&place, run, &spec.label, Some(&kept))?;
     }
     Ok(())

@@ -17,8 +17,8 @@ use sha2::Digest;
 
 use crate::disk::folder::Folder;
 use crate::disk::hash::{measure, measure_each};
-use crate::disk::regular;
 use crate::disk::tree::optional;
+use crate::disk::{regular, renames};
 use crate::error::{At, Error};
 use crate::format::paths;
 use crate::kafka::rules::{DirClass, dir_class, segment_file};
@@ -202,6 +202,10 @@ impl<'a> Comparison<'a> {
     /// The anchor of a link and the bytes of both tails, if a link is safe and cheaper than a copy.
     fn link_for(&self, (file, pieces): Wanted<'_>, live: &File, folder: &Folder, name: &str) -> Option<(Anchor, u64)> {
         let (base, _) = segment_file(name).filter(|(_, extension)| *extension == "log")?;
+        // On a shared folder, each link has a cache of its own.
+        if renames::is_shared(live) {
+            return None;
+        }
         let user = rustix::process::geteuid();
         // Another link is that of a snapshot or of kept data, which need the tail. Only root and the owner can set the time.
         let meta = live

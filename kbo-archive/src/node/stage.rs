@@ -11,10 +11,11 @@ use kbo_core::ids::RunId;
 use kbo_core::manifest::{DirRecord, pair};
 use kbo_core::ports::data::reuse::Delivery;
 use kbo_core::ports::node::{StageReport, StageRequest};
-use rustix::fs::{AtFlags, CWD, Gid, Mode, OFlags, RenameFlags, Uid};
+use rustix::fs::{AtFlags, CWD, Mode, OFlags};
 use rustix::io::Errno;
 
-use crate::disk::output::{Output, set_attributes, times};
+use crate::disk::output::{Output, set_attributes, set_owner, times};
+use crate::disk::renames;
 use crate::disk::tree::is_gone;
 use crate::disk::write_behind::WriteBehind;
 use crate::error::{At, Error};
@@ -106,7 +107,7 @@ pub fn fresh(run: &RunId, dirs: &[DirSpec], owner: (u32, u32)) -> Result<Vec<Pat
             Ok(live) if place.is_filled()? => (live.uid(), live.gid(), live.mode() & 0o7777),
             _ => (owner.0, owner.1, 0o755),
         };
-        std::os::unix::fs::chown(&path, Some(uid), Some(gid)).at("set the owner of", &path)?;
+        set_owner(&path, (uid, gid)).at("set the owner of", &path)?;
         fs::set_permissions(&path, fs::Permissions::from_mode(mode)).at("set the mode of", &path)?;
         made.push(path);
     }
@@ -253,7 +254,7 @@ fn prepare(place: &Place, run: &RunId) -> Result<PathBuf, Error> {
     if !place.is_mount_point {
         fs::create_dir_all(&place.beside).at("create", &place.beside)?;
     }
-    swap::probe(&place.create(run)?)?;
+    place.create(run)?;
     Ok(Marker::dir(place, run))
 }
 
@@ -311,7 +312,7 @@ impl Unpacker<'_> {
             return Ok(false);
         };
         let (held, full) = (reuse::held_path(&root.place, run, &item.path), root.path.join(path));
-        match rustix::fs::renameat_with(CWD, &held, &root.fd, path, RenameFlags::NOREPLACE) {
+        match renames::move_new((CWD, &held), (&root.fd, path.as_ref())) {
             Err(Errno::NOENT) => return Ok(false),
             renamed => made(renamed, "create", item, &full)?,
         }
@@ -354,9 +355,8 @@ impl Unpacker<'_> {
                 item,
                 &full,
             )?;
-            let owner = (Uid::from_raw(item.uid), Gid::from_raw(item.gid));
             let flags = AtFlags::SYMLINK_NOFOLLOW;
-            rustix::fs::chownat(&root.fd, path, Some(owner.0), Some(owner.1), flags).at("set the owner of", &full)?;
+            set_owner(&full, (item.uid, item.gid)).at("set the owner of", &full)?;
             rustix::fs::utimensat(&root.fd, path, &times(item.mtime), flags).at("set the time of", &full)?;
         }
         // Children before parents: with its final mode, a directory may no longer be writable.

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use kbo_core::ids::RunId;
 use serde::{Deserialize, Serialize};
 
-use crate::disk::atomic;
 use crate::disk::tree::is_gone;
+use crate::disk::{atomic, renames};
 use crate::error::{At, Error};
 use crate::node::previous_name;
 use crate::node::work::{DirSpec, Place};
@@ -26,6 +26,9 @@ pub(crate) struct Marker {
     /// in the work folder.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) kept_as: Option<String>,
+    /// Whether the filesystem cannot exchange two directories in one step.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) lacks_exchange: bool,
 }
 
 impl Marker {
@@ -103,6 +106,7 @@ impl Marker {
             label: label.to_owned(),
             ino: fs::symlink_metadata(&dir).at("access", &dir)?.ino(),
             kept_as: kept.and_then(|kept| kept.file_name()?.to_str()).map(str::to_owned),
+            lacks_exchange: renames::probe_at(&place.folder(run), None)?.is_none(),
         };
         let unused = Self::unused(place, run);
         File::create(&unused).at("create", &unused)?;
@@ -114,6 +118,11 @@ impl Marker {
         let write = |file: &mut File| Ok(serde_json::to_writer(file, self)?);
         atomic::write(&path, &path.with_extension("tmp"), 0o666, write).at("write", &path)?;
         place.sync(&self.run)
+    }
+
+    /// Whether both directories stay, and their entries change places.
+    pub(crate) fn goes_by_entries(&self, place: &Place) -> bool {
+        place.is_mount_point || self.lacks_exchange
     }
 
     /// Whether `meta` belongs to the staged directory, rather than the live one. Both are on the same filesystem, so the

@@ -112,16 +112,7 @@ fn probe(spec: &DirSpec) -> Result<(), Error> {
     if !user.is_root() && user.as_raw() != live.uid() {
         return Err(Error::state("it belongs to another user"));
     }
-    let parent = if place.is_mount_point {
-        &place.live
-    } else {
-        &place.beside
-    };
-    // Agents in different containers have the same process id.
-    let folder = parent.join(format!(".kbo-probe-{}", jiff::Timestamp::now().as_nanosecond()));
-    let probed = swap::probe(&folder);
-    fs::remove_dir(&folder).ok();
-    probed
+    swap::probe(&place).map(drop)
 }
 
 /// Swaps an application's directory for the one that run `previous_of` has replaced, or else for one without stores.
@@ -190,7 +181,7 @@ pub fn clean(spec: &DirSpec, request: &CleanRequest) -> Result<CleanReport, Erro
 /// the replaced state if there is no other yet.
 fn follow(run: &RunId, spec: &DirSpec) -> Result<Option<PathBuf>, Error> {
     let place = Place::of(spec)?;
-    let Some(marker) = Marker::read(&place, run)?.filter(|_| !place.is_mount_point) else {
+    let Some(marker) = Marker::read(&place, run)?.filter(|marker| !marker.goes_by_entries(&place)) else {
         return Ok(None);
     };
     let former = marker.stands(&place);

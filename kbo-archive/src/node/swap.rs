@@ -1,5 +1,5 @@
 //! Exchanges staged directories with the live ones, and back. Each directory takes one atomic rename; the contents of a
-//! mount point are exchanged entry by entry. Segments that both directories share get the tails of the live one (`tails`).
+//! mount point or a shared folder are exchanged entry by entry. Segments that both directories share get the tails of the live one (`tails`).
 
 use std::collections::BTreeMap;
 use std::fs::{self, Metadata};
@@ -10,8 +10,8 @@ use kbo_core::ids::RunId;
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{NodeErrorKind, SwapOutcome};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
-use rustix::io::Errno;
 
+use crate::disk::renames::{self, Atomic};
 use crate::disk::tree::{self, optional};
 use crate::error::{At, Error};
 use crate::kafka::lock::DirLock;
@@ -57,7 +57,7 @@ impl Side {
     /// Refuses to continue if neither side is the staged directory: it is unknown which of them has the cluster's data,
     /// so nothing must be moved or swept.
     fn refuse_strangers(&self) -> Result<(), Error> {
-        if self.place.is_mount_point {
+        if self.staged.goes_by_entries(&self.place) {
             return Ok(());
         }
         match look(&self.stage)? {
@@ -129,10 +129,11 @@ impl Side {
         if look(&unused)?.is_some() {
             fs::remove_file(&unused).at("remove", &unused)?;
         }
-        match self.place.is_mount_point {
-            true => contents(&self.place, &self.staged)?.bring(set).map(drop),
-            false => self.exchange(),
+        if !self.staged.goes_by_entries(&self.place) {
+            return self.exchange();
         }
+        fs::create_dir_all(&self.place.live).at("create", &self.place.live)?;
+        contents(&self.place, &self.staged)?.bring(set).map(drop)
     }
 
     /// Exchanges the staged directory with the live one. If one of them is missing, the other is moved.
@@ -141,8 +142,8 @@ impl Side {
         let has_stage = look(stage)?.is_some();
         let renamed = match (has_stage, self.live.is_some()) {
             (true, true) => renameat_with(CWD, stage, CWD, live, RenameFlags::EXCHANGE),
-            (true, false) => renameat_with(CWD, stage, CWD, live, RenameFlags::NOREPLACE),
-            (false, true) => renameat_with(CWD, live, CWD, stage, RenameFlags::NOREPLACE),
+            (true, false) => renames::move_new((CWD, stage), (CWD, live)),
+            (false, true) => renames::move_new((CWD, live), (CWD, stage)),
             (false, false) => {
                 return Err(Error::state(format!(
                     "neither {} nor its staged replacement exists",
@@ -278,7 +279,8 @@ fn check(side: &Side) -> Result<(), Error> {
         return Ok(());
     }
     match look(&side.stage)? {
-        Some(meta) if side.staged.is(&meta) => {}
+        // A shared folder may give a directory a new inode once the kernel has forgotten it.
+        Some(meta) if side.staged.is(&meta) || (side.staged.lacks_exchange && meta.is_dir()) => {}
         _ => {
             return Err(Error::state(format!(
                 "{} is no longer the directory that was staged",
@@ -313,26 +315,25 @@ pub(crate) fn refuse_irreplaceable(place: &Place) -> Result<(), Error> {
     }
 }
 
-/// Tests whether the filesystem supports exchanging directories, so that a restore fails before anything is stopped.
-pub(crate) fn probe(folder: &Path) -> Result<(), Error> {
-    let (one, other) = (folder.join("probe-a"), folder.join("probe-b"));
-    for dir in [&one, &other] {
-        work::create_all(dir)?;
-    }
-    let exchanged = renameat_with(CWD, &one, CWD, &other, RenameFlags::EXCHANGE);
-    for dir in [&one, &other] {
-        fs::remove_dir(dir).at("remove", dir)?;
-    }
-    match exchanged {
-        Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => Err(Error::State {
-            what: format!(
-                "the filesystem of {} does not support atomic exchange of directories",
-                folder.display()
-            ),
-            hint: Some("restore to a local filesystem such as ext4, xfs or btrfs"),
-        }),
-        exchanged => exchanged.at("exchange directories in", folder),
-    }
+/// Tries beside a directory what its swap needs, so that a backup can tell, and a restore fails before anything is stopped.
+pub(crate) fn probe(place: &Place) -> Result<Option<Atomic>, Error> {
+    let (root, owner) = (place.root(), look(&place.live)?.map(|live| (live.uid(), live.gid())));
+    // Without root's rights a restore gives the files their recorded owners, which the directory's need not be.
+    let owner = owner.filter(|_| rustix::process::geteuid().is_root());
+    let attempt = || work::create_all(&root).and_then(|()| renames::probe_at(&root, owner));
+    // Another run may remove the folder meanwhile.
+    let probed = attempt().or_else(|_| attempt()).or_else(|_| attempt());
+    place.prune(None);
+    probed
+}
+
+/// Whether the swap of this directory is a single rename.
+#[doc(hidden)]
+pub fn is_one_rename(spec: &DirSpec) -> bool {
+    Place::of(spec).is_ok_and(|place| {
+        let on_a_full_disk = |_| !renames::is_shared_at(&place.beside);
+        !place.is_mount_point && probe(&place).map_or_else(on_a_full_disk, |atomic| atomic.is_some())
+    })
 }
 
 /// The path of the directory that this run's swap replaced, if there is one.
@@ -368,15 +369,23 @@ pub(crate) fn live_set(run: &RunId, place: &Place) -> Result<Option<Set>, Error>
 }
 
 fn set_of(place: &Place, staged: &Marker) -> Result<Option<Set>, Error> {
-    if place.is_mount_point {
-        return contents(place, staged)?.live();
+    if staged.goes_by_entries(place) {
+        return match look(&place.live)? {
+            Some(_) => contents(place, staged)?.live(),
+            None => Contents::last_live(&place.folder(&staged.run)).map(Some),
+        };
     }
     let is_staged = look(&place.live)?.is_some_and(|live| staged.is(&live));
     Ok(Some(if is_staged { Set::Staged } else { Set::Former }))
 }
 
 fn contents<'a>(place: &'a Place, staged: &Marker) -> Result<Contents<'a>, Error> {
-    Contents::open(place, staged.stands(place), &place.folder(&staged.run))
+    Contents::open(
+        place,
+        staged.stands(place),
+        &place.folder(&staged.run),
+        Atomic::recorded(!staged.lacks_exchange),
+    )
 }
 
 fn look(path: &Path) -> Result<Option<Metadata>, Error> {

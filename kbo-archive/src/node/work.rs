@@ -10,6 +10,7 @@
 use std::ffi::OsString;
 use std::fs::{self, Metadata};
 use std::io;
+use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, fchown};
 use std::path::{Component, Path, PathBuf};
 
@@ -18,6 +19,7 @@ use kbo_core::inventory::Dataset;
 use sha2::{Digest, Sha256};
 
 use crate::disk::regular::open_unlinked;
+use crate::disk::renames;
 use crate::disk::tree::{is_gone, optional};
 use crate::error::{At, Error};
 
@@ -292,11 +294,18 @@ fn is_mount_point(live: &Path, parent: &Path) -> bool {
     let Ok(mounts) = fs::read("/proc/self/mountinfo") else {
         return false;
     };
-    let wanted = live.as_os_str().as_encoded_bytes();
-    mounts
-        .split(|byte| *byte == b'\n')
-        .filter_map(|line| line.split(|byte| *byte == b' ').nth(4))
-        .any(|point| unescape(point) == wanted)
+    mounts_in(&mounts).any(|(_, point)| point == live)
+}
+
+/// The lines of a mountinfo, each as the directory of its filesystem that is mounted, and the place.
+#[doc(hidden)]
+pub fn mounts_in(table: &[u8]) -> impl Iterator<Item = (PathBuf, PathBuf)> {
+    table.split(|byte| *byte == b'\n').filter_map(|line| {
+        let mut paths = line
+            .split(|byte| *byte == b' ')
+            .map(|field| OsString::from_vec(unescape(field)).into());
+        paths.nth(3).zip(paths.next())
+    })
 }
 
 /// Decodes the escapes of mountinfo: space, tab, newline and backslash are `\` and three octal digits.
@@ -490,10 +499,16 @@ pub fn check_folder(folder: &Path) -> Result<(), Error> {
         Err(error) if is_gone(&error) => return Ok(()),
         Err(error) => return Err(error).at("access", folder),
     };
+    let parent = folder.parent().and_then(|parent| fs::metadata(parent).ok());
+    let is_like_its_parent =
+        parent.is_some_and(|parent| parent.uid() == meta.uid() && meta.mode() & !parent.mode() & 0o022 == 0);
     let wrong = if meta.is_symlink() {
         "is a symbolic link".to_owned()
     } else if !meta.is_dir() {
         "is not a directory".to_owned()
+    } else if is_like_its_parent && renames::is_shared_at(folder) {
+        // Its host decides on owners and modes. Those who can write to it can also replace it.
+        return Ok(());
     } else if !is_trusted(meta.uid()) {
         format!("belongs to user {}", meta.uid())
     } else if meta.mode() & 0o022 != 0 {

@@ -205,7 +205,7 @@ pub struct RawDocker {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct RawEngine {
-    /// Socket of the container engine on the nodes. Default: that of `docker.host` with the Docker transport, otherwise
+    /// Socket of the container engine on the nodes. Default: found by kbo with the Docker transport, otherwise
     /// /var/run/docker.sock.
     pub socket: Option<String>,
     /// Time for Kafka to stop before it is killed. Default 360.

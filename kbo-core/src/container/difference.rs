@@ -88,7 +88,7 @@ pub fn differences(wanted: &Body, actual: &Value, image: &Value) -> Vec<Differen
         );
     }
     let mounts = wanted_mounts(wanted_host);
-    found.maps("mount", &mounts, &actual_mounts(&actual["Mounts"], &mounts));
+    found.maps("mount", &mounts, &actual_mounts(actual, &mounts));
     found.maps(
         "port",
         &ports(&wanted_host["PortBindings"]),
@@ -301,17 +301,35 @@ fn wanted_mounts(host: &Value) -> BTreeMap<String, String> {
         let read_only = mount["ReadOnly"].as_bool().unwrap_or(false);
         (
             text(&mount["Target"]),
-            format!("{}{}", text(&mount["Source"]), mode(read_only)),
+            format!(
+                "{}{}{}",
+                text(&mount["Source"]),
+                subpath(mount),
+                mode(read_only || mount["Type"] == "image")
+            ),
         )
     });
     binds.chain(mounts).collect()
 }
 
+/// Of an entry of `HostConfig.Mounts`.
+fn subpath(mount: &Value) -> String {
+    let subpath = mount["VolumeOptions"]["Subpath"]
+        .as_str()
+        .filter(|subpath| !subpath.is_empty());
+    subpath.map(|subpath| format!("/{subpath}")).unwrap_or_default()
+}
+
 /// Anonymous volumes are not part of the definition, unless it mounts something in their place.
-fn actual_mounts(mounts: &Value, wanted: &BTreeMap<String, String>) -> BTreeMap<String, String> {
-    let mounts = mounts.as_array().into_iter().flatten().filter_map(|mount| {
+fn actual_mounts(actual: &Value, wanted: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let mounts = actual["Mounts"].as_array().into_iter().flatten().filter_map(|mount| {
+        let mut defined = actual["HostConfig"]["Mounts"].as_array().into_iter().flatten();
+        let defined = defined
+            .find(|one| one["Target"] == mount["Destination"])
+            .unwrap_or(&Value::Null);
         let source = match mount["Type"].as_str() {
-            Some("volume") => text(&mount["Name"]),
+            Some("volume") => text(&mount["Name"]) + &subpath(defined),
+            Some("image") => text(&defined["Source"]),
             _ => text(&mount["Source"]),
         };
         let read_only = !mount["RW"].as_bool().unwrap_or(true);

@@ -405,7 +405,7 @@ pub struct ContainerNow {
 /// A mount of a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mount {
-    /// Path on the node; for a volume, its mountpoint.
+    /// Path on the node; for a volume, its mountpoint with the subpath that is mounted.
     pub source: String,
     /// Path in the container.
     pub destination: String,
@@ -414,6 +414,9 @@ pub struct Mount {
     /// For a volume that the engine mounts only while a container uses it: what is behind it.
     #[serde(default)]
     pub by_engine: Option<EngineMount>,
+    /// The engine's word for a mount that is no volume, bind mount or tmpfs, such as `image`. Its `source` is empty.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub other_kind: Option<String>,
 }
 
 /// Source of a volume with the option `device`. Its folder on the node is empty while the container is stopped.
@@ -529,6 +532,9 @@ pub struct DirFacts {
     /// Whether a process holds Kafka's lock on it. Data only.
     #[serde(default)]
     pub locked: bool,
+    /// Why no restore can replace it, and what to do.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub irreplaceable: Option<String>,
 }
 
 /// What exists at a path.

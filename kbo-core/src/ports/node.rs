@@ -76,6 +76,8 @@ pub enum Cause {
     NoContainer,
     /// The changes of a companion's files cannot be copied within the freeze.
     TooManyChanges,
+    /// The socket that a helper container has got does not lead to its engine.
+    NoWayToEngine,
 }
 
 /// Kinds of failure on a node.

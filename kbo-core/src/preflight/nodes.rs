@@ -142,6 +142,16 @@ impl Judge<'_> {
             self.note(node, text);
         }
         let is_replaced = matches!(self.input.purpose, Purpose::Restore { .. } | Purpose::Format);
+        match &dir.irreplaceable {
+            Some(why) if is_replaced => {
+                self.refuse(node, format!("{} cannot be replaced: {why}", dir.path));
+                return;
+            }
+            Some(why) if self.reads() && dir.error.is_none() => {
+                self.warn(node, format!("no backup can be restored into {}: {why}", dir.path));
+            }
+            _ => {}
+        }
         self.presence(node, dir, is_replaced);
         self.links(node, dir, is_replaced);
         if !dir.with_attributes.is_empty() && (is_replaced || matches!(self.input.purpose, Purpose::Backup { .. })) {
@@ -243,9 +253,33 @@ impl Judge<'_> {
 }
 
 impl Judge<'_> {
+    fn reads(&self) -> bool {
+        matches!(self.input.purpose, Purpose::Backup { .. } | Purpose::Look)
+    }
+
+    fn other_mounts(&mut self, node: Member<'_>, container: &ContainerFacts) {
+        for mount in &container.mounts {
+            let Some(kind) = &mount.other_kind else { continue };
+            let text = format!("{} is a mount of the type {kind}", mount.destination);
+            if kind == "image" || !mount.writable {
+                self.note(node, format!("{text}, which kbo leaves alone"));
+            } else {
+                let hint = "keep what has to be backed up in a volume or a bind mount";
+                self.warn(
+                    node,
+                    format!("{text}, which kbo does not know: no backup has its files"),
+                )
+                .advise(hint);
+            }
+        }
+    }
+
     /// Finds directories in volumes that the engine unmounts when their container stops. They could then be neither
     /// read nor replaced.
     pub(super) fn engine_mounts(&mut self, node: Member<'_>, container: &ContainerFacts, facts: &NodeFacts) {
+        if self.reads() {
+            self.other_mounts(node, container);
+        }
         let needs_it =
             self.mode() == Some(Mode::Cold) || matches!(self.input.purpose, Purpose::Restore { .. } | Purpose::Format);
         for dir in &facts.dirs {
@@ -300,8 +334,10 @@ impl Judge<'_> {
 
 /// Whether `inner` is the same path as `outer` or below it.
 fn within(inner: &str, outer: &str) -> bool {
-    let outer = outer.trim_end_matches('/');
+    // A tmpfs or an image has no source.
+    let (has_source, outer) = (!outer.is_empty(), outer.trim_end_matches('/'));
     inner
         .strip_prefix(outer)
+        .filter(|_| has_source)
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }

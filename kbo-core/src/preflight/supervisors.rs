@@ -214,7 +214,10 @@ fn under_compose(node: Member<'_>, facts: &NodeFacts) -> Option<Finding> {
         return None;
     };
     // Directories of the node outlive `down -v`, and the volumes that an image declares are mostly empty.
-    let mut volumes = container.mounts.iter().filter(|mount| mount.source.ends_with("/_data"));
+    let mut volumes = container
+        .mounts
+        .iter()
+        .filter(|mount| mount.source.split('/').any(|part| part == "_data"));
     let has_volumes = volumes.any(|volume| match &facts.kafka {
         Some(Ok(setup)) if anonymous_volume(&volume.source).is_some() => setup
             .dirs()

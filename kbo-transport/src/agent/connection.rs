@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use kbo_core::agent::Standing;
-use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use kbo_core::ports::node::{Cause, NodeError, NodeErrorKind};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -39,6 +39,24 @@ impl Drop for Connection {
 
 impl Connection {
     pub(super) async fn open<C: Carrier>(
+        carrier: &C,
+        spec: &NodeSpec,
+        limits: &ClientLimits,
+        standing: Standing,
+    ) -> Result<Self, NodeError> {
+        let mut failures = 0;
+        loop {
+            match Self::open_once(carrier, spec, limits, standing.clone()).await {
+                Err(error) if error.cause == Some(Cause::NoWayToEngine) => {
+                    failures += 1;
+                    carrier.take_another_way(failures, error)?;
+                }
+                opened => return opened,
+            }
+        }
+    }
+
+    async fn open_once<C: Carrier>(
         carrier: &C,
         spec: &NodeSpec,
         limits: &ClientLimits,

@@ -18,6 +18,7 @@ use self::frames::{FrameSink, FrameSource, Incoming, progress, send_reply};
 use super::proto::{Frame, Hello, MAGIC, Open, ProtoError, Reply, Request, decode_and_wipe, encode};
 use super::shelf::{DiskShelf, new_holder};
 use super::wire::{Inbox, Outbox, spawn_reader, spawn_writer};
+use crate::carriers::docker::way;
 use crate::node::{Engine, Freezing, LocalNode, NodeSpec};
 use crate::system_clock::SystemClock;
 
@@ -123,12 +124,14 @@ impl Session {
             node = node.with_engine(engine.clone());
         }
         let located = async {
+            way::test().await?;
             node.find_unmounted().await?;
             node.lease_folder().await
         };
         let folder = match located.await {
             Ok(folder) => folder,
             Err(error) => {
+                let error = node.spec().retold_error(error);
                 send_reply(&outbox, Err(error.clone())).await;
                 return Err(error);
             }
@@ -139,8 +142,15 @@ impl Session {
         let mut agent = Agent::new(node, leases, standing, limits.times, clock);
         let begun = agent.come_again().await;
         let session = Self { agent, inbox, outbox };
-        send_reply(&session.outbox, begun.clone().map(|()| Reply::Done)).await;
+        session.reply(begun.clone().map(|()| Reply::Done)).await;
         begun.map(|()| session)
+    }
+
+    fn reply(&self, reply: Result<Reply, NodeError>) -> impl Future<Output = ()> {
+        send_reply(
+            &self.outbox,
+            reply.map_err(|error| self.agent.node.spec().retold_error(error)),
+        )
     }
 
     async fn run(&mut self) -> Gone {
@@ -182,7 +192,7 @@ impl Session {
         tracing::debug!(seconds = started.elapsed().as_secs_f64(), ok = reply.is_ok(), "end");
         // `stage` has already replied, so that the client may learn of a failure before it has sent everything.
         if let Some(reply) = reply.transpose() {
-            send_reply(&self.outbox, reply).await;
+            self.reply(reply).await;
         }
         lost
     }
@@ -194,7 +204,8 @@ impl Session {
             Ok(answer) => Ok(serde_json::to_string(&answer).map_err(super::json::unencodable)?),
             Err(error) => Err(error),
         };
-        send_reply(&self.outbox, reply.map(|text| Reply::Kafka(KafkaAnswer::Topics(text)))).await;
+        self.reply(reply.map(|text| Reply::Kafka(KafkaAnswer::Topics(text))))
+            .await;
         Ok(())
     }
 
@@ -241,6 +252,7 @@ impl Session {
             state: Incoming::Open,
         };
         let staged = self.agent.stage(request, &mut source).await;
+        let staged = staged.map_err(|error| self.agent.node.spec().retold_error(error));
         send_reply(&self.outbox, staged.map(Reply::Stage)).await;
         loop {
             match source.state {

@@ -29,6 +29,14 @@ pub trait Carrier: Send + Sync {
 
     /// Waits for a short while until nothing is left on the node of the agents whose pipes were dropped.
     async fn closed(&self) {}
+
+    /// Gives the next agent another way to its engine, after so many in a row have found none.
+    ///
+    /// # Errors
+    /// Fails with the agent's `error` if there is no other.
+    fn take_another_way(&self, _failures: usize, error: NodeError) -> Result<(), NodeError> {
+        Err(error)
+    }
 }
 
 /// Allows several owners to share a carrier.
@@ -44,6 +52,10 @@ impl<C: Carrier + ?Sized> Carrier for Arc<C> {
 
     async fn closed(&self) {
         (**self).closed().await;
+    }
+
+    fn take_another_way(&self, failures: usize, error: NodeError) -> Result<(), NodeError> {
+        (**self).take_another_way(failures, error)
     }
 }
 

@@ -16,6 +16,7 @@ use kbo_core::secret::REDACTED;
 use serde_json::Value;
 
 use super::{HOST, ROOT, Subject, home, loopback, unpacked};
+use crate::engine_api::extent;
 use crate::kafka::{EngineFiles, NodeKafkaConfig, Process, Surroundings};
 
 type Properties = BTreeMap<String, String>;
@@ -228,15 +229,21 @@ fn mounts(node: &NodeRecord) -> Vec<(String, PathBuf)> {
     };
     let binds = list("Binds").filter_map(|bind| {
         let mut parts = bind.as_str()?.split(':');
-        parts.next().zip(parts.next())
+        Some((PathBuf::from(parts.next()?), parts.next()?))
     });
-    let others = list("Mounts").filter_map(|mount| mount["Source"].as_str().zip(mount["Target"].as_str()));
+    let others = list("Mounts").filter_map(|mount| {
+        let subpath = mount["VolumeOptions"]["Subpath"].as_str().unwrap_or_default();
+        Some((
+            extent::joined(mount["Source"].as_str()?, subpath).into(),
+            mount["Target"].as_str()?,
+        ))
+    });
     // The paths of a service are those of its machine.
     let unit = node.container.as_ref().and_then(ServiceRecord::unit_in);
     binds
         .chain(others)
-        .chain(unit.map(|_| ("/", "/")))
-        .map(|(source, target)| (target.into(), source.into()))
+        .chain(unit.map(|_| ("/".into(), "/")))
+        .map(|(source, target)| (target.into(), source))
         .collect()
 }
 

@@ -1,20 +1,21 @@
-//! Requests about containers. The client library refuses a whole answer for one word that Docker does not have, and Podman has
-//! several: `stopped` and `initialized` as states, `stopped` and `reset` as health, `never` as restart policy.
+//! Requests about containers.
 
 use std::collections::HashMap;
 
 use bollard::Docker;
 use bollard::errors::Error;
 use bollard::exec::StartExecResults;
-use bollard::models::{
-    ContainerCreateBody, ContainerCreateResponse, ContainerInspectResponse, ContainerStateStatusEnum, ExecConfig,
-    HealthStatusEnum, HostConfigCgroupnsModeEnum, HostConfigIsolationEnum, RestartPolicyNameEnum,
+use bollard::models::{ContainerCreateBody, ContainerCreateResponse, ContainerInspectResponse, ExecConfig};
+use bollard::query_parameters::{
+    AttachContainerOptions, CreateContainerOptions, CreateImageOptions, RemoveContainerOptions, StartContainerOptions,
+    TopOptions,
 };
-use bollard::query_parameters::{CreateContainerOptions, CreateImageOptions, RemoveContainerOptions, TopOptions};
-use futures_util::TryStreamExt;
+use futures_util::{StreamExt, TryStreamExt};
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
 use serde_json::Value;
+
+use super::extent;
+use super::requests::{self, encoded, get};
 
 /// Label of all helper containers.
 pub const HELPER_LABEL: &str = "kbo.helper";
@@ -39,13 +40,23 @@ pub(crate) struct Summary {
 
 /// Inspects a container. Words that only its engine knows are left out; `State.Running` then tells the state.
 pub(crate) async fn inspect(docker: &Docker, container: &str) -> Result<ContainerInspectResponse, Error> {
-    let mut found: Value = get(docker, format!("/containers/{}/json", encoded(container))).await?;
-    forget_unknown::<ContainerStateStatusEnum>(&mut found, "/State/Status");
-    forget_unknown::<HealthStatusEnum>(&mut found, "/State/Health/Status");
-    forget_unknown::<RestartPolicyNameEnum>(&mut found, "/HostConfig/RestartPolicy/Name");
-    forget_unknown::<HostConfigCgroupnsModeEnum>(&mut found, "/HostConfig/CgroupnsMode");
-    forget_unknown::<HostConfigIsolationEnum>(&mut found, "/HostConfig/Isolation");
-    Ok(serde_json::from_value(found)?)
+    let path = format!("/containers/{}/json", encoded(container));
+    let mut found: Value = get(docker, &path).await?;
+    let native = match extent::may_hide_subpaths(&found) {
+        true => requests::of_podman(docker, &path).await?,
+        false => Value::Null,
+    };
+    extent::correct(&mut found, &native);
+    let lenders = extent::lenders(&found);
+    let mut found: ContainerInspectResponse = requests::leniently(found)?;
+    for lender in lenders {
+        let lent = match Box::pin(inspect(docker, &lender)).await {
+            Err(Error::DockerResponseServerError { status_code: 404, .. }) => continue,
+            lender => lender?.mounts.unwrap_or_default(),
+        };
+        extent::inherit(&mut found, &lent);
+    }
+    Ok(found)
 }
 
 /// Lists the containers that have all these labels, stopped ones included.
@@ -54,7 +65,7 @@ pub(crate) async fn list(docker: &Docker, labels: &[String]) -> Result<Vec<Summa
     let filters = serde_json::to_string::<HashMap<_, _>>(&filters)?;
     get(
         docker,
-        format!("/containers/json?all=true&filters={}", encoded(&filters)),
+        &format!("/containers/json?all=true&filters={}", encoded(&filters)),
     )
     .await
 }
@@ -127,31 +138,20 @@ pub(crate) async fn pull(docker: &Docker, image: &str) -> Result<(), Error> {
     progress.try_for_each(|_| async { Ok(()) }).await
 }
 
-fn forget_unknown<Word: DeserializeOwned>(document: &mut Value, pointer: &str) {
-    if let Some(word) = document.pointer_mut(pointer)
-        && Word::deserialize(&*word).is_err()
-    {
-        *word = Value::Null;
-    }
-}
-
-/// The document at a path of the engine's API. The library returns unparsed bytes only for downloads, so this redirects one.
-async fn get<T: DeserializeOwned>(docker: &Docker, path: String) -> Result<T, Error> {
-    let redirected = docker.clone().with_request_modifier(move |mut request| {
-        if let Ok(uri) = request.uri().to_string().replace("/containers/-/export", &path).parse() {
-            *request.uri_mut() = uri;
-        }
-        request
-    });
-    let bytes: Vec<_> = redirected.export_container("-").try_collect().await?;
-    Ok(serde_json::from_slice(&bytes.concat())?)
-}
-
-/// Percent-encodes a part of an address.
-fn encoded(text: &str) -> String {
-    let encoded = |byte: u8| match byte {
-        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' => char::from(byte).to_string(),
-        _ => format!("%{byte:02X}"),
+/// Runs a short command in a container of its own, and returns its standard output.
+pub(super) async fn output_of(docker: &Docker, name: &str, body: ContainerCreateBody) -> Result<String, Error> {
+    let id = create(docker, name, body).await?.id;
+    let running = async {
+        let options = AttachContainerOptions {
+            stream: true,
+            stdout: true,
+            ..Default::default()
+        };
+        let output = docker.attach_container(&id, Some(options)).await?.output;
+        docker.start_container(&id, None::<StartContainerOptions>).await?;
+        output.take(64).map_ok(|piece| piece.to_string()).try_collect().await
     };
-    text.bytes().map(encoded).collect()
+    let said = tokio::time::timeout(docker.timeout(), running).await;
+    discard(docker, &id).await?;
+    said.unwrap_or(Err(Error::RequestTimeoutError))
 }

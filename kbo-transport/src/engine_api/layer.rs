@@ -8,10 +8,11 @@ use bollard::exec::StartExecResults;
 use bollard::models::{ContainerInspectResponse, ExecConfig};
 use bollard::query_parameters::UploadToContainerOptions;
 use futures_util::{StreamExt, TryStreamExt};
+use serde_json::json;
 
-use super::files;
+use super::{containers, files};
 
-/// With the containerd image store only the mount table of a running container names its layer. This file in the container keeps
+/// With the containerd image store the engine does not name a container's layer. This file in the container keeps
 /// the answer, since an undo needs it after the stop.
 const NOTE: &str = "/.kbo-layer";
 
@@ -26,13 +27,59 @@ pub(crate) async fn upper(docker: &Docker, container: &ContainerInspectResponse)
     let note = files::file(docker, id, NOTE).await.unwrap_or_default();
     // An image that was committed from a container has that container's note.
     let noted = String::from_utf8_lossy(&note).strip_prefix(id).and_then(snapshot);
-    match mount_table(docker, id).await.as_deref().and_then(upper_in) {
+    let is_down = container
+        .state
+        .as_ref()
+        .is_some_and(|state| state.running == Some(false));
+    let found = match noted {
+        None if is_down => search(docker, container, id).await,
+        _ => mount_table(docker, id).await.as_deref().and_then(upper_in),
+    };
+    match found {
         Some(upper) if noted.as_ref() != Some(&upper) => {
             put(docker, id, NOTE, Some(&format!("{id} {upper}\n"))).await.ok()?;
             Some(upper)
         }
         _ => noted,
     }
+}
+
+/// Finds the layer of a stopped container. The engine writes a note into it, and a new container looks for that beside its own layer.
+async fn search(docker: &Docker, container: &ContainerInspectResponse, id: &str) -> Option<String> {
+    const LOOK: &str = r#"cd /kbo/layers && for note in */fs"$1"; do
+        [ -f "$note" ] && read -r line <"$note" && [ "$line" = "$0" ] && echo "${note%"$1"}"; done"#;
+    let tag = container.config.as_ref().and_then(|config| config.image.as_ref());
+    // The image by its id is gone once its tag has been built again.
+    for image in container.image.iter().chain(tag) {
+        let run = async |command: &[&str], layers: Option<&Path>| {
+            let mount =
+                layers.map(|path| json!({ "Type": "bind", "Source": path, "Target": "/kbo/layers", "ReadOnly": true }));
+            let body = json!({
+                "Image": image, "Entrypoint": command, "Cmd": [], "User": "0:0", "WorkingDir": "/",
+                "Healthcheck": { "Test": ["NONE"] },
+                "Labels": { containers::HELPER_LABEL: "1" },
+                "HostConfig": {
+                    "Mounts": Vec::from_iter(mount), "NetworkMode": "none", "SecurityOpt": ["label=disable"], "UsernsMode": "host",
+                },
+            });
+            let name = format!("kbo-helper-layer-{}", jiff::Timestamp::now().as_nanosecond());
+            let said = containers::output_of(docker, &name, serde_json::from_value(body).ok()?).await;
+            said.inspect_err(|error| tracing::debug!(%error, "no search for the layer"))
+                .ok()
+        };
+        let Some(table) = run(&["cat", "/proc/self/mountinfo"], None).await else {
+            continue;
+        };
+        let (own, wanted) = (upper_in(&table)?, format!("{id} wanted"));
+        let layers = Path::new(&own).parent()?.parent()?;
+        put(docker, id, NOTE, Some(&format!("{wanted}\n"))).await.ok()?;
+        let said = run(&["sh", "-c", LOOK, &wanted, NOTE], Some(layers)).await?;
+        let [found] = Vec::from_iter(said.lines())[..] else {
+            return None;
+        };
+        return snapshot(layers.join(found).to_str()?);
+    }
+    None
 }
 
 async fn mount_table(docker: &Docker, id: &str) -> Option<String> {

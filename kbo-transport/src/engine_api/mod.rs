@@ -1,9 +1,12 @@
 //! Uses of an engine's API that a node, the Docker carrier and the survey share.
 
 pub(crate) mod containers;
+pub(crate) mod extent;
 pub(crate) mod files;
 pub(crate) mod layer;
 pub(crate) mod mounted;
+pub(crate) mod requests;
+pub(crate) mod sockets;
 pub(crate) mod volumes;
 
 use std::error::Error as _;

@@ -7,6 +7,8 @@ use bollard::Docker;
 use bollard::models::{MountPoint, Volume};
 use kbo_core::ports::node::EngineMount;
 
+use super::extent::joined;
+
 /// Finds these volumes among a container's mounts, by their path in the container. Volumes that cannot be inspected are
 /// omitted.
 pub(crate) async fn by_engine(docker: &Docker, mounts: &[MountPoint]) -> BTreeMap<String, EngineMount> {
@@ -17,7 +19,17 @@ pub(crate) async fn by_engine(docker: &Docker, mounts: &[MountPoint]) -> BTreeMa
             continue;
         };
         match docker.inspect_volume(name).await {
-            Ok(volume) => found.extend(of(&volume).map(|mounted| (destination.clone(), mounted))),
+            Ok(volume) => {
+                let subpath = mount
+                    .source
+                    .as_deref()
+                    .and_then(|source| source.strip_prefix(&volume.mountpoint));
+                let mounted = of(&volume).map(|mounted| match (mounted, subpath) {
+                    (EngineMount::Folder(folder), Some(subpath)) => EngineMount::Folder(joined(&folder, subpath)),
+                    (mounted, _) => mounted,
+                });
+                found.extend(mounted.map(|mounted| (destination.clone(), mounted)));
+            }
             Err(error) => tracing::debug!(volume = name, %error, "cannot inspect the volume"),
         }
     }

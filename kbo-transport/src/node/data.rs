@@ -64,6 +64,7 @@ impl NodeData for LocalNode {
                 }
                 kafka = Some(setup);
             }
+            self.judge_extent(&found.facts, &self.spec.dirs_of(&request.datasets), &mut dirs);
             unit = match &self.service {
                 Some(service) => service.unit_facts().await,
                 None => self.systemctl.unit_of(&self.spec.container, &found.facts).await,
@@ -82,6 +83,7 @@ impl NodeData for LocalNode {
             setup.needs = needs;
             setup.in_container = self.in_container(setup, &log_dirs).await;
         }
+        dirs.iter_mut().for_each(|dir| self.spec.retell_facts(dir));
         Ok(NodeFacts {
             clock: Timestamp::now(),
             cpus: std::thread::available_parallelism().map_or(1, |n| u32::try_from(n.get()).unwrap_or(u32::MAX)),
@@ -95,7 +97,7 @@ impl NodeData for LocalNode {
             leases: Vec::new(),
             kafka,
             unit,
-            kept,
+            kept: kept.map_err(|error| self.spec.retold_error(error)),
             freezer,
             frozen_by: self.frozen_by().await,
             topics,
@@ -184,6 +186,7 @@ impl NodeData for LocalNode {
 
     async fn swap(&self, request: &SwapRequest) -> Result<SwapOutcome, NodeError> {
         self.at_rest("a swap").await?;
+        self.refuse_beyond(&self.spec.dirs_of(&request.datasets)).await?;
         let of_state = self.set_state_aside(request).await?;
         if self.is_state_alone(request) {
             return self.unless_started(request, of_state).await;
@@ -235,6 +238,7 @@ impl NodeData for LocalNode {
             report.kept.extend(of_state.kept);
             report.removed.extend(of_state.removed);
         }
+        report.kept.iter_mut().for_each(|path| *path = self.spec.retold(path));
         report.removed.sort();
         report.removed.dedup();
         Ok(report)

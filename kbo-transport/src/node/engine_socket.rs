@@ -6,7 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bollard::Docker;
 use bollard::errors::Error as BollardError;
-use bollard::models::{ContainerCreateBody, ContainerInspectResponse, ContainerStateStatusEnum as Status};
+use bollard::models::{ContainerCreateBody, ContainerInspectResponse, ContainerStateStatusEnum as Status, HostConfig};
 use bollard::query_parameters::{
     KillContainerOptions, LogsOptions, RemoveContainerOptions, RenameContainerOptions, StartContainerOptions,
     StatsOptions, StopContainerOptions, WaitContainerOptions,
@@ -22,7 +22,10 @@ use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep};
 
 use super::engine::{Engine, Inspected};
-use crate::engine_api::{chain, containers, files, io_kind, layer, volumes};
+use crate::engine_api::{chain, containers, extent, files, io_kind, layer, requests, volumes};
+
+/// Path of the engine's socket in a helper container. Docker cannot copy into one that has a mount behind a link such as /var/run.
+pub(crate) const IN_HELPER: &str = "/kbo/engine.sock";
 
 /// Time limit for requests that do not wait for a container.
 const REQUEST: Duration = Duration::from_secs(60);
@@ -58,16 +61,19 @@ impl EngineSocket {
     async fn client(&self) -> Result<&Docker, NodeError> {
         self.client
             .get_or_try_init(|| async {
-                Docker::connect_with_unix(&self.path, REQUEST.as_secs(), bollard::API_DEFAULT_VERSION)?
-                    .negotiate_version()
-                    .await
+                let docker = Docker::connect_with_unix(&self.path, REQUEST.as_secs(), bollard::API_DEFAULT_VERSION)?;
+                requests::negotiated(docker).await
             })
             .await
             .map_err(|error| self.failed("talk to it", &error))
     }
 
     fn failed(&self, what: &str, error: &BollardError) -> NodeError {
-        let path = &self.path;
+        let path = if self.path == IN_HELPER {
+            "the helper's socket"
+        } else {
+            &self.path
+        };
         let broken = |why: &str| NodeError::new(NodeErrorKind::Engine, format!("container engine at {path}: {why}"));
         match error {
             BollardError::SocketNotFoundError(_) => broken("there is no such socket")
@@ -316,12 +322,24 @@ impl Engine for EngineSocket {
                 format!("the definition of {container} is not valid for an engine: {error}"),
             )
         })?;
-        let created = containers::create(self.client().await?, container, body).await;
+        let (client, asked) = (self.client().await?, subpaths(body.host_config.as_ref()));
+        let created = containers::create(client, container, body).await;
         let created = created.map_err(|error| self.failed(&format!("create {container}"), &error))?;
         for warning in created.warnings {
             tracing::warn!(container, warning, "warning from the engine");
         }
-        Ok(())
+        if asked == 0
+            || containers::inspect(client, container)
+                .await
+                .is_ok_and(|made| subpaths(made.host_config.as_ref()) == asked)
+        {
+            return Ok(());
+        }
+        // Podman drops them from a request of Docker's API.
+        self.remove(container).await?;
+        let text = format!("the engine would give {container} a whole volume in place of its subpath");
+        Err(NodeError::new(NodeErrorKind::Engine, text)
+            .hint("create it with the engine's own command, or with Compose"))
     }
 
     async fn rename(&self, from: &str, to: &str) -> Result<(), NodeError> {
@@ -407,6 +425,12 @@ impl EngineSocket {
     }
 }
 
+fn subpaths(host: Option<&HostConfig>) -> usize {
+    let mounts = host.iter().flat_map(|host| host.mounts.iter().flatten());
+    let subpaths = mounts.filter_map(|mount| mount.volume_options.as_ref()?.subpath.as_ref());
+    subpaths.filter(|subpath| !subpath.is_empty()).count()
+}
+
 /// Checks an image's name before it becomes part of a URL.
 fn image_name(image: &str) -> Result<&str, NodeError> {
     let plain = |c: char| c.is_ascii_alphanumeric() || "_.-/:@".contains(c);
@@ -452,6 +476,7 @@ fn inspected(response: ContainerInspectResponse) -> Inspected {
         .unwrap_or_default()
         .into_iter()
         .map(|mount| Mount {
+            other_kind: mount.typ.as_deref().and_then(extent::other_kind).map(str::to_owned),
             source: mount.source.unwrap_or_default(),
             destination: mount.destination.unwrap_or_default(),
             writable: mount.rw.unwrap_or(false),

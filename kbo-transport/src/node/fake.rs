@@ -107,6 +107,7 @@ impl FakeEngine {
             destination: destination.trim_end_matches(":ro").to_owned(),
             writable: !destination.ends_with(":ro"),
             by_engine: None,
+            other_kind: None,
         };
         self.inner
             .lock()

@@ -7,6 +7,7 @@ mod data;
 mod engine;
 mod engine_socket;
 mod exit;
+mod extent;
 #[cfg(test)]
 pub(crate) mod fake;
 mod fence;
@@ -53,10 +54,11 @@ use crate::kafka::Answered;
 use container::Container;
 use service::Service;
 
+pub use crate::engine_api::sockets::DOCKER_SOCKET;
 pub(crate) use companion::LEASES;
 pub use engine::{Engine, Inspected};
 pub use engine_socket::EngineSocket;
-pub(crate) use engine_socket::environment;
+pub(crate) use engine_socket::{IN_HELPER as SOCKET_IN_HELPER, environment};
 pub use fence::Freezing;
 pub(crate) use freezer::IN_HELPER as CGROUPS_IN_HELPER;
 #[cfg(test)]
@@ -64,7 +66,7 @@ pub(crate) use freezer::{
     Freezer,
     testing::{Frozen, Scripted},
 };
-pub use spec::{DOCKER_SOCKET, NodeSpec};
+pub use spec::NodeSpec;
 pub use switch::{SwitchProgram, serve_switch};
 pub(crate) use systemctl::Systemctl;
 

@@ -3,7 +3,7 @@
 use std::path::{Component, Path, PathBuf};
 
 use kbo_archive::DirSpec;
-use kbo_core::ports::node::{KeptDir, Mount, NodeError, NodeErrorKind};
+use kbo_core::ports::node::{DirFacts, KeptDir, LinkProbe, Mount, NodeError, NodeErrorKind};
 
 use super::NodeSpec;
 
@@ -54,6 +54,42 @@ impl NodeSpec {
         let there = paths.find_map(|(seen, there)| Some(Path::new(there).join(dir.path.strip_prefix(seen).ok()?)));
         let label = there.map_or_else(|| dir.label.clone(), |path| path.display().to_string());
         DirSpec { label, ..dir.clone() }
+    }
+
+    /// A message with the user's paths in place of a helper's. Docker Desktop has the host's folders in `/host_mnt`.
+    pub(crate) fn retold(&self, text: &str) -> String {
+        // Backwards, because /kbo/m10 begins like /kbo/m1.
+        self.engine_paths
+            .iter()
+            .rev()
+            .fold(text.to_owned(), |text, (seen, there)| {
+                let there = there
+                    .strip_prefix("/host_mnt")
+                    .filter(|rest| rest.starts_with('/'))
+                    .unwrap_or(there);
+                let below = format!("{}/", there.trim_end_matches('/'));
+                text.replace(&format!("{seen}/"), &below).replace(seen, there)
+            })
+    }
+
+    pub(crate) fn retold_error(&self, mut error: NodeError) -> NodeError {
+        error.message = self.retold(&error.message);
+        error.hint = error.hint.map(|hint| self.retold(&hint));
+        error
+    }
+
+    pub(super) fn retell_facts(&self, dir: &mut DirFacts) {
+        let link = match &mut dir.link {
+            LinkProbe::NoFolder(why) | LinkProbe::Fails(why) => Some(why),
+            _ => None,
+        };
+        let texts = [
+            dir.error.as_mut(),
+            dir.irreplaceable.as_mut(),
+            dir.resolved.as_mut(),
+            link,
+        ];
+        texts.into_iter().flatten().for_each(|text| *text = self.retold(text));
     }
 
     /// The data that runs have kept, with their paths on the engine's machine.
@@ -111,6 +147,7 @@ mod tests {
             destination: destination.into(),
             writable: false,
             by_engine: None,
+            other_kind: None,
         }
     }
 
@@ -146,6 +183,8 @@ mod tests {
         spec.engine_paths = vec![("/kbo/m0".into(), "/srv".into()), ("/kbo/m1".into(), "/srv/k".into())];
         assert_eq!(spec.in_container(&mounts, "/certs/a"), Some("/kbo/m1/certs/a".into()));
         assert_eq!(spec.in_container(&mounts, "/opt/a"), None);
+        spec.engine_paths[0].1 = "/host_mnt/home/ann".into();
+        assert_eq!(spec.retold("/kbo/m0/a is not /kbo/m1"), "/home/ann/a is not /srv/k");
     }
 
     #[test]

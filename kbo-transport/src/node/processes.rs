@@ -60,7 +60,18 @@ impl Processes {
         let is_nested = |line: &str| line.starts_with("NSpid:") && line.split_whitespace().count() > 2;
         // The machine may be a container itself.
         let own = container(Member(rustix::process::getpid()));
-        Self::all(|member| container(member) == own && !member.text("status").lines().any(is_nested))
+        // With `PrivatePIDs=` a service has a namespace too. Another systemd in a container would be in a cgroup of its own below.
+        let is_service = |member: Member| {
+            let cgroup = member.cgroup();
+            let mut units = cgroup
+                .split('/')
+                .filter(|name| !(name.is_empty() || name.starts_with("user@")));
+            let unit = units.find(|name| name.rsplit('.').next() != Some("slice"));
+            unit.is_some_and(|unit| unit.rsplit('.').next() == Some("service")) && units.next().is_none()
+        };
+        Self::all(|member| {
+            container(member) == own && (is_service(member) || !member.text("status").lines().any(is_nested))
+        })
     }
 
     fn all(is_wanted: impl Fn(Member) -> bool) -> Self {

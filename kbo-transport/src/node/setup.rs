@@ -125,6 +125,7 @@ mod tests {
             destination: "/var/lib/kafka".to_owned(),
             writable: true,
             by_engine: None,
+            other_kind: None,
         }];
         let mut spec = NodeSpec::of(&kbo_testing::Shape::SINGLE.cluster().start_order()[0]);
         let config = config(

@@ -6,10 +6,8 @@ use kbo_archive::DirSpec;
 use kbo_core::ids::NodeName;
 use kbo_core::inventory::{Companion, Dataset, Member, Node, Role, Runner};
 
+use crate::engine_api::sockets::DOCKER_SOCKET;
 use crate::kafka::KafkaAccess;
-
-/// Default path of Docker's socket.
-pub const DOCKER_SOCKET: &str = "/var/run/docker.sock";
 
 /// The description of a node for its agent.
 #[derive(Debug, Clone)]

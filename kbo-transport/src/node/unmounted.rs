@@ -17,7 +17,7 @@ use kbo_core::ports::node::{ContainerFacts, LogDirLock, NodeError, NodeErrorKind
 use kbo_core::text::quoted;
 use rustix::fs::{OFlags, XattrFlags};
 
-use super::paths::on_node;
+use super::paths::{innermost, on_node};
 use super::processes::{Member, Processes};
 use super::{Inspected, LocalNode, blocking};
 
@@ -39,11 +39,24 @@ pub(super) fn is_in_memory(container: &ContainerFacts, path: &str) -> bool {
     let by_option = container.definition["HostConfig"]["Tmpfs"].as_object();
     let by_option = by_option.into_iter().flatten().map(|(at, _)| (at.as_str(), true));
     let mounts = container.mounts.iter();
-    let mounts = mounts.map(|mount| (mount.destination.as_str(), !mount.source.starts_with('/')));
+    let mounts = mounts.map(|mount| {
+        (
+            mount.destination.as_str(),
+            !mount.source.starts_with('/') && mount.other_kind.is_none(),
+        )
+    });
     let all = [("/dev/shm", true)].into_iter().chain(mounts).chain(by_option);
     let around = all.filter(|(at, _)| Path::new(path).starts_with(at));
     let innermost = around.max_by_key(|(at, _)| Path::new(at).components().count());
     innermost.is_some_and(|(_, is_tmpfs)| is_tmpfs)
+}
+
+/// Why kbo cannot work on a path of the container, if that is in an image or another mount without a directory of its own.
+pub(super) fn in_other_kind(container: &ContainerFacts, path: &str) -> Option<String> {
+    let kind = innermost(&container.mounts, path.as_ref())?.other_kind.as_ref()?;
+    Some(format!(
+        "it is in a mount of the type {kind}, on which kbo cannot work (take it out of kbo.toml, or use a volume or a bind mount)"
+    ))
 }
 
 /// The error for a log dir in a layer that kbo cannot work on.
@@ -77,6 +90,10 @@ impl LocalNode {
             return Ok(());
         };
         for (at, dir) in self.spec.dirs.clone().into_iter().enumerate() {
+            // Preflight names it.
+            if in_other_kind(&container.facts, &dir.label).is_some() {
+                continue;
+            }
             let is_in_layer = !is_in_memory(&container.facts, &dir.label);
             if !may_be(&dir) || (is_in_layer && on_node(&container.facts.mounts, &dir.label).is_some()) {
                 continue;

@@ -65,7 +65,6 @@ impl InspectedContainer {
         let nearest = self
             .mounts
             .iter()
-            .filter(|mount| mount.source.starts_with('/'))
             .filter_map(|mount| {
                 let rest = Path::new(path).strip_prefix(&mount.target).ok()?;
                 let on_node: std::path::PathBuf =
@@ -75,7 +74,9 @@ impl InspectedContainer {
             .max_by_key(|(depth, _)| *depth);
         Place {
             in_container: path.to_owned(),
-            on_node: nearest.map(|(_, path)| path.to_string_lossy().into_owned()),
+            on_node: nearest
+                .filter(|(_, path)| path.is_absolute())
+                .map(|(_, path)| path.to_string_lossy().into_owned()),
         }
     }
 }

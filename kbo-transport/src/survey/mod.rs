@@ -21,6 +21,7 @@ use tokio::io::AsyncReadExt;
 
 use crate::carriers::Carrier;
 use crate::carriers::ssh::{SshCarrier, SshSettings};
+pub use crate::engine_api::sockets::{listening, podman_hint};
 use crate::kafka::EngineFiles;
 pub use placed::{OwnMount, Placed, placed};
 pub use services::{MountContent, Service, ServiceMount};

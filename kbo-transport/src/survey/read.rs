@@ -1,6 +1,7 @@
 //! Reads containers and their files from an engine.
 
 use bollard::Docker;
+use bollard::errors::Error;
 use bollard::models::ContainerInspectResponse;
 use kbo_core::ports::node::{EngineMount, MetaProperties, NodeError};
 
@@ -29,8 +30,20 @@ pub(super) async fn inspected(docker: &Docker, host: &str) -> Result<Vec<Contain
         .map_err(|error| engine::explain(host, "list the containers", &error))?;
     let mut all = vec![];
     for container in listed {
-        // Skip a container that has been removed since the listing.
-        all.extend(containers::inspect(docker, &container.id).await);
+        let name = container.names[0]
+            .as_str()
+            .unwrap_or(&container.id)
+            .trim_start_matches('/');
+        match containers::inspect(docker, &container.id).await {
+            Ok(inspected) => all.push(inspected),
+            // It has been removed since the listing.
+            Err(Error::DockerResponseServerError { status_code: 404, .. }) => {}
+            // One whose layer is lost must not keep kbo from all others.
+            Err(Error::DockerResponseServerError { message, .. }) => {
+                tracing::warn!("the container {name} is left out, because the engine cannot inspect it: {message}");
+            }
+            Err(error) => return Err(engine::explain(host, &format!("inspect the container {name}"), &error)),
+        }
     }
     all.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(all)

@@ -16,12 +16,22 @@ use crate::{Error, Outcome, config};
 
 const FOLDER: &str = "com.docker.compose.project.working_dir";
 
-/// The engine that the user's shell talks to.
-pub(super) fn address() -> String {
+/// The engine that the user's shell names, or else those that listen on this machine. The list is never empty.
+pub(crate) fn addresses() -> Vec<String> {
     let mut set = ["KBO_DOCKER_HOST", "DOCKER_HOST"].into_iter().flat_map(std::env::var);
-    set.find(|host| !host.is_empty())
-        .or_else(of_context)
-        .unwrap_or_else(|| LOCAL_ENGINE.to_owned())
+    // Podman's variable may also name a login, whose socket `podman machine` forwards.
+    let of_podman = || {
+        std::env::var("CONTAINER_HOST")
+            .ok()
+            .filter(|host| !host.starts_with("ssh:") && !host.is_empty())
+    };
+    if let Some(named) = set.find(|host| !host.is_empty()).or_else(of_context).or_else(of_podman) {
+        return vec![named];
+    }
+    match survey::listening() {
+        none if none.is_empty() => vec![LOCAL_ENGINE.to_owned()],
+        sockets => sockets.iter().map(|socket| format!("unix://{socket}")).collect(),
+    }
 }
 
 /// The engine of Docker's current context. The default context has no file.
@@ -76,7 +86,7 @@ fn drop_companions(survey: &mut Survey) {
 }
 
 pub(super) struct Engine {
-    host: String,
+    pub(super) host: String,
     pub(super) all: Vec<Placed>,
 }
 
@@ -88,6 +98,23 @@ impl Engine {
         clear_tcp(&host, is_accepted).map_err(|error| Error::usage(error.to_string()))?;
         let all = survey::placed(&host).await.map_err(refused)?;
         Ok(Self { host, all })
+    }
+
+    /// The first of the shell's engines that has a container of the choice, or else the first that answers.
+    pub(super) async fn of(choice: &Choice) -> Result<Self, Error> {
+        let mut first: Option<Result<Self, Error>> = None;
+        for host in addresses() {
+            let engine = Self::at(host).await;
+            let has_it = |engine: &Self| {
+                let choice = engine.narrowed(choice);
+                engine.all.iter().any(|placed| is_meant(&choice, placed))
+            };
+            if engine.as_ref().is_ok_and(has_it) {
+                return engine;
+            }
+            first = first.filter(|first| first.is_ok() || engine.is_err()).or(Some(engine));
+        }
+        first.unwrap_or_else(|| Err(Error::usage("there is no container engine")))
     }
 
     /// The container that runs this program.

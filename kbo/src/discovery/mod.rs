@@ -28,7 +28,7 @@ use kbo_core::config::{Access, Config};
 use kbo_core::inventory::Node;
 use kbo_core::ports::node::{ContainerState, KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind};
 use kbo_core::text::quoted;
-use kbo_transport::survey::Survey;
+use kbo_transport::survey::{Survey, podman_hint};
 use tokio::time::timeout;
 
 use crate::{Cluster, Error, Event, Outcome, config};
@@ -36,6 +36,7 @@ pub(crate) use dependencies::compose_hooks;
 pub(crate) use draft::absolute;
 pub use draft::{DiscoveredCompanion, DiscoveredNode, Drafted, Drafting, Site};
 use engine::Engine;
+pub(crate) use engine::addresses as engines;
 pub(crate) use left_out::left_out;
 use origin::Origin;
 pub(crate) use origin::expand_services;
@@ -122,12 +123,10 @@ pub async fn locate_with_data(choice: &Choice, with_data: &[String]) -> Result<L
         _ => None,
     };
     let mut choice = given.as_ref().map_or_else(|| choice.clone(), |origin| origin.choice());
-    let engine = Engine::at(
-        given
-            .as_ref()
-            .map_or_else(engine::address, |origin| origin.engine.clone()),
-    )
-    .await;
+    let engine = match &given {
+        Some(origin) => Engine::at(origin.engine.clone()).await,
+        None => Engine::of(&choice).await,
+    };
     let found = match &engine {
         Ok(engine) => {
             choice = engine.narrowed(&choice);
@@ -214,7 +213,7 @@ fn of_note(known: &Origin, absent: Option<Error>, with_data: &[String]) -> Resul
 /// # Errors
 /// Fails if the choice names no cluster or several.
 pub async fn find(choice: &Choice) -> Result<Option<Found>, Error> {
-    let engine = Engine::at(engine::address()).await;
+    let engine = Engine::of(choice).await;
     let found = match &engine {
         Ok(engine) => engine.find(&engine.narrowed(choice), None).await?,
         Err(_) => None,
@@ -255,6 +254,7 @@ async fn nothing(choice: &Choice, engine: Result<Engine, Error>) -> Error {
     if has_project {
         hints.push("if this folder's Compose project has Kafka nodes, start them: docker compose up -d".to_owned());
     }
+    hints.extend(podman_hint().filter(|_| ignored.is_empty() && (has_project || *choice != Choice::Here)));
     hints.extend(ignored.iter().map(|left| format!("{}: {}", left.container, left.why)));
     let mut choices: Vec<String> = Origin::all().iter().map(Origin::option).collect();
     if let Ok(Ok(survey)) = timeout(GLANCE, engine.survey(|_| true)).await {
@@ -296,7 +296,7 @@ fn leads_to(path: &Path, real: &Path) -> bool {
 
 /// The shell's engine, if it answers soon.
 async fn glance() -> Option<Engine> {
-    timeout(GLANCE, Engine::at(engine::address())).await.ok()?.ok()
+    timeout(GLANCE, Engine::of(&Choice::Here)).await.ok()?.ok()
 }
 
 /// A folder's Compose project if it has or had Kafka nodes, and the containers of those that it has.
@@ -373,7 +373,7 @@ impl Located {
                 let is_its = |node: &Node| {
                     let access = self.config.access.get(&node.name);
                     containers.contains(&node.container)
-                        && matches!(access, Some(Access::Docker { host, .. }) if *host == engine::address())
+                        && matches!(access, Some(Access::Docker { host, .. }) if engine.as_ref().map_or_else(|| engine::addresses().contains(host), |engine| *host == engine.host))
                 };
                 if is_named && self.config.cluster.start_order().iter().all(is_its) {
                     return None;

@@ -362,13 +362,16 @@ fn failed(error: NodeError) -> Error {
     Error::new(outcome, error.message).maybe_hint(error.hint)
 }
 
-/// The engine of this machine: that of `DOCKER_HOST`, or the one that runs the cluster, or Docker's usual one.
+/// The engine of this machine: that of `DOCKER_HOST`, or the one that runs the cluster, or the shell's.
 fn local_engine(config: &kbo_core::config::Config) -> String {
     let of_nodes = config.access.values().filter_map(|access| match access {
         kbo_core::config::Access::Docker { host, .. } => Some(host.clone()),
         _ => None,
     });
-    let mut hosts = std::env::var("DOCKER_HOST").into_iter().chain(of_nodes);
+    let mut hosts = std::env::var("DOCKER_HOST")
+        .into_iter()
+        .chain(of_nodes)
+        .chain(crate::discovery::engines());
     let is_here = |host: &String| {
         host.strip_prefix("unix://")
             .is_some_and(|path| Path::new(path).exists())

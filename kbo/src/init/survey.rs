@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::{Hosts, Ignored, Init, Operator};
 use crate::discovery::{
-    DiscoveredCompanion, DiscoveredNode, Drafting, Found, LOCAL_ENGINE, Search, Site, absolute, clusters,
+    DiscoveredCompanion, DiscoveredNode, Drafting, Found, LOCAL_ENGINE, Search, Site, absolute, clusters, engines,
 };
 use crate::draft::DraftAccess;
 use crate::ssh_setup::{add_key, usual_key};
@@ -225,8 +225,7 @@ impl Init {
 }
 
 fn engine(address: Option<String>) -> Result<Place, Error> {
-    let of_shell = std::env::var("DOCKER_HOST").ok();
-    let address = address.or(of_shell.filter(|host| host.starts_with("unix://")));
+    let address = address.or_else(|| engines().into_iter().find(|host| host.starts_with("unix://")));
     let address = address.unwrap_or_else(|| LOCAL_ENGINE.to_owned());
     // Checked before the engine is queried, because its answers contain passwords.
     clear_tcp(&address, false).map_err(|error| Error::usage(error.to_string()))?;

@@ -16,7 +16,7 @@ use super::pairs::Pair;
 /// A directory or a named volume in a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Mount {
-    /// A path on the machine, or the name of a volume.
+    /// A path on the machine, or the name of a volume, followed by `/SUBPATH` if only that is mounted.
     pub(super) source: String,
     pub(super) target: String,
     /// As in `--volume`, such as `ro,z`.
@@ -30,6 +30,11 @@ impl Mount {
             target: target.trim_end_matches('/').to_owned(),
             options: options.to_owned(),
         }
+    }
+
+    /// The volume and its part, if only that is mounted.
+    fn subpath(&self) -> Option<(&str, &str)> {
+        self.source.split_once('/').filter(|(volume, _)| !volume.is_empty())
     }
 
     fn is_writable(&self) -> bool {
@@ -63,22 +68,32 @@ pub(super) fn mounts_of(body: &Value) -> Vec<Mount> {
     });
     let others = host["Mounts"].as_array().into_iter().flatten().filter_map(|mount| {
         let options = if mount["ReadOnly"] == true { "ro" } else { "" };
-        Some(Mount::new(source_of(mount)?, mount["Target"].as_str()?, options))
+        let subpath = mount["VolumeOptions"]["Subpath"].as_str().unwrap_or_default();
+        let source = format!("{}/{}", source_of(mount)?, subpath.trim_matches('/'));
+        Some(Mount::new(&source, mount["Target"].as_str()?, options))
     });
     binds.chain(others).collect()
 }
 
 fn source_of(mount: &Value) -> Option<&str> {
-    mount["Source"].as_str().filter(|source| !source.is_empty())
+    mount["Source"]
+        .as_str()
+        .filter(|source| !source.is_empty() && mount["Type"] != "image")
 }
 
 /// Puts mounts into a definition. The options of a volume's driver are dropped: they may name the original's disk.
 pub(super) fn set_mounts(body: &mut Value, mounts: &[Mount]) {
     let host = &mut body["HostConfig"];
-    host["Binds"] = json!(mounts.iter().map(Mount::bind).collect::<Vec<_>>());
+    let whole = mounts.iter().filter(|mount| mount.subpath().is_none());
+    host["Binds"] = json!(whole.map(Mount::bind).collect::<Vec<_>>());
     if let Some(others) = host.get_mut("Mounts").and_then(Value::as_array_mut) {
         let is_free = |other: &Value| !mounts.iter().any(|mount| other["Target"] == mount.target.as_str());
         others.retain(|other| source_of(other).is_none() && is_free(other));
+        others.extend(mounts.iter().filter_map(|mount| {
+            let ((volume, subpath), is_read_only) = (mount.subpath()?, !mount.is_writable());
+            let options = json!({ "Subpath": subpath });
+            Some(json!({ "Type": "volume", "Source": volume, "Target": mount.target, "ReadOnly": is_read_only, "VolumeOptions": options }))
+        }));
     }
 }
 
@@ -102,9 +117,18 @@ pub(super) fn mounts(pair: &Pair, volumes: &BTreeMap<String, String>, findings: 
             let below = if is_own { renamed(pair, &below) } else { below };
             Some(format!("{}{below}", new.trim_end_matches('/')))
         });
-        let by_name = is_own.then(|| renamed(pair, &mount.source));
+        let by_name = is_own.then(|| match mount.subpath() {
+            Some(_) => format!("{}-{}", pair.node.container, mount.source),
+            None => renamed(pair, &mount.source),
+        });
         if let Some(source) = by_dir.or(by_map).or(by_name) {
             mount.source = source;
+        }
+        // An engine creates no subpath, so the copy gets a volume for that part alone.
+        if is_own && mount.subpath().is_some() {
+            mount.source = mount
+                .source
+                .replace(|c: char| !c.is_ascii_alphanumeric() && !"_.".contains(c), "-");
         }
     }
     // The node's directories are where Kafka's configuration expects them.
@@ -175,7 +199,11 @@ fn inner_path(original: &Original, dir: &str) -> Option<String> {
         return Some(dir.to_owned());
     }
     let mounts = mounts_of(&original.body);
-    let leads = |mount: &Mount| match dir.split_once(&format!("/volumes/{}/_data", mount.source)) {
+    let folder = |mount: &Mount| match mount.subpath() {
+        Some((volume, subpath)) => format!("/volumes/{volume}/_data/{subpath}"),
+        None => format!("/volumes/{}/_data", mount.source),
+    };
+    let leads = |mount: &Mount| match dir.split_once(&folder(mount)) {
         Some((_, rest)) => Some(format!("{}{rest}", mount.target)),
         None => moved(dir, &mount.source, &mount.target),
     };

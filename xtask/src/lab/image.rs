@@ -45,6 +45,41 @@ pub(super) fn load(version: &str) -> Result<String> {
     Ok(tag)
 }
 
+/// Returns a Debian of this release, with nothing but apt, as an archive. Creates it on first use.
+pub(super) fn bare_debian(suite: &str) -> Result<PathBuf> {
+    let [archive, new] =
+        ["tar", "new.tar"].map(|end| paths::cache_dir().map(|cache| cache.join(format!("{suite}.{end}"))));
+    let (archive, new) = (archive?, new?);
+    if !archive.exists() {
+        packages::ensure(&[("mmdebstrap", "mmdebstrap")])?;
+        // A mirror that this machine takes although it is behind serves the image too.
+        let settings = Cmd::new("apt-config")
+            .args(["dump", "Acquire::Check-Valid-Until"])
+            .output()?;
+        let settings = settings.lines().map(|line| format!("--aptopt={line}"));
+        Cmd::new("mmdebstrap")
+            .args(settings)
+            .args(["--variant=apt", suite])
+            .arg(&new)
+            .run()?;
+        rename(&new, &archive)?;
+    }
+    Ok(archive)
+}
+
+/// Loads that into this machine's engine unless it is there, and returns its name.
+pub(super) fn load_debian(suite: &str) -> Result<String> {
+    let tag = format!("kbo-lab/debian:{suite}");
+    if !engine::docker().args(["image", "inspect", &tag]).succeeds() {
+        engine::docker()
+            .arg("import")
+            .arg(bare_debian(suite)?)
+            .arg(&tag)
+            .run()?;
+    }
+    Ok(tag)
+}
+
 /// Returns the folder with Kafka's jars for the lab's client. Creates it on first use.
 pub(super) fn jars(version: &str) -> Result<PathBuf> {
     let cache = paths::cache_dir()?;

@@ -65,7 +65,7 @@ impl Image {
             return docker().args(["pull", "--quiet", &tag]).run().map(|()| tag);
         }
         let tag = format!("kbo-lab/{}:{version}", self.name);
-        build(self.maker, &tag, version, "none").map(|()| tag)
+        build(self.maker, &tag, version, "none", None).map(|()| tag)
     }
 }
 
@@ -76,13 +76,43 @@ pub(crate) fn postgres(version: &str) -> Result<&'static str> {
     if REAL.load(Ordering::Relaxed) || !is_debian(&image::tag(version)) {
         return docker().args(["pull", "--quiet", real]).run().map(|()| real);
     }
-    build("postgres", tag, version, "host").map(|()| tag)
+    build("postgres", tag, version, "host", None).map(|()| tag)
 }
 
-/// Brings the image of a [`Machine`](super::Machine) into the running engine, and returns its tag.
-pub(super) fn machine(version: &str) -> Result<String> {
-    let tag = format!("kbo-lab/machine:{version}");
-    build("machine", &tag, version, "host").map(|()| tag)
+/// A release of Debian for a [`Machine`](super::Machine).
+#[derive(Clone, Copy)]
+pub(crate) struct Debian {
+    pub(crate) suite: &'static str,
+    /// What a machine with engines gets beside Docker.
+    packages: &'static str,
+}
+
+impl Debian {
+    /// Its packages stay as they are.
+    pub(crate) const STABLE: Self = Self {
+        suite: "trixie",
+        packages: "",
+    };
+    /// It has the newest engines and systemd.
+    pub(crate) const TESTING: Self = Self {
+        suite: "forky",
+        packages: "docker-compose podman crun aardvark-dns nftables catatonit passt slirp4netns uidmap rootlesskit socat bindfs fuse3",
+    };
+}
+
+/// Brings the image of a [`Machine`](super::Machine) for services into the running engine, and returns its tag.
+pub(super) fn machine(version: &str, debian: Option<Debian>) -> Result<String> {
+    let tag = format!(
+        "kbo-lab/machine:{version}-{}",
+        debian.map_or("usual", |debian| debian.suite)
+    );
+    build("machine", &tag, version, "host", debian).map(|()| tag)
+}
+
+/// The same for one with engines.
+pub(super) fn engines(version: &str, debian: Debian) -> Result<String> {
+    let tag = format!("kbo-lab/engines:{}", debian.suite);
+    build("engines", &tag, version, "host", Some(debian)).map(|()| tag)
 }
 
 fn is_debian(image: &str) -> bool {
@@ -91,7 +121,7 @@ fn is_debian(image: &str) -> bool {
 }
 
 /// Builds a folder of `xtask/lab/images` on the lab's image with this version of Kafka.
-fn build(folder: &str, tag: &str, version: &str, network: &str) -> Result<()> {
+fn build(folder: &str, tag: &str, version: &str, network: &str, debian: Option<Debian>) -> Result<()> {
     /// Even a build that finds every layer takes a processor for seconds.
     static BUILT: Mutex<Vec<String>> = Mutex::new(vec![]);
     let built = || BUILT.lock().unwrap_or_else(PoisonError::into_inner);
@@ -102,7 +132,14 @@ fn build(folder: &str, tag: &str, version: &str, network: &str) -> Result<()> {
     let _lock = paths::lock()?;
     let context = paths::source("images")?;
     let base = image::load(version)?;
-    let debian = (folder == "machine" && !is_debian(&base)).then_some("--build-arg=DEBIAN=debian:12");
+    let debian = match debian {
+        Some(debian) => vec![
+            format!("--build-arg=DEBIAN={}", image::load_debian(debian.suite)?),
+            format!("--build-arg=PACKAGES={}", debian.packages),
+        ],
+        None if folder == "machine" && !is_debian(&base) => vec!["--build-arg=DEBIAN=debian:12".to_owned()],
+        None => vec![],
+    };
     docker()
         .env("DOCKER_BUILDKIT", "0")
         .args(["build", "--quiet", "--force-rm", "--network", network, "--tag", tag])

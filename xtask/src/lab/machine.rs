@@ -1,4 +1,4 @@
-//! A machine with a real systemd and no container engine. It is itself a container, and kbo reaches it over SSH.
+//! A machine with a real systemd, which is itself a container. It has either sshd and Kafka's files for services, or engines.
 
 use std::fs;
 use std::path::Path;
@@ -7,7 +7,21 @@ use anyhow::{Context, Result, ensure};
 
 use super::client::{Client, Served};
 use super::engine::docker;
-use super::{Single, image, lookalike};
+use super::shell::Cmd;
+use super::{Debian, Single, engine, image, lookalike};
+
+/// The systemd of a machine for services.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Systemd {
+    Usual,
+    /// With the cgroups of older distributions, if the host has them.
+    Hybrid,
+    Newest,
+}
+
+/// What containers in a container need. Modules, the clock and the host's devices stay out of reach.
+const NESTING: &str = "--cap-add=SYS_ADMIN --cap-add=SYS_PTRACE --cap-add=NET_ADMIN --cap-add=DAC_READ_SEARCH --device=/dev/fuse --device=/dev/net/tun \
+    --security-opt=seccomp=unconfined --security-opt=systempaths=unconfined";
 
 /// Dropping it removes the machine with all its files.
 pub(crate) struct Machine {
@@ -18,23 +32,46 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    /// Boots a machine. `hybrid` gives it the cgroups of older distributions, which needs a host that has them.
-    pub(crate) fn boot(name: &str, hybrid: bool) -> Result<Self> {
+    /// Boots a machine for services.
+    pub(crate) fn boot(name: &str, systemd: Systemd) -> Result<Self> {
+        let image = lookalike::machine(
+            &Single::version(),
+            (systemd == Systemd::Newest).then_some(Debian::TESTING),
+        )?;
+        let is_hybrid = systemd == Systemd::Hybrid && Path::new("/sys/fs/cgroup/systemd").is_dir();
+        // systemd needs SYS_ADMIN for its cgroups and sandboxes, and root on a real machine may look into every process.
+        let mut options = vec!["--cap-add=SYS_ADMIN", "--cap-add=SYS_PTRACE", "--volume=/var/lib/kafka"];
+        options.extend((systemd == Systemd::Newest).then_some("--security-opt=systempaths=unconfined"));
+        Self::start(name, &options, &image, is_hybrid.then_some("hybrid"))
+    }
+
+    /// Boots a machine with engines, none of which runs yet.
+    pub(crate) fn with_engines(name: &str, debian: Debian) -> Result<Self> {
+        let image = lookalike::engines(&Single::version(), debian)?;
+        let machine = Self::start(
+            name,
+            &Vec::from_iter(NESTING.split_whitespace()),
+            &image,
+            Some("engines"),
+        )?;
+        machine.sh("chmod 666 /dev/fuse /dev/net/tun").map(|_| machine)
+    }
+
+    fn start(name: &str, options: &[&str], image: &str, mode: Option<&str>) -> Result<Self> {
         let mut machine = Self {
             name: name.to_owned(),
             ip: String::new(),
         };
-        // systemd needs SYS_ADMIN for its cgroups and sandboxes, and root on a real machine may look into every process.
         docker()
             .args(["run", "--detach", "--tty", "--name", name, "--hostname", name])
-            .args(["--cgroupns=private", "--cap-add=SYS_ADMIN", "--cap-add=SYS_PTRACE"])
             .args([
+                "--cgroupns=private",
                 "--security-opt=apparmor=unconfined",
-                "--tmpfs=/run",
-                "--volume=/var/lib/kafka",
+                "--tmpfs=/run:exec,dev,suid",
             ])
-            .arg(lookalike::machine(&Single::version())?)
-            .args(hybrid.then_some("hybrid"))
+            .args(options)
+            .arg(image)
+            .args(mode)
             .run()?;
         let format = "--format={{.State.Pid}} {{.Id}} {{.NetworkSettings.Networks.bridge.IPAddress}}";
         let told = docker().args(["inspect", format, name]).output()?;
@@ -52,15 +89,27 @@ impl Machine {
         Ok(machine)
     }
 
-    /// Whether this host can have machines with hybrid cgroups.
-    pub(crate) fn may_be_hybrid() -> bool {
-        Path::new("/sys/fs/cgroup/systemd").is_dir()
-    }
-
     /// Runs a script as root, and returns its output without the last line break. Fails at the first command that does.
     pub(crate) fn sh(&self, script: &str) -> Result<String> {
-        let output = docker().args(["exec", &self.name, "sh", "-ec", script]).output();
-        Ok(output.with_context(|| script.to_owned())?.trim_end().to_owned())
+        self.run(&["sh", "-ec", script].map(str::to_owned))
+            .with_context(|| script.to_owned())
+    }
+
+    /// The same for any command.
+    pub(crate) fn run(&self, command: &[String]) -> Result<String> {
+        let output = docker().args(["exec", &self.name]).args(command).output()?;
+        Ok(output.trim_end().to_owned())
+    }
+
+    /// Runs a command with an image of the host's engine as its input.
+    pub(crate) fn feed_image(&self, image: &str, command: &[String]) -> Result<()> {
+        let pipe = Cmd::new("sh").args([
+            "-ec",
+            r#"docker save "$0" | docker exec --interactive "$@""#,
+            image,
+            &self.name,
+        ]);
+        pipe.env("DOCKER_HOST", engine::SOCKET).args(command).run()
     }
 
     /// Waits until a command succeeds there, for two minutes at most.

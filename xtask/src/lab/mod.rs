@@ -46,8 +46,8 @@ pub(crate) use compose::compose;
 pub(crate) use engine::weigh_like_a_service;
 pub(crate) use kafka::with_values;
 pub use kafka::{Node, Role};
-pub(crate) use lookalike::{Image, postgres};
-pub(crate) use machine::Machine;
+pub(crate) use lookalike::{Debian, Image, postgres};
+pub(crate) use machine::{Machine, Systemd};
 pub use node::Lab;
 pub(crate) use paths::workspace;
 pub use shape::Shape;
@@ -295,6 +295,7 @@ pub(crate) fn prepare() -> Result<()> {
     let _lock = paths::lock()?;
     let version = kafka::wanted_version().unwrap_or_else(|| kafka::DEFAULT_VERSION.to_owned());
     image::archive(&version)?;
+    image::bare_debian(Debian::STABLE.suite)?;
     client::compile(&image::jars(&version)?, &version).map(drop)
 }
 

@@ -36,6 +36,7 @@ const CASES: &[(&str, &[&str])] = &[
     ("kbo/src/schedule/", &["cron_takes", "timers_and_their_sandbox"]),
     ("kbo-transport/src/node/service/", &["a_service_is_found"]),
     ("kbo-transport/src/survey/units.rs", &["a_service_is_found"]),
+    ("kbo-transport/src/engine_api/", &["the_docker_of_debian_13"]),
     ("kbo-cli/src/menu/", &["the_menu"]),
     ("kbo-cli/src/progress/", &["a_terminal_shows"]),
     ("kbo-core/src/rehearsal/", &["a_rehearsal_passes_a_sound"]),

@@ -3,6 +3,7 @@
 use super::record::{ChangeKind, PendingChange, Record};
 use super::{EARLIER, PREVIOUS, STAGED, staged_name};
 use crate::disk::folder::Folder;
+use crate::disk::renames;
 use crate::error::Error;
 
 /// Prefix of a second link to the file in place, for filesystems that cannot exchange two files atomically.
@@ -40,8 +41,8 @@ fn exchange(dir: &Folder, folder: &Folder, name: &str) -> Result<(), Error> {
         (None, Some(_)) => folder.move_to(name, dir, name),
         (Some(_), None) => dir.move_to(name, folder, name),
         (Some(_), Some(_)) => {
-            if folder.exchange(name, dir)? {
-                return Ok(());
+            if let Ok(Some(atomic)) = renames::probe(folder, None) {
+                return folder.exchange(name, dir, atomic);
             }
             let aside = format!("{ASIDE}{name}");
             dir.link(name, folder, &aside)?;

@@ -1,4 +1,4 @@
-//! Exchanges the contents of a mount point with those of a staged directory.
+//! Exchanges the contents of a directory with those of a staged one: of a mount point, or on a filesystem without an atomic exchange.
 //!
 //! The root of a filesystem cannot be renamed, but its entries can, one rename each. Kafka must not start on a mixture of
 //! old and new data. So the first step installs a gate: a `meta.properties` that no node accepts. Kafka and
@@ -8,7 +8,8 @@
 //! No file stops a companion. Its directory is closed to all but kbo's user meanwhile, and the node watches the container.
 //!
 //! A record, written first, says by inode which entry belongs to which side. After a crash in the middle, the exchange
-//! can be finished in either direction.
+//! can be finished in either direction. A shared folder may renumber its inodes, and has no atomic exchange. There all entries move in three
+//! turns, through a third folder, and the record has the turn.
 
 #[cfg(test)]
 mod tests;
@@ -19,6 +20,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use crate::disk::folder::Folder;
+use crate::disk::renames::{self, Atomic};
 use crate::error::Error;
 use crate::kafka::lock;
 use crate::node::companion::MIXED;
@@ -26,6 +28,8 @@ use crate::node::work::{Place, within};
 
 const RECORD: &str = "exchange.json";
 const TEMPORARY: &str = "exchange.tmp";
+/// That third folder, in the work folder.
+const ASIDE: &str = "exchange.aside";
 /// Upper limit for the record. A node with ten thousand partitions has a record of one megabyte.
 const MAX_SIZE: u64 = 64 << 20;
 
@@ -67,6 +71,7 @@ pub(crate) struct Contents<'a> {
     live: Folder,
     stage: PathBuf,
     work: Folder,
+    atomic: Option<Atomic>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -81,6 +86,9 @@ struct Record {
 struct Exchange {
     former: Side,
     staged: Side,
+    /// Without an atomic exchange: the turn that is under way.
+    #[serde(default)]
+    turn: usize,
 }
 
 /// The entries of a set, as inodes by name, and the owner and mode of the directory that holds them.
@@ -103,13 +111,29 @@ impl Exchange {
 
 impl<'a> Contents<'a> {
     /// Opens the mount point at `place` for the run whose work folder is `work`. The other set is in `stage`.
-    pub(crate) fn open(place: &'a Place, stage: PathBuf, work: &Path) -> Result<Self, Error> {
+    pub(crate) fn open(place: &'a Place, stage: PathBuf, work: &Path, atomic: Option<Atomic>) -> Result<Self, Error> {
         Ok(Self {
             place,
             live: there(&place.live)?,
             stage,
             work: there(work)?,
+            atomic,
         })
+    }
+
+    /// The set that was live last, in a directory that has been removed since.
+    pub(crate) fn last_live(work: &Path) -> Result<Set, Error> {
+        let record: Option<Record> = there(work)?.read_json(RECORD, MAX_SIZE)?;
+        match record {
+            Some(Record { under_way: Some(_), .. }) => Err(Error::State {
+                what: format!(
+                    "a directory is gone in the middle of its exchange, and {} has a part of its data",
+                    work.display()
+                ),
+                hint: Some("move it back, and run the command again"),
+            }),
+            record => Ok(record.map_or(Set::Former, |record| record.live)),
+        }
     }
 
     /// The set that is live; `None` in the middle of an exchange.
@@ -136,9 +160,17 @@ impl<'a> Contents<'a> {
         };
         self.shut_gate()?;
         let (coming, going) = exchange.towards(set);
-        let names: BTreeSet<&String> = coming.entries.keys().chain(going.entries.keys()).collect();
-        for name in names {
-            self.put(name, &stage, coming.entries.get(name), going.entries.get(name))?;
+        if let Some(atomic) = self.atomic {
+            for name in BTreeSet::from_iter(coming.entries.keys().chain(going.entries.keys())) {
+                self.put(
+                    name,
+                    (&stage, atomic),
+                    coming.entries.get(name),
+                    going.entries.get(name),
+                )?;
+            }
+        } else {
+            self.take_turns(exchange.clone(), (record.live, set), &stage)?;
         }
         self.live.give(coming.owner, coming.mode)?;
         // Up to 3.7, Kafka leaves the lock file behind. If it cannot open that file, it loses its clean-shutdown marker.
@@ -172,11 +204,15 @@ impl<'a> Contents<'a> {
                 let name = set.meta();
                 self.work.remove(name)?;
                 if holder.look(META)?.is_some() {
-                    holder.link(META, &self.work, name)?;
+                    holder.link_or_copy(META, &self.work, name)?;
                 }
             }
         }
-        let exchange = Exchange { former, staged };
+        let exchange = Exchange {
+            former,
+            staged,
+            turn: 0,
+        };
         self.write(&Record {
             live,
             under_way: Some(exchange.clone()),
@@ -202,8 +238,58 @@ impl<'a> Contents<'a> {
         })
     }
 
+    /// Goes on from the recorded turn of an exchange that began with `first` live, or back from there if that is `wanted` again.
+    fn take_turns(&self, mut exchange: Exchange, (first, wanted): (Set, Set), stage: &Folder) -> Result<(), Error> {
+        let aside = self
+            .work
+            .folder(ASIDE)?
+            .map_or_else(|| self.work.make_folder(ASIDE), Ok)?;
+        let turns = [(&self.live, &aside), (stage, &self.live), (&aside, stage)];
+        let mut left = Vec::from_iter(turns.into_iter().enumerate());
+        if first == wanted {
+            left.truncate(exchange.turn.saturating_add(1));
+            left = Vec::from_iter(left.into_iter().rev().map(|(turn, (from, to))| (turn, (to, from))));
+        } else {
+            left.retain(|(turn, _)| *turn >= exchange.turn);
+        }
+        for (turn, (from, to)) in left {
+            if std::mem::replace(&mut exchange.turn, turn) != turn {
+                let under_way = Some(exchange.clone());
+                self.write(&Record { live: first, under_way })?;
+            }
+            for name in self.side(from)?.entries.keys() {
+                if self.place.of_companion && to.look(name)?.is_some() {
+                    // A companion has run meanwhile, and has made the live one of the two anew.
+                    self.note_mixed(name)?;
+                    let stray = format!("stray-{}", jiff::Timestamp::now().as_nanosecond());
+                    self.live.move_to(name, &self.work, &stray)?;
+                    if from.look(name)?.is_none() {
+                        continue;
+                    }
+                }
+                from.move_to(name, to, name)?;
+            }
+            to.sync()?;
+            from.sync()?;
+        }
+        Ok(())
+    }
+
+    fn note_mixed(&self, name: &str) -> Result<(), Error> {
+        match self.work.look(MIXED)? {
+            Some(_) => Ok(()),
+            None => self.work.write_json(MIXED, TEMPORARY, &name),
+        }
+    }
+
     /// Moves the new entry of this name into the live directory, and the old one out.
-    fn put(&self, name: &str, stage: &Folder, coming: Option<&u64>, going: Option<&u64>) -> Result<(), Error> {
+    fn put(
+        &self,
+        name: &str,
+        (stage, atomic): (&Folder, Atomic),
+        coming: Option<&u64>,
+        going: Option<&u64>,
+    ) -> Result<(), Error> {
         let now = (self.live.ino(name)?, stage.ino(name)?);
         let (coming, going) = (coming.copied(), going.copied());
         if now == (coming, going) {
@@ -211,12 +297,10 @@ impl<'a> Contents<'a> {
         }
         if now != (going, coming) && self.place.of_companion && [coming, going].contains(&now.1) {
             // A companion has run meanwhile. It sees only the live entry, so the other one tells whether the two are exchanged.
-            if self.work.look(MIXED)?.is_none() {
-                self.work.write_json(MIXED, TEMPORARY, &name)?;
-            }
+            self.note_mixed(name)?;
             return match now.1 == going {
                 true => Ok(()),
-                false => self.put(name, stage, coming.as_ref(), now.0.as_ref()),
+                false => self.put(name, (stage, atomic), coming.as_ref(), now.0.as_ref()),
             };
         }
         if now != (going, coming) {
@@ -232,10 +316,7 @@ impl<'a> Contents<'a> {
             });
         }
         match (coming, going) {
-            (Some(_), Some(_)) if !stage.exchange(name, &self.live)? => Err(Error::state(format!(
-                "the filesystem of {} does not support atomic exchange of two entries",
-                self.live.label().display()
-            ))),
+            (Some(_), Some(_)) => stage.exchange(name, &self.live, atomic),
             (Some(_), None) => stage.move_to(name, &self.live, name),
             (None, Some(_)) => self.live.move_to(name, stage, name),
             _ => Ok(()),
@@ -262,8 +343,13 @@ impl<'a> Contents<'a> {
 
     fn shut_gate(&self) -> Result<(), Error> {
         if self.place.of_companion {
-            let owner = (rustix::process::geteuid().as_raw(), self.live.stat()?.st_gid);
-            return self.live.give(owner, 0o700);
+            let stat = self.live.stat()?;
+            // The owners of a shared folder are its host's.
+            let user = match renames::is_shared_at(&self.place.live) {
+                true => stat.st_uid,
+                false => rustix::process::geteuid().as_raw(),
+            };
+            return self.live.give((user, stat.st_gid), 0o700);
         }
         if !self.has_gate() || self.is_gated()? {
             return Ok(());
@@ -292,7 +378,7 @@ impl<'a> Contents<'a> {
             Some(ino) if to.ino(META)? == Some(ino) => Ok(()),
             Some(_) => {
                 self.work.remove(TEMPORARY)?;
-                self.work.link(of.meta(), &self.work, TEMPORARY)?;
+                self.work.link_or_copy(of.meta(), &self.work, TEMPORARY)?;
                 self.work.replace(TEMPORARY, to, META)
             }
         }

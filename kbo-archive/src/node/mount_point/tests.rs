@@ -57,7 +57,13 @@ impl Scene {
     }
 
     fn contents(&self) -> Contents<'_> {
-        Contents::open(&self.place, self.stage(), &self.work()).unwrap()
+        Contents::open(
+            &self.place,
+            self.stage(),
+            &self.work(),
+            Atomic::recorded(!strike::cannot_exchange()),
+        )
+        .unwrap()
     }
 
     fn live(&self) -> State {
@@ -177,6 +183,12 @@ fn strike_everywhere(dies: bool) {
 
 #[test]
 fn a_death_at_any_step_leaves_nothing_that_kafka_starts_on_and_either_way_open() {
+    strike_everywhere(true);
+}
+
+#[test]
+fn so_does_a_death_on_a_filesystem_without_an_atomic_exchange() {
+    strike::without_exchange(true);
     strike_everywhere(true);
 }
 

@@ -21,7 +21,7 @@ mod tests;
 mod unpack;
 
 use std::fs;
-use std::os::unix::fs::{PermissionsExt, lchown};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use kbo_core::ids::{ClusterId, RunId};
@@ -30,6 +30,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::disk::folder::Folder;
+use crate::disk::output::set_owner;
 use crate::error::{At, Error};
 use crate::kafka::meta_properties;
 use crate::kafka::rules::{DirClass, dir_class, segment_file};
@@ -144,7 +145,7 @@ impl LogDir {
     fn finish(&self, mut ready: Vec<Ready>) -> Result<(), Error> {
         let give = |path: &Path, mode: u32| {
             fs::set_permissions(path, fs::Permissions::from_mode(mode)).at("set the mode of", path)?;
-            lchown(path, Some(self.owner.0), Some(self.owner.1)).at("set the owner of", path)
+            set_owner(path, (self.owner.0, self.owner.1)).at("set the owner of", path)
         };
         let mode = self.mode()?;
         for partition in &ready {

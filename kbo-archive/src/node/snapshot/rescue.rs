@@ -2,13 +2,14 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
-use std::os::unix::fs::{MetadataExt, lchown, symlink};
+use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 
 use kbo_core::ids::RunId;
 
 use super::index::{self, Entry, Kind, Layout, LinkPart, PackPart};
 use crate::disk::output::set_attributes;
+use crate::disk::output::set_owner;
 use crate::disk::tree::{self, optional};
 use crate::error::{At, Error};
 use crate::node::facts;
@@ -99,7 +100,7 @@ fn unfold(layout: &Layout, entry: &Entry, path: &Path) -> io::Result<()> {
     let (link, pack) = match &entry.kind {
         Kind::Dir => return fs::create_dir(path),
         Kind::Symlink { target } => {
-            return symlink(target, path).and_then(|()| lchown(path, Some(entry.uid), Some(entry.gid)));
+            return symlink(target, path).and_then(|()| set_owner(path, (entry.uid, entry.gid)));
         }
         Kind::File { link, pack, .. } => (link, pack),
     };

@@ -1,5 +1,7 @@
 //! The preflight and the plan of a restore of a whole cluster.
 
+use std::path::Path;
+
 use super::streams_of;
 use crate::container::compose_up;
 use crate::ids::{NodeName, RunId};
@@ -57,6 +59,7 @@ impl Orchestrator {
             look.findings
                 .extend(self.fit_companions(&manifest, other_cluster, &look.facts));
         }
+        look.findings.extend(whole_volumes(&used, &datasets, &look.facts));
         about.extend(super::companions::about(&manifest, with_companions));
         for record in &manifest.nodes {
             if let Some(hint) = record.container.as_ref().and_then(compose_up) {
@@ -167,4 +170,46 @@ fn recovery(manifest: &Manifest, datasets: &[Dataset]) -> Option<String> {
 pub(super) fn caveats_of(backup: &Manifest) -> impl Iterator<Item = Finding> {
     let caveats = backup.caveats.iter();
     caveats.map(|caveat| Finding::warning(format!("caveat of this backup: {caveat}")))
+}
+
+/// Refuses what kbo up to 0.3 has archived of a subpath, which is the whole volume. Of a log dir it made no such backup.
+fn whole_volumes(manifest: &Manifest, datasets: &[Dataset], facts: &Facts) -> Vec<Finding> {
+    let is_earlier = matches!(manifest.kbo_version.get(..4), Some("0.1." | "0.2." | "0.3."));
+    let archives = manifest
+        .archives
+        .iter()
+        .filter(|archive| is_earlier && datasets.contains(&archive.dataset));
+    let refusal = |archive: &ArchiveRecord| {
+        let without = match archive.dataset {
+            Dataset::Config => "--only data",
+            Dataset::Data => manifest.companion(&archive.node).map(|_| "--kafka-only")?,
+        };
+        let container = facts.node(&archive.node)?.container.as_ref().ok()?.as_ref()?;
+        let defined = container.definition["HostConfig"]["Mounts"].as_array()?.iter();
+        let parts = defined.filter(|one| {
+            one["VolumeOptions"]["Subpath"]
+                .as_str()
+                .is_some_and(|part| !part.is_empty())
+        });
+        let mut mounts = parts.filter_map(|one| {
+            container
+                .mounts
+                .iter()
+                .find(|mount| one["Target"] == *mount.destination)
+        });
+        let dir = mounts.find_map(|mount| {
+            let is_above = |path: &Path| {
+                Path::new(&mount.source)
+                    .parent()
+                    .is_some_and(|parent| parent.starts_with(path))
+            };
+            let mut paths = archive.dirs.iter().map(|dir| Path::new(&dir.path));
+            paths.find(|path| path.starts_with(&mount.destination) || is_above(path))
+        })?;
+        let (dir, version) = (dir.display(), &manifest.kbo_version);
+        let text = format!("it mounts a subpath, and kbo {version} has archived the whole volume as {dir}");
+        let hint = format!("add {without}, and take these files out of the backup by hand (docs/restore-by-hand.md)");
+        Some(Finding::refusal(text).on(&archive.node).hint(hint))
+    };
+    archives.filter_map(refusal).collect()
 }

@@ -7,7 +7,7 @@ use bollard::{API_DEFAULT_VERSION, Docker};
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 
 use super::DockerSettings;
-use crate::engine_api::{chain, io_kind};
+use crate::engine_api::{chain, io_kind, requests, sockets};
 
 /// Connects to the engine and negotiates the API version.
 pub(crate) async fn connect(settings: &DockerSettings) -> Result<Docker, NodeError> {
@@ -24,8 +24,7 @@ pub(crate) async fn connect(settings: &DockerSettings) -> Result<Docker, NodeErr
         ));
     };
     let docker = docker.map_err(|error| explain(host, "connect", &error))?;
-    docker
-        .negotiate_version()
+    requests::negotiated(docker)
         .await
         .map_err(|error| explain(host, "connect", &error))
 }
@@ -33,9 +32,23 @@ pub(crate) async fn connect(settings: &DockerSettings) -> Result<Docker, NodeErr
 /// Describes what failed and why, with a hint if there is a known remedy.
 pub(crate) fn explain(host: &str, doing: &str, error: &Error) -> NodeError {
     let fail = |kind, why: &str| NodeError::new(kind, format!("docker {host}: cannot {doing}: {why}"));
+    let or_podman = |hint: &str| {
+        sockets::podman_hint().map_or_else(|| hint.to_owned(), |other| format!("{other}; for Docker: {hint}"))
+    };
+    let status = if host.contains("podman") {
+        "systemctl status podman.socket"
+    } else {
+        "systemctl status docker"
+    };
+    let is_it_running = || {
+        or_podman(&format!(
+            "is the engine running ({status}), and is this its address ([docker] host)?"
+        ))
+    };
     match error {
-        Error::SocketNotFoundError(path) => fail(NodeErrorKind::Unreachable, &format!("there is no socket {path}"))
-            .hint("is the engine running (systemctl status docker), and is this its socket ([docker] host)?"),
+        Error::SocketNotFoundError(path) => {
+            fail(NodeErrorKind::Unreachable, &format!("there is no socket {path}")).hint(is_it_running())
+        }
         Error::RequestTimeoutError => fail(NodeErrorKind::Unreachable, "it did not answer in time")
             .hint("is the engine overloaded or hung? see its log (journalctl -u docker)"),
         Error::DockerResponseServerError { status_code, message } => {
@@ -49,11 +62,11 @@ pub(crate) fn explain(host: &str, doing: &str, error: &Error) -> NodeError {
             }
         }
         other => match io_kind(other) {
-            Some(io::ErrorKind::PermissionDenied) => fail(NodeErrorKind::Refused, "permission denied")
-                .hint("run kbo as root, or as a user of the group that owns the socket (usually docker)"),
+            Some(io::ErrorKind::PermissionDenied) => fail(NodeErrorKind::Refused, "permission denied").hint(or_podman(
+                "run kbo as root, or as a user of the group that owns the socket (usually docker)",
+            )),
             Some(io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound) => {
-                fail(NodeErrorKind::Unreachable, "nothing is listening there")
-                    .hint("is the engine running (systemctl status docker), and is this its address ([docker] host)?")
+                fail(NodeErrorKind::Unreachable, "nothing is listening there").hint(is_it_running())
             }
             _ => fail(NodeErrorKind::Unreachable, &chain(other)),
         },
@@ -62,7 +75,12 @@ pub(crate) fn explain(host: &str, doing: &str, error: &Error) -> NodeError {
 
 fn server_hint(message: &str) -> Option<&'static str> {
     let message = message.to_lowercase();
-    if message.contains("https server") {
+    if message.contains("enhanced container isolation") || message.contains("sysbox") {
+        Some(
+            "Docker Desktop's Enhanced Container Isolation keeps the engine's socket and the machine's processes from kbo's helper container: \
+             turn it off under Settings, General, or have an administrator allow the socket for Kafka's image (instant backups need it off)",
+        )
+    } else if message.contains("https server") {
         Some("this port uses TLS: forward the engine's socket with ssh, and set [docker] host to it")
     } else if message.contains("api version") || message.contains("client version") {
         Some("the engine is too old or too new for this kbo: Docker 20.10 and later are supported")
@@ -72,5 +90,15 @@ fn server_hint(message: &str) -> Option<&'static str> {
         Some("pull the image on the engine's machine, or do not set a helper image: kbo then uses the node's image")
     } else {
         None
+    }
+}
+
+#[test]
+fn enhanced_container_isolation_is_named_for_what_it_denies() {
+    for message in [
+        "enhanced container isolation: Docker socket mount denied for container with image \"apache/kafka\"",
+        "OCI runtime create failed: sysbox containers can't share namespaces [pid] with the host",
+    ] {
+        assert!(server_hint(message).is_some_and(|hint| hint.contains("Enhanced Container Isolation")));
     }
 }

@@ -15,10 +15,8 @@ use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use super::mounts::{Layout, target};
 use super::{DockerSettings, HELPER_LABEL, NODE_LABEL};
 use crate::engine_api::containers;
-use crate::node::{CGROUPS_IN_HELPER, LEASES};
+use crate::node::{CGROUPS_IN_HELPER, LEASES, SOCKET_IN_HELPER};
 
-/// Path of the engine's socket in the helper.
-pub(super) const SOCKET: &str = "/var/run/docker.sock";
 /// Name of the program in the helper's root directory, which exists in every image.
 pub(super) const PROGRAM: &str = "kbo-agent";
 
@@ -159,8 +157,9 @@ pub(super) async fn create(
     body: ContainerCreateBody,
 ) -> Result<ContainerCreateResponse, Error> {
     let create = async |image: Option<String>| {
-        let body = ContainerCreateBody { image, ..body.clone() };
-        containers::create(docker, &name(&settings.container), body).await
+        let (name, mut body) = (name(&settings.container), ContainerCreateBody { image, ..body.clone() });
+        body.env.get_or_insert_default().push(super::way::variable(&name));
+        containers::create(docker, &name, body).await
     };
     let is_gone = async |image: &Option<String>| {
         let Some(image) = image else { return true };
@@ -223,7 +222,7 @@ fn host_config(
         .iter()
         .enumerate()
         .map(|(n, name)| mount(MountType::VOLUME, name, format!("/kbo/v{n}")));
-    let socket = mount(MountType::BIND, socket, SOCKET.to_owned());
+    let socket = mount(MountType::BIND, socket, SOCKET_IN_HELPER.to_owned());
     // Needed for every run, because it first cleans up after dead runs, which may have left the node frozen.
     let cgroups = mount(MountType::BIND, "/sys/fs/cgroup", CGROUPS_IN_HELPER.to_owned());
     // With its own pid namespace, the kernel would end all processes of the container together with the agent. And from
@@ -375,7 +374,7 @@ mod tests {
             .into_iter()
             .filter_map(|mount| mount.target)
             .collect();
-        assert_eq!(targets, ["/kbo/m0", "/kbo/v0", SOCKET, CGROUPS_IN_HELPER]);
+        assert_eq!(targets, ["/kbo/m0", "/kbo/v0", SOCKET_IN_HELPER, CGROUPS_IN_HELPER]);
         assert!(name("/kafka-1").starts_with("kbo-helper-kafka-1-"));
     }
 }

@@ -17,13 +17,14 @@ mod mounts;
 mod planned;
 mod program;
 mod throwaway;
+pub(crate) mod way;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bollard::Docker;
-use bollard::models::{ContainerInspectResponse, EndpointSettings, MountPoint, NetworkConnectRequest};
+use bollard::models::{ContainerInspectResponse, EndpointSettings, MountPoint, NetworkConnectRequest, SystemVersion};
 use bollard::query_parameters::{AttachContainerOptions, StartContainerOptions, UploadToContainerOptions};
 use kbo_core::container::Body;
 use kbo_core::ports::node::{Cause, NodeError, NodeErrorKind};
@@ -31,8 +32,8 @@ use tokio::sync::Semaphore;
 
 use crate::carriers::binary::AgentBinary;
 use crate::carriers::{AgentPipe, Carrier};
-use crate::engine_api::{containers, layer};
-use crate::node::DOCKER_SOCKET;
+use crate::engine_api::{containers, layer, sockets};
+use crate::node::SOCKET_IN_HELPER;
 pub use containers::HELPER_LABEL;
 use direct::Offer;
 use lifetime::Helpers;
@@ -40,6 +41,7 @@ pub use lifetime::helpers_gone;
 use local_program::LocalProgram;
 use mounts::Layout;
 pub(crate) use throwaway::Throwaway;
+use way::Ways;
 
 /// Whether this process runs in a helper container.
 pub(crate) fn is_in_helper() -> bool {
@@ -66,7 +68,7 @@ pub struct DockerSettings {
     pub dirs: Vec<String>,
     /// Other directories of the container for small files. They are only accessible if they are in a mount.
     pub extra_dirs: Vec<String>,
-    /// Path of the engine's socket on the engine's machine, for the agent. `None` to try the usual paths.
+    /// Path of the engine's socket on the engine's machine, for the agent. `None` to find it.
     pub socket_on_engine: Option<String>,
     /// The program to copy into the helper.
     pub agent_binary: PathBuf,
@@ -113,21 +115,6 @@ impl DockerSettings {
             timeout: Duration::from_secs(60),
         }
     }
-
-    /// Possible paths of the engine's socket on the engine's machine, the most likely first.
-    ///
-    /// Usually this is the path by which the engine is reached from here, whether it is rootful, rootless or Podman. If
-    /// that is a forwarded socket of another machine, the engine does not have this file.
-    fn sockets(&self) -> Vec<String> {
-        if let Some(socket) = &self.socket_on_engine {
-            return vec![socket.clone()];
-        }
-        let own = self
-            .host
-            .strip_prefix("unix://")
-            .filter(|socket| *socket != DOCKER_SOCKET);
-        own.into_iter().chain([DOCKER_SOCKET]).map(str::to_owned).collect()
-    }
 }
 
 /// Connects to a node through a helper container.
@@ -135,6 +122,7 @@ impl DockerSettings {
 pub struct DockerCarrier {
     settings: DockerSettings,
     helpers: Helpers,
+    ways: Ways,
     looks_inside: bool,
     /// Whether the helper mounts all places where a companion may have the state of Streams applications.
     sees_state: bool,
@@ -149,6 +137,7 @@ impl DockerCarrier {
             sees_state: settings.is_companion,
             settings,
             helpers: Helpers::default(),
+            ways: Ways::default(),
             looks_inside: true,
             mounted: None,
         }
@@ -197,20 +186,20 @@ impl DockerCarrier {
     }
 
     /// Checks that the program was built for the architecture of the engine's machine.
-    async fn check_machine(&self, docker: &Docker, binary: &AgentBinary) -> Result<(), NodeError> {
+    async fn check_machine(&self, docker: &Docker, binary: &AgentBinary) -> Result<SystemVersion, NodeError> {
         let version = docker
             .version()
             .await
             .map_err(|error| self.error("get its version", &error))?;
-        if let Some(machine) = version.arch
-            && let Some(made_for) = binary.misfit(&machine)
+        if let Some(machine) = &version.arch
+            && let Some(made_for) = binary.misfit(machine)
         {
             let engine = self.describe();
             let text = format!("{engine}: the engine's machine is {machine}, but this kbo was built for {made_for}");
             let hint = format!("kbo copies itself to the nodes: run a kbo built for {machine}");
             return Err(NodeError::new(NodeErrorKind::Agent, text).hint(hint));
         }
-        Ok(())
+        Ok(version)
     }
 
     /// Removes helpers of this node that are not running. A running one may still have to undo an interrupted run.
@@ -263,13 +252,14 @@ impl DockerCarrier {
         offer: Option<&Offer>,
     ) -> Result<String, NodeError> {
         let mut refused = None;
-        for socket in self.settings.sockets() {
-            match self.create_with(docker, node, layout, binary, offer, &socket).await {
-                Err(error) if error.message.contains(&socket) => {
+        let sockets = self.ways.sockets().clone();
+        for (at, socket) in sockets.iter().enumerate() {
+            match self.create_with(docker, node, layout, binary, offer, socket).await {
+                Err(error) if error.message.replace(&self.settings.host, "").contains(socket) => {
                     tracing::debug!(socket, %error, "not the engine's socket");
                     refused = Some(error);
                 }
-                done => return done,
+                done => return done.inspect(|_| *self.ways.sockets() = sockets[at..].to_vec()),
             }
         }
         Err(refused.unwrap_or_else(|| NodeError::new(NodeErrorKind::Engine, "the engine has no socket")))
@@ -411,6 +401,10 @@ impl Carrier for DockerCarrier {
         self.helpers.gone().await;
     }
 
+    fn take_another_way(&self, failures: usize, error: NodeError) -> Result<(), NodeError> {
+        self.ways.rotate(failures, &self.describe(), error)
+    }
+
     fn describe(&self) -> String {
         format!("docker {}", self.settings.host)
     }
@@ -426,7 +420,14 @@ impl DockerCarrier {
             .map_err(|error| NodeError::new(NodeErrorKind::Agent, error.to_string()))??;
         let docker = docker?;
         let (fits, node) = tokio::join!(self.check_machine(&docker, &binary), self.inspect(&docker));
-        let node = fits.and(node)?;
+        let (version, node) = (fits?, node?);
+        if self.ways.sockets().is_empty() {
+            let found = match &self.settings.socket_on_engine {
+                Some(socket) => vec![socket.clone()],
+                None => sockets::on_its_machine(&docker, &version, &self.settings.host).await,
+            };
+            *self.ways.sockets() = found;
+        }
         self.mounted = match &node {
             Node::Found(node) if may_mount => LocalProgram::of(&binary, node),
             _ => None,
@@ -468,7 +469,7 @@ impl DockerCarrier {
         let placed = self.placed(dirs, node);
         if let Some(upper) = upper.filter(|_| placed != dirs) {
             let mut mounts = node.mounts.clone().unwrap_or_default();
-            mounts.retain(|mount| mount.typ.as_deref() != Some("tmpfs"));
+            mounts.retain(mounts::has_directory);
             mounts.push(MountPoint {
                 source: Some(upper),
                 destination: Some("/".into()),
@@ -518,28 +519,7 @@ impl DockerCarrier {
         tracing::debug!(container = self.settings.container, helper = id, "agent started");
         pipe.engine_paths = layout.engine_paths();
         pipe.paths = layout.paths;
-        pipe.engine_socket = Some(helper::SOCKET.to_owned());
+        pipe.engine_socket = Some(SOCKET_IN_HELPER.to_owned());
         Ok((id, pipe))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_agent_gets_the_socket_of_the_engine_that_its_node_belongs_to() {
-        let sockets = |host: &str, given: Option<&str>| {
-            let mut settings = DockerSettings::new(host, "kafka", vec![]);
-            settings.socket_on_engine = given.map(str::to_owned);
-            settings.sockets()
-        };
-        let rootless = "unix:///run/user/1000/docker.sock";
-        // Followed by the default path, since the first one may be forwarded from another machine.
-        assert_eq!(sockets(rootless, None), ["/run/user/1000/docker.sock", DOCKER_SOCKET]);
-        assert_eq!(sockets(rootless, Some("/run/a.sock")), ["/run/a.sock"]);
-        for host in ["unix:///var/run/docker.sock", "tcp://127.0.0.1:2375"] {
-            assert_eq!(sockets(host, None), [DOCKER_SOCKET], "{host}");
-        }
     }
 }

@@ -57,6 +57,14 @@ impl Layout {
         let mut volumes: Vec<String> = Vec::new();
         for dir in dirs {
             let (mount, source, rest) = locate(container, dir, mounts)?;
+            // A subpath is reached from the root of its volume, which exists before the engine has mounted that.
+            let (source, rest) = match source.split_once("/_data/").filter(|_| mount.name.is_some()) {
+                Some((volume, subpath)) => (
+                    format!("{volume}/_data"),
+                    normal(&format!("{subpath}/{rest}"))[1..].to_owned(),
+                ),
+                None => (source, rest),
+            };
             // For the root of a mount, the parent directory is outside the mount. For deeper directories it is inside.
             let (outer, inner) = match rest.as_str() {
                 "" => split(&source).ok_or_else(|| {
@@ -125,11 +133,16 @@ fn locate<'a>(
         return Err(state(format!("{dir} is not in a volume or bind mount")));
     };
     match mount.source.as_deref().map(normal) {
-        Some(source) if source.starts_with('/') && mount.typ.as_deref() != Some("tmpfs") => Ok((mount, source, rest)),
+        Some(source) if has_directory(mount) => Ok((mount, source, rest)),
         _ => Err(state(format!(
             "{dir} is in memory (tmpfs), or in a mount without a directory on the engine's machine"
         ))),
     }
+}
+
+/// Whether the mount is a directory or a file of the engine's machine.
+pub(super) fn has_directory(mount: &MountPoint) -> bool {
+    mount.source.as_ref().is_some_and(|source| source.starts_with('/')) && mount.typ.as_deref() != Some("tmpfs")
 }
 
 /// Removes duplicate and trailing slashes.

@@ -6,7 +6,7 @@ use std::path::Path;
 use bollard::Docker;
 use bollard::errors::Error;
 use bollard::models::{
-    ContainerInspectResponse, EndpointSettings, HostConfig, MountPoint, NetworkSettings, VolumeCreateRequest,
+    ContainerInspectResponse, EndpointSettings, HostConfig, MountPoint, MountType, NetworkSettings, VolumeCreateRequest,
 };
 use kbo_core::container::Body;
 use kbo_core::ports::node::NodeError;
@@ -14,7 +14,7 @@ use kbo_core::ports::node::NodeError;
 use super::DockerSettings;
 use super::engine::explain;
 use super::mounts::Layout;
-use crate::engine_api::containers;
+use crate::engine_api::{containers, extent};
 
 /// Pulls an image, unless the engine has it.
 pub(super) async fn pull(docker: &Docker, host: &str, image: &str) -> Result<(), NodeError> {
@@ -44,7 +44,7 @@ pub(super) async fn inspected(
     pull(docker, &settings.host, image).await?;
     let host: HostConfig = serde_json::from_value(body.0["HostConfig"].clone()).unwrap_or_default();
     let mut mounts = Vec::new();
-    for (source, target) in sources(&host) {
+    for (source, subpath, target) in sources(&host) {
         if source.starts_with('/') {
             mounts.push(MountPoint {
                 typ: Some("bind".into()),
@@ -67,7 +67,7 @@ pub(super) async fn inspected(
             Ok(volume) => mounts.push(MountPoint {
                 typ: Some("volume".into()),
                 name: Some(source),
-                source: Some(volume.mountpoint),
+                source: Some(extent::joined(&volume.mountpoint, &subpath)),
                 destination: Some(target),
                 ..Default::default()
             }),
@@ -103,16 +103,27 @@ pub(super) fn forget_missing(node: &mut ContainerInspectResponse, layout: &Layou
     mounts.len() < before
 }
 
-/// Pairs of (source, path in the container) of all binds and mounts.
-fn sources(host: &HostConfig) -> Vec<(String, String)> {
+/// Source, subpath and path in the container of all volumes and bind mounts.
+fn sources(host: &HostConfig) -> Vec<(String, String, String)> {
     let binds = host.binds.iter().flatten().filter_map(|bind| {
         let mut parts = bind.split(':');
-        Some((parts.next()?.to_owned(), parts.next()?.to_owned()))
+        Some((parts.next()?.to_owned(), String::new(), parts.next()?.to_owned()))
     });
     let mounts = host
         .mounts
         .iter()
         .flatten()
-        .filter_map(|mount| Some((mount.source.clone()?, mount.target.clone()?)));
+        .filter(|mount| matches!(mount.typ, Some(MountType::BIND | MountType::VOLUME)))
+        .filter_map(|mount| {
+            let subpath = mount
+                .volume_options
+                .as_ref()
+                .and_then(|options| options.subpath.clone());
+            Some((
+                mount.source.clone()?,
+                subpath.unwrap_or_default(),
+                mount.target.clone()?,
+            ))
+        });
     binds.chain(mounts).collect()
 }

@@ -158,7 +158,11 @@ impl LocalNode {
     }
 
     /// Where the container sees a path of its host, and by which mounts.
-    fn seen_inside<'a>(&self, container: &'a ContainerFacts, path: &Path) -> Vec<(&'a Mount, PathBuf)> {
+    pub(in crate::node) fn seen_inside<'a>(
+        &self,
+        container: &'a ContainerFacts,
+        path: &Path,
+    ) -> Vec<(&'a Mount, PathBuf)> {
         let seen = |mount: &'a Mount| {
             Some((
                 mount,
@@ -179,15 +183,15 @@ impl LocalNode {
         there.as_deref().unwrap_or(inside).display().to_string()
     }
 
-    pub(super) fn is_helper(&self) -> bool {
+    pub(in crate::node) fn is_helper(&self) -> bool {
         !self.spec.seen_paths.is_empty()
     }
 
-    pub(super) fn on_host(&self, dir: &DirSpec) -> PathBuf {
+    pub(in crate::node) fn on_host(&self, dir: &DirSpec) -> PathBuf {
         self.resolved(&self.spec.on_engine(&dir.path))
     }
 
-    fn source(&self, mount: &Mount) -> PathBuf {
+    pub(in crate::node) fn source(&self, mount: &Mount) -> PathBuf {
         self.resolved(Path::new(&mount.source))
     }
 

@@ -11,7 +11,6 @@ use std::sync::{MutexGuard, PoisonError};
 use kbo_archive::node::companion;
 use kbo_archive::snapshot::Mirror;
 use kbo_archive::swap;
-use kbo_archive::work::Place;
 use kbo_core::ids::RunId;
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{NodeContainer, NodeError, NodeErrorKind, SwapOutcome, SwapRequest};
@@ -86,8 +85,7 @@ impl LocalNode {
         run: &RunId,
         swap: impl FnOnce() -> Result<SwapOutcome, kbo_archive::Error> + Send + 'static,
     ) -> Result<SwapOutcome, NodeError> {
-        let is_atomic =
-            || matches!(&self.spec.dirs[..], [dir] if Place::of(dir).is_ok_and(|place| !place.is_mount_point));
+        let is_atomic = || matches!(&self.spec.dirs[..], [dir] if swap::is_one_rename(dir));
         if !self.is_companion() || is_atomic() {
             return blocking(swap).await;
         }

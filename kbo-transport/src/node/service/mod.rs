@@ -292,6 +292,7 @@ impl Engine for Service {
             destination: "/".to_owned(),
             writable: true,
             by_engine: None,
+            other_kind: None,
         };
         Ok(Some(Inspected {
             facts: ContainerFacts {

@@ -13,13 +13,15 @@ use crate::node::processes::Processes;
 use crate::node::systemctl::{QUESTION, Systemctl};
 use crate::node::unit::commands;
 
-const PROPERTIES: &str = "--property=Id,LoadState,ActiveState,SubState,FreezerState,Job,Result,NRestarts,Restart,MainPID,ControlGroup,\
+const PROPERTIES: &str = "--property=Id,LoadState,ActiveState,SubState,FreezerState,Job,Result,NRestarts,Restart,RestartMode,MainPID,ControlGroup,\
     ExecMainCode,ExecMainStatus,InactiveExitTimestamp,InactiveExitTimestampMonotonic,InactiveEnterTimestamp,InactiveEnterTimestampMonotonic,\
     ExecStart,ExecStop,Environment,EnvironmentFiles,WorkingDirectory,User,Group,FragmentPath,DropInPaths,UnitFileState,Transient,\
     RefuseManualStop,RefuseManualStart,KillMode,PrivateTmp,TimeoutStopUSec,WantedBy,RequiredBy,BoundBy,ConsistsOf,PropagatesStopTo";
 
 /// What may stand before a command, and changes how systemd runs it.
-const PREFIXES: [char; 4] = ['-', '+', '!', ':'];
+const PREFIXES: [char; 5] = ['-', '+', '!', ':', SHELL];
+/// The prefix that has the user's shell run the command.
+const SHELL: char = '|';
 
 /// The exit code after SIGKILL.
 pub(super) const KILLED: i64 = 137;
@@ -84,21 +86,27 @@ impl Status {
 
     /// `None` if systemd knows of no start.
     pub(super) fn incarnation(&self, id: &str) -> Option<Incarnation> {
+        // Such a restart passes no inactive state, so only the count tells it from the first start.
+        let restarts = self
+            .get("NRestarts")
+            .parse()
+            .ok()
+            .filter(|_| self.get("RestartMode") == "direct");
         Some(Incarnation {
             container: id.to_owned(),
-            started: self.time("InactiveExitTimestamp")?,
-            finished: (self.time("InactiveEnterTimestamp")).unwrap_or_else(|| Incarnation::NEVER.to_owned()),
+            started: self.time("InactiveExitTimestamp", restarts.unwrap_or(0))?,
+            finished: (self.time("InactiveEnterTimestamp", 0)).unwrap_or_else(|| Incarnation::NEVER.to_owned()),
         })
     }
 
     /// Older versions print whole seconds, so the last digits of the monotonic time tell two starts of one second apart.
-    fn time(&self, key: &str) -> Option<String> {
+    fn time(&self, key: &str, restarts: u64) -> Option<String> {
         let (_weekday, time) = self.get(key).strip_suffix(" UTC")?.split_once(' ')?;
         let time = DateTime::strptime("%Y-%m-%d %H:%M:%S", time).ok()?;
         let monotonic: u64 = self.get(&format!("{key}Monotonic")).parse().ok()?;
         let time = time
             .with()
-            .subsec_nanosecond(i32::try_from(monotonic % 1_000_000).ok()?);
+            .subsec_nanosecond(i32::try_from(restarts % 1000 * 1_000_000 + monotonic % 1_000_000).ok()?);
         Some(time.build().ok()?.to_zoned(TimeZone::UTC).ok()?.timestamp().to_string())
     }
 
@@ -134,7 +142,7 @@ impl Status {
     pub(crate) fn process(&self, home: &str, is_of_user: bool) -> Process {
         // systemd shows the command without its quotes, so one that has any is taken from the files.
         let written = self.written("ExecStart").pop();
-        let words = match written.filter(|command| command.contains(['"', '\'', '\\'])) {
+        let words = match written.filter(|command| command.contains(['"', '\'', '\\', SHELL])) {
             Some(written) => self.words(&written, home),
             None => {
                 let shown = self.all("ExecStart").flat_map(commands).last().unwrap_or_default();
@@ -206,7 +214,12 @@ impl Status {
             parts.collect::<Vec<_>>().join("%")
         };
         let words = unit_words(written.trim_start_matches(PREFIXES));
-        words.iter().map(specified).collect()
+        let words = Vec::from_iter(words.iter().map(specified));
+        let mut prefixes = written.chars().take_while(|first| PREFIXES.contains(first));
+        match prefixes.any(|first| first == SHELL) {
+            true => vec!["/bin/sh".to_owned(), "-c".to_owned(), words.join(" ")],
+            false => words,
+        }
     }
 }
 
@@ -270,6 +283,11 @@ mod tests {
             "2026-12-29T03:26:29.000420821Z"
         );
         assert_ne!(started(second, 1), started(second, 2));
+        let direct = |restarts: u32| {
+            let more = format!("InactiveExitTimestampMonotonic=1\nRestartMode=direct\nNRestarts={restarts}");
+            Status(format!("InactiveExitTimestamp={second}\n{more}")).incarnation("k")
+        };
+        assert_ne!(direct(0), direct(1));
         assert_eq!((started("", 0), started("n/a", 0)), (None, None));
     }
 
@@ -299,6 +317,7 @@ mod tests {
             Vec::from_iter(preparations),
             [("/bin/rm /opt/k".to_owned(), false), ("/a -b".to_owned(), true)]
         );
+        assert_eq!(status.words("-|/bin/start $A", "/"), ["/bin/sh", "-c", "/bin/start $A"]);
         let process = status.process("/", false);
         assert_eq!(
             process.command,

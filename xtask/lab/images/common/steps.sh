@@ -13,6 +13,22 @@ link_tools() {
   done
 }
 
+# Installs systemd and these packages. Every unit that could touch the host is masked.
+install_systemd() {
+  mkdir -p /var/lib/apt/lists/partial /var/cache/apt/archives/partial /usr/share/man/man1
+  apt-get -qq update
+  DEBIAN_FRONTEND=noninteractive apt-get -qq -o Dpkg::Options::=--force-unsafe-io install --no-install-recommends \
+    systemd dbus dbus-user-session libpam-systemd procps passwd "$@" >/dev/null
+  rm -rf /var/lib/apt/lists /var/cache/apt /etc/systemd/system/*.wants /lib/systemd/system/*.wants /lib/systemd/system-generators/*
+  mkdir /lib/systemd/system/multi-user.target.wants
+  for unit in systemd-journald.service dbus.socket dbus.service systemd-logind.service systemd-user-sessions.service timers.target; do
+    ln -s ../$unit /lib/systemd/system/multi-user.target.wants
+  done
+  systemctl -q --force mask systemd-udevd getty@ console-getty autovt@ systemd-sysctl systemd-binfmt systemd-modules-load modprobe@ \
+    systemd-timesyncd systemd-remount-fs tmp.mount
+  : >/etc/machine-id
+}
+
 add_appuser() {
   if ! grep -q ^appuser: /etc/passwd; then
     echo appuser:x:1000:1000::/home/appuser:/bin/bash >>/etc/passwd

@@ -1,10 +1,11 @@
-//! `cargo xtask matrix`: kbo's main commands on each image and version of Kafka, recorded in docs/supported.md.
+//! `cargo xtask matrix`: kbo's main commands on each image and version of Kafka and on each engine, recorded in docs/supported.md.
 
 use std::fs;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, ensure};
 
+use super::engines::{Data, Desk, ENGINES, Engine};
 use super::project::{INSTANT, Project, RESTORE};
 use super::{Scene, text};
 use crate::lab::{self, Image, Single};
@@ -52,7 +53,7 @@ const COLUMNS: [Column; 6] = [
 /// `cargo xtask matrix ...`
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Only the rows whose IMAGE:VERSION contains one of these, such as bitnami or cp-kafka:3.3; the others stay in the table
+    /// Only the rows whose name contains one of these, such as bitnami, cp-kafka:3.3 or podman; the others stay in the table
     #[arg(long, num_args = 1.., value_name = "SUBSTRING")]
     row: Vec<String>,
     /// Pull the published images instead of building look-alikes
@@ -78,8 +79,8 @@ fn name((image, version): (Image, &str)) -> String {
 }
 
 /// The rows, as `--row` takes them.
-pub(crate) fn names() -> [String; ROWS.len()] {
-    ROWS.map(name)
+pub(crate) fn names() -> Vec<String> {
+    [&ROWS.map(name)[..], &ENGINES.map(Engine::name)].concat()
 }
 
 /// Runs the rows, and records each as soon as it has ended.
@@ -89,9 +90,16 @@ pub(crate) fn names() -> [String; ROWS.len()] {
 /// Fails if no row matches, or if an image cannot be had or does not start.
 pub fn run(args: &Args) -> Result<ExitCode> {
     let mut rows = ROWS.to_vec();
-    rows.retain(|row| args.row.is_empty() || args.row.iter().any(|part| name(*row).contains(part)));
+    let is_wanted = |name: String| args.row.is_empty() || args.row.iter().any(|part| name.contains(part));
+    rows.retain(|row| is_wanted(name(*row)));
+    let mut engines = ENGINES.to_vec();
+    engines.retain(|engine| is_wanted(engine.name()) && !args.real_images);
     rows.retain(|(image, version)| !args.real_images || image.published(version).is_some());
-    ensure!(!rows.is_empty(), "no row matches; there are {}", names().join(", "));
+    ensure!(
+        rows.len() + engines.len() > 0,
+        "no row matches; there are {}",
+        names().join(", ")
+    );
     lab::possible()?;
     Image::use_real(args.real_images);
     let commit = crate::played::commit()?;
@@ -102,17 +110,38 @@ pub fn run(args: &Args) -> Result<ExitCode> {
     );
     lab::with_engine(|| {
         let mut code = ExitCode::SUCCESS;
+        let mut record = |task: &str, head: &str, label: &str, passed: &[bool]| {
+            if passed.contains(&false) {
+                code = ExitCode::FAILURE;
+            }
+            let cells = Vec::from_iter(passed.iter().map(|passed| if *passed { "yes" } else { "**fails**" }));
+            reliability::record_supported(task, head, format!("| {label} | {} | {commit} |", cells.join(" | ")))
+        };
         for (image, version) in rows {
             let passed = play(&Scene::new("", &program)?, image, version)?;
             let label = match image.published(version).filter(|_| args.real_images) {
                 Some(tag) => format!("`{tag}`"),
                 None => format!("`{}` (look-alike), {version}", image.name),
             };
-            let cells = passed.map(|passed| if passed { "yes" } else { "**fails**" });
-            reliability::record_supported(&head, format!("| {label} | {} | {commit} |", cells.join(" | ")))?;
-            if passed.contains(&false) {
-                code = ExitCode::FAILURE;
-            }
+            record("matrix", &head, &label, &passed)?;
+        }
+        for engine in engines {
+            let desk = Desk::open(&Scene::new("", &program)?, engine)?;
+            let passed = [Data::Layer, Data::Volume, Data::Subpath].map(|data| {
+                let result = desk.journey(data);
+                let outcome = result
+                    .as_ref()
+                    .map_or_else(|error| format!("FAILED: {error:#}"), |()| "ok".to_owned());
+                say(&format!("matrix {} {data:?} ... {outcome}", engine.name()));
+                result.is_ok()
+            });
+            let head = "| Engine | Version | systemd | No volume | Volume | Subpath | Commit |";
+            record(
+                "matrix --row rootful rootless",
+                head,
+                &format!("{} | {}", engine.label(), desk.versions()?),
+                &passed,
+            )?;
         }
         Ok(code)
     })

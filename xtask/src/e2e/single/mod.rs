@@ -4,6 +4,7 @@ mod applications;
 mod basics;
 mod disasters;
 mod displaced;
+mod engines;
 mod field;
 mod harm;
 mod health;
@@ -51,6 +52,7 @@ pub(crate) type Case = super::Case<Scene>;
 pub(super) fn cases() -> Vec<Case> {
     [
         // One line for each file of cases.
+        engines::CASES,
         stack::CASES,
         applications::CASES,
         power_cut::CASES,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use super::{CLUSTER_ID, DATA, Scene, Site, UNIT, UNIT_FILE};
+use super::{CLUSTER_ID, DATA, Scene, Site, Systemd, UNIT, UNIT_FILE};
 use crate::lab::{Authority, DOMAIN, Key, Machine, Single, Usage, Validity, write_secret};
 
 pub(super) fn main_cases(scene: &mut Scene) -> Result<()> {
@@ -121,7 +121,7 @@ pub(super) fn in_containers(scene: &mut Scene) -> Result<()> {
 
 /// A service that is controller and broker, and a broker in a container.
 pub(super) fn mixed(scene: &mut Scene) -> Result<()> {
-    let mut site = Site::boot(scene, 1, false)?;
+    let mut site = Site::boot(scene, 1, Systemd::Usual)?;
     let machine = &site.machines[0];
     machine.write(UNIT_FILE, UNIT)?;
     site.install(machine, 1, "kafka")?;

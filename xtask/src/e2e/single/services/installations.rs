@@ -2,8 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 
-use super::{DATA, DROP_IN, PROPERTIES, Scene, Site, UNIT_FILE, format};
-use crate::lab::Machine;
+use super::{DATA, DROP_IN, PROPERTIES, Scene, Site, Systemd, UNIT_FILE, format};
 
 const ROOT: &[&str] = &["--user", "root"];
 
@@ -18,7 +17,7 @@ pub(super) fn prove(scene: &mut Scene) -> Result<()> {
 
 /// A Kafka that somebody has started in a login, whose cgroup is that of sshd. The unit that kbo offers works.
 fn by_hand(scene: &Scene) -> Result<()> {
-    let mut site = Site::boot(scene, 1, false)?;
+    let mut site = Site::boot(scene, 1, Systemd::Usual)?;
     site.install(&site.machines[0], 1, "kafka")?;
     site.machines[0].sh(
         "echo $$ > /sys/fs/cgroup/system.slice/ssh.service/cgroup.procs; cd /opt/kafka; \
@@ -40,7 +39,7 @@ fn by_hand(scene: &Scene) -> Result<()> {
 
 /// `Type=forking` with a script that changes the directory and overrides the log dir, where systemd has the hybrid layout if the host allows.
 fn forking(scene: &Scene) -> Result<()> {
-    let mut site = Site::boot(scene, 1, Machine::may_be_hybrid())?;
+    let mut site = Site::boot(scene, 1, Systemd::Hybrid)?;
     let machine = &site.machines[0];
     site.install(machine, 1, "kafka")?;
     machine.sh(&format!("echo log.dirs=/nowhere >> {PROPERTIES}"))?;
@@ -74,7 +73,7 @@ fn forking(scene: &Scene) -> Result<()> {
 
 /// A user's unit with a script that does not `exec`, and of which systemd stops nothing else. It works as that user, and as root.
 fn of_a_user(scene: &Scene) -> Result<()> {
-    let mut site = Site::boot(scene, 1, false)?;
+    let mut site = Site::boot(scene, 1, Systemd::Usual)?;
     let machine = &site.machines[0];
     site.install(machine, 1, "ops")?;
     let script = format!("/opt/kafka/bin/kafka-server-start.sh {PROPERTIES}\necho ended\n");
@@ -100,7 +99,7 @@ fn of_a_user(scene: &Scene) -> Result<()> {
 
 /// A controller and a broker of Confluent's packages on one machine.
 fn confluent(scene: &Scene) -> Result<()> {
-    let mut site = Site::boot(scene, 1, false)?;
+    let mut site = Site::boot(scene, 1, Systemd::Usual)?;
     let machine = &site.machines[0];
     let both = site.properties(machine, 1);
     let controller = format!(

@@ -15,10 +15,13 @@ use serde_json::Value;
 use super::{Case, Scene};
 use crate::e2e::kbo::Kbo;
 use crate::e2e::{system, text};
-use crate::lab::{Machine, Served, Single, with_engine};
+use crate::lab::{Machine, Served, Single, Systemd, with_engine};
 
 pub(super) const CASES: &[Case] = &[
-    Case::new("a_service_is_found_backed_up_and_restored", basics),
+    Case::new("a_service_is_found_backed_up_and_restored", |scene| {
+        basics(&mut Site::running(scene, 1)?)
+    }),
+    Case::new("a_service_works_under_the_newest_systemd", newest).long(),
     Case::new("timers_and_their_sandbox_work_under_systemd", timers::prove).long(),
     Case::new("what_systemd_does_to_a_service_gets_its_verdict", verdicts::prove).long(),
     Case::new("services_of_every_installation_are_found", installations::prove).long(),
@@ -48,14 +51,14 @@ struct Site {
 
 impl Site {
     /// Boots the machines. No Kafka runs on them yet.
-    fn boot(scene: &Scene, count: usize, hybrid: bool) -> Result<Self> {
+    fn boot(scene: &Scene, count: usize, systemd: Systemd) -> Result<Self> {
         let key = scene.dir.join("key").display().to_string();
         if !scene.dir.join("key").exists() {
             system(&["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", &key])?;
         }
         let (mut machines, mut known_hosts) = (vec![], String::new());
         for number in 1..=count {
-            let machine = Machine::boot(&format!("{}-{number}", scene.node.name), hybrid)?;
+            let machine = Machine::boot(&format!("{}-{number}", scene.node.name), systemd)?;
             known_hosts += &machine.admit(&fs::read_to_string(format!("{key}.pub"))?)?;
             machines.push(machine);
         }
@@ -71,9 +74,13 @@ impl Site {
 
     /// A cluster of combined nodes from the tarball, with records, and its kbo.toml from `kbo init`.
     fn running(scene: &Scene, count: usize) -> Result<Self> {
-        let mut site = Self::boot(scene, count, false)?;
+        Self::running_under(scene, count, Systemd::Usual, UNIT)
+    }
+
+    fn running_under(scene: &Scene, count: usize, systemd: Systemd, unit: &str) -> Result<Self> {
+        let mut site = Self::boot(scene, count, systemd)?;
         for (machine, id) in site.machines.iter().zip(1..) {
-            machine.write(UNIT_FILE, UNIT)?;
+            machine.write(UNIT_FILE, unit)?;
             site.install(machine, id, "kafka")?;
             machine.sh("systemctl enable --now kafka")?;
         }
@@ -219,8 +226,26 @@ pub(crate) fn windows(pairs: usize) -> Result<Vec<[f64; 2]>> {
     })
 }
 
-fn basics(scene: &mut Scene) -> Result<()> {
-    let mut site = Site::running(scene, 1)?;
+/// With what systemd has learnt since 254.
+fn newest(scene: &mut Scene) -> Result<()> {
+    let unit = UNIT.replace("ExecStart=", "RestartMode=direct\nPrivatePIDs=yes\nExecStart=|exec ");
+    let mut site = Site::running_under(scene, 1, Systemd::Newest, &unit)?;
+    basics(&mut site)?;
+    // A Kafka that fails on restored data is restarted without ever counting as failed.
+    let before = site.digest()?;
+    let failing = format!(
+        "[Service]\nRestartSec=0\nStartLimitBurst=0\nExecStart=\nExecStart=|sleep 2; [ -e {DATA}/later-0 ] && exec /opt/kafka/bin/kafka-server-start.sh {PROPERTIES}\n"
+    );
+    site.client("create --topic later --partitions 1")?;
+    site.machines[0].write(DROP_IN, &failing)?;
+    site.machines[0].sh("systemctl daemon-reload")?;
+    site.kbo.expect(1, &["restore", "latest", "--yes"])?.says("exited")?;
+    site.client("ready --timeout 180")?;
+    site.client("delete --topic later")?;
+    site.serves(&before, "the undo")
+}
+
+fn basics(site: &mut Site) -> Result<()> {
     let kbo = site.kbo.clone();
     site.machines[0].write(
         DROP_IN,

@@ -2,12 +2,12 @@
 
 use anyhow::{Result, ensure};
 
-use super::{DATA, Scene, Site, UNIT, UNIT_FILE};
+use super::{DATA, Scene, Site, Systemd, UNIT, UNIT_FILE};
 
 const JOB: &str = "kbo-here-cluster";
 
 pub(super) fn prove(scene: &mut Scene) -> Result<()> {
-    let site = Site::boot(scene, 1, false)?;
+    let site = Site::boot(scene, 1, Systemd::Usual)?;
     let machine = &site.machines[0];
     machine.copy_in(site.kbo.program(), "/usr/local/bin/kbo")?;
     machine.write(UNIT_FILE, UNIT)?;

@@ -1,0 +1,162 @@
+//! The one rule before a swap, for nodes and companions: kbo replaces what the container mounts, and nothing else.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use kbo_archive::{DirSpec, work};
+use kbo_core::inventory::Dataset;
+use kbo_core::ports::node::{ContainerFacts, DirFacts, Mount, NodeError, NodeErrorKind};
+use rustix::fs::OFlags;
+
+use super::LocalNode;
+use super::processes::Processes;
+use super::unmounted::in_other_kind;
+
+impl LocalNode {
+    /// Adds to the facts of these directories what a restore would replace beyond the container's mounts.
+    pub(super) fn judge_extent(&self, container: &ContainerFacts, dirs: &[DirSpec], facts: &mut [DirFacts]) {
+        for (dir, facts) in dirs.iter().zip(facts) {
+            let names_inner_path = self.is_helper() || !dir.path.exists();
+            let in_other = in_other_kind(container, &dir.label).filter(|_| names_inner_path);
+            if let Some(why) = in_other.or_else(|| self.misreported(container, dir)) {
+                // A backup would have the wrong files, too.
+                (facts.error, facts.irreplaceable) = (Some(why.clone()), Some(why));
+            } else if let Some(why) = self.beyond(container, dir) {
+                facts.irreplaceable = Some(why);
+            }
+        }
+    }
+
+    /// The same right before a swap, since the container may be another one by now.
+    pub(super) async fn refuse_beyond(&self, dirs: &[DirSpec]) -> Result<(), NodeError> {
+        let Some(container) = self.inspect().await? else {
+            return Ok(());
+        };
+        let refusal = |dir| Some((dir, self.beyond(&container.facts, dir)?));
+        dirs.iter()
+            .find_map(refusal)
+            .map_or(Ok(()), |(dir, why): (&DirSpec, _)| {
+                Err(NodeError::new(
+                    NodeErrorKind::State,
+                    format!("{} cannot be replaced: {why}", dir.label),
+                ))
+            })
+    }
+
+    /// A directory above mounts may have nothing but them. Only where Kafka's properties are mounted as a file does kbo.toml name their folder.
+    fn beyond(&self, container: &ContainerFacts, dir: &DirSpec) -> Option<String> {
+        let (here, is_config) = (self.on_host(dir), dir.dataset == Dataset::Config);
+        let mounts = container.mounts.iter().filter(|mount| mount.source.starts_with('/'));
+        let sources = Vec::from_iter(
+            mounts
+                .filter(|mount| mount.writable || is_config)
+                .map(|mount| self.source(mount)),
+        );
+        let inner = sources.iter().find(|source| source.starts_with(&here))?;
+        let is_file = |source: &PathBuf| {
+            source
+                .strip_prefix(&here)
+                .is_ok_and(|rest| dir.path.join(rest).is_file())
+        };
+        if is_config && sources.iter().any(is_file) {
+            return None;
+        }
+        let other = unmounted(&dir.path, &here, &sources)?;
+        Some(format!(
+            "it holds {}, which {} does not mount (set `{}` to what it mounts, such as {})",
+            other.display(),
+            self.spec.container,
+            dir.dataset,
+            inner.display()
+        ))
+    }
+
+    /// Holds the engine's answer against the mount table of a running container.
+    fn misreported(&self, container: &ContainerFacts, dir: &DirSpec) -> Option<String> {
+        let entrance = Processes::of(&container.id)
+            .entrance()
+            .filter(|_| self.service.is_none())?;
+        let table = fs::read(entrance.path("mountinfo")).ok()?;
+        let is_wider = |mount: &&Mount| {
+            let seen = entrance
+                .open(&mount.destination, OFlags::DIRECTORY)
+                .ok()?
+                .metadata()
+                .ok()?;
+            let source = self.spec.seen_here(Path::new(&mount.source))?;
+            let mut roots = work::mounts_in(&table).filter(|(_, at)| at == Path::new(&mount.destination));
+            let part = roots.find_map(|(root, _)| subpath(&source, &root, (seen.dev(), seen.ino())))?;
+            Some(format!(
+                "the engine says that {} mounts {}, but the kernel shows only {} of that (mount that folder by its path, or a volume of its own)",
+                self.spec.container,
+                mount.source,
+                part.display()
+            ))
+        };
+        let seen = self.seen_inside(container, &self.on_host(dir));
+        seen.iter().find_map(|(mount, _)| is_wider(mount))
+    }
+}
+
+/// The first entry of a directory that is in none of the `sources`. `there` is the directory's path beside those.
+fn unmounted(here: &Path, there: &Path, sources: &[PathBuf]) -> Option<PathBuf> {
+    if sources.iter().any(|source| there.starts_with(source)) {
+        return None;
+    }
+    if !sources.iter().any(|source| source.starts_with(there)) {
+        return Some(there.to_owned());
+    }
+    let names = fs::read_dir(here).ok()?.flatten().map(|entry| entry.file_name());
+    let mut names = names.filter(|name| {
+        ![work::FOLDER, work::WITHIN_LOG_DIR, "lost+found"]
+            .iter()
+            .any(|own| name == own)
+    });
+    names.find_map(|name| unmounted(&here.join(&name), &there.join(&name), sources))
+}
+
+/// The end of a mount's `root` that leads from `source` down to the directory with this device and inode. A directory that has only
+/// been replaced since the container's start has none.
+fn subpath(source: &Path, root: &Path, file: (u64, u64)) -> Option<PathBuf> {
+    let ends = root
+        .ancestors()
+        .skip(1)
+        .filter_map(|above| root.strip_prefix(above).ok());
+    let is_it = |path: &Path| fs::symlink_metadata(path).is_ok_and(|meta| (meta.dev(), meta.ino()) == file);
+    let mut ends = ends.filter(|_| !is_it(source));
+    ends.find(|end| is_it(&source.join(end))).map(Path::to_owned)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_counts_as_mounted_only_if_all_in_it_is() {
+        let dir = tempfile::tempdir().unwrap();
+        let at = |name: &str| dir.path().join(name);
+        for name in ["db/data", "db/wal", ".kbo"] {
+            fs::create_dir_all(at(name)).unwrap();
+        }
+        let other = |sources: &[&str]| {
+            unmounted(
+                dir.path(),
+                dir.path(),
+                &Vec::from_iter(sources.iter().map(|name| at(name))),
+            )
+        };
+        assert_eq!(
+            (other(&[""]), other(&["db"]), other(&["db/data", "db/wal"])),
+            (None, None, None)
+        );
+        assert_eq!(other(&["db/data"]), Some(at("db/wal")));
+
+        let meta = fs::metadata(at("db/data")).unwrap();
+        let hidden = |source: &str| subpath(&at(source), "/volumes/v/db/data".as_ref(), (meta.dev(), meta.ino()));
+        assert_eq!(
+            [hidden(""), hidden("db/data"), hidden("db/wal")],
+            [Some("db/data".into()), None, None]
+        );
+    }
+}
