@@ -20,7 +20,9 @@ impl LocalNode {
             let names_inner_path = self.is_helper() || !dir.path.exists();
             let in_other = in_other_kind(container, &dir.label).filter(|_| names_inner_path);
             if let Some(why) = in_other.or_else(|| self.misreported(container, dir)) {
-                // A backup would have the wrong files, too.
+                // A backup would have the wrong files too, and what was seen in them is not about this node.
+                facts.unknown_dirs.clear();
+                facts.unsupported.clear();
                 (facts.error, facts.irreplaceable) = (Some(why.clone()), Some(why));
             } else if let Some(why) = self.beyond(container, dir) {
                 facts.irreplaceable = Some(why);
@@ -73,7 +75,7 @@ impl LocalNode {
     }
 
     /// Holds the engine's answer against the mount table of a running container.
-    fn misreported(&self, container: &ContainerFacts, dir: &DirSpec) -> Option<String> {
+    pub(super) fn misreported(&self, container: &ContainerFacts, dir: &DirSpec) -> Option<String> {
         let entrance = Processes::of(&container.id)
             .entrance()
             .filter(|_| self.service.is_none())?;

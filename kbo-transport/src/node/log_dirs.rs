@@ -22,6 +22,10 @@ impl LocalNode {
                 && running.is_some_and(|container| self.is_remounted(container, dir))
             {
                 *facts = self.through_the_engine(&dir.label).await;
+            } else if facts.lock == LogDirLock::Free
+                && running.is_some_and(|container| self.misreported(&container.facts, dir).is_some())
+            {
+                facts.lock = LogDirLock::Unknown;
             }
         }
         Ok(found)

@@ -41,7 +41,13 @@ impl Machine {
         let is_hybrid = systemd == Systemd::Hybrid && Path::new("/sys/fs/cgroup/systemd").is_dir();
         // systemd needs SYS_ADMIN for its cgroups and sandboxes, and root on a real machine may look into every process.
         let mut options = vec!["--cap-add=SYS_ADMIN", "--cap-add=SYS_PTRACE", "--volume=/var/lib/kafka"];
-        options.extend((systemd == Systemd::Newest).then_some("--security-opt=systempaths=unconfined"));
+        if systemd == Systemd::Newest {
+            // It uses calls that an older engine's profile denies, and mounts a /proc for `PrivatePIDs=`.
+            options.extend([
+                "--security-opt=seccomp=unconfined",
+                "--security-opt=systempaths=unconfined",
+            ]);
+        }
         Self::start(name, &options, &image, is_hybrid.then_some("hybrid"))
     }
 

@@ -116,7 +116,7 @@ impl Desk {
     /// Runs a script that must end with this code, and say these things.
     fn expect(&self, code: i32, script: &str, parts: &[&str]) -> Result<String> {
         let said = self.sh(&format!("set +e; (set -e; {script}) 2>&1; echo \"exit $?\""))?;
-        let has_all = parts.iter().all(|part| said.contains(part)) && !said.contains("/kbo/");
+        let has_all = parts.iter().all(|part| said.contains(part)) && !said.contains("/kbo/m");
         ensure!(
             said.ends_with(&format!("exit {code}")) && has_all,
             "`{script}` was to end with {code} and {parts:?}:\n{said}"

@@ -69,7 +69,7 @@ pub(super) fn subpaths(scene: &mut Scene) -> Result<()> {
     desk.goes_back(&records, || restore("docker compose stop"))?;
 
     // An engine that keeps the subpath to itself. The kernel shows it while Kafka runs, and the files do afterwards.
-    let filter = "socat -t 600 - UNIX:/run/docker.sock | perl -e '$| = 1; while (sysread STDIN, $_, 1 << 20) { s/Subpath/Secrets/g; print }'";
+    let filter = "socat -t 1 - UNIX:/run/docker.sock | perl -e '$| = 1; while (sysread STDIN, $_, 1 << 20) { s/Subpath/Secrets/g; print }'";
     desk.machine.write("/run/forwarded/filter", filter)?;
     let secretive = |command: &str| {
         format!(
@@ -77,7 +77,11 @@ pub(super) fn subpaths(scene: &mut Scene) -> Result<()> {
             forward("'EXEC:sh /run/forwarded/filter'")
         )
     };
-    desk.expect(3, &secretive("backup"), &["the kernel shows only kafka"])?;
+    let said = desk.expect(3, &secretive("backup"), &["the kernel shows only kafka"])?;
+    ensure!(
+        !said.contains("move it out") && !said.contains("repair the disk"),
+        "{said}"
+    );
     desk.expect(
         3,
         &secretive("restore latest --yes"),
