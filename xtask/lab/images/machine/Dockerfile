@@ -6,7 +6,7 @@ FROM $BASE AS kafka
 FROM $DEBIAN
 USER root
 COPY common/steps.sh /usr/share/lab/
-RUN . /usr/share/lab/steps.sh; install_systemd openssh-server sudo $(command -v java >/dev/null || echo default-jre-headless); \
+RUN . /usr/share/lab/steps.sh; install_systemd mount openssh-server sudo $(command -v java >/dev/null || echo default-jre-headless); \
     ln -s ../ssh.service /lib/systemd/system/multi-user.target.wants
 COPY --from=kafka /opt/kafka /opt/kafka
 COPY common /usr/share/lab

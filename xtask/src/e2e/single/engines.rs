@@ -82,12 +82,11 @@ impl Desk {
         machine.copy_in(scene.kbo.program(), "/usr/local/bin/kbo")?;
         let desk = Self { machine, engine, image };
         if engine.user == ROOTLESS {
-            desk.machine.sh("systemctl start user@1600")?;
+            desk.machine
+                .sh("cp /usr/share/docker.io/contrib/dockerd-rootless* /usr/bin; systemctl start user@1600")?;
         }
         desk.sh(match (engine.program, engine.user) {
-            ("docker", ROOTLESS) => {
-                "PATH=/usr/share/docker.io/contrib:$PATH dockerd-rootless-setuptool.sh install --skip-iptables"
-            }
+            ("docker", ROOTLESS) => "dockerd-rootless-setuptool.sh install --skip-iptables",
             ("docker", _) => "true",
             (_, ROOTLESS) => "systemctl --user start podman.socket",
             _ => "systemctl start podman.socket",

@@ -73,7 +73,7 @@ pub(super) fn subpaths(scene: &mut Scene) -> Result<()> {
     desk.machine.write("/run/forwarded/filter", filter)?;
     let secretive = |command: &str| {
         format!(
-            "{}; trap 'kill $!' EXIT; kbo {command}",
+            "{}; trap 'kill $!' EXIT; KBO_STORAGE_COLD=/root/.local/share/kbo/root kbo {command}",
             forward("'EXEC:sh /run/forwarded/filter'")
         )
     };
