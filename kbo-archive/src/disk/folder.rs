@@ -13,7 +13,9 @@ use rustix::io::Errno;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::output::set_attributes;
 use super::renames::{self, Atomic};
+use super::tree;
 use crate::error::{At, Error};
 
 /// How long to wait for another process that has locked the directory.
@@ -348,16 +350,27 @@ impl Folder {
         fs::linkat(&self.fd, name, &other.fd, new, AtFlags::empty()).at("link", self.path(name))
     }
 
-    /// The same for a small file, which is copied on a shared folder: that may have no hardlinks.
+    /// The same for a file that nobody writes to. On a shared folder, which may have no hardlinks, it is copied.
     pub(crate) fn link_or_copy(&self, name: &str, other: &Folder, new: &str) -> Result<(), Error> {
-        let Some((file, stat)) = self.read(name)?.filter(|_| renames::is_shared(&self.fd)) else {
+        let Some((mut file, stat)) = self.read(name)?.filter(|_| renames::is_shared(&self.fd)) else {
             return self.link(name, other, new);
         };
-        let bytes = self.read_small(name, 1 << 20)?.unwrap_or_default();
-        other.write(new, &bytes, Some((stat.st_uid, stat.st_gid)), stat.st_mode & 0o7777)?;
-        let time = file.metadata().and_then(|meta| meta.modified());
-        let dated = other.read(new)?.map_or(Ok(()), |(copy, _)| copy.set_modified(time?));
-        dated.at("set the time of", other.path(new))
+        let (path, flags) = (
+            other.path(new),
+            OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC,
+        );
+        let mut copy = File::from(fs::openat(&other.fd, new, flags, Mode::RUSR | Mode::WUSR).at("create", &path)?);
+        let meta = io::copy(&mut file, &mut copy)
+            .and_then(|_| file.metadata())
+            .at("copy", self.path(name))?;
+        set_attributes(
+            &copy,
+            (stat.st_uid, stat.st_gid),
+            stat.st_mode & 0o7777,
+            tree::mtime(&meta),
+            &path,
+        )?;
+        copy.sync_all().at("sync", &path)
     }
 
     /// Removes an entry and everything in it, if it exists.

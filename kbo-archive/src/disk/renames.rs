@@ -8,6 +8,7 @@ use rustix::fs::{self, AtFlags, Mode, OFlags, RenameFlags};
 use rustix::io::Errno;
 
 use super::folder::Folder;
+use super::output::set_attributes;
 use crate::error::{At, Error};
 
 /// The types of FUSE (also virtiofs and sshfs), 9p, the shares of Docker Desktop, `VirtualBox` and Parallels, and SMB in two versions.
@@ -21,8 +22,13 @@ const SHARED: [u32; 7] = [
     0xfe53_4d42,
 ];
 
+const ELSEWHERE: &str = "keep these data in a volume, or on a local filesystem such as ext4, xfs or btrfs";
+
 /// The beginning of the name of a probe's folder.
 pub(crate) const PROBE: &str = ".kbo-probe";
+
+/// Why the hardlinks of some shared folders are of no use: nothing shows later that a file is still the same.
+pub(crate) const RENUMBERS: &str = "the filesystem gives each link an inode of its own";
 
 /// Proof that a filesystem exchanges two entries in one step.
 #[derive(Debug, Clone, Copy)]
@@ -70,7 +76,17 @@ pub(crate) fn probe(folder: &Folder, owner: Option<(u32, u32)>) -> Result<Option
     let name = format!("{PROBE}-{}", jiff::Timestamp::now().as_nanosecond());
     let probed = folder.make_folder(&name).and_then(|bench| {
         if let Some(owner) = owner {
-            bench.make_folder("owned")?.give(owner, 0o700)?;
+            let owned = bench.make_folder("owned")?;
+            set_attributes(&owned.fd, owner, 0o700, jiff::Timestamp::now(), owned.label())?;
+            if owned.stat()?.st_uid != owner.0 {
+                return Err(Error::State {
+                    what: format!(
+                        "its filesystem does not give new files to their owner, user {}",
+                        owner.0
+                    ),
+                    hint: Some(ELSEWHERE),
+                });
+            }
         }
         let exchange = |one: &Folder, other: &Folder, name: &str| one.exchange(name, other, Atomic(()));
         let may_exchange = !is_shared(&bench.fd);
@@ -87,7 +103,7 @@ pub(crate) fn probe(folder: &Folder, owner: Option<(u32, u32)>) -> Result<Option
             true => Ok(None),
             false => Err(Error::State {
                 what: "its filesystem reports renames that it does not carry out".to_owned(),
-                hint: Some("keep these data in a volume, or on a local filesystem such as ext4, xfs or btrfs"),
+                hint: Some(ELSEWHERE),
             }),
         }
     });

@@ -1,5 +1,6 @@
 //! Inspects a directory before a run. Kafka may be running: a file that vanishes in the meantime counts as absent.
 
+use std::ffi::OsStr;
 use std::fs::{self, Metadata};
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
@@ -12,7 +13,7 @@ use kbo_core::ports::node::{
 use rustix::fs::{Mode, OFlags};
 use sha2::Digest;
 
-use crate::disk::renames::PROBE;
+use crate::disk::renames::{self, PROBE};
 use crate::disk::tree::{self, DirEntry, is_gone};
 use crate::error::Error;
 use crate::kafka::checkpoint::Offsets;
@@ -178,8 +179,8 @@ fn look(spec: &DirSpec, place: &Place, facts: &mut DirFacts, links: &mut Vec<(Pa
     if spec.is_log_dir() {
         let holds = |name: &str| found.iter().any(|found| found.text() == Some(name));
         facts.has_meta = holds("meta.properties");
-        let is_log_dir = |name: &&String| place.live.join(name).join("meta.properties").is_file();
-        if let Some(inner) = facts.unknown_dirs.iter().find(is_log_dir).filter(|_| !facts.has_meta) {
+        if let Some(inner) = (!facts.has_meta).then(|| inner_log_dir(&place.live, 3)).flatten() {
+            let inner = inner.display();
             facts.irreplaceable = Some(format!(
                 "it is no log dir, but contains one, {inner} (mount that one, or move it out)"
             ));
@@ -197,6 +198,18 @@ fn look(spec: &DirSpec, place: &Place, facts: &mut DirFacts, links: &mut Vec<(Pa
         facts.meta = read_small(&place.live.join("meta.properties")).map(|text| meta_properties::parse(&text));
     }
     Ok(())
+}
+
+/// A log dir up to so many levels below a directory, by its path from there. kbo's own folders do not count.
+fn inner_log_dir(dir: &Path, depth: usize) -> Option<PathBuf> {
+    let entries = fs::read_dir(dir).ok().filter(|_| depth > 0)?.flatten().take(10_000);
+    let is_own = |name: &OsStr| name == FOLDER || name == rules::WITHIN_LOG_DIR;
+    let mut folders =
+        entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()) && !is_own(&entry.file_name()));
+    folders.find_map(|entry| match entry.path().join("meta.properties").is_file() {
+        true => Some(entry.file_name().into()),
+        false => Some(Path::new(&entry.file_name()).join(inner_log_dir(&entry.path(), depth - 1)?)),
+    })
 }
 
 /// Reads `meta.properties` of a log dir; `None` if it is missing or unreadable.
@@ -412,6 +425,9 @@ fn probe_link(place: &Place, file: Option<&Path>) -> LinkProbe {
                 // A concurrent probe removed the folder, or an earlier probe was killed: try again.
                 Err(error) if error.kind() == io::ErrorKind::NotFound && file.exists() => {}
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => fs::remove_file(&probe)?,
+                Ok(()) if renames::is_shared_at(file) && fs::metadata(file)?.ino() != fs::metadata(&probe)?.ino() => {
+                    return Err(io::Error::other(renames::RENUMBERS));
+                }
                 done => return done,
             }
         }

@@ -11,6 +11,7 @@ use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{NodeErrorKind, SwapOutcome};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
+use crate::disk::output::set_owner;
 use crate::disk::renames::{self, Atomic};
 use crate::disk::tree::{self, optional};
 use crate::error::{At, Error};
@@ -132,7 +133,11 @@ impl Side {
         if !self.staged.goes_by_entries(&self.place) {
             return self.exchange();
         }
-        fs::create_dir_all(&self.place.live).at("create", &self.place.live)?;
+        if let (None, Some(stage)) = (&self.live, look(&self.stage)?) {
+            let made =
+                fs::create_dir(&self.place.live).and_then(|()| set_owner(&self.place.live, (stage.uid(), stage.gid())));
+            made.at("create", &self.place.live)?;
+        }
         contents(&self.place, &self.staged)?.bring(set).map(drop)
     }
 

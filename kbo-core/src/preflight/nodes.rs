@@ -247,7 +247,8 @@ impl Judge<'_> {
                 dir.path,
                 human(dir.bytes)
             );
-            self.warn(node, text);
+            let hint = "instant backups need hardlinks too, and so does `restore --topic` to keep a topic that it creates anew";
+            self.warn(node, text).advise(hint);
         }
     }
 }

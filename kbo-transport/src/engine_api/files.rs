@@ -35,6 +35,13 @@ pub(crate) async fn is_dir(docker: &Docker, container: &str, path: &str) -> Opti
     Some(found.file_mode & DIRECTORY != 0)
 }
 
+/// Whether the engine says that a container has nothing at a path.
+pub(crate) async fn is_missing(docker: &Docker, container: &str, path: &str) -> bool {
+    let options = ContainerArchiveInfoOptions { path: path.to_owned() };
+    let found = docker.get_container_archive_info(container, Some(options)).await;
+    matches!(found, Err(Error::DockerResponseServerError { status_code: 404, .. }))
+}
+
 enum Entry {
     File(Vec<u8>),
     Link(String),

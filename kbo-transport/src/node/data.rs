@@ -64,7 +64,8 @@ impl NodeData for LocalNode {
                 }
                 kafka = Some(setup);
             }
-            self.judge_extent(&found.facts, &self.spec.dirs_of(&request.datasets), &mut dirs);
+            self.judge_extent(&found.facts, &self.spec.dirs_of(&request.datasets), &mut dirs)
+                .await;
             unit = match &self.service {
                 Some(service) => service.unit_facts().await,
                 None => self.systemctl.unit_of(&self.spec.container, &found.facts).await,
@@ -135,12 +136,12 @@ impl NodeData for LocalNode {
         }
         let (run, dirs) = (request.run.clone(), self.spec.dirs_of(&request.datasets));
         let copies = self.copies().take_if(|(of, _)| *of == run && !dirs.is_empty());
-        let report = blocking(move || match copies {
+        let mut report = blocking(move || match copies {
             Some((_, mut mirror)) => mirror.take(None).and_then(|()| mirror.keep()),
             None => snapshot::take(&run, &dirs),
         })
         .await?;
-        self.knows_size(&request.run, &report);
+        self.note_snapshot(&request.run, &mut report);
         Ok(report)
     }
 

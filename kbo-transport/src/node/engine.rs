@@ -66,6 +66,11 @@ pub trait Engine: Send + Sync {
         true
     }
 
+    /// Whether the engine has looked for a path in the container, as that sees it, and found nothing.
+    async fn lacks(&self, _container: &str, _path: &str) -> bool {
+        false
+    }
+
     /// Runs a command in the running container. Returns its exit code and the beginning of its output, which may contain secrets.
     async fn exec(&self, _container: &str, _command: &[String]) -> Result<(i64, String), NodeError> {
         Err(NodeError::new(NodeErrorKind::Engine, "the engine cannot run commands"))

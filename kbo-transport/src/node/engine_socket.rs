@@ -207,6 +207,13 @@ impl Engine for EngineSocket {
         told.await.unwrap_or(true)
     }
 
+    async fn lacks(&self, container: &str, path: &str) -> bool {
+        match (self.client().await, checked(container)) {
+            (Ok(docker), Ok(container)) => files::is_missing(docker, container, path).await,
+            _ => false,
+        }
+    }
+
     async fn exec(&self, container: &str, command: &[String]) -> Result<(i64, String), NodeError> {
         let ran = containers::exec(self.client().await?, checked(container)?, command).await;
         ran.map_err(|error| self.failed(&format!("run a command in {container}"), &error))

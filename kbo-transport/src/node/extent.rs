@@ -6,20 +6,26 @@ use std::path::{Path, PathBuf};
 
 use kbo_archive::{DirSpec, work};
 use kbo_core::inventory::Dataset;
-use kbo_core::ports::node::{ContainerFacts, DirFacts, Mount, NodeError, NodeErrorKind};
+use kbo_core::ports::node::{ContainerFacts, ContainerState, DirFacts, Mount, NodeError, NodeErrorKind};
 use rustix::fs::OFlags;
 
 use super::LocalNode;
 use super::processes::Processes;
 use super::unmounted::in_other_kind;
 
+const REMEDY: &str = "mount the subpath's folder by its path, or a volume of its own";
+
 impl LocalNode {
     /// Adds to the facts of these directories what a restore would replace beyond the container's mounts.
-    pub(super) fn judge_extent(&self, container: &ContainerFacts, dirs: &[DirSpec], facts: &mut [DirFacts]) {
+    pub(super) async fn judge_extent(&self, container: &ContainerFacts, dirs: &[DirSpec], facts: &mut [DirFacts]) {
         for (dir, facts) in dirs.iter().zip(facts) {
             let names_inner_path = self.is_helper() || !dir.path.exists();
             let in_other = in_other_kind(container, &dir.label).filter(|_| names_inner_path);
-            if let Some(why) = in_other.or_else(|| self.misreported(container, dir)) {
+            let misreported = match container.state {
+                ContainerState::Stopped => self.unseen(container, dir).await,
+                _ => self.misreported(container, dir),
+            };
+            if let Some(why) = in_other.or(misreported) {
                 // A backup would have the wrong files too, and what was seen in them is not about this node.
                 facts.unknown_dirs.clear();
                 facts.unsupported.clear();
@@ -74,6 +80,35 @@ impl LocalNode {
         ))
     }
 
+    /// For a stopped container, of which the kernel knows nothing: an entry of a whole volume that the container would not see. Docker
+    /// mounts the volumes for such a question as it does for a start, and Podman does not.
+    async fn unseen(&self, container: &ContainerFacts, dir: &DirSpec) -> Option<String> {
+        container.definition["HostConfig"]["Runtime"]
+            .as_str()
+            .filter(|runtime| *runtime != "oci")?;
+        let mut seen = self.seen_inside(container, &self.on_host(dir)).into_iter();
+        let (mount, _) = seen.find(|(mount, _)| mount.source.ends_with("/_data"))?;
+        let entries = fs::read_dir(self.spec.seen_here(Path::new(&mount.source))?)
+            .ok()?
+            .flatten();
+        let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
+        for name in Vec::from_iter(names.filter(|name| !name.contains(".kbo")).take(2)) {
+            let (path, its_name) = (format!("{}/{name}", mount.destination), &self.spec.container);
+            let is_still_here = || {
+                self.spec
+                    .seen_here(&Path::new(&mount.source).join(&name))
+                    .is_some_and(|here| here.exists())
+            };
+            if self.engine.lacks(its_name, &path).await && is_still_here() {
+                return Some(format!(
+                    "the engine says that {its_name} mounts {}, but does not show it {name} of that ({REMEDY})",
+                    mount.source
+                ));
+            }
+        }
+        None
+    }
+
     /// Holds the engine's answer against the mount table of a running container.
     pub(super) fn misreported(&self, container: &ContainerFacts, dir: &DirSpec) -> Option<String> {
         let entrance = Processes::of(&container.id)
@@ -90,7 +125,7 @@ impl LocalNode {
             let mut roots = work::mounts_in(&table).filter(|(_, at)| at == Path::new(&mount.destination));
             let part = roots.find_map(|(root, _)| subpath(&source, &root, (seen.dev(), seen.ino())))?;
             Some(format!(
-                "the engine says that {} mounts {}, but the kernel shows only {} of that (mount that folder by its path, or a volume of its own)",
+                "the engine says that {} mounts {}, but the kernel shows only {} of that ({REMEDY})",
                 self.spec.container,
                 mount.source,
                 part.display()

@@ -136,7 +136,7 @@ impl Fence for LocalNode {
                     container,
                     ..
                 } = self.held_for(run)?;
-                let report = blocking(move || {
+                let mut report = blocking(move || {
                     drop(container);
                     if let Some(files) = files {
                         snapshot::merge(&mut taken, files.keep()?);
@@ -144,7 +144,7 @@ impl Fence for LocalNode {
                     Ok::<_, kbo_archive::Error>(taken)
                 })
                 .await?;
-                self.knows_size(run, &report);
+                self.note_snapshot(run, &mut report);
                 Ok(FenceReport::Kept(report))
             }
         }

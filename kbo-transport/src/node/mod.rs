@@ -153,8 +153,12 @@ impl LocalNode {
         self
     }
 
-    /// Stores the size of the run's snapshot.
-    fn knows_size(&self, run: &RunId, report: &SnapshotReport) {
+    /// Stores the size of the run's snapshot, and puts the user's paths into its warnings.
+    fn note_snapshot(&self, run: &RunId, report: &mut SnapshotReport) {
+        report
+            .warnings
+            .iter_mut()
+            .for_each(|text| *text = self.spec.retold(text));
         let size = SnapshotSize {
             run: run.clone(),
             bytes: report.bytes.clone(),

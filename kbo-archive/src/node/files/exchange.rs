@@ -45,7 +45,7 @@ fn exchange(dir: &Folder, folder: &Folder, name: &str) -> Result<(), Error> {
                 return folder.exchange(name, dir, atomic);
             }
             let aside = format!("{ASIDE}{name}");
-            dir.link(name, folder, &aside)?;
+            dir.link_or_copy(name, folder, &aside)?;
             folder.replace(name, dir, name)?;
             folder.replace(&aside, folder, name)
         }

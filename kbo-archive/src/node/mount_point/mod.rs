@@ -5,7 +5,7 @@
 //! `kafka-storage format` compare it with their configuration before they write anything, and exit. The last step
 //! installs the right `meta.properties`.
 //!
-//! No file stops a companion. Its directory is closed to all but kbo's user meanwhile, and the node watches the container.
+//! No file stops a companion. Its directory is closed to all but kbo's user meanwhile, or on a shared folder its owner, and the node watches the container.
 //!
 //! A record, written first, says by inode which entry belongs to which side. After a crash in the middle, the exchange
 //! can be finished in either direction. A shared folder may renumber its inodes, and has no atomic exchange. There all entries move in three

@@ -193,6 +193,27 @@ fn so_does_a_death_on_a_filesystem_without_an_atomic_exchange() {
 }
 
 #[test]
+fn a_companion_that_runs_between_two_turns_leaves_its_former_data_whole() {
+    strike::without_exchange(true);
+    let mut mixed = 0;
+    for at in 0..40 {
+        let scene = Scene::of(true);
+        let old = scene.live();
+        strike::plan(Some(at), true);
+        let result = scene.contents().bring(Set::Staged);
+        strike::plan(None, false);
+        let file = scene.place.live.join("checkpoint");
+        if result.is_err() && !file.exists() {
+            fs::write(file, "made anew").unwrap();
+            scene.contents().bring(Set::Former).unwrap();
+            assert_eq!(scene.live(), old, "step {at}");
+            mixed += usize::from(scene.work().join(MIXED).exists());
+        }
+    }
+    assert!(mixed > 3, "{mixed}");
+}
+
+#[test]
 fn a_failure_at_any_step_leaves_either_way_open() {
     strike_everywhere(false);
 }

@@ -242,7 +242,8 @@ pub(crate) fn keep_written(place: &Place, run: &RunId) -> Result<(), Error> {
         if is_written {
             work.remove(&name)?;
             let to = work.make_folder(&name)?;
-            own.iter().try_for_each(|segment| from.link(segment, &to, segment))?;
+            own.iter()
+                .try_for_each(|segment| from.link_or_copy(segment, &to, segment))?;
             written.insert(name);
         } else if is_doomed && parked.is_some() {
             // This makes room for the tails.

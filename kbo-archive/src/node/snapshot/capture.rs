@@ -12,6 +12,7 @@ use rustix::io::Errno;
 use super::index::{Check, Entry, Inode, Kind, Layout, LinkPart, PackPart};
 use super::pack::Pack;
 use crate::disk::regular::open_unlinked as open;
+use crate::disk::renames;
 use crate::disk::tree::{self, DirEntry, is_gone};
 use crate::error::{At, Error};
 use crate::kafka::rules::{self, DirClass, Rule};
@@ -264,6 +265,10 @@ impl<'a> Collector<'a> {
         }
         let linked = fs::symlink_metadata(&path).at("access", &path)?;
         if (linked.dev(), linked.ino()) != (meta.dev(), meta.ino()) {
+            if renames::is_shared_at(live) {
+                self.no_links = Some(renames::RENUMBERS.to_owned());
+                return fs::remove_file(&path).at("remove", &path).map(|()| None);
+            }
             return Err(Error::state(format!(
                 "{} was replaced during the snapshot",
                 live.display()

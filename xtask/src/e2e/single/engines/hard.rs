@@ -68,7 +68,7 @@ pub(super) fn subpaths(scene: &mut Scene) -> Result<()> {
     desk.goes_back(&records, || restore("true"))?;
     desk.goes_back(&records, || restore("docker compose stop"))?;
 
-    // An engine that keeps the subpath to itself. The kernel shows it while Kafka runs, and the files do afterwards.
+    // An engine that keeps the subpath to itself. The kernel shows it while Kafka runs, and the engine's view of the files afterwards.
     let filter = "socat -t 1 - UNIX:/run/docker.sock | perl -e '$| = 1; while (sysread STDIN, $_, 1 << 20) { s/Subpath/Secrets/g; print }'";
     desk.machine.write("/run/forwarded/filter", filter)?;
     let secretive = |command: &str| {
@@ -88,7 +88,11 @@ pub(super) fn subpaths(scene: &mut Scene) -> Result<()> {
         &["cannot be replaced", "the kernel shows only"],
     )?;
     desk.sh("docker compose stop")?;
-    desk.expect(3, &secretive("restore latest --yes"), &["contains one, kafka"])?;
+    desk.expect(
+        3,
+        &secretive("restore latest --yes"),
+        &["cannot be replaced", "does not show it"],
+    )?;
     ensure!(
         desk.in_volume("cat /shared/files/rows")? == "new",
         "other files were replaced"
@@ -124,6 +128,18 @@ pub(super) fn forwarded(scene: &mut Scene) -> Result<()> {
         let records = desk.produce()?;
         kbo("backup --instant --name seeded")?;
         desk.goes_back(&records, || kbo("reset seeded"))?;
+        kbo("drill")?;
+        // A new container, which is stopped before kbo sees it.
+        let image = &desk.image;
+        desk.sh(&format!(
+            "$engine rm --force --volumes kafka; $engine create --name kafka -p 127.0.0.1:9092:9092 {image}"
+        ))?;
+        kbo("restore seeded --yes")?;
+        desk.sh("$engine start kafka")?;
+        ensure!(
+            desk.records()? == records,
+            "a stopped container has not got the records"
+        );
         if engine.program == "podman" {
             desk.sh("systemctl stop podman.socket podman.service")?;
             let hint = "systemctl enable --now podman.socket";
@@ -152,6 +168,7 @@ pub(super) fn shared_folders(scene: &mut Scene) -> Result<()> {
         let records = share(options)?;
         desk.kbo("backup --name seeded")?;
         desk.goes_back(&records, || desk.kbo("reset seeded"))?;
+        desk.kbo("backup --instant")?;
         desk.goes_back(&records, || desk.kbo("restore latest --topic orders --yes"))?;
         let newer = desk.produce()?;
         desk.kbo("restore latest --yes --keep-previous")?;
@@ -160,8 +177,8 @@ pub(super) fn shared_folders(scene: &mut Scene) -> Result<()> {
         ensure!(left == "kafka", "the folder has {left}");
     }
     // Here no file of kbo's can become Kafka's.
-    share("--chown-deny")?;
-    let warning = ["no backup can be restored into", "/srv/shared/"];
+    share("--chown-ignore")?;
+    let warning = ["no backup can be restored into", "to their owner"];
     desk.expect(0, "kbo backup --container kafka", &warning)?;
     desk.expect(0, "kbo check --container kafka", &warning)?;
     desk.expect(3, "kbo restore latest --yes --container kafka", &["cannot be replaced"])
