@@ -183,8 +183,8 @@ mod tests {
         spec.engine_paths = vec![("/kbo/m0".into(), "/srv".into()), ("/kbo/m1".into(), "/srv/k".into())];
         assert_eq!(spec.in_container(&mounts, "/certs/a"), Some("/kbo/m1/certs/a".into()));
         assert_eq!(spec.in_container(&mounts, "/opt/a"), None);
-        spec.engine_paths[0].1 = "/host_mnt/home/ann".into();
-        assert_eq!(spec.retold("/kbo/m0/a is not /kbo/m1"), "/home/ann/a is not /srv/k");
+        spec.engine_paths[0].1 = "/host_mnt/home/me".into();
+        assert_eq!(spec.retold("/kbo/m0/a is not /kbo/m1"), "/home/me/a is not /srv/k");
     }
 
     #[test]

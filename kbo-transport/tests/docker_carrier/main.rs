@@ -75,7 +75,7 @@ async fn the_helper_sees_the_volume_its_neighbourhood_and_the_engine() {
     let Some(node) = Node::start() else { return };
     let mut pipe = node.carrier(&["look"]).open().await.unwrap();
     assert_eq!(pipe.paths, [("/data".to_owned(), "/kbo/m0/_data".to_owned())]);
-    assert_eq!(pipe.engine_socket.as_deref(), Some("/var/run/docker.sock"));
+    assert_eq!(pipe.engine_socket.as_deref(), Some("/kbo/engine.sock"));
     let seen = all(&mut pipe).await;
     assert_eq!(
         seen,

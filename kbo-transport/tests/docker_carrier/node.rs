@@ -32,7 +32,7 @@ look)
     echo "content $(cat /kbo/m0/_data/file)"
     mkdir /kbo/m0/.kbo && ln /kbo/m0/_data/file /kbo/m0/.kbo/file && echo linked
     rm -r /kbo/m0/.kbo
-    [ -S /var/run/docker.sock ] && echo engine ;;
+    [ -S /kbo/engine.sock ] && echo engine ;;
 outlive)
     # What a switch does that thaws a container: it leaves the cgroups of its agent, and is still there when that has gone.
     (

@@ -28,7 +28,7 @@ pub(super) const ENGINES: [Engine; 5] = [
     Engine::new(Debian::TESTING, "podman", ROOTLESS),
 ];
 
-const ROOTLESS: &str = "ann";
+const ROOTLESS: &str = "rootless";
 const LOG_DIR: &str = "/tmp/kraft-combined-logs";
 
 /// An engine of a Debian release, and who uses it.
