@@ -43,7 +43,7 @@ pub(crate) async fn inspect(docker: &Docker, container: &str) -> Result<Containe
     let path = format!("/containers/{}/json", encoded(container));
     let mut found: Value = get(docker, &path).await?;
     let native = match extent::may_hide_subpaths(&found) {
-        true => requests::of_podman(docker, &path).await?,
+        true => by_podman(docker, container).await?,
         false => Value::Null,
     };
     extent::correct(&mut found, &native);
@@ -57,6 +57,11 @@ pub(crate) async fn inspect(docker: &Docker, container: &str) -> Result<Containe
         extent::inherit(&mut found, &lent);
     }
     Ok(found)
+}
+
+/// What Podman's own API says of a container; null if that is not served.
+pub(crate) async fn by_podman(docker: &Docker, container: &str) -> Result<Value, Error> {
+    requests::of_podman(docker, &format!("/containers/{}/json", encoded(container))).await
 }
 
 /// Lists the containers that have all these labels, stopped ones included.

@@ -71,6 +71,11 @@ pub trait Engine: Send + Sync {
         false
     }
 
+    /// Whether this Podman keeps the container's subpaths to itself, as behind a proxy for Docker's API alone.
+    async fn hides_subpaths(&self, _container: &str) -> bool {
+        false
+    }
+
     /// Runs a command in the running container. Returns its exit code and the beginning of its output, which may contain secrets.
     async fn exec(&self, _container: &str, _command: &[String]) -> Result<(i64, String), NodeError> {
         Err(NodeError::new(NodeErrorKind::Engine, "the engine cannot run commands"))

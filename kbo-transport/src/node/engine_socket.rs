@@ -214,6 +214,11 @@ impl Engine for EngineSocket {
         }
     }
 
+    async fn hides_subpaths(&self, container: &str) -> bool {
+        let told = async { containers::by_podman(self.client().await.ok()?, container).await.ok() };
+        told.await.is_none_or(|native| native.is_null())
+    }
+
     async fn exec(&self, container: &str, command: &[String]) -> Result<(i64, String), NodeError> {
         let ran = containers::exec(self.client().await?, checked(container)?, command).await;
         ran.map_err(|error| self.failed(&format!("run a command in {container}"), &error))

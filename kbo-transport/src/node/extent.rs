@@ -83,11 +83,14 @@ impl LocalNode {
     /// For a stopped container, of which the kernel knows nothing: an entry of a whole volume that the container would not see. Docker
     /// mounts the volumes for such a question as it does for a start, and Podman does not.
     async fn unseen(&self, container: &ContainerFacts, dir: &DirSpec) -> Option<String> {
-        container.definition["HostConfig"]["Runtime"]
-            .as_str()
-            .filter(|runtime| *runtime != "oci")?;
         let mut seen = self.seen_inside(container, &self.on_host(dir)).into_iter();
         let (mount, _) = seen.find(|(mount, _)| mount.source.ends_with("/_data"))?;
+        if container.definition["HostConfig"]["Runtime"].as_str()? == "oci" {
+            let name = &self.spec.container;
+            return self.engine.hides_subpaths(name).await.then(|| {
+                format!("this socket does not tell how much of the volume the stopped {name} mounts (start it, or use Podman's own socket)")
+            });
+        }
         let entries = fs::read_dir(self.spec.seen_here(Path::new(&mount.source))?)
             .ok()?
             .flatten();
