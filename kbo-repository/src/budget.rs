@@ -23,14 +23,16 @@ struct State {
     tickets: u64,
     /// The ticket that is admitted next.
     turn: u64,
-    /// Ticket, bytes and time of admission, oldest first.
+    /// How many reservations there have been.
+    reservations: u64,
+    /// Number, bytes and time of admission, oldest first.
     held: VecDeque<(u64, usize, Instant)>,
 }
 
 /// Memory for one chunk, until it is dropped.
 pub(crate) struct Reservation<'a> {
     budget: &'a Budget,
-    ticket: u64,
+    number: u64,
 }
 
 impl Budget {
@@ -64,15 +66,26 @@ impl Budget {
             state.held.retain(|(_, _, since)| since.elapsed() < self.patience);
         }
         state.turn += 1;
-        state.held.push_back((ticket, bytes, Instant::now()));
         self.changed.notify_all();
-        Some(Reservation { budget: self, ticket })
+        Some(self.hold(&mut state, bytes))
+    }
+
+    /// Counts bytes that are in memory already, so that further chunks wait for them.
+    pub(crate) fn charge(&self, bytes: usize) -> Reservation<'_> {
+        self.hold(&mut self.state(), bytes)
+    }
+
+    fn hold(&self, state: &mut State, bytes: usize) -> Reservation<'_> {
+        state.reservations += 1;
+        let number = state.reservations;
+        state.held.push_back((number, bytes, Instant::now()));
+        Reservation { budget: self, number }
     }
 }
 
 impl Drop for Reservation<'_> {
     fn drop(&mut self) {
-        self.budget.state().held.retain(|(ticket, ..)| *ticket != self.ticket);
+        self.budget.state().held.retain(|(number, ..)| *number != self.number);
         self.budget.changed.notify_all();
     }
 }

@@ -3,6 +3,8 @@
 
 use std::collections::{HashMap, HashSet};
 
+use kbo_archive::disk::hash::{Hasher, with_spare_lane};
+use kbo_archive::format::chunked::{Chunk, check_each, is_common};
 use kbo_core::ids::BackupId;
 use kbo_core::manifest::Sha256;
 use kbo_core::report::chain;
@@ -358,16 +360,13 @@ impl Repository {
             may_pass: may_pass(&error),
             ..Loss::whole(error.to_string())
         })?;
-        let is_whole = |blob: &Blob| {
-            let from = blob.offset as usize;
-            let sealed = file.get(from..from.saturating_add(blob.length as usize));
-            sealed.is_some_and(|sealed| self.unpacked(blob, sealed).is_ok())
-        };
+        let is_whole = |blob: &Blob| sealed(&file, blob).is_some_and(|sealed| self.unpacked(blob, sealed).is_ok());
         let listed = pack::contents(&file, self.key());
+        let (found, are_whole) = self.hash_in_lanes(&file, listed.as_deref().unwrap_or_default());
         let why = match &listed {
-            _ if hash(&file) != id => "its content does not match its name",
+            _ if found != id => "its content does not match its name",
             Err(why) => why.as_str(),
-            Ok(blobs) if blobs.iter().all(is_whole) => return Ok(()),
+            Ok(blobs) if are_whole || blobs.iter().all(is_whole) => return Ok(()),
             Ok(_) => "a chunk in it is damaged",
         };
         let index = self.index();
@@ -378,4 +377,29 @@ impl Repository {
             may_pass: false,
         })
     }
+
+    /// The hash of a pack, and whether all its blobs are compressed as usual and match their names.
+    fn hash_in_lanes(&self, file: &[u8], blobs: &[Blob]) -> (Sha256, bool) {
+        let open = |blob: &Blob| {
+            let chunk = Chunk {
+                id: blob.id,
+                length: blob.uncompressed_length?,
+            };
+            let frame = self.key().open(sealed(file, blob)?).ok()??;
+            is_common(&frame).then_some((chunk, frame))
+        };
+        let opened = Vec::from_iter(blobs.iter().map_while(open));
+        let frames = Vec::from_iter(opened.iter().map(|(chunk, frame)| (*chunk, &frame[..])));
+        let (mut hasher, mut rest) = (Hasher::default(), file);
+        let checked = check_each(&frames, |pieces| {
+            rest = &rest[with_spare_lane(pieces, &mut hasher, rest)..]
+        });
+        hasher.update(rest);
+        (Sha256(hasher.finish()), checked.iter().flatten().count() == blobs.len())
+    }
+}
+
+/// The bytes of a blob in its pack.
+fn sealed<'a>(file: &'a [u8], blob: &Blob) -> Option<&'a [u8]> {
+    file.get(blob.offset as usize..)?.get(..blob.length as usize)
 }

@@ -16,6 +16,7 @@ use crate::check;
 use crate::downloads::Reader;
 use crate::error::Error;
 use crate::format::BlobKind;
+use crate::intake::{Failure, Intake};
 use crate::locks::Guard;
 use crate::losses;
 use crate::output::stored;
@@ -81,25 +82,27 @@ fn copy(from: &Repository, to: &Arc<Repository>, backup: &Backup, progress: OnPr
     if let Some(why) = Totals::default().difference(from, backup, &manifest) {
         return Err(Error::damaged(format!("backup {}", backup.id), why));
     }
-    let (mut reader, mut done) = (Reader::new(from), 0);
+    let (mut reader, intake, mut done) = (Reader::new(from), Intake::new(&saver), 0);
+    let mend = |(chunk, error): Failure| match error {
+        ArchiveError::Stream { source, .. } => Err(Error::io("copy to", to.backend().root().display())(source)),
+        // restic may have compressed it in another way. If it is damaged, this says where.
+        _ => saver
+            .save(BlobKind::Data, &from.blob(BlobKind::Data, chunk.id).map_err(of_source)?)
+            .map(drop),
+    };
     for (at, id) in chunks.iter().enumerate() {
         if !progress(done) {
             // The next copy goes on from here.
+            intake.finish().try_for_each(mend)?;
             saver.flush()?;
             return Err(Error::Interrupted);
         }
         reader.expect(&chunks[at..]);
         let (chunk, frame) = stored(from, &mut reader, *id).map_err(of_source)?;
-        match saver.receive(chunk, &frame) {
-            Ok(()) => {}
-            Err(ArchiveError::Stream { source, .. }) => {
-                return Err(Error::io("copy to", to.backend().root().display())(source));
-            }
-            // restic may have compressed it in another way. If it is damaged, this says where.
-            Err(_) => drop(saver.save(BlobKind::Data, &from.blob(BlobKind::Data, *id).map_err(of_source)?)?),
-        }
         done += frame.len() as u64;
+        intake.add(chunk, frame).try_for_each(mend)?;
     }
+    intake.finish().try_for_each(mend)?;
     for id in trees {
         saver.save(BlobKind::Tree, &from.blob(BlobKind::Tree, id).map_err(of_source)?)?;
     }

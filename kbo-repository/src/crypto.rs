@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use kbo_core::manifest::Sha256;
+pub(crate) use kbo_archive::disk::hash::of as hash;
 use openssl::cipher;
 use openssl::cipher_ctx::CipherCtx;
 use openssl::error::ErrorStack;
@@ -12,7 +12,6 @@ use openssl::memcmp;
 use openssl::pkey::{Id, PKey};
 use openssl::sign::Signer;
 use openssl::symm::{Cipher, Crypter, Mode};
-use sha2::Digest;
 use zeroize::Zeroize;
 
 use crate::error::Error;
@@ -39,11 +38,6 @@ impl Drop for Key {
         self.k.zeroize();
         self.r.zeroize();
     }
-}
-
-/// The SHA-256 of some content, by which it is named.
-pub(crate) fn hash(bytes: &[u8]) -> Sha256 {
-    Sha256(sha2::Sha256::digest(bytes).into())
 }
 
 pub(crate) fn random<const N: usize>() -> Result<[u8; N], Error> {

@@ -6,12 +6,12 @@ use std::io::{self, Read};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use kbo_archive::disk::hash::Hasher;
 use kbo_archive::node::writer::Options;
 use kbo_archive::store::{Receiver, Transfer, recode_into, unpack};
 use kbo_core::manifest::{ArchiveRecord, FORMAT, Manifest, Sha256};
 use kbo_core::ports::store::{BackupWriter, Pin, StoreError, Stored};
 use kbo_core::ports::stream::{ByteSource, StreamError};
-use sha2::Digest;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -88,7 +88,7 @@ struct Archive {
     pieces: mpsc::Sender<Bytes>,
     storing: JoinHandle<Result<ArchiveRecord, StoreError>>,
     size: u64,
-    hasher: sha2::Sha256,
+    hasher: Hasher,
 }
 
 impl Importing {
@@ -152,7 +152,7 @@ impl Receiver for Importing {
             pieces,
             storing,
             size: 0,
-            hasher: sha2::Sha256::new(),
+            hasher: Hasher::default(),
         });
         Ok(())
     }
@@ -173,7 +173,7 @@ impl Receiver for Importing {
     fn finish(&mut self) -> Result<Stored, StoreError> {
         let archive = self.archive.take().ok_or_else(unexpected)?;
         drop(archive.pieces);
-        let (size, sha256) = (archive.size, Sha256(archive.hasher.finalize().into()));
+        let (size, sha256) = (archive.size, Sha256(archive.hasher.finish()));
         self.stored.insert(archive.name, self.stored(archive.storing)?);
         Ok(Stored { size, sha256 })
     }

@@ -33,6 +33,7 @@ mod hints;
 mod import;
 mod index;
 mod init;
+mod intake;
 mod keys;
 mod listing;
 mod locks;

@@ -1,8 +1,11 @@
 //! What an archive is read into: its bytes, or its chunks as they are stored, which a node puts together.
 
+use std::collections::VecDeque;
 use std::io::{self, Write};
+use std::sync::MutexGuard;
 
 use bytes::Bytes;
+use kbo_archive::disk::hash;
 use kbo_archive::format::chunked::{Chunk, Writer};
 use kbo_archive::format::repack::{Assembler, Item};
 use kbo_core::manifest::Sha256;
@@ -49,12 +52,20 @@ pub(crate) fn length_of(id: Sha256, content: &[u8]) -> Result<u32, Error> {
 pub(crate) struct InBytes<'a, W: Write> {
     repository: &'a Repository,
     archive: Assembler<W>,
+    /// The next chunks, each with the hash that it was found to have.
+    ahead: VecDeque<(Sha256, Vec<u8>)>,
+    turn: Option<MutexGuard<'a, ()>>,
 }
 
 impl<'a, W: Write> InBytes<'a, W> {
     pub(crate) fn new(repository: &'a Repository, out: W) -> Result<Self, Error> {
         let archive = Assembler::new(out).map_err(unwritten)?;
-        Ok(Self { repository, archive })
+        Ok(Self {
+            repository,
+            archive,
+            ahead: VecDeque::new(),
+            turn: None,
+        })
     }
 
     pub(crate) fn finish(mut self) -> Result<(), Error> {
@@ -67,8 +78,30 @@ impl<W: Write> Output for InBytes<'_, W> {
         self.archive.entry(item).map_err(unwritten)
     }
 
+    fn expect(&mut self, coming: &[Sha256]) {
+        self.turn = self
+            .turn
+            .take()
+            .or_else(|| self.repository.reading_ahead.try_lock().ok());
+        if self.turn.is_none() || !self.ahead.is_empty() || coming.len() < 2 {
+            return;
+        }
+        let mut bytes = 0;
+        let contents = Vec::from_iter(coming.iter().map_while(|id| {
+            let (chunk, frame) = (bytes < hash::portion()).then(|| frame_of(self.repository, *id))??;
+            let length = Some(chunk.length as usize).filter(|length| length <= USUAL.end())?;
+            bytes += length;
+            zstd::bulk::decompress(&frame, length).ok()
+        }));
+        let hashes = hash::each(&Vec::from_iter(contents.iter().map(Vec::as_slice)));
+        self.ahead.extend(hashes.into_iter().zip(contents));
+    }
+
     fn chunk(&mut self, id: Sha256) -> Result<u32, Error> {
-        let content = self.repository.blob(BlobKind::Data, id)?;
+        let content = match self.ahead.pop_front() {
+            Some((found, content)) if found == id => content,
+            _ => self.repository.blob(BlobKind::Data, id)?,
+        };
         self.archive.content(&content).map_err(unwritten)?;
         length_of(id, &content)
     }
@@ -128,6 +161,17 @@ pub(crate) fn stored(repository: &Repository, reader: &mut Reader<'_>, id: Sha25
     {
         return Ok((Chunk { id, length }, frame.into()));
     }
+    if let Some(found) = frame_of(repository, id) {
+        return Ok(found);
+    }
+    // It is not compressed, or damaged. This says what is wrong.
+    let content = repository.blob(BlobKind::Data, id)?;
+    let length = length_of(id, &content)?;
+    Ok((Chunk { id, length }, compressed(&content)?.into()))
+}
+
+/// A usual chunk from the first pack in which it is authentic.
+fn frame_of(repository: &Repository, id: Sha256) -> Option<(Chunk, Bytes)> {
     let places: Vec<(Known, Blob)> = repository.index().find(BlobKind::Data, id).collect();
     for (pack, blob) in places {
         let (Some(length), true) = (blob.uncompressed_length, is_usual(&blob)) else {
@@ -141,11 +185,8 @@ pub(crate) fn stored(repository: &Repository, reader: &mut Reader<'_>, id: Sha25
             .ok()
             .and_then(|sealed| repository.key().open_in_place(sealed).ok()?)
         {
-            return Ok((Chunk { id, length }, frame));
+            return Some((Chunk { id, length }, frame));
         }
     }
-    // It is not compressed, or damaged. This says what is wrong.
-    let content = repository.blob(BlobKind::Data, id)?;
-    let length = length_of(id, &content)?;
-    Ok((Chunk { id, length }, compressed(&content)?.into()))
+    None
 }

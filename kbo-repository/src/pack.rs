@@ -1,6 +1,6 @@
 //! Packs: a sequence of sealed blobs, followed by a sealed header that lists them.
 
-use kbo_archive::disk::hash::Hasher;
+use kbo_archive::disk::hash::{Hasher, Pieces, with_spare_lane};
 use kbo_core::manifest::Sha256;
 
 use crate::crypto::{Key, OVERHEAD};
@@ -93,11 +93,9 @@ impl Packing {
         }
     }
 
-    /// Adds a piece to another hash, and advances the pack's own in the second lane, where it costs little.
-    pub(crate) fn hash_beside(&mut self, other: &mut Hasher, piece: &[u8]) {
-        let end = self.bytes.len().min(self.hashed + piece.len());
-        Hasher::update_each([(&mut self.hasher, &self.bytes[self.hashed..end]), (other, piece)]);
-        self.hashed = end;
+    /// Adds pieces to other hashes, and advances the pack's own in a lane that they leave empty.
+    pub(crate) fn hash_beside(&mut self, pieces: Pieces<'_>) {
+        self.hashed += with_spare_lane(pieces, &mut self.hasher, &self.bytes[self.hashed..]);
     }
 
     pub(crate) fn is_empty(&self) -> bool {

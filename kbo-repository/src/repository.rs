@@ -52,6 +52,8 @@ pub struct Repository {
     failed_packs: Mutex<HashSet<Sha256>>,
     /// Held while a verdict is recorded.
     pub(crate) recording: Mutex<()>,
+    /// Held by the one reader that may keep chunks in memory to hash them together.
+    pub(crate) reading_ahead: Mutex<()>,
 }
 
 /// Compresses into a single frame, even if that saves nothing, because restic expects every blob compressed.
@@ -167,6 +169,7 @@ impl Repository {
             cache: Cache::default(),
             failed_packs: Mutex::default(),
             recording: Mutex::default(),
+            reading_ahead: Mutex::default(),
         }
     }
 

@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use kbo_archive::Error as ArchiveError;
-use kbo_archive::format::chunked::{Chunk, check_with, is_common};
+use kbo_archive::disk::hash::Hasher;
+use kbo_archive::format::chunked::{Chunk, check_each};
 use kbo_core::manifest::Sha256;
 
 use crate::budget::Budget;
@@ -15,6 +16,7 @@ use crate::crypto::hash;
 use crate::dataset::passed;
 use crate::error::Error;
 use crate::format::{BlobKind, Pack};
+use crate::intake::Queue;
 use crate::losses::Lost;
 use crate::pack::{self, Packing};
 use crate::repository::{Repository, compressed};
@@ -33,6 +35,7 @@ pub(crate) struct Saver {
     /// Indexed packs that are missing, damaged or out of reach. Their blobs are saved again.
     lost: Lost,
     pub(crate) budget: Budget,
+    pub(crate) queue: Queue,
     /// The most archives that have arrived at the same time.
     archives: AtomicUsize,
     uploads: Uploads,
@@ -59,6 +62,7 @@ impl Saver {
             repository,
             lost,
             budget: Budget::new(PATIENCE),
+            queue: Queue::default(),
             archives: AtomicUsize::new(0),
             uploads: Uploads::default(),
             data: Mutex::default(),
@@ -122,22 +126,16 @@ impl Saver {
         chunks.iter().map(is_wanted).collect()
     }
 
-    /// Takes a chunk that a node has sent, or only named. The content is hashed here, so no node can replace what others use.
-    pub(crate) fn receive(&self, chunk: Chunk, frame: &[u8]) -> Result<(), ArchiveError> {
-        let refused = |why: &str| Err(ArchiveError::Damaged(format!("chunk {} {why}", chunk.id)));
-        if frame.is_empty() {
-            return match self.knows(chunk) {
-                true => Ok(()),
-                false => refused("was not sent, and the repository has none of this hash and length"),
-            };
-        }
-        if !is_common(frame) {
-            return refused("is compressed in a way that not every program can read");
-        }
-        check_with(chunk, frame, |hasher, piece| match self.data.try_lock() {
-            Ok(mut packing) => packing.hash_beside(hasher, piece),
-            Err(_) => hasher.update(piece),
-        })?;
+    /// Compares frames with the names of their chunks.
+    pub(crate) fn check(&self, frames: &[(Chunk, &[u8])]) -> Vec<Result<(), ArchiveError>> {
+        check_each(frames, |pieces| match self.data.try_lock() {
+            Ok(mut packing) => packing.hash_beside(pieces),
+            Err(_) => Hasher::update_each(pieces),
+        })
+    }
+
+    /// Saves a chunk that has passed [`Self::check`].
+    pub(crate) fn save_checked(&self, chunk: Chunk, frame: &[u8]) -> Result<(), ArchiveError> {
         match self.takes(BlobKind::Data, chunk.id) {
             true => self
                 .pack(BlobKind::Data, chunk.id, chunk.length as usize, frame)
@@ -146,7 +144,8 @@ impl Saver {
         }
     }
 
-    fn knows(&self, chunk: Chunk) -> bool {
+    /// Whether a chunk is in the repository, or on its way there.
+    pub(crate) fn knows(&self, chunk: Chunk) -> bool {
         if self.state().claimed.contains_key(&(BlobKind::Data, chunk.id)) {
             return true;
         }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use kbo_archive::Error as ArchiveError;
+use kbo_archive::disk::hash::Hasher;
 use kbo_archive::format::chunked::{MAGIC, Record, Records};
 use kbo_archive::format::repack::{HEAD, Parts, take_apart};
 pub(crate) use kbo_archive::store::Outgoing;
@@ -13,12 +14,12 @@ use kbo_core::manifest::{Hashed, Sha256};
 use kbo_core::ports::query::{Answer, Inquiry};
 use kbo_core::ports::store::{ArchiveWriter, StoreError, Stored};
 use kbo_core::ports::stream::{ByteSink, CutKey, Query, Response, StreamError};
-use sha2::Digest;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::dataset::{Chunks, Saved, Saving, passed};
 use crate::error::Error;
 use crate::hints::Hints;
+use crate::intake::Intake;
 use crate::saver::Saver;
 
 /// Size of the pieces of an archive that is stored whole, in bytes.
@@ -190,7 +191,7 @@ struct Arriving {
     current: Bytes,
     is_over: bool,
     /// Of the archive as a whole; `None` if it comes in chunks, which are hashed one by one.
-    hasher: Option<sha2::Sha256>,
+    hasher: Option<Hasher>,
     size: u64,
 }
 
@@ -221,7 +222,7 @@ fn take(saver: &Saver, name: &Arc<str>, pieces: mpsc::Receiver<Option<Bytes>>) -
         pieces,
         current: Bytes::new(),
         is_over: false,
-        hasher: Some(sha2::Sha256::new()),
+        hasher: Some(Hasher::default()),
         size: 0,
     };
     let unread = ArchiveError::failed_to_read;
@@ -253,7 +254,7 @@ fn take(saver: &Saver, name: &Arc<str>, pieces: mpsc::Receiver<Option<Bytes>>) -
     };
     let stored = Stored {
         size: arriving.size,
-        sha256: Sha256(arriving.hasher.unwrap_or_default().finalize().into()),
+        sha256: Sha256(arriving.hasher.unwrap_or_default().finish()),
     };
     Ok((stored, kept))
 }
@@ -261,16 +262,18 @@ fn take(saver: &Saver, name: &Arc<str>, pieces: mpsc::Receiver<Option<Bytes>>) -
 /// Takes an archive that a node has cut. Most of its bytes do not come by here, so it is hashed by its chunks.
 fn take_chunks(saver: &Saver, name: &Arc<str>, source: &mut Arriving) -> Result<Arrived, ArchiveError> {
     let (mut saving, mut records) = (Saving::new(saver), Records::new(source));
+    let (intake, fail) = (Intake::new(saver), |(_, error)| Err(error));
     loop {
         let mut reservation = None;
         match records.read_with(|frame| reservation = saver.budget.reserve(frame))? {
             Record::Entry(item) => saving.entry(&item)?,
             Record::Chunk(chunk, frame) => {
-                saver.receive(chunk, &frame)?;
+                intake.add(chunk, frame.into()).try_for_each(fail)?;
                 saving.push(chunk.id, u64::from(chunk.length));
             }
             Record::List(length) => saving.list(length)?,
             Record::End { size, .. } => {
+                intake.finish().try_for_each(fail)?;
                 if let Some(id) = saver.awaited(name) {
                     return Err(ArchiveError::Damaged(format!(
                         "the node has offered chunk {id} and not sent it"

@@ -2,7 +2,7 @@
 //!
 //! Each round of SHA-256 waits for the one before, which leaves the SHA unit of an x86 processor idle for up to half of the time. The
 //! rounds of a second message fill the gaps. Without that unit, as on Intel's processors before Ice Lake, the vector unit does the rounds
-//! of four messages: with AVX-512 in the time of one, with AVX2 in that of two and a half. Elsewhere `sha2` does them.
+//! of eight messages with AVX2, and of sixteen with AVX-512. Elsewhere `sha2` does them.
 //!
 //! This is a crate of its own so that every profile can optimise it: the tests run the code that is released.
 
@@ -171,17 +171,12 @@ mod tests {
     }
 
     #[test]
-    fn every_unit_of_this_processor_agrees_with_sha2_on_up_to_six_messages() {
+    fn every_unit_of_this_processor_agrees_with_sha2_on_up_to_twenty_messages() {
         let noise = noise();
         for unit in Unit::available().map(Some).chain([None]) {
-            // The digits of the number are the lengths in blocks.
-            for number in 0..4_usize.pow(6) {
-                let digits = (0..6).map(|at| number >> (2 * at)).take_while(|rest| *rest > 0);
-                let messages = Vec::from_iter(
-                    digits
-                        .zip(noise.chunks(1000))
-                        .map(|(rest, noise)| &noise[..rest % 4 * BLOCK]),
-                );
+            for (number, lengths) in (0..=20).cycle().zip(noise.windows(20).take(2000)) {
+                let message = |at: usize| &noise[301 * at..][..usize::from(lengths[at] % 19) * BLOCK];
+                let messages = Vec::from_iter((0..number).map(message));
                 let mut hashers = vec![Hasher::default(); messages.len()];
                 let lanes = hashers
                     .iter_mut()

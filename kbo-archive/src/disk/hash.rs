@@ -4,26 +4,63 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 
 use kbo_core::manifest::Sha256;
 pub use kbo_sha256::Hasher;
-use sha2::Digest;
 
 /// Bytes that are read at once. They stay in the processor's cache until they are hashed.
 const READ: usize = 64 << 10;
+
+/// Bytes that SHA-256 takes at a time.
+const BLOCK: usize = 64;
+
+/// Messages, each with the piece that is added to it.
+#[doc(hidden)]
+pub type Pieces<'a> = Vec<(&'a mut Hasher, &'a [u8])>;
+
+/// Bytes of chunks that are hashed together. Chunks differ in length, so it takes more of them than there are lanes to keep those busy.
+/// The memory of an agent is the limit.
+#[doc(hidden)]
+pub fn portion() -> usize {
+    match kbo_sha256::lanes() {
+        ..=2 => 6 << 20,
+        _ => 24 << 20,
+    }
+}
+
+/// Hashes the pieces, and in a lane that they leave empty the first bytes of `rest`, at no cost. Returns how many of those it has taken.
+#[doc(hidden)]
+pub fn with_spare_lane<'a>(mut pieces: Pieces<'a>, hasher: &'a mut Hasher, rest: &'a [u8]) -> usize {
+    let longest = pieces.iter().map(|(_, piece)| piece.len()).max();
+    let count = longest
+        .filter(|_| pieces.len() < kbo_sha256::lanes())
+        .unwrap_or(0)
+        .min(rest.len());
+    pieces.push((hasher, &rest[..count]));
+    Hasher::update_each(pieces);
+    count
+}
+
+/// The hash of one content.
+#[doc(hidden)]
+pub fn of(content: &[u8]) -> Sha256 {
+    let mut hasher = Hasher::default();
+    hasher.update(content);
+    Sha256(hasher.finish())
+}
 
 /// A reader or a writer, with the size and the hash of what has gone through it.
 pub(crate) struct HashStream<T> {
     pub(crate) inner: T,
     pub(crate) size: u64,
-    hasher: sha2::Sha256,
+    hasher: Hasher,
 }
 
 impl<T> HashStream<T> {
     pub(crate) fn new(inner: T) -> Self {
-        let hasher = sha2::Sha256::new();
+        let hasher = Hasher::default();
         Self { inner, size: 0, hasher }
     }
 
     pub(crate) fn sha256(&self) -> Sha256 {
-        Sha256(self.hasher.clone().finalize().into())
+        Sha256(self.hasher.clone().finish())
     }
 
     fn add(&mut self, bytes: &[u8]) {
@@ -50,28 +87,17 @@ impl<T: Write> Write for HashStream<T> {
 
 /// Reads a source to its end. Returns its size and its hash.
 pub(crate) fn measure(source: impl Read) -> io::Result<(u64, Sha256)> {
-    measure_with(source, Hasher::update)
-}
-
-/// The same, where `update` adds each piece to the hash.
-pub(crate) fn measure_with(
-    mut source: impl Read,
-    mut update: impl FnMut(&mut Hasher, &[u8]),
-) -> io::Result<(u64, Sha256)> {
-    let (mut hasher, mut buffer) = (Hasher::default(), vec![0; READ]);
-    while let count @ 1.. = source.read(&mut buffer)? {
-        update(&mut hasher, &buffer[..count]);
-    }
-    Ok((hasher.size(), Sha256(hasher.finish())))
+    measure_each([source]).remove(0)
 }
 
 /// The hash of each content, in their order. Several are hashed at a time, so the more there are, the less time a lane is empty.
-pub(crate) fn each(contents: &[&[u8]]) -> Vec<Sha256> {
+#[doc(hidden)]
+pub fn each(contents: &[&[u8]]) -> Vec<Sha256> {
     // With the shortest at the end, the lanes end at nearly the same time.
     let mut longest_first: Vec<_> = contents.iter().copied().enumerate().collect();
     longest_first.sort_by_key(|(_, content)| std::cmp::Reverse(content.len()));
     // Reading from memory cannot fail.
-    in_lanes(longest_first.into_iter())
+    in_lanes(longest_first.into_iter(), |pieces| Hasher::update_each(pieces))
         .flatten()
         .map(|(_, hash)| hash)
         .collect()
@@ -79,8 +105,16 @@ pub(crate) fn each(contents: &[&[u8]]) -> Vec<Sha256> {
 
 /// Reads each source to its end, several at a time. Returns their sizes and hashes, in their order.
 pub(crate) fn measure_each<R: Read>(sources: impl IntoIterator<Item = R>) -> Vec<io::Result<(u64, Sha256)>> {
-    let buffered = sources.into_iter().map(|source| BufReader::with_capacity(READ, source));
-    in_lanes(buffered.enumerate()).collect()
+    measure_numbered(sources.into_iter().enumerate(), |pieces| Hasher::update_each(pieces))
+}
+
+/// The same in the order of their numbers, where `update` adds the pieces to the hashes.
+pub(crate) fn measure_numbered<R: Read>(
+    sources: impl Iterator<Item = (usize, R)>,
+    update: impl FnMut(Pieces<'_>),
+) -> Vec<io::Result<(u64, Sha256)>> {
+    let buffered = sources.map(|(number, source)| (number, BufReader::with_capacity(READ, source)));
+    in_lanes(buffered, update).collect()
 }
 
 /// A source that is being hashed.
@@ -91,7 +125,10 @@ struct Lane<R> {
 }
 
 /// Measures numbered sources, and returns the results by their numbers. A lane takes the next source as soon as its own has ended.
-fn in_lanes<R: BufRead>(sources: impl Iterator<Item = (usize, R)>) -> impl Iterator<Item = io::Result<(u64, Sha256)>> {
+fn in_lanes<R: BufRead>(
+    sources: impl Iterator<Item = (usize, R)>,
+    mut update: impl FnMut(Pieces<'_>),
+) -> impl Iterator<Item = io::Result<(u64, Sha256)>> {
     let mut waiting = sources.fuse().map(|(number, source)| Lane {
         number,
         source,
@@ -103,7 +140,7 @@ fn in_lanes<R: BufRead>(sources: impl Iterator<Item = (usize, R)>) -> impl Itera
         if lanes.is_empty() {
             return results.into_values();
         }
-        let (at, ended) = advance(&mut lanes);
+        let (at, ended) = advance(&mut lanes, &mut update);
         if !ended
             .as_ref()
             .is_err_and(|error| error.kind() == io::ErrorKind::Interrupted)
@@ -115,7 +152,7 @@ fn in_lanes<R: BufRead>(sources: impl Iterator<Item = (usize, R)>) -> impl Itera
 }
 
 /// Hashes until a source ends or fails. Returns its position among the lanes.
-fn advance<R: BufRead>(lanes: &mut [Lane<R>]) -> (usize, io::Result<()>) {
+fn advance<R: BufRead>(lanes: &mut [Lane<R>], update: &mut impl FnMut(Pieces<'_>)) -> (usize, io::Result<()>) {
     loop {
         let mut pieces = Vec::with_capacity(lanes.len());
         for (at, lane) in lanes.iter_mut().enumerate() {
@@ -124,9 +161,17 @@ fn advance<R: BufRead>(lanes: &mut [Lane<R>]) -> (usize, io::Result<()>) {
                 ended => return (at, ended.map(drop)),
             }
         }
-        let count = pieces.iter().map(|(_, piece)| piece.len()).min().unwrap_or_default();
-        Hasher::update_each(pieces.into_iter().map(|(hasher, piece)| (hasher, &piece[..count])));
-        lanes.iter_mut().for_each(|lane| lane.source.consume(count));
+        // A block that arrives in two pieces is hashed outside the lanes.
+        let shortest = pieces.iter().map(|(_, piece)| piece.len()).min().unwrap_or_default();
+        for (_, piece) in &mut pieces {
+            *piece = &piece[..piece.len().min(shortest.next_multiple_of(BLOCK))];
+        }
+        let counts = Vec::from_iter(pieces.iter().map(|(_, piece)| piece.len()));
+        update(pieces);
+        lanes
+            .iter_mut()
+            .zip(counts)
+            .for_each(|(lane, count)| lane.source.consume(count));
     }
 }
 
@@ -140,10 +185,10 @@ mod tests {
     proptest! {
         #[test]
         fn contents_keep_their_order_and_a_source_that_fails_harms_no_other(
-            cases in vec((vec(any::<u8>(), 0..400), any::<bool>()), 0..9),
+            cases in vec((vec(any::<u8>(), 0..400), any::<bool>()), 0..40),
         ) {
             let contents: Vec<&[u8]> = cases.iter().map(|(content, _)| &content[..]).collect();
-            let singly = contents.iter().map(|content| measure(*content).unwrap());
+            let singly = contents.iter().map(|content| (content.len() as u64, of(content)));
             prop_assert_eq!(each(&contents), singly.clone().map(|(_, hash)| hash).collect::<Vec<_>>());
 
             let sources = cases.iter().map(|(content, is_sound)| {

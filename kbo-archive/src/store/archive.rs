@@ -11,7 +11,7 @@ use bytes::Bytes;
 use kbo_core::manifest::Sha256;
 use kbo_core::ports::store::{ArchiveWriter, StoreError, Stored};
 use kbo_core::ports::stream::{ByteSink, StreamError};
-use sha2::Digest;
+use kbo_sha256::Hasher;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::durable::io as failed;
@@ -119,7 +119,7 @@ impl ArchiveWriter for FileWriter {
 }
 
 fn write_all(mut file: File, mut arriving: mpsc::UnboundedReceiver<Message>) -> io::Result<Stored> {
-    let (mut hasher, mut size) = (sha2::Sha256::new(), 0);
+    let (mut hasher, mut size) = (Hasher::default(), 0);
     loop {
         match arriving.blocking_recv() {
             Some(Message::Chunk(chunk, permit)) => {
@@ -135,6 +135,6 @@ fn write_all(mut file: File, mut arriving: mpsc::UnboundedReceiver<Message>) -> 
     file.sync_all()?;
     Ok(Stored {
         size,
-        sha256: Sha256(hasher.finalize().into()),
+        sha256: Sha256(hasher.finish()),
     })
 }

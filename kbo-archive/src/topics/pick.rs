@@ -7,7 +7,7 @@ use std::collections::HashSet;
 use std::io::{self, Read, Seek};
 
 use kbo_core::manifest::{ArchiveRecord, FileKind, Sha256};
-use sha2::Digest;
+use kbo_sha256::Hasher;
 
 use super::opened::{Files, Watch};
 use crate::error::Error;
@@ -53,7 +53,7 @@ pub(crate) fn pick<R: Read + Seek>(
         if header != item.header() {
             return Err(damaged("the file is not where the seek table says"));
         }
-        let (mut left, mut hasher) = (size, sha2::Sha256::new());
+        let (mut left, mut hasher) = (size, Hasher::default());
         while left > 0 {
             if (watch.cancel)() {
                 return Err(Error::Interrupted);
@@ -66,7 +66,7 @@ pub(crate) fn pick<R: Read + Seek>(
             done += piece.len() as u64;
             (watch.progress)(&archive.name, done);
         }
-        if Some(Sha256(hasher.finalize().into())) != sha256 {
+        if Some(Sha256(hasher.finish())) != sha256 {
             return Err(damaged("its SHA-256 differs from the file list"));
         }
         files.end()?;

@@ -3,8 +3,10 @@
 mod interleaved;
 mod vector;
 
+use std::arch::is_x86_feature_detected as has;
 use std::arch::x86_64::{__m128i, _mm_setr_epi32};
 
+use self::vector::{eight, sixteen};
 use crate::Lane;
 
 /// FIPS 180-4, 4.2.2.
@@ -27,6 +29,10 @@ const CONSTANTS: [[u32; 4]; 16] = [
     [0x90be_fffa, 0xa450_6ceb, 0xbef9_a3f7, 0xc671_78f2],
 ];
 
+/// The benchmark changes the last byte in a copy of the program, to measure it as on a processor without the SHA extensions. Unlike a
+/// variable of the environment, that travels to the nodes.
+static SWITCH: [u8; 25] = *b"kbo-sha256 may use SHA: 1";
+
 /// A way to do the rounds.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Unit {
@@ -45,16 +51,17 @@ impl Unit {
 
     fn is_available(self) -> bool {
         match self {
-            Self::Sha => is_x86_feature_detected!("sha") && is_x86_feature_detected!("sse4.1"),
-            Self::Avx512 => is_x86_feature_detected!("avx512f") && is_x86_feature_detected!("avx512vl"),
-            Self::Avx2 => is_x86_feature_detected!("avx2"),
+            Self::Sha => std::hint::black_box(&SWITCH).ends_with(b"1") && has!("sha") && has!("sse4.1"),
+            Self::Avx512 => Self::Avx2.is_available() && has!("avx512f") && has!("avx512vl"),
+            Self::Avx2 => has!("avx2") && has!("bmi1") && has!("bmi2"),
         }
     }
 
     pub(crate) fn lanes(self) -> usize {
         match self {
             Self::Sha => 2,
-            Self::Avx512 | Self::Avx2 => vector::LANES,
+            Self::Avx512 => 16,
+            Self::Avx2 => 8,
         }
     }
 
@@ -68,9 +75,13 @@ impl Unit {
                 (Self::Sha, [one, other]) => {
                     interleaved::compress([one.state, other.state], [&one.blocks[..count], &other.blocks[..count]])
                 }
-                (Self::Avx512, lanes) => vector::with_avx512(lanes, count),
-                (Self::Avx2, lanes @ [_, _, _, ..]) => vector::with_avx2(lanes, count),
-                _ => return false,
+                (Self::Sha, _) => return false,
+                (Self::Avx512, lanes) if lanes.len() > 8 => sixteen::with_avx512(lanes, count),
+                (Self::Avx512, lanes @ [_, _, ..]) => eight::with_avx512(lanes, count),
+                (Self::Avx2, lanes @ [_, _, _, ..]) => eight::with_avx2(lanes, count),
+                (_, lanes) => lanes
+                    .iter_mut()
+                    .for_each(|lane| eight::alone(lane.state, &lane.blocks[..count])),
             }
         }
         true

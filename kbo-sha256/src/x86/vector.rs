@@ -1,120 +1,197 @@
-//! The rounds of up to four messages, for processors without the SHA extensions. A register has the same word of each message.
+//! The rounds for processors without the SHA extensions, as in FIPS 180-4, 6.2.2. A register has the same word of eight or sixteen blocks.
 
 use std::arch::x86_64::{
-    __m128i, _mm_add_epi32, _mm_and_si128, _mm_andnot_si128, _mm_extract_epi32, _mm_or_si128, _mm_ror_epi32,
-    _mm_set_epi64x, _mm_set1_epi32, _mm_shuffle_epi8, _mm_slli_epi32, _mm_srli_epi32, _mm_ternarylogic_epi32,
-    _mm_unpackhi_epi32, _mm_unpackhi_epi64, _mm_unpacklo_epi32, _mm_unpacklo_epi64, _mm_xor_si128,
+    __m256i, _mm256_extract_epi32, _mm256_setr_epi32, _mm256_setr_epi64x, _mm256_shuffle_epi8, _mm256_unpackhi_epi32,
+    _mm256_unpackhi_epi64, _mm256_unpacklo_epi32, _mm256_unpacklo_epi64,
 };
+use std::array::from_fn;
 
-use super::{CONSTANTS, register};
-use crate::{Block, Lane};
+use super::CONSTANTS;
+use crate::{Block, Lane, State};
 
-pub(super) const LANES: usize = 4;
+/// Repeats a statement for each of sixteen rounds. The compiler does not unroll a loop this long, and then keeps nothing in its register.
+macro_rules! sixteen_times {
+    (|$at:ident| $body:expr) => { sixteen_times!($at, $body, 0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15) };
+    ($at:ident, $body:expr, $($number:literal)*) => {{ $({ let $at: usize = $number; $body; })* }};
+}
 
-/// Defines a function that compresses the first `count` blocks of each lane, as in FIPS 180-4, 6.2.2. It is a macro because a generic
-/// function cannot have the target features of its parameter.
+/// With AVX-512 the compiler makes one instruction of this, and one of each logical function of three words.
+macro_rules! rotate {
+    ($words:expr, $bits:literal) => {
+        or(right::<$bits>($words), left::<{ 32 - $bits }>($words))
+    };
+}
+
+/// The next word of the schedule, from those that came 16, 15, 7 and 2 rounds before it.
+macro_rules! next_word {
+    ($old:expr, $x:expr, $middle:expr, $y:expr) => {{
+        let (x, y) = ($x, $y);
+        let x = xor(xor(rotate!(x, 7), rotate!(x, 18)), right::<3>(x));
+        let y = xor(xor(rotate!(y, 17), rotate!(y, 19)), right::<10>(y));
+        add(add($old, x), add($middle, y))
+    }};
+}
+
+/// Defines a function that compresses the first `count` blocks of each lane, with the instructions that its module has imported. It is a
+/// macro because a generic function cannot have the target features of its parameter.
 macro_rules! compression {
-    ($name:ident, $features:literal, $rotate:ident, $parity:expr, $choice:expr, $majority:expr) => {
+    ($name:ident, $features:literal) => {
         #[target_feature(enable = $features)]
-        pub(super) fn $name(lanes: &mut [Lane<'_>], count: usize) {
-            let (parity, choice, majority) = ($parity, $choice, $majority);
-            let add = |one, other| _mm_add_epi32(one, other);
+        pub(in crate::x86) fn $name(lanes: &mut [Lane<'_>], count: usize) {
             // Lanes without a message repeat the last one.
-            let filled: [&Lane<'_>; LANES] = std::array::from_fn(|at| &lanes[at.min(lanes.len() - 1)]);
-            let blocks = filled.map(|lane| &lane.blocks[..count]);
-            let mut sums: [__m128i; 8] = std::array::from_fn(|at| register(filled.map(|lane| lane.state[at])));
-            for at in 0..count {
-                let mut schedule = words(blocks.map(|blocks| &blocks[at]));
-                let mut state = sums;
-                let mut round = |word, constant: u32| {
-                    let [a, b, c, d, e, f, g, h] = state;
-                    let input = add(h, add(word, _mm_set1_epi32(constant.cast_signed())));
-                    let first = add(
-                        add(input, choice(e, f, g)),
-                        parity($rotate!(e, 6), $rotate!(e, 11), $rotate!(e, 25)),
-                    );
-                    let second = add(
-                        parity($rotate!(a, 2), $rotate!(a, 13), $rotate!(a, 22)),
-                        majority(a, b, c),
-                    );
-                    state = [add(first, second), a, b, c, add(d, first), e, f, g];
-                };
-                let (first, later) = CONSTANTS.as_flattened().split_at(16);
-                for at in 0..16 {
-                    round(schedule[at], first[at]);
+            let filled: [[&Lane<'_>; 8]; EIGHTS] =
+                from_fn(|eight| from_fn(|at| &lanes[(8 * eight + at).min(lanes.len() - 1)]));
+            let blocks = filled.map(|eight| eight.map(|lane| &lane.blocks[..count]));
+            let mut sums: [_; 8] = from_fn(|at| join(filled.map(|eight| register(eight.map(|lane| lane.state[at])))));
+            for block in 0..count {
+                let mut eights = [[register([0; 8]); EIGHTS]; 16];
+                for (eight, blocks) in blocks.iter().enumerate() {
+                    let words = words(from_fn(|lane| &blocks[lane][block]));
+                    sixteen_times!(|at| eights[at][eight] = words[at]);
                 }
-                for constants in later.as_chunks::<16>().0 {
-                    for at in 0..16 {
-                        let [old, x, middle, y] = [0, 1, 9, 14].map(|ahead| schedule[(at + ahead) % 16]);
-                        let x = parity($rotate!(x, 7), $rotate!(x, 18), _mm_srli_epi32::<3>(x));
-                        let y = parity($rotate!(y, 17), $rotate!(y, 19), _mm_srli_epi32::<10>(y));
-                        schedule[at] = add(add(old, x), add(middle, y));
-                        round(schedule[at], constants[at]);
-                    }
+                let (mut schedule, mut state) = ([splat(0); 16], sums);
+                sixteen_times!(|at| schedule[at] = join(eights[at]));
+                for (quarter, constants) in CONSTANTS.as_flattened().as_chunks::<16>().0.iter().enumerate() {
+                    sixteen_times!(|at| {
+                        let [a, b, c, d, e, f, g, h] = state;
+                        let input = add(h, add(schedule[at], splat(constants[at].cast_signed())));
+                        let (choice, majority) = (xor(g, and(e, xor(f, g))), xor(b, and(xor(a, b), xor(b, c))));
+                        let first = add(
+                            add(input, choice),
+                            xor(xor(rotate!(e, 6), rotate!(e, 11)), rotate!(e, 25)),
+                        );
+                        let second = add(xor(xor(rotate!(a, 2), rotate!(a, 13)), rotate!(a, 22)), majority);
+                        state = [add(first, second), a, b, c, add(d, first), e, f, g];
+                        if quarter < 3 {
+                            let word = |ahead: usize| schedule[(at + ahead) % 16];
+                            schedule[at] = next_word!(word(0), word(1), word(9), word(14));
+                        }
+                    });
                 }
-                sums = std::array::from_fn(|at| add(sums[at], state[at]));
+                for at in 0..8 {
+                    sums[at] = add(sums[at], state[at]);
+                }
             }
             for (at, sum) in sums.into_iter().enumerate() {
-                lanes
-                    .iter_mut()
-                    .zip(extract(sum))
-                    .for_each(|(lane, word)| lane.state[at] = word);
+                let words = split(sum).map(|eight| extract(eight));
+                for (lane, word) in lanes.iter_mut().zip(words.as_flattened()) {
+                    lane.state[at] = *word;
+                }
             }
         }
     };
 }
 
-macro_rules! rotate {
-    ($words:expr, $bits:literal) => {
-        _mm_ror_epi32::<$bits>($words)
+pub(super) mod eight {
+    use std::arch::x86_64::{
+        _mm256_add_epi32 as add, _mm256_and_si256 as and, _mm256_or_si256 as or, _mm256_set1_epi32 as splat,
+        _mm256_slli_epi32 as left, _mm256_srli_epi32 as right, _mm256_xor_si256 as xor,
     };
+
+    use super::{__m256i, Block, CONSTANTS, Lane, State, extract, from_fn, register, words};
+
+    const EIGHTS: usize = 1;
+
+    fn join([words]: [__m256i; EIGHTS]) -> __m256i {
+        words
+    }
+
+    fn split(words: __m256i) -> [__m256i; EIGHTS] {
+        [words]
+    }
+
+    compression!(with_avx2, "avx2");
+    compression!(with_avx512, "avx512f,avx512vl");
+
+    /// Compresses the blocks of one message. Their rounds follow each other, but their schedules do not, and so share the lanes.
+    #[target_feature(enable = "avx2,bmi1,bmi2")]
+    pub(in crate::x86) fn alone(sums: &mut State, blocks: &[Block]) {
+        let mut inputs = [[[0; 8]; 16]; 4];
+        for blocks in blocks.chunks(8) {
+            let mut schedule = words(from_fn(|at| &blocks[at.min(blocks.len() - 1)]));
+            for (inputs, constants) in inputs.iter_mut().zip(CONSTANTS.as_flattened().as_chunks::<16>().0) {
+                sixteen_times!(|at| {
+                    let word = |ahead: usize| schedule[(at + ahead) % 16];
+                    inputs[at] = extract(add(word(0), splat(constants[at].cast_signed())));
+                    schedule[at] = next_word!(word(0), word(1), word(9), word(14));
+                });
+            }
+            for block in 0..blocks.len() {
+                let mut state = *sums;
+                for inputs in &inputs {
+                    sixteen_times!(|at| state = round(state, inputs[at][block]));
+                }
+                for at in 0..8 {
+                    sums[at] = sums[at].wrapping_add(state[at]);
+                }
+            }
+        }
+    }
+
+    #[inline(always)]
+    fn round([a, b, c, d, e, f, g, h]: State, input: u32) -> State {
+        let sigma = |word: u32, [x, y, z]: [u32; 3]| word.rotate_right(x) ^ word.rotate_right(y) ^ word.rotate_right(z);
+        let first = (h.wrapping_add(input).wrapping_add(e & f ^ !e & g)).wrapping_add(sigma(e, [6, 11, 25]));
+        let second = sigma(a, [2, 13, 22]).wrapping_add(b ^ (a ^ b) & (b ^ c));
+        [first.wrapping_add(second), a, b, c, d.wrapping_add(first), e, f, g]
+    }
 }
 
-macro_rules! shift_twice {
-    ($words:expr, $bits:literal) => {
-        _mm_or_si128(
-            _mm_srli_epi32::<$bits>($words),
-            _mm_slli_epi32::<{ 32 - $bits }>($words),
-        )
+pub(super) mod sixteen {
+    use std::arch::x86_64::{
+        __m512i, _mm512_add_epi32 as add, _mm512_and_si512 as and, _mm512_castsi256_si512, _mm512_extracti64x4_epi64,
+        _mm512_inserti64x4, _mm512_or_si512 as or, _mm512_set1_epi32 as splat, _mm512_slli_epi32 as left,
+        _mm512_srli_epi32 as right, _mm512_xor_si512 as xor,
     };
+
+    use super::{__m256i, CONSTANTS, Lane, extract, from_fn, register, words};
+
+    const EIGHTS: usize = 2;
+
+    #[target_feature(enable = "avx512f")]
+    fn join([low, high]: [__m256i; EIGHTS]) -> __m512i {
+        _mm512_inserti64x4::<1>(_mm512_castsi256_si512(low), high)
+    }
+
+    #[target_feature(enable = "avx512f")]
+    fn split(words: __m512i) -> [__m256i; EIGHTS] {
+        [
+            _mm512_extracti64x4_epi64::<0>(words),
+            _mm512_extracti64x4_epi64::<1>(words),
+        ]
+    }
+
+    compression!(with_avx512, "avx512f,avx512vl");
 }
 
-// The numbers are the truth tables of the three functions.
-compression!(
-    with_avx512,
-    "avx512f,avx512vl",
-    rotate,
-    |x, y, z| _mm_ternarylogic_epi32::<0x96>(x, y, z),
-    |x, y, z| _mm_ternarylogic_epi32::<0xca>(x, y, z),
-    |x, y, z| _mm_ternarylogic_epi32::<0xe8>(x, y, z)
-);
-compression!(
-    with_avx2,
-    "avx2",
-    shift_twice,
-    |x, y, z| _mm_xor_si128(_mm_xor_si128(x, y), z),
-    |x, y, z| _mm_xor_si128(_mm_and_si128(x, y), _mm_andnot_si128(x, z)),
-    |x, y, z| _mm_or_si128(_mm_and_si128(x, y), _mm_and_si128(z, _mm_or_si128(x, y)))
-);
-
-/// The sixteen words of a block of each message.
+/// The sixteen words of eight blocks.
 #[inline]
 #[target_feature(enable = "avx2")]
-fn words(blocks: [&Block; LANES]) -> [__m128i; 16] {
-    let big_endian = register([0x0001_0203, 0x0405_0607, 0x0809_0a0b, 0x0c0d_0e0f]);
+fn words(blocks: [&Block; 8]) -> [__m256i; 16] {
+    let big_endian = register(from_fn(|at| {
+        [0x0001_0203, 0x0405_0607, 0x0809_0a0b, 0x0c0d_0e0f][at % 4]
+    }));
     let mut words = [big_endian; 16];
     for (quarter, words) in words.as_chunks_mut::<4>().0.iter_mut().enumerate() {
-        let [a, b, c, d] = blocks.map(|block| {
-            let eighth = |at: usize| i64::from_le_bytes(block.as_chunks().0[2 * quarter + at]);
-            _mm_shuffle_epi8(_mm_set_epi64x(eighth(1), eighth(0)), big_endian)
-        });
-        let (ab, cd) = (_mm_unpacklo_epi32(a, b), _mm_unpacklo_epi32(c, d));
-        let (later_ab, later_cd) = (_mm_unpackhi_epi32(a, b), _mm_unpackhi_epi32(c, d));
+        let eighth = |lane: usize, at: usize| i64::from_le_bytes(blocks[lane].as_chunks().0[2 * quarter + at]);
+        // The instructions work on each half of a register by itself.
+        let row = |lane| {
+            let halves = _mm256_setr_epi64x(
+                eighth(lane, 0),
+                eighth(lane, 1),
+                eighth(lane + 4, 0),
+                eighth(lane + 4, 1),
+            );
+            _mm256_shuffle_epi8(halves, big_endian)
+        };
+        let (a, b, c, d) = (row(0), row(1), row(2), row(3));
+        let (ab, cd) = (_mm256_unpacklo_epi32(a, b), _mm256_unpacklo_epi32(c, d));
+        let (later_ab, later_cd) = (_mm256_unpackhi_epi32(a, b), _mm256_unpackhi_epi32(c, d));
         *words = [
-            _mm_unpacklo_epi64(ab, cd),
-            _mm_unpackhi_epi64(ab, cd),
-            _mm_unpacklo_epi64(later_ab, later_cd),
-            _mm_unpackhi_epi64(later_ab, later_cd),
+            _mm256_unpacklo_epi64(ab, cd),
+            _mm256_unpackhi_epi64(ab, cd),
+            _mm256_unpacklo_epi64(later_ab, later_cd),
+            _mm256_unpackhi_epi64(later_ab, later_cd),
         ];
     }
     words
@@ -122,12 +199,23 @@ fn words(blocks: [&Block; LANES]) -> [__m128i; 16] {
 
 #[inline]
 #[target_feature(enable = "avx2")]
-fn extract(words: __m128i) -> [u32; LANES] {
+fn register(words: [u32; 8]) -> __m256i {
+    let [a, b, c, d, e, f, g, h] = words.map(u32::cast_signed);
+    _mm256_setr_epi32(a, b, c, d, e, f, g, h)
+}
+
+#[inline]
+#[target_feature(enable = "avx2")]
+fn extract(words: __m256i) -> [u32; 8] {
     [
-        _mm_extract_epi32::<0>(words),
-        _mm_extract_epi32::<1>(words),
-        _mm_extract_epi32::<2>(words),
-        _mm_extract_epi32::<3>(words),
+        _mm256_extract_epi32::<0>(words),
+        _mm256_extract_epi32::<1>(words),
+        _mm256_extract_epi32::<2>(words),
+        _mm256_extract_epi32::<3>(words),
+        _mm256_extract_epi32::<4>(words),
+        _mm256_extract_epi32::<5>(words),
+        _mm256_extract_epi32::<6>(words),
+        _mm256_extract_epi32::<7>(words),
     ]
     .map(i32::cast_unsigned)
 }

@@ -6,8 +6,8 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
+use kbo_archive::disk::hash::{self, Hasher};
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
-use sha2::{Digest, Sha256};
 
 /// An agent program on this machine.
 #[derive(Debug, Clone)]
@@ -83,7 +83,7 @@ impl HashedBinary {
     /// Its file name on a node, unique for each version, build and set of libraries.
     pub(crate) fn name(&self) -> String {
         let digest = self.libraries.iter().fold(self.sha256.clone(), |digest, (_, library)| {
-            hex::encode(Sha256::digest(digest + &library.sha256))
+            hash::of((digest + &library.sha256).as_bytes()).to_string()
         });
         format!("kbo-agent-{}-{}", env!("CARGO_PKG_VERSION"), &digest[..16])
     }
@@ -127,11 +127,11 @@ fn unreadable(path: &Path, error: &io::Error) -> NodeError {
 }
 
 fn sha256(mut file: &File) -> io::Result<String> {
-    let (mut hash, mut buffer) = (Sha256::new(), vec![0; 256 * 1024]);
+    let (mut hash, mut buffer) = (Hasher::default(), vec![0; 256 * 1024]);
     while let count @ 1.. = file.read(&mut buffer)? {
         hash.update(&buffer[..count]);
     }
-    Ok(hex::encode(hash.finalize()))
+    Ok(hex::encode(hash.finish()))
 }
 
 /// The target architecture of an ELF file, as `uname -m` prints it.

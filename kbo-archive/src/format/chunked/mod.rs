@@ -23,19 +23,18 @@ mod records;
 mod selection;
 mod sum;
 
-use std::cmp::Ordering;
+use std::cmp::{Ordering, Reverse};
 use std::io::{self, Read};
 
 use kbo_core::manifest::Sha256;
 use kbo_core::text::counted;
-use sha2::Digest;
 use zstd::zstd_safe::find_frame_compressed_size;
 
 pub use self::join::join;
 pub use self::outline::Outline;
 pub use self::records::{Chunk, Record, Records, Writer};
 pub use self::selection::{SelectionWriter, write_catalog};
-use crate::disk::hash::{Hasher, measure_with};
+use crate::disk::hash::{self, Hasher, Pieces, measure_numbered};
 use crate::error::Error;
 
 /// The first bytes of such a stream. No archive begins with them.
@@ -64,8 +63,7 @@ pub fn decompress(chunk: Chunk, frame: &[u8], content: &mut Vec<u8>) -> Result<(
     content.reserve_exact(chunk.length as usize);
     let read = zstd::bulk::Decompressor::new().and_then(|mut zstd| zstd.decompress_to_buffer(frame, content));
     read.map_err(|error| damaged(chunk, &error))?;
-    let hash = Sha256(sha2::Sha256::digest(&*content).into());
-    compare(chunk, content.len() as u64, hash)
+    compare(chunk, content.len() as u64, hash::of(content))
 }
 
 /// Checks a frame like [`decompress`], without having its whole content in memory.
@@ -80,11 +78,39 @@ pub fn check(chunk: Chunk, frame: &[u8]) -> Result<(), Error> {
 ///
 /// # Errors
 /// As for [`decompress`].
-pub fn check_with(chunk: Chunk, frame: &[u8], update: impl FnMut(&mut Hasher, &[u8])) -> Result<(), Error> {
-    let damaged = |error: io::Error| damaged(chunk, &error);
-    let content = zstd::Decoder::with_buffer(frame).map_err(damaged)?;
-    let (length, hash) = measure_with(content.take(u64::from(chunk.length) + 1), update).map_err(damaged)?;
-    compare(chunk, length, hash)
+pub fn check_with(chunk: Chunk, frame: &[u8], mut update: impl FnMut(&mut Hasher, &[u8])) -> Result<(), Error> {
+    let update = |pieces: Pieces<'_>| pieces.into_iter().for_each(|(hasher, piece)| update(hasher, piece));
+    check_each(&[(chunk, frame)], update).remove(0)
+}
+
+/// Like [`check_with`] for several frames, which share the lanes of the hash.
+#[doc(hidden)]
+pub fn check_each(frames: &[(Chunk, &[u8])], update: impl FnMut(Pieces<'_>)) -> Vec<Result<(), Error>> {
+    let mut longest_first = Vec::from_iter(frames.iter().enumerate());
+    longest_first.sort_by_key(|(_, (chunk, _))| Reverse(chunk.length));
+    let contents = longest_first.into_iter().map(|(number, (chunk, frame))| {
+        (
+            number,
+            Content(zstd::Decoder::with_buffer(*frame)).take(u64::from(chunk.length) + 1),
+        )
+    });
+    let found = measure_numbered(contents, update).into_iter().zip(frames);
+    Vec::from_iter(found.map(|(found, (chunk, _))| match found {
+        Ok((length, hash)) => compare(*chunk, length, hash),
+        Err(error) => Err(damaged(*chunk, &error)),
+    }))
+}
+
+/// The content of a frame. It fails when it is read if there was no memory for its decoder.
+struct Content<'a>(io::Result<zstd::Decoder<'a, &'a [u8]>>);
+
+impl Read for Content<'_> {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        self.0
+            .as_mut()
+            .map_err(|error| io::Error::other(error.to_string()))?
+            .read(bytes)
+    }
 }
 
 fn compare(chunk: Chunk, length: u64, hash: Sha256) -> Result<(), Error> {

@@ -2,9 +2,7 @@
 
 use std::io::{self, Write};
 
-use kbo_core::manifest::Sha256;
 use kbo_core::ports::data::reuse::{CatalogFile, SMALLEST, Selection};
-use sha2::Digest;
 
 use super::{Chunk, Outline, Writer, compress};
 use crate::format::tar::{Item, ItemKind};
@@ -84,7 +82,7 @@ impl<'a, W: Write> SelectionWriter<'a, W> {
         }
         let rest = &bytes[usize::try_from(std::mem::take(&mut self.skipped)).map_err(io::Error::other)?..];
         let chunk = Chunk {
-            id: Sha256(sha2::Sha256::digest(rest).into()),
+            id: crate::disk::hash::of(rest),
             length: u32::try_from(rest.len()).map_err(io::Error::other)?,
         };
         self.chunk(chunk, &compress(rest)?)

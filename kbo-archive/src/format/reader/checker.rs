@@ -6,7 +6,7 @@ use std::io;
 
 use kbo_core::manifest::{ArchiveRecord, FileKind, FileRecord, Sha256};
 use kbo_core::text::counted;
-use sha2::Digest;
+use kbo_sha256::Hasher;
 
 use super::{Entries, Finding, Handler};
 use crate::error::{Error, Findings};
@@ -240,7 +240,7 @@ impl<'a, 'e> Checker<'a, 'e> {
     fn content(&mut self, record: &FileRecord, item: &Item, comparable: bool) -> Result<io::Result<()>, Error> {
         self.handler.begin(item)?;
         let mut hashing = match record.kind {
-            FileKind::File { sha256, .. } if comparable => sha256.map(|wanted| (sha2::Sha256::new(), wanted)),
+            FileKind::File { sha256, .. } if comparable => sha256.map(|wanted| (Hasher::default(), wanted)),
             _ => None,
         };
         let read = self.input.pieces(item.size(), |bytes| {
@@ -251,7 +251,7 @@ impl<'a, 'e> Checker<'a, 'e> {
             return Ok(read);
         }
         if let Some((hasher, sha256)) = hashing {
-            let found = Sha256(hasher.finalize().into());
+            let found = Sha256(hasher.finish());
             if found != sha256 {
                 let what = format!("has SHA-256 {found} instead of {sha256}");
                 self.find(Some(&record.path), &what);

@@ -13,7 +13,7 @@ use kbo_core::ports::node::StageRequest;
 use kbo_core::text::counted;
 
 use self::checker::Checker;
-use crate::disk::hash::HashStream;
+use crate::disk::hash::Hasher;
 use crate::disk::pipe::{Drain, Feed, Filler, pipe};
 use crate::error::Error;
 use crate::format::chunked::{self, MAGIC};
@@ -75,6 +75,7 @@ pub(crate) fn verify_archive_with(
     progress: &dyn Fn(u64),
     cancel: &dyn Fn() -> bool,
 ) -> Result<Vec<Finding>, Error> {
+    let source = Input::new(source, archive.sha256_of_bytes());
     let fill = |filler| decompress(source, Damage::ReadOn, &filler, progress, cancel);
     let (checked, (size, sha256)) = piped(fill, |drain| {
         let mut checker = Checker::new(Reader::new(drain), archive, entries, handler)?;
@@ -124,7 +125,7 @@ pub(crate) fn unpack(
     cancel: &dyn Fn() -> bool,
 ) -> Result<(), Error> {
     unpack_by(wanted, handler, |filler| {
-        decompress(source, Damage::Ends, &filler, progress, cancel)
+        decompress(Input::new(source, wanted), Damage::Ends, &filler, progress, cancel)
     })
 }
 
@@ -264,16 +265,12 @@ fn piped<T: Send, F>(
 
 /// Decompresses the source into the pipe.
 fn decompress(
-    source: &mut dyn Read,
+    hashing: Input<'_>,
     damage: Damage,
     filler: &Filler,
     progress: &dyn Fn(u64),
     cancel: &dyn Fn() -> bool,
 ) -> FillResult {
-    let hashing = Input {
-        source: HashStream::new(source),
-        failed: None,
-    };
     let mut decoder = zstd::Decoder::new(hashing).map_err(Error::unread)?;
     decoder.window_log_max(MAX_WINDOW_LOG).map_err(Error::unread)?;
     let mut done = 0;
@@ -317,20 +314,41 @@ fn decompress(
             return Err(Error::Interrupted);
         }
     }
-    Ok(Some((hashing.source.size, hashing.source.sha256())))
+    Ok(Some((
+        hashing.size,
+        Sha256(hashing.hasher.unwrap_or_default().finish()),
+    )))
 }
 
 /// Hashes and counts the bytes read from the source. It also keeps the source's errors apart from the decoder's.
 struct Input<'a> {
-    source: HashStream<&'a mut dyn Read>,
+    source: &'a mut dyn Read,
+    size: u64,
+    /// `None` if there is no hash to compare with, because the source checks the chunks.
+    hasher: Option<Hasher>,
     failed: Option<io::Error>,
+}
+
+impl<'a> Input<'a> {
+    fn new(source: &'a mut dyn Read, wanted: Option<Sha256>) -> Self {
+        Self {
+            source,
+            size: 0,
+            hasher: wanted.map(|_| Hasher::default()),
+            failed: None,
+        }
+    }
 }
 
 impl Read for Input<'_> {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
         loop {
             match self.source.read(bytes) {
-                Ok(count) => return Ok(count),
+                Ok(count) => {
+                    self.size += count as u64;
+                    self.hasher.iter_mut().for_each(|hasher| hasher.update(&bytes[..count]));
+                    return Ok(count);
+                }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => {
                     let same = io::Error::new(error.kind(), error.to_string());

@@ -3,7 +3,7 @@
 use std::io::{Cursor, Read, Write};
 
 use kbo_core::manifest::{ArchiveRecord, FileList, Sha256};
-use sha2::Digest;
+use kbo_sha256::Hasher;
 
 use crate::error::Error;
 use crate::format::file_list::InMemory;
@@ -14,7 +14,7 @@ use crate::format::tar::Item;
 /// The entries of a tar, with the SHA-256 of every file.
 pub(super) struct ListBuilder {
     lines: InMemory,
-    file: sha2::Sha256,
+    file: Hasher,
 }
 
 impl ListBuilder {
@@ -22,7 +22,7 @@ impl ListBuilder {
     pub(super) fn of(tar: &mut dyn Read, out: &mut dyn Write) -> Result<Self, Error> {
         let mut builder = Self {
             lines: InMemory::new().map_err(Error::failed_to_write)?,
-            file: sha2::Sha256::new(),
+            file: Hasher::default(),
         };
         copy_tar(tar, out, &mut builder).map(|()| builder)
     }
@@ -49,7 +49,7 @@ impl Handler for ListBuilder {
     }
 
     fn end(&mut self, item: &Item) -> Result<(), Error> {
-        let sha256 = Sha256(self.file.finalize_reset().into());
+        let sha256 = Sha256(std::mem::take(&mut self.file).finish());
         let record = item.clone().into_record(Some(sha256));
         self.lines.add(&record).map_err(Error::failed_to_write)
     }

@@ -8,7 +8,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use kbo_core::manifest::Sha256;
 use kbo_core::ports::query::{Answer, Inquiry};
 use kbo_core::ports::stream::{HINTED_FILES, Query, Response};
-use sha2::Digest;
+use kbo_sha256::Hasher;
 
 use super::notes::Known;
 use super::{Ahead, EntrySink};
@@ -18,8 +18,6 @@ use crate::format::chunk::{CutKey, Cutter, UNCUT, has_batches};
 use crate::format::chunked::{Chunk, Outline};
 use crate::format::tar::Item;
 
-/// Bytes of a batch, not counting its last chunk. One is being cut while another is being sent, and an agent should use little memory.
-const BATCH: usize = 8 << 20;
 /// Every part of a batch counts for so many bytes besides its content, which limits the number of small ones.
 const PART: usize = 1 << 10;
 /// Bytes that are read at once. They are still in the processor's cache when their checksums are computed.
@@ -88,14 +86,19 @@ pub(super) struct ChunkSink {
     unhashed: Vec<Range<usize>>,
     cutter: Cutter,
     /// Hashes the current file, unless it is a segment: those are nearly all bytes, and their chunks have hashes.
-    file: Option<sha2::Sha256>,
+    file: Option<Hasher>,
     /// The chunks of the current file.
     pieces: Vec<(u64, Sha256)>,
     outline: Outline,
 }
 
+/// Bytes of a batch. One is being cut while another is being sent, and an agent should use little memory.
+fn batch_size() -> usize {
+    hash::portion().max(UNCUT + UNCUT / 2)
+}
+
 fn buffer() -> Vec<u8> {
-    vec![0; BATCH + UNCUT + READ]
+    vec![0; batch_size() + READ]
 }
 
 impl ChunkSink {
@@ -167,13 +170,11 @@ impl ChunkSink {
             self.weight += length;
             self.unhashed.push(at);
         }
-        if is_all || self.weight >= BATCH {
+        let is_full = self.weight + self.uncut.len() >= batch_size();
+        if is_all || is_full {
             self.hash()?;
         }
-        match self.weight {
-            ..BATCH => Ok(()),
-            _ => self.pass(),
-        }
+        if is_full { self.pass() } else { Ok(()) }
     }
 
     fn hash(&mut self) -> Result<(), Error> {
@@ -208,7 +209,7 @@ impl ChunkSink {
 impl EntrySink for ChunkSink {
     fn begin(&mut self, item: &Item) -> Result<(), Error> {
         let is_segment = item.size() > 0 && has_batches(&item.path);
-        self.file = (!is_segment).then(sha2::Sha256::new);
+        self.file = (!is_segment).then(Hasher::default);
         self.cutter = match is_segment {
             true => Cutter::new(self.key, &item.path).hinted(self.next_hints()?),
             false => Cutter::new(self.key, &item.path),
@@ -225,7 +226,7 @@ impl EntrySink for ChunkSink {
         self.cutter.skip_to(known.skipped(), known.size);
         self.batch.done += known.skipped();
         // Reading takes time, and only a batch that is passed on shows progress.
-        self.weight += usize::try_from(read).map_or(BATCH, |read| read.min(BATCH));
+        self.weight += usize::try_from(read).unwrap_or(usize::MAX).min(batch_size());
         Ok(())
     }
 
@@ -243,7 +244,7 @@ impl EntrySink for ChunkSink {
     fn end(&mut self, item: &Item) -> Result<Option<Sha256>, Error> {
         self.cut(true)?;
         let only = self.pieces.last().filter(|(length, _)| *length == item.size());
-        let hashed = self.file.take().map(|file| Sha256(file.finalize().into()));
+        let hashed = self.file.take().map(|file| Sha256(file.finish()));
         Ok(hashed.or(only.map(|(_, id)| *id)))
     }
 

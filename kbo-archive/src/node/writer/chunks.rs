@@ -25,6 +25,9 @@ use crate::format::encoder::Options;
 use crate::node::work::DirSpec;
 use crate::node::writer::{self, Snapshots};
 
+/// Bytes of the chunks that are offered and compressed together, which limits the memory for their frames.
+const GROUP: usize = 11 << 20;
+
 /// Takes an archive in chunks.
 pub trait Receiver: Write + Send {
     /// Answers a question about the chunks.
@@ -99,7 +102,7 @@ struct ChunkSender<'a> {
     writer: Writer<&'a mut dyn Receiver>,
     /// One for each thread.
     compressors: Vec<Compressor<'static>>,
-    /// The frames of a batch. What the threads allocated themselves, the allocator would keep for each of them.
+    /// The frames of a group. What the threads allocated themselves, the allocator would keep for each of them.
     frames: Vec<u8>,
 }
 
@@ -134,10 +137,23 @@ impl ChunkSender<'_> {
 
     /// Writes a batch with the content that is wanted.
     fn send(&mut self, batch: &Batch) -> io::Result<()> {
-        let wanted = self.offer(batch)?;
+        let mut bytes = 0;
+        let ends_group = |part: &Part| {
+            let Part::Chunk(_, at) = part else { return false };
+            bytes += at.len();
+            bytes >= GROUP && std::mem::take(&mut bytes) > 0
+        };
+        batch
+            .parts
+            .split_inclusive(ends_group)
+            .try_for_each(|parts| self.send_group(parts, &batch.bytes))
+    }
+
+    fn send_group(&mut self, parts: &[Part], bytes: &[u8]) -> io::Result<()> {
+        let wanted = self.offer(parts, bytes)?;
         std::thread::scope(|scope| {
             let mut frames = compress(scope, &wanted, &mut self.compressors, &mut self.frames).into_iter();
-            batch.parts.iter().try_for_each(|part| match part {
+            parts.iter().try_for_each(|part| match part {
                 Part::Entry(item) => self.writer.entry(item),
                 Part::Chunk(chunk, _) => match frames.next().flatten() {
                     Some(frame) => self.writer.chunk(*chunk, frame.recv().map_err(io::Error::other)??),
@@ -149,10 +165,10 @@ impl ChunkSender<'_> {
         })
     }
 
-    /// Offers the chunks of a batch. Returns the content of each, which is empty if it is not wanted.
-    fn offer<'b>(&mut self, batch: &'b Batch) -> io::Result<Vec<&'b [u8]>> {
-        let chunks = batch.parts.iter().filter_map(|part| match part {
-            Part::Chunk(chunk, at) => Some((chunk.id, &batch.bytes[at.clone()])),
+    /// Offers the chunks of a group. Returns the content of each, which is empty if it is not wanted.
+    fn offer<'b>(&mut self, parts: &[Part], bytes: &'b [u8]) -> io::Result<Vec<&'b [u8]>> {
+        let chunks = parts.iter().filter_map(|part| match part {
+            Part::Chunk(chunk, at) => Some((chunk.id, &bytes[at.clone()])),
             Part::Entry(_) | Part::Known(_) | Part::List(_) => None,
         });
         let (ids, contents): (Vec<_>, Vec<&[u8]>) = chunks.unzip();

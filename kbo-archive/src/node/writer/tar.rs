@@ -3,7 +3,7 @@
 use std::io;
 
 use kbo_core::manifest::Sha256;
-use sha2::Digest;
+use kbo_sha256::Hasher;
 
 use super::EntrySink;
 use crate::disk::pipe::{Buffer, Filler};
@@ -17,7 +17,7 @@ pub(super) struct Tar {
     /// Bytes of files so far.
     done: u64,
     /// Hashes the current entry.
-    hasher: sha2::Sha256,
+    hasher: Hasher,
 }
 
 impl Tar {
@@ -27,7 +27,7 @@ impl Tar {
             filler,
             buffer,
             done: 0,
-            hasher: sha2::Sha256::new(),
+            hasher: Hasher::default(),
         }
     }
 
@@ -70,7 +70,7 @@ impl EntrySink for Tar {
 
     fn end(&mut self, item: &Item) -> Result<Option<Sha256>, Error> {
         self.bytes(&[0; BLOCK][..padding(item.size())])?;
-        Ok(Some(Sha256(self.hasher.finalize_reset().into())))
+        Ok(Some(Sha256(std::mem::take(&mut self.hasher).finish())))
     }
 
     fn finish(&mut self, is_whole: bool) -> Result<(), Error> {

@@ -12,7 +12,7 @@ use kbo_core::manifest::Sha256;
 use kbo_core::ports::store::{StoreError, Stored};
 use kbo_core::ports::stream::{ByteSink, StreamError};
 use kbo_core::report::chain;
-use sha2::Digest;
+use kbo_sha256::Hasher;
 
 use super::fits;
 use crate::store::durable::{blocking, io as failed};
@@ -46,7 +46,7 @@ impl Aside {
 
     /// Passes on the next archive, which has this size. Returns what it was like.
     pub(super) async fn pass(&mut self, size: u64, to: &mut dyn ByteSink) -> Result<Stored, StoreError> {
-        let (end, mut hasher) = (self.passed + size, sha2::Sha256::new());
+        let (end, mut hasher) = (self.passed + size, Hasher::default());
         while self.passed < end {
             let (file, folder, at) = (Arc::clone(&self.file), self.folder.clone(), self.passed);
             let mut piece = vec![0; u32::try_from(end - at).unwrap_or(PIECE).min(PIECE) as usize];
@@ -60,7 +60,7 @@ impl Aside {
             self.passed += piece.len() as u64;
             to.write(piece.into()).await?;
         }
-        let sha256 = Sha256(hasher.finalize().into());
+        let sha256 = Sha256(hasher.finish());
         Ok(Stored { size, sha256 })
     }
 }

@@ -10,7 +10,7 @@ use kbo_core::ports::store::StoreError;
 use kbo_core::ports::stream::ByteSource;
 use kbo_core::ports::whole::ExportSink;
 use kbo_core::text::counted;
-use sha2::Digest;
+use kbo_sha256::Hasher;
 
 use super::unpack::MAX_MANIFEST;
 use crate::store::document::{self, MANIFEST, SUMS};
@@ -121,7 +121,7 @@ impl Source {
 /// Passes on exactly so many bytes as were announced, and hashes them.
 async fn copy(from: Opened, to: &mut dyn ExportSink) -> Result<Sha256, StoreError> {
     let mut source = FileSource::of(from.file, from.path.clone());
-    let (mut left, mut hasher) = (from.size, sha2::Sha256::new());
+    let (mut left, mut hasher) = (from.size, Hasher::default());
     while left > 0 {
         let Some(mut chunk) = source.next().await? else {
             return Err(format(&from.path, "the file was truncated while it was read"));
@@ -131,5 +131,5 @@ async fn copy(from: Opened, to: &mut dyn ExportSink) -> Result<Sha256, StoreErro
         hasher.update(&chunk);
         to.write(chunk).await?;
     }
-    Ok(Sha256(hasher.finalize().into()))
+    Ok(Sha256(hasher.finish()))
 }

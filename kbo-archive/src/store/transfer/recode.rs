@@ -10,7 +10,7 @@ use kbo_core::manifest::{ArchiveRecord, FileList, FileRecord, Hashed, Manifest, 
 use kbo_core::ports::store::{ArchiveWriter, BackupStore, StoreError, Stored};
 use kbo_core::ports::stream::{ByteSink, ByteSource, StreamError};
 use kbo_core::ports::whole::{ExportSink, export_documents};
-use sha2::Digest;
+use kbo_sha256::Hasher;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
@@ -145,7 +145,7 @@ async fn packed(
     let (pieces, mut arriving) = mpsc::channel(DEPTH);
     let packing = blocking(move || from.recode(options, &mut BufWriter::with_capacity(PIECE, Pieces(pieces))));
     let taking = async move {
-        let (mut size, mut hasher) = (0, sha2::Sha256::new());
+        let (mut size, mut hasher) = (0, Hasher::default());
         while let Some(piece) = arriving.recv().await {
             size += piece.len() as u64;
             hasher.update(&piece);
@@ -153,7 +153,7 @@ async fn packed(
                 to.write(piece).await?;
             }
         }
-        let sha256 = Sha256(hasher.finalize().into());
+        let sha256 = Sha256(hasher.finish());
         Ok::<Stored, StoreError>(Stored { size, sha256 })
     };
     let (packed, taken) = tokio::join!(packing, taking);
@@ -167,7 +167,7 @@ struct Input {
     source: Box<dyn ByteSource>,
     runtime: Handle,
     piece: Bytes,
-    hasher: sha2::Sha256,
+    hasher: Hasher,
     done: u64,
     /// Whether the source has failed. Any other error of a read is the decoder's, and means damage.
     has_failed: bool,
@@ -183,7 +183,7 @@ impl Input {
             source,
             runtime: Handle::current(),
             piece: Bytes::new(),
-            hasher: sha2::Sha256::new(),
+            hasher: Hasher::default(),
             done: 0,
             has_failed: false,
             archive: archive.clone(),
@@ -208,7 +208,7 @@ impl Input {
         // The error of an interrupted stream is only a consequence.
         self.transfer.unless_interrupted()?;
         let list = recoded?;
-        let found = Sha256(self.hasher.finalize().into());
+        let found = Sha256(self.hasher.finish());
         if self.done != archive.size || archive.sha256_of_bytes().is_some_and(|wanted| wanted != found) {
             let why = format!(
                 "the archive is damaged: its SHA-256 is {found}, but the manifest records {}",
