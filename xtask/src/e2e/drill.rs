@@ -112,10 +112,17 @@ fn unserved(world: &mut World) -> Result<()> {
         "{found:?}"
     );
 
-    // An index that points to the wrong batch makes Kafka pass over records, without an error.
+    // An index that points to the wrong batch makes Kafka pass over records, without an error. Only the second fetch from a segment
+    // uses the index, and an earlier case may have filled the usual topics with less than one.
+    world
+        .lab
+        .client_run("create --topic skipped --partitions 1".split(' '))?;
+    world
+        .lab
+        .client_run("produce --topic skipped --size 2000 --bytes 8000000".split(' '))?;
     let kbo = world.kbo.with("KBO_STORAGE_COLD", fresh_store(world));
     kbo.expect(0, &["stop"])?;
-    let index = replica(world, &broker, "plain-2")?.join("00000000000000000000.index");
+    let index = replica(world, &broker, "skipped-0")?.join("00000000000000000000.index");
     let mut entries = fs::read(&index)?;
     let last = entries.len() - 8;
     let position = entries[last + 4..].to_vec();
@@ -128,9 +135,10 @@ fn unserved(world: &mut World) -> Result<()> {
     let id = while_changed(&[(index, entries)], || text(&kbo.json(&["backup"])?, "id"));
     fs::write(&aborted, whole)?;
     kbo.expect(0, &["start"])?;
+    world.lab.client_run(["delete", "--topic", "skipped"])?;
     let found = findings(&kbo, &id?)?;
     ensure!(
-        matches!(&found[..], [one, other] if one.starts_with(&format!("{broker}: plain-2: Kafka does not serve"))
+        matches!(&found[..], [one, other] if one.starts_with(&format!("{broker}: skipped-0: Kafka does not serve"))
             && other.starts_with(&format!("{broker}: transactional-0: Kafka does not know"))),
         "{found:?}"
     );
