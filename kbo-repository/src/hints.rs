@@ -27,6 +27,10 @@ use crate::tree::Node;
 pub(crate) struct Parent {
     repository: Arc<Repository>,
     backup: Option<Backup>,
+    /// The only archive that is read, if not all are.
+    only: Option<String>,
+    /// The backups that nodes may have been restored from, the likeliest last.
+    candidates: Mutex<Vec<Backup>>,
     contents: OnceLock<Contents>,
 }
 
@@ -54,13 +58,37 @@ impl Parent {
     pub(crate) fn new(repository: Arc<Repository>, backups: &[Backup], cluster: &ClusterName, id: &BackupId) -> Self {
         let fits =
             |backup: &&Backup| backup.cluster == cluster.as_str() && backup.kind.datasets().contains(&Dataset::Data);
+        let mut candidates = Vec::from_iter(backups.iter().filter(fits).cloned());
+        // Resets go to a backup with a name.
+        candidates.sort_by_cached_key(|backup| backups::pin_of(backup.snapshot()).is_some());
         Self {
             repository,
+            only: None,
+            candidates: Mutex::new(candidates),
             backup: backups
                 .iter()
                 .filter(fits)
                 .max_by_key(|backup| backup.id < *id)
                 .cloned(),
+            contents: OnceLock::new(),
+        }
+    }
+
+    /// The backup in which `archive` has this hash, in the place of the previous one.
+    fn origin(&self, archive: &str, sha256: Sha256) -> Self {
+        let is_it = |record: &ArchiveRecord| record.name == archive && record.sha256 == sha256;
+        let has_it = |backup: &Backup| {
+            backups::manifest(&self.repository, backup).is_ok_and(|manifest| manifest.archives.iter().any(is_it))
+        };
+        let mut candidates = self.candidates.lock().unwrap_or_else(PoisonError::into_inner);
+        // The other nodes were restored from the same one, and need not search again.
+        let end = candidates.iter().rposition(has_it).map_or(0, |at| at + 1);
+        candidates.truncate(end);
+        Self {
+            repository: Arc::clone(&self.repository),
+            backup: candidates.last().cloned(),
+            only: Some(archive.to_owned()),
+            candidates: Mutex::default(),
             contents: OnceLock::new(),
         }
     }
@@ -79,7 +107,8 @@ impl Parent {
             return Ok(contents);
         };
         let is_trusted = !backup.record.suspect && backup.record.health.faults().is_empty();
-        let archives = backups::manifest(&self.repository, backup)?.archives;
+        let mut archives = backups::manifest(&self.repository, backup)?.archives;
+        archives.retain(|record| self.only.as_ref().is_none_or(|only| *only == record.name));
         for record in archives.iter().filter(|record| record.dataset == Dataset::Data) {
             let archive: Arc<str> = record.name.as_str().into();
             for (log_dir, tree) in or_none(self.log_dirs(backup, record)) {
@@ -189,12 +218,9 @@ impl Hints {
     /// Answers an inquiry about notes. Blocks.
     pub(crate) fn answer(&self, inquiry: Inquiry) -> Result<Answer, Error> {
         match inquiry {
-            Inquiry::Previous(paths) => {
-                return Ok(Answer::Previous(self.notes.previous(
-                    &self.parent,
-                    &self.archive,
-                    &paths,
-                )));
+            Inquiry::Previous(paths) => return Ok(self.notes.earlier(&self.parent, &self.archive, None, &paths)),
+            Inquiry::Restored(origin, paths) => {
+                return Ok(self.notes.earlier(&self.parent, &self.archive, Some(origin), &paths));
             }
             Inquiry::Keep(notes) => self.notes.keep(&notes)?,
             Inquiry::WithholdNotes => self.notes.withhold(),

@@ -361,7 +361,9 @@ impl Look<'_> {
         let is_set = |name: &[u8]| {
             (name.starts_with(b"user.")
                 && !name.starts_with(b"user.overlay.")
-                && name != super::reuse::VERIFIED.as_bytes())
+                && ![super::reuse::VERIFIED, super::origin::RESTORED]
+                    .map(str::as_bytes)
+                    .contains(&name))
                 || name.starts_with(b"system.posix_acl_")
         };
         let has_some = match rustix::fs::llistxattr(self.live.join(path), &mut names[..]) {

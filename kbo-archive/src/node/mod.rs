@@ -6,7 +6,8 @@
 //! In a restore, [`stage`] unpacks and verifies the archive, [`swap`] renames the directories (`mount_point` exchanges single
 //! entries), and [`previous_data`] manages what they replaced. [`partitions`] does the same for single topics. [`recovery`]
 //! tells how far a starting Kafka is. [`reuse`] finds what need not be fetched, `tails` lets two log dirs share a segment, and
-//! `repair` mends one that was truncated all the same. `streams` sets the state of Kafka Streams applications aside.
+//! `repair` mends one that was truncated all the same. `streams` sets the state of Kafka Streams applications aside. `origin` tells the
+//! next backup which archive a file came from.
 //!
 //! [`files`] replaces small files in a directory, such as certificates, all or none.
 
@@ -17,6 +18,7 @@ mod copy;
 pub mod facts;
 pub mod files;
 mod mount_point;
+mod origin;
 pub mod partitions;
 pub mod previous_data;
 mod previous_name;

@@ -8,8 +8,8 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use kbo_core::ids::RunId;
-use kbo_core::manifest::{DirRecord, pair};
-use kbo_core::ports::data::reuse::Delivery;
+use kbo_core::manifest::{DirRecord, Hashed, Sha256, pair};
+use kbo_core::ports::data::reuse::{Delivery, SMALLEST};
 use kbo_core::ports::node::{StageReport, StageRequest};
 use rustix::fs::{AtFlags, CWD, Mode, OFlags};
 use rustix::io::Errno;
@@ -27,7 +27,7 @@ use crate::node::mount_point::Set;
 use crate::node::stage_marker::Marker;
 use crate::node::tails::{self, LogDir};
 use crate::node::work::{self, DirSpec, Place};
-use crate::node::{copy, partitions, repair, reuse, swap};
+use crate::node::{copy, origin, partitions, repair, reuse, swap};
 
 /// Unpacks an archive into the run's work folders beside `dirs`, the directories of the node's dataset, and verifies it
 /// by its hash. The archive may arrive whole or in chunks ([`crate::format::chunked`]). It does not touch the live directories. An earlier
@@ -187,6 +187,7 @@ fn stage_all(
         skips: false,
         reuses: (!request.changes.delivery.is_whole()).then_some(&request.run),
         reused: 0,
+        origin: (request.hashed == Hashed::Chunks && request.changes.files.is_empty()).then_some(request.sha256),
         sharing: BTreeSet::new(),
         is_tail: false,
         folders: BTreeMap::new(),
@@ -276,6 +277,8 @@ struct Unpacker<'a> {
     reuses: Option<&'a RunId>,
     /// Bytes that were taken from there.
     reused: u64,
+    /// The hash of the archive, if it can have notes.
+    origin: Option<Sha256>,
     /// The roots that share segments with the live directories.
     sharing: BTreeSet<PathBuf>,
     /// Whether the current entry is the tail of such a segment.
@@ -305,6 +308,12 @@ impl Unpacker<'_> {
             .ok_or_else(|| damaged_entry(&item.path, "does not belong to any directory"))
     }
 
+    fn mark(&self, root: &Root, item: &Item, file: &Path) {
+        if let Some(archive) = self.origin.filter(|_| root.place.is_log_dir()) {
+            origin::mark(file, archive, &item.path);
+        }
+    }
+
     /// Moves what is held of a file into its place, and continues it. Returns whether there is any.
     fn reuse(&mut self, item: &Item) -> Result<bool, Error> {
         let (root, path) = self.target(item)?;
@@ -316,6 +325,8 @@ impl Unpacker<'_> {
             Err(Errno::NOENT) => return Ok(false),
             renamed => made(renamed, "create", item, &full)?,
         }
+        // The mark moves the change time, which the tail records.
+        self.mark(root, item, &full);
         let (root, anchor) = (root.path.clone(), reuse::anchor_of(&held)?);
         let file = if let Some(anchor) = anchor {
             let tails = LogDir::open(&root)?.add(names, item, anchor)?;
@@ -409,7 +420,11 @@ impl Handler for Unpacker<'_> {
                 let (root, _) = self.target(item)?;
                 let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
                 let file = rustix::fs::openat(&root.fd, path, flags, Mode::RUSR | Mode::WUSR);
-                self.output.current = Some((File::from(made(file, "create", item, &full)?), full));
+                let file = File::from(made(file, "create", item, &full)?);
+                if item.size() >= SMALLEST {
+                    self.mark(root, item, &full);
+                }
+                self.output.current = Some((file, full));
                 Ok(())
             }
         }

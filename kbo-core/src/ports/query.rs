@@ -23,6 +23,8 @@ pub enum Inquiry {
     Keep(Vec<(String, String)>),
     /// From the central machine, before the node begins: the node gets no notes, and so reads every file.
     WithholdNotes,
+    /// Like [`Self::Previous`], about the archive with this hash, from which the files were restored.
+    Restored(Sha256, Vec<String>),
 }
 
 /// The answer to an [`Inquiry`].
@@ -32,7 +34,7 @@ pub enum Inquiry {
 pub enum Answer {
     /// To [`Inquiry::Chunks`].
     Chunks(Response),
-    /// To [`Inquiry::Previous`], for as many of the first paths as fit into a message.
+    /// To [`Inquiry::Previous`] and [`Inquiry::Restored`], for as many of the first paths as fit into a message.
     Previous(Vec<Option<PreviousFile>>),
     /// To any other inquiry, and from a sink that keeps no notes.
     Nothing,

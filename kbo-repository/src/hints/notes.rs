@@ -7,7 +7,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kbo_core::manifest::Sha256;
-use kbo_core::ports::query::{LONGEST_NOTE, PreviousFile};
+use kbo_core::ports::query::{Answer, LONGEST_NOTE, PreviousFile};
 
 use super::{Parent, or_none};
 use crate::dataset::Chunks;
@@ -31,6 +31,14 @@ pub(crate) struct Notes {
 struct State {
     new: Chunks,
     is_withheld: bool,
+    previous: Cursor,
+    /// The hash of the archive that the node was restored from, with its backup.
+    restored: Option<(Sha256, Parent, Cursor)>,
+}
+
+/// Goes through the notes of one earlier archive.
+#[derive(Default)]
+struct Cursor {
     /// How many chunks of the previous notes have been read, and what is left of the last one.
     read: usize,
     ahead: VecDeque<(String, String)>,
@@ -68,10 +76,23 @@ impl Notes {
         self.state().is_withheld = true;
     }
 
-    pub(super) fn previous(&self, parent: &Parent, archive: &str, paths: &[String]) -> Vec<Option<PreviousFile>> {
+    /// Files of the previous backup, or of the archive with the hash `origin`.
+    pub(super) fn earlier(&self, parent: &Parent, archive: &str, origin: Option<Sha256>, paths: &[String]) -> Answer {
+        let (state, none) = (&mut *self.state(), || Answer::Previous(vec![None; paths.len()]));
+        let (parent, cursor) = match origin {
+            _ if state.is_withheld => return none(),
+            None => (parent, &mut state.previous),
+            Some(origin) => match state
+                .restored
+                .get_or_insert_with(|| (origin, parent.origin(archive, origin), Cursor::default()))
+            {
+                (first, parent, cursor) if *first == origin => (&*parent, cursor),
+                _ => return none(),
+            },
+        };
         let (mut files, mut bytes) = (vec![], 0);
         for path in paths {
-            let file = self.file(parent, archive, path);
+            let file = self.file(cursor, parent, archive, path);
             // As JSON, at most.
             bytes += 32
                 + file
@@ -82,14 +103,14 @@ impl Notes {
                 break;
             }
         }
-        files
+        Answer::Previous(files)
     }
 
     /// A file that the previous backup lacks has no chunks. The node compares their lengths with its note.
-    fn file(&self, parent: &Parent, archive: &str, path: &str) -> Option<PreviousFile> {
-        let (mut state, mut file) = (self.state(), PreviousFile::default());
-        file.note = state.note(parent, archive, path)?;
-        let ids = state.chunks(parent, archive, path);
+    fn file(&self, cursor: &mut Cursor, parent: &Parent, archive: &str, path: &str) -> Option<PreviousFile> {
+        let mut file = PreviousFile::default();
+        file.note = cursor.note(parent, archive, path)?;
+        let ids = cursor.chunks(parent, archive, path);
         // The backup's lock keeps prunes away, so what is here now stays.
         let intact = |id: &Sha256| Some((*id, parent.length(*id).filter(|_| self.saver.has(BlobKind::Data, *id))?));
         file.chunks = ids.iter().map(intact).collect::<Option<_>>()?;
@@ -97,9 +118,9 @@ impl Notes {
     }
 }
 
-impl State {
+impl Cursor {
     fn note(&mut self, parent: &Parent, archive: &str, path: &str) -> Option<String> {
-        let chunks = parent.contents().notes.get(archive).filter(|_| !self.is_withheld)?;
+        let chunks = parent.contents().notes.get(archive)?;
         loop {
             match self.ahead.front() {
                 Some((next, _)) if next == path => return self.ahead.pop_front().map(|(_, note)| note),

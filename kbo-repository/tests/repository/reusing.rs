@@ -51,7 +51,7 @@ fn spec(path: PathBuf) -> Vec<DirSpec> {
     }]
 }
 
-async fn bytes_of(mut source: Box<dyn ByteSource>) -> Vec<u8> {
+pub(crate) async fn bytes_of(mut source: Box<dyn ByteSource>) -> Vec<u8> {
     let mut bytes = vec![];
     while let Some(piece) = source.next().await.unwrap() {
         bytes.extend_from_slice(&piece);
@@ -70,7 +70,7 @@ fn open(path: &Path) -> File {
     File::options().write(true).open(path).unwrap()
 }
 
-fn unpack(
+pub(crate) fn unpack(
     run: &RunId,
     (_, archive): &Backup,
     delivery: Delivery,

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use kbo_core::health::{Check, Verdict};
 use kbo_core::manifest::BackupKind;
+use kbo_core::ports::data::reuse::Scrutiny;
 use kbo_core::ports::store::BackupStore;
 use kbo_core::ports::stream::{Query, Response};
 use serde_json::json;
@@ -147,6 +148,65 @@ fn a_segment_that_a_restore_has_truncated_in_place_is_read_whatever_was_appended
     relink(log.parent().unwrap());
     fs::write(&log, [differing_at(1), batches(20..21, 0)].concat()).unwrap();
     reads_all_once(&mut broker);
+}
+
+#[test]
+fn after_a_restore_only_what_is_new_is_read_although_the_previous_backup_ends_alike() {
+    for scrutiny in [None, Some(Scrutiny::Hash), Some(Scrutiny::TrustVerified)] {
+        let (mut broker, log) = backed_up();
+        let seed = broker.now;
+        for offsets in [20..21, 21..31] {
+            append(&log, &batches(offsets, 0));
+            broker.backup();
+        }
+        assert_eq!(broker.restore(seed, scrutiny, false) > 0, scrutiny.is_some());
+        append(&log, &[batches(20..21, 1), batches(21..32, 0)].concat());
+        assert_eq!(broker.compared().read_size, HEAD + (10 + 12) * BATCH);
+        broker.restore(seed, scrutiny, false);
+        assert_eq!(broker.compared().read_size, HEAD);
+        assert!(broker.is_restored());
+    }
+}
+
+#[test]
+fn the_mark_of_a_restore_holds_for_no_copy_no_other_directory_and_no_lost_backup() {
+    type Change = fn(&Broker, &Path);
+    let changes: [Change; 3] = [
+        |_, log| {
+            let copy = log.with_extension("copy");
+            assert!(
+                std::process::Command::new("cp")
+                    .arg("-a")
+                    .args([log, &copy])
+                    .status()
+                    .unwrap()
+                    .success()
+            );
+            fs::rename(copy, log).unwrap();
+        },
+        |_, log| relink(log.parent().unwrap()),
+        |broker, _| broker.runtime.block_on(broker.store.remove(&id(broker.now))).unwrap(),
+    ];
+    for change in changes {
+        let (mut broker, log) = backed_up();
+        broker.restore(broker.now, Some(Scrutiny::Hash), false);
+        change(&broker, &log);
+        reads_all_once(&mut broker);
+    }
+}
+
+#[test]
+fn rot_in_a_restored_segment_is_reported_until_a_reset_has_repaired_it() {
+    let (mut broker, log) = backed_up();
+    let seed = broker.now;
+    broker.restore(seed, Some(Scrutiny::Hash), false);
+    rot(&log, 100);
+    for pause in [7 * DAY, 1] {
+        broker.pause = pause;
+        assert!(!broker.backup().damage.is_empty());
+    }
+    broker.restore(seed, Some(Scrutiny::TrustVerified), false);
+    assert!(broker.compared().damage.is_empty());
 }
 
 #[test]

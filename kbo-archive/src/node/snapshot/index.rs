@@ -56,7 +56,7 @@ pub(crate) struct Inode(u64, u64);
 
 impl Inode {
     /// `None` without a birth time, or with one in whole seconds, which two files of the same number could share.
-    pub(super) fn of(meta: &Metadata) -> Option<Self> {
+    pub(crate) fn of(meta: &Metadata) -> Option<Self> {
         let born = meta.created().ok()?.duration_since(std::time::UNIX_EPOCH).ok()?;
         (born.subsec_nanos() > 0).then_some(Self(meta.ino(), born.as_nanos().try_into().ok()?))
     }

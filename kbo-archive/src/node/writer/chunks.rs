@@ -76,7 +76,11 @@ pub fn write(
         let cutter = scope.spawn(move || {
             let jobs = Jobs(jobs);
             let notebook = match noted.peek() {
-                Some(_) => Notebook::open(jobs.clone(), Box::new(noted), run.time())?,
+                Some(_) => Notebook::open(
+                    jobs.clone(),
+                    [Box::new(noted), writer::ahead(run, dirs, is_noted)?],
+                    run.time(),
+                )?,
                 None => None,
             };
             let mut sink = ChunkSink::new(key, files, jobs, spare);

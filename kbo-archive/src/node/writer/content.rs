@@ -38,8 +38,9 @@ impl OpenFile {
 }
 
 pub(super) struct Content<'a> {
-    /// The path of the live file.
+    /// The path of the live file, as the operator knows it and as this process sees it.
     pub(super) name: String,
+    pub(super) live: PathBuf,
     link: Option<(&'a LinkPart, OpenFile)>,
     pack: Option<(&'a PackPart, Rc<OpenFile>)>,
     read: Cell<u64>,
@@ -54,7 +55,7 @@ fn first(bytes: &mut [u8], most: u64) -> &mut [u8] {
 impl<'a> Content<'a> {
     /// `last` is the pack that was opened last. Most files come from the same one.
     pub(super) fn open(
-        name: String,
+        (name, live): (String, PathBuf),
         layout: &Layout,
         (link, pack): (Option<&'a LinkPart>, Option<&'a PackPart>),
         last: &mut Option<Rc<OpenFile>>,
@@ -74,6 +75,7 @@ impl<'a> Content<'a> {
         }
         Ok(Self {
             name,
+            live,
             link: link.zip(linked.transpose()?),
             pack: pack.zip(last.clone()),
             read: Cell::new(0),

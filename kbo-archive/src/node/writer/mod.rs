@@ -157,7 +157,8 @@ fn ahead(run: &RunId, dirs: &[DirSpec], is_wanted: fn(&Entry) -> bool) -> Result
 
 fn sources(run: &RunId, dirs: &[DirSpec]) -> Result<Vec<Source>, Error> {
     let source = |(position, spec): (usize, &DirSpec)| {
-        let layout = Layout::new(&Place::of(spec)?.folder(run));
+        let place = Place::of(spec)?;
+        let layout = Layout::new(&place.folder(run));
         let (head, entries) = index::read(&layout)?;
         let dir = DirRecord {
             path: head.label,
@@ -167,6 +168,7 @@ fn sources(run: &RunId, dirs: &[DirSpec]) -> Result<Vec<Source>, Error> {
         Ok(Source {
             dir,
             layout,
+            live: place.live,
             entries,
             of_companion: spec.of_companion,
         })

@@ -3,14 +3,16 @@
 use std::collections::VecDeque;
 
 use jiff::Timestamp;
+use kbo_core::manifest::Sha256;
 use kbo_core::ports::query::{Answer, Inquiry, LONGEST_NOTE, PreviousFile};
 use serde::Serialize;
 
 use super::Ahead;
 use super::chunk_sink::Jobs;
 use super::content::Content;
-use super::notes::{Known, Note, Round, Share, Stamp, is_noted};
+use super::notes::{Earlier, Known, Note, Round, Share, Stamp, is_noted};
 use crate::error::Error;
+use crate::node::origin;
 use crate::node::snapshot::index::{Entry, Inode};
 
 /// Files in one inquiry.
@@ -22,14 +24,44 @@ const COLLECTED: usize = 256 << 10;
 /// The path under which the [`Round`] is noted. It comes before all others.
 const ROUND: String = String::new();
 
-pub(super) struct Notebook {
-    jobs: Jobs,
-    /// `None` if everything is read.
-    share: Option<Share>,
+/// Goes through the notes of one backup.
+struct Cursor {
     /// The files with notes that have not been asked about, those without an answer so far, and the answers.
     ahead: Ahead,
     asked: Vec<String>,
     answers: VecDeque<(String, Option<PreviousFile>)>,
+}
+
+impl Cursor {
+    /// Moves on to a file.
+    fn find(
+        &mut self,
+        path: &str,
+        ask: impl FnOnce(Vec<String>) -> Result<Answer, Error>,
+    ) -> Result<Option<Earlier>, Error> {
+        while self.answers.front().is_some_and(|(of, _)| of != path) {
+            self.answers.pop_front();
+        }
+        if self.answers.is_empty() {
+            let coming = std::mem::take(&mut self.asked).into_iter().chain(&mut self.ahead);
+            self.asked = coming.skip_while(|next| next != path).take(ASKED).collect();
+            if let Answer::Previous(files) = ask(self.asked.clone())? {
+                let count = files.len().min(self.asked.len());
+                self.answers.extend(self.asked.drain(..count).zip(files));
+            }
+        }
+        Ok(self.answers.pop_front().and_then(|(_, file)| Earlier::of(file?)))
+    }
+}
+
+pub(super) struct Notebook {
+    jobs: Jobs,
+    /// `None` if everything is read.
+    share: Option<Share>,
+    previous: Cursor,
+    restored: Cursor,
+    /// The archive that the first marked file came from. A restore replaces all files of a node.
+    origin: Option<Sha256>,
     /// The directories whose files may still come: `a-0.b-0` lies between `a-0` and its files.
     folders: Vec<(String, Option<Inode>)>,
     /// The notes that have not been sent, and their bytes.
@@ -39,19 +71,24 @@ pub(super) struct Notebook {
 }
 
 impl Notebook {
-    /// For a run that began at `now`. `ahead` are the files for which [`is_noted`] holds. `None` if the receiver keeps no notes.
-    pub(super) fn open(jobs: Jobs, ahead: Ahead, now: Timestamp) -> Result<Option<Self>, Error> {
+    /// For a run that began at `now`. `ahead` are twice the files for which [`is_noted`] holds. `None` if the receiver keeps no notes.
+    pub(super) fn open(jobs: Jobs, ahead: [Ahead; 2], now: Timestamp) -> Result<Option<Self>, Error> {
         let Answer::Previous(mut files) = jobs.ask(Inquiry::Previous(vec![ROUND]))? else {
             return Ok(None);
         };
         let share = |file: PreviousFile| serde_json::from_str::<Round>(&file.note).ok()?.share(now);
         let share = files.pop().flatten().and_then(share);
-        Ok(Some(Self {
-            jobs,
-            share,
+        let [previous, restored] = ahead.map(|ahead| Cursor {
             ahead,
             asked: vec![],
             answers: VecDeque::new(),
+        });
+        Ok(Some(Self {
+            jobs,
+            share,
+            previous,
+            restored,
+            origin: None,
             folders: vec![],
             round: Some(Round::after(share, now)),
             notes: vec![],
@@ -76,26 +113,38 @@ impl Notebook {
         if !is_noted(entry) {
             return Ok((None, None));
         }
-        let previous = self.previous(path)?;
         let parent = entry.path.rsplit_once('/').map_or("", |(parent, _)| parent);
         let folder = self.folders.iter().rfind(|(path, _)| path == parent);
-        let stamp = folder.and_then(|(_, inode)| Stamp::of(entry, (*inode)?, premise));
-        let known = previous.and_then(|previous| Known::confirm(&previous, stamp.as_ref()?, content, self.share?));
-        Ok((stamp, known))
+        let Some(stamp) = folder.and_then(|(_, inode)| Stamp::of(entry, (*inode)?, premise)) else {
+            return Ok((None, None));
+        };
+        let known = match self.share {
+            Some(share) => self
+                .earlier(path, &stamp, content)?
+                .and_then(|earlier| Known::confirm(earlier, &stamp, content, share)),
+            None => None,
+        };
+        if known.is_none() {
+            // What this backup finds in the file must not be overruled by an older one.
+            origin::unmark(&content.live);
+        }
+        Ok((Some(stamp), known))
     }
 
-    fn previous(&mut self, path: &str) -> Result<Option<PreviousFile>, Error> {
-        if self.answers.is_empty() && self.share.is_some() {
-            self.asked.extend(self.ahead.by_ref().take(ASKED - self.asked.len()));
-            if let Answer::Previous(files) = self.jobs.ask(Inquiry::Previous(self.asked.clone()))? {
-                let count = files.len().min(self.asked.len());
-                self.answers.extend(self.asked.drain(..count).zip(files));
-            }
+    /// The file in the previous backup, or else in the one that it was restored from.
+    fn earlier(&mut self, path: &str, stamp: &Stamp, content: &Content<'_>) -> Result<Option<Earlier>, Error> {
+        let previous = self
+            .previous
+            .find(path, |paths| self.jobs.ask(Inquiry::Previous(paths)))?;
+        if let Some(same) = previous.filter(|earlier| earlier.note.stamp.inodes() == stamp.inodes()) {
+            return Ok(Some(same));
         }
-        Ok(self
-            .answers
-            .pop_front()
-            .and_then(|(of, file)| file.filter(|_| of == path)))
+        match origin::of(&content.live, path, stamp.inodes()) {
+            Some(archive) if *self.origin.get_or_insert(archive) == archive => self
+                .restored
+                .find(path, |paths| self.jobs.ask(Inquiry::Restored(archive, paths))),
+            _ => Ok(None),
+        }
     }
 
     /// Leaves a note for the next backup, unless it is too long.

@@ -15,6 +15,7 @@ use crate::disk::hash::{HashStream, measure_each};
 use crate::format::chunked::Chunk;
 use crate::kafka::indexer::SegmentScan;
 use crate::kafka::segment::LastBatch;
+use crate::node::origin::Inodes;
 use crate::node::snapshot::index::{Check, Entry, Inode, Kind};
 
 /// Rises when notes change their shape or meaning, or when segments are checked for more. The next backup then reads everything.
@@ -112,6 +113,10 @@ impl Stamp {
             premise: hex::encode(&hash.sha256().0[..12]),
         })
     }
+
+    pub(super) fn inodes(&self) -> Inodes {
+        (self.file, self.folder)
+    }
 }
 
 /// What reading a file has yielded, besides its chunks.
@@ -128,6 +133,25 @@ pub(super) struct Note {
     pub(super) summary: Summary,
 }
 
+/// A file as an earlier backup has it.
+pub(super) struct Earlier {
+    pub(super) note: Note,
+    chunks: Vec<Chunk>,
+}
+
+impl Earlier {
+    pub(super) fn of(file: PreviousFile) -> Option<Self> {
+        Some(Self {
+            note: serde_json::from_str(&file.note).ok()?,
+            chunks: file
+                .chunks
+                .into_iter()
+                .map(|(id, length)| Chunk { id, length })
+                .collect(),
+        })
+    }
+}
+
 /// The start of a file that the previous backup has.
 pub(super) struct Known {
     /// Its length, which the summary covers.
@@ -138,22 +162,17 @@ pub(super) struct Known {
 }
 
 impl Known {
-    /// Compares a file with the previous backup. `None` if it has to be read, which also reports an error that has occurred here.
-    pub(super) fn confirm(previous: &PreviousFile, now: &Stamp, content: &Content<'_>, share: Share) -> Option<Self> {
-        let Note { stamp: then, summary } = serde_json::from_str(&previous.note).ok()?;
-        let chunks = previous
-            .chunks
-            .iter()
-            .map(|&(id, length)| Chunk { id, length })
-            .collect();
+    /// Compares a file with a backup that has read this very file, or that it was restored from. `None` if it has to be read, which also
+    /// reports an error that has occurred here.
+    pub(super) fn confirm(earlier: Earlier, now: &Stamp, content: &Content<'_>, share: Share) -> Option<Self> {
+        let (Note { stamp: then, summary }, chunks) = (earlier.note, earlier.chunks);
         let mut known = Self {
             size: then.size,
             summary,
             chunks,
         };
-        let is_same = (now.file, now.folder, &now.premise) == (then.file, then.folder, &then.premise);
         let is_untouched = (now.size, now.mtime) == (then.size, then.mtime);
-        if !is_same || known.skipped() != then.size {
+        if now.premise != then.premise || known.skipped() != then.size {
             return None;
         }
         let fits = match &known.summary {

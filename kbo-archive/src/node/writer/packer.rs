@@ -2,6 +2,7 @@
 
 use std::io::{self, Write};
 use std::ops::Range;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use kbo_core::manifest::{DirRecord, Hashed, Sha256, on_disk};
@@ -26,6 +27,7 @@ use crate::node::snapshot::index::{self, Entry, Kind, Layout};
 pub(super) struct Source {
     pub(super) dir: DirRecord,
     pub(super) layout: Layout,
+    pub(super) live: PathBuf,
     pub(super) entries: index::Entries,
     pub(super) of_companion: bool,
 }
@@ -125,14 +127,14 @@ impl<'a, C: EntrySink> Packer<'a, C> {
         for entry in source.entries {
             let entry = entry?;
             size += on_disk(entry.len());
-            self.entry(&source.dir, &source.layout, &entry)?;
+            self.entry(&source.dir, &source.layout, &source.live, &entry)?;
         }
         self.found.dirs.push(source.dir);
         self.found.dir_sizes.push(size);
         Ok(())
     }
 
-    fn entry(&mut self, dir: &DirRecord, layout: &Layout, entry: &Entry) -> Result<(), Error> {
+    fn entry(&mut self, dir: &DirRecord, layout: &Layout, live: &Path, entry: &Entry) -> Result<(), Error> {
         let item = Item {
             path: paths::archive_path(&dir.prefix, &entry.path),
             kind: match &entry.kind {
@@ -152,7 +154,12 @@ impl<'a, C: EntrySink> Packer<'a, C> {
         let sha256 = match &entry.kind {
             Kind::File { link, pack, records } => {
                 let name = format!("{}/{}", dir.path, entry.path);
-                let content = Content::open(name, layout, (link.as_ref(), pack.as_ref()), &mut self.pack)?;
+                let content = Content::open(
+                    (name, live.join(&entry.path)),
+                    layout,
+                    (link.as_ref(), pack.as_ref()),
+                    &mut self.pack,
+                )?;
                 self.file(&item, entry, &content, *records)?
             }
             Kind::Dir | Kind::Symlink { .. } => self.sink.end(&item)?,
@@ -204,6 +211,10 @@ impl<'a, C: EntrySink> Packer<'a, C> {
         self.found.read_size += content.bytes_read();
         let sha256 = self.sink.end(item)?.or(sha256);
         let last = verifier.and_then(|verifier| self.end_segment(&content.name, verifier));
+        if records && last.is_none() {
+            // A reset must not take the damaged segment for the one in its backup.
+            let _ = rustix::fs::lremovexattr(&content.live, crate::node::reuse::VERIFIED);
+        }
         if let Some(last) = last.as_ref().filter(|_| self.seals) {
             let whole = sha256.map(|sha256| [(item.size(), sha256)]);
             content.seal(

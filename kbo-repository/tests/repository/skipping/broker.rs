@@ -6,10 +6,12 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use kbo_archive::chunked::{self, Receiver};
-use kbo_archive::{DirSpec, snapshot};
+use kbo_archive::node::reuse;
+use kbo_archive::{DirSpec, snapshot, swap};
 use kbo_core::ids::RunId;
 use kbo_core::inventory::Dataset;
 use kbo_core::manifest::BackupKind;
+use kbo_core::ports::data::reuse::{CatalogFile, Delivery, ReuseRequest, Scrutiny, Selection};
 use kbo_core::ports::node::{ArchiveReport, CleanRequest};
 use kbo_core::ports::query::{Answer, Inquiry};
 use kbo_core::ports::store::{ArchiveWriter, BackupStore};
@@ -18,6 +20,7 @@ use kbo_repository::Store;
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
+use crate::reusing::{bytes_of, unpack};
 use crate::support::{Scene, id, noise, stage};
 
 /// What a batch of one record holds.
@@ -213,7 +216,8 @@ impl Broker {
     /// The same, and compares the archive with that of the full way. Its hash covers every file, their list and the index of topics.
     pub(super) fn compared(&mut self) -> ArchiveReport {
         self.with_snapshot(|broker, run, dirs| {
-            let (mut full, short) = (broker.send(run, dirs, true), broker.send(run, dirs, false));
+            // In this order the full one cuts where the short one has.
+            let (short, mut full) = (broker.send(run, dirs, false), broker.send(run, dirs, true));
             assert_eq!(full.read_size, full.raw_size);
             full.read_size = short.read_size;
             assert_eq!(short, full);
@@ -221,9 +225,7 @@ impl Broker {
         })
     }
 
-    fn with_snapshot(&mut self, send: impl FnOnce(&mut Self, &RunId, &[DirSpec]) -> ArchiveReport) -> ArchiveReport {
-        self.now += self.pause;
-        let run: RunId = id(self.now).as_str().parse().unwrap();
+    fn dirs(&self) -> Vec<DirSpec> {
         let spec = |number| DirSpec {
             dataset: Dataset::Data,
             label: format!("/data-{number}"),
@@ -231,7 +233,43 @@ impl Broker {
             name: None,
             of_companion: false,
         };
-        let dirs: Vec<DirSpec> = (0..self.log_dirs).map(spec).collect();
+        (0..self.log_dirs).map(spec).collect()
+    }
+
+    /// Restores the backup of that time, with all that can be linked unless `scrutiny` is `None`. Returns the bytes linked.
+    pub(super) fn restore(&self, time: i64, scrutiny: Option<Scrutiny>, is_undone: bool) -> u64 {
+        let (run, dirs): (RunId, _) = (id(self.now).as_str().parse().unwrap(), self.dirs());
+        let manifest = self.runtime.block_on(self.store.manifest(&id(time))).unwrap();
+        let backup = (manifest.id, manifest.archives[0].clone());
+        let fetch = |selection| {
+            let source = self
+                .runtime
+                .block_on(self.store.open_selection(&backup.0, &backup.1.name, selection));
+            self.runtime.block_on(bytes_of(source.unwrap().unwrap()))
+        };
+        let report = scrutiny.map_or_else(Default::default, |scrutiny| {
+            let mut request = ReuseRequest::new(run.clone(), backup.1.dirs.clone(), scrutiny);
+            for line in String::from_utf8(fetch(Selection::Catalog)).unwrap().lines() {
+                let mut file: CatalogFile = serde_json::from_str(line).unwrap();
+                file.stable_offset = Some(i64::MAX);
+                request.files.push(file);
+            }
+            reuse::compare(&request, &dirs).unwrap()
+        });
+        let delivery = Delivery::Rest(report.held.values().sum());
+        unpack(&run, &backup, delivery, &dirs, &fetch(Selection::Rest(report.held))).unwrap();
+        swap::swap(&run, &dirs).unwrap();
+        if is_undone {
+            swap::swap_back(&run, &dirs).unwrap();
+        }
+        kbo_archive::clean::remove(&dirs, &CleanRequest::Run(run)).unwrap();
+        report.linked.values().sum()
+    }
+
+    fn with_snapshot(&mut self, send: impl FnOnce(&mut Self, &RunId, &[DirSpec]) -> ArchiveReport) -> ArchiveReport {
+        self.now += self.pause;
+        let run: RunId = id(self.now).as_str().parse().unwrap();
+        let dirs = self.dirs();
         if self.is_instant {
             let mut fence = snapshot::Fence::link(&run, &dirs).unwrap();
             fence.take().unwrap();
@@ -255,7 +293,7 @@ impl Broker {
 
     /// A full backup is abandoned, so that each short one builds on a short one.
     fn send(&mut self, run: &RunId, dirs: &[DirSpec], is_full: bool) -> ArchiveReport {
-        let (id, runtime) = (id(self.now), &self.runtime);
+        let (id, runtime) = (id(self.now + i64::from(is_full)), &self.runtime);
         let writer = runtime.block_on(self.store.begin(&id, BackupKind::Data)).unwrap();
         let mut way = Way {
             archive: runtime.block_on(writer.create(&self.archive())).unwrap(),

@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::fs;
 use std::path::PathBuf;
 
+use kbo_core::ports::data::reuse::Scrutiny;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;
@@ -24,6 +25,9 @@ enum Event {
     Truncate(Index, Index, bool),
     /// The same in a new directory and the same epoch, and only the first of the batches differs.
     Restore(Index, Index),
+    /// kbo restores one of the backups, and perhaps undoes that. Otherwise the same batches are written again, with the same offsets and
+    /// epochs, and only the first differs.
+    Reset(Index, Option<Scrutiny>, bool),
     /// The replica goes and comes back, in one segment.
     Reassign,
 }
@@ -47,10 +51,13 @@ fn event() -> impl Strategy<Value = Event> {
         3 => any::<(Index, Index)>().prop_map(|(segment, at)| Event::Compact(segment, at)),
         3 => any::<(Index, Index, bool)>().prop_map(|(segment, at, refills)| Event::Truncate(segment, at, refills)),
         2 => any::<(Index, Index)>().prop_map(|(segment, at)| Event::Restore(segment, at)),
+        8 => (any::<Index>(), prop::sample::select(&[None, Some(Scrutiny::Hash), Some(Scrutiny::TrustVerified)][..]), 0..4)
+            .prop_map(|(backup, scrutiny, fate)| Event::Reset(backup, scrutiny, fate == 0)),
         1 => Just(Event::Reassign),
     ]
 }
 
+#[derive(Clone)]
 struct Written {
     batch: Batch,
     offset: i64,
@@ -58,7 +65,7 @@ struct Written {
     bytes: Vec<u8>,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Log {
     folder: PathBuf,
     /// Each with its base offset.
@@ -122,7 +129,16 @@ impl Log {
         lost
     }
 
-    fn play(&mut self, event: Event) {
+    /// Writes batches again, of which the first has other records.
+    fn repeat(&mut self, mut lost: Vec<Written>) {
+        if let Some(first) = lost.first_mut() {
+            first.bytes = first.batch.bytes(first.offset, first.epoch, self.seed);
+        }
+        lost.into_iter().for_each(|written| self.write(written));
+    }
+
+    /// `backups` are the times of the broker's backups, each with the log that it has.
+    fn play(&mut self, event: Event, broker: &Broker, backups: &[(i64, Self)]) {
         self.seed += 1;
         match event {
             Event::Append(batches) => batches.into_iter().for_each(|batch| self.write(self.next(batch))),
@@ -148,11 +164,26 @@ impl Log {
             }
             Event::Restore(segment, at) => {
                 relink(&self.folder);
-                let mut lost = self.truncate(segment, at);
-                if let Some(first) = lost.first_mut() {
-                    first.bytes = first.batch.bytes(first.offset, first.epoch, self.seed);
+                let lost = self.truncate(segment, at);
+                self.repeat(lost);
+            }
+            Event::Reset(..) if backups.is_empty() => {}
+            Event::Reset(backup, scrutiny, is_undone) => {
+                let (time, log) = backup.get(backups);
+                broker.restore(*time, scrutiny, is_undone);
+                if !is_undone {
+                    let replaced = std::mem::replace(
+                        self,
+                        Self {
+                            seed: self.seed,
+                            ..log.clone()
+                        },
+                    );
+                    let batches = replaced.segments.into_iter().flat_map(|(_, batches)| batches);
+                    let lost = Vec::from_iter(batches.filter(|one| one.offset >= log.end && one.epoch >= log.epoch));
+                    self.epoch = lost.last().map_or(log.epoch, |last| last.epoch);
+                    self.repeat(lost);
                 }
-                lost.into_iter().for_each(|written| self.write(written));
             }
             Event::Reassign => {
                 fs::remove_dir_all(&self.folder).unwrap();
@@ -172,7 +203,7 @@ fn random_histories_give_the_same_bytes_by_the_short_way_as_by_the_full_one() {
     let pause = prop::sample::select(&[1, 60, 86_400][..]);
     let backups = vec((vec(event(), 0..7), pause, any::<bool>(), 0..4_i64), 3..7);
     let topic = prop::sample::select(&["orders", "__consumer_offsets"][..]);
-    let shortened = Cell::new(0);
+    let (shortened, after_resets) = (Cell::new(0), Cell::new(0));
     let played = TestRunner::new(ProptestConfig::with_cases(cases)).run(&(topic, backups), |(topic, backups)| {
         let mut broker = Broker::new();
         let dir = broker.log_dir(0);
@@ -182,20 +213,24 @@ fn random_histories_give_the_same_bytes_by_the_short_way_as_by_the_full_one() {
         };
         log.roll();
         fs::write(dir.join(".kafka_cleanshutdown"), "").unwrap();
+        let mut taken = vec![];
         for (events, pause, is_instant, lag) in backups {
-            events.into_iter().for_each(|event| log.play(event));
+            let is_reset = events.iter().any(|event| matches!(event, Event::Reset(.., false)));
+            events.into_iter().for_each(|event| log.play(event, &broker, &taken));
             let high_watermark = format!("0\n1\n{topic} 0 {}\n", (log.end - lag).max(0));
             fs::write(dir.join("replication-offset-checkpoint"), high_watermark).unwrap();
             (broker.pause, broker.is_instant) = (pause, is_instant);
             let report = broker.compared();
             shortened.set(shortened.get() + u32::from(report.read_size < report.raw_size));
+            after_resets.set(after_resets.get() + u32::from(is_reset && report.read_size < report.raw_size));
+            taken.push((broker.now, log.clone()));
         }
         prop_assert!(broker.is_restored());
         Ok(())
     });
     played.unwrap();
     assert!(
-        shortened.get() > cases / 4,
-        "only {shortened:?} backups took the short way"
+        shortened.get() > cases / 4 && after_resets.get() > cases / 30,
+        "only {shortened:?} backups took the short way, {after_resets:?} of them after a reset"
     );
 }
