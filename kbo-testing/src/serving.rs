@@ -28,6 +28,10 @@ pub struct Serving {
     pub next_producer_id: i64,
     /// If set, what a swap makes of that.
     pub restored_producer_id: Option<i64>,
+    /// How many ids kbo has requested from the running Kafka.
+    pub requested_ids: i64,
+    /// A node whose metadata log has no certain end.
+    pub torn_log: Option<NodeName>,
     /// Whether the simulation proves restores.
     pub(crate) is_proven: bool,
     /// Whether the index of a backup lets the nodes link segments.
@@ -139,7 +143,12 @@ impl World {
                 settings.defaults = defaults.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
                 settings.retentions.clone_from(&self.serving.retentions);
                 settings.next_producer_id = self.serving.next_producer_id;
+                settings.log_end = Some((1, 1)).filter(|_| self.serving.torn_log.as_ref() != Some(name));
                 return Ok(ServingAnswer::Settings(settings));
+            }
+            ServingRequest::AppendProducerIds { next, .. } => {
+                self.serving.next_producer_id = self.serving.next_producer_id.max(*next);
+                return Ok(ServingAnswer::Done);
             }
             ServingRequest::Retain { at, .. } | ServingRequest::SkipProducerIds { at, .. }
                 if *at == Recipient::Controller =>
@@ -169,6 +178,7 @@ impl World {
             ServingRequest::SkipProducerIds { floor, .. } => {
                 let first = self.serving.next_producer_id;
                 self.serving.next_producer_id = first.max(*floor);
+                self.serving.requested_ids += self.serving.next_producer_id - first;
                 ServingAnswer::Skipped(first)
             }
             ServingRequest::Topics(names) if self.serving.hides => {

@@ -78,7 +78,17 @@ pub enum ServingRequest {
         /// Their new names and first offsets, each with its [`DisplacedReplica::folder`].
         partitions: Vec<StagedPartition>,
     },
+    /// Moves the counter of producer ids by a record in the metadata log of a restored controller that has not started.
+    AppendProducerIds {
+        /// The latest end of any node's log. A log that ends elsewhere stays as it is.
+        end: LogEnd,
+        /// The first id that is not issued.
+        next: i64,
+    },
 }
+
+/// The epoch and the last offset of a metadata log. The greater one is the later.
+pub type LogEnd = (i32, i64);
 
 /// The part of a node's Kafka that gets a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -161,6 +171,9 @@ pub struct NodeSettings {
     pub retentions: BTreeMap<String, i64>,
     /// The first producer id that no broker has been given.
     pub next_producer_id: i64,
+    /// The last batch of its metadata log, if that is certain.
+    #[serde(default)]
+    pub log_end: Option<LogEnd>,
 }
 
 /// A topic as a broker serves it.

@@ -99,8 +99,17 @@ async fn resets_in_a_row_skip_the_margin_of_producer_ids_once_and_again_after_a_
         scene.store.manifest_of(&scene.visible[0]).unwrap(),
     );
     scene.cluster.serving(|kafka| kafka.restored_producer_id = Some(1000));
-    for (before, after) in [(2000, 52_000), (53_000, 56_000), (1000, 106_000)] {
-        scene.cluster.serving(|kafka| kafka.next_producer_id = before);
+    for (before, torn, after, requested) in [
+        (2000, None, 52_000, 51_000),
+        (53_000, None, 56_000, 55_000),
+        (1000, None, 106_000, 1000),
+        (900_000, None, 903_000, 1000),
+        (904_000, Some("b1"), 907_000, 906_000),
+    ] {
+        let torn = torn.map(|name| name.parse().unwrap());
+        scene
+            .cluster
+            .serving(|kafka| (kafka.next_producer_id, kafka.requested_ids, kafka.torn_log) = (before, 0, torn));
         let mut options = scene.cluster.serving_options(&manifest);
         options.trusts_verified = true;
         let mut prepared = orchestrator
@@ -112,7 +121,12 @@ async fn resets_in_a_row_skip_the_margin_of_producer_ids_once_and_again_after_a_
             report.traffic.is_some_and(|traffic| traffic.linked_bytes > 0),
             "{report:#?}"
         );
-        assert_eq!(scene.cluster.serving(|kafka| kafka.next_producer_id), after);
+        assert_eq!(
+            scene
+                .cluster
+                .serving(|kafka| (kafka.next_producer_id, kafka.requested_ids)),
+            (after, requested)
+        );
         assert!(!is_spared(&scene).await);
     }
 }

@@ -29,6 +29,14 @@ impl LocalNode {
                 blocking(move || partitions::stage_displaced(&run, &of, &partitions, &dirs)).await?;
                 return Ok(ServingAnswer::Done);
             }
+            ServingRequest::AppendProducerIds { end, next } => {
+                blocking(move || {
+                    dirs.iter()
+                        .try_for_each(|dir| metadata::append_producer_ids(&dir.path, end, next))
+                })
+                .await?;
+                return Ok(ServingAnswer::Done);
+            }
             ServingRequest::Settings => return self.settings().await.map(ServingAnswer::Settings),
             ServingRequest::SkipProducerIds {
                 at: Recipient::Controller,
@@ -78,6 +86,9 @@ impl LocalNode {
         settings.defaults = topic_defaults(&broker);
         settings.retentions = retentions.collect();
         (settings.metadata_end, settings.next_producer_id) = (image.end, image.next_producer_id);
+        let dirs = self.spec.dirs_of(&[Dataset::Data]);
+        settings.log_end =
+            blocking(move || Ok::<_, Error>(dirs.iter().find_map(|dir| metadata::log_end(&dir.path)))).await?;
         Ok(settings)
     }
 }

@@ -87,12 +87,12 @@ pub(crate) fn covered<'a>(segment: &Path, names: impl Iterator<Item = &'a str>) 
 }
 
 /// Parses `<end offset>-<epoch>.checkpoint`.
-fn end_of_snapshot(name: &str) -> Option<(i64, i32)> {
+pub(super) fn end_of_snapshot(name: &str) -> Option<(i64, i32)> {
     let (end, epoch) = name.strip_suffix(".checkpoint")?.split_once('-')?;
     Some((end.parse().ok()?, epoch.parse().ok()?))
 }
 
-fn base_of(name: &str) -> Option<i64> {
+pub(super) fn base_of(name: &str) -> Option<i64> {
     name.strip_suffix(".log")?.parse().ok()
 }
 

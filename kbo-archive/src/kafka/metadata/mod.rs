@@ -4,6 +4,7 @@
 //! records. A node's own copy says what the node should hold at that moment. The records and fields were taken from Kafka
 //! 4.1 (JSON schemas and `MetadataRecordSerde`) and tested on files of a real 4.1.1.
 
+mod counter;
 mod live;
 mod log;
 mod moves;
@@ -20,6 +21,8 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use kbo_core::ports::node::{Holders, PartitionState, Replication, TopicSettings, TopicSetup};
 use kbo_core::topics::{Acl, Assigned, Metadata, TopicMetadata};
 
+#[doc(hidden)]
+pub use counter::{append_producer_ids, log_end};
 pub use live::read_in;
 pub use log::{Part, read};
 pub(crate) use log::{covered, read_files};

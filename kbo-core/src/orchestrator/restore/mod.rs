@@ -127,6 +127,8 @@ struct ClusterSettings {
     /// `retention.ms` of the topics that have their own; `None` if no node has answered.
     retentions: Option<BTreeMap<String, i64>>,
     next_producer_id: i64,
+    /// Where the latest metadata log ends, if that of every node is known.
+    log_end: Option<crate::ports::serving::LogEnd>,
 }
 
 impl Orchestrator {
@@ -144,7 +146,12 @@ impl Orchestrator {
         let known: Vec<_> = known.collect();
         let brokers = known.iter().filter(|(role, _)| role.is_broker());
         let all = known.iter().map(|(_, settings)| settings);
+        let ends = all.clone().filter_map(|one| one.log_end);
         ClusterSettings {
+            log_end: ends
+                .clone()
+                .max()
+                .filter(|_| ends.count() == self.cluster.start_order().len()),
             defaults: Defaults::of(brokers.map(|(_, settings)| &settings.defaults)),
             next_producer_id: all.clone().map(|one| one.next_producer_id).max().unwrap_or(0),
             retentions: all.max_by_key(|one| one.metadata_end).map(|one| one.retentions.clone()),

@@ -4,6 +4,7 @@
 use futures_util::future::join_all;
 
 use super::{Restore, having};
+use crate::ids::NodeName;
 use crate::inventory::Node;
 use crate::orchestrator::run::{StepError, wrong};
 use crate::orchestrator::{Orchestrator, Prepared};
@@ -15,6 +16,9 @@ use crate::preflight::Finding;
 /// block of 1,000 for every start of a broker.
 const MARGIN: i64 = 50 * BLOCK;
 const BLOCK: i64 = 1000;
+
+/// A reset that has to move the counter further than this does not ask Kafka for each block.
+const FAR: i64 = MARGIN + 20 * BLOCK;
 
 const REPLAY: &str = "`kbo replay` writes the records with new producer ids; or give kbo's principal CLUSTER_ACTION or IDEMPOTENT_WRITE on the cluster";
 
@@ -92,6 +96,31 @@ impl Restore<'_> {
     pub(super) fn producer_ids_moved_to(&self) -> Option<i64> {
         let has_moved = self.state().skipped == Some(Ok(()));
         has_moved.then(|| self.producer_target())
+    }
+
+    /// Before a controller starts in a reset: moves the counter in its restored files, because the way from the backup's grows with every
+    /// reset. The last block is left to [`Self::skip_producer_ids`], which so sees what Kafka has made of it, and does whatever is left.
+    pub(crate) async fn append_producer_ids(&self, name: &NodeName) {
+        let is_controller = self.o.cluster.node(name).is_some_and(|node| node.role.is_controller());
+        let is_reset = self.plan.restores_cluster() && self.facts.serving.options.trusts_verified;
+        if !is_controller || !is_reset || self.run.is_undoing() {
+            return;
+        }
+        let next = self.producer_target() - BLOCK;
+        let end = {
+            let restored = &self.state().settings;
+            restored
+                .log_end
+                .filter(|_| next.saturating_sub(restored.next_producer_id) > FAR)
+        };
+        if let Some(end) = end
+            && let Err(error) = self
+                .o
+                .ask_node(name, &ServingRequest::AppendProducerIds { end, next })
+                .await
+        {
+            tracing::info!("Kafka has to move its producer ids itself: {error}");
+        }
     }
 
     /// Moves the cluster's counter at the active controller.
