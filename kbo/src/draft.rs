@@ -167,6 +167,8 @@ pub struct Draft {
     pub warn_free_percent: Option<u8>,
     /// Entries of `[retention]`: name of the subtable ("" for `[retention]` itself) and number of days.
     pub retention: Vec<(String, u32)>,
+    /// Whether `ssh.client` is `openssh`.
+    pub(crate) uses_openssh: bool,
     /// `ssh.known_hosts`
     pub known_hosts: Option<String>,
     /// `log.file`
@@ -233,6 +235,7 @@ impl Draft {
             cold: cold.into(),
             warn_free_percent: None,
             retention: vec![],
+            uses_openssh: false,
             known_hosts: None,
             log_file: None,
             engine_socket: None,
@@ -338,10 +341,17 @@ impl Draft {
             return;
         }
         let common = self.common_access();
-        if common == DraftAccess::default() && self.known_hosts.is_none() {
+        if common == DraftAccess::default() && self.known_hosts.is_none() && !self.uses_openssh {
             return;
         }
         page.table("ssh");
+        if self.uses_openssh {
+            page.line(
+                "client",
+                &quoted("openssh"),
+                Some("the ssh of this machine; \"builtin\" needs none"),
+            );
+        }
         access_lines(page, &common, &DraftAccess::default());
         if let Some(file) = &self.known_hosts {
             page.line(

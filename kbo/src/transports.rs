@@ -169,6 +169,7 @@ pub fn ssh_settings(ssh: &Ssh, passphrases: &mut Passphrases) -> Result<SshSetti
     settings.connect_timeout = Duration::from_secs(ssh.connect_timeout_seconds);
     settings.idle_timeout = Duration::from_secs(ssh.idle_timeout_seconds);
     settings.retries = ssh.retries;
+    settings.openssh.clone_from(&ssh.openssh);
     settings.jump = match &ssh.jump {
         Some(jump) => Some(Box::new(ssh_settings(jump, passphrases)?)),
         None => None,

@@ -33,7 +33,7 @@ use crate::settings::Settings;
 pub use crate::sasl::{Mechanism, UnknownMechanism};
 pub use discovered::Discovered;
 pub use kafka::{Kafka, Login};
-pub use ssh::{InvalidJump, Ssh, WantedSsh};
+pub use ssh::{InvalidJump, OpenSsh, Ssh, SshClient, WantedSsh};
 pub use validate::clear_tcp;
 
 /// A valid configuration.

@@ -160,6 +160,8 @@ pub struct RawS3 {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct RawSsh {
+    /// The SSH client. `openssh` is faster, and follows all of ssh's configuration. Default builtin.
+    pub client: Option<super::SshClient>,
     /// Login name. Default root.
     pub user: Option<String>,
     /// Port of the SSH server. Default 22.

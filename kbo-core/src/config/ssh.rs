@@ -3,7 +3,42 @@
 
 use std::path::PathBuf;
 
+use serde::{Deserialize, Serialize};
+
 use crate::ssh_config::{HostText, SshConfig};
+
+/// The program that speaks SSH.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum SshClient {
+    /// kbo itself.
+    #[default]
+    Builtin,
+    /// The system's `ssh`.
+    OpenSsh,
+}
+
+/// What the system's `ssh` is told of a machine. It takes all that is not set here from its configuration.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct OpenSsh {
+    /// Host name, address, or alias.
+    pub name: String,
+    /// TCP port of the SSH server.
+    pub port: Option<u16>,
+    /// Login name.
+    pub user: Option<String>,
+    /// Private key.
+    pub key: Option<PathBuf>,
+    /// The only file with trusted host keys.
+    pub known_hosts: Option<PathBuf>,
+    /// Jump hosts in the syntax of `ssh -J`; `none` for a direct connection.
+    pub jump: Option<String>,
+    /// The files of its configuration. Those that do not exist are passed over.
+    pub files: Vec<PathBuf>,
+}
 
 /// Complete SSH settings for one machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,6 +81,8 @@ pub struct Ssh {
     pub idle_timeout_seconds: u64,
     /// Number of further connection attempts. Only used before anything is stopped.
     pub retries: u32,
+    /// Set if the system's `ssh` is the client. The other fields then are only what kbo understands of its configuration.
+    pub openssh: Option<OpenSsh>,
 }
 
 /// Settings for a machine before `~/.ssh/config` is consulted.
@@ -79,6 +116,10 @@ pub struct WantedSsh {
     pub idle_timeout_seconds: u64,
     /// See [`Ssh`].
     pub retries: u32,
+    /// The program that speaks SSH.
+    pub client: SshClient,
+    /// Whether the system's `ssh` reads its configuration.
+    pub ssh_config: bool,
 }
 
 /// Invalid jump hosts.
@@ -112,6 +153,8 @@ impl WantedSsh {
             connect_timeout_seconds: 10,
             idle_timeout_seconds: 60,
             retries: 2,
+            client: SshClient::Builtin,
+            ssh_config: true,
         }
     }
 
@@ -124,6 +167,24 @@ impl WantedSsh {
         if let Some(way) = way {
             ssh.jump = self.way(&way, &ssh, config, 0)?;
         }
+        let files = config
+            .files()
+            .first()
+            .cloned()
+            .into_iter()
+            .chain(["/etc/ssh/ssh_config".into()]);
+        ssh.openssh = (self.client == SshClient::OpenSsh).then(|| OpenSsh {
+            name: self.host.clone(),
+            port: self.port,
+            user: self.user.clone(),
+            key: self.key.clone(),
+            known_hosts: self.known_hosts.clone(),
+            jump: self
+                .jump
+                .as_ref()
+                .map(|_| ssh.jump_text().unwrap_or_else(|| "none".to_owned())),
+            files: files.filter(|_| self.ssh_config).collect(),
+        });
         Ok(ssh)
     }
 
@@ -159,6 +220,7 @@ impl WantedSsh {
             connect_timeout_seconds: self.connect_timeout_seconds,
             idle_timeout_seconds: self.idle_timeout_seconds,
             retries: self.retries,
+            openssh: None,
         };
         (ssh, self.jump.clone().or(said.jump))
     }

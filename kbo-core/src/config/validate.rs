@@ -551,6 +551,8 @@ pub(super) fn access(
                 connect_timeout_seconds: ssh.connect_timeout_seconds.unwrap_or(10).max(1),
                 idle_timeout_seconds: ssh.idle_timeout_seconds.unwrap_or(60).max(10),
                 retries: ssh.retries.unwrap_or(2),
+                client: ssh.client.unwrap_or_default(),
+                ssh_config: ssh.ssh_config.unwrap_or(true),
                 ..WantedSsh::new(host, path(Path::new("~/.ssh/known_hosts")))
             };
             let decided = wanted.decide(ssh_config).map_err(|error| {

@@ -26,6 +26,10 @@ impl Complaints {
         ring.extend(tail);
     }
 
+    pub(crate) fn clear(&self) {
+        self.ring().clear();
+    }
+
     /// Appends a remark by kbo on its own line.
     pub(crate) fn remark(&self, text: &str) {
         let fresh = self.ring().back().is_none_or(|last| *last == b'\n');

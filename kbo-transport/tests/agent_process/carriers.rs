@@ -45,6 +45,7 @@ pub(crate) async fn every_carrier_conforms() {
     let all = [
         conforms("a child process", Some(Way::Child)),
         conforms("SSH", Sshd::start("").map(Way::Ssh)),
+        conforms("OpenSSH", Sshd::start("").map(Sshd::for_openssh).map(Way::Ssh)),
         conforms("a helper container", Some(Way::Docker)),
         conforms("a service", systemd.map(Way::Service)),
     ];

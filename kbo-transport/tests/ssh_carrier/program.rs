@@ -11,11 +11,12 @@ use kbo_transport::carrier::Carrier;
 use kbo_transport::ssh::SshCarrier;
 use tokio::io::AsyncWriteExt;
 
-/// The names of all files in a directory, including hidden ones.
+/// The names of all files in a directory, including hidden ones, except the record of the last hash.
 fn names(dir: &Path) -> Vec<String> {
     let mut names: Vec<String> = fs::read_dir(dir)
         .unwrap()
         .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+        .filter(|name| name != ".checked")
         .collect();
     names.sort();
     names
@@ -27,7 +28,7 @@ fn only(dir: &Path) -> PathBuf {
     dir.join(&names[0])
 }
 
-async fn echoes(carrier: &SshCarrier) {
+pub(crate) async fn echoes(carrier: &SshCarrier) {
     let mut pipe = carrier.open().await.unwrap();
     pipe.writer.write_all(b"hello").await.unwrap();
     pipe.writer.shutdown().await.unwrap();
@@ -67,6 +68,42 @@ async fn a_damaged_one_is_replaced_and_old_versions_go() {
         names(&sshd.path("agents")),
         [program.file_name().unwrap().to_str().unwrap(), "unrelated"]
     );
+}
+
+#[tokio::test]
+async fn its_hash_is_skipped_only_while_nobody_else_could_have_changed_it() {
+    let prepare = |dir: &Path| {
+        fs::write(dir.join("openssl"), "#!/bin/sh\ntouch \"$0.ran\"\nexec sha256sum\n").unwrap();
+        chmod(&dir.join("openssl"), 0o755);
+    };
+    let Some(sshd) = Sshd::start_with("SetEnv SHLVL=1 PATH={here}:/usr/bin:/bin", prepare) else {
+        return;
+    };
+    // The temporary folder of a container is on an overlay, where every connection hashes.
+    let above = tempfile::tempdir_in("/dev/shm").unwrap();
+    let (mut settings, folder) = (sshd.settings(&["echo"]), above.path().join("agents"));
+    settings.agent_dirs.insert(0, folder.display().to_string());
+    let hashes = async || {
+        echoes(&SshCarrier::new(settings.clone())).await;
+        fs::remove_file(sshd.path("openssl.ran")).is_ok()
+    };
+    assert_eq!([hashes().await, hashes().await, hashes().await], [true, true, false]);
+    let folder = if folder.exists() { folder } else { sshd.path("agents") };
+    let program = only(&folder);
+    for open in [folder.parent().unwrap(), &folder, &folder.join(".checked"), &program] {
+        chmod(open, 0o720);
+        assert!(hashes().await && hashes().await, "{open:?}");
+        chmod(open, 0o700);
+    }
+    assert_eq!([hashes().await, hashes().await], [true, false]);
+    let (text, time) = (
+        fs::read_to_string(&program).unwrap(),
+        program.metadata().unwrap().modified().unwrap(),
+    );
+    fs::write(&program, text.replace("exit 9", "exit 8")).unwrap();
+    fs::File::open(&program).unwrap().set_modified(time).unwrap();
+    assert!(hashes().await);
+    assert_eq!(fs::read_to_string(&program).unwrap(), text);
 }
 
 #[tokio::test]

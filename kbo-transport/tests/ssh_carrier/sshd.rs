@@ -36,6 +36,7 @@ pub(crate) struct Sshd {
     pub(crate) dir: TempDir,
     pub(crate) port: u16,
     child: Child,
+    has_openssh_client: bool,
 }
 
 impl Sshd {
@@ -77,13 +78,24 @@ impl Sshd {
         // Another test may take a free port before sshd does.
         for _ in 0..5 {
             if let Some((port, child)) = listen(program, dir.path(), options).map_err(|error| error.to_string())? {
-                let sshd = Self { dir, port, child };
+                let sshd = Self {
+                    dir,
+                    port,
+                    child,
+                    has_openssh_client: false,
+                };
                 sshd.trust("host_ed25519.pub");
                 return Ok(sshd);
             }
         }
         let log = fs::read_to_string(dir.path().join("sshd.log")).unwrap_or_default();
         Err(format!("sshd does not start: {log}"))
+    }
+
+    /// From now on its settings use the system's ssh, whose configuration is `ssh_config` in the directory.
+    pub(crate) fn for_openssh(mut self) -> Self {
+        self.has_openssh_client = true;
+        self
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
@@ -118,6 +130,12 @@ impl Sshd {
         settings.agent_binary = binary;
         settings.agent_args = role.iter().map(|word| (*word).to_owned()).collect();
         settings.retries = 0;
+        if self.has_openssh_client {
+            let given = settings.openssh.insert(Default::default());
+            (given.name, given.port, given.files) =
+                ("127.0.0.1".to_owned(), Some(self.port), vec![self.path("ssh_config")]);
+            (given.key, given.known_hosts) = (Some(self.path("key")), Some(self.path("known_hosts")));
+        }
         settings
     }
 

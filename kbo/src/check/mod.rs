@@ -81,7 +81,10 @@ impl Cluster {
         let (mut not_followed, mut nodes) = (BTreeSet::new(), vec![]);
         for (name, facts) in plan.nodes().iter().chain(&plan.prepared.facts.companions) {
             let mut reached_at = None;
-            if let Some(Access::Ssh(ssh)) = self.config().access.get(name) {
+            // The system's ssh follows every line, and may reach a node elsewhere than kbo would.
+            if let Some(Access::Ssh(ssh)) = self.config().access.get(name)
+                && ssh.openssh.is_none()
+            {
                 not_followed.extend(ssh.way().flat_map(|host| host.unfollowed.iter().cloned()));
                 if ssh.way().any(|host| host.is_from_ssh_config) {
                     reached_at = Some(ssh.way().map(Ssh::address).collect::<Vec<_>>().join(" through "));

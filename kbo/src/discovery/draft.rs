@@ -74,6 +74,8 @@ pub struct Drafting {
     pub name: Option<String>,
     /// `storage.cold`
     pub cold: Option<String>,
+    /// Whether `ssh.client` is `openssh`.
+    pub(crate) uses_openssh: bool,
     /// `ssh.known_hosts`
     pub known_hosts: Option<PathBuf>,
     /// `engine.socket`
@@ -135,6 +137,7 @@ impl Drafting {
             "`kbo check` tests it; docs/configuration.md describes all keys.".to_owned(),
         ];
         draft.id = id.map(|id| Commented::with(id, "as in every meta.properties; kbo checks it"));
+        draft.uses_openssh = self.uses_openssh;
         draft.known_hosts = self.known_hosts.as_ref().map(|file| absolute(file));
         draft.docker = docker.map(|host| Some(host).filter(|host| host != LOCAL_ENGINE));
         draft.containers = containers(&found, is_docker);

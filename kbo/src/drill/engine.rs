@@ -69,6 +69,12 @@ fn login(config: &Config, on: &str) -> Result<Ssh, Error> {
     });
     match of_nodes {
         Some(ssh) => Ok(Ssh {
+            openssh: ssh.openssh.clone().map(|mut given| {
+                (given.name, given.port, given.user) = (name, port, user.clone().or(given.user));
+                given.key = given.key.or_else(|| ssh.keys.first().cloned());
+                given.jump = given.jump.or_else(|| ssh.jump_text());
+                given
+            }),
             host: own.host,
             port: own.port,
             user: user.unwrap_or_else(|| ssh.user.clone()),

@@ -2,9 +2,10 @@
 
 use std::path::Path;
 
-use kbo_core::config::clear_tcp;
+use kbo_core::config::{SshClient, clear_tcp};
 use kbo_core::ids::ClusterName;
-use kbo_transport::ssh::SshSettings;
+use kbo_core::ports::node::NodeError;
+use kbo_transport::ssh::{SshSettings, openssh_user};
 use kbo_transport::survey::{self, Survey};
 use serde::Serialize;
 
@@ -62,6 +63,9 @@ pub struct OtherContainer {
 /// A site with its login, if it is reached over SSH.
 type Place = (Site, Option<SshSettings>);
 
+/// The survey of each site, or why there is none.
+type Results = Vec<(Result<Survey, NodeError>, Site)>;
+
 impl Init {
     /// Examines the containers, and writes the kbo.toml of their cluster.
     ///
@@ -70,11 +74,11 @@ impl Init {
     pub async fn survey(&self, source: Source, operator: &impl Operator) -> Result<SurveyReport, Error> {
         let (mut surveys, mut drafting) = match source {
             Source::Found(found) => (found.surveys, found.drafting),
-            Source::Engine(address) => (self.look(vec![engine(address)?], operator).await?, Drafting::default()),
-            Source::Hosts(hosts, passphrases) => {
-                let places = self.logins(&hosts, passphrases)?;
-                (self.look(places, operator).await?, Drafting::default())
-            }
+            Source::Engine(address) => (
+                all(self.look(vec![engine(address)?]).await?, operator)?,
+                Drafting::default(),
+            ),
+            Source::Hosts(hosts, passphrases) => self.look_over_ssh(&hosts, passphrases, operator).await?,
         };
         drafting.name = self.name.clone().or(drafting.name);
         drafting.cold = self.cold.clone().or(drafting.cold);
@@ -156,9 +160,50 @@ impl Init {
         })
     }
 
-    fn logins(&self, hosts: &Hosts, mut passphrases: Passphrases) -> Result<Vec<Place>, Error> {
+    /// The system's ssh is the client if it reaches all hosts.
+    async fn look_over_ssh(
+        &self,
+        hosts: &Hosts,
+        mut passphrases: Passphrases,
+        operator: &impl Operator,
+    ) -> Result<(Vec<(Site, Survey)>, Drafting), Error> {
+        let by_openssh = self
+            .look(self.logins(hosts, SshClient::OpenSsh, &mut passphrases)?)
+            .await?;
+        let mut drafting = Drafting::default();
+        let Some(why) = by_openssh.iter().find_map(|(survey, _)| survey.as_ref().err()) else {
+            drafting.uses_openssh = true;
+            return Ok((all(by_openssh, operator)?, drafting));
+        };
+        // The built-in client does not know all the files in which ssh finds that.
+        let is_revoked = |error: &NodeError| error.message.contains("a key is revoked");
+        if by_openssh
+            .iter()
+            .any(|(survey, _)| survey.as_ref().is_err_and(is_revoked))
+        {
+            return Ok((all(by_openssh, operator)?, drafting));
+        }
+        let places = self.logins(hosts, SshClient::Builtin, &mut passphrases)?;
+        let needs_openssh = places
+            .iter()
+            .flat_map(|(_, login)| login)
+            .any(|login| !login.unfollowed.is_empty());
+        let by_builtin = self.look(places).await?;
+        // If both fail on the same way, one reason is enough.
+        if needs_openssh || by_builtin.iter().all(|(survey, _)| survey.is_ok()) {
+            operator.notice(&format!(
+                "kbo uses its built-in SSH client, because the system's has failed: {}",
+                why.message
+            ));
+        }
+        Ok((all(by_builtin, operator)?, drafting))
+    }
+
+    fn logins(&self, hosts: &Hosts, client: SshClient, passphrases: &mut Passphrases) -> Result<Vec<Place>, Error> {
         let mut places = vec![];
-        for mut ssh in hosts.resolve_with(|ssh| (ssh.retries, ssh.known_hosts) = (1, self.known_hosts.clone()))? {
+        for mut ssh in hosts
+            .resolve_with(|ssh| (ssh.client, ssh.retries, ssh.known_hosts) = (client, 1, self.known_hosts.clone()))?
+        {
             // kbo.toml names the key unless ~/.ssh/config provides it.
             let mut key = hosts.key.clone();
             if ssh.keys.is_empty() {
@@ -168,22 +213,33 @@ impl Init {
                     None => ssh.identities_only = false,
                 }
             }
-            let access = DraftAccess {
+            let mut access = DraftAccess {
                 user: Some(ssh.user.clone()),
                 port: (ssh.port != 22).then_some(ssh.port),
                 key: key.as_deref().map(absolute),
                 jump: ssh.jump_text(),
                 r#become: ssh.r#become.then_some(true),
             };
-            let settings = ssh_settings(&ssh, &mut passphrases)?;
+            let settings = ssh_settings(&ssh, passphrases)?;
+            match &ssh.openssh {
+                // kbo.toml must not overrule what only ssh can work out.
+                Some(given) if ssh.way().any(|host| !host.unfollowed.is_empty()) => {
+                    (access.user, access.port, access.jump) = (given.user.clone(), given.port, given.jump.clone());
+                }
+                Some(given) => {
+                    (access.user, access.port) = (openssh_user(&settings), access.port.or(given.port));
+                    access.jump.clone_from(&given.jump);
+                }
+                None => {}
+            }
             // By its name in ~/.ssh/config, which may have settings that kbo.toml cannot express.
             places.push((Site::Ssh(ssh.named, access), Some(settings)));
         }
         Ok(places)
     }
 
-    /// Examines all hosts at once. If one fails, nothing is written, since the result could be half a cluster.
-    async fn look(&self, places: Vec<Place>, operator: &impl Operator) -> Result<Vec<(Site, Survey)>, Error> {
+    /// Examines all hosts at once.
+    async fn look(&self, places: Vec<Place>) -> Result<Results, Error> {
         let socket = self.engine_socket.as_deref().unwrap_or(LOCAL_ENGINE);
         let mut tasks = vec![];
         for (site, login) in places {
@@ -195,35 +251,40 @@ impl Init {
                 }
             }));
         }
-        let (mut surveys, mut failures) = (vec![], vec![]);
-        for task in tasks {
-            let died = |error| Error::new(Outcome::Failed, format!("a task died: {error}"));
-            match task.await.map_err(died)? {
-                (Ok(survey), site) => surveys.push((site, survey)),
-                (Err(error), site) => {
-                    let mut error = Error::new(Outcome::Failed, &error.message)
-                        .maybe_hint(error.hint.clone())
-                        .caused_by(error);
-                    if !error.message.contains(&site.shown()) {
-                        error = error.of(site.shown());
-                    }
-                    operator.failure(&error);
-                    failures.push((site, error));
+        let results = futures_util::future::try_join_all(tasks).await;
+        results.map_err(|error| Error::new(Outcome::Failed, format!("a task died: {error}")))
+    }
+}
+
+/// The surveys of all sites. If one has failed, nothing is written, since the result could be half a cluster.
+fn all(results: Results, operator: &impl Operator) -> Result<Vec<(Site, Survey)>, Error> {
+    let (mut surveys, mut failures) = (vec![], vec![]);
+    for result in results {
+        match result {
+            (Ok(survey), site) => surveys.push((site, survey)),
+            (Err(error), site) => {
+                let mut error = Error::new(Outcome::Failed, &error.message)
+                    .maybe_hint(error.hint.clone())
+                    .caused_by(error);
+                if !error.message.contains(&site.shown()) {
+                    error = error.of(site.shown());
                 }
+                operator.failure(&error);
+                failures.push((site, error));
             }
         }
-        let Some((site, first)) = failures.first() else {
-            return Ok(surveys);
-        };
-        let mut text = format!("not every host or engine could be examined, and nothing was written: {first}");
-        if failures.len() > 1 {
-            text += &format!("; and {} more, see above", failures.len() - 1);
-        }
-        Err(Error::new(Outcome::Failed, text).hint(match site {
+    }
+    let Some((site, first)) = failures.first() else {
+        return Ok(surveys);
+    };
+    let mut text = format!("not every host or engine could be examined, and nothing was written: {first}");
+    if failures.len() > 1 {
+        text += &format!("; and {} more, see above", failures.len() - 1);
+    }
+    Err(Error::new(Outcome::Failed, text).hint(match site {
             Site::Engine(_) => "select another engine with --docker ENGINE",
             Site::Ssh(..) => "set up logins with `kbo ssh-setup`, select another engine with --engine-socket, and leave out hosts that are not nodes",
         }))
-    }
 }
 
 fn engine(address: Option<String>) -> Result<Place, Error> {

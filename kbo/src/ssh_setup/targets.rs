@@ -116,6 +116,7 @@ impl SshSetup {
 pub(crate) fn add_key(host: &mut Ssh, key: &PathBuf) {
     // The login has to work with this key, not with one that an ssh-agent happens to hold.
     host.identities_only = true;
+    host.openssh.iter_mut().for_each(|given| given.key = Some(key.clone()));
     let mut hop = Some(host);
     while let Some(host) = hop {
         if !host.keys.contains(key) {

@@ -43,10 +43,26 @@ impl Kbo {
         Ok(Self::new(std::path::absolute(crate::test::kbo_for_benchmarks()?)?, lab))
     }
 
+    /// Goes on with a copy of the program, in which the switch of kbo-sha256 is off.
+    pub(super) fn turn_sha_off(&mut self) -> Result<()> {
+        const ON: &[u8] = b"kbo-sha256 may use SHA: 1";
+        let (mut bytes, copy) = (fs::read(&self.program)?, crate::target_dir()?.join("kbo-without-sha"));
+        let at = bytes.windows(ON.len()).position(|found| found == ON);
+        bytes[at.context("this kbo cannot turn the SHA instructions off")? + ON.len() - 1] = b'0';
+        fs::copy(&self.program, &copy).and_then(|_| fs::write(&copy, bytes))?;
+        self.program = copy;
+        Ok(())
+    }
+
     /// The program with its configuration.
     pub(super) fn command(&self) -> Command {
         let mut command = Command::new(&self.program);
         command.arg("--config").arg(&self.config);
+        // The client that `kbo init` chooses, unless the variable names the other.
+        command.env(
+            "KBO_SSH_CLIENT",
+            std::env::var_os("KBO_SSH_CLIENT").unwrap_or_else(|| "openssh".into()),
+        );
         command
     }
 

@@ -35,7 +35,7 @@ pub(super) fn measure(lab: &Lab, kbo: &Kbo, table: &mut Table, what: &str) -> Re
 }
 
 /// Copies the data of all nodes at once with OpenSSH. Returns the time in seconds.
-fn openssh(lab: &Lab) -> Result<f64> {
+pub(super) fn openssh(lab: &Lab) -> Result<f64> {
     let dir = lab.dir();
     let out = crate::target_dir()?.join("bench");
     fs::create_dir_all(&out).with_context(|| format!("cannot create {}", out.display()))?;

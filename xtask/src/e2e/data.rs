@@ -43,6 +43,15 @@ pub(crate) fn seed_less(lab: &Lab, share: u64) -> Result<()> {
     .context("cannot fill the topics")
 }
 
+/// The producer id of the first batch in the directory of a partition.
+pub(super) fn first_producer_id(partition: &std::path::Path) -> Result<i64> {
+    let segment = partition.join("00000000000000000000.log");
+    let batch = std::fs::read(&segment).with_context(|| format!("cannot read {}", segment.display()))?;
+    Ok(i64::from_be_bytes(
+        batch.get(43..51).context("the segment has no batch")?.try_into()?,
+    ))
+}
+
 /// Creates a topic, and writes one in `share` of its records.
 pub(super) fn fill(topic: &str, share: u64, mut client: impl FnMut(&[&str]) -> Result<Value>) -> Result<()> {
     let compaction: &[&str] = match topic {

@@ -1,6 +1,6 @@
 //! Restores after lost disks and with stopped nodes, and restores of data only.
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
 use super::world::text;
 use super::{Case, World, data, nodes};
@@ -8,7 +8,33 @@ use super::{Case, World, data, nodes};
 pub(super) const CASES: &[Case] = &[
     Case::new("a_wiped_broker_and_a_wiped_controller_come_back", wiped).long(),
     Case::new("a_stopped_node_stays_stopped_and_data_alone_is_restored", stopped_node).long(),
+    Case::new("a_late_reset_moves_the_producer_ids_of_a_quorum", late_reset).long(),
 ];
+
+/// Each restore takes the producer ids as far as a dozen resets do.
+fn late_reset(world: &mut World) -> Result<()> {
+    let digest = world.seeded()?;
+    world.kbo.expect(0, &["backup", "--name", "late"])?;
+    let (restore, mut last): (&[&str], _) = (&["restore", "late", "--yes"], 0);
+    for command in [restore, restore, &["reset", "late"]] {
+        world.kbo.expect(0, command)?;
+        world.lab.wait_ready(super::WHOLE)?;
+        data::unchanged(&world.lab, &digest)?;
+        data::write_since(&world.lab, 1_000_000)?;
+        let id = data::first_producer_id(
+            &world
+                .lab
+                .data_path(&world.broker(1))?
+                .join(format!("{}-0", data::SINCE)),
+        )?;
+        ensure!(
+            id > last + 3000,
+            "after {command:?} the id {id} follows {last} without a margin"
+        );
+        last = id;
+    }
+    world.kbo.expect(0, &["unpin", "late"]).map(drop)
+}
 
 fn wiped(world: &mut World) -> Result<()> {
     let backup = world.full()?;

@@ -36,6 +36,9 @@ pub struct Args {
     /// Only these cells: PHASE/FAULT
     #[arg(long, num_args = 1..)]
     cell: Vec<String>,
+    /// With the system's ssh as the client; the table of results stays that of the built-in one
+    #[arg(long)]
+    openssh: bool,
     /// Only list the names of the cells
     #[arg(long)]
     list: bool,
@@ -85,8 +88,10 @@ impl Cell {
             row.after
         ));
         let (verdict, mut table) = (row.verdict.clone(), Table::load()?);
-        table.note(self, row)?;
-        reliability::record_rows("faults", &table.summary(&matrix()))?;
+        if !stage.uses_openssh {
+            table.note(self, row)?;
+            reliability::record_rows("faults", &table.summary(&matrix()))?;
+        }
         ensure!(verdict == "held", "{verdict}");
         Ok(())
     }
@@ -138,6 +143,9 @@ pub fn run(args: &Args) -> Result<ExitCode> {
     }
     lab::possible()?;
     let (mut stage, mut code) = (Stage::set()?, ExitCode::SUCCESS);
+    if args.openssh {
+        (stage.kbo, stage.uses_openssh) = (stage.kbo.with("KBO_SSH_CLIENT", "openssh"), true);
+    }
     for cell in &in_turns(cells) {
         if let Err(error) = cell.is_possible(&stage) {
             say(&format!("!! NOT RUN: {}: {error:#}", cell.name()));

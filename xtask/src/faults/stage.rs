@@ -30,6 +30,7 @@ pub(crate) struct Stage {
     pub(super) world: World,
     /// kbo with short timeouts, and a store on a separate disk.
     pub(super) kbo: Kbo,
+    pub(super) uses_openssh: bool,
     /// The broker to which faults are applied. It is the first to stop and the last to start.
     pub(super) node: String,
     /// Mount point of the store's disk.
@@ -69,6 +70,7 @@ impl Stage {
         Ok(Self {
             proxy: super::network::proxy(&world.lab, &node)?,
             client,
+            uses_openssh: false,
             kbo,
             node,
             store: disk.0.clone(),

@@ -49,6 +49,20 @@ const INSTANT: [&str; 11] = [
     "--around topic --rounds 7",
 ];
 
+/// The faults that meet the SSH client, or the process that has started it. Their cells are played with both clients.
+const OF_CONNECTIONS: [&str; 10] = [
+    "agent-corrupt delayed lossy slow",
+    "agent-killed",
+    "cable-pulled",
+    "centre-frozen centre-gone",
+    "centre-killed",
+    "hangup one-way",
+    "interrupted",
+    "interrupted-twice",
+    "node-rebooted",
+    "reset",
+];
+
 /// Further tasks, each with a guess of its minutes.
 const TASKS: [(&str, u64); 13] = [
     ("manual", 25),
@@ -100,6 +114,10 @@ pub(super) fn all() -> Vec<Check> {
     }
     for (task, minutes) in TASKS {
         add("task", task, minutes, Work::Task(task.to_owned()));
+    }
+    for faults in OF_CONNECTIONS {
+        let task = format!("faults --openssh --fault {faults}");
+        add("task", &task, 20, Work::Task(task.clone()));
     }
     for cell in faults::in_turns(faults::matrix()) {
         add("faults", &cell.name(), 1, Work::Cell(cell));

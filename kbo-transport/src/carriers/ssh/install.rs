@@ -7,10 +7,9 @@ use std::io;
 
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use sha2::{Digest, Sha256};
-use ssh2::Session;
 
 use super::SshSettings;
-use super::command::{self, Ended};
+use super::command::{self, Ended, Errors, Input, Shell};
 use super::quote::{quote, sh};
 use crate::carriers::binary::{HashedBinary, machines};
 use crate::carriers::complaints::printable;
@@ -26,9 +25,9 @@ pub(super) fn launch(binary: &HashedBinary, path: &str, file: &str) -> String {
 }
 
 /// Finds the agent's program on the node, or uploads it. Returns its path on the node.
-pub(super) fn install(session: &Session, settings: &SshSettings, binary: &HashedBinary) -> Result<String, NodeError> {
+pub(super) fn install(shell: &dyn Shell, settings: &SshSettings, binary: &HashedBinary) -> Result<String, NodeError> {
     let node = Node {
-        session,
+        shell,
         settings,
         binary,
         tag: crate::carriers::unique_tag(),
@@ -59,7 +58,7 @@ pub(super) fn install(session: &Session, settings: &SshSettings, binary: &Hashed
             Ok(path) => return Ok(path),
             Err(why) => {
                 if survey.made {
-                    node.run(&format!("rmdir {}", quote(&folder)), io::empty())?;
+                    node.run(&format!("rmdir {}", quote(&folder)))?;
                 }
                 refusals.push((folder, why));
             }
@@ -96,7 +95,7 @@ struct Survey {
 }
 
 struct Node<'a> {
-    session: &'a Session,
+    shell: &'a dyn Shell,
     settings: &'a SshSettings,
     binary: &'a HashedBinary,
     /// Makes temporary names unique, since several connections may install at the same time.
@@ -104,8 +103,12 @@ struct Node<'a> {
 }
 
 impl Node<'_> {
-    fn run(&self, script: &str, input: impl io::Read) -> Result<Ended, NodeError> {
-        command::run(self.session, self.settings, &sh(script, self.settings.sudo()), input)
+    fn run(&self, script: &str) -> Result<Ended, NodeError> {
+        self.feed(script, (&mut io::empty(), 0))
+    }
+
+    fn feed(&self, script: &str, input: Input<'_>) -> Result<Ended, NodeError> {
+        command::run(self.shell, self.settings, &sh(script, self.settings.sudo()), input)
     }
 
     /// Checks whether the program is already there and, if not, where it could be installed.
@@ -122,7 +125,7 @@ impl Node<'_> {
             )
             .hint("set [ssh] agent_dir to an absolute path"));
         }
-        let ended = self.run(&self.survey_script(skip), io::empty())?;
+        let ended = self.run(&self.survey_script(skip))?;
         let survey = read_survey(&ended.output);
         if survey.machine.is_some() {
             return Ok(survey);
@@ -163,21 +166,26 @@ impl Node<'_> {
         let files = self.files().map(|(suffix, HashedBinary { size, sha256, .. })| {
             format!(r#"has "$f"{} {size} {sha256} || continue"#, quote(&suffix))
         });
+        let paths = Vec::from_iter(self.files().map(|(suffix, _)| format!(r#""$f"{}"#, quote(&suffix)))).join(" ");
         let temporary = quote(&format!(".kbo-probe-{}", self.tag));
         [
             "umask 077",
             HASH,
             MINE,
             HAS,
+            STATE,
             r#"a=$(uname -m); echo "kbo-machine $a""#,
             // Change nothing on a node with another architecture.
             &format!(r#"case "$a" in {machine}) ;; *) exit 0 ;; esac"#),
             // Is the program already there?
             &format!("n={name}; for d in {folders}; do f=\"$d/$n\""),
             r#"mine "$d" || continue"#,
+            &format!("v=$(state {paths} 2> /dev/null) || v="),
+            r#"[ -n "$v" ] && [ "$v" = "$(cat "$d/.checked" 2> /dev/null)" ] && { echo "kbo-found $d"; exit 0; }"#,
             &files.collect::<Vec<_>>().join("; "),
             &format!("{probe} < /dev/null > /dev/null 2>&1 || continue"),
             r#"[ -n "$h" ] || echo kbo-unhashed"#,
+            r#"[ -z "$h" ] || [ -z "$v" ] || printf '%s\n' "$v" > "$d/.checked""#,
             r#"echo "kbo-found $d""#,
             r#"[ -z "$h" ] || exit 0; done"#,
             // If not, which directory is usable?
@@ -224,7 +232,7 @@ impl Node<'_> {
         let (d, t, f) = (quote(folder), quote(&temporary), quote(&path));
         // Libraries stay only with a program, which another connection may have installed meanwhile.
         let given_up = |why| {
-            self.run(&format!("rm -f {t}; [ -f {f} ] || rm -rf {f}.lib"), io::empty())
+            self.run(&format!("rm -f {t}; [ -f {f} ] || rm -rf {f}.lib"))
                 .map(|_| Err(why))
         };
         for (suffix, file) in self.files() {
@@ -236,7 +244,7 @@ impl Node<'_> {
                     "umask 077; mkdir -p {f}.lib && [ -O {f}.lib ] && mv -f {t} {f}{}",
                     quote(&suffix)
                 );
-                let ended = self.run(&rename, io::empty())?;
+                let ended = self.run(&rename)?;
                 if ended.status != Some(0) {
                     return given_up(complaint(&ended));
                 }
@@ -256,7 +264,7 @@ impl Node<'_> {
             "echo kbo-installed".into(),
         ]
         .join("; ");
-        let ended = self.run(&finish, io::empty())?;
+        let ended = self.run(&finish)?;
         match values(&ended.output, "kbo-installed").next() {
             Some(_) => Ok(Ok(path)),
             None => given_up(complaint(&ended)),
@@ -265,7 +273,7 @@ impl Node<'_> {
 
     /// Uploads a file, and compares its size and digest. Returns the difference, or `None` if there is none.
     fn upload(&self, binary: &HashedBinary, path: &str) -> Result<Option<String>, NodeError> {
-        let file = binary.reader().map_err(|error| {
+        let mut file = binary.reader().map_err(|error| {
             NodeError::new(
                 NodeErrorKind::Agent,
                 format!("the agent's program cannot be read on this machine: {error}"),
@@ -280,7 +288,7 @@ impl Node<'_> {
             r#"chmod 700 "$t"; echo "kbo-size $(wc -c < "$t")"; echo "kbo-sha256 $(hash "$t")""#.into(),
         ]
         .join("; ");
-        let ended = self.run(&upload, file)?;
+        let ended = self.feed(&upload, (&mut file, binary.size))?;
         let Some(size) = values(&ended.output, "kbo-size").next() else {
             return Ok(Some(complaint(&ended)));
         };
@@ -299,13 +307,19 @@ impl Node<'_> {
         let mut hash = Sha256::new();
         let script = format!("cat {}", quote(path));
         let cat = sh(&script, self.settings.sudo());
-        command::output(self.session, self.settings, &cat, |bytes| hash.update(bytes))?;
+        self.shell.exchange(
+            self.settings,
+            &cat,
+            Errors::Dropped,
+            (&mut io::empty(), 0),
+            &mut |bytes| hash.update(bytes),
+        )?;
         Ok(hex::encode(hash.finalize()))
     }
 }
 
 /// A shell function that prints the SHA-256 digest of a file, or nothing if the node has no tool for it.
-/// Every connection waits for it. OpenSSL uses the processor's SHA instructions, and many builds of sha256sum do not.
+/// OpenSSL uses the processor's SHA instructions, and many builds of sha256sum do not.
 const HASH: &str = "hash() { for c in 'openssl dgst -sha256 -r' sha256sum 'shasum -a 256'; do \
     h=$($c < \"$1\" 2> /dev/null) || continue; h=${h%% *}; [ ${#h} -eq 64 ] && { echo \"$h\"; return; }; done; }";
 
@@ -316,6 +330,16 @@ const MINE: &str = "mine() { [ -d \"$1\" ] && [ -O \"$1\" ] || return 1; case \"
 /// A shell function: whether a file and its directory belong to our user, and it has this size and digest. It sets `h` as `hash` prints it.
 const HAS: &str = "has() { [ -O \"${1%/*}\" ] && [ -f \"$1\" ] && [ -O \"$1\" ] && [ -x \"$1\" ] && \
     [ \"$(wc -c < \"$1\")\" -eq \"$2\" ] || return 1; h=$(hash \"$1\"); [ -z \"$h\" ] || [ \"$h\" = \"$3\" ]; }";
+
+/// A shell function that prints what changes whenever one of these files in `$d` does. While that is as it was before their last hash, they
+/// are not hashed again. No program can set a change time, and a power cut changes the id of the boot. It fails if others than root and our
+/// user could write to a file, to a directory above it or to the record, or if another machine or program may serve the filesystem.
+const STATE: &str = "state() { case $(stat -f -c %T \"$d\") in ext2/ext3 | xfs | btrfs | zfs | f2fs | tmpfs) ;; *) return 1 ;; esac; \
+    [ ! -k \"$d\" ] && [ -x \"$f\" ] && cat /proc/sys/kernel/random/boot_id && stat -c '%n %d %i %s %z' \"$@\" || return 1; \
+    for p in \"$@\"; do while [ \"$p\" != \"${p%/*}\" ]; do p=${p%/*}; set -- \"$@\" \"${p:-/}\"; done; done; \
+    if [ -e \"$d/.checked\" ] || [ -h \"$d/.checked\" ]; then set -- \"$@\" \"$d/.checked\"; fi; \
+    o=$(find \"$@\" -prune '(' ! -user 0 ! -user \"$(id -u)\" -o '(' -perm -020 -o -perm -002 ')' ! '(' -type d -perm -1000 ')' ')' -print) && \
+    [ -z \"$o\" ]; }";
 
 /// The text after `word` in each line that starts with it. Other lines may come from login scripts.
 fn values<'a>(output: &'a [u8], word: &str) -> impl Iterator<Item = String> + use<'a> {

@@ -1,5 +1,7 @@
 //! The SSH carrier: installs the agent on a node and communicates with it over one SSH channel.
 //!
+//! The client is the system's `ssh` (`openssh`), or the built-in libssh2. Both share `turns`, `command` and `install`.
+//!
 //! libssh2 is a blocking library with one lock per session: while one task reads a channel, another cannot write to it.
 //! So each connection has its own thread, which owns the socket, the session and the channels. It connects, checks the
 //! host key, logs in and installs the agent. Then it moves bytes between the channel and two bounded queues without
@@ -31,6 +33,7 @@ mod known_hosts;
 mod link;
 mod login;
 mod new_key;
+mod openssh;
 mod pump;
 mod quote;
 pub mod relay;
@@ -45,6 +48,7 @@ use std::thread;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use kbo_core::config::OpenSsh;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::secret::Secret;
 use tokio::sync::oneshot;
@@ -54,7 +58,9 @@ use crate::carriers::complaints::Complaints;
 use crate::carriers::{AgentPipe, Carrier};
 pub use agent_keys::agent_has;
 pub use key_file::{key_is_encrypted, read_passphrase};
-use link::{Guard, Link};
+use link::{Guard, Link, Sleeper};
+#[doc(hidden)]
+pub use openssh::openssh_user;
 use pump::Pump;
 
 /// A private key for the login.
@@ -123,6 +129,8 @@ pub struct SshSettings {
     pub retries: u32,
     /// Size of the receive window in bytes, which limits unread data from the node; at least one packet.
     pub window: u32,
+    /// If set, the system's `ssh` is the client, and finds the host, the way and the keys by this.
+    pub openssh: Option<OpenSsh>,
 }
 
 impl SshSettings {
@@ -151,6 +159,7 @@ impl SshSettings {
             idle_timeout: Duration::from_secs(45),
             retries: 2,
             window: 4 * 1024 * 1024,
+            openssh: None,
         }
     }
 
@@ -222,19 +231,16 @@ impl Carrier for SshCarrier {
         };
         thread::Builder::new()
             .name(format!("ssh-{}", self.settings.host))
-            .spawn(move || match job.prepare() {
-                Err(error) => drop(ready.send(Err(error))),
-                Ok(opened) => {
-                    let (pump, ends) = Pump::new(opened, &job.settings, job.link, wake, job.complaints);
-                    if ready.send(Ok(ends)).is_ok() {
-                        pump.run();
-                    }
-                }
-            })
+            .spawn(move || job.run(ready, wake))
             .map_err(failed)?;
         let died = || self.settings.error(NodeErrorKind::Unreachable, "the connection failed");
-        let (reader, writer) = is_ready.await.map_err(|_| died())??;
-        Ok(AgentPipe::new(reader, writer, &complaints, guard))
+        Ok(match is_ready.await.map_err(|_| died())?? {
+            Streams::Builtin(reader, writer) => AgentPipe::new(reader, writer, &complaints, guard),
+            Streams::OpenSsh(socket, end) => {
+                let (reader, writer) = openssh::streams(socket, end).map_err(failed)?;
+                AgentPipe::new(reader, writer, &complaints, guard)
+            }
+        })
     }
 
     fn describe(&self) -> String {
@@ -242,13 +248,21 @@ impl Carrier for SshCarrier {
     }
 }
 
-/// A connection with a running agent.
+/// The streams of an agent that a connection's thread has started.
+enum Streams {
+    Builtin(stream::Reader, stream::Writer),
+    /// With the way in which ssh ends.
+    OpenSsh(std::os::unix::net::UnixStream, oneshot::Receiver<std::io::Result<()>>),
+}
+
+/// A connection of the built-in client with a running agent.
 struct Opened {
     connection: connect::Connection,
     channel: ssh2::Channel,
 }
 
 /// Everything that a connection's thread needs.
+#[derive(Clone)]
 struct Job {
     settings: Arc<SshSettings>,
     link: Arc<Link>,
@@ -256,28 +270,74 @@ struct Job {
 }
 
 impl Job {
-    /// The blocking part: from connecting to starting the agent.
+    /// Connects, starts the agent, and looks after the connection until it ends.
+    fn run(self, ready: oneshot::Sender<Result<Streams, NodeError>>, wake: Sleeper) {
+        match self.settings.openssh.as_ref().map(|given| self.prepare_openssh(given)) {
+            Some(Ok((client, socket))) => {
+                let (tell, end) = oneshot::channel();
+                drop(ready.send(Ok(Streams::OpenSsh(socket, end))));
+                drop(tell.send(client.supervise(&wake)));
+            }
+            Some(Err(error)) => drop(ready.send(Err(error))),
+            None => match self.prepare() {
+                Ok(opened) => {
+                    let (pump, (reader, writer)) = Pump::new(opened, &self.settings, self.link, wake, self.complaints);
+                    if ready.send(Ok(Streams::Builtin(reader, writer))).is_ok() {
+                        pump.run();
+                    }
+                }
+                Err(error) => drop(ready.send(Err(error))),
+            },
+        }
+    }
+
     fn prepare(&self) -> Result<Opened, NodeError> {
         let settings = &*self.settings;
-        // Read the program first. If that fails, there is no need to connect.
-        let binary = HashedBinary::hashed(&self.settings.agent_binary)?;
-        let mut connection = self.connect()?;
+        let (binary, mut connection) = self.connect(|| connect::connect(settings, &self.link))?;
         login::log_in(&connection, settings)?;
         let session = &connection.session;
         session.set_timeout(millis(settings.connect_timeout.max(command::PATIENCE)));
-        let path = install::install(session, settings, &binary)?;
-        let quoted = quote::quote(&path);
-        let channel = command::start_agent(session, settings, &install::launch(&binary, &quoted, &quoted))?;
+        let channel = command::start_agent(session, settings, &self.install(session, &binary)?)?;
         connection.turn = None;
-        tracing::debug!(node = %settings.peer(), program = %path, "agent started");
         Ok(Opened { connection, channel })
     }
 
+    fn prepare_openssh(&self, given: &OpenSsh) -> Result<(openssh::Client, std::os::unix::net::UnixStream), NodeError> {
+        let (binary, mut client) = self.connect(|| openssh::Client::connect(self, given))?;
+        let command = client.job.install(&client, &binary)?;
+        client.start_agent(&command).map(|socket| (client, socket))
+    }
+
+    /// Installs the agent. Returns the command that starts it.
+    fn install(&self, shell: &dyn command::Shell, binary: &HashedBinary) -> Result<String, NodeError> {
+        let path = install::install(shell, &self.settings, binary)?;
+        tracing::debug!(node = %self.settings.peer(), program = %path, "starting the agent");
+        let quoted = quote::quote(&path);
+        Ok(command::agent(
+            &self.settings,
+            &install::launch(binary, &quoted, &quoted),
+        ))
+    }
+
+    /// Connects, and hashes the agent's program meanwhile.
+    fn connect<T>(&self, connect: impl Fn() -> Result<T, NodeError>) -> Result<(HashedBinary, T), NodeError> {
+        thread::scope(|scope| {
+            let hashing = scope.spawn(|| HashedBinary::hashed(&self.settings.agent_binary));
+            let connected = self.retrying(connect);
+            Ok((
+                hashing
+                    .join()
+                    .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?,
+                connected?,
+            ))
+        })
+    }
+
     /// Connects, with retries after a refused or lost connection. A wrong host key or a rejected login is not retried.
-    fn connect(&self) -> Result<connect::Connection, NodeError> {
+    fn retrying<T>(&self, connect: impl Fn() -> Result<T, NodeError>) -> Result<T, NodeError> {
         let mut attempt = 0;
         loop {
-            let error = match connect::connect(&self.settings, &self.link) {
+            let error = match connect() {
                 Ok(connection) => return Ok(connection),
                 Err(error) => error,
             };

@@ -150,7 +150,12 @@ pub fn install(settings: &SshSettings, password: &Secret, key: &PublicKey) -> Re
     with_password(session, settings, password)?;
     session.set_timeout(millis(settings.connect_timeout.max(command::PATIENCE)));
     let line = format!("{}\n", key.line);
-    let ended = command::run(session, settings, &sh(INSTALL, false), line.as_bytes())?;
+    let ended = command::run(
+        session,
+        settings,
+        &sh(INSTALL, false),
+        (&mut line.as_bytes(), line.len() as u64),
+    )?;
     let text = ended.text();
     let says = |word: &str| text.lines().any(|line| line.trim() == word);
     match (says("kbo-added"), says("kbo-present")) {

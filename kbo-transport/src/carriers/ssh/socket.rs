@@ -14,7 +14,7 @@ use super::link::Link;
 /// The transport of an SSH session.
 pub(super) enum Socket {
     Tcp(TcpStream),
-    /// A channel through a jump host, with the link of that connection, which knows why it ended.
+    /// A channel through a jump host or the system's ssh, with the link of that connection, which knows why it ended.
     Through(UnixStream, Arc<Link>),
 }
 

@@ -18,6 +18,7 @@ pub(super) struct Cell {
     pub(super) path: Kind,
     pub(super) replicas: u32,
     pub(super) mb: u64,
+    pub(super) without_sha: bool,
 }
 
 /// What the rounds have measured, by `STEP.QUANTITY`.
@@ -54,25 +55,24 @@ impl Cell {
     /// Its key in played.json, and its name in the tables.
     pub(super) fn name(self) -> String {
         let plural = if self.replicas == 1 { "" } else { "s" };
-        format!("{}, {} replica{plural}", way(self.path), self.replicas)
+        let sha = if self.without_sha { ", SHA off" } else { "" };
+        format!("{}, {} replica{plural}{sha}", way(self.path), self.replicas)
     }
 
     fn hundredth(self) -> u64 {
         self.mb * 10_000
     }
 
-    /// Measures the chosen parts, and records each at once. Backups are measured if there is a `restic`.
+    /// Measures the chosen parts, and records each at once.
     pub(super) fn measure(self, args: &Args, restic: Option<&Path>, results: &mut Results) -> Result<()> {
         crate::say(&format!("bench: {}, {} MB a broker", self.name(), self.mb));
-        let site = Site::new(self.path, &smallest(self.path, self.replicas), 4, self.replicas)?;
+        let mut site = Site::new(self.path, &smallest(self.path, self.replicas), 4, self.replicas)?;
+        site.without_sha = self.without_sha;
         site.produce(100 * self.hundredth())?;
-        if let Some(restic) = restic {
+        if let Some(restic) = restic.filter(|_| args.part.contains(&Part::Backup)) {
             let mut samples = Samples::default();
             for _ in 0..args.rounds {
-                let peers = [
-                    Peer::restic(restic, site.folder("restic")?)?,
-                    Peer::borg(site.folder("borg")?)?,
-                ];
+                let peers = [Peer::restic(restic, &site)?, Peer::borg(&site)?];
                 self.backups(&site, &peers, &mut samples)?;
                 results.peers.extend(peers.map(|peer| peer.version));
                 site.clear()?;
@@ -85,6 +85,15 @@ impl Cell {
                 results.add_values(self, self.restores(&site, store, args.rounds)?.medians())?;
                 site.clear()?;
             }
+        }
+        if self.path == Kind::Ssh && args.part.contains(&Part::Tar) {
+            results.add_values(self, beside_tar(&site, args.rounds)?.medians())?;
+        }
+        if let Some(restic) = restic.filter(|_| args.part.contains(&Part::Empty)) {
+            results.add_values(
+                self,
+                onto_empty(&site, &Peer::restic(restic, &site)?, args.rounds)?.medians(),
+            )?;
         }
         Ok(())
     }
@@ -125,8 +134,44 @@ impl Cell {
             restarts.push(site.measure(&kbo, &["restart"])?.seconds);
             back("restore", &["restore", "seeded", "--yes"])?;
         }
+        if matches!(store, Store::Repository) {
+            samples.add_usage("after", &site.instant_backup(&kbo)?, data);
+        }
         samples.add(store.name(), "restart", median(restarts));
         samples.add(store.name(), "rounds", rounds.into());
         Ok(samples)
     }
+}
+
+/// An instant backup into archives, beside `ssh node 'tar | zstd -1'`.
+fn beside_tar(site: &Site, rounds: u32) -> Result<Samples> {
+    let mut samples = Samples::default();
+    for _ in 0..rounds {
+        samples.add_usage("tar", &site.instant_backup(&site.kbo(Store::Archives)?)?, site.bytes()?);
+        site.clear()?;
+        site.settle()?;
+        samples.add("tar", "peer", crate::bench::ssh::openssh(&site.lab)?);
+    }
+    samples.add("tar", "rounds", rounds.into());
+    Ok(samples)
+}
+
+/// The cluster stays down, so this is the last part.
+fn onto_empty(site: &Site, restic: &Peer, rounds: u32) -> Result<Samples> {
+    let (kbo, data, mut samples) = (site.kbo(Store::Repository)?, site.bytes()?, Samples::default());
+    kbo.run(&["stop"])?;
+    kbo.run(&["backup"])?;
+    restic.back_up(&site.log_dirs()?)?;
+    for _ in 0..rounds {
+        site.lab.brokers().try_for_each(|node| site.lab.wipe_data(&node.name))?;
+        site.settle()?;
+        samples.add("empty", "peer", restic.restore()?);
+        samples.add_usage(
+            "empty",
+            &site.restore(&kbo, &["restore", "latest", "--yes"], data)?,
+            data,
+        );
+    }
+    samples.add("empty", "rounds", rounds.into());
+    Ok(samples)
 }

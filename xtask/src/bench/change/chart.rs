@@ -17,7 +17,7 @@ pub(super) fn svg(results: &Results) -> String {
         .cells()
         .filter(|cell| results.value(*cell, "first.kbo").is_some());
     // restic and borg always read local files, so only Docker compares like with like.
-    let cell = measured.max_by_key(|cell| (cell.path == Kind::Docker, cell.mb, cell.replicas));
+    let cell = measured.max_by_key(|cell| (!cell.without_sha, cell.path == Kind::Docker, cell.mb, cell.replicas));
     let seconds = |step: &str, tool: &str| results.value(cell?, &format!("{step}.{tool}"));
     let all = STEPS
         .iter()

@@ -24,7 +24,7 @@ pub(super) struct Args {
     #[arg(
         long,
         value_delimiter = ',',
-        default_value = "backup,restore,archives,history,bucket,nodes"
+        default_value = "backup,restore,archives,empty,tar,resets,history,bucket,nodes"
     )]
     part: Vec<Part>,
     /// How kbo reaches the nodes
@@ -39,6 +39,9 @@ pub(super) struct Args {
     /// Runs of each command in a cell; the median counts
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
+    /// Measure the cells with the processor's SHA instructions turned off, for kbo and its peers
+    #[arg(long)]
+    without_sha: bool,
     /// The restic to compare with, instead of one that is built from source (needs Go)
     #[arg(long, value_name = "PROGRAM")]
     restic: Option<PathBuf>,
@@ -55,6 +58,12 @@ enum Part {
     Restore,
     /// In each cell: the same from a store of archives
     Archives,
+    /// In each cell: a restore onto empty, stopped brokers, beside that of restic
+    Empty,
+    /// In each cell with SSH: writing archives, beside tar and zstd
+    Tar,
+    /// A reset with the producer ids of the 500th, beside the fifth
+    Resets,
     /// Commands with 2,000 backups and with ten
     History,
     /// On each path: the memory of a backup to a bucket and of its restore
@@ -69,17 +78,26 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     let has = |part| args.part.contains(&part);
-    let restic = has(Part::Backup).then(|| {
+    let restic = (has(Part::Backup) || has(Part::Empty)).then(|| {
         lab::install(&[("borg", "borgbackup")])?;
         args.restic.clone().map_or_else(crate::restic::built, Ok)
     });
     let restic = restic.transpose()?;
     let mut results = Results::load()?;
     for &path in &args.path {
-        if has(Part::Backup) || has(Part::Restore) || has(Part::Archives) {
+        if [Part::Backup, Part::Restore, Part::Archives, Part::Empty, Part::Tar]
+            .into_iter()
+            .any(has)
+        {
             for &replicas in &args.replicas {
                 for &mb in &args.mb {
-                    Cell { path, replicas, mb }.measure(args, restic.as_deref(), &mut results)?;
+                    let cell = Cell {
+                        path,
+                        replicas,
+                        mb,
+                        without_sha: args.without_sha,
+                    };
+                    cell.measure(args, restic.as_deref(), &mut results)?;
                 }
             }
         }
@@ -89,6 +107,9 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
         if has(Part::Nodes) {
             results.add_figures(scale::nodes(path)?)?;
         }
+    }
+    if has(Part::Resets) {
+        results.add_figures(vec![scale::resets(args.rounds)?])?;
     }
     if has(Part::History) {
         results.add_figures(scale::history()?)?;

@@ -43,6 +43,11 @@ pub(super) fn tables(results: &Results) -> String {
             restores(results),
         ),
         (
+            "### Whole restores, archives, and the backup after a restore\n\n\
+             A restore onto empty brokers leaves them stopped. Both it and restic's end when all files are on the disk.",
+            others(results),
+        ),
+        (
             "### Memory of these commands\n\n\
              This is the most memory that any of the backups, restores and resets above has needed. On the central machine kbo starts\n\
              a second process, which reads and writes the store, so the table adds the two up.",
@@ -54,7 +59,7 @@ pub(super) fn tables(results: &Results) -> String {
             figures("MiB"),
         ),
         (
-            "### A repository with 2,000 backups\n\n\
+            "### A repository with 2,000 backups, and the 500th reset\n\n\
              The same commands run on a repository with 2,000 backups and on one with 10. Only some rotations include a prune.",
             figures("s"),
         ),
@@ -129,6 +134,50 @@ fn restores(results: &Results) -> String {
         "Rounds",
     ];
     markdown(head, &rows.collect::<Vec<_>>())
+}
+
+fn others(results: &Results) -> String {
+    let steps = [
+        ("empty", "restore onto empty brokers", "`restic restore`", "empty.peer"),
+        (
+            "tar",
+            "backup into archives",
+            "`ssh node 'tar \\| zstd -1'`",
+            "tar.peer",
+        ),
+        (
+            "after",
+            "backup after a restore",
+            "a backup without a change",
+            "same.kbo",
+        ),
+    ];
+    let row = |cell, (step, name, peer, key): (&str, &str, &str, &str)| {
+        let seconds = |key: &str| Some(amount(results.value(cell, key)?, "s"));
+        let rounds = results.value(cell, &format!("{step}.rounds")).unwrap_or(1.0);
+        Some([
+            name.to_owned(),
+            cluster(cell),
+            seconds(&format!("{step}.kbo"))?,
+            peer.to_owned(),
+            seconds(key)?,
+            rounds.to_string(),
+        ])
+    };
+    let rows = steps
+        .into_iter()
+        .flat_map(|step| results.cells().filter_map(move |cell| row(cell, step)));
+    markdown(
+        [
+            "What",
+            "Cluster, data a broker",
+            "kbo",
+            "Compared with",
+            "Its figure",
+            "Rounds",
+        ],
+        &Vec::from_iter(rows),
+    )
 }
 
 fn memory(results: &Results) -> String {

@@ -6,6 +6,11 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 
+use super::site::Site;
+
+/// What turns the SHA instructions off in Go, and in the OpenSSL of borg.
+const WITHOUT_SHA: [(&str, &str); 2] = [("GODEBUG", "cpu.sha=off"), ("OPENSSL_ia32cap", ":~0x20000000")];
+
 /// A program with a repository of its own.
 pub(super) struct Peer {
     pub(super) name: &'static str,
@@ -13,30 +18,33 @@ pub(super) struct Peer {
     pub(super) version: String,
     program: PathBuf,
     home: PathBuf,
+    without_sha: bool,
     backup: &'static str,
     /// Its exit code if Kafka has changed or replaced a file meanwhile.
     warning: i32,
 }
 
 impl Peer {
-    pub(super) fn restic(program: &Path, home: PathBuf) -> Result<Self> {
+    pub(super) fn restic(program: &Path, site: &Site) -> Result<Self> {
         let peer = Self {
             name: "restic",
             version: String::new(),
             program: program.to_owned(),
-            home,
+            home: site.folder("restic")?,
+            without_sha: site.without_sha,
             backup: "backup --quiet --ignore-ctime",
             warning: 3,
         };
         peer.initialised("init", "version")
     }
 
-    pub(super) fn borg(home: PathBuf) -> Result<Self> {
+    pub(super) fn borg(site: &Site) -> Result<Self> {
         let peer = Self {
             name: "borg",
             version: String::new(),
             program: "borg".into(),
-            home,
+            home: site.folder("borg")?,
+            without_sha: site.without_sha,
             backup: "create --compression=zstd,1 --files-cache=mtime,size,inode ::{utcnow:%s.%f}",
             warning: 1,
         };
@@ -63,6 +71,17 @@ impl Peer {
         Ok(seconds)
     }
 
+    /// Returns the seconds until restic's last backup is on the disk again, as it is when a restore of kbo ends.
+    pub(super) fn restore(&self) -> Result<f64> {
+        let (begun, target) = (Instant::now(), [self.home.join("restored")]);
+        self.run("restore latest --quiet --target", &target)?;
+        rustix::fs::syncfs(std::fs::File::open(&self.home)?)?;
+        let seconds = begun.elapsed().as_secs_f64();
+        crate::say(&format!("bench: {} restores: {seconds:.2} s", self.version));
+        std::fs::remove_dir_all(&target[0])?;
+        Ok(seconds)
+    }
+
     fn run(&self, args: &str, dirs: &[PathBuf]) -> Result<String> {
         let output = Command::new(&self.program)
             .args(args.split(' '))
@@ -70,6 +89,7 @@ impl Peer {
             .envs(["RESTIC_REPOSITORY", "BORG_REPO"].map(|name| (name, self.home.join("repository"))))
             .envs(["RESTIC_CACHE_DIR", "BORG_BASE_DIR"].map(|name| (name, self.home.join("cache"))))
             .envs(["RESTIC_PASSWORD", "BORG_PASSPHRASE"].map(|name| (name, "of the benchmark")))
+            .envs(WITHOUT_SHA.into_iter().filter(|_| self.without_sha))
             .output()
             .with_context(|| format!("cannot run {}", self.program.display()))?;
         let said = String::from_utf8_lossy(&output.stderr);

@@ -85,9 +85,18 @@ impl Results {
 
     /// The cells that have figures, the smallest first.
     pub(super) fn cells(&self) -> impl Iterator<Item = Cell> {
-        let of_size =
-            |&mb: &u64| [Kind::Docker, Kind::Ssh].map(|path| [1, 2, 3].map(|replicas| Cell { path, replicas, mb }));
+        let of_size = |&mb: &u64| {
+            [Kind::Docker, Kind::Ssh].map(|path| {
+                [1, 2, 3].map(|replicas| Cell {
+                    path,
+                    replicas,
+                    mb,
+                    without_sha: false,
+                })
+            })
+        };
         let all = self.cells.keys().flat_map(of_size).flatten();
+        let all = all.flat_map(|cell| [false, true].map(|without_sha| Cell { without_sha, ..cell }));
         all.filter(|cell| self.values(*cell).is_some())
     }
 
@@ -110,12 +119,12 @@ impl Results {
     fn verdicts_of(&self, cell: Cell) -> Vec<String> {
         let of = |key: &str| self.value(cell, key);
         let ratio = |one: &str, other: &str| Some(of(one)? / of(other)?);
-        let engine = |wanted| (cell.path == Kind::Docker).then_some(wanted);
         let large = |most| (cell.mb == LARGE).then_some(AtMost(most));
         let rate = match (cell.path, cell.replicas) {
-            (Kind::Docker, 1) => Some(AtLeast(1.4)),
+            (Kind::Docker, 1) => Some(AtLeast(2.0)),
+            (Kind::Ssh, 1) => Some(AtLeast(1.5)),
             (Kind::Docker, 3) => Some(AtLeast(3.0)),
-            (Kind::Ssh, 3) => Some(AtLeast(1.7)),
+            (Kind::Ssh, 3) => Some(AtLeast(2.0)),
             _ => None,
         };
         let small = self
@@ -137,20 +146,27 @@ impl Results {
         judge(
             "first, borg / kbo",
             ratio("first.borg", "first.kbo"),
-            engine(AtLeast(1.0)),
+            Some(AtLeast(1.0)),
         );
         judge(
             "unchanged, kbo / restic",
             ratio("same.kbo", "same.restic"),
-            engine(AtMost(2.0)),
+            Some(AtMost(1.5)),
         );
-        judge("unchanged / the same with 400 MB", growth, engine(AtMost(1.2)));
+        judge("unchanged / the same with 400 MB", growth, Some(AtMost(1.2)));
         judge("unchanged, % read", of("same.read"), Some(AtMost(1.0)));
-        judge("1 % more, kbo / restic", ratio("more.kbo", "more.restic"), large(0.3));
+        judge("1 % more, kbo / restic", ratio("more.kbo", "more.restic"), large(0.15));
+        judge("after a restore, % read", of("after.read"), Some(AtMost(1.0)));
+        judge("archives, tar / kbo", ratio("tar.peer", "tar.kbo"), Some(AtLeast(0.9)));
+        judge(
+            "onto empty nodes, restic / kbo",
+            ratio("empty.peer", "empty.kbo"),
+            Some(AtLeast(1.5)),
+        );
         for store in ["repository", "archives"] {
             let restarts = |step: &str| ratio(&format!("{store}.{step}.kbo"), &format!("{store}.restart"));
             for (name, value, most) in [
-                ("restore / restart", restarts("restore"), 2.0),
+                ("restore / restart", restarts("restore"), 1.5),
                 ("restore, % sent", of(&format!("{store}.restore.sent")), 1.0),
                 ("reset / restart", restarts("reset"), 1.25),
                 ("reset, % further disk", of(&format!("{store}.reset.disk")), 10.0),
@@ -184,7 +200,7 @@ mod tests {
             [
                 "Docker, 3 replicas, 4000 MB: first, restic / kbo: 2.00 >= 3: MISSED",
                 "Docker, 3 replicas, 4000 MB: unchanged / the same with 400 MB: 1.10 <= 1.2: met",
-                "SSH, 3 replicas, 4000 MB: first, restic / kbo: 2.00 >= 1.7: met",
+                "SSH, 3 replicas, 4000 MB: first, restic / kbo: 2.00 >= 2: met",
             ]
         );
     }

@@ -1,4 +1,4 @@
-//! Many backups, many nodes, and a bucket.
+//! Many backups, resets and nodes, and a bucket.
 
 use std::fs;
 
@@ -41,6 +41,23 @@ pub(super) fn history() -> Result<Vec<Figure>> {
     let prune = kbo.seconds(&["repository", "prune"])?;
     let prune = Figure::new("`kbo repository prune`, 2,000 backups", prune, "s");
     Ok(figures.chain([prune]).collect())
+}
+
+/// A test with one producer and its reset move the producer ids by two blocks, and a restore by fifty.
+pub(super) fn resets(rounds: u32) -> Result<Figure> {
+    let site = Site::new(Kind::Docker, &smallest(Kind::Docker, 1), 4, 1)?;
+    site.produce(256_000)?;
+    let kbo = site.kbo(Store::Repository)?;
+    kbo.run(&["backup", "--name", "seeded"])?;
+    let resets = |count| {
+        let seconds = (0..count).map(|_| site.produce(10_000).and_then(|()| kbo.seconds(&["reset", "seeded"])));
+        seconds.collect::<Result<_>>().map(median)
+    };
+    let early = resets(3).and_then(|_| resets(rounds))?;
+    (0..20).try_for_each(|_| kbo.run(&["restore", "seeded", "--yes"]).map(drop))?;
+    let late = resets(rounds)?;
+    let figure = Figure::new("a reset with the producer ids of the 500th", late, "s").beside("the fifth", early);
+    Ok(figure.judged(late / early, Wanted::AtMost(1.1)))
 }
 
 /// Fills the repository up to `count` backups, and returns the seconds of four backups, listings and queries of the status.

@@ -36,6 +36,8 @@ impl Store<'_> {
 /// Dropping it takes the cluster down, with all stores.
 pub(in crate::bench) struct Site {
     pub(in crate::bench) lab: Lab,
+    /// Whether kbo and its peers do without the SHA instructions.
+    pub(super) without_sha: bool,
     /// Differs for each write, so that no records repeat.
     seed: Cell<u32>,
     frozen: Cell<Option<Instant>>,
@@ -55,6 +57,7 @@ impl Site {
         Lab::down(path)?;
         let site = Self {
             lab: Lab::up_in(path, shape)?,
+            without_sha: false,
             seed: Cell::new(0),
             frozen: Cell::new(None),
         };
@@ -101,6 +104,9 @@ impl Site {
             ),
         };
         let mut kbo = Kbo::release(&self.lab)?;
+        if self.without_sha {
+            kbo.turn_sha_off()?;
+        }
         let text = fs::read_to_string(&kbo.config)?;
         let usual = text
             .lines()

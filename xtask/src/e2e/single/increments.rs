@@ -63,6 +63,11 @@ fn history(scene: &mut Scene) -> Result<()> {
     // Other records take the offsets and positions that the last backup knows.
     append(scene, 40, 4)?;
     let rewritten = pair.back_up(scene).context("after a restore")?;
+    ensure!(
+        pair.spared > 4_000_000,
+        "only {} bytes of the restored 21 MB were not read",
+        pair.spared
+    );
 
     for backup in [compacted, rewritten] {
         kbo.expect(0, &["restore", &backup.id, "--yes"])?;

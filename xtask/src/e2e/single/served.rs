@@ -150,7 +150,7 @@ fn old(scene: &mut Scene) -> Result<()> {
 fn producers(scene: &mut Scene) -> Result<()> {
     scene.start()?;
     scene.create_topic("t", &[])?;
-    let before_all = scene.back_up()?;
+    let before_all = text(&scene.kbo.json(&["backup", "--name", "empty"])?, "id")?;
     scene.five_producers("t")?;
     let backup = text(&scene.kbo.json(&["backup"])?, "id")?;
 
@@ -164,15 +164,30 @@ fn producers(scene: &mut Scene) -> Result<()> {
     scene.node.client(&["join", "--topic", "t", "--group", "readers"])?;
     let restored = scene.kbo.expect(0, &["restore", &before_all, "--yes"])?;
     restored.says("consumers of the groups readers are connected")?;
-    scene.produce("t", 1)?;
-    let segment = scene.data_dir()?.join("t-0/00000000000000000000.log");
-    let batch = fs::read(&segment).with_context(|| format!("cannot read {}", segment.display()))?;
-    let id = i64::from_be_bytes(batch.get(43..51).context("the segment has no batch")?.try_into()?);
+    let id = new_producer_id(scene)?;
     ensure!(
         id > 100_000,
         "a new producer has the id {id}, which the replaced cluster may have issued"
     );
+
+    // From so far away, a reset does not ask for each block.
+    scene.kbo.expect(0, &["reset", "empty"])?;
+    let next = new_producer_id(scene)?;
+    ensure!(next > id + 1000, "the id {next} follows {id} without a margin");
+    let log = fs::read(scene.data_dir()?.join("__cluster_metadata-0/00000000000000000000.log"))?;
+    // A ProducerIdsRecord has no key, and a value of 24 bytes.
+    let blocks = log.windows(5).filter(|bytes| *bytes == [1, 48, 1, 15, 0]).count();
+    ensure!(
+        (2..10).contains(&blocks),
+        "the reset has left {blocks} records of producer ids"
+    );
     Ok(())
+}
+
+/// Writes the first record of the topic `t`.
+fn new_producer_id(scene: &mut Scene) -> Result<i64> {
+    scene.produce("t", 1)?;
+    crate::e2e::data::first_producer_id(&scene.data_dir()?.join("t-0"))
 }
 
 fn denied(scene: &mut Scene) -> Result<()> {

@@ -1,0 +1,269 @@
+//! What the system's `ssh` is told.
+//!
+//! ssh passes no option on to the ssh that it starts for a jump host, except the name of its configuration file. So kbo's rules are at the
+//! top of a file that then includes the user's and the system's. The first value of an option counts.
+
+use std::fs::File;
+use std::io::{self, Read, Seek, Write};
+use std::os::fd::AsRawFd;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use kbo_core::config::OpenSsh;
+use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use rustix::fs::{MemfdFlags, memfd_create};
+use zeroize::Zeroizing;
+
+use crate::carriers::complaints::printable;
+use crate::carriers::ssh::SshSettings;
+use crate::carriers::ssh::quote::quote;
+
+/// What no configuration can change.
+const RULES: &str = "\
+# Only a known key is trusted. A shared connection may have been opened without that check.
+StrictHostKeyChecking yes
+NoHostAuthenticationForLocalhost no
+VerifyHostKeyDNS no
+UpdateHostKeys no
+ControlMaster no
+ControlPath none
+# Nobody is there to answer.
+PasswordAuthentication no
+KbdInteractiveAuthentication no
+AddKeysToAgent no
+# The node gets nothing but the agent's streams, and those unchanged.
+ForwardAgent no
+ForwardX11 no
+ClearAllForwardings yes
+Tunnel no
+PermitLocalCommand no
+RemoteCommand none
+RequestTTY no
+SessionType default
+StdinNull no
+ForkAfterAuthentication no
+Compression no
+ConnectionAttempts 1
+LogLevel INFO
+";
+
+/// A file in this process's memory, which its children open by a path. So nothing is left if kbo is killed, and no passphrase is on a disk.
+struct MemoryFile(File);
+
+impl MemoryFile {
+    fn new(text: &str) -> io::Result<Self> {
+        let mut file = File::from(memfd_create("kbo-ssh", MemfdFlags::CLOEXEC)?);
+        file.write_all(text.as_bytes()).map(|()| Self(file))
+    }
+
+    fn path(&self) -> String {
+        format!("/proc/{}/fd/{}", std::process::id(), self.0.as_raw_fd())
+    }
+}
+
+/// How ssh is started for one host. It has to live until the login is complete.
+pub(super) struct Invocation {
+    config: MemoryFile,
+    askpass: MemoryFile,
+    options: Vec<String>,
+    name: String,
+    /// What `ssh -G` has made of the configuration.
+    resolved: String,
+    pub(super) user: String,
+}
+
+impl Invocation {
+    pub(super) fn new(settings: &SshSettings, given: &OpenSsh) -> Result<Self, NodeError> {
+        Self::resolve(settings, given).map_err(|error| {
+            let text = format!("the program `ssh` cannot be used: {error}");
+            let hint =
+                "install OpenSSH 8.7 or later and correct its configuration, or set client = \"builtin\" under [ssh]";
+            settings.error(NodeErrorKind::Refused, text).hint(hint)
+        })
+    }
+
+    fn resolve(settings: &SshSettings, given: &OpenSsh) -> io::Result<Self> {
+        let jump = given.jump.as_deref().map(|jump| match jump {
+            "none" => "ProxyCommand=none".to_owned(),
+            jump => format!("ProxyJump={jump}"),
+        });
+        let options = [
+            given.port.map(|port| format!("Port={port}")),
+            given.key.as_ref().map(|_| "IdentitiesOnly=yes".to_owned()),
+            jump,
+        ];
+        let mut this = Self {
+            config: MemoryFile::new(&configuration(settings, given)?)?,
+            askpass: MemoryFile::new(&askpass(settings))?,
+            options: options.into_iter().flatten().collect(),
+            name: given.name.clone(),
+            resolved: String::new(),
+            user: given.user.clone().unwrap_or_default(),
+        };
+        this.resolved = answer(this.command(&["-G"]), settings.connect_timeout)?;
+        if given.user.is_none() {
+            // Where nothing names a user, ssh takes the local one, and kbo root.
+            let plain = answer(this.command(&["-G", "-F", "none"]), settings.connect_timeout)?;
+            let named = this.value("user").filter(|user| value(&plain, "user") != Some(user));
+            this.user = named.unwrap_or(&settings.user).to_owned();
+        }
+        // ssh prefers ChaCha20, which takes several times as long as AES where the processor has instructions for that.
+        if let Some(allowed) = this.value("ciphers").filter(|_| has_aes()) {
+            let mut ciphers = Vec::from_iter(allowed.split(','));
+            ciphers.sort_by_key(|name| !name.contains("-gcm"));
+            this.options.push(format!("Ciphers={}", ciphers.join(",")));
+        }
+        // With this addition of some distributions, no host key is checked.
+        if this.value("gssapikeyexchange") == Some("yes") {
+            this.options.push("GSSAPIKeyExchange=no".to_owned());
+        }
+        // ssh does not go by `HOME`, but `kbo ssh-setup` does. Coming last, this is only a default.
+        let files = this.value("userknownhostsfile").unwrap_or_default();
+        if !files.contains(&*settings.known_hosts.to_string_lossy()) {
+            writeln!(
+                this.config.0,
+                "UserKnownHostsFile {}",
+                with_tokens(&settings.known_hosts)?
+            )?;
+        }
+        Ok(this)
+    }
+
+    /// An option as the configuration has it, by its name in lower case.
+    pub(super) fn value(&self, option: &str) -> Option<&str> {
+        value(&self.resolved, option)
+    }
+
+    /// ssh with all arguments up to the host.
+    pub(super) fn command(&self, flags: &[&str]) -> Command {
+        let mut ssh = Command::new("ssh");
+        ssh.args(["-F", &self.config.path()]).args(flags);
+        if !self.user.is_empty() {
+            ssh.args(["-l", &self.user]);
+        }
+        ssh.args(self.options.iter().flat_map(|option| ["-o", option]))
+            .args(["--", &self.name]);
+        // This also keeps an ssh in a `ProxyCommand` from the terminal.
+        ssh.env("SSH_ASKPASS", self.askpass.path())
+            .env("SSH_ASKPASS_REQUIRE", "force");
+        // Ctrl-C is meant for kbo, whose undo needs the connection.
+        ssh.process_group(0);
+        ssh
+    }
+}
+
+fn value<'a>(resolved: &'a str, option: &str) -> Option<&'a str> {
+    resolved
+        .lines()
+        .find_map(|line| line.strip_prefix(option)?.strip_prefix(' '))
+}
+
+/// The output of an ssh that does not connect. It runs the commands of `Match exec`, which may hang.
+fn answer(mut ssh: Command, patience: Duration) -> io::Result<String> {
+    let (MemoryFile(mut output), end) = (MemoryFile::new("")?, Instant::now() + patience);
+    let mut child = ssh
+        .stdin(Stdio::null())
+        .stdout(output.try_clone()?)
+        .stderr(output.try_clone()?)
+        .spawn()?;
+    let status = super::end_by(&mut child, end)
+        .ok_or_else(|| io::Error::other("it takes too long to read its configuration"))?;
+    let mut bytes = vec![];
+    output
+        .rewind()
+        .and_then(|()| output.take(1 << 20).read_to_end(&mut bytes))?;
+    if status.success() {
+        Ok(printable(&bytes))
+    } else {
+        Err(io::Error::other(printable(&bytes)))
+    }
+}
+
+fn configuration(settings: &SshSettings, given: &OpenSsh) -> io::Result<String> {
+    let interval = settings.keepalive.min(settings.idle_timeout / 3).as_secs().max(1);
+    let mut lines = vec![
+        RULES.to_owned(),
+        // In batch mode ssh does not ask for a passphrase either.
+        format!(
+            "BatchMode {}",
+            if passphrases(settings).next().is_some() {
+                "no"
+            } else {
+                "yes"
+            }
+        ),
+        format!("ConnectTimeout {}", settings.connect_timeout.as_secs().max(1)),
+        format!("ServerAliveInterval {interval}"),
+        // ssh gives up one interval after the last of them.
+        format!(
+            "ServerAliveCountMax {}",
+            (settings.idle_timeout.as_secs() / interval).max(2) - 1
+        ),
+    ];
+    if let Some(key) = &given.key {
+        lines.push(format!("IdentityFile {}", with_tokens(key)?));
+    }
+    if let Some(file) = &given.known_hosts {
+        lines.push(format!(
+            "UserKnownHostsFile {}\nGlobalKnownHostsFile none\nKnownHostsCommand none",
+            with_tokens(file)?
+        ));
+    }
+    for file in &given.files {
+        lines.push(format!("Include {}", word(file)?));
+    }
+    Ok(lines.join("\n") + "\n")
+}
+
+/// A path as one word of ssh_config(5).
+fn word(path: &Path) -> io::Result<String> {
+    let text = path
+        .to_str()
+        .filter(|text| !text.contains(char::is_control) && !text.contains("${"));
+    let text = text.ok_or_else(|| io::Error::other(format!("it cannot be given the path {path:?}")))?;
+    Ok(format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"")))
+}
+
+/// The same for an option in which `%` begins a token.
+fn with_tokens(path: &Path) -> io::Result<String> {
+    Ok(word(path)?.replace('%', "%%"))
+}
+
+fn passphrases(settings: &SshSettings) -> impl Iterator<Item = (&Path, &str)> {
+    let way = std::iter::successors(Some(settings), |host| host.jump.as_deref());
+    way.flat_map(|host| &host.identities)
+        .filter_map(|key| Some((&*key.file, key.passphrase.as_ref()?.expose())))
+}
+
+/// The program that gets all of ssh's questions. It answers only those for a passphrase that kbo has.
+fn askpass(settings: &SshSettings) -> Zeroizing<String> {
+    let mut script = Zeroizing::new("#!/bin/sh\ncase \"$1\" in\n".to_owned());
+    for (key, passphrase) in passphrases(settings) {
+        // ssh shortens the path.
+        let path = format!("{}'", key.display());
+        let question = quote(&format!(
+            "Enter passphrase for key '{}",
+            &path[..path.floor_char_boundary(100)]
+        ));
+        // printf is part of the shell, so it has no command line that others could see.
+        script.extend([
+            &question,
+            "*) printf '%s\\n' ",
+            &Zeroizing::new(quote(passphrase)),
+            " ;;\n",
+        ]);
+    }
+    script.push_str("*) exit 1 ;;\nesac\n");
+    script
+}
+
+fn has_aes() -> bool {
+    #[cfg(target_arch = "x86_64")]
+    return is_x86_feature_detected!("aes");
+    #[cfg(target_arch = "aarch64")]
+    return std::arch::is_aarch64_feature_detected!("aes");
+    #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
+    false
+}
