@@ -75,6 +75,7 @@ impl Daemon {
 
     /// The registry, if there is room for so many bytes and for one more Kafka. Templates that nobody uses give way.
     pub(super) fn with_room(&self, bytes: u64, partitions: usize) -> Result<MutexGuard<'_, Registry>, NodeError> {
+        let begun = std::time::Instant::now();
         loop {
             let kafkas = lock(&self.registry).starting + 1;
             let jvms = self.java().map_or(1, |java| java.jvms_for(kafkas));
@@ -82,10 +83,13 @@ impl Daemon {
             let Err(refusal) = registry.check_room(bytes, partitions, jvms) else {
                 return Ok(registry);
             };
-            let evicted = registry.evict();
+            let (is_busy, evicted) = (registry.starts_spares(), registry.evict(bytes));
             drop(registry);
             if evicted.is_empty() {
-                return Err(refusal);
+                if !is_busy || begun.elapsed() > std::time::Duration::from_secs(10) {
+                    return Err(refusal);
+                }
+                std::thread::sleep(std::time::Duration::from_millis(50));
             }
         }
     }

@@ -37,13 +37,13 @@ impl Gate {
             let port = listener.local_addr().map_err(cannot("open a port"))?.port();
             (listener, port)
         } else {
-            let mut turns = ports
-                .iter()
-                .cycle()
-                .skip(TURN.fetch_add(1, Ordering::Relaxed) % ports.len())
-                .take(ports.len());
-            let free = turns
-                .find_map(|(inner, outer)| Some((TcpListener::bind((Ipv4Addr::UNSPECIFIED, *inner)).ok()?, *outer)));
+            let first = TURN.load(Ordering::Relaxed);
+            let free = (first..first + ports.len()).find_map(|turn| {
+                let (inner, outer) = ports[turn % ports.len()];
+                let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, inner)).ok()?;
+                TURN.fetch_max(turn + 1, Ordering::Relaxed);
+                Some((listener, outer))
+            });
             free.ok_or_else(|| {
                 let text = format!(
                     "all {} ports that the engine forwards to the branches are in use",
@@ -138,5 +138,25 @@ impl Traffic {
                 return;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_forwarded_port_comes_again_only_after_all_other_free_ones() {
+        let held = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).unwrap();
+        let taken = held.local_addr().unwrap().port();
+        let entrance = Entrance {
+            address: Ipv4Addr::LOCALHOST,
+            network: None,
+            forwarded: vec![(taken, 1), (taken, 2), (0, 3), (0, 4), (0, 5)],
+        };
+        assert_eq!(
+            [(); 4].map(|()| Gate::reserve(&entrance).unwrap().address.port()),
+            [3, 4, 5, 3]
+        );
     }
 }

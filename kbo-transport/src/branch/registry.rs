@@ -1,7 +1,7 @@
 //! What the lines of a host share: its templates and branches, the room for more, and when they expire.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -33,8 +33,8 @@ const PARTITION: u64 = 32 << 10;
 
 pub(super) struct Registry {
     pub(super) templates: BTreeMap<String, Shelved>,
-    /// The keys of the templates that lines are making, each with the bytes that it will take.
-    pub(super) unfinished: BTreeMap<String, u64>,
+    /// The keys of the templates that lines are making, each with its folder and the bytes that it will take.
+    pub(super) unfinished: BTreeMap<String, (PathBuf, u64)>,
     pub(super) branches: BTreeMap<String, Branch>,
     pub(super) lines: usize,
     /// The number of branches that are starting, whose memory does not show yet.
@@ -193,9 +193,20 @@ impl Registry {
         (servers, self.take_unused(Expiry::has_come))
     }
 
-    /// Takes out the templates that would expire some time, to make room. The caller drops them without the lock.
-    pub(super) fn evict(&mut self) -> Vec<(String, Shelved)> {
-        self.take_unused(|expiry| expiry.0.is_some())
+    /// Takes out the templates that would expire some time, unless all of them would not make room for so many bytes. The caller drops
+    /// them without the lock.
+    pub(super) fn evict(&mut self, bytes: u64) -> Vec<(String, Shelved)> {
+        let shelved: u64 = self.templates.values().map(|one| one.backup.info.bytes).sum();
+        let may_help = room(ROOT).is_ok_and(|free| bytes <= free.disk + shelved);
+        self.take_unused(|expiry| may_help && expiry.0.is_some())
+    }
+
+    /// Whether a template is only in use because its spare is starting.
+    pub(super) fn starts_spares(&self) -> bool {
+        self.templates
+            .values()
+            .flat_map(|one| &one.spare)
+            .any(|spare| !spare.is_finished() && spare.thread().id() != std::thread::current().id())
     }
 
     fn take_unused(&mut self, is_due: impl Fn(&Expiry) -> bool) -> Vec<(String, Shelved)> {
@@ -215,12 +226,13 @@ impl Registry {
     pub(super) fn check_room(&self, bytes: u64, partitions: usize, jvms: u64) -> Result<(), NodeError> {
         let (free, partitions) = (room(ROOT)?, partitions as u64 * PARTITION);
         let memory = RESERVE.memory + (self.starting + 1) * (KAFKA + partitions) + jvms * JVM;
-        let disk = self
-            .unfinished
-            .values()
-            .fold(bytes.saturating_add(RESERVE.disk + partitions), |sum, more| {
-                sum.saturating_add(*more)
-            });
+        let disk = self.unfinished.values().fold(
+            bytes.saturating_add(RESERVE.disk + partitions),
+            |sum, (folder, bytes)| {
+                // What is written already is missing from the free space.
+                sum.saturating_add(bytes.saturating_sub(written(folder)))
+            },
+        );
         for (what, needed, free) in [("disk space", disk, free.disk), ("memory", memory, free.memory)] {
             if free < needed {
                 let (needed, free) = (human(needed), human(free));
@@ -231,6 +243,16 @@ impl Registry {
         }
         Ok(())
     }
+}
+
+/// Bytes of the files below a folder.
+fn written(folder: &Path) -> u64 {
+    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    let sizes = entries.map(|entry| match entry.metadata() {
+        Ok(meta) if meta.is_dir() => written(&entry.path()),
+        meta => meta.map_or(0, |meta| meta.len()),
+    });
+    sizes.sum()
 }
 
 pub(super) fn no_room(why: &str) -> NodeError {

@@ -73,7 +73,8 @@ impl Holder for Session<'_> {
                 self.host
                     .with_room(bytes, 0)?
                     .unfinished
-                    .insert(self.key.clone(), bytes);
+                    .entry(self.key.clone())
+                    .and_modify(|(_, reserved)| *reserved = bytes);
                 Value::Null
             }
             Order::Seal(parts) => json!(self.seal(&parts.0, parts.1)?),
@@ -106,6 +107,7 @@ impl<'a> Session<'a> {
 
     fn claim(&mut self, key: String, progress: &dyn Fn(u64)) -> bool {
         self.key = key;
+        let folder = Path::new(PRIVATE).join(unique_tag());
         loop {
             let mut registry = lock(&self.host.registry);
             let known = registry.templates.get(&self.key).map(|one| &one.backup);
@@ -114,7 +116,7 @@ impl<'a> Session<'a> {
                 return true;
             }
             if !registry.unfinished.contains_key(&self.key) {
-                registry.unfinished.insert(self.key.clone(), 0);
+                registry.unfinished.insert(self.key.clone(), (folder.clone(), 0));
                 break;
             }
             drop(registry);
@@ -123,7 +125,6 @@ impl<'a> Session<'a> {
         }
         // Others wait for this line, so it must not hang for ever.
         let _ = self.socket.set_read_timeout(Some(SILENCE));
-        let folder = Path::new(PRIVATE).join(unique_tag());
         (self.is_maker, self.draft) = (
             true,
             Some((Scratch(folder.clone()), Template::new(folder.join("partitions")))),

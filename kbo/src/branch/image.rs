@@ -67,6 +67,8 @@ impl Cluster {
         let hosts = self.hosts().await?;
         hosts.check_tag(tag).await.map_err(failed)?;
         let claim = Box::pin(self.claim(&hosts, backup, how.image.as_deref(), &Network::Closed, &watch)).await?;
+        // It may be the name of the image that was pulled just now.
+        hosts.check_tag(tag).await.map_err(failed)?;
         watch(DrillEvent::Step {
             title: "making the image and starting it once",
             bytes: 0,

@@ -19,8 +19,8 @@ use crate::{Cluster, Error, Outcome, Wanted};
 
 /// The command, in the record of a backup's health.
 const BY: &str = "branch";
-/// An image needs room for its template, its layer, and the copy that Kafka's start makes of that.
-const COPIES_FOR_AN_IMAGE: u64 = 3;
+/// An image needs room for its template, its layer, which containerd keeps packed and unpacked, and the copy that Kafka's start makes.
+const COPIES_FOR_AN_IMAGE: u64 = 4;
 
 /// A host that has the template of a backup, and keeps it as long as this lives.
 pub(super) struct Claim {

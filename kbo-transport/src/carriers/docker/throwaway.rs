@@ -93,6 +93,11 @@ impl Throwaway {
         let binary = AgentBinary::of(program)?;
         self.carrier.check_machine(&self.docker, &binary).await?;
         body["Entrypoint"] = json!(super::program::command_beside_others(&binary));
+        if !binary.libraries.is_empty() {
+            // What the image preloads is made for another C library.
+            let others = body["Env"].as_array().into_iter().flatten().cloned();
+            body["Env"] = others.chain([json!("LD_PRELOAD=")]).collect();
+        }
         body["Cmd"] = json!([argument]);
         // By its id, because another process may take over the name.
         let id = self.create(name, body).await?;
