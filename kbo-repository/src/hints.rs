@@ -82,11 +82,11 @@ impl Parent {
         };
         let mut candidates = self.candidates.lock().unwrap_or_else(PoisonError::into_inner);
         // The other nodes were restored from the same one, and need not search again.
-        let end = candidates.iter().rposition(has_it).map_or(0, |at| at + 1);
-        candidates.truncate(end);
+        let backup = candidates.iter().rposition(has_it).map(|at| candidates.remove(at));
+        candidates.extend(backup.clone());
         Self {
             repository: Arc::clone(&self.repository),
-            backup: candidates.last().cloned(),
+            backup,
             only: Some(archive.to_owned()),
             candidates: Mutex::default(),
             contents: OnceLock::new(),

@@ -5,12 +5,14 @@
 
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use kbo_archive::Error as ArchiveError;
 use kbo_archive::disk::hash::portion;
 use kbo_archive::format::chunked::{Chunk, is_common};
 
+use crate::budget::Budget;
 use crate::saver::Saver;
 
 /// The queue is full with so many bytes of frames, or with so many chunks.
@@ -27,8 +29,20 @@ struct Arrival {
 }
 
 /// The chunks of a backup that nobody has checked yet.
-#[derive(Default)]
-pub(crate) struct Queue(Mutex<Vec<Arrival>>);
+pub(crate) struct Queue {
+    waiting: Mutex<Vec<Arrival>>,
+    /// Those that threads have taken. They wait for no node, so there is no reason to lose patience.
+    taken: Budget,
+}
+
+impl Default for Queue {
+    fn default() -> Self {
+        Self {
+            waiting: Mutex::default(),
+            taken: Budget::new(Duration::MAX),
+        }
+    }
+}
 
 /// The way of one archive or copy into the queue.
 pub(crate) struct Intake<'a> {
@@ -52,7 +66,7 @@ impl<'a> Intake<'a> {
     }
 
     fn queue(&self) -> MutexGuard<'a, Vec<Arrival>> {
-        self.saver.queue.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.saver.queue.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Takes a chunk that was sent, or only named. Returns the failures so far, which may be of earlier chunks.
@@ -83,6 +97,7 @@ impl<'a> Intake<'a> {
     fn empty(&self, mut queue: MutexGuard<'_, Vec<Arrival>>) {
         let arrivals = std::mem::take(&mut *queue);
         let _memory = self.saver.budget.charge(frame_bytes(&arrivals));
+        let _turn = self.saver.queue.taken.reserve(frame_bytes(&arrivals));
         drop(queue);
         let checked = self
             .saver

@@ -177,6 +177,14 @@ pub fn ssh_settings(ssh: &Ssh, passphrases: &mut Passphrases) -> Result<SshSetti
     Ok(settings)
 }
 
+/// The address and port at which a host is reached. The system's ssh may know better than kbo's own reading of its configuration.
+pub(crate) fn reached_at(ssh: &Ssh) -> (String, u16) {
+    let mut settings = SshSettings::new(&ssh.host, &ssh.user, &ssh.known_hosts);
+    (settings.port, settings.openssh) = (ssh.port, ssh.openssh.clone());
+    let settings = settings.resolved();
+    (settings.host, settings.port)
+}
+
 fn docker_settings(member: Member<'_>, host: &str, helper_image: Option<&str>, socket: Option<&str>) -> DockerSettings {
     let mut settings = DockerSettings::new(host, member.container(), member.all_dirs());
     settings.is_companion = member.role().is_none();

@@ -179,10 +179,13 @@ impl WantedSsh {
             user: self.user.clone(),
             key: self.key.clone(),
             known_hosts: self.known_hosts.clone(),
-            jump: self
-                .jump
-                .as_ref()
-                .map(|_| ssh.jump_text().unwrap_or_else(|| "none".to_owned())),
+            jump: self.jump.as_ref().map(|given| match ssh.jump_text() {
+                // Where nobody has named a port, ssh may know one.
+                Some(way) if !given.split(',').any(|hop| hop.trim().ends_with(":22")) => {
+                    Vec::from_iter(way.split(',').map(|hop| hop.strip_suffix(":22").unwrap_or(hop))).join(",")
+                }
+                way => way.unwrap_or_else(|| "none".to_owned()),
+            }),
             files: files.filter(|_| self.ssh_config).collect(),
         });
         Ok(ssh)

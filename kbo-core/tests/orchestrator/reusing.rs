@@ -102,8 +102,8 @@ async fn resets_in_a_row_skip_the_margin_of_producer_ids_once_and_again_after_a_
     for (before, torn, after, requested) in [
         (2000, None, 52_000, 51_000),
         (53_000, None, 56_000, 55_000),
-        (1000, None, 106_000, 1000),
-        (900_000, None, 903_000, 1000),
+        (1000, None, 107_000, 1000),
+        (900_000, None, 904_000, 1000),
         (904_000, Some("b1"), 907_000, 906_000),
     ] {
         let torn = torn.map(|name| name.parse().unwrap());

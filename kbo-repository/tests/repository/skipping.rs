@@ -321,7 +321,8 @@ fn the_notes_of_0_3_spare_reading_what_its_backup_has() {
         _ => {}
     });
     let report = broker.compared();
-    assert_eq!(report.read_size, report.raw_size - size + HEAD);
+    // The other segments have the marks of their restore.
+    assert!(report.read_size < size.min(report.raw_size - size), "{report:?}");
     assert!(broker.is_restored());
 }
 

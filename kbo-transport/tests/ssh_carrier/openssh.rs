@@ -176,7 +176,7 @@ async fn a_configuration_that_hangs_or_is_wrong_ends_with_its_cause() {
         ("Hostnmae x", "line 1: Bad configuration option"),
     ] {
         configure(&sshd, line);
-        let error = refusal(settings.clone()).await;
+        let error = SshCarrier::new(settings.clone()).open().await.err().unwrap();
         assert!(error.message.contains(why), "{error}");
     }
 }

@@ -86,7 +86,7 @@ async fn of_node(cluster: &Cluster, node: &NodeName, offline: bool) -> NodeHosts
         }
     };
     let host = match cluster.config().access.get(node) {
-        Some(Access::Ssh(ssh)) => Some(ssh.host.clone()),
+        Some(Access::Ssh(ssh)) => Some(crate::transports::reached_at(ssh).0),
         _ => None,
     };
     let instead = match &host {

@@ -5,7 +5,7 @@ use std::path::Path;
 use kbo_core::config::{SshClient, clear_tcp};
 use kbo_core::ids::ClusterName;
 use kbo_core::ports::node::NodeError;
-use kbo_transport::ssh::{SshSettings, openssh_user};
+use kbo_transport::ssh::SshSettings;
 use kbo_transport::survey::{self, Survey};
 use serde::Serialize;
 
@@ -167,9 +167,18 @@ impl Init {
         mut passphrases: Passphrases,
         operator: &impl Operator,
     ) -> Result<(Vec<(Site, Survey)>, Drafting), Error> {
-        let by_openssh = self
-            .look(self.logins(hosts, SshClient::OpenSsh, &mut passphrases)?)
-            .await?;
+        let mut places = self.logins(hosts, SshClient::OpenSsh, &mut passphrases)?;
+        let mut by_openssh = self.look(places.clone()).await?;
+        // The usual key was only a guess, and ssh may know another.
+        for ((site, login), result) in places.iter_mut().zip(&mut by_openssh).filter(|_| hosts.key.is_none()) {
+            if let (Site::Ssh(_, access), Some(login), Err(error)) = (&mut *site, login, &result.0)
+                && error.message.contains("login refused")
+                && access.key.take().is_some()
+            {
+                login.openssh.iter_mut().for_each(|given| given.key = None);
+                *result = self.look(vec![(site.clone(), Some(login.clone()))]).await?.remove(0);
+            }
+        }
         let mut drafting = Drafting::default();
         let Some(why) = by_openssh.iter().find_map(|(survey, _)| survey.as_ref().err()) else {
             drafting.uses_openssh = true;
@@ -227,7 +236,7 @@ impl Init {
                     (access.user, access.port, access.jump) = (given.user.clone(), given.port, given.jump.clone());
                 }
                 Some(given) => {
-                    (access.user, access.port) = (openssh_user(&settings), access.port.or(given.port));
+                    (access.user, access.port) = (Some(settings.clone().resolved().user), access.port.or(given.port));
                     access.jump.clone_from(&given.jump);
                 }
                 None => {}

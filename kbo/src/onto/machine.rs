@@ -25,7 +25,10 @@ impl Machine {
     /// Blocks while a name is resolved.
     pub(super) fn of(access: &Access) -> Self {
         match access {
-            Access::Ssh(ssh) => Self::at(&ssh.host, Some(ssh.port)),
+            Access::Ssh(ssh) => {
+                let (host, port) = crate::transports::reached_at(ssh);
+                Self::at(&host, Some(port))
+            }
             Access::Docker { host, .. } if !host.starts_with("unix://") => {
                 let place = host.split_once("://").map_or(host.as_str(), |(_, place)| place);
                 let host = place.rsplit_once(':').map_or(place, |(host, _)| host);

@@ -95,6 +95,8 @@ pub(crate) struct RestoreState {
     settings: ClusterSettings,
     /// The first producer id that the replaced cluster had not issued.
     replaced_producer_id: i64,
+    /// Whether a metadata log may have a record of kbo that moves the producer ids.
+    has_appended: bool,
     /// Whether a controller has moved the producer ids, or why not.
     skipped: Option<Result<(), String>>,
     pub(super) held: Vec<Hold>,

@@ -99,20 +99,21 @@ impl Restore<'_> {
     }
 
     /// Before a controller starts in a reset: moves the counter in its restored files, because the way from the backup's grows with every
-    /// reset. The last block is left to [`Self::skip_producer_ids`], which so sees what Kafka has made of it, and does whatever is left.
+    /// reset. [`Self::skip_producer_ids`] asks for one more block, and so sees what Kafka has made of it, and does whatever is left.
     pub(crate) async fn append_producer_ids(&self, name: &NodeName) {
         let is_controller = self.o.cluster.node(name).is_some_and(|node| node.role.is_controller());
         let is_reset = self.plan.restores_cluster() && self.facts.serving.options.trusts_verified;
         if !is_controller || !is_reset || self.run.is_undoing() {
             return;
         }
-        let next = self.producer_target() - BLOCK;
+        let next = self.producer_target();
         let end = {
             let restored = &self.state().settings;
             restored
                 .log_end
                 .filter(|_| next.saturating_sub(restored.next_producer_id) > FAR)
         };
+        self.state().has_appended |= end.is_some();
         if let Some(end) = end
             && let Err(error) = self
                 .o
@@ -129,7 +130,8 @@ impl Restore<'_> {
         if floor == 0 || (self.plan.serving.as_ref()).is_none_or(|planned| planned.producer_floor.is_none()) {
             return;
         }
-        let (at, floor) = (Recipient::Controller, self.producer_target());
+        let beyond = if self.state().has_appended { BLOCK } else { 0 };
+        let (at, floor) = (Recipient::Controller, self.producer_target().saturating_add(beyond));
         let request = ServingRequest::SkipProducerIds { at, floor };
         let skipped = self.o.ask_any(&having(&self.run.up(), at), &request).await;
         self.state().skipped = Some(skipped.map(drop).map_err(|error| error.to_string()));

@@ -181,7 +181,7 @@ impl Node<'_> {
             &format!("n={name}; for d in {folders}; do f=\"$d/$n\""),
             r#"mine "$d" || continue"#,
             &format!("v=$(state {paths} 2> /dev/null) || v="),
-            r#"[ -n "$v" ] && [ "$v" = "$(cat "$d/.checked" 2> /dev/null)" ] && { echo "kbo-found $d"; exit 0; }"#,
+            &format!(r#"[ -n "$v" ] && [ "$v" = "$(cat "$d/.checked" 2> /dev/null)" ] && {probe} < /dev/null > /dev/null 2>&1 && {{ echo "kbo-found $d"; exit 0; }}"#),
             &files.collect::<Vec<_>>().join("; "),
             &format!("{probe} < /dev/null > /dev/null 2>&1 || continue"),
             r#"[ -n "$h" ] || echo kbo-unhashed"#,
@@ -335,7 +335,7 @@ const HAS: &str = "has() { [ -O \"${1%/*}\" ] && [ -f \"$1\" ] && [ -O \"$1\" ] 
 /// are not hashed again. No program can set a change time, and a power cut changes the id of the boot. It fails if others than root and our
 /// user could write to a file, to a directory above it or to the record, or if another machine or program may serve the filesystem.
 const STATE: &str = "state() { case $(stat -f -c %T \"$d\") in ext2/ext3 | xfs | btrfs | zfs | f2fs | tmpfs) ;; *) return 1 ;; esac; \
-    [ ! -k \"$d\" ] && [ -x \"$f\" ] && cat /proc/sys/kernel/random/boot_id && stat -c '%n %d %i %s %z' \"$@\" || return 1; \
+    [ ! -k \"$d\" ] && cat /proc/sys/kernel/random/boot_id && stat -c '%n %d %i %s %z' \"$@\" || return 1; \
     for p in \"$@\"; do while [ \"$p\" != \"${p%/*}\" ]; do p=${p%/*}; set -- \"$@\" \"${p:-/}\"; done; done; \
     if [ -e \"$d/.checked\" ] || [ -h \"$d/.checked\" ]; then set -- \"$@\" \"$d/.checked\"; fi; \
     o=$(find \"$@\" -prune '(' ! -user 0 ! -user \"$(id -u)\" -o '(' -perm -020 -o -perm -002 ')' ! '(' -type d -perm -1000 ')' ')' -print) && \

@@ -59,8 +59,6 @@ use crate::carriers::{AgentPipe, Carrier};
 pub use agent_keys::agent_has;
 pub use key_file::{key_is_encrypted, read_passphrase};
 use link::{Guard, Link, Sleeper};
-#[doc(hidden)]
-pub use openssh::openssh_user;
 use pump::Pump;
 
 /// A private key for the login.

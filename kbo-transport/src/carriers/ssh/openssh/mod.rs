@@ -15,7 +15,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
 use kbo_core::config::OpenSsh;
-use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use kbo_core::ports::node::{Cause, NodeError, NodeErrorKind};
 use rustix::process::{Pid, Signal, kill_process_group};
 
 use self::options::Invocation;
@@ -32,10 +32,16 @@ const SHELL: &str = r#"while IFS= read -r kbo_line; do eval "$kbo_line"; done"#;
 /// Time in which ssh may send the last data of a dropped connection, or say why it has failed.
 const LINGER: Duration = Duration::from_secs(2);
 
-/// The name with which the system's ssh would log in; `None` if that is not the client, or cannot be used. Blocks.
-#[doc(hidden)]
-pub fn openssh_user(settings: &SshSettings) -> Option<String> {
-    Some(Invocation::new(settings, settings.openssh.as_ref()?).ok()?.user)
+impl SshSettings {
+    /// The same with the user, host and port that the system's ssh finds, if that is the client and can be used. Blocks.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn resolved(mut self) -> Self {
+        if let Some(Ok(ssh)) = self.openssh.as_ref().map(|given| Invocation::new(&self, given)) {
+            ssh.correct(&mut self);
+        }
+        self
+    }
 }
 
 /// A running ssh. It is killed when this is dropped.
@@ -57,14 +63,7 @@ impl Client {
     pub(super) fn connect(job: &Job, given: &OpenSsh) -> Result<Self, NodeError> {
         let (ssh, mut job) = (Invocation::new(&job.settings, given)?, job.clone());
         let settings = Arc::make_mut(&mut job.settings);
-        ssh.value("hostname")
-            .unwrap_or(&given.name)
-            .clone_into(&mut settings.host);
-        settings.port = ssh
-            .value("port")
-            .and_then(|port| port.parse().ok())
-            .unwrap_or(settings.port);
-        settings.user.clone_from(&ssh.user);
+        ssh.correct(settings);
         // A jump host gets the logins for all nodes.
         let turn = match ssh.value("proxyjump").or(ssh.value("proxycommand")) {
             Some(way) => Turn::take(way, 0, &job.link),
@@ -188,15 +187,18 @@ impl Client {
             let facts = &cause[cause.find("The fingerprint").unwrap_or(0)..];
             refused(&format!("THE HOST KEY HAS CHANGED; nothing was sent: {facts}"))
                 .hint("find out whether the machine was reinstalled, or somebody intercepts the connection")
-        } else if cause.contains("revoked") {
+        } else if cause.contains("REVOKED HOST KEY") || cause.contains("revoked by file") {
             refused(&format!("a key is revoked: {cause}")).hint("create a new host key on the machine")
         } else if cause.contains("Host key verification failed") {
             refused(&format!("the host key is not in known_hosts; nothing was sent: {cause}")).hint(format!(
                 "`kbo ssh-setup` shows the key, asks for confirmation, and adds it. Behind a proxy: ssh -oStrictHostKeyChecking=ask {by_hand} true"
             ))
         } else if cause.contains("Permission denied (") || cause.contains("Too many authentication failures") {
-            refused(&format!("login refused: {cause}"))
-                .hint("install the key with `kbo ssh-setup`. If it has a passphrase, add it to an ssh-agent, or set [ssh] passphrase_file")
+            let mut error = refused(&format!("login refused: {cause}"));
+            // ssh does not say whether a passphrase was right.
+            error.cause = options::passphrases(settings).next().map(|_| Cause::WrongPassphrase);
+            error
+                .hint("install the key with `kbo ssh-setup`. If it has a passphrase, give the right one, as in [ssh] passphrase_file, or use an ssh-agent")
         } else {
             let text = format!("no connection: {cause}");
             settings

@@ -71,7 +71,7 @@ pub(super) struct Invocation {
     name: String,
     /// What `ssh -G` has made of the configuration.
     resolved: String,
-    pub(super) user: String,
+    user: String,
 }
 
 impl Invocation {
@@ -80,7 +80,17 @@ impl Invocation {
             let text = format!("the program `ssh` cannot be used: {error}");
             let hint =
                 "install OpenSSH 8.7 or later and correct its configuration, or set client = \"builtin\" under [ssh]";
-            settings.error(NodeErrorKind::Refused, text).hint(hint)
+            let is_lasting = matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::Other);
+            settings
+                .error(
+                    if is_lasting {
+                        NodeErrorKind::Refused
+                    } else {
+                        NodeErrorKind::Unreachable
+                    },
+                    text,
+                )
+                .hint(hint)
         })
     }
 
@@ -94,8 +104,9 @@ impl Invocation {
             given.key.as_ref().map(|_| "IdentitiesOnly=yes".to_owned()),
             jump,
         ];
+        let mut config = configuration(settings, given)?;
         let mut this = Self {
-            config: MemoryFile::new(&configuration(settings, given)?)?,
+            config: MemoryFile::new(&config)?,
             askpass: MemoryFile::new(&askpass(settings))?,
             options: options.into_iter().flatten().collect(),
             name: given.name.clone(),
@@ -106,8 +117,11 @@ impl Invocation {
         if given.user.is_none() {
             // Where nothing names a user, ssh takes the local one, and kbo root.
             let plain = answer(this.command(&["-G", "-F", "none"]), settings.connect_timeout)?;
-            let named = this.value("user").filter(|user| value(&plain, "user") != Some(user));
-            this.user = named.unwrap_or(&settings.user).to_owned();
+            if value(&plain, "user") == this.value("user") {
+                this.config = MemoryFile::new(&format!("{config}User {}\n", word(settings.user.as_ref())?))?;
+                this.resolved = answer(this.command(&["-G"]), settings.connect_timeout)?;
+            }
+            this.user = this.value("user").unwrap_or(&settings.user).to_owned();
         }
         // ssh prefers ChaCha20, which takes several times as long as AES where the processor has instructions for that.
         if let Some(allowed) = this.value("ciphers").filter(|_| has_aes()) {
@@ -117,18 +131,27 @@ impl Invocation {
         }
         // With this addition of some distributions, no host key is checked.
         if this.value("gssapikeyexchange") == Some("yes") {
-            this.options.push("GSSAPIKeyExchange=no".to_owned());
+            config.insert_str(0, "GSSAPIKeyExchange no\n");
         }
-        // ssh does not go by `HOME`, but `kbo ssh-setup` does. Coming last, this is only a default.
+        // ssh does not look for its usual files in `HOME`, but `kbo ssh-setup` does.
         let files = this.value("userknownhostsfile").unwrap_or_default();
-        if !files.contains(&*settings.known_hosts.to_string_lossy()) {
-            writeln!(
-                this.config.0,
-                "UserKnownHostsFile {}",
-                with_tokens(&settings.known_hosts)?
-            )?;
+        if files.ends_with("/.ssh/known_hosts2") && !files.contains(&*settings.known_hosts.to_string_lossy()) {
+            config += &format!("UserKnownHostsFile {}\n", with_tokens(&settings.known_hosts)?);
         }
+        this.config = MemoryFile::new(&config)?;
         Ok(this)
+    }
+
+    /// Puts the user, host and port that ssh has found into the settings.
+    pub(super) fn correct(&self, settings: &mut SshSettings) {
+        self.value("hostname")
+            .unwrap_or(&self.name)
+            .clone_into(&mut settings.host);
+        settings.port = self
+            .value("port")
+            .and_then(|port| port.parse().ok())
+            .unwrap_or(settings.port);
+        settings.user.clone_from(&self.user);
     }
 
     /// An option as the configuration has it, by its name in lower case.
@@ -145,11 +168,14 @@ impl Invocation {
         }
         ssh.args(self.options.iter().flat_map(|option| ["-o", option]))
             .args(["--", &self.name]);
-        // This also keeps an ssh in a `ProxyCommand` from the terminal.
         ssh.env("SSH_ASKPASS", self.askpass.path())
             .env("SSH_ASKPASS_REQUIRE", "force");
-        // Ctrl-C is meant for kbo, whose undo needs the connection.
-        ssh.process_group(0);
+        // Without a terminal no program can ask there. And Ctrl-C is meant for kbo, whose undo needs the connection.
+        // SAFETY: the closure is one system call, which is allowed between fork and exec.
+        #[expect(unsafe_code, reason = "the standard library has no other way to a new session")]
+        unsafe {
+            ssh.pre_exec(|| Ok(rustix::process::setsid().map(drop)?))
+        };
         ssh
     }
 }
@@ -169,7 +195,7 @@ fn answer(mut ssh: Command, patience: Duration) -> io::Result<String> {
         .stderr(output.try_clone()?)
         .spawn()?;
     let status = super::end_by(&mut child, end)
-        .ok_or_else(|| io::Error::other("it takes too long to read its configuration"))?;
+        .ok_or_else(|| io::Error::new(io::ErrorKind::TimedOut, "it takes too long to read its configuration"))?;
     let mut bytes = vec![];
     output
         .rewind()
@@ -212,9 +238,37 @@ fn configuration(settings: &SshSettings, given: &OpenSsh) -> io::Result<String> 
         ));
     }
     for file in &given.files {
-        lines.push(format!("Include {}", word(file)?));
+        lines.push(included(file)?);
     }
     Ok(lines.join("\n") + "\n")
+}
+
+/// The lines that include a file. ssh would look in `~/.ssh` for what the system's file includes by a relative path.
+fn included(file: &Path) -> io::Result<String> {
+    const SYSTEM: &str = "/etc/ssh/";
+    let text = file
+        .starts_with(SYSTEM)
+        .then(|| kbo_archive::regular::read_to_string(file, 1 << 20).ok());
+    let anchored = |line: &str| {
+        let (keyword, paths) = line.trim().split_once([' ', '\t', '='])?;
+        let paths = paths.trim_start_matches([' ', '\t', '=']);
+        let is_relative = keyword.eq_ignore_ascii_case("include") && !paths.trim_start_matches('"').starts_with('/');
+        is_relative.then(|| format!("Include {SYSTEM}{paths}"))
+    };
+    Ok(
+        match text
+            .flatten()
+            .filter(|text| text.lines().any(|line| anchored(line).is_some()))
+        {
+            Some(text) => {
+                text.lines()
+                    .map(|line| anchored(line).unwrap_or_else(|| line.to_owned()) + "\n")
+                    .collect::<String>()
+                    + "Match all"
+            }
+            None => format!("Include {}", word(file)?),
+        },
+    )
 }
 
 /// A path as one word of ssh_config(5).
@@ -231,7 +285,7 @@ fn with_tokens(path: &Path) -> io::Result<String> {
     Ok(word(path)?.replace('%', "%%"))
 }
 
-fn passphrases(settings: &SshSettings) -> impl Iterator<Item = (&Path, &str)> {
+pub(super) fn passphrases(settings: &SshSettings) -> impl Iterator<Item = (&Path, &str)> {
     let way = std::iter::successors(Some(settings), |host| host.jump.as_deref());
     way.flat_map(|host| &host.identities)
         .filter_map(|key| Some((&*key.file, key.passphrase.as_ref()?.expose())))
