@@ -82,7 +82,6 @@ fn copy(from: &Repository, to: &Arc<Repository>, backup: &Backup, progress: OnPr
     if let Some(why) = Totals::default().difference(from, backup, &manifest) {
         return Err(Error::damaged(format!("backup {}", backup.id), why));
     }
-    let (mut reader, intake, mut done) = (Reader::new(from), Intake::new(&saver), 0);
     let mend = |(chunk, error): Failure| match error {
         ArchiveError::Stream { source, .. } => Err(Error::io("copy to", to.backend().root().display())(source)),
         // restic may have compressed it in another way. If it is damaged, this says where.
@@ -90,19 +89,22 @@ fn copy(from: &Repository, to: &Arc<Repository>, backup: &Backup, progress: OnPr
             .save(BlobKind::Data, &from.blob(BlobKind::Data, chunk.id).map_err(of_source)?)
             .map(drop),
     };
-    for (at, id) in chunks.iter().enumerate() {
-        if !progress(done) {
-            // The next copy goes on from here.
-            intake.finish().try_for_each(mend)?;
-            saver.flush()?;
-            return Err(Error::Interrupted);
+    std::thread::scope(|scope| {
+        let (mut reader, intake, mut done) = (Reader::new(from), Intake::new(scope, &saver), 0);
+        for (at, id) in chunks.iter().enumerate() {
+            if !progress(done) {
+                // The next copy goes on from here.
+                intake.finish().try_for_each(mend)?;
+                saver.flush()?;
+                return Err(Error::Interrupted);
+            }
+            reader.expect(&chunks[at..]);
+            let (chunk, frame) = stored(from, &mut reader, *id).map_err(of_source)?;
+            done += frame.len() as u64;
+            intake.add(chunk, frame).try_for_each(mend)?;
         }
-        reader.expect(&chunks[at..]);
-        let (chunk, frame) = stored(from, &mut reader, *id).map_err(of_source)?;
-        done += frame.len() as u64;
-        intake.add(chunk, frame).try_for_each(mend)?;
-    }
-    intake.finish().try_for_each(mend)?;
+        intake.finish().try_for_each(mend)
+    })?;
     for id in trees {
         saver.save(BlobKind::Tree, &from.blob(BlobKind::Tree, id).map_err(of_source)?)?;
     }

@@ -1,10 +1,12 @@
 //! Chunks between their arrival and their pack. The content of each is hashed here, so no node can replace what others use.
 //!
 //! They wait until there are enough to fill the lanes of the hash. All archives of a backup share that queue, so its memory does not grow
-//! with their number. The thread that fills it checks all that is in it, and tells each archive of its own failures.
+//! with their number. Whoever fills it starts a thread, which checks all that is in it while more arrives, and tells each archive
+//! of its own failures.
 
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::thread::Scope;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,9 +30,16 @@ struct Arrival {
     failures: Sender<Failure>,
 }
 
+#[derive(Default)]
+struct Waiting {
+    arrivals: Vec<Arrival>,
+    /// Closes when those before them are in their pack. A restore reads a bucket faster if the chunks keep their order.
+    earlier: Option<Receiver<()>>,
+}
+
 /// The chunks of a backup that nobody has checked yet.
 pub(crate) struct Queue {
-    waiting: Mutex<Vec<Arrival>>,
+    waiting: Mutex<Waiting>,
     /// Those that threads have taken. They wait for no node, so there is no reason to lose patience.
     taken: Budget,
 }
@@ -45,7 +54,8 @@ impl Default for Queue {
 }
 
 /// The way of one archive or copy into the queue.
-pub(crate) struct Intake<'a> {
+pub(crate) struct Intake<'a, 'e> {
+    scope: &'a Scope<'a, 'e>,
     saver: &'a Saver,
     failures: Sender<Failure>,
     failed: Receiver<Failure>,
@@ -55,17 +65,18 @@ fn frame_bytes(arrivals: &[Arrival]) -> usize {
     arrivals.iter().map(|one| one.frame.len()).sum()
 }
 
-impl<'a> Intake<'a> {
-    pub(crate) fn new(saver: &'a Saver) -> Self {
+impl<'a, 'e> Intake<'a, 'e> {
+    pub(crate) fn new(scope: &'a Scope<'a, 'e>, saver: &'a Saver) -> Self {
         let (failures, failed) = channel();
         Self {
+            scope,
             saver,
             failures,
             failed,
         }
     }
 
-    fn queue(&self) -> MutexGuard<'a, Vec<Arrival>> {
+    fn queue(&self) -> MutexGuard<'a, Waiting> {
         self.saver.queue.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -75,9 +86,10 @@ impl<'a> Intake<'a> {
             (!self.saver.knows(chunk)).then_some("was not sent, and the repository has none of this hash and length")
         } else if is_common(&frame) {
             let (mut queue, failures) = (self.queue(), self.failures.clone());
-            queue.push(Arrival { chunk, frame, failures });
-            let content: usize = queue.iter().map(|one| one.chunk.length as usize).sum();
-            if content >= portion() || frame_bytes(&queue) >= MOST_BYTES || queue.len() >= MOST_CHUNKS {
+            let all = &mut queue.arrivals;
+            all.push(Arrival { chunk, frame, failures });
+            let content: usize = all.iter().map(|one| one.chunk.length as usize).sum();
+            if content >= portion() || frame_bytes(all) >= MOST_BYTES || all.len() >= MOST_CHUNKS {
                 self.empty(queue);
             }
             None
@@ -94,20 +106,26 @@ impl<'a> Intake<'a> {
         self.failed.into_iter()
     }
 
-    fn empty(&self, mut queue: MutexGuard<'_, Vec<Arrival>>) {
-        let arrivals = std::mem::take(&mut *queue);
-        let _memory = self.saver.budget.charge(frame_bytes(&arrivals));
-        let _turn = self.saver.queue.taken.reserve(frame_bytes(&arrivals));
+    fn empty(&self, mut queue: MutexGuard<'_, Waiting>) {
+        let (saver, arrivals, (saving, saved)) = (self.saver, std::mem::take(&mut queue.arrivals), channel());
+        let (bytes, earlier) = (frame_bytes(&arrivals), queue.earlier.replace(saved));
+        // Many archives leave no memory for more to arrive meanwhile. The least count limits the threads, too.
+        let memory = (
+            saver.is_crowded().then(|| saver.budget.charge(bytes)),
+            saver.queue.taken.reserve(bytes.max(MOST_BYTES / 4)),
+        );
         drop(queue);
-        let checked = self
-            .saver
-            .check(&Vec::from_iter(arrivals.iter().map(|one| (one.chunk, &one.frame[..]))));
-        for (one, checked) in arrivals.into_iter().zip(checked) {
-            if let Err(error) = checked.and_then(|()| self.saver.save_checked(one.chunk, &one.frame)) {
-                // Its archive may have failed already.
-                drop(one.failures.send((one.chunk, error)));
+        self.scope.spawn(move || {
+            let _until_saved = (memory, saving);
+            let checked = saver.check(&Vec::from_iter(arrivals.iter().map(|one| (one.chunk, &one.frame[..]))));
+            let _ = earlier.map(|earlier| earlier.recv());
+            for (one, checked) in arrivals.into_iter().zip(checked) {
+                if let Err(error) = checked.and_then(|()| saver.save_checked(one.chunk, &one.frame)) {
+                    // Its archive may have failed already.
+                    drop(one.failures.send((one.chunk, error)));
+                }
             }
-        }
+        });
     }
 }
 
@@ -132,12 +150,14 @@ mod tests {
         let repository = Repository::init(Arc::new(directory), &Secret::new("a")).unwrap();
         let saver = Saver::new(Arc::new(repository), Lost::new());
         let ids = [b"forged", b"honest"].map(|content| hash(content));
-        let [forger, honest] = ids.map(|id| {
-            let (intake, frame) = (Intake::new(&saver), compressed(b"honest").unwrap());
-            assert_eq!(intake.add(Chunk { id, length: 6 }, frame.into()).count(), 0);
-            intake
+        std::thread::scope(|scope| {
+            let [forger, honest] = ids.map(|id| {
+                let (intake, frame) = (Intake::new(scope, &saver), compressed(b"honest").unwrap());
+                assert_eq!(intake.add(Chunk { id, length: 6 }, frame.into()).count(), 0);
+                intake
+            });
+            assert_eq!([honest.finish().count(), forger.finish().count()], [0, 1]);
         });
-        assert_eq!([honest.finish().count(), forger.finish().count()], [0, 1]);
         saver.flush().unwrap();
         assert_eq!(ids.map(|id| saver.has(BlobKind::Data, id)), [false, true]);
     }

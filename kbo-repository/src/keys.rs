@@ -170,7 +170,10 @@ pub(crate) fn opened(
             }
         }
     };
-    Ok(files(backend)?.into_iter().filter_map(opened))
+    // The key of the password file is made before the one for recovery.
+    let mut files = files(backend)?;
+    files.sort_by_cached_key(|(_, file)| file.created.parse::<Timestamp>().ok());
+    Ok(files.into_iter().filter_map(opened))
 }
 
 fn read(json: &[u8]) -> Option<Key> {

@@ -24,7 +24,7 @@ use crate::uploads::Uploads;
 
 /// Number of packs per index file.
 const INDEXED: usize = 64;
-/// More archives at the same time need half of the packs' memory for themselves.
+/// More archives at the same time need most of the packs' memory for themselves.
 const FEW: usize = 6;
 /// So long may a chunk wait for a slow bucket before more are taken from the nodes.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -169,6 +169,10 @@ impl Saver {
         self.archives.fetch_max(count, Ordering::Relaxed);
     }
 
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.archives.load(Ordering::Relaxed) > FEW
+    }
+
     /// Half for a bucket, where five packs are in memory instead of two.
     fn pack_size(&self) -> usize {
         let size = if self.repository.backend().is_near() {
@@ -176,11 +180,7 @@ impl Saver {
         } else {
             pack::FULL / 2
         };
-        if self.archives.load(Ordering::Relaxed) > FEW {
-            size / 2
-        } else {
-            size
-        }
+        if self.is_crowded() { pack::FULL / 4 } else { size }
     }
 
     /// Puts a compressed blob into a pack.

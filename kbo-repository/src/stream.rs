@@ -234,7 +234,7 @@ fn take(saver: &Saver, name: &Arc<str>, pieces: mpsc::Receiver<Option<Bytes>>) -
         .map_err(unread)?;
     if head == MAGIC {
         arriving.hasher = None;
-        return take_chunks(saver, name, &mut arriving);
+        return std::thread::scope(|scope| take_chunks(saver, Intake::new(scope, saver), name, &mut arriving));
     }
     let kept = if head == HEAD {
         let mut saving = Saving::new(saver);
@@ -260,9 +260,14 @@ fn take(saver: &Saver, name: &Arc<str>, pieces: mpsc::Receiver<Option<Bytes>>) -
 }
 
 /// Takes an archive that a node has cut. Most of its bytes do not come by here, so it is hashed by its chunks.
-fn take_chunks(saver: &Saver, name: &Arc<str>, source: &mut Arriving) -> Result<Arrived, ArchiveError> {
+fn take_chunks(
+    saver: &Saver,
+    intake: Intake<'_, '_>,
+    name: &Arc<str>,
+    source: &mut Arriving,
+) -> Result<Arrived, ArchiveError> {
     let (mut saving, mut records) = (Saving::new(saver), Records::new(source));
-    let (intake, fail) = (Intake::new(saver), |(_, error)| Err(error));
+    let fail = |(_, error)| Err(error);
     loop {
         let mut reservation = None;
         match records.read_with(|frame| reservation = saver.budget.reserve(frame))? {

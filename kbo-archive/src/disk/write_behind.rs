@@ -1,4 +1,4 @@
-//! Sends staged files to the disk while they are written, and takes them out of the page cache once they are there.
+//! Sends archives and staged files to the disk while they are written, and takes them out of the page cache once they are there.
 //!
 //! Otherwise they would push out the segments that the running broker serves, and the disk would only begin when all else is done. This is
 //! only advice to the kernel, and does not replace a sync.

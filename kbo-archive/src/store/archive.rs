@@ -16,6 +16,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::durable::io as failed;
 use super::writer::Shared;
+use crate::disk::write_behind::WriteBehind;
 
 /// Bytes of an archive that may be waiting for the disk. They are counted in bytes, not chunks: chunks may have any size,
 /// but memory use must be bounded.
@@ -119,11 +120,12 @@ impl ArchiveWriter for FileWriter {
 }
 
 fn write_all(mut file: File, mut arriving: mpsc::UnboundedReceiver<Message>) -> io::Result<Stored> {
-    let (mut hasher, mut size) = (Hasher::default(), 0);
+    let (mut hasher, mut behind, mut size) = (Hasher::default(), WriteBehind::default(), 0);
     loop {
         match arriving.blocking_recv() {
             Some(Message::Chunk(chunk, permit)) => {
                 file.write_all(&chunk)?;
+                behind.wrote(&file, chunk.len() as u64);
                 hasher.update(&chunk);
                 size += chunk.len() as u64;
                 drop(permit);

@@ -249,21 +249,26 @@ impl<R: Read> Records<R> {
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], Error> {
         let mut array = [0; N];
-        self.fill(&mut array)?;
+        self.source.read_exact(&mut array).map_err(unread)?;
         Ok(array)
     }
 
     fn bytes(&mut self, mut bytes: Vec<u8>, length: usize) -> Result<Vec<u8>, Error> {
-        bytes.reserve_exact(length.saturating_sub(bytes.len()));
-        bytes.resize(length, 0);
-        self.fill(&mut bytes)?;
-        Ok(bytes)
+        // In a build for size, `resize` writes its zeros one by one.
+        bytes.clear();
+        bytes.reserve_exact(length);
+        let read = (&mut self.source).take(length as u64).read_to_end(&mut bytes);
+        if read.map_err(unread)? == length {
+            Ok(bytes)
+        } else {
+            Err(damaged("it ends early"))
+        }
     }
+}
 
-    fn fill(&mut self, bytes: &mut [u8]) -> Result<(), Error> {
-        self.source.read_exact(bytes).map_err(|source| match source.kind() {
-            io::ErrorKind::UnexpectedEof => damaged("it ends early"),
-            _ => Error::failed_to_read(source),
-        })
+fn unread(source: io::Error) -> Error {
+    match source.kind() {
+        io::ErrorKind::UnexpectedEof => damaged("it ends early"),
+        _ => Error::failed_to_read(source),
     }
 }
