@@ -249,7 +249,7 @@ impl KeyAgent {
             skipped("ssh-agent is not installed");
             return None;
         };
-        while !socket.exists() {
+        while std::os::unix::net::UnixStream::connect(&socket).is_err() {
             std::thread::sleep(Duration::from_millis(20));
         }
         Some(Self { socket, child })

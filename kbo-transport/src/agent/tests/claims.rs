@@ -409,11 +409,14 @@ async fn a_node_that_has_refused_its_run_is_left_alone_until_the_next_claim() {
     let mut lab = Lab::new();
     lab.tend = Duration::from_millis(400);
     let carrier = lab.carrier();
-    let opened = carrier.opened.clone();
+    let (opened, network) = (carrier.opened.clone(), carrier.network.clone());
     let node = lab.remote(carrier);
     on_trial(&lab, &node, 50).await;
+    // A new connection within the grace period would keep the lease.
+    let down = network.lock().await;
     cut_off(&node).await;
     lab.agents_ended().await;
+    drop(down);
     tokio::time::sleep(Duration::from_millis(900)).await;
     let tries = opened.load(Ordering::SeqCst);
     tokio::time::sleep(Duration::from_millis(900)).await;

@@ -58,6 +58,8 @@ pub(super) struct TaskCarrier {
     limits: AgentLimits,
     agents: Agents,
     pub(super) opened: Arc<AtomicUsize>,
+    /// No connection is made while this is locked.
+    pub(super) network: Arc<tokio::sync::Mutex<()>>,
     capacity: usize,
     /// The paths that the carrier reports for directories.
     pub(super) paths: Vec<(String, String)>,
@@ -66,6 +68,7 @@ pub(super) struct TaskCarrier {
 #[async_trait]
 impl Carrier for TaskCarrier {
     async fn open(&self) -> Result<AgentPipe, NodeError> {
+        drop(self.network.lock().await);
         let (agent_in, client_out) = tokio::io::duplex(self.capacity);
         let (client_in, agent_out) = tokio::io::duplex(self.capacity);
         let task = tokio::spawn(serve(agent_in, agent_out, self.limits.clone()));
@@ -184,6 +187,7 @@ impl Lab {
             limits: self.limits.clone(),
             agents: self.agents.clone(),
             opened: Arc::default(),
+            network: Arc::default(),
             capacity: 64 << 10,
             paths: Vec::new(),
         }
