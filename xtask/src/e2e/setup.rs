@@ -27,7 +27,28 @@ fn over_ssh(world: &mut World) -> Result<()> {
     for node in nodes_of(&known) {
         args.extend(["--host".to_owned(), plain(lookup_in(node, "host")?)]);
     }
-    initialised(world, args, &known)
+    initialised(world, args.clone(), &known)?;
+    let found = sections(&fs::read_to_string(world.kbo.scratch().join("init.toml"))?);
+    anyhow::ensure!(
+        plain(lookup(&found, "ssh", "client")?) == "openssh",
+        "init has not chosen the system's ssh"
+    );
+
+    // kbo's own client passes over what it does not know, and ssh does not.
+    let home = world.kbo.scratch().join("home");
+    fs::create_dir_all(home.join(".ssh"))?;
+    fs::write(home.join(".ssh/config"), "UseKeychain yes\nNoSuchOption yes\n")?;
+    let words = Vec::from_iter(args.iter().map(String::as_str).chain(["--dry-run"]));
+    let ran = world
+        .kbo
+        .with("HOME", &home)
+        .expect(0, &words)?
+        .says("built-in SSH client")?;
+    anyhow::ensure!(
+        !ran.stdout.contains("openssh"),
+        "init has chosen an ssh that does not work"
+    );
+    Ok(())
 }
 
 fn through_the_engine(world: &mut World) -> Result<()> {
