@@ -30,7 +30,7 @@ pub(super) fn tables(results: &Results) -> String {
         .chain(&results.peers)
         .cloned()
         .collect();
-    let figures = |unit: &str| of_figures(results.figures.values().filter(|figure| figure.unit == unit));
+    let figures = |word: &str| of_figures(results.figures.values().filter(|figure| figure.name.contains(word)));
     let tables = [
         (
             "### Backups beside restic and borg\n\n\
@@ -56,12 +56,17 @@ pub(super) fn tables(results: &Results) -> String {
         (
             "### Memory with 16 nodes, and with a bucket\n\n\
              This is the most memory for a first backup of a stopped cluster, and for its restore onto empty brokers.",
-            figures("MiB"),
+            figures("memory"),
         ),
         (
-            "### A repository with 2,000 backups, and the 500th reset\n\n\
+            "### A repository with 2,000 backups\n\n\
              The same commands run on a repository with 2,000 backups and on one with 10. Only some rotations include a prune.",
-            figures("s"),
+            figures("2,000"),
+        ),
+        (
+            "### The 500th reset\n\n\
+             Between the two figures, twenty restores move the producer ids as far as 500 resets do.",
+            figures("500th"),
         ),
     ];
     // A part that was not measured has only the two lines of its head.
