@@ -363,6 +363,23 @@ async fn a_dynamic_quorum_is_told_its_voters_and_a_static_one_is_not() {
     assert_eq!(of("c2"), ["--no-initial-controllers"]);
 }
 
+#[tokio::test]
+async fn a_controller_does_not_become_a_second_quorum_beside_the_others() {
+    let cluster = FakeCluster::new(Shape::THREE_AND_THREE);
+    cluster.with_all(|node| node.static_quorum = false);
+    let orchestrator = cluster.orchestrator(&MemoryStore::default(), None);
+    for (chosen, splits) in [(&["c1"][..], true), (&["c2"], false), (&["c1", "c2", "c3"], false)] {
+        let mut request = formatting(&cluster).quorum(Quorum::Standalone);
+        request.chosen = chosen.iter().map(|name| name.parse().unwrap()).collect();
+        let findings = orchestrator.prepare_format(&request).await.findings;
+        assert_eq!(
+            findings.iter().any(|one| one.message.contains("second quorum")),
+            splits,
+            "{findings:?}"
+        );
+    }
+}
+
 /// Conditions that hold after a job that failed or was recovered from.
 fn check(cluster: &FakeCluster, before: &FakeCluster, job: Job, outcome: Outcome, label: &str) {
     let nodes = cluster.states().len();

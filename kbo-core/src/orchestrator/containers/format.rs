@@ -115,6 +115,7 @@ impl Orchestrator {
             }
         }
         look.findings.extend(self.unformattable(request, &look.facts));
+        look.findings.extend(self.second_quorum(request, &look.facts));
         let arguments = match self.quorum_arguments(&request.quorum, &setups, request.fresh) {
             Ok(arguments) => arguments,
             Err(finding) => {
@@ -179,6 +180,26 @@ impl Orchestrator {
             }
         }
         findings
+    }
+
+    /// A sole voter elects itself. Beside controllers that keep their metadata, brokers could follow it, and set all their partitions aside.
+    fn second_quorum(&self, request: &Formatting, facts: &Facts) -> Option<Finding> {
+        let is_chosen = |node: &Node| request.chosen.is_empty() || request.chosen.contains(&node.name);
+        let controllers = self.cluster.controllers();
+        let first = controllers
+            .first()
+            .filter(|node| matches!(request.quorum, Quorum::Standalone) && is_chosen(node))?;
+        let has_log = |node: &Node| match facts.node(&node.name).and_then(|facts| facts.topics.as_ref()) {
+            Some(Ok(metadata)) => metadata.end >= 0,
+            unread => unread.is_some(),
+        };
+        let other = controllers.iter().find(|node| !is_chosen(node) && has_log(node))?;
+        let text = format!(
+            "--standalone would make it a second quorum, beside that of {}",
+            other.name
+        );
+        let hint = "format all nodes; or, to let it join the others, put another controller first in the start order of kbo.toml, and run this again";
+        Some(Finding::refusal(text).on(&first.name).hint(hint))
     }
 
     /// Arguments for each node's `kafka-storage format` that describe the quorum.

@@ -125,6 +125,22 @@ async fn what_no_instant_can_hold_is_refused_and_a_stop_offered() {
 }
 
 #[tokio::test]
+async fn a_cold_backup_names_the_topics_whose_remote_segments_it_lacks() {
+    let mut bench = Bench::new().await;
+    set(
+        &mut bench,
+        "orders",
+        TopicSetup {
+            remote_storage: Some(true),
+            ..TopicSetup::default()
+        },
+    );
+    let findings = bench.judge(&backup(Mode::Cold));
+    let warns = |one: &Finding| one.severity == Severity::Warning && one.message.ends_with("not in the backup: orders");
+    assert!(findings.iter().any(warns), "{findings:?}");
+}
+
+#[tokio::test]
 async fn unclean_elections_are_refused_only_where_a_replica_is_out_of_sync() {
     let turns: [(&str, Turn<'_>); 3] = [
         ("by the brokers' files", &|bench| {
