@@ -288,7 +288,14 @@ fn write_config(dir: &Path, nodes: &[Node], version: &str) -> Result<()> {
 /// Stops all VMs by name, whichever clone started them, and even if they are incomplete.
 pub(super) fn down(state: Option<&State>) -> Result<()> {
     let crowd = kafka::nodes_of(Kind::Ssh, &Shape::crowd());
-    vm::destroy(&[kafka::nodes(Kind::Ssh), crowd].concat())?;
+    let combined = kafka::nodes_of(
+        Kind::Ssh,
+        &Shape {
+            combined: true,
+            ..Shape::default()
+        },
+    );
+    vm::destroy(&[kafka::nodes(Kind::Ssh), crowd, combined].concat())?;
     for point in state.map(|state| &state.mount_points[..]).unwrap_or_default() {
         // Fails if the directory is no longer empty, which is intended.
         let _ = fs::remove_dir(point);
