@@ -313,7 +313,6 @@ fn the_notes_of_0_3_spare_reading_what_its_backup_has() {
     const SEGMENT: &str = "orders-0/00000000000000000000.log";
     let mut broker = Broker::of_release("0.3");
     let stamp = broker.note(SEGMENT)["stamp"].take();
-    let size = stamp["size"].as_u64().unwrap();
     // No program can give a file the number and the birth time that it had on that node.
     broker.filesystem = Box::new(move |entry| match entry["path"].as_str() {
         Some(SEGMENT) => entry["inode"] = stamp["file"].clone(),
@@ -321,8 +320,8 @@ fn the_notes_of_0_3_spare_reading_what_its_backup_has() {
         _ => {}
     });
     let report = broker.compared();
-    // The other segments have the marks of their restore.
-    assert!(report.read_size < size.min(report.raw_size - size), "{report:?}");
+    // The other segments have the marks of their restore. What is left are small files, and the heads of last batches.
+    assert_eq!(report.read_size, 2133);
     assert!(broker.is_restored());
 }
 
