@@ -22,7 +22,7 @@ pub(super) fn measure(table: &mut Table, gb: u64, pairs: usize) -> Result<()> {
     lab::install(&[("kcat", "kcat")])?;
     let site = Site::new(Kind::Docker, &smallest(Kind::Docker, 1), 6, 1)?;
     let bench = Bench {
-        kbo: Kbo::of_the_tests(&site.lab)?,
+        kbo: Kbo::release(&site.lab)?,
         cluster: site.lab.cluster_name(),
     };
     let mut measuring = || {

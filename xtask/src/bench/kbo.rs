@@ -24,23 +24,14 @@ pub(super) struct Kbo {
 }
 
 impl Kbo {
-    /// Uses the same build as the tests. Optimisation does not affect how long a cluster is down.
-    pub(super) fn of_the_tests(lab: &Lab) -> Result<Self> {
-        Ok(Self::new(crate::test::kbo_program()?, lab))
-    }
-
-    fn new(program: PathBuf, lab: &Lab) -> Self {
-        Self {
-            program,
+    /// Uses a release build, or the program that KBO_UNDER_TEST names, on a cluster of the lab.
+    pub(super) fn release(lab: &Lab) -> Result<Self> {
+        Ok(Self {
+            program: std::path::absolute(crate::test::kbo_for_benchmarks()?)?,
             config: lab.config_path(),
             centre_kib: Cell::new(0),
             agent_kib: Cell::new(0),
-        }
-    }
-
-    /// Uses a release build, or the program that KBO_UNDER_TEST names, on a cluster of the lab.
-    pub(super) fn release(lab: &Lab) -> Result<Self> {
-        Ok(Self::new(std::path::absolute(crate::test::kbo_for_benchmarks()?)?, lab))
+        })
     }
 
     /// Goes on with a copy of the program, in which the switch of kbo-sha256 is off.

@@ -62,7 +62,7 @@ fn many_files(lab: &Lab, wanted: u64) -> Result<String> {
 fn measure(rows: &mut Vec<String>, fill: impl FnOnce(&Lab) -> Result<String>) -> Result<()> {
     Lab::down(Kind::Ssh)?;
     let lab = Lab::up(Kind::Ssh)?;
-    let kbo = Kbo::of_the_tests(&lab)?;
+    let kbo = Kbo::release(&lab)?;
     let what = fill(&lab)?;
     let backup = kbo.run(&["backup"])?;
     let (verify, topics) = (kbo.seconds(&["verify", "latest", "--deep"])?, kbo.seconds(&["topics"])?);

@@ -70,10 +70,10 @@ pub struct Args {
     /// Only measure the window of a backup of three systemd services
     #[arg(long, conflicts_with_all = ["local", "brokers", "instant", "records", "copy", "proof"])]
     services: bool,
-    /// Only measure the restore of an instant backup beside that of a cold one, in Docker, with the build of the tests
+    /// Only measure the restore of an instant backup beside that of a cold one, in Docker
     #[arg(long, conflicts_with_all = ["local", "brokers", "instant", "records", "copy", "proof", "services"])]
     restores: bool,
-    /// Only measure `kbo branch` beside a restart of one node, in Docker, with the build of the tests, the last size of --gb and a tenth of it
+    /// Only measure `kbo branch` beside a restart of one node, in Docker, with the last size of --gb and a tenth of it
     #[arg(long, conflicts_with_all = ["local", "brokers", "instant", "records", "copy", "proof", "services", "restores"])]
     branch: bool,
     /// Only run the benchmarks that need no cluster: archive, verify and unpack on this machine

@@ -22,10 +22,7 @@ const SETTINGS: [&str; 4] = [
 /// Measures on the Docker cluster, and takes it down.
 pub(super) fn alone(table: &mut Table, gb: u64, pairs: usize) -> Result<()> {
     let lab = Lab::up(Kind::Docker)?;
-    let kbo = match std::env::var_os("KBO_UNDER_TEST") {
-        Some(_) => Kbo::of_the_tests(&lab)?,
-        None => Kbo::release(&lab)?,
-    };
+    let kbo = Kbo::release(&lab)?;
     lab.client_run(["create", "--topic", "bench", "--partitions", "6"])?;
     lab.client_run([
         "produce",

@@ -25,7 +25,7 @@ pub(super) fn measure(table: &mut Table, pairs: usize) -> Result<()> {
             },
             None,
         )?;
-        let kbo = Kbo::of_the_tests(&lab)?;
+        let kbo = Kbo::release(&lab)?;
         files::spread(&lab, PARTITIONS)?;
         // No command is to pay for replicas that still catch up after the one before it.
         let run = |args: &[&str]| lab.wait_ready(WHOLE).and_then(|()| kbo.measure(args));

@@ -14,6 +14,8 @@ pub(super) struct Usage {
     pub(super) centre: Counters,
     pub(super) stores: Counters,
     pub(super) agents: Counters,
+    /// The most private memory that all processes of `ssh` had at one time.
+    pub(super) ssh_kib: u64,
     /// From this machine to the lab's VMs.
     pub(super) sent: u64,
     /// The most that the lab's filesystem has grown.
@@ -41,12 +43,14 @@ enum Role {
     Centre,
     Store,
     Agent,
+    Ssh,
 }
 
 /// Polls the processes that begin after it. Their counters only rise, so it misses nothing but their last moments.
 pub(super) struct Meter {
     earlier: HashSet<u32>,
     seen: HashMap<u32, (Role, Counters)>,
+    ssh_kib: u64,
     folder: PathBuf,
     free: u64,
     least_free: u64,
@@ -60,6 +64,7 @@ impl Meter {
         Ok(Self {
             earlier: pids().collect(),
             seen: HashMap::new(),
+            ssh_kib: 0,
             folder,
             free,
             least_free: free,
@@ -68,15 +73,19 @@ impl Meter {
     }
 
     pub(super) fn look(&mut self, centre: u32) {
+        let mut ssh_kib = 0;
         for pid in pids().filter(|pid| !self.earlier.contains(pid)) {
             let role = if pid == centre { Some(Role::Centre) } else { role(pid) };
-            if let Some(role) = role
+            if role == Some(Role::Ssh) {
+                ssh_kib += field(pid, "status", "RssAnon:").unwrap_or(0);
+            } else if let Some(role) = role
                 && let Some(peak_kib) = field(pid, "status", "VmHWM:")
                 && let Some(read) = field(pid, "io", "rchar:")
             {
                 self.seen.insert(pid, (role, Counters { peak_kib, read }));
             }
         }
+        self.ssh_kib = self.ssh_kib.max(ssh_kib);
         self.least_free = self.least_free.min(free(&self.folder).unwrap_or(u64::MAX));
     }
 
@@ -93,6 +102,7 @@ impl Meter {
             centre: of(Role::Centre),
             stores: of(Role::Store),
             agents: of(Role::Agent),
+            ssh_kib: self.ssh_kib,
             sent: crate::lab::sent_to_vms().saturating_sub(self.sent),
             disk: self.free - self.least_free,
         }
@@ -114,6 +124,7 @@ fn role(pid: u32) -> Option<Role> {
     let mut words = command.split('\0');
     match (words.next()?, words.next()?) {
         (_, "store-agent") => Some(Role::Store),
+        (program, _) if program.rsplit('/').next() == Some("ssh") => Some(Role::Ssh),
         // On a node its name ends in a hash, in a helper container it does not.
         (program, first) => (program.contains("kbo-agent") || first == "agent").then_some(Role::Agent),
     }

@@ -55,7 +55,7 @@ pub(super) fn by_size(table: &mut Table, sizes: &[u32], pairs: usize) -> Result<
             ..Shape::default()
         };
         let lab = Lab::up_as(&shape, None)?;
-        let kbo = Kbo::of_the_tests(&lab)?;
+        let kbo = Kbo::release(&lab)?;
         // Give every broker some partitions to lead, because handing them over is part of a stop.
         let partitions = (brokers * 4).to_string();
         lab.client_run(["create", "--topic", "bench", "--partitions", &partitions])?;

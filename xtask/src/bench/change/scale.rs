@@ -124,6 +124,10 @@ fn memory(site: &Site, stores: &[Store<'_>]) -> Result<Vec<Figure>> {
             way(site.lab.kind()),
             store.name()
         );
+        if let kib @ 1.. = backup.ssh_kib.max(restore.ssh_kib) {
+            let name = format!("memory of all `ssh` processes: {setting}");
+            figures.push(Figure::new(name, kib as f64 / 1024.0, "MiB").noting("without their shared code".to_owned()));
+        }
         for (at, (whose, most)) in [("kbo and its store's process", CENTRE), ("an agent", AGENT)]
             .into_iter()
             .enumerate()
