@@ -368,8 +368,17 @@ async fn a_controller_does_not_become_a_second_quorum_beside_the_others() {
     let cluster = FakeCluster::new(Shape::THREE_AND_THREE);
     cluster.with_all(|node| node.static_quorum = false);
     let orchestrator = cluster.orchestrator(&MemoryStore::default(), None);
-    for (chosen, splits) in [(&["c1"][..], true), (&["c2"], false), (&["c1", "c2", "c3"], false)] {
-        let mut request = formatting(&cluster).quorum(Quorum::Standalone);
+    let listed = |voters: &str| Quorum::InitialControllers(Some(voters.to_owned()));
+    for (quorum, chosen, splits) in [
+        (Quorum::Standalone, &["c1"][..], true),
+        (Quorum::Standalone, &["c2"], false),
+        (Quorum::Standalone, &["c1", "c2", "c3"], false),
+        (Quorum::InitialControllers(None), &["c1", "c2"], true),
+        (Quorum::InitialControllers(None), &["c1", "c2", "c3"], false),
+        (listed("1@c1:9093:a"), &["c1"], true),
+        (listed("1@c1:9093:a,2@c2:9093:b,3@c3:9093:c"), &["c1"], false),
+    ] {
+        let mut request = formatting(&cluster).quorum(quorum);
         request.chosen = chosen.iter().map(|name| name.parse().unwrap()).collect();
         let findings = orchestrator.prepare_format(&request).await.findings;
         assert_eq!(

@@ -182,23 +182,32 @@ impl Orchestrator {
         findings
     }
 
-    /// A sole voter elects itself. Beside controllers that keep their metadata, brokers could follow it, and set all their partitions aside.
+    /// A majority of new voters elects one of them. Beside controllers that keep their metadata, brokers could follow it, and set all
+    /// their partitions aside.
     fn second_quorum(&self, request: &Formatting, facts: &Facts) -> Option<Finding> {
         let is_chosen = |node: &Node| request.chosen.is_empty() || request.chosen.contains(&node.name);
         let controllers = self.cluster.controllers();
-        let first = controllers
-            .first()
-            .filter(|node| matches!(request.quorum, Quorum::Standalone) && is_chosen(node))?;
+        let first = controllers.iter().find(|node| is_chosen(node))?;
+        let is_majority_of = |voters| 2 * controllers.iter().filter(|node| is_chosen(node)).count() > voters;
+        let flag = match &request.quorum {
+            Quorum::Standalone if first.name == controllers.first()?.name => "--standalone",
+            Quorum::InitialControllers(given)
+                if is_majority_of(given.as_ref().map_or(controllers.len(), |list| list.split(',').count())) =>
+            {
+                "--initial-controllers"
+            }
+            _ => return None,
+        };
         let has_log = |node: &Node| match facts.node(&node.name).and_then(|facts| facts.topics.as_ref()) {
             Some(Ok(metadata)) => metadata.end >= 0,
             unread => unread.is_some(),
         };
         let other = controllers.iter().find(|node| !is_chosen(node) && has_log(node))?;
-        let text = format!(
-            "--standalone would make it a second quorum, beside that of {}",
+        let text = format!("{flag} would make it a second quorum, beside that of {}", other.name);
+        let hint = format!(
+            "format all nodes; or, to let it join the others, put {} first in the start order of kbo.toml, and use --standalone",
             other.name
         );
-        let hint = "format all nodes; or, to let it join the others, put another controller first in the start order of kbo.toml, and run this again";
         Some(Finding::refusal(text).on(&first.name).hint(hint))
     }
 
