@@ -127,6 +127,18 @@ async fn unknown_changed_and_revoked_keys_are_refused_whatever_the_configuration
 }
 
 #[tokio::test]
+async fn where_the_configuration_discards_host_keys_those_of_the_set_up_count() {
+    let Some(sshd) = start("") else { return };
+    let settings = with(&sshd, |given| given.known_hosts = None);
+    for file in ["/dev/null", "none"] {
+        configure(&sshd, &format!("{CARELESS}UserKnownHostsFile {file}\n"));
+        echoes(&SshCarrier::new(settings.clone())).await;
+    }
+    fs::write(sshd.path("known_hosts"), "").unwrap();
+    assert!(refusal(settings).await.message.contains("the host key is not in"));
+}
+
+#[tokio::test]
 async fn a_passphrase_comes_from_kbo_and_nobody_is_asked() {
     let Some(sshd) = start("PasswordAuthentication yes\nLogLevel INFO") else {
         return;

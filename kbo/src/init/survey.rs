@@ -185,10 +185,14 @@ impl Init {
             return Ok((all(by_openssh, operator)?, drafting));
         };
         // The built-in client does not know all the files in which ssh finds that.
-        let is_revoked = |error: &NodeError| error.message.contains("a key is revoked");
+        let is_distrusted = |error: &NodeError| {
+            ["a key is revoked", "THE HOST KEY HAS CHANGED"]
+                .iter()
+                .any(|why| error.message.contains(why))
+        };
         if by_openssh
             .iter()
-            .any(|(survey, _)| survey.as_ref().is_err_and(is_revoked))
+            .any(|(survey, _)| survey.as_ref().is_err_and(is_distrusted))
         {
             return Ok((all(by_openssh, operator)?, drafting));
         }

@@ -137,6 +137,12 @@ impl Invocation {
         let files = this.value("userknownhostsfile").unwrap_or_default();
         if files.ends_with("/.ssh/known_hosts2") && !files.contains(&*settings.known_hosts.to_string_lossy()) {
             config += &format!("UserKnownHostsFile {}\n", with_tokens(&settings.known_hosts)?);
+        } else if matches!(files, "/dev/null" | "none") {
+            // That goes with `StrictHostKeyChecking no`. Since kbo does check, it would refuse every host.
+            config.insert_str(
+                0,
+                &format!("UserKnownHostsFile {}\n", with_tokens(&settings.known_hosts)?),
+            );
         }
         this.config = MemoryFile::new(&config)?;
         Ok(this)
