@@ -1,8 +1,6 @@
 //! Archiving, verifying and unpacking on this machine, compared with tar and zstd. Runs the benchmark of kbo-archive
 //! and parses its output.
 
-use std::process::Command;
-
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
 
@@ -19,9 +17,7 @@ const FIGURES: [(&str, &str, &str, f64); 3] = [
 
 pub(super) fn measure(table: &mut Table) -> Result<()> {
     crate::say("bench: archiving on this machine (cargo bench -p kbo-archive)");
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let output = Command::new(cargo)
-        .args(["bench", "-p", "kbo-archive", "--bench", "archive"])
+    let output = super::cargo_bench("archive")?
         .stderr(std::process::Stdio::inherit())
         .output()
         .context("cannot run cargo bench")?;

@@ -5,10 +5,10 @@ use anyhow::{Context, Result};
 use super::kbo::Kbo;
 use super::table::{Figure, Table};
 
-/// Rehearses the last backup, as a whole and by a sample. `on` names the engine.
-pub(super) fn measure(kbo: &Kbo, table: &mut Table, what: &str, on: &str) -> Result<()> {
+/// Rehearses the last backup, as a whole and by a sample.
+pub(super) fn measure(kbo: &Kbo, table: &mut Table, what: &str) -> Result<()> {
     for (name, more) in [("`kbo drill`", None), ("`kbo drill --sample`", Some("--sample"))] {
-        let report = kbo.run(&["drill", "--on", on].into_iter().chain(more).collect::<Vec<_>>())?;
+        let report = kbo.run(&["drill", "--on", "local"].into_iter().chain(more).collect::<Vec<_>>())?;
         let seconds = |key: &str| {
             report["data"][key]
                 .as_f64()

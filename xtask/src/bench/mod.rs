@@ -22,7 +22,7 @@ mod table;
 mod usage;
 mod windows;
 
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 
 use anyhow::{Context, Result};
 
@@ -107,7 +107,6 @@ pub fn run(args: &Args) -> Result<ExitCode> {
         None => {}
     }
     let (first_gb, last_gb) = args.gb.first().zip(args.gb.last()).context("--gb needs a number")?;
-    let copy = || record("bench --copy", |table| copy::measure(table, *first_gb, args.pairs));
     if args.instant {
         record("bench --instant", |table| instant::measure(table, args))?;
     } else if !args.brokers.is_empty() {
@@ -123,15 +122,13 @@ pub fn run(args: &Args) -> Result<ExitCode> {
     } else if args.branch {
         record("bench --branch", |table| branch::measure(table, *last_gb, args.pairs))?;
     } else if args.copy {
-        copy()?;
+        record("bench --copy", |table| copy::measure(table, *first_gb, args.pairs))?;
     } else if args.records {
-        record("bench --records", |table| records::alone(table, *last_gb, args.pairs))?;
-    } else {
+        record("bench --records", |table| records::measure(table, *last_gb, args.pairs))?;
+    } else if args.local {
         record("bench --local", archive::measure)?;
-        if !args.local {
-            record("bench", |table| cluster(args, table))?;
-            copy()?;
-        }
+    } else {
+        record("bench", |table| cluster(args, table))?;
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -178,14 +175,18 @@ fn cluster(args: &Args, table: &mut Table) -> Result<()> {
         windows::backup(&kbo, table, &what, args.pairs, 1.05)?;
         if Some(*gb) == last {
             ssh::measure(&lab, &kbo, table, &what)?;
-            records::measure(&lab, &kbo, table, &what, args.pairs)?;
-            drill::measure(&kbo, table, &what, &lab.nodes()[0].name)?;
         }
         windows::restore(&kbo, table, &what, args.pairs)?;
-        windows::topic(&lab, &kbo, table, &what, args.pairs)?;
         memory::record(&kbo, table, &what);
     }
     Lab::down(Kind::Ssh)
+}
+
+/// A benchmark of a crate, before its arguments. With the same packages for all, Cargo builds their dependencies only once.
+fn cargo_bench(name: &str) -> Result<Command> {
+    let mut command = crate::test::cargo_command()?;
+    command.args(["bench", "-p", "kbo-cli", "-p", "kbo-archive", "--bench", name, "--"]);
+    Ok(command)
 }
 
 /// Returns the median; the upper one if the count is even.

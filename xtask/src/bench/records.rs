@@ -20,7 +20,7 @@ const SETTINGS: [&str; 4] = [
 ];
 
 /// Measures on the Docker cluster, and takes it down.
-pub(super) fn alone(table: &mut Table, gb: u64, pairs: usize) -> Result<()> {
+pub(super) fn measure(table: &mut Table, gb: u64, pairs: usize) -> Result<()> {
     let lab = Lab::up(Kind::Docker)?;
     let kbo = Kbo::release(&lab)?;
     lab.client_run(["create", "--topic", "bench", "--partitions", "6"])?;
@@ -35,16 +35,11 @@ pub(super) fn alone(table: &mut Table, gb: u64, pairs: usize) -> Result<()> {
     ])?;
     kbo.run(&["backup"])?;
     let what = format!("{gb} GB a broker");
-    measure(&lab, &kbo, table, &what, pairs)?;
-    super::drill::measure(&kbo, table, &what, "local")?;
+    cat(&kbo, table, &what, pairs)?;
+    replay(&lab, &kbo, table, &what, pairs)?;
+    super::drill::measure(&kbo, table, &what)?;
     super::windows::topic(&lab, &kbo, table, &what, pairs)?;
     Lab::down(Kind::Docker)
-}
-
-/// The last backup has to contain the topic `bench`: six partitions, and records of 1,000 bytes without keys.
-pub(super) fn measure(lab: &Lab, kbo: &Kbo, table: &mut Table, what: &str, pairs: usize) -> Result<()> {
-    cat(kbo, table, what, pairs)?;
-    replay(lab, kbo, table, what, pairs)
 }
 
 fn cat(kbo: &Kbo, table: &mut Table, what: &str, pairs: usize) -> Result<()> {

@@ -8,7 +8,6 @@ use anyhow::{Context, Result, bail};
 
 use super::table::machine;
 use crate::s3::Running;
-use crate::test::cargo_command;
 use crate::{lab, reliability, restic};
 
 /// `cargo xtask bench repository ...`
@@ -46,7 +45,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
         programs += &format!(":{}", program.display());
     }
     crate::say("bench: the repository, restic, borg and tar in turn");
-    let mut bench = benchmark()?;
+    let mut bench = super::cargo_bench("repository")?;
     bench.args([args.mb.to_string(), args.nights.to_string()]);
     if args.in_memory {
         bench.env("KBO_BROKERS", "/dev/shm");
@@ -72,7 +71,7 @@ pub(super) fn bucket(args: &BucketArgs) -> Result<ExitCode> {
     let _ = fs::remove_dir_all(&work);
     let server = Running::start(&work.join("server"))?;
     crate::say("bench: a bucket beside a folder, then kbo, rclone and the AWS command line in turn");
-    let mut bench = benchmark()?;
+    let mut bench = super::cargo_bench("repository")?;
     bench.args(["--bucket", &server.endpoint()]).arg(server.credentials());
     let ended = recorded("bench bucket", bench.arg(args.mb.to_string()).arg(&work));
     drop(server);
@@ -80,14 +79,7 @@ pub(super) fn bucket(args: &BucketArgs) -> Result<ExitCode> {
     ended
 }
 
-/// The benchmark's program, before its arguments.
-fn benchmark() -> Result<Command> {
-    let mut command = cargo_command()?;
-    command.args(["bench", "-p", "kbo-cli", "--bench", "repository", "--"]);
-    Ok(command)
-}
-
-/// Runs it, and writes its tables into docs/performance.md.
+/// Runs the benchmark, and writes its tables into docs/performance.md.
 fn recorded(task: &str, bench: &mut Command) -> Result<ExitCode> {
     let output = bench
         .stderr(Stdio::inherit())
