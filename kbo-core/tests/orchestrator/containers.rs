@@ -369,23 +369,23 @@ async fn a_controller_does_not_become_a_second_quorum_beside_the_others() {
     cluster.with_all(|node| node.static_quorum = false);
     let orchestrator = cluster.orchestrator(&MemoryStore::default(), None);
     let listed = |voters: &str| Quorum::InitialControllers(Some(voters.to_owned()));
-    for (quorum, chosen, splits) in [
-        (Quorum::Standalone, &["c1"][..], true),
-        (Quorum::Standalone, &["c2"], false),
-        (Quorum::Standalone, &["c1", "c2", "c3"], false),
-        (Quorum::InitialControllers(None), &["c1", "c2"], true),
-        (Quorum::InitialControllers(None), &["c1", "c2", "c3"], false),
-        (listed("1@c1:9093:a"), &["c1"], true),
-        (listed("1@c1:9093:a,2@c2:9093:b,3@c3:9093:c"), &["c1"], false),
+    for (quorum, chosen, way_out) in [
+        (Quorum::Standalone, &["c1"][..], Some("put c2 first")),
+        (Quorum::Standalone, &["c2"], None),
+        (Quorum::Standalone, &["c1", "c2", "c3"], None),
+        (Quorum::InitialControllers(None), &["c1", "c2"], Some("kbo restore")),
+        (Quorum::InitialControllers(None), &["c1", "c2", "c3"], None),
+        (listed("1@c1:9093:a"), &["c1"], Some("put c2 first")),
+        (listed("1@c1:9093:a,2@c2:9093:b,3@c3:9093:c"), &["c1"], None),
     ] {
         let mut request = formatting(&cluster).quorum(quorum);
         request.chosen = chosen.iter().map(|name| name.parse().unwrap()).collect();
         let findings = orchestrator.prepare_format(&request).await.findings;
-        assert_eq!(
-            findings.iter().any(|one| one.message.contains("second quorum")),
-            splits,
-            "{findings:?}"
-        );
+        let refusal = findings.iter().find(|one| one.message.contains("second quorum"));
+        match (refusal.map(|one| one.hint.as_ref().unwrap()), way_out) {
+            (Some(hint), Some(way_out)) => assert!(hint.contains(way_out), "{hint}"),
+            neither => assert_eq!(neither, (None, None), "{chosen:?}"),
+        }
     }
 }
 

@@ -202,12 +202,17 @@ impl Orchestrator {
             Some(Ok(metadata)) => metadata.end >= 0,
             unread => unread.is_some(),
         };
-        let other = controllers.iter().find(|node| !is_chosen(node) && has_log(node))?;
+        let others = Vec::from_iter(controllers.iter().filter(|node| !is_chosen(node) && has_log(node)));
+        let other = others.first()?;
         let text = format!("{flag} would make it a second quorum, beside that of {}", other.name);
-        let hint = format!(
-            "format all nodes; or, to let it join the others, put {} first in the start order of kbo.toml, and use --standalone",
-            other.name
-        );
+        // A new voter is added by the leader, and a minority elects none.
+        let hint = match 2 * others.len() > controllers.len() {
+            true => format!(
+                "format all nodes; or, to let it join the others, put {} first in the start order of kbo.toml, and use --standalone",
+                other.name
+            ),
+            false => "the other controllers are no majority: go back to a backup with `kbo restore latest`, or format all nodes".to_owned(),
+        };
         Some(Finding::refusal(text).on(&first.name).hint(hint))
     }
 
