@@ -48,37 +48,25 @@ pub(crate) fn length_of(id: Sha256, content: &[u8]) -> Result<u32, Error> {
     u32::try_from(content.len()).map_err(|error| Error::damaged(format!("chunk {id}"), error))
 }
 
-/// The archive as it was.
-pub(crate) struct InBytes<'a, W: Write> {
+/// Reads and verifies the chunks of files, and hashes several at a time.
+pub(crate) struct Lookahead<'a> {
     repository: &'a Repository,
-    archive: Assembler<W>,
     /// The next chunks, each with the hash that it was found to have.
     ahead: VecDeque<(Sha256, Vec<u8>)>,
     turn: Option<MutexGuard<'a, ()>>,
 }
 
-impl<'a, W: Write> InBytes<'a, W> {
-    pub(crate) fn new(repository: &'a Repository, out: W) -> Result<Self, Error> {
-        let archive = Assembler::new(out).map_err(unwritten)?;
-        Ok(Self {
+impl<'a> Lookahead<'a> {
+    pub(crate) fn new(repository: &'a Repository) -> Self {
+        Self {
             repository,
-            archive,
             ahead: VecDeque::new(),
             turn: None,
-        })
+        }
     }
 
-    pub(crate) fn finish(mut self) -> Result<(), Error> {
-        self.archive.get_mut().flush().map_err(unwritten)
-    }
-}
-
-impl<W: Write> Output for InBytes<'_, W> {
-    fn entry(&mut self, item: &Item) -> Result<(), Error> {
-        self.archive.entry(item).map_err(unwritten)
-    }
-
-    fn expect(&mut self, coming: &[Sha256]) {
+    /// See [`Output::expect`].
+    pub(crate) fn expect(&mut self, coming: &[Sha256]) {
         self.turn = self
             .turn
             .take()
@@ -97,11 +85,44 @@ impl<W: Write> Output for InBytes<'_, W> {
         self.ahead.extend(hashes.into_iter().zip(contents));
     }
 
+    pub(crate) fn content(&mut self, id: Sha256) -> Result<Vec<u8>, Error> {
+        match self.ahead.pop_front() {
+            Some((found, content)) if found == id => Ok(content),
+            _ => self.repository.blob(BlobKind::Data, id),
+        }
+    }
+}
+
+/// The archive as it was.
+pub(crate) struct InBytes<'a, W: Write> {
+    chunks: Lookahead<'a>,
+    archive: Assembler<W>,
+}
+
+impl<'a, W: Write> InBytes<'a, W> {
+    pub(crate) fn new(repository: &'a Repository, out: W) -> Result<Self, Error> {
+        Ok(Self {
+            chunks: Lookahead::new(repository),
+            archive: Assembler::new(out).map_err(unwritten)?,
+        })
+    }
+
+    pub(crate) fn finish(mut self) -> Result<(), Error> {
+        self.archive.get_mut().flush().map_err(unwritten)
+    }
+}
+
+impl<W: Write> Output for InBytes<'_, W> {
+    fn entry(&mut self, item: &Item) -> Result<(), Error> {
+        self.archive.entry(item).map_err(unwritten)
+    }
+
+    fn expect(&mut self, coming: &[Sha256]) {
+        self.chunks.expect(coming);
+    }
+
     fn chunk(&mut self, id: Sha256) -> Result<u32, Error> {
-        let content = match self.ahead.pop_front() {
-            Some((found, content)) if found == id => content,
-            _ => self.repository.blob(BlobKind::Data, id)?,
-        };
+        let content = self.chunks.content(id)?;
         self.archive.content(&content).map_err(unwritten)?;
         length_of(id, &content)
     }

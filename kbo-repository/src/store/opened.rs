@@ -13,8 +13,8 @@ use super::{Store, find, outgoing, reading};
 use crate::backups::{self, Backup, StoredAs};
 use crate::dataset::load_tree;
 use crate::error::Error;
-use crate::format::BlobKind;
 use crate::locks::Guard;
+use crate::output::Lookahead;
 use crate::repository::Repository;
 use crate::tree::Node;
 
@@ -82,8 +82,10 @@ impl OpenBackup {
             if !files.begin(&path, file.size())? {
                 continue;
             }
-            for id in content {
-                let chunk = self.repository.blob(BlobKind::Data, *id).map_err(archive_error)?;
+            let mut chunks = Lookahead::new(&self.repository);
+            for (at, id) in content.iter().enumerate() {
+                chunks.expect(&content[at..]);
+                let chunk = chunks.content(*id).map_err(archive_error)?;
                 files.content(&chunk)?;
                 read(chunk.len())?;
             }
