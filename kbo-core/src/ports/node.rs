@@ -78,6 +78,8 @@ pub enum Cause {
     TooManyChanges,
     /// The socket that a helper container has got does not lead to its engine.
     NoWayToEngine,
+    /// The host has shown a key that is revoked, or that differs from its known one.
+    DistrustedHostKey,
 }
 
 /// Kinds of failure on a node.

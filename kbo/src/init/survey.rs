@@ -4,7 +4,7 @@ use std::path::Path;
 
 use kbo_core::config::{SshClient, clear_tcp};
 use kbo_core::ids::ClusterName;
-use kbo_core::ports::node::NodeError;
+use kbo_core::ports::node::{Cause, NodeError};
 use kbo_transport::ssh::SshSettings;
 use kbo_transport::survey::{self, Survey};
 use serde::Serialize;
@@ -185,11 +185,7 @@ impl Init {
             return Ok((all(by_openssh, operator)?, drafting));
         };
         // The built-in client does not know all the files in which ssh finds that.
-        let is_distrusted = |error: &NodeError| {
-            ["a key is revoked", "THE HOST KEY HAS CHANGED"]
-                .iter()
-                .any(|why| error.message.contains(why))
-        };
+        let is_distrusted = |error: &NodeError| error.cause == Some(Cause::DistrustedHostKey);
         if by_openssh
             .iter()
             .any(|(survey, _)| survey.as_ref().is_err_and(is_distrusted))

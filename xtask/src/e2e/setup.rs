@@ -48,6 +48,21 @@ fn over_ssh(world: &mut World) -> Result<()> {
         !ran.stdout.contains("openssh"),
         "init has chosen an ssh that does not work"
     );
+
+    // Only ssh reads this list, so the built-in client would log in.
+    let hosts = fs::read_to_string(plain(lookup(&known, "ssh", "known_hosts")?))?;
+    let keys = hosts.lines().filter_map(|line| Some(line.split_once(' ')?.1));
+    let revoked = home.join("revoked");
+    fs::write(&revoked, Vec::from_iter(keys).join("\n"))?;
+    fs::write(
+        home.join(".ssh/config"),
+        format!("RevokedHostKeys \"{}\"\n", revoked.display()),
+    )?;
+    world
+        .kbo
+        .with("HOME", &home)
+        .expect(1, &words)?
+        .says("a key is revoked")?;
     Ok(())
 }
 

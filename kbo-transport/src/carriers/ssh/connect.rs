@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::net::{TcpStream, ToSocketAddrs};
 use std::path::Path;
 
-use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use kbo_core::ports::node::{Cause, NodeError, NodeErrorKind};
 use ssh2::{ErrorCode, MethodType, Session};
 
 use super::certificate::is_certificate;
@@ -243,6 +243,7 @@ pub(super) fn check_host_key(session: &Session, settings: &SshSettings, known: &
                  either the machine was reinstalled, or somebody intercepts the connection; nothing was sent",
                 lines.join(", ")
             ))
+            .caused_by(Cause::DistrustedHostKey)
             .hint(format!(
                 "find out which before you continue. If the machine was reinstalled and the fingerprint matches the one on \
                  its own console: {forget}, then add the new key"
@@ -251,6 +252,7 @@ pub(super) fn check_host_key(session: &Session, settings: &SshSettings, known: &
         Verdict::Revoked(line) => Err(refused(format!(
             "ssh {peer}: the host shows {shown}, which {file} marks as revoked (line {line}); nothing was sent"
         ))
+        .caused_by(Cause::DistrustedHostKey)
         .hint("create a new host key on the machine, and regard everything sent to it since the revocation as exposed")),
         Verdict::BadCertificate(line, why) => Err(refused(format!(
             "ssh {peer}: the host shows {shown} in a certificate of the authority on line {line} of {file}, but {why}; nothing was sent"

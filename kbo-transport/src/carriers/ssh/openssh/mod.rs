@@ -186,9 +186,12 @@ impl Client {
             // Its first lines only warn.
             let facts = &cause[cause.find("The fingerprint").unwrap_or(0)..];
             refused(&format!("THE HOST KEY HAS CHANGED; nothing was sent: {facts}"))
+                .caused_by(Cause::DistrustedHostKey)
                 .hint("find out whether the machine was reinstalled, or somebody intercepts the connection")
         } else if cause.contains("REVOKED HOST KEY") || cause.contains("revoked by file") {
-            refused(&format!("a key is revoked: {cause}")).hint("create a new host key on the machine")
+            refused(&format!("a key is revoked: {cause}"))
+                .caused_by(Cause::DistrustedHostKey)
+                .hint("create a new host key on the machine")
         } else if cause.contains("Host key verification failed") {
             refused(&format!("the host key is not in known_hosts; nothing was sent: {cause}")).hint(format!(
                 "`kbo ssh-setup` shows the key, asks for confirmation, and adds it. Behind a proxy: ssh -oStrictHostKeyChecking=ask {by_hand} true"
