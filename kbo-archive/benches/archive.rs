@@ -45,6 +45,7 @@ fn main() {
     fs::write("/proc/self/clear_refs", "5").unwrap();
     let bytes = mebibytes as f64;
     let (taken, report) = best(|| snapshot::take(&run(), &dirs).unwrap());
+    assert!(report.copied_bytes < 1 << 20, "segments are linked: {report:?}");
     print("snapshot_seconds", taken);
     print("snapshot_linked_files", report.linked_files as f64);
 
@@ -206,11 +207,14 @@ fn fill(data: &Path, mebibytes: usize) {
     let lines: String = (0..PARTITIONS)
         .map(|partition| format!("orders {partition} {}\n", i64::MAX))
         .collect();
-    fs::write(
-        data.join("replication-offset-checkpoint"),
-        format!("0\n{PARTITIONS}\n{lines}"),
-    )
-    .unwrap();
+    stop_cleanly(data, &lines);
+}
+
+/// Without the marker and the high watermarks, a snapshot would copy everything.
+fn stop_cleanly(data: &Path, watermarks: &str) {
+    let checkpoint = format!("0\n{}\n{watermarks}", watermarks.lines().count());
+    fs::write(data.join("replication-offset-checkpoint"), checkpoint).unwrap();
+    fs::write(data.join(".kafka_cleanshutdown"), r#"{"version":0,"brokerEpoch":1}"#).unwrap();
     shell(&format!("sync -f {}", data.display()));
 }
 
@@ -232,10 +236,5 @@ fn fill_many(data: &Path, partitions: usize) {
         fs::write(dir.join("leader-epoch-checkpoint"), "0\n1\n3 0\n").unwrap();
         lines += &format!("orders {partition} 192\n");
     }
-    fs::write(
-        data.join("replication-offset-checkpoint"),
-        format!("0\n{partitions}\n{lines}"),
-    )
-    .unwrap();
-    shell(&format!("sync -f {}", data.display()));
+    stop_cleanly(data, &lines);
 }
