@@ -138,7 +138,14 @@ impl Stage {
             self.wait_ready()?;
         }
         self.client(&["delete", "--topic", TOPICS[1]])?;
-        self.client(&["create", "--topic", TOPICS[1], "--partitions", "7"])?;
+        // A restore deletes only a topic whose partitions differ, and the backup has what an earlier matrix has left in the lab.
+        let then = self.backed_up["topics"][TOPICS[1]]["partitions"].as_u64();
+        let other = if then.context("the digest lacks the partitions")? == 7 {
+            "3"
+        } else {
+            "7"
+        };
+        self.client(&["create", "--topic", TOPICS[1], "--partitions", other])?;
         for topic in TOPICS {
             self.client(&["produce", "--topic", topic, "--records", "100", "--seed", "2"])?;
             self.client(&["commit-group", "--group", "halfway", "--topic", topic])?;
