@@ -447,6 +447,7 @@ fn running(node: Member<'_>, id: i32, shape: Shape) -> NodeState {
         chain: Vec::new(),
         defined: None,
         aside: None,
+        logged_voters: vec![],
         static_quorum: true,
         removed: 0,
         restart_policy: "no",

@@ -86,6 +86,7 @@ pub(super) fn of(
                 end: 1000,
                 topics: node.topics.clone(),
                 topic_ids: node.topic_ids.clone(),
+                voters: node.logged_voters.clone(),
                 ..TopicSettings::default()
             })
         }),

@@ -192,6 +192,8 @@ pub struct NodeState {
     pub defined: Option<serde_json::Value>,
     /// The container that a run has set aside.
     pub aside: Option<(RunId, Option<serde_json::Value>)>,
+    /// The voters that its metadata log names.
+    pub logged_voters: Vec<i32>,
     /// Whether `controller.quorum.voters` is set.
     pub static_quorum: bool,
     /// Number of removed containers.

@@ -387,6 +387,23 @@ async fn a_controller_does_not_become_a_second_quorum_beside_the_others() {
             neither => assert_eq!(neither, (None, None), "{chosen:?}"),
         }
     }
+    let hint = async || {
+        let request = formatting(&cluster)
+            .quorum(Quorum::Standalone)
+            .only(&["c1".parse().unwrap()]);
+        let mut findings = orchestrator.prepare_format(&request).await.findings.into_iter();
+        findings
+            .find(|one| one.message.contains("second quorum"))
+            .unwrap()
+            .hint
+            .unwrap()
+    };
+    cluster.with("c3", |node| node.unreachable = true);
+    assert!(hint().await.starts_with("make c3 reachable"));
+    // The others are observers.
+    let voter = cluster.with("c1", |node| node.node_id);
+    cluster.with_all(|node| (node.unreachable, node.logged_voters) = (false, vec![voter]));
+    assert!(hint().await.contains("no majority"));
 }
 
 /// Conditions that hold after a job that failed or was recovered from.

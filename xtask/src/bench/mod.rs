@@ -58,10 +58,10 @@ pub struct Args {
     /// With --instant: begin no measurement after this many minutes
     #[arg(long, default_value_t = 30, requires = "instant")]
     minutes: u64,
-    /// Only measure a clone (`kbo restore --onto`), in Docker, with the first size of --gb
+    /// Instead measure a clone (`kbo restore --onto`), in Docker, with the first size of --gb
     #[arg(long, conflicts_with_all = ["local", "brokers", "instant", "records"])]
     copy: bool,
-    /// Only measure `kbo cat`, `kbo replay`, `kbo drill` and `kbo restore --topic`, in Docker, with the last size of --gb
+    /// Instead measure `kbo cat`, `kbo replay`, `kbo drill` and `kbo restore --topic`, in Docker, with the last size of --gb
     #[arg(long, conflicts_with_all = ["local", "brokers", "instant"])]
     records: bool,
     /// Only measure the proof of a restore, in Docker, with 4,000 partitions
@@ -76,7 +76,7 @@ pub struct Args {
     /// Only measure `kbo branch` beside a restart of one node, in Docker, with the last size of --gb and a tenth of it
     #[arg(long, conflicts_with_all = ["local", "brokers", "instant", "records", "copy", "proof", "services", "restores"])]
     branch: bool,
-    /// Only run the benchmarks that need no cluster: archive, verify and unpack on this machine
+    /// Instead run the benchmarks that need no cluster: archive, verify and unpack on this machine
     #[arg(long)]
     local: bool,
 }

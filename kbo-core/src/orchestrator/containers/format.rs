@@ -206,12 +206,38 @@ impl Orchestrator {
         let other = others.first()?;
         let text = format!("{flag} would make it a second quorum, beside that of {}", other.name);
         // A new voter is added by the leader, and a minority elects none.
-        let hint = match 2 * others.len() > controllers.len() {
-            true => format!(
-                "format all nodes; or, to let it join the others, put {} first in the start order of kbo.toml, and use --standalone",
+        let logs = others
+            .iter()
+            .filter_map(|node| facts.node(&node.name)?.topics.as_ref()?.as_ref().ok());
+        let voters = logs.max_by_key(|log| log.end).map_or(&[][..], |log| &log.voters);
+        let id = |node: &Node| {
+            facts
+                .node(&node.name)?
+                .log_dirs
+                .iter()
+                .find_map(|dir| dir.meta.as_ref()?.node_id)
+        };
+        let is_majority = match voters.len() {
+            0 => 2 * others.len() > controllers.len(),
+            all => {
+                2 * others
+                    .iter()
+                    .filter_map(|node| id(node))
+                    .filter(|id| voters.contains(id))
+                    .count()
+                    > all
+            }
+        };
+        let unreached = controllers
+            .iter()
+            .find(|node| !is_chosen(node) && facts.node(&node.name).is_none());
+        let hint = match (is_majority, unreached) {
+            (true, _) => format!(
+                "format all nodes; or, to let it join the others, put {} first in the start order of kbo.toml, use --standalone, and make it a voter with Kafka's `kafka-metadata-quorum`",
                 other.name
             ),
-            false => "the other controllers are no majority: go back to a backup with `kbo restore latest`, or format all nodes".to_owned(),
+            (false, Some(node)) => format!("make {} reachable, and repeat this command: the quorum may be intact", node.name),
+            (false, None) => "the other voters are no majority: `kbo restore latest` goes back to a backup, and loses what was written since; or format all nodes".to_owned(),
         };
         Some(Finding::refusal(text).on(&first.name).hint(hint))
     }
