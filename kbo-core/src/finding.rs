@@ -30,10 +30,10 @@ pub enum FindingKind {
     UnfinishedCopy,
     /// A disk is too full for the run, or nearly so.
     LowSpace,
-    /// A restart of the node would harm its data or its clients.
-    HarmfulRestart,
     /// Nothing but people reacts to it.
     Other,
+    /// A restart of the node would harm its data or its clients.
+    HarmfulRestart,
 }
 
 /// A result of preflight.
