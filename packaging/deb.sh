@@ -8,7 +8,7 @@ install -Dm644 -t usr/share/zsh/vendor-completions "$TREE/completions/_kbo"
 install -Dm644 -t usr/share/fish/vendor_completions.d "$TREE/completions/kbo.fish"
 install -Dm644 "$TREE/LICENSE" $doc/copyright
 cp -r "$TREE"/*.md "$TREE/docs" "$TREE/examples" $doc
-cp -r "$TREE/systemd" $doc/examples
+cp -r "$TREE/systemd" "$TREE/kubernetes" $doc/examples
 install -D -t DEBIAN "${0%/*}/debian/postinst" "${0%/*}/debian/prerm"
 printf 'Version: %s\nArchitecture: %s\nInstalled-Size: %s\n' "$VERSION" "$ARCH" "$(($(find usr -type f -exec cat {} + | wc -c) / 1024))" |
     cat "${0%/*}/debian/control" - > DEBIAN/control

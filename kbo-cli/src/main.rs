@@ -77,9 +77,14 @@ fn main() -> ExitCode {
     if cli.global.choices() > 1 {
         let refused = kbo::Error::new(
             Outcome::Usage,
-            "--config, --compose and --container each choose a cluster",
+            "--config, --compose, --container and --namespace each choose a cluster",
         )
         .hint("give only one of them");
+        return ExitCode::from(Answer::from(refused).print(cli.global.json));
+    }
+    if cli.global.context.is_some() && cli.global.namespace.is_none() {
+        let refused = kbo::Error::new(Outcome::Usage, "--context goes with --namespace")
+            .hint("a kbo.toml has `context` under [kubernetes]");
         return ExitCode::from(Answer::from(refused).print(cli.global.json));
     }
     if let Some(code) = commands::agent::run(&cli.command) {

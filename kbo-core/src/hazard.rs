@@ -28,6 +28,8 @@ pub enum Deed {
     DrawsId,
     /// The log dirs are formatted without `--ignore-formatted`. That fails if they are.
     InsistsOnFormat,
+    /// A StatefulSet waits until its first pod is ready, and that needs the later pods for its quorum.
+    AwaitsLaterPods,
     /// The engine chooses the port that Kafka advertises.
     DrawsPort {
         /// The port on the machine, until the next stop.
@@ -54,6 +56,9 @@ impl Hazard {
             Deed::Empties { .. } => format!("without {place}"),
             Deed::DrawsId => format!("with the fixed cluster id {id} for {place}"),
             Deed::InsistsOnFormat => format!("with --ignore-formatted for {place}"),
+            Deed::AwaitsLaterPods => {
+                format!("with {place} on the controller's port, or with `podManagementPolicy: Parallel`")
+            }
             Deed::DrawsPort { outer, inner } => {
                 format!(
                     "with a fixed port (`-p {outer}:{inner}`; in Testcontainers, bind the port instead of exposing it)"
@@ -73,6 +78,10 @@ impl fmt::Display for Hazard {
                 "{place} formats with a new cluster id at each start, which fails on a log dir that has one"
             ),
             Deed::InsistsOnFormat => write!(f, "{place} fails on a log dir that is formatted"),
+            Deed::AwaitsLaterPods => write!(
+                f,
+                "{place} needs a quorum, and with `OrderedReady` the other voters are not created before it passes"
+            ),
             Deed::DrawsPort { outer, .. } => {
                 write!(
                     f,

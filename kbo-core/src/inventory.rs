@@ -76,9 +76,9 @@ pub struct Node {
     pub name: NodeName,
     /// Decides its place in the start order.
     pub role: Role,
-    /// Name of its container, or of its unit if it is a service.
+    /// Name of its container, of its unit if it is a service, or of its pod.
     pub container: String,
-    /// Whether it is a container or a service.
+    /// Whether it is a container, a service or a pod.
     #[serde(default, skip_serializing_if = "Runner::is_container")]
     pub runner: Runner,
     /// Configuration directory with Kafka's properties; `None` if the container is configured by environment variables

@@ -456,7 +456,7 @@ pub fn whose(entries: &[Entry], node: &Node, now: &ContainerNow) -> Whose {
 
 /// The same for a node or a companion.
 pub(crate) fn whose_member(entries: &[Entry], node: Member<'_>, now: &ContainerNow) -> Whose {
-    if planted::is(Planted::OthersStopsIgnored) {
+    if planted::is(Planted::OthersStopsIgnored) || node.runner().stops_only_by_kbo() {
         return Whose::Ours;
     }
     Trail::of(entries, node).judge(now)
@@ -464,6 +464,9 @@ pub(crate) fn whose_member(entries: &[Entry], node: Member<'_>, now: &ContainerN
 
 /// The same for a start whose intent is in the journal, but which has not been requested yet.
 pub(crate) fn whose_before_start(entries: &[Entry], node: Member<'_>, now: &ContainerNow) -> Whose {
+    if node.runner().stops_only_by_kbo() {
+        return Whose::Ours;
+    }
     let mut trail = Trail::of(entries, node);
     trail.starting &= planted::is(Planted::IntentTakenForStart);
     trail.judge(now)

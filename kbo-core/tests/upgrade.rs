@@ -4,7 +4,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use kbo_core::container::{ServiceRecord, unit_words};
+use kbo_core::container::{PodRecord, ServiceRecord, unit_words};
 use kbo_core::inventory::{Cluster, Companion, Node, Role};
 use kbo_core::journal::{Entry, order};
 use kbo_core::manifest::{Consistency, FenceProof};
@@ -140,4 +140,23 @@ fn the_record_of_a_service_keeps_its_format_and_gives_a_container() {
     assert_eq!(config["Cmd"], json!([properties, "--override", "num.io.threads=4"]));
     let jaas = "KAFKA_OPTS=-Djava.security.auth.login.config=/opt/kafka/config/jaas.conf";
     assert_eq!(config["Env"], json!([jaas, "LOG_DIR=/tmp/kafka-output"]));
+}
+
+#[test]
+fn the_record_of_a_pod_keeps_its_format_and_has_no_secrets() {
+    let golden: Value = serde_json::from_str(include_str!("../testdata/pod-record.json")).unwrap();
+    let (record, mut written) = (PodRecord::of(&golden).unwrap(), golden.clone());
+    let secrets = [
+        ("ssl.keystore.key", "a"),
+        ("delegation.token.secret.key", "b"),
+        ("plugin.connection.string", "d"),
+        ("log.plugin.url", "https://user:c@host"),
+    ];
+    let settings = record
+        .settings
+        .iter()
+        .map(|(key, value)| (key.as_str(), value.as_str()));
+    PodRecord::complete(&mut written, settings.chain(secrets), record.cluster_id.clone());
+    assert_eq!((written, record.namespace.as_str()), (golden, "shop"));
+    assert_eq!(json!(kbo_core::inventory::Runner::Pod), "pod");
 }

@@ -178,7 +178,9 @@ fn closed(file: &Path) -> Result<(), Error> {
         }
         found => found.map_err(Error::io("read the repository's password from", file.display()))?,
     };
-    if meta.mode() & 0o077 == 0 {
+    // Kubernetes gives the files of a Secret to root, and lets a pod's user read them through its group.
+    let is_lent = meta.uid() == 0 && !rustix::process::geteuid().is_root() && meta.mode() & 0o037 == 0;
+    if meta.mode() & 0o077 == 0 || is_lent {
         return Ok(());
     }
     let why = format!(

@@ -61,11 +61,12 @@ fn seeds(first: u64, count: u64, kinds: &[&str]) -> ExitCode {
         Scenario::reusing,
         Scenario::of_a_stack,
         Scenario::of_services,
+        Scenario::of_pods,
         Scenario::of_streams,
         Scenario::wiping,
     ];
     let all = [
-        "plain", "proven", "topic", "reuse", "stack", "services", "streams", "wipe",
+        "plain", "proven", "topic", "reuse", "stack", "services", "pods", "streams", "wipe",
     ]
     .into_iter()
     .zip(scenarios);

@@ -393,7 +393,8 @@ fn running(node: Member<'_>, id: i32, shape: Shape) -> NodeState {
     NodeState {
         role: node.role().unwrap_or(Role::Broker),
         companion: node.role().is_none().then_some(id),
-        is_service: !node.runner().is_container(),
+        is_service: node.runner() == kbo_core::inventory::Runner::Service,
+        is_pod: node.runner() == kbo_core::inventory::Runner::Pod,
         is_kept_in_memory: false,
         has_rebooted: false,
         streams: None,

@@ -21,6 +21,8 @@ pub struct Shape {
     pub companions: &'static [usize],
     /// Which nodes are services instead of containers: a bit for each, by its place in the start order.
     pub services: u32,
+    /// Whether all nodes are pods instead.
+    pub pods: bool,
 }
 
 impl Shape {
@@ -44,6 +46,7 @@ impl Shape {
             racks: 0,
             companions: &[],
             services: 0,
+            pods: false,
         }
     }
 
@@ -79,6 +82,7 @@ impl Shape {
                 node_id: None,
                 unit: None,
                 runner: match self.services.checked_shr(place).unwrap_or(0) % 2 {
+                    _ if self.pods => Runner::Pod,
                     0 => Runner::Container,
                     _ => Runner::Service,
                 },

@@ -83,6 +83,8 @@ const SEEN: Duration = Duration::from_secs(60);
 pub struct NodeState {
     /// Whether it is a service that is not enabled. systemd forgets its last start when it has stopped without a failure.
     pub(super) is_service: bool,
+    /// Whether it is a pod, which exists only some time after its start.
+    pub(super) is_pod: bool,
     /// Whether kbo has stopped the service, and keeps systemd from forgetting it.
     pub(super) is_kept_in_memory: bool,
     /// Whether its machine has rebooted.

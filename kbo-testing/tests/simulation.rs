@@ -53,6 +53,11 @@ fn a_start_that_wipes_loses_no_snapshot() {
 }
 
 #[test]
+fn nor_is_it_found_with_pods() {
+    play_all(Scenario::of_pods);
+}
+
+#[test]
 fn nor_is_it_found_with_services() {
     play_all(Scenario::of_services);
 }

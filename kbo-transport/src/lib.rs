@@ -4,9 +4,10 @@
 //! |---|---|---|
 //! | [`kafka`] | the Kafka client, and what reads a node's configuration | |
 //! | `engine_api` | uses of a container engine's API that several modules share | |
-//! | [`node`] | [`node::LocalNode`], the only code that changes a node's files and its container | `kafka`, `engine_api` |
-//! | [`carriers`] | SSH, Docker and a child process: each starts the agent on a node and opens a pair of byte streams to it | `node`, `engine_api` |
-//! | [`agent`] | the protocol over those streams, its client and its server | `node`, `carriers`, `kafka` |
+//! | `kubernetes` | the same for Kubernetes | `kafka` |
+//! | [`node`] | [`node::LocalNode`], the only code that changes a node's files and its container | `kafka`, `engine_api`, `kubernetes` |
+//! | [`carriers`] | SSH, Docker, kubectl and a child process: each starts the agent on a node and opens a pair of byte streams to it | `node`, `engine_api`, `kubernetes` |
+//! | [`agent`] | the protocol over those streams, its client and its server | `node`, `carriers`, `kafka`, `kubernetes` |
 //! | [`survey`] | finds the Kafka containers of a machine | all above but `agent` |
 //! | [`drill`] | the sandbox of a rehearsal | `carriers`, `kafka` |
 //! | `branch` | the container of branches | all above |
@@ -20,6 +21,8 @@ pub mod carriers;
 pub mod drill;
 mod engine_api;
 pub mod kafka;
+#[doc(hidden)]
+pub mod kubernetes;
 mod linked;
 pub mod node;
 pub mod survey;

@@ -123,8 +123,9 @@ pub(crate) fn extracted(figment: &Figment) -> Result<Raw, Box<figment::Error>> {
 }
 
 fn checked(raw: &Raw, home: Option<&Path>) -> Result<Config, Error> {
-    let is_over_ssh =
-        |node: &RawNode| node.transport.or(raw.defaults.transport).unwrap_or_default() == TransportKind::Ssh;
+    let is_over_ssh = |node: &RawNode| {
+        node.pod.is_none() && node.transport.or(raw.defaults.transport).unwrap_or_default() == TransportKind::Ssh
+    };
     let uses_ssh = raw.node.iter().any(is_over_ssh) || raw.companion.iter().any(|table| table.host.is_some());
     let ssh_config = match raw.ssh.ssh_config.unwrap_or(true) && uses_ssh {
         true => ssh_config::read(home)?,
@@ -232,7 +233,7 @@ pub(crate) fn nowhere() -> Error {
 
 /// Sections with keys that environment variables can set.
 pub fn sections() -> impl Iterator<Item = &'static str> {
-    SECTIONS.into_iter().chain(["restore"])
+    SECTIONS.into_iter().chain(["restore", "kubernetes"])
 }
 
 /// The [`sections`] of version 0.2. The length is part of the type, so it cannot grow.

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+use kbo_core::config::Namespace;
 use kbo_core::inventory::Role;
 
 /// A value with an optional comment.
@@ -72,6 +73,8 @@ pub struct DraftNode {
     pub container: Option<String>,
     /// Its unit, if it is a service.
     pub service: Option<Commented<String>>,
+    /// Its pod, if it is one. `container` is then the one in that pod.
+    pub pod: Option<String>,
     /// Its configuration directory.
     pub config: Option<Commented<String>>,
     /// Further configuration directories by name.
@@ -97,6 +100,7 @@ impl DraftNode {
             host: None,
             container: None,
             service: None,
+            pod: None,
             config: None,
             other_config: BTreeMap::new(),
             data: data.into(),
@@ -180,6 +184,8 @@ pub struct Draft {
     /// Set if the nodes are containers of one engine. The inner value is the engine's address, unless it is the
     /// default.
     pub docker: Option<Option<String>>,
+    /// Set if the nodes are pods.
+    pub kubernetes: Option<Namespace>,
     /// Container tables such as `defaults.container` or `defaults.broker.container`, with their lines.
     pub containers: Vec<(String, Vec<Line>)>,
     /// The nodes in start order.
@@ -241,6 +247,7 @@ impl Draft {
             engine_socket: None,
             keep_config: false,
             docker: None,
+            kubernetes: None,
             containers: vec![],
             nodes,
             companions: vec![],
@@ -333,6 +340,18 @@ impl Draft {
     }
 
     fn access(&self, page: &mut Page) {
+        if let Some(namespace) = &self.kubernetes {
+            page.table("kubernetes");
+            page.line("namespace", &quoted(&namespace.name), None);
+            if let Some(context) = &namespace.context {
+                page.line("context", &quoted(context), Some("of kubectl; leave it out in a pod"));
+            }
+            page.line(
+                "service_account",
+                &quoted(&namespace.service_account),
+                Some("of the agents; see `kbo role`"),
+            );
+        }
         if let Some(host) = &self.docker {
             if let Some(host) = host {
                 page.table("docker");
@@ -372,7 +391,7 @@ impl Draft {
         if self.docker.is_some() {
             page.line("transport", "\"docker\"", Some("paths are paths in the containers"));
         }
-        let place = if self.docker.is_some() {
+        let place = if self.docker.is_some() || self.kubernetes.is_some() {
             "in the container"
         } else {
             "on the node"
@@ -411,6 +430,9 @@ impl Draft {
         );
         if let Some(host) = &node.host {
             page.line("host", &quoted(host), None);
+        }
+        if let Some(pod) = &node.pod {
+            page.line("pod", &quoted(pod), None);
         }
         if let Some(container) = node.container.as_ref().filter(|container| **container != node.name) {
             page.line("container", &quoted(container), None);

@@ -174,6 +174,7 @@ pub mod hooks;
 pub mod import;
 pub mod init;
 mod kafka;
+pub mod kubernetes;
 pub mod metrics;
 mod names;
 pub mod onto;

@@ -1,4 +1,4 @@
-//! Creates the transports to the nodes: over SSH, through a container engine, or on this machine.
+//! Creates the transports to the nodes: over SSH, through a container engine, with kubectl, or on this machine.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -14,8 +14,10 @@ use kbo_core::ports::monitor::{Monitor, MonitorEvent};
 use kbo_core::ports::node::{NodeTransport, Owner};
 use kbo_core::secret::Secret;
 use kbo_transport::agent::{ClientLimits, RemoteNode};
+use kbo_transport::carriers::kubernetes::PodCarrier;
 use kbo_transport::docker::{DockerCarrier, DockerSettings};
 use kbo_transport::kafka::{KafkaAccess, Sasl};
+use kbo_transport::kubernetes::Kubectl;
 use kbo_transport::local::{NodeSpec, ProgressSink};
 use kbo_transport::ssh::{Identity, SshCarrier, SshSettings};
 use zeroize::Zeroizing;
@@ -67,10 +69,25 @@ pub(crate) fn transports(
         spec.kafka = kafka.clone();
         (Member::from(node), spec)
     });
+    let mut kubectl = None;
     // The host of a companion does not get Kafka's credentials.
     let companions = config.cluster.companions().iter();
     for (member, mut spec) in of_nodes.chain(companions.map(|one| (one.into(), NodeSpec::of_companion(one)))) {
         let name = member.name();
+        if let (Some(pod), Member::Node(node)) = (config.pods.get(name), member) {
+            let kubectl = kubectl.get_or_insert_with(|| Arc::new(Kubectl::new(pod.namespace.clone())));
+            let carrier = PodCarrier::new(
+                kubectl.clone(),
+                node.clone(),
+                pod.container.clone(),
+                program.file().map(Into::into),
+            );
+            nodes.insert(
+                name.clone(),
+                Arc::new(RemoteNode::new(spec, carrier).with_progress(progress_sink(monitor))),
+            );
+            continue;
+        }
         let access = config.access.get(name);
         let access = access.ok_or_else(|| Error::usage(format!("{name} has no access")))?;
         if let Some(socket) = &config.engine_socket {

@@ -138,12 +138,27 @@ pub(crate) struct Running {
 impl Running {
     /// Starts versitygw, with its files in `folder`.
     pub(crate) fn start(folder: &Path) -> Result<Self> {
+        let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string();
+        let running = Self::behind(&[], &address, folder)?;
+        let begun = Instant::now();
+        while TcpStream::connect(&running.address).is_err() {
+            if begun.elapsed() > Duration::from_secs(60) {
+                bail!("versitygw does not listen on {address}");
+            }
+            std::thread::sleep(Duration::from_millis(50));
+        }
+        Ok(running)
+    }
+
+    /// The same behind other words, and without waiting for it.
+    pub(crate) fn behind(prefix: &[std::ffi::OsString], address: &str, folder: &Path) -> Result<Self> {
         let program = built(Server::Versitygw)?;
         let data = folder.join("data");
         fs::create_dir_all(data.join(BUCKET)).with_context(|| format!("cannot create {}", data.display()))?;
-        let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string();
-        let process = Command::new(&program)
-            .args(["--quiet", "--port", &address, "posix"])
+        let process = Command::new("env")
+            .args(prefix)
+            .arg(&program)
+            .args(["--quiet", "--port", address, "posix"])
             .arg(&data)
             .envs([("ROOT_ACCESS_KEY", KEY), ("ROOT_SECRET_KEY", SECRET)])
             .stdout(Stdio::null())
@@ -151,17 +166,10 @@ impl Running {
             .with_context(|| format!("cannot start {}", program.display()))?;
         let running = Self {
             process,
-            address,
+            address: address.to_owned(),
             folder: folder.to_owned(),
         };
         running.write_key()?;
-        let begun = Instant::now();
-        while TcpStream::connect(&running.address).is_err() {
-            if begun.elapsed() > Duration::from_secs(60) {
-                bail!("{} does not listen on {}", program.display(), running.address);
-            }
-            std::thread::sleep(Duration::from_millis(50));
-        }
         Ok(running)
     }
 

@@ -45,7 +45,7 @@ const FIRST: &[Suite] = &[Suite::Fmt, Suite::Tidy, Suite::Build, Suite::Referenc
 const SECOND: &[Suite] = &[Suite::Lab, Suite::Unit];
 /// Two rows of suites that then run side by side, because each waits for half of its time. Those on the machine's engine share a row:
 /// some cases look at all its containers and volumes.
-const LANES: [&[Suite]; 2] = [&[Suite::Single, Suite::Docker], &[Suite::Ssh]];
+const LANES: [&[Suite]; 2] = [&[Suite::Single, Suite::Docker], &[Suite::Ssh, Suite::Kubernetes]];
 const LAST: &[Suite] = &[Suite::Clippy];
 /// The suites that run only by their name, as in the long tier. Each builds something of its own.
 const LONG: &[Suite] = &[Suite::Core, Suite::Doc, Suite::S3, Suite::Dist, Suite::Restic];
@@ -71,6 +71,8 @@ pub enum Suite {
     Docker,
     /// kbo on clusters of VMs, over SSH (needs root).
     Ssh,
+    /// kbo on a Kubernetes (needs root and micromamba).
+    Kubernetes,
     /// Lints.
     Clippy,
     /// kbo-core alone, without features.
@@ -103,11 +105,12 @@ impl Suite {
             Self::Single => "end-to-end tests, single",
             Self::Ssh => "end-to-end tests, ssh",
             Self::Docker => "end-to-end tests, docker",
+            Self::Kubernetes => "end-to-end tests, kubernetes",
         }
     }
 
     fn is_end_to_end(self) -> bool {
-        matches!(self, Self::Single | Self::Ssh | Self::Docker)
+        matches!(self, Self::Single | Self::Ssh | Self::Docker | Self::Kubernetes)
     }
 }
 
@@ -221,7 +224,7 @@ pub fn run(args: &Args) -> Result<ExitCode> {
         let mut summary = Summary::default();
         for suite in suites.iter().copied().filter(wanted) {
             summary.stage(suite, |tally| match suite {
-                Suite::Lab | Suite::Single | Suite::Ssh | Suite::Docker if args.fast => {
+                Suite::Lab | Suite::Single | Suite::Ssh | Suite::Docker | Suite::Kubernetes if args.fast => {
                     Ended::NotRun("skipped by --fast".to_owned())
                 }
                 _ => suite.play(&choice, tally),
@@ -259,9 +262,14 @@ pub fn run(args: &Args) -> Result<ExitCode> {
 
 /// Prints the selected journeys with their steps.
 fn list(choice: &Choice) -> ExitCode {
-    for kind in [None, Some(Kind::Docker), Some(Kind::Ssh)] {
-        for (journey, steps) in e2e::listed(kind, choice) {
-            crate::print(&format!("{} {journey}", kind.map_or("single", Kind::name)));
+    let suites = [None, Some(Kind::Docker), Some(Kind::Ssh)]
+        .map(|kind| (kind.map_or("single", Kind::name), e2e::listed(kind, choice)));
+    for (suite, journeys) in suites
+        .into_iter()
+        .chain([("kubernetes", e2e::kubernetes::listed(choice))])
+    {
+        for (journey, steps) in journeys {
+            crate::print(&format!("{suite} {journey}"));
             let steps = steps.iter().filter(|step| **step != journey);
             steps.for_each(|step| crate::print(&format!("    {step}")));
         }
@@ -303,6 +311,7 @@ impl Suite {
             Self::Single => None,
             Self::Ssh => Some(Kind::Ssh),
             Self::Docker => Some(Kind::Docker),
+            Self::Kubernetes => return !e2e::kubernetes::listed(choice).is_empty(),
             _ => return false,
         };
         !e2e::listed(kind, choice).is_empty()
@@ -311,7 +320,8 @@ impl Suite {
     fn play(self, choice: &Choice, tally: &mut Tally) -> Ended {
         if self.is_end_to_end() || matches!(self, Self::Lab | Self::Dist) {
             let possible = lab::possible().and_then(|()| lab::install(PROGRAMS));
-            if let Err(error) = possible {
+            let of_suite = || (self == Self::Kubernetes).then(lab::Kubernetes::possible).transpose();
+            if let Err(error) = possible.and_then(|()| of_suite()) {
                 return Ended::NotRun(format!("{error:#}"));
             }
         }
@@ -332,6 +342,7 @@ impl Suite {
             Self::Single => count(e2e::single::suite(choice)),
             Self::Docker => count(lab::with_engine(|| e2e::suite(Kind::Docker, choice))),
             Self::Ssh => count(e2e::suite(Kind::Ssh, choice)),
+            Self::Kubernetes => count(lab::with_engine(|| e2e::kubernetes::suite(choice))),
             Self::Clippy => cargo(&CLIPPY),
             Self::Core => cargo(&["check", "-p", "kbo-core"]),
             Self::Doc => cargo(&DOC).and_then(|()| cargo(&[&EVERYTHING[..], &["--doc"]].concat())),

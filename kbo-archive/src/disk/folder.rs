@@ -13,6 +13,7 @@ use rustix::io::Errno;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::claim::if_permitted;
 use super::output::set_attributes;
 use super::renames::{self, Atomic};
 use super::tree;
@@ -254,7 +255,7 @@ impl Folder {
     pub(crate) fn give(&self, owner: (u32, u32), mode: u32) -> Result<(), Error> {
         self.strike("set the mode of", Path::new(""))?;
         self.own(&self.fd, Some(owner), &self.label)?;
-        fs::fchmod(&self.fd, Mode::from_raw_mode(mode)).at("set the mode of", &self.label)
+        if_permitted(fs::fchmod(&self.fd, Mode::from_raw_mode(mode))).at("set the mode of", &self.label)
     }
 
     /// Sets the owner of a file in the directory, if it exists.
@@ -262,13 +263,13 @@ impl Folder {
         self.strike("set the owner of", Path::new(name))?;
         let (uid, gid) = (Uid::from_raw(owner.0), Gid::from_raw(owner.1));
         match self.look(name)? {
-            Some(stat) if (stat.st_uid, stat.st_gid) != owner => gone(fs::chownat(
+            Some(stat) if (stat.st_uid, stat.st_gid) != owner => if_permitted(gone(fs::chownat(
                 &self.fd,
                 name,
                 Some(uid),
                 Some(gid),
                 AtFlags::SYMLINK_NOFOLLOW,
-            ))
+            )))
             .at("set the owner of", self.path(name)),
             _ => Ok(()),
         }
@@ -280,7 +281,7 @@ impl Folder {
         if (stat.st_uid, stat.st_gid) == (uid, gid) {
             return Ok(());
         }
-        fs::fchown(&file, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid))).at("set the owner of", path)
+        if_permitted(fs::fchown(&file, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)))).at("set the owner of", path)
     }
 
     /// Opens a regular file for reading and returns its metadata; `None` if there is no regular file of that name.

@@ -6,6 +6,8 @@
 //! [`standard_streams`] carry bytes. `patch` brings the copy of a file up to date.
 
 pub mod atomic;
+#[doc(hidden)]
+pub mod claim;
 pub(crate) mod folder;
 pub mod hash;
 pub(crate) mod output;

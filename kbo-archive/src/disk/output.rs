@@ -9,6 +9,7 @@ use jiff::Timestamp;
 use kbo_core::ports::node::StageReport;
 use rustix::fs::{Gid, Mode, Timespec, Timestamps, Uid};
 
+use super::claim::if_permitted;
 use crate::disk::write_behind::WriteBehind;
 use crate::error::{At, Error};
 
@@ -79,7 +80,7 @@ pub(crate) fn set_attributes(
     let now = rustix::fs::fstat(&fd).at("access", path)?;
     if (now.st_uid, now.st_gid) != owner {
         let (uid, gid) = (Uid::from_raw(owner.0), Gid::from_raw(owner.1));
-        rustix::fs::fchown(&fd, Some(uid), Some(gid)).at("set the owner of", path)?;
+        if_permitted(rustix::fs::fchown(&fd, Some(uid), Some(gid))).at("set the owner of", path)?;
     }
     rustix::fs::fchmod(&fd, Mode::from_raw_mode(mode)).at("set the mode of", path)?;
     rustix::fs::futimens(&fd, &times(mtime)).at("set the time of", path)
@@ -90,7 +91,7 @@ pub(crate) fn set_owner(path: &Path, owner: (u32, u32)) -> io::Result<()> {
     let now = rustix::fs::lstat(path)?;
     match (now.st_uid, now.st_gid) == owner {
         true => Ok(()),
-        false => std::os::unix::fs::lchown(path, Some(owner.0), Some(owner.1)),
+        false => if_permitted(std::os::unix::fs::lchown(path, Some(owner.0), Some(owner.1))),
     }
 }
 

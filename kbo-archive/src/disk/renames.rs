@@ -75,7 +75,7 @@ pub(crate) fn probe(folder: &Folder, owner: Option<(u32, u32)>) -> Result<Option
     // Agents in different containers have the same process id.
     let name = format!("{PROBE}-{}", jiff::Timestamp::now().as_nanosecond());
     let probed = folder.make_folder(&name).and_then(|bench| {
-        if let Some(owner) = owner {
+        if let Some(owner) = owner.filter(|_| !super::claim::is_entered()) {
             let owned = bench.make_folder("owned")?;
             set_attributes(&owned.fd, owner, 0o700, jiff::Timestamp::now(), owned.label())?;
             if owned.stat()?.st_uid != owner.0 {

@@ -63,7 +63,11 @@ impl DirLock {
         let wanted = (owner.uid(), owner.gid());
         if created
             && (meta.uid(), meta.gid()) != wanted
-            && let Err(error) = fchown(file, Some(Uid::from_raw(wanted.0)), Some(Gid::from_raw(wanted.1)))
+            && let Err(error) = crate::disk::claim::if_permitted(fchown(
+                file,
+                Some(Uid::from_raw(wanted.0)),
+                Some(Gid::from_raw(wanted.1)),
+            ))
         {
             tracing::debug!(path = %lock.path.display(), %error, "not locked: cannot give the lock file the log dir's owner");
             return Ok(None);

@@ -19,8 +19,8 @@ use kbo_core::inventory::Dataset;
 use sha2::{Digest, Sha256};
 
 use crate::disk::regular::open_unlinked;
-use crate::disk::renames;
 use crate::disk::tree::{is_gone, optional};
+use crate::disk::{claim, renames};
 use crate::error::{At, Error};
 
 pub use crate::kafka::rules::WITHIN_LOG_DIR;
@@ -506,7 +506,7 @@ pub fn check_folder(folder: &Path) -> Result<(), Error> {
         "is a symbolic link".to_owned()
     } else if !meta.is_dir() {
         "is not a directory".to_owned()
-    } else if is_like_its_parent && renames::is_shared_at(folder) {
+    } else if claim::is_entered() || (is_like_its_parent && renames::is_shared_at(folder)) {
         // Its host decides on owners and modes. Those who can write to it can also replace it.
         return Ok(());
     } else if !is_trusted(meta.uid()) {

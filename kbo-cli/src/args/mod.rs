@@ -59,6 +59,12 @@ pub(crate) struct Global {
     /// Work on the cluster of this Kafka container, without a kbo.toml
     #[arg(long, global = true, value_name = "NAME", conflicts_with = "compose")]
     pub(crate) container: Option<String>,
+    /// Work on the Kafka pods of this Kubernetes namespace, without a kbo.toml
+    #[arg(long, global = true, value_name = "NAMESPACE")]
+    pub(crate) namespace: Option<String>,
+    /// Context of kubectl, with --namespace [default: the current one]
+    #[arg(long, global = true, value_name = "CONTEXT")]
+    pub(crate) context: Option<String>,
     /// Also back up the volumes of this Compose service, such as a database, and with SERVICE:/PATH a directory of its container; a restore of that backup replaces them
     #[arg(long, global = true, value_name = "SERVICE", value_delimiter = ',')]
     pub(crate) with_data: Vec<String>,
@@ -90,12 +96,29 @@ pub(crate) struct Global {
 }
 
 impl Global {
-    /// The choice of `--compose` or `--container`.
+    /// The choice of `--compose`, `--container` or `--namespace`.
     pub(crate) fn containers(&self) -> Option<Choice> {
         self.compose
             .clone()
             .map(Choice::Compose)
             .or(self.container.clone().map(Choice::Container))
+            .or_else(|| {
+                let mut pods = kbo::discovery::Pods::named(self.namespace.as_ref()?);
+                pods.context.clone_from(&self.context);
+                Some(Choice::Namespace(pods))
+            })
+    }
+
+    /// The options that choose a cluster without a kbo.toml, with their values.
+    pub(crate) fn choosing(&self) -> impl Iterator<Item = (&'static str, &String)> {
+        let all = [
+            ("--compose", &self.compose),
+            ("--container", &self.container),
+            ("--namespace", &self.namespace),
+            ("--context", &self.context),
+        ];
+        all.into_iter()
+            .filter_map(|(option, value)| Some((option, value.as_ref()?)))
     }
 
     /// Which cluster is meant. Options win over `KBO_CONFIG`.
@@ -110,7 +133,13 @@ impl Global {
         let has_file = self.config.is_some()
             && (self.config != std::env::var_os("KBO_CONFIG").map(PathBuf::from)
                 || self.containers().is_none() && is_typed("config"));
-        usize::from(has_file) + self.compose.iter().chain(&self.container).count()
+        usize::from(has_file)
+            + self
+                .compose
+                .iter()
+                .chain(&self.container)
+                .chain(&self.namespace)
+                .count()
     }
 }
 
@@ -193,10 +222,16 @@ pub(crate) enum Command {
     Format(FormatArgs),
     /// Clean up after an interrupted run and bring the cluster back
     Recover,
-    /// Find Kafka in the containers and systemd services of the nodes, and write a kbo.toml for it
+    /// Find Kafka in the containers and systemd services of the nodes, or in the pods of a namespace, and write a kbo.toml for it
     Init(InitArgs),
     /// Set up SSH logins: create a key, confirm host keys, and install the key on every node
     SshSetup(SshSetupArgs),
+    /// Print the Role that kbo needs in a Kubernetes namespace, with its service account, for `kubectl apply`
+    Role {
+        /// Leave out the rights to stop pods; instant backups do not need them
+        #[arg(long)]
+        instant: bool,
+    },
     /// Convert the older tool's config.ini or Ansible inventory into a kbo.toml, and list what is not converted
     ImportConfig(ImportConfigArgs),
     /// Schedule backups with systemd or cron, and show or remove schedules
@@ -216,6 +251,9 @@ pub(crate) enum Command {
     /// Freeze a container, and thaw it on request or when its time is up (kbo starts this on the nodes by itself)
     #[command(hide = true)]
     FreezeAgent,
+    /// Keep the pod of a Job until its agents are done (kbo starts this in Kubernetes by itself)
+    #[command(hide = true)]
+    JobAgent,
     /// Access the store's disk for another process, over stdin and stdout (kbo starts this by itself)
     #[command(hide = true)]
     StoreAgent,

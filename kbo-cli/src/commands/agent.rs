@@ -16,6 +16,7 @@ pub(crate) fn run(command: &Command) -> Option<ExitCode> {
         Command::Agent(args) => node(args),
         // Freezes a container for the agent that started this process.
         Command::FreezeAgent => kbo_transport::local::serve_switch().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS),
+        Command::JobAgent => serve("the keeper of the Job", kbo_transport::agent::keep_job()),
         Command::StoreAgent => store(),
         Command::LogAgent(args) => crate::logging::file::serve(&args.file),
         Command::Survey(args) => survey(&args.socket),

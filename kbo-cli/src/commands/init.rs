@@ -90,7 +90,7 @@ impl Dialogue<'_> {
                 hosts.user = answer.filter(|user| !user.is_empty());
             }
         } else if global.containers().is_some() {
-            let text = "--compose and --container cannot be used with --host or --docker";
+            let text = "--compose, --container and --namespace cannot be used with --host or --docker";
             let hint = "leave out --host and --docker; DOCKER_HOST selects another engine";
             return Err(Error::new(Outcome::Usage, text).hint(hint));
         }

@@ -31,6 +31,7 @@ mod replay;
 mod report;
 mod repository;
 mod restore;
+mod role;
 mod rotate;
 mod schedule;
 mod show;
@@ -103,21 +104,22 @@ enum Needs {
     ChangeByBackup,
 }
 
+fn for_branch(source: &BranchSource) -> Needs {
+    match source.is_live() {
+        true => Needs::Change,
+        false => Needs::StoreLong,
+    }
+}
+
 async fn dispatch(cli: &Cli) -> Ended {
     let global = &cli.global;
-    let for_branch = |source: &BranchSource| {
-        if source.is_live() {
-            Needs::Change
-        } else {
-            Needs::StoreLong
-        }
-    };
     match &cli.command {
         // These commands work without a configuration, or create one.
         Command::Completions(args) => Ok(completions::run(args, global.json)),
         Command::Generate(args) => generate::run(args, global.json),
         Command::ImportConfig(args) => import_config::run(args, global),
         Command::SshSetup(args) => ssh_setup::run(args, global).await,
+        Command::Role { instant } => role::run(*instant, global).await,
         Command::Init(args) => init::run(args, global).await,
         Command::Branches(args) => branches::run(args, global).await,
 
@@ -194,6 +196,7 @@ async fn dispatch(cli: &Cli) -> Ended {
         | Command::Reset(_)
         | Command::Agent(_)
         | Command::FreezeAgent
+        | Command::JobAgent
         | Command::StoreAgent
         | Command::DrillAgent
         | Command::BranchAgent
@@ -215,8 +218,7 @@ async fn on(cli: &Cli, needs: Needs, work: impl AsyncFnOnce(&Context) -> Ended) 
         _ => work(&context).await,
     };
     if !ended.as_ref().is_ok_and(Answer::is_plain) {
-        let compose = cli.global.compose.iter().map(|name| ("--compose", name));
-        for (option, name) in compose.chain(cli.global.container.iter().map(|name| ("--container", name))) {
+        for (option, name) in cli.global.choosing() {
             output::error_line(&format!(
                 "note: commands of kbo in hints need `{option} {}` too",
                 quoted(name)

@@ -13,7 +13,7 @@ use crate::{logging, output, passphrases, terminal};
 
 pub(super) async fn run(args: &SshSetupArgs, global: &Global) -> Ended {
     if global.containers().is_some() {
-        let text = "the containers of --compose and --container need no SSH login";
+        let text = "the containers of --compose, --container and --namespace need no SSH login";
         return Err(Error::new(Outcome::Usage, text));
     }
     let hosts = if args.hosts.is_empty() {

@@ -31,6 +31,7 @@ pub(super) fn state_heading(context: &Context) -> &'static str {
     match (members.clone().all(is_container), members.any(is_container)) {
         (true, _) => "CONTAINER",
         (false, true) => "STATE",
+        _ if !context.config().pods.is_empty() => "POD",
         (false, false) => "SERVICE",
     }
 }

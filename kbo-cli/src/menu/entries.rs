@@ -215,6 +215,7 @@ pub(super) const ENTRIES: &[Entry] = &[
         &[file("File to read", "config.ini"), option("File to write", "--out", "kbo.toml", false)], Consent::Free),
     entry(Group::SetUp, "SSH keys", "confirm host keys, install this machine's key on the nodes", &["ssh-setup"], &[], Consent::Free),
     entry(Group::SetUp, "SSH keys of new hosts", "the same without a kbo.toml", &["ssh-setup"], &[HOSTS], Consent::Free),
+    entry(Group::SetUp, "Rights in Kubernetes", "the Role that kbo needs", &["role"], &[], Consent::Free),
     entry(Group::SetUp, "Schedules", "next runs and last results", &["schedule", "show"], &[], Consent::Free),
     entry(Group::SetUp, "Schedule backups", "daily, at a fixed time", &["schedule", "install"],
         &[Ask::Choice("What is backed up?", &[

@@ -59,8 +59,7 @@ pub(super) fn inherited(global: &Global, environment: Option<&Path>) -> Vec<Stri
     if let Some(config) = global.config.as_deref().filter(|config| Some(*config) != environment) {
         words.extend(["--config".to_owned(), config.display().to_string()]);
     }
-    words.extend(global.compose.iter().map(|project| format!("--compose={project}")));
-    words.extend(global.container.iter().map(|name| format!("--container={name}")));
+    words.extend(global.choosing().map(|(option, value)| format!("{option}={value}")));
     words.extend(global.with_data.iter().map(|name| format!("--with-data={name}")));
     words.extend(global.trust_restart.then(|| "--trust-restart".to_owned()));
     match (global.quiet, global.verbose) {
@@ -128,6 +127,8 @@ mod tests {
         let global = |config: Option<&str>, verbose, quiet| Global {
             config: config.map(Into::into),
             compose: None,
+            namespace: None,
+            context: None,
             container: None,
             with_data: vec![],
             trust_restart: false,

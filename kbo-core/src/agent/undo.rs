@@ -306,6 +306,7 @@ async fn start_unless_stopped_by_another(
     let was_tried = tried.load(Ordering::Relaxed);
     if let Some(left) = &duty.left
         && !was_tried
+        && !node.runner().stops_only_by_kbo()
         && !planted::is(Planted::LeaseStartsAnything)
         && !now.state.is_up()
         // A unit may create the container only after kbo's own start has returned.

@@ -8,6 +8,7 @@ mod discovered;
 mod files;
 pub mod hooks;
 mod kafka;
+mod kubernetes;
 pub mod map;
 pub mod raw;
 pub mod repository;
@@ -33,6 +34,7 @@ use crate::settings::Settings;
 pub use crate::sasl::{Mechanism, UnknownMechanism};
 pub use discovered::Discovered;
 pub use kafka::{Kafka, Login};
+pub use kubernetes::{Namespace, PodAccess, RawKubernetes};
 pub use ssh::{InvalidJump, OpenSsh, Ssh, SshClient, WantedSsh};
 pub use validate::clear_tcp;
 
@@ -45,8 +47,10 @@ pub struct Config {
     pub cluster_id: Option<ClusterId>,
     /// The nodes and their companions, in start order.
     pub cluster: Cluster,
-    /// How to reach each node and each companion.
+    /// How to reach each node and each companion, unless it is a pod.
     pub access: BTreeMap<NodeName, Access>,
+    /// How to reach each node that is a pod.
+    pub pods: BTreeMap<NodeName, PodAccess>,
     /// Files of `~/.ssh/config` that were read.
     pub ssh_config_files: Vec<PathBuf>,
     /// Container definitions for `kbo run`, for nodes with a known image.

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::certs::RawCerts;
 use super::container::{RawContainer, RawNodeContainer, RawRole};
 use super::hooks::{RawHooks, RawMetrics};
+use super::kubernetes::RawKubernetes;
 use super::map::RawMap;
 use super::retention::RawRetention;
 use super::second::RawSecond;
@@ -34,6 +35,9 @@ pub struct Raw {
     /// `[docker]`: settings for nodes that are containers of one engine
     #[serde(default)]
     pub docker: RawDocker,
+    /// `[kubernetes]`: settings for nodes that are pods
+    #[serde(default, skip_serializing_if = "RawKubernetes::is_unset")]
+    pub kubernetes: RawKubernetes,
     /// `[engine]`: the container engine on each node
     #[serde(default)]
     pub engine: RawEngine,
@@ -428,6 +432,9 @@ pub struct RawNode {
     /// systemd service that runs Kafka without a container, such as kafka.service: a system unit, or a user unit of the
     /// log dir's owner. Default: the node is a container.
     pub service: Option<String>,
+    /// Pod of Kubernetes that runs Kafka, such as kafka-0. kbo reaches it with kubectl, its paths are those in the pod, and
+    /// `container` names Kafka's container in it. Default: the node is no pod.
+    pub pod: Option<String>,
     /// How kbo reaches the node. Default: that of `[defaults]`.
     pub transport: Option<TransportKind>,
     /// Configuration directory, or several by name. Default: those of `[defaults]`.

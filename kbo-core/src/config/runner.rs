@@ -1,4 +1,4 @@
-//! The keys that say what runs a node: `container`, `unit` and `service`.
+//! The keys that say what runs a node: `container`, `unit`, `service` and `pod`.
 
 use super::ConfigError;
 use super::container::RawNodeContainer;
@@ -7,9 +7,21 @@ use super::validate::{id, value};
 use crate::ids::NodeName;
 use crate::inventory::Runner;
 
-/// What runs a node, and the name of its container or unit.
+/// What runs a node, and the name of its container, unit or pod.
 pub(super) fn runner(raw: &Raw, node: &RawNode) -> Result<(Runner, String), ConfigError> {
     let key = |key: &str| format!("node.{}.{key}", node.name);
+    if let Some(pod) = &node.pod {
+        if node.service.is_some() || node.unit.is_some() || node.host.is_some() || node.transport.is_some() {
+            let instead = "it without `service`, `unit`, `host` and `transport`";
+            return Err(value(
+                &key("pod"),
+                format!("{pod:?}"),
+                "a pod is reached with kubectl alone",
+                instead,
+            ));
+        }
+        return Ok((Runner::Pod, super::kubernetes::object(&key("pod"), pod)?));
+    }
     let Some(service) = &node.service else {
         let container = node.container.as_ref().and_then(RawNodeContainer::name);
         let container = id::<NodeName>(&key("container"), container.unwrap_or(&node.name))?;

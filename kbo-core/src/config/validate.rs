@@ -49,10 +49,14 @@ impl Config {
             overlap: overlap(raw, &nodes)?,
             ..settings(raw)?
         };
-        let mut access = BTreeMap::new();
+        let (mut access, mut pods) = (BTreeMap::new(), BTreeMap::new());
         let mut containers = BTreeMap::new();
         let mut environment_files = BTreeMap::new();
         for (node, checked) in raw.node.iter().zip(&nodes) {
+            if checked.runner == Runner::Pod {
+                pods.insert(checked.name.clone(), super::kubernetes::access(raw, node)?);
+                continue;
+            }
             let file = levels(raw, node)
                 .into_iter()
                 .rev()
@@ -80,6 +84,7 @@ impl Config {
             cluster: Cluster::new(nodes, raw.order.startup.as_deref())?
                 .keeping_config(raw.restore.keep_config == Some(true)),
             access,
+            pods,
             ssh_config_files: ssh_config.files().to_vec(),
             storage: Storage {
                 cold: expand(cold, home),

@@ -42,7 +42,7 @@ const CONFIG: [&str; 15] = [
 /// Returns `None` if `inspected` is not the output of an inspect.
 pub fn captured(inspected: &Value, known: &BTreeMap<String, String>) -> Option<Captured> {
     let config = inspected.get("Config")?.as_object()?;
-    if super::ServiceRecord::unit_in(inspected).is_some() {
+    if super::ServiceRecord::unit_in(inspected).is_some() || super::PodRecord::of(inspected).is_some() {
         return None;
     }
     let mut lacking = vec![];

@@ -4,6 +4,7 @@ mod body;
 mod captured;
 mod difference;
 mod existing;
+mod pod;
 mod ports;
 mod redact;
 mod service;
@@ -21,6 +22,7 @@ pub use difference::{Difference, differences};
 pub(crate) use difference::{pairs, wanted_variable, words};
 pub use existing::compose_up;
 pub(crate) use existing::{command_names, variable};
+pub use pod::{IdSource, PodRecord};
 #[doc(hidden)]
 pub use ports::{PublishedPort, published_ports};
 pub use redact::redact;

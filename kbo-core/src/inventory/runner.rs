@@ -20,12 +20,24 @@ pub enum Runner {
     Container,
     /// A service of systemd, without a container.
     Service,
+    /// A pod of Kubernetes.
+    Pod,
 }
 
 impl Runner {
+    /// Nothing but kbo's finalizer keeps a pod down, and nobody else would remove that.
+    pub(crate) fn stops_only_by_kbo(self) -> bool {
+        self == Self::Pod
+    }
+
     /// Whether it is [`Runner::Container`].
     pub fn is_container(&self) -> bool {
         *self == Self::Container
+    }
+
+    /// Whether a start only asks for a process, which may then wait for minutes: for other nodes, for a machine, or for its image.
+    pub(crate) fn queues_starts(self) -> bool {
+        self == Self::Pod
     }
 
     /// The command that shows the output of the container or service `name`.
@@ -33,6 +45,7 @@ impl Runner {
         match self {
             Self::Container => format!("`docker logs {name}`"),
             Self::Service => format!("`journalctl -u {name}`{FOR_A_USER}"),
+            Self::Pod => format!("`kubectl describe pod {name}` and `kubectl logs {name}` in its namespace"),
         }
     }
 
@@ -41,11 +54,15 @@ impl Runner {
         match self {
             Self::Container => format!("unpause it: docker unpause {name}"),
             Self::Service => format!("thaw it: systemctl thaw {name}{FOR_A_USER}"),
+            Self::Pod => format!("send SIGCONT to the Kafka in the pod {name}"),
         }
     }
 
     /// What to do about the container or service `name`, which keeps restarting.
     pub fn how_to_calm(self, name: &str) -> String {
+        if self == Self::Pod {
+            return format!("wait until it runs, or repair it (see {})", self.logs(name));
+        }
         format!(
             "repair it first (see {}), or stop it: {}",
             self.logs(name),
@@ -57,6 +74,7 @@ impl Runner {
         match self {
             Self::Container => format!("docker stop {name}"),
             Self::Service => format!("systemctl stop {name}{FOR_A_USER}"),
+            Self::Pod => format!("scale its StatefulSet below {name}, if that keeps the claims"),
         }
     }
 
@@ -65,6 +83,9 @@ impl Runner {
         match self {
             Self::Container => {
                 "its container engine or one of its disks hangs; run `docker ps` and `ls` on the data directory there to see which"
+            }
+            Self::Pod => {
+                "the API server, its kubelet or its volume hangs; see `kubectl get nodes` and `kubectl get events`"
             }
             Self::Service => {
                 "its systemd or one of its disks hangs; run `systemctl status` and `ls` on the data directory there to see which"
@@ -78,6 +99,9 @@ impl Runner {
             Self::Container => {
                 "the cause may be a restart policy, a systemd unit, another tool or a person: see `docker events` and `journalctl -u docker` on the node, then run the command again"
             }
+            Self::Pod => {
+                "something may have removed kbo's finalizer: see `kubectl get events` in its namespace, then run the command again"
+            }
             Self::Service => {
                 "the cause may be a timer, another unit, another tool or a person: see `journalctl` on the node, then run the command again"
             }
@@ -90,6 +114,7 @@ impl fmt::Display for Runner {
         f.write_str(match self {
             Self::Container => "container",
             Self::Service => "service",
+            Self::Pod => "pod",
         })
     }
 }

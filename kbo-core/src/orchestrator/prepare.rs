@@ -27,6 +27,9 @@ impl Orchestrator {
             look.findings
                 .extend(doubted.and_then(|facts| harmed_by(&plan, node, facts)));
         }
+        let of_pods =
+            crate::preflight::successors(&plan, self.cluster.start_order(), |node| look.facts.node(&node.name));
+        look.findings.extend(of_pods);
         let kept = Kept::of(&self.cluster, look.facts.reached());
         look.findings.extend(kept.iter().flat_map(Kept::mixtures));
         look.findings.extend(self.untouched_companions(&plan, &look.facts));

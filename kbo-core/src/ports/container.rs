@@ -19,6 +19,8 @@ use crate::ports::node::{Named, NodeError, NodeErrorKind};
 /// - **Honest reports.** `stop` and `start` say what they found: what kbo did not stop, it does not start.
 /// - **systemd.** If a systemd unit of the node runs the container, that unit is stopped and started instead.
 /// - **Services** are neither created nor removed. One that is down has no incarnation once systemd has forgotten its last start.
+/// - **Pods** are neither created nor removed either. A start only releases a pod, which counts as restarting until its successor runs,
+///   and has no incarnation until that exists.
 #[async_trait]
 pub trait NodeContainer: Named {
     /// Inspects the container: its state, and whether somebody has started it since an earlier look.

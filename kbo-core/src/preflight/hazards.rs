@@ -3,7 +3,7 @@
 use super::supervisors::move_out;
 use super::{Finding, FindingKind};
 use crate::hazard::Hazard;
-use crate::inventory::{Dataset, Node};
+use crate::inventory::{Dataset, Node, Runner};
 use crate::machine::Operation;
 use crate::plan::Plan;
 use crate::ports::node::NodeFacts;
@@ -35,9 +35,10 @@ fn described(facts: &NodeFacts) -> Option<(String, String)> {
 
 /// How the node comes to differ so.
 fn remade(node: &Node, remedies: &str) -> String {
-    match node.runner.is_container() {
-        true => format!("recreate the container under its name {remedies}"),
-        false => format!("let its unit start it {remedies}, run `systemctl daemon-reload`"),
+    match node.runner {
+        Runner::Pod => format!("let its StatefulSet start it {remedies}"),
+        Runner::Container => format!("recreate the container under its name {remedies}"),
+        Runner::Service => format!("let its unit start it {remedies}, run `systemctl daemon-reload`"),
     }
 }
 

@@ -41,7 +41,10 @@ impl Judge<'_> {
             Some(Err(error)) => error.message.clone(),
         };
         let text = format!("its Kafka's log.dirs are unknown, so `data` in kbo.toml could not be checked: {unknown}");
-        let hint = "set `config` of this node to the directory with Kafka's properties file";
+        let hint = match node.runner {
+            crate::inventory::Runner::Pod => "run `kbo check` once its Kafka runs",
+            _ => "set `config` of this node to the directory with Kafka's properties file",
+        };
         self.warn(Some(node), text).advise(hint);
     }
 

@@ -12,6 +12,7 @@ mod members;
 mod mounted;
 mod nodes;
 mod owners;
+mod pods;
 mod replaced;
 mod services;
 mod space;
@@ -30,6 +31,7 @@ pub(crate) use members::retired_partitions;
 pub use mounted::copied_once;
 pub(crate) use mounted::{mounted_at, source};
 pub(crate) use nodes::{CLOCK_SKEW, COPY_RATE};
+pub(crate) use pods::{formats_itself, successors};
 pub(crate) use services::{has_no_container, hindered};
 pub(crate) use space::space_with_links;
 pub(crate) use start_ids::replacement_cannot_start;
@@ -146,6 +148,7 @@ pub fn judge(input: &Input<'_>) -> Vec<Finding> {
     // Log dirs that will be formatted have no identity yet, or lose it.
     if !matches!(input.purpose, Purpose::Format) {
         judge.identities();
+        judge.reinstalled();
     }
     judge.startable();
     judge.members();

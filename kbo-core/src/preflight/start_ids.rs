@@ -28,7 +28,8 @@ impl ScriptIds {
     /// The ids of a container once `changes` are made to it. `None` unless its command is just one of these scripts: any other may
     /// set the variables itself.
     fn of(container: &ContainerFacts, changes: &[Difference]) -> Option<Self> {
-        let config = &container.definition["Config"];
+        // A pod has variables that its definition does not show.
+        let config = Some(&container.definition["Config"]).filter(|_| container.definition["Pod"].is_null())?;
         let change = |what: &str| changes.iter().find(|change| change.what == what);
         let repository = |image: &str| image.rsplit_once(':').map_or(image, |(name, _)| name).to_owned();
         if change("image").is_some_and(|image| repository(&image.wanted) != repository(&image.actual)) {

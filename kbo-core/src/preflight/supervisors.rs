@@ -122,7 +122,7 @@ fn guests(stopped: &[Member<'_>], node: Member<'_>, facts: &NodeFacts) -> Option
         .collect();
     let names = (!guests.is_empty()).then(|| guests.join(" "))?;
     let (tool, more, harm) = match node.runner() {
-        Runner::Container => ("docker", "", "leave the containers that share its network without one"),
+        Runner::Container | Runner::Pod => ("docker", "", "leave the containers that share its network without one"),
         Runner::Service => (
             "systemctl",
             FOR_A_USER,
@@ -270,7 +270,7 @@ fn removed_when_stopped(node: &Node, facts: &NodeFacts) -> Option<Finding> {
 }
 
 fn unit(node: Member<'_>, container: &ContainerFacts, found: Option<&UnitFacts>) -> Option<(String, String)> {
-    if node.unit().is_some() || node.runner() == Runner::Service {
+    if node.unit().is_some() || !node.runner().is_container() {
         return None;
     }
     let way_out = |unit: &str| {

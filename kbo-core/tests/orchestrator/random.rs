@@ -21,6 +21,7 @@ fn shape() -> impl Strategy<Value = Shape> {
             racks: 0,
             companions: &[],
             services: 0,
+            pods: false,
         })
 }
 

@@ -9,7 +9,7 @@
 //! | [`lease`] | yes | has none | yes | yes | yes | yes |
 //! | tests | `kbo-core/tests/orchestrator/conforming.rs` | `kbo-transport/src/agent/tests/conforming.rs` | the same | `kbo-transport/tests/agent_process/` | the same | the same |
 //!
-//! All suites of a node also run on a service of a real systemd, in `agent_process`.
+//! All suites of a node also run on a service of a real systemd and on a pod of a real Kubernetes, in `agent_process`.
 //!
 //! [`companion()`] is for a harness whose node is a companion.
 //!

@@ -17,8 +17,15 @@ use kbo_core::ports::node::*;
 impl NodeContainer for FakeHost {
     async fn look(&self) -> Result<ContainerNow, NodeError> {
         self.engine()?;
+        let now = self.cluster.clock().elapsed();
         let mut world = self.world();
         let node = self.node(&mut world);
+        if node.is_pod && node.container == ContainerState::Running && now < node.since + node.boots_in * 3 / 4 {
+            return Ok(ContainerNow {
+                state: ContainerState::Restarting,
+                incarnation: None,
+            });
+        }
         Ok(node.look(&self.name))
     }
 

@@ -1,6 +1,8 @@
-//! Scenarios with companions, and with services.
+//! Scenarios with companions, with services, and with pods.
 
-use super::scenario::{Job, Scenario};
+use kbo_core::machine::Operation;
+
+use super::scenario::{FaultKind, Job, Scenario};
 
 /// With and without data, in every position.
 const STACKS: [&[usize]; 5] = [&[0], &[1], &[1, 0], &[0, 2, 0], &[1, 0, 1]];
@@ -32,6 +34,32 @@ impl Scenario {
             has_streams: true,
             ..Self::of_a_stack(seed)
         }
+    }
+
+    /// A scenario of any other kind with pods, without what leaves a node down: only kbo's hold does that to a pod.
+    pub fn of_pods(seed: u64) -> Self {
+        use FaultKind::*;
+        let mut scenario = Self::of_services(seed);
+        scenario.shape.pods = true;
+        let is_refused = |job: Job| matches!(job, Job::Power(Operation::Stop) | Job::Format | Job::Deploy);
+        scenario.acts.retain(|act| !is_refused(act.job));
+        for act in &mut scenario.acts {
+            act.beside.take_if(|beside| is_refused(beside.job));
+            act.troubles.retain(|(_, fault)| {
+                !matches!(
+                    fault.what,
+                    Reboot(_)
+                        | EngineRestarts(_)
+                        | ContainerDies
+                        | RefusesToStart(_)
+                        | EndsLikeAJob(_)
+                        | OperatorStops
+                        | OperatorStartsAndStops
+                        | OperatorStopsInView
+                )
+            });
+        }
+        scenario
     }
 
     /// A scenario of any other kind in which some nodes, or all, are services.

@@ -13,6 +13,7 @@ pub mod client;
 mod connection;
 pub mod files;
 mod json;
+mod keeper;
 mod limits;
 mod operations;
 pub mod proto;
@@ -27,6 +28,8 @@ mod wire;
 
 pub use client::RemoteNode;
 pub use connection::read_hello;
+#[doc(hidden)]
+pub use keeper::keep_job;
 pub use limits::ClientLimits;
 pub use serve::{AgentLimits, serve};
 pub use stdio::serve_stdio;

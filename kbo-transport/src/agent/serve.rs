@@ -61,16 +61,22 @@ where
 {
     let broken = |error: ProtoError| NodeError::new(NodeErrorKind::Agent, format!("cannot reach the client: {error}"));
     writer.write_all(MAGIC).await.map_err(|error| broken(error.into()))?;
-    let (inbox, reading) = spawn_reader(reader, limits.silence);
+    let (inbox, mut reading) = spawn_reader(reader, limits.silence);
     let (outbox, writing) = spawn_writer(writer, limits.heartbeat, Frame::Heartbeat);
     let hello = encode(&Hello::ours()).map_err(broken)?;
     let _ = outbox.send(Frame::Hello(hello)).await;
 
+    let in_job = super::keeper::enrol(crate::kubernetes::Sign::Clients);
     let served = match Session::open(inbox, outbox, limits).await {
         Ok(mut session) => Ok((session.run().await, session.agent)),
         Err(error) => Err(error),
     };
+    if !matches!(served, Ok((Gone::Vanished(_), _))) && in_job.is_some() {
+        // `kubectl exec` can lose the last output of a process that ends before the client has closed the stream.
+        let _ = (&mut reading).await;
+    }
     reading.abort();
+    drop(in_job);
     if let Ok((Gone::Vanished(why), agent)) = served {
         // From here on, nobody reads the output of this process.
         writing.abort();

@@ -60,12 +60,13 @@ pub struct DiskShelf {
 }
 
 /// Creates a name for this agent that is unique on the node. In helper containers all agents have the same pid, so the
-/// name also includes the time.
+/// name also includes the time. In a Job it begins with the name of that, by which the keeper knows its agents.
 pub fn new_holder() -> String {
     let nanos = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .map_or(0, |since| since.as_nanos());
-    format!("{:x}-{nanos:x}", std::process::id())
+    let job = crate::kubernetes::Charter::of_this_pod().map_or_else(String::new, |charter| charter.job + "-");
+    format!("{job}{:x}-{nanos:x}", std::process::id())
 }
 
 impl DiskShelf {

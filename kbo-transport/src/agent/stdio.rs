@@ -37,6 +37,8 @@ pub async fn serve_stdio(limits: AgentLimits) -> Result<(), NodeError> {
     // A `pkill kbo` on the engine's machine must spare the agent that undoes the run.
     let _terminate = crate::carriers::docker::is_in_helper().then(|| signal(SignalKind::terminate()));
 
+    let _enrolled = super::keeper::enrol(crate::kubernetes::Sign::Agents);
+
     let unusable = |error| failed("use its input and output", &error);
     let (input, output) = match crate::carriers::docker::direct::accept() {
         Some(pipes) => pipes,

@@ -3,6 +3,9 @@
 mod binary;
 mod complaints;
 pub mod docker;
+#[doc(hidden)]
+pub mod kubernetes;
+mod lifetime;
 pub mod process;
 pub mod ssh;
 

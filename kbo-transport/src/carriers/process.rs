@@ -80,7 +80,7 @@ impl Carrier for ChildCarrier {
 }
 
 /// Reads standard error to its end, so that the agent never blocks on a full pipe. Returns its last output.
-fn keep_last<R: AsyncRead + Send + Unpin + 'static>(mut stderr: R) -> Complaints {
+pub(super) fn keep_last<R: AsyncRead + Send + Unpin + 'static>(mut stderr: R) -> Complaints {
     let complaints = Complaints::default();
     let reader = complaints.clone();
     tokio::spawn(async move {

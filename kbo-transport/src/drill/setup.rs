@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use kbo_archive::metadata::{self, Endpoint};
-use kbo_core::container::ServiceRecord;
+use kbo_core::container::{PodRecord, ServiceRecord};
 use kbo_core::ids::NodeName;
 use kbo_core::inventory::{Dataset, Role};
 use kbo_core::manifest::{Manifest, NodeRecord};
@@ -232,7 +232,11 @@ pub(crate) fn configuration(
         .is_some_and(|word| word == "/etc/kafka/docker/run")
         && !has_file
         && !around.env.iter().any(|(name, _)| name == "KAFKA_PROCESS_ROLES");
-    NodeKafkaConfig::read(&around, &process).unwrap_or_else(|error| {
+    let read = match PodRecord::of(&container).filter(|pod| !pod.settings.is_empty()) {
+        Some(pod) => NodeKafkaConfig::from_properties(&pod.settings, None),
+        None => NodeKafkaConfig::read(&around, &process),
+    };
+    read.unwrap_or_else(|error| {
         let text = format!("{} starts with Kafka's default settings: {}", node.name, error.message);
         warnings.extend((!had_defaults).then_some(text));
         NodeKafkaConfig::default()

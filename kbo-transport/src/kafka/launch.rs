@@ -42,6 +42,17 @@ impl Process {
         })
     }
 
+    /// The variables of a running server as `NAME=value`, with its JAAS file where a start script would have taken it from.
+    pub(crate) fn variables(mut pairs: Vec<String>, command_line: &[String]) -> Vec<String> {
+        let jaas = command_line
+            .iter()
+            .rfind(|word| word.starts_with("-Djava.security.auth.login.config="));
+        if let Some(jaas) = jaas.filter(|_| !pairs.is_empty()) {
+            pairs.insert(0, format!("KAFKA_OPTS={jaas}"));
+        }
+        pairs
+    }
+
     /// Whether this is Kafka itself, which takes no settings from variables.
     pub(super) fn is_server(&self) -> bool {
         self.command.first().is_some_and(|program| program == SERVER)

@@ -45,6 +45,7 @@ pub use tls::KafkaAccess;
 // What it is configured with.
 pub use config::{Endpoint, NodeKafkaConfig};
 pub use properties::parse as parse_properties;
+pub(crate) use provider::OF_KUBERNETES;
 pub(crate) use version::version_in;
 
 // Whether a container is a Kafka node at all, for the survey.

@@ -48,6 +48,7 @@ pub struct Prober {
     pub(super) credentials: Arc<Credentials>,
     timeouts: Timeouts,
     network: Network,
+    tunnel: Option<IpAddr>,
     pub(super) answered: Answered,
 }
 
@@ -69,6 +70,7 @@ impl Prober {
             credentials: Arc::new(credentials.into()),
             timeouts,
             network: Network::default(),
+            tunnel: None,
             answered: Answered::default(),
         }
     }
@@ -76,6 +78,11 @@ impl Prober {
     /// Connects from this network.
     pub(crate) fn within(self, network: Network) -> Self {
         Self { network, ..self }
+    }
+
+    /// Asks only at this address of the container, if the listener takes connections there.
+    pub(crate) fn through(self, tunnel: Option<IpAddr>) -> Self {
+        Self { tunnel, ..self }
     }
 
     /// Stores successful addresses in `answered`, and tries them first.
@@ -153,6 +160,13 @@ impl Prober {
         talk: impl Fn(&Attempt<'_>) -> Result<T, ClientError> + Clone + Send + 'static,
     ) -> Result<Result<T, String>, NodeError> {
         let (mut target, login, tls) = self.prepare(side).await?;
+        if self
+            .tunnel
+            .zip(target.candidates.first())
+            .is_some_and(|(tunnel, (host, _))| *host == tunnel.to_string())
+        {
+            target.candidates.truncate(1);
+        }
         self.put_remembered_first(side, &mut target);
         if target.candidates.is_empty() {
             let message = format!("{LISTENER_DETAILS}{} has no known address", target.listener);

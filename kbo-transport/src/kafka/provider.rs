@@ -8,6 +8,9 @@ use zeroize::Zeroizing;
 use super::properties::{self, Quiet};
 use super::surroundings::Surroundings;
 
+/// The engine of a pod provides Secrets and ConfigMaps like files, as `KIND/[NAMESPACE/]NAME/KEY` after this.
+pub(crate) const OF_KUBERNETES: &str = "/proc/kubernetes/";
+
 /// The keys whose references could not be resolved, with the reason.
 pub(super) type Unresolved = BTreeMap<String, NodeError>;
 
@@ -81,6 +84,12 @@ fn look_up(
             .ok_or_else(|| wrong(format!("there is no file {path}")))
     };
     let text = |bytes: &[u8]| Zeroizing::new(String::from_utf8_lossy(bytes).into_owned());
+    let of_kubernetes = |kind: &str| {
+        let value = around.file(&format!("{OF_KUBERNETES}{kind}/{path}/{key}"))?;
+        value
+            .map(|bytes| text(&bytes))
+            .ok_or_else(|| wrong(format!("Kafka's service account finds no {key} in {kind} {path}")))
+    };
     match class.trim().rsplit('.').next() {
         Some("FileConfigProvider") => {
             let properties = Quiet::new(properties::parse(&text(&file(path)?)));
@@ -88,6 +97,8 @@ fn look_up(
             value.ok_or_else(|| wrong(format!("{path} has no {key}")))
         }
         Some("DirectoryConfigProvider") => Ok(text(&file(&format!("{path}/{key}"))?)),
+        Some("KubernetesSecretConfigProvider") => of_kubernetes("secrets"),
+        Some("KubernetesConfigMapConfigProvider") => of_kubernetes("configmaps"),
         Some("EnvVarConfigProvider") => {
             let value = around.variable(key).map(|value| Zeroizing::new(value.to_owned()));
             value.ok_or_else(|| wrong(format!("Kafka has no variable {key}")))

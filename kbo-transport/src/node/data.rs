@@ -57,18 +57,24 @@ impl NodeData for LocalNode {
                 if let (Ok(config), true) = (&config, request.datasets.contains(&Dataset::Config)) {
                     needs = self.needs(found, config).await;
                 }
+                let mut deadlock = None;
+                if let Some(pod) = &self.pod {
+                    pod.complete(&mut found.facts.definition, config.as_ref().ok()).await;
+                    deadlock = async { pod.deadlock(config.as_ref().ok()?).await }.await;
+                }
                 let mut setup = config.map(|config| self.setup(found, &config));
                 if let Ok(setup) = &mut setup {
                     let of_scripts = self.hazards(found, setup, &around, kafka_version.as_deref()).await;
-                    setup.hazards.splice(..0, of_scripts);
+                    setup.hazards.splice(..0, of_scripts.into_iter().chain(deadlock));
                 }
                 kafka = Some(setup);
             }
             self.judge_extent(&found.facts, &self.spec.dirs_of(&request.datasets), &mut dirs)
                 .await;
-            unit = match &self.service {
-                Some(service) => service.unit_facts().await,
-                None => self.systemctl.unit_of(&self.spec.container, &found.facts).await,
+            unit = match (&self.service, &self.pod) {
+                (Some(service), _) => service.unit_facts().await,
+                (_, Some(pod)) if engine.is_ok() => Some(pod.owner_facts().await?),
+                _ => self.systemctl.unit_of(&self.spec.container, &found.facts).await,
             };
         }
         if let (Ok(None), Some(name)) = (&container, &self.spec.unit) {

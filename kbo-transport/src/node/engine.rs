@@ -1,4 +1,4 @@
-//! The port for what runs a node: its container engine, or systemd if it is a service.
+//! The port for what runs a node: its container engine, systemd if it is a service, or Kubernetes.
 
 use std::net::IpAddr;
 use std::time::Duration;

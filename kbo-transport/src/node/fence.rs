@@ -6,6 +6,7 @@ use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
+use futures_util::future::OptionFuture;
 use kbo_archive::work::Place;
 use kbo_archive::{DirSpec, clean, rules, snapshot};
 use kbo_core::ids::RunId;
@@ -17,7 +18,7 @@ use kbo_core::ports::node::{
 
 use super::freezer::{Freezer, ROOTS};
 use super::processes::Processes;
-use super::switch::{Switch, SwitchProgram};
+use super::switch::{Latch, Switch, SwitchProgram};
 use super::{LocalNode, blocking};
 
 /// Name of the file in a run's work folder that records the frozen cgroup.
@@ -78,7 +79,7 @@ impl Files {
 
 enum Container {
     /// With the path of the note that says which run freezes it.
-    Running(Switch, Option<PathBuf>),
+    Running(Box<dyn Latch>, Option<PathBuf>),
     /// As it was before the last of its files was read.
     Down(ContainerNow),
 }
@@ -248,8 +249,17 @@ impl LocalNode {
             return Err(NodeError::new(NodeErrorKind::State, text).hint(hint));
         }
         let Freezing { roots, switch } = self.freezing.clone();
+        let signals = OptionFuture::from(self.pod.as_ref().map(|pod| pod.arm(limit)))
+            .await
+            .transpose()?;
         blocking(move || {
-            let freezer = Freezer::find(&roots, found.home())?;
+            let (latch, freezer): (Box<dyn Latch>, _) = match signals {
+                Some(signals) => (Box::new(signals), None),
+                None => {
+                    let freezer = Freezer::find(&roots, found.home())?;
+                    (Box::new(Switch::arm(&switch, freezer.clone(), limit)?), Some(freezer))
+                }
+            };
             let taken = snapshot::take(&run, &others)?;
             let files = if is_companion {
                 let mut mirror = match earlier {
@@ -259,17 +269,19 @@ impl LocalNode {
                 mirror.catch_up(&|| Processes::of(&found.facts.id).mapped())?;
                 Files::Copied(mirror, limit)
             } else {
-                data.iter().try_for_each(|dir| stops_its_kafka(&freezer, dir, runner))?;
+                if let Some(freezer) = &freezer {
+                    data.iter().try_for_each(|dir| stops_its_kafka(freezer, dir, runner))?;
+                }
                 Files::Linked(snapshot::Fence::link(&run, &data)?)
             };
-            let noted = data.first().map(|first| note(&Place::of(first)?, &run, &freezer));
-            let noted = noted.transpose()?;
-            let switch = Switch::arm(&switch, freezer, limit)?;
+            let noted = data
+                .first()
+                .map(|first| note(&Place::of(first)?, &run, freezer.as_ref()));
             Ok::<_, NodeError>(FenceState {
                 run,
                 taken,
                 files: Some(files),
-                container: Container::Running(switch, noted),
+                container: Container::Running(latch, noted.transpose()?),
             })
         })
         .await
@@ -282,7 +294,7 @@ impl LocalNode {
         let (held, frozen) = blocking(move || {
             let frozen = match (&mut held.container, &mut held.files) {
                 (Container::Running(switch, note), Some(files)) => {
-                    take_frozen(switch, files).inspect_err(|_| retract(note))
+                    take_frozen(switch.as_mut(), files).inspect_err(|_| retract(note))
                 }
                 _ => Ok(()),
             };
@@ -355,13 +367,16 @@ impl LocalNode {
 
     /// Whether the container can be frozen.
     pub(super) async fn freezer(&self, container: &str) -> Result<(), NodeError> {
+        if let Some(pod) = &self.pod {
+            return pod.freezable().await;
+        }
         let (roots, id) = (self.freezing.roots.clone(), container.to_owned());
         blocking(move || Freezer::find(&roots, &id).map(drop)).await
     }
 
-    /// The runs that have frozen the container without thawing it, with its cgroup. Excludes containers that were
+    /// The runs that have frozen the container without thawing it, with its cgroup unless it is a pod. Excludes containers that were
     /// paused by others.
-    async fn left_frozen(&self) -> Vec<(RunId, Freezer)> {
+    async fn left_frozen(&self) -> Vec<(RunId, Option<Freezer>)> {
         let Some(first) = self.spec.dirs_of(&[Dataset::Data]).into_iter().next() else {
             return vec![];
         };
@@ -370,14 +385,21 @@ impl LocalNode {
             let runs = place.runs()?.into_iter();
             let frozen = runs.filter_map(|run| {
                 let text = std::fs::read(place.folder(&run).join(NOTE)).ok()?;
-                let freezer: Freezer = serde_json::from_slice(&text).ok()?;
-                freezer.is_frozen().ok()?.then_some((run, freezer))
+                let freezer: Option<Freezer> = serde_json::from_slice(&text).ok()?;
+                freezer
+                    .as_ref()
+                    .map_or(Ok(true), Freezer::is_frozen)
+                    .ok()?
+                    .then_some((run, freezer))
             });
             Ok::<_, kbo_archive::Error>(frozen.collect::<Vec<_>>())
         });
         let left = left.await.unwrap_or_default();
         if left.is_empty() {
             return left;
+        }
+        if let Some(pod) = &self.pod {
+            return if pod.is_frozen().await { left } else { vec![] };
         }
         match self.engine.inspect(&self.spec.container).await {
             Ok(Some(found)) if found.facts.state == ContainerState::Paused => vec![],
@@ -406,8 +428,11 @@ impl LocalNode {
         }
         for (run, freezer) in self.left_frozen().await.into_iter().filter(|(run, _)| is_meant(run)) {
             tracing::warn!(%run, container = self.spec.container, "thawing the container that the run has left frozen");
+            if let Some(pod) = &self.pod {
+                pod.thaw().await;
+            }
             let _ = blocking(move || {
-                freezer.thaw();
+                freezer.iter().for_each(Freezer::thaw);
                 Ok::<_, NodeError>(())
             })
             .await;
@@ -432,7 +457,7 @@ fn stops_its_kafka(freezer: &Freezer, dir: &DirSpec, runner: Runner) -> Result<(
 }
 
 /// Freezes the container, and takes what has changed since its files were linked.
-fn take_frozen(switch: &mut Switch, files: &mut Files) -> Result<(), NodeError> {
+fn take_frozen(switch: &mut dyn Latch, files: &mut Files) -> Result<(), NodeError> {
     let began = Instant::now();
     switch.freeze()?;
     let taken = match files {
@@ -465,9 +490,9 @@ fn take_frozen(switch: &mut Switch, files: &mut Files) -> Result<(), NodeError> 
 
 /// Records in the run's work folder which cgroup it freezes, so that a later clean-up can thaw it. A restart of the
 /// machine also ends the freeze.
-fn note(place: &Place, run: &RunId, freezer: &Freezer) -> Result<PathBuf, NodeError> {
+fn note(place: &Place, run: &RunId, freezer: Option<&Freezer>) -> Result<PathBuf, NodeError> {
     let path = place.folder(run).join(NOTE);
-    let written = serde_json::to_vec(freezer).map_err(std::io::Error::from);
+    let written = serde_json::to_vec(&freezer).map_err(std::io::Error::from);
     let written = written.and_then(|text| std::fs::write(&path, text));
     written.map_err(|error| NodeError::new(NodeErrorKind::Io, format!("cannot write {}: {error}", path.display())))?;
     Ok(path)

@@ -38,9 +38,10 @@ impl LocalNode {
             command: container.command.clone(),
             working_dir: container.working_dir.clone(),
         };
-        let others = match &self.service {
-            Some(service) => service.other_commands().await,
-            None => vec![],
+        let others = match (&self.service, &self.pod) {
+            (Some(service), _) => service.other_commands().await,
+            (_, Some(pod)) => pod.other_commands().await,
+            _ => vec![],
         };
         let read = async || {
             let others = others.clone();

@@ -50,6 +50,16 @@ impl LocalNode {
         container: &Inspected,
     ) -> (Result<NodeKafkaConfig, NodeError>, Surroundings) {
         let (processes, mounts) = (Processes::of(container.home()), &container.facts.mounts);
+        if let Some(pod) = &self.pod {
+            // Most of what a pod is started with is in its image, in Secrets or in files that go with it.
+            return match pod.server().await {
+                Ok(kafka) => {
+                    self.kafka_of(kafka.process, &environment(kafka.variables, None), mounts, None)
+                        .await
+                }
+                Err(error) => (Err(error), self.surroundings(&container.env, mounts)),
+            };
+        }
         if let Some((kafka, server)) = processes.kafka() {
             let env = [environment(kafka.environment(), None), container.env.clone()].concat();
             if let read @ (Ok(_), _) = self.kafka_of(server, &env, mounts, Some(kafka)).await {
@@ -97,6 +107,16 @@ impl LocalNode {
         }
     }
 
+    fn surroundings(&self, env: &[(String, String)], mounts: &[Mount]) -> Surroundings {
+        let (spec, mounts) = (self.spec.clone(), mounts.to_vec());
+        Surroundings {
+            config_dir: self.config_dir(),
+            env: env.to_vec(),
+            locate: Arc::new(move |path| spec.in_container(&mounts, path)),
+            lent: EngineFiles::by_engine(),
+        }
+    }
+
     async fn kafka_of(
         &self,
         process: Process,
@@ -104,13 +124,7 @@ impl LocalNode {
         mounts: &[Mount],
         entrance: Option<Member>,
     ) -> (Result<NodeKafkaConfig, NodeError>, Surroundings) {
-        let (spec, mounts) = (self.spec.clone(), mounts.to_vec());
-        let around = Surroundings {
-            config_dir: self.config_dir(),
-            env: env.to_vec(),
-            locate: Arc::new(move |path| spec.in_container(&mounts, path)),
-            lent: EngineFiles::by_engine(),
-        };
+        let around = self.surroundings(env, mounts);
         let mut rounds = 0;
         loop {
             let (mut asked, started, access) = (around.clone(), process.clone(), self.spec.kafka.clone());
@@ -202,14 +216,20 @@ impl LocalNode {
             let loopback = bound.filter(IpAddr::is_loopback).chain([Ipv4Addr::LOCALHOST.into()]);
             addresses.container_ips.extend(loopback);
         }
+        let tunnel = async { self.pod.as_ref()?.tunnel(&config).await }.await;
+        addresses.container_ips.splice(..0, tunnel);
         let prober = Prober::new(config, addresses, credentials, Timeouts::default());
         Ok(prober
+            .through(tunnel)
             .within(network.unwrap_or_default())
             .with_memory(self.answered.clone()))
     }
 
     /// Whether the container's script is still on its way to Kafka. Its settings and credentials may not be written yet.
     async fn is_before_kafka(&self) -> bool {
+        if let Some(pod) = &self.pod {
+            return !pod.is_seen().await;
+        }
         let found = self.inspect().await.ok().flatten();
         let processes = Processes::of(found.as_ref().map_or("", Inspected::home));
         !processes.is_empty() && processes.kafka().is_none() && self.is_new().await
@@ -227,6 +247,11 @@ impl NodeKafka for LocalNode {
         }
         if question == KafkaQuestion::Entrances {
             return self.entrances().await.map(KafkaAnswer::Entrances);
+        }
+        if let Some(pod) = &self.pod
+            && let Some(why) = pod.awaited().await?
+        {
+            return Ok(KafkaAnswer::NotYet(why));
         }
         let answer = match async { self.prober().await?.ask(question).await }.await {
             Err(error) if self.is_before_kafka().await => KafkaAnswer::NotYet(error.message),

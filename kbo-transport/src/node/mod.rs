@@ -19,6 +19,7 @@ mod kafka;
 mod log_dirs;
 mod needs;
 pub mod paths;
+mod pod;
 pub(crate) mod processes;
 pub(crate) mod service;
 mod serving;
@@ -52,6 +53,7 @@ use kbo_core::ports::node::{
 use crate::kafka::Answered;
 
 use container::Container;
+use pod::Pod;
 use service::Service;
 
 pub use crate::engine_api::sockets::DOCKER_SOCKET;
@@ -94,6 +96,8 @@ pub struct LocalNode {
     engine: Arc<dyn Engine>,
     /// The same as `engine`, if the node is a service.
     service: Option<Arc<Service>>,
+    /// The same as `engine`, if the node is a pod.
+    pod: Option<Arc<Pod>>,
     systemctl: Systemctl,
     progress: Option<ProgressSink>,
     /// The addresses at which Kafka has answered.
@@ -124,14 +128,20 @@ impl LocalNode {
     /// Creates the node from `spec`, using systemd or the engine at the socket that `spec` names.
     pub fn new(spec: NodeSpec, progress: Option<ProgressSink>) -> Self {
         let service = (spec.runner == Runner::Service).then(|| Arc::new(Service::of(&spec)));
-        let engine: Arc<dyn Engine> = match &service {
-            Some(service) => service.clone(),
-            None => Arc::new(EngineSocket::new(&spec.engine_socket)),
+        let pod = (spec.runner == Runner::Pod)
+            .then(|| Pod::of(&spec))
+            .flatten()
+            .map(Arc::new);
+        let engine: Arc<dyn Engine> = match (&service, &pod) {
+            (Some(service), _) => service.clone(),
+            (_, Some(pod)) => pod.clone(),
+            _ => Arc::new(EngineSocket::new(&spec.engine_socket)),
         };
         Self {
             spec,
             engine,
             service,
+            pod,
             systemctl: Systemctl::default(),
             progress,
             answered: Answered::default(),
@@ -349,8 +359,8 @@ impl NodeContainer for LocalNode {
             }
             ContainerState::Running | ContainerState::Restarting => {
                 // A companion gets its own stop signal, once: many programs take a second one as the order to end at once.
-                // The processes of a service get theirs from systemd.
-                let needs_relay = !self.is_companion() && self.service.is_none();
+                // The processes of a service get theirs from systemd, and a pod has a relay of its own.
+                let needs_relay = !self.is_companion() && self.spec.runner.is_container();
                 let is_new = needs_relay && self.is_new().await;
                 let id = now.incarnation.map(|now| now.container);
                 let relay = async {

@@ -239,15 +239,9 @@ impl Member {
         verdict
     }
 
-    /// Its variables as `NAME=value`, with its JAAS file where a start script would have taken it from. Empty if they cannot be read.
+    /// See [`Process::variables`]. Empty if they cannot be read.
     pub(crate) fn environment(self) -> Vec<String> {
-        let mut pairs = self.words("environ");
-        let mut arguments = self.words("cmdline").into_iter();
-        let jaas = arguments.rfind(|word| word.starts_with("-Djava.security.auth.login.config="));
-        if let Some(jaas) = jaas.filter(|_| !pairs.is_empty()) {
-            pairs.insert(0, format!("KAFKA_OPTS={jaas}"));
-        }
-        pairs
+        Process::variables(self.words("environ"), &self.words("cmdline"))
     }
 
     fn text(self, name: &str) -> String {

@@ -134,6 +134,17 @@ fn next<T: DeserializeOwned>(lines: &mut impl BufRead) -> io::Result<Option<T>> 
     }
 }
 
+/// What freezes a running node once, and thaws it at the latest when it is dropped. Its methods block.
+pub(super) trait Latch: Send + Sync {
+    /// Returns when all threads are frozen.
+    fn freeze(&mut self) -> Result<(), NodeError>;
+
+    fn thaw(&mut self) -> Thawed;
+
+    /// Whether there is nothing left to freeze: the container has ended.
+    fn has_ended(&self) -> bool;
+}
+
 /// The agent's handle for a running switch.
 pub(super) struct Switch {
     socket: UnixStream,
@@ -179,8 +190,14 @@ impl Switch {
         })
     }
 
-    /// Freezes the container, and returns when all threads are frozen.
-    pub(super) fn freeze(&mut self) -> Result<(), NodeError> {
+    fn thaw_myself(&mut self) {
+        self.freezer.thaw();
+        self.is_frozen = false;
+    }
+}
+
+impl Latch for Switch {
+    fn freeze(&mut self) -> Result<(), NodeError> {
         self.is_frozen = true;
         let said = (&self.socket).write_all(b"f").and_then(|()| next(&mut self.words));
         let (kind, why) = match said {
@@ -201,7 +218,7 @@ impl Switch {
         Err(NodeError::new(kind, format!("it cannot be frozen: {why}")))
     }
 
-    pub(super) fn thaw(&mut self) -> Thawed {
+    fn thaw(&mut self) -> Thawed {
         if !self.is_frozen {
             return Thawed {
                 held: false,
@@ -225,14 +242,8 @@ impl Switch {
         }
     }
 
-    /// Whether there is nothing left to freeze: the container has ended.
-    pub(super) fn has_ended(&self) -> bool {
+    fn has_ended(&self) -> bool {
         self.freezer.has_ended()
-    }
-
-    fn thaw_myself(&mut self) {
-        self.freezer.thaw();
-        self.is_frozen = false;
     }
 }
 

@@ -75,7 +75,7 @@ impl LocalNode {
         let is_own = |(seen, _): &(String, String)| self.spec.dirs.iter().any(|dir| dir.label == *seen);
         let is_helper = self.spec.seen_paths.iter().any(is_own);
         let may_be = |dir: &DirSpec| is_helper || (dir.dataset == Dataset::Data && !dir.path.exists());
-        if self.service.is_some() || !self.spec.dirs.iter().any(|dir| self.is_companion() || may_be(dir)) {
+        if !self.spec.runner.is_container() || !self.spec.dirs.iter().any(|dir| self.is_companion() || may_be(dir)) {
             return Ok(());
         }
         if self.is_companion() {

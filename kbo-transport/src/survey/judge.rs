@@ -229,6 +229,7 @@ pub(super) fn node(seen: &InspectedContainer, lent: &EngineFiles) -> Result<Surv
     voters.sort_unstable();
     Ok(Surveyed {
         container: seen.name.clone(),
+        container_in_pod: None,
         service: None,
         image: seen.image.clone(),
         is_running: seen.is_running,

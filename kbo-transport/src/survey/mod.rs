@@ -8,6 +8,7 @@ mod foreign;
 mod judge;
 mod mounts;
 mod placed;
+mod pods;
 mod read;
 mod services;
 mod units;
@@ -27,6 +28,8 @@ pub use crate::engine_api::sockets::{listening, podman_hint};
 use crate::kafka::EngineFiles;
 use judge::InspectedContainer;
 pub use placed::{OwnMount, Placed, placed};
+#[doc(hidden)]
+pub use pods::of_namespace;
 pub use services::{MountContent, Service, ServiceMount};
 
 /// Maximum number of passes to fetch missing files. A script may refer to a file, and that file to one of a config
@@ -52,8 +55,11 @@ pub struct Survey {
 /// A container or service that runs Kafka, with what was found out about it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Surveyed {
-    /// Name of the container, or of the service's unit.
+    /// Name of the container, of the service's unit, or of the pod.
     pub container: String,
+    /// Name of Kafka's container, in a pod that has several.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub container_in_pod: Option<String>,
     /// Set if it is a service. Its image is then empty, and its directories have only one path.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<SurveyedService>,

@@ -1,5 +1,5 @@
 //! The suites of a transport's ports over the real carriers: a child process, SSH to an sshd of this machine, a helper container.
-//! And over a service of a real systemd.
+//! And over a service of a real systemd, and a pod.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -25,7 +25,7 @@ use crate::freezing::id_of;
 use crate::freezing::testing::Frozen;
 use crate::sshd::Sshd;
 use crate::systemd::{Systemd, a_container_is_stopped_and_started_through_its_unit};
-use crate::{container, until};
+use crate::{container, pod, until};
 
 /// What stands in for a broker in a real container: it leaves its marker when it is told to end, and takes it away when it starts.
 const BROKER: &str = r#"
@@ -52,6 +52,11 @@ pub(crate) async fn every_carrier_conforms() {
     for one in all.map(tokio::spawn) {
         one.await.unwrap();
     }
+}
+
+pub(crate) async fn a_pod_conforms(image: &str) {
+    pod::grant();
+    conforms("a pod", Some(Way::Pod(image.to_owned()))).await;
 }
 
 async fn conforms(name: &'static str, way: Option<Way>) {
@@ -95,6 +100,8 @@ enum Way {
     Ssh(Sshd),
     Docker,
     Service(Systemd),
+    /// With its image.
+    Pod(String),
 }
 
 impl Way {
@@ -103,7 +110,7 @@ impl Way {
         match self {
             Self::Child => Some("child"),
             Self::Ssh(_) => Some("ssh"),
-            Self::Docker | Self::Service(_) => None,
+            Self::Docker | Self::Service(_) | Self::Pod(_) => None,
         }
     }
 }
@@ -113,6 +120,7 @@ struct Place {
     container: Option<docker_node::Node>,
     /// The unit, if it is a service.
     service: Option<String>,
+    set: Option<pod::Set>,
     dir: TempDir,
 }
 
@@ -129,17 +137,22 @@ impl Place {
         fs::write(dir.path().join("container"), "running").unwrap();
         let container = match way {
             Way::Docker => Some(broker_in(&dir.path().join("node"))?),
-            Way::Child | Way::Ssh(_) | Way::Service(_) => None,
+            Way::Child | Way::Ssh(_) | Way::Service(_) | Way::Pod(_) => None,
+        };
+        let script = BROKER.replace("=/data", &format!("={}/node/data", dir.path().display()));
+        let set = match way {
+            Way::Pod(image) => Some(pod::Set::run(image, &dir.path().join("node"), &script)),
+            _ => None,
         };
         let mut service = None;
         if let Way::Service(systemd) = way {
             let unit = service.insert(format!("kafka{}.service", dir.path().file_name().unwrap().display()));
-            let script = BROKER.replace("=/data", &format!("={}/node/data", dir.path().display()));
             systemd.run(unit, &script, "Restart=always\n");
         }
         Some(Self {
             container,
             service,
+            set,
             dir,
         })
     }
@@ -228,6 +241,7 @@ impl Carried {
                 settings.agent_binary = program;
                 Arc::new(RemoteNode::new(spec, SshCarrier::new(settings)))
             }
+            Way::Pod(_) => place.set.as_ref().unwrap().transport(),
             Way::Service(systemd) => Arc::new(RemoteNode::new(spec, systemd.carrier(None))),
             Way::Docker => {
                 let dirs = ["config", "data"].map(|name| place.written(name)).into();
@@ -276,6 +290,7 @@ impl Harness for Carried {
         let place = self.place();
         let state = match (&self.way, &place.container, &place.service) {
             (Way::Service(systemd), _, Some(unit)) => systemd.systemctl(&["show", "-P", "SubState", unit]),
+            (Way::Pod(_), ..) => String::from_iter(place.set.as_ref().unwrap().runs().then_some("running")),
             (_, Some(node), _) => docker(&["inspect", "-f", "{{.State.Status}}", &node.name]),
             _ => container(place.dir.path()),
         };
@@ -297,7 +312,7 @@ impl Harness for Carried {
 
     async fn leftovers(&self) -> Vec<String> {
         let mut names = left(&self.place().path(""));
-        names.retain(|name| !["data", "config", "ssl"].contains(&name.as_str()));
+        names.retain(|name| !["data", "config", "ssl", kbo_archive::work::WITHIN_LOG_DIR].contains(&name.as_str()));
         names
     }
 }
@@ -312,7 +327,8 @@ impl Leasing for Carried {
         let work = self.place().path(".kbo");
         let is_noted = || {
             let names = left(&work);
-            !names.is_empty() && names.iter().all(|name| name.ends_with(".undone"))
+            // The note names a container, and a pod that has just been released has none.
+            (!names.is_empty() || matches!(self.way, Way::Pod(_))) && names.iter().all(|name| name.ends_with(".undone"))
         };
         until("the node puts itself back and notes it", is_noted).await;
     }

@@ -11,6 +11,7 @@ mod carriers;
 mod docker_node;
 mod engine;
 mod freezing;
+mod pod;
 #[expect(dead_code, reason = "the tests of the SSH carrier use the rest")]
 #[path = "../ssh_carrier/sshd.rs"]
 mod sshd;
@@ -50,6 +51,8 @@ fn main() {
         Some("client") => runtime.block_on(client(Path::new(&arguments[1]))),
         Some("freezing") => runtime.block_on(freezing::freeze(Path::new(&arguments[1]))),
         Some("freeze-agent") => serve_switch().unwrap(),
+        Some("job-agent") => runtime.block_on(kbo_transport::agent::keep_job()).unwrap(),
+        Some("pods") => runtime.block_on(carriers::a_pod_conforms(&arguments[1])),
         Some("sleep") => runtime.block_on(sleep_until_told()),
         // Arguments of a test harness: `--list`, or a filter, which matches nothing here.
         Some("--list") => {}

@@ -92,6 +92,12 @@ impl Cluster {
         watch: impl Fn(CertsEvent<'_>) + Sync,
     ) -> Result<DeployReport, Error> {
         let config = self.config();
+        if let Some(name) = config.pods.keys().next() {
+            let text = format!("{name} is a pod, which gets its certificates from Secrets: kbo does not deploy them");
+            return Err(Error::new(Outcome::Refused, text).hint(
+                "put the stores that `kbo certs make` writes into those Secrets, and run `kbo restart --rolling`",
+            ));
+        }
         let dir = config.certs.required_dir();
         let dir = dir.map_err(|error| Error::usage(error.to_string()).hint(missing_keys(&config.certs)))?;
         let chosen = self.node_names(&request.nodes)?;

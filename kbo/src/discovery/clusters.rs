@@ -249,6 +249,7 @@ mod tests {
             let mut words = text.split(' ').map(|word| (word != "-").then(|| word.to_owned()));
             let mut word = || words.next().flatten();
             Surveyed {
+                container_in_pod: None,
                 service: None,
                 container: word().unwrap(),
                 project: word(),

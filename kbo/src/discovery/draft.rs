@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use kbo_core::config::Namespace;
 use kbo_core::ids::{ClusterName, NodeName};
 use kbo_transport::survey::{Survey, Surveyed};
 use serde::Serialize;
@@ -19,12 +20,14 @@ pub enum Site {
     Ssh(String, DraftAccess),
     /// On the engine with this address.
     Engine(String),
+    /// In this namespace of Kubernetes.
+    Namespace(Namespace),
 }
 
 impl Site {
-    /// The host or the address.
+    /// The host, the address or the namespace.
     pub fn shown(&self) -> String {
-        let (Self::Ssh(name, _) | Self::Engine(name)) = self;
+        let (Self::Ssh(name, _) | Self::Engine(name) | Self::Namespace(Namespace { name, .. })) = self;
         name.clone()
     }
 }
@@ -140,9 +143,11 @@ impl Drafting {
         draft.uses_openssh = self.uses_openssh;
         draft.known_hosts = self.known_hosts.as_ref().map(|file| absolute(file));
         draft.docker = docker.map(|host| Some(host).filter(|host| host != LOCAL_ENGINE));
-        draft.containers = containers(&found, is_docker);
+        match surveys {
+            [(Site::Namespace(namespace), _)] => draft.kubernetes = Some(namespace.clone()),
+            _ => (draft.containers, draft.keep_config) = (containers(&found, is_docker), true),
+        }
         draft.engine_socket = engine.map(str::to_owned);
-        draft.keep_config = true;
         let companions = self
             .companions
             .iter()
@@ -201,6 +206,7 @@ fn found<'a>(
             )
             .hint(match place {
                 Site::Engine(_) => "if one of them is a leftover, remove that container (docker rm)",
+                Site::Namespace(_) => "give each pod a node.id of its own",
                 Site::Ssh(..) => "if one of them is a leftover, remove it; if a host was given twice, leave one out",
             }));
         }
@@ -256,12 +262,15 @@ fn node(place: &Site, found: &DiscoveredNode, is_docker: bool) -> DraftNode {
         .filter(|_| !(is_docker && node.config_is_one_file))
         .and_then(path);
     let (host, access) = match place {
-        Site::Engine(_) => (None, DraftAccess::default()),
+        Site::Engine(_) | Site::Namespace(_) => (None, DraftAccess::default()),
         Site::Ssh(host, access) => (Some(host.clone()), access.clone()),
     };
     let mut drafted = DraftNode::new(&found.name, node.role, data);
     (drafted.host, drafted.access) = (host, access);
     drafted.container = Some(node.container.clone()).filter(|_| node.service.is_none());
+    if let Site::Namespace(_) = place {
+        drafted.pod = std::mem::replace(&mut drafted.container, node.container_in_pod.clone());
+    }
     drafted.service = node.service.as_ref().map(|service| {
         let whose = if service.is_user_unit {
             "a user unit of"

@@ -295,6 +295,7 @@ impl Engine {
             store,
             name,
             engine: self.host.clone(),
+            namespace: None,
             project,
             is_whole_project: whole_project(nodes).is_some(),
             folder,

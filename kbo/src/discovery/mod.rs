@@ -1,4 +1,4 @@
-//! Works out a configuration from the containers of an engine: for `kbo init`, and for commands that have no kbo.toml.
+//! Works out a configuration from the containers of an engine, or the pods of a namespace: for `kbo init`, and for commands that have no kbo.toml.
 //! [`Kafka`](crate::Kafka) does this for you.
 //!
 //! ```no_run
@@ -17,6 +17,7 @@ mod draft;
 mod engine;
 mod left_out;
 mod marks;
+mod namespace;
 mod origin;
 mod own;
 mod stack;
@@ -39,6 +40,7 @@ pub use draft::{DiscoveredCompanion, DiscoveredNode, Drafted, Drafting, Site};
 use engine::Engine;
 pub(crate) use engine::addresses as engines;
 pub(crate) use left_out::left_out;
+pub use namespace::Pods;
 use origin::Origin;
 pub(crate) use origin::expand_services;
 pub(crate) use stack::Search;
@@ -71,6 +73,8 @@ pub enum Choice {
     Container(String),
     /// The Kafka nodes of the Compose project that was started in this folder. The path has no symbolic links.
     Folder(PathBuf),
+    /// The Kafka pods of a namespace of Kubernetes.
+    Namespace(Pods),
 }
 
 /// A configuration, and where it comes from.
@@ -123,6 +127,9 @@ pub async fn locate_with_data(choice: &Choice, with_data: &[String]) -> Result<L
         _ => None,
     };
     let mut choice = given.as_ref().map_or_else(|| choice.clone(), |origin| origin.choice());
+    if let Choice::Namespace(pods) = &choice {
+        return pods.locate(given, with_data).await;
+    }
     let engine = match &given {
         Some(origin) => Engine::at(origin.engine.clone()).await,
         None => Engine::of(&choice).await,
@@ -138,18 +145,24 @@ pub async fn locate_with_data(choice: &Choice, with_data: &[String]) -> Result<L
         Ok(engine) => engine.lacks(known).map(|name| known.gone(name)),
         Err(error) => Some(error.clone()),
     };
-    let Some(mut found) = found else {
+    let Some(found) = found else {
         let Some(known) = given.map_or_else(|| Origin::recall(&choice), |given| Ok(Some(given)))? else {
             return Err(nothing(&choice, engine).await);
         };
         return of_note(&known, absent(&known), with_data);
     };
-    let file = found.origin.file();
-    let known = Origin::read(&file);
+    let known = Origin::read(&found.origin.file());
     // A node cannot always be recognised while it is stopped, set aside by a run, or removed. It is still a node.
     if let Some(known) = known.as_ref().filter(|known| known.exceeds(&found.origin)) {
         return of_note(known, absent(known), with_data);
     }
+    noted(found, with_data).await
+}
+
+/// Adds the companions to what was found, and writes its note.
+async fn noted(mut found: Found, with_data: &[String]) -> Result<Located, Error> {
+    let file = found.origin.file();
+    let known = Origin::read(&file);
     let search = Search {
         with_data,
         store: Some(&found.origin.store),
@@ -213,6 +226,9 @@ fn of_note(known: &Origin, absent: Option<Error>, with_data: &[String]) -> Resul
 /// # Errors
 /// Fails if the choice names no cluster or several.
 pub async fn find(choice: &Choice) -> Result<Option<Found>, Error> {
+    if let Choice::Namespace(pods) = choice {
+        return pods.find().await.map(Some);
+    }
     let engine = Engine::of(choice).await;
     let found = match &engine {
         Ok(engine) => engine.find(&engine.narrowed(choice), None).await?,

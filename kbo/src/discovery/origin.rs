@@ -12,7 +12,7 @@ use kbo_core::text::quoted;
 use serde::{Deserialize, Serialize};
 
 use super::stack::{Neighbour, asked, takes};
-use super::{Choice, is_this_folder, option, several};
+use super::{Choice, Pods, is_this_folder, option, several};
 use crate::{Error, Outcome, config};
 
 const NOTE: &str = "found.toml";
@@ -48,7 +48,10 @@ pub(super) struct Origin {
     #[serde(skip)]
     pub(super) store: PathBuf,
     pub(super) name: String,
+    /// With a namespace, the context of kubectl; empty in a pod.
     pub(super) engine: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) namespace: Option<String>,
     pub(super) project: Option<String>,
     /// False if the project has further clusters.
     pub(super) is_whole_project: bool,
@@ -142,6 +145,7 @@ impl Origin {
     pub(super) fn recall(choice: &Choice) -> Result<Option<Self>, Error> {
         let mut known = Self::all();
         known.retain(|known| match choice {
+            _ if known.namespace.is_some() => false,
             Choice::Compose(project) => known.project.as_ref() == Some(project),
             Choice::Container(name) => known.containers.values().any(|known| known == name),
             Choice::Folder(folder) => known.folder.as_deref().is_some_and(|its| super::leads_to(its, folder)),
@@ -181,11 +185,26 @@ impl Origin {
     }
 
     pub(super) fn choice(&self) -> Choice {
+        if let Some(namespace) = &self.namespace {
+            return Choice::Namespace(Pods {
+                namespace: namespace.clone(),
+                pod: Some(self.container().to_owned()),
+                context: Some(self.engine.clone()),
+            });
+        }
         let project = self.project.clone().filter(|_| self.is_whole_project);
         project.map_or_else(|| Choice::Container(self.container().to_owned()), Choice::Compose)
     }
 
     pub(super) fn option(&self) -> String {
+        if let Some(namespace) = &self.namespace {
+            let pod = (!self.is_whole_project).then(|| format!("/{}", self.container()));
+            let context = (!self.engine.is_empty()).then(|| format!(" --context {}", quoted(&self.engine)));
+            return format!(
+                "--namespace {namespace}{}",
+                String::from_iter(pod.into_iter().chain(context))
+            );
+        }
         option(
             self.project.as_deref().filter(|_| self.is_whole_project),
             self.container(),
@@ -206,7 +225,7 @@ impl Origin {
         let Some(known) = known else {
             let other = Self::all().into_iter().find(|other| other.name == *name)?;
             return Some(format!(
-                "another folder or engine has a cluster {name} too, so this one gets the store {store}; `--config {}` chooses the other",
+                "another folder, engine or context has a cluster {name} too, so this one gets the store {store}; `--config {}` chooses the other",
                 shown(&other.file())
             ));
         };

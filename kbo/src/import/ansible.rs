@@ -272,6 +272,7 @@ fn node(
     data.extend(meta.into_iter().filter(|dir| !data.contains(dir)).collect::<Vec<_>>());
     let other_config = other_config(member, ledger, config.as_deref(), &data)?;
     Ok(DraftNode {
+        pod: None,
         service: None,
         name: member.host.name.clone(),
         role,

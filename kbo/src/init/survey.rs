@@ -291,6 +291,7 @@ fn all(results: Results, operator: &impl Operator) -> Result<Vec<(Site, Survey)>
         text += &format!("; and {} more, see above", failures.len() - 1);
     }
     Err(Error::new(Outcome::Failed, text).hint(match site {
+            Site::Namespace(_) => "select another context with --context",
             Site::Engine(_) => "select another engine with --docker ENGINE",
             Site::Ssh(..) => "set up logins with `kbo ssh-setup`, select another engine with --engine-socket, and leave out hosts that are not nodes",
         }))

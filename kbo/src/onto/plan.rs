@@ -80,6 +80,12 @@ impl Cluster {
     /// Fails if the backup cannot be read, or if the copy's kbo.toml does not have the nodes that it needs. Other
     /// reasons against the copy are findings of the plan.
     pub async fn plan_onto(&self, backup: Backup, onto: &Onto, kbo: Kbo) -> Result<OntoPlan, Error> {
+        if let Some(name) = self.config().pods.keys().chain(onto.config.pods.keys()).next() {
+            let text = format!("{name} is a pod, and kbo makes clones only of containers and services, as containers");
+            return Err(
+                Error::new(crate::Outcome::Refused, text).hint("`kbo branch` starts a private Kafka on a backup")
+            );
+        }
         let opened = self.examine(&backup.id, "restore").await?;
         let (original, wanted) = (self.clone(), onto.clone());
         let designing = blocking(move || {

@@ -418,6 +418,7 @@ fn surprises(config: &Config, kind: RunKind, schedules: &Schedules, scheduler: S
     if is_drill && on == "local" && std::env::var_os("DOCKER_HOST").is_some() {
         warnings.push("DOCKER_HOST is set here but not for the scheduled run: set `on` under [drill]".to_owned());
     }
+    warnings.extend(kind.backup().map(|_| needs::of_kubectl(config)).unwrap_or_default());
     let logs_in = kind.backup().is_some() || is_drill && on != "local" && !on.contains("://");
     let hosts = config.access.values().filter_map(|access| match access {
         Access::Ssh(ssh) if logs_in => Some(ssh.way()),

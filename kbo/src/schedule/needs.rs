@@ -119,3 +119,31 @@ fn open_settings(bucket: &Bucket) -> impl Iterator<Item = (&'static str, &'stati
     all.into_iter()
         .filter_map(|(is_open, variables, key)| is_open.then_some((variables, key)))
 }
+
+/// What kubectl has in this shell, and would lack in a scheduled run.
+pub(super) fn of_kubectl(config: &Config) -> Vec<String> {
+    let Some(pod) = config.pods.values().next() else {
+        return vec![];
+    };
+    let is_found = std::env::split_paths(super::render::PATH).any(|dir| dir.join("kubectl").exists());
+    let lacks = [
+        (
+            !is_found,
+            "the scheduled run does not find kubectl: link it, and its plugin for logins, into /usr/local/bin",
+        ),
+        (
+            std::env::var_os("KUBECONFIG").is_some(),
+            "KUBECONFIG is set here but not for the scheduled run, which reads ~/.kube/config",
+        ),
+        (
+            pod.namespace.context.is_none(),
+            "the scheduled run follows kubectl's current context: set `context` under [kubernetes]",
+        ),
+    ];
+    Vec::from_iter(
+        lacks
+            .into_iter()
+            .filter(|(applies, _)| *applies)
+            .map(|(_, text)| text.to_owned()),
+    )
+}

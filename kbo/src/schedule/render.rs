@@ -29,7 +29,7 @@ pub(super) struct Job {
 const WAIT_SECONDS: u32 = 3600;
 
 /// cron's default is shorter.
-const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+pub(super) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// Some cron daemons truncate longer commands.
 const LONGEST_COMMAND: usize = 990;

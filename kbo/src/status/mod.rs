@@ -16,10 +16,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use jiff::Timestamp;
+use kbo_core::container::PodRecord;
 use kbo_core::hold::Hold;
 use kbo_core::ids::{NodeName, RunId};
 use kbo_core::inventory::Member;
 use kbo_core::kept::Kept;
+use kbo_core::ports::node::FactsRequest;
 use kbo_core::retention::Condition;
 use kbo_core::text::{ago, counted};
 use serde::{Serialize, Serializer};
@@ -239,7 +241,29 @@ async fn nodes(cluster: &Cluster) -> (Vec<NodeStatus>, Vec<Kept>, Vec<String>) {
         .iter()
         .filter(|(name, _)| !errors.contains_key(name))
         .map(|(name, error)| format!("it is unknown whether {name} keeps data that a restore replaced: {error}"));
-    (nodes.collect(), kept, unseen.collect())
+    let mut warnings = Vec::from_iter(unseen);
+    for name in cluster.config().pods.keys() {
+        warnings.extend(held(cluster, name, states.get(name)).await);
+    }
+    (nodes.collect(), kept, warnings)
+}
+
+/// The warning for a pod that is down under kbo's finalizer.
+async fn held(cluster: &Cluster, name: &NodeName, state: Option<&ContainerState>) -> Option<String> {
+    state.filter(|state| **state == ContainerState::Stopped)?;
+    let facts = cluster
+        .nodes()
+        .get(name)?
+        .facts(&FactsRequest { datasets: vec![] })
+        .await
+        .ok()?;
+    let until = match facts.leases.iter().find(|lease| lease.is_alive) {
+        Some(lease) => format!("until the run {} ends or is undone", lease.run),
+        None => "until you run `kbo recover`, and then `kbo start`".to_owned(),
+    };
+    PodRecord::of(&facts.container.ok()??.definition)?
+        .held
+        .then(|| format!("kbo's finalizer holds the pod of {name} down, {until}"))
 }
 
 impl Status {

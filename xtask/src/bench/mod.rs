@@ -76,6 +76,9 @@ pub struct Args {
     /// Only measure `kbo branch` beside a restart of one node, in Docker, with the last size of --gb and a tenth of it
     #[arg(long, conflicts_with_all = ["local", "brokers", "instant", "records", "copy", "proof", "services", "restores"])]
     branch: bool,
+    /// Only measure the window and the rate of a backup of three pods in Kubernetes
+    #[arg(long, conflicts_with_all = ["local", "brokers", "instant", "records", "copy", "proof", "services", "restores", "branch"])]
+    kubernetes: bool,
     /// Instead run the benchmarks that need no cluster: archive, verify and unpack on this machine
     #[arg(long)]
     local: bool,
@@ -117,6 +120,8 @@ pub fn run(args: &Args) -> Result<ExitCode> {
         record("bench --proof", |table| proof::measure(table, args.pairs))?;
     } else if args.services {
         record("bench --services", |table| windows::of_services(table, args.pairs))?;
+    } else if args.kubernetes {
+        record("bench --kubernetes", |table| windows::of_pods(table, args.pairs))?;
     } else if args.restores {
         record("bench --restores", |table| restores::measure(table, args.pairs))?;
     } else if args.branch {

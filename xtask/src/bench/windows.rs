@@ -115,6 +115,28 @@ pub(super) fn of_services(table: &mut Table, pairs: usize) -> Result<()> {
     Ok(())
 }
 
+pub(super) fn of_pods(table: &mut Table, pairs: usize) -> Result<()> {
+    let timing = crate::lab::with_engine(|| crate::e2e::kubernetes::timing::measure(pairs))?;
+    table.add(compared(
+        "window of a cold backup".to_owned(),
+        "deleting the pods",
+        &timing.windows,
+        1.1,
+    ));
+    let [theirs, ours] = [0, 1].map(|at| median(timing.rates.iter().map(|pair| pair[at]).collect()));
+    table.add(
+        Figure::new("archiving, all nodes together", ours, "MB/s")
+            .beside("`kubectl exec … tar`", theirs)
+            .noting(median_of(pairs)),
+    );
+    table.add(Figure::new(
+        "`kbo status`, with the search for pods and three Jobs",
+        timing.status_seconds,
+        "s",
+    ));
+    Ok(())
+}
+
 /// Each pair has the window of a restart, and that of the run.
 fn compared(name: String, peer: &str, pairs: &[[f64; 2]], limit: f64) -> Figure {
     let of = |figure: fn(&[f64; 2]) -> f64| median(pairs.iter().map(figure).collect());

@@ -12,6 +12,7 @@ use crate::{lab, reference, test};
 /// Files from the repository and their place in the release.
 const COPIED: &[(&str, &str)] = &[
     ("packaging/systemd", "systemd"),
+    ("packaging/kubernetes", "kubernetes"),
     ("packaging/examples", "examples"),
     ("docs", "docs"),
     ("README.md", "README.md"),

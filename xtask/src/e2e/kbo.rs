@@ -25,6 +25,8 @@ pub(crate) struct Kbo {
     folder: Option<PathBuf>,
     transcripts: PathBuf,
     env: Vec<(String, OsString)>,
+    /// The words before the program.
+    prefix: Vec<OsString>,
     runs: Rc<Cell<usize>>,
 }
 
@@ -62,6 +64,7 @@ impl Kbo {
             folder: None,
             transcripts,
             env: vec![],
+            prefix: vec![],
             runs: Rc::default(),
         })
     }
@@ -71,6 +74,11 @@ impl Kbo {
         let mut other = self.clone();
         other.env.push((name.to_owned(), value.into()));
         other
+    }
+
+    /// Returns a copy that another program starts.
+    pub(crate) fn behind(&self, prefix: Vec<OsString>) -> Self {
+        Self { prefix, ..self.clone() }
     }
 
     /// Returns a copy with another configuration.
@@ -169,7 +177,10 @@ impl Kbo {
     fn started(&self, before: &[&str], args: &[&str]) -> Result<Running> {
         // Tests started with nohup pass on an ignored SIGHUP, which kbo would respect.
         let mut command = Command::new("env");
-        command.arg("--default-signal=HUP").arg(&self.program);
+        command
+            .arg("--default-signal=HUP")
+            .args(&self.prefix)
+            .arg(&self.program);
         match &self.folder {
             Some(folder) => command.current_dir(folder).env("PWD", folder),
             None => command.arg("--config").arg(&self.config),

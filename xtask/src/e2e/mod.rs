@@ -20,6 +20,7 @@ mod hangs;
 mod instant;
 mod jump;
 pub(crate) mod kbo;
+pub(crate) mod kubernetes;
 mod layout;
 mod leases;
 mod loaded;
@@ -131,6 +132,11 @@ pub(crate) fn names() -> Vec<&'static str> {
         .flat_map(cases)
         .map(|case| case.name)
         .chain(single::cases().into_iter().map(|case| case.name))
+        .chain(
+            kubernetes::listed(&Choice::default())
+                .into_iter()
+                .flat_map(|(_, steps)| steps),
+        )
         .collect()
 }
 

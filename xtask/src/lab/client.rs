@@ -1,6 +1,6 @@
 //! The lab's Kafka client, a Java program that uses Kafka's jars. It is compiled on first use.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
@@ -21,6 +21,8 @@ pub(super) struct Client {
     /// Replicas of a new topic, and brokers to wait for, unless a subcommand says otherwise.
     replicas: u32,
     secure: Option<Secure>,
+    /// The words before `java`.
+    prefix: Vec<OsString>,
 }
 
 /// Java options for short runs.
@@ -32,12 +34,12 @@ fn classpath(classes: &Path, jars: &Path) -> String {
     format!("{}:{}/*", classes.join(JAR).display(), jars.display())
 }
 
-/// Additional files for a cluster with TLS.
+/// Additional files for a cluster with TLS or SASL.
 pub(super) struct Secure {
     /// Client properties: protocol, credentials and truststore.
     pub(super) properties: PathBuf,
     /// Hosts file with the names in the certificates.
-    pub(super) hosts: PathBuf,
+    pub(super) hosts: Option<PathBuf>,
 }
 
 impl Client {
@@ -55,7 +57,12 @@ impl Client {
             bootstrap,
             replicas,
             secure,
+            prefix: vec![],
         })
+    }
+
+    pub(super) fn behind(self, prefix: Vec<OsString>) -> Self {
+        Self { prefix, ..self }
     }
 
     /// Runs a subcommand and returns the JSON document that it prints.
@@ -95,9 +102,16 @@ impl Client {
             paths::source("log4j.properties")?.display()
         );
         let archive = format!("-XX:SharedArchiveFile={}", self.classes.join(ARCHIVE).display());
-        let mut java = Cmd::new("java").arg(archive).args(JAVA).args([log4j2, reload4j]);
-        if let Some(secure) = &self.secure {
-            java = java.arg(format!("-Djdk.net.hosts.file={}", secure.hosts.display()));
+        let mut java = Cmd::new("env")
+            .args(&self.prefix)
+            .arg("java")
+            .arg(archive)
+            .args(JAVA)
+            .args([log4j2, reload4j]);
+        // A new pod has a new address.
+        java = java.args(["-Dsun.net.inetaddr.ttl=0", "-Dsun.net.inetaddr.negative.ttl=0"]);
+        if let Some(hosts) = self.secure.as_ref().and_then(|secure| secure.hosts.as_ref()) {
+            java = java.arg(format!("-Djdk.net.hosts.file={}", hosts.display()));
         }
         let mut client = java
             .arg("-cp")

@@ -412,7 +412,7 @@ impl Lab {
         let version = &self.state.kafka_version;
         let secure = self.is_secured().then(|| Secure {
             properties: self.client_properties(),
-            hosts: self.dir().join("hosts"),
+            hosts: Some(self.dir().join("hosts")),
         });
         Client::new(
             image::jars(version)?,

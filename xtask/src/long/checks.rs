@@ -102,6 +102,14 @@ pub(super) fn all() -> Vec<Check> {
             add(kind.name(), case.name, 2, Work::Shared(kind, case));
         }
     }
+    for cases in e2e::kubernetes::LONG {
+        add(
+            "kubernetes",
+            cases,
+            12,
+            Work::Task(format!("test --suite kubernetes --case {cases}")),
+        );
+    }
     for first in (0..SEEDS / RANGE).map(|range| range * RANGE) {
         let task = Work::Task(format!("sim --first {first} --seeds {RANGE}"));
         add("seeds", &format!("{first}..{}", first + RANGE), 5, task);

@@ -190,7 +190,10 @@ mod tests {
             .map(|(path, _)| path)
             .filter(|path| !names.contains(&format!("docs/{path}")))
             .collect();
-        // It runs no kbo, and kbo-archive's tests run its commands.
-        assert_eq!(without, ["restore-by-hand.md"]);
+        // The first runs no kbo, and kbo-archive's tests run its commands. The machine of the sessions has no Kubernetes: see `e2e/kubernetes`.
+        assert_eq!(
+            without,
+            ["restore-by-hand.md", "runbooks/lost-namespace.md", "kubernetes.md"]
+        );
     }
 }

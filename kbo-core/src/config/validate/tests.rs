@@ -7,6 +7,7 @@ use crate::plan::Mode;
 
 fn raw_node(name: &str, role: Role) -> RawNode {
     RawNode {
+        pod: None,
         name: name.to_owned(),
         role,
         host: Some("10.0.0.1".to_owned()),

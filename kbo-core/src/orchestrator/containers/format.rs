@@ -95,6 +95,16 @@ impl Orchestrator {
         let is_chosen = |name: &NodeName| request.chosen.is_empty() || request.chosen.contains(name);
         let mut plan = Plan::format(RunId::at(self.clock.now()), &request.chosen, &self.cluster);
         look.findings.extend(self.unknown(&request.chosen));
+        let of_pods = Vec::from_iter(
+            self.cluster
+                .chosen(&request.chosen)
+                .into_iter()
+                .filter_map(crate::preflight::formats_itself),
+        );
+        if !of_pods.is_empty() {
+            look.findings = of_pods;
+            return self.prepared(plan, look);
+        }
         let mut setups: BTreeMap<NodeName, QuorumSetup> = BTreeMap::new();
         let recipes = self.cluster.start_order().iter().filter_map(|node| {
             let facts = look.facts.node(&node.name);

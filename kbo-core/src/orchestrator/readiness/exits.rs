@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::inventory::{Member, Node};
 use crate::orchestrator::Orchestrator;
-use crate::ports::node::{ContainerState, NodeError, NodeErrorKind, NodeFacts};
+use crate::ports::node::{ContainerState, Incarnation, NodeError, NodeErrorKind, NodeFacts};
 use crate::whose::RECREATE;
 
 /// A container that is down for longer has ended. `docker restart` takes less.
@@ -12,6 +12,9 @@ pub(super) const MOMENT: Duration = Duration::from_secs(2);
 
 /// How long systemd or the engine may take to start a container, if there is a reason to wait for them.
 const KEEPER_STARTS: Duration = Duration::from_secs(15);
+
+/// Where starts are queued, the first node may give up waiting for the others. The kubelet then pauses for about 10 and 20 seconds.
+const QUEUED_AGAIN: Duration = Duration::from_secs(35);
 
 /// So many attempts a patient wait gives a restart policy.
 const RESTARTS: u32 = 3;
@@ -51,12 +54,22 @@ impl ExitWatch {
             let facts = o.log_dirs_now(&node.name).await.ok()?;
             let by_policy = matches!(&facts.container, Ok(Some(container)) if container.restarts > 0);
             self.restarts += u32::from(by_policy || node.unit.is_some());
-            let allowed = if self.is_patient { RESTARTS } else { 0 };
+            let allowed = if self.is_patient || node.runner.queues_starts() {
+                RESTARTS
+            } else {
+                0
+            };
             return (self.restarts > allowed).then(|| exited(node.into(), Some(facts)));
+        }
+        let has_ended = now.incarnation.is_some_and(|run| run.finished != Incarnation::NEVER);
+        if node.runner.queues_starts() && now.state == ContainerState::Restarting && !has_ended {
+            return None;
         }
         // `systemctl start` may return before the unit has started the container.
         let is_awaited = node.unit.is_some() && self.started.is_none();
-        let patience = if now.state == ContainerState::Restarting && (self.is_patient || is_awaited) {
+        let patience = if now.state == ContainerState::Restarting && node.runner.queues_starts() {
+            QUEUED_AGAIN
+        } else if now.state == ContainerState::Restarting && (self.is_patient || is_awaited) {
             KEEPER_STARTS
         } else {
             MOMENT

@@ -43,7 +43,7 @@ impl Restore<'_> {
         } else if !faults.is_empty() && !planted::is(Mistake::ProofIgnored) {
             let text = format!("Kafka does not serve the restored data: {}", some_of(&faults));
             if self.run.is_restore() {
-                let hint = "look for these names in the brokers' logs; to keep such a restore, run `kbo stop`, the restore with the backup's id, and `kbo start`";
+                let hint = "look for these names in the brokers' logs; to keep such a restore outside Kubernetes, run `kbo stop`, the restore with the backup's id, and `kbo start`";
                 self.state().lacks_topics = !comparison.is_short();
                 return Err(wrong(text, hint));
             }

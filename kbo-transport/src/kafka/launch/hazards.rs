@@ -50,8 +50,8 @@ pub(crate) struct Premises<'a> {
 
 impl Premises<'_> {
     /// What the process does to the log dirs whenever it starts; of each deed the first place.
-    /// A unit runs `others` between a stop and that start, each with its setting and whether its failure prevents the start.
-    pub(crate) fn hazards(&self, others: &[(&str, Process, bool)], process: &Process) -> Vec<Hazard> {
+    /// A unit or a pod runs `others` between a stop and that start, each with its place and whether its failure prevents the start.
+    pub(crate) fn hazards(&self, others: &[(String, Process, bool)], process: &Process) -> Vec<Hazard> {
         let mut walk = Walk {
             premises: self,
             working_dir: process.working_dir.clone(),
@@ -66,8 +66,8 @@ impl Premises<'_> {
             is_opaque: false,
             depth: 0,
         };
-        for (setting, command, is_vital) in others {
-            let (place, is_vital) = (format!("its unit's {setting}="), *is_vital);
+        for (place, command, is_vital) in others {
+            let (place, is_vital) = (place.clone(), *is_vital);
             walk.run(
                 &command.command,
                 &Site {

@@ -104,12 +104,15 @@ impl Service {
     }
 
     /// See [`Status::others`].
-    pub(super) async fn other_commands(&self) -> Vec<(&'static str, Process, bool)> {
+    pub(super) async fn other_commands(&self) -> Vec<(String, Process, bool)> {
         let Ok((systemctl, status)) = self.status().await else {
             return vec![];
         };
         let account = self.account(systemctl, &status).await;
-        status.others(&account.home, systemctl.user.is_some())
+        let others = status.others(&account.home, systemctl.user.is_some()).into_iter();
+        others
+            .map(|(setting, process, is_vital)| (format!("its unit's {setting}="), process, is_vital))
+            .collect()
     }
 
     async fn ask(&self, systemctl: Systemctl) -> Result<Status, NodeError> {

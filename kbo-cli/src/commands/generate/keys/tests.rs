@@ -93,6 +93,13 @@ fn read(base: &str, more: &str) -> Result<String, String> {
     Ok(format!("{config:?}"))
 }
 
+const IN_KUBERNETES: &str = r#"
+cluster.name = "dev"
+storage.cold = "/backup/cold"
+kubernetes.namespace = "shop"
+node = [{ name = "k", role = "combined", pod = "kafka-0", data = "/data" }]
+"#;
+
 #[test]
 fn a_key_set_to_its_stated_default_changes_nothing_and_another_value_does() {
     let mut tried = 0;
@@ -117,7 +124,10 @@ fn a_key_set_to_its_stated_default_changes_nothing_and_another_value_does() {
         }
         let matters = |base| read(base, &format!("{table}\n{key} = {other}")) != read(base, "");
         assert!(
-            bases.into_iter().chain([THROUGH_A_DISTANT_ENGINE]).any(matters),
+            bases
+                .into_iter()
+                .chain([THROUGH_A_DISTANT_ENGINE, IN_KUBERNETES])
+                .any(matters),
             "{table} {key} = {other} changes nothing"
         );
         tried += 1;

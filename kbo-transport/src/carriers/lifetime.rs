@@ -1,4 +1,4 @@
-//! Follows helper containers until the engine has removed them. One that outlasts kbo keeps `docker compose down -v` from removing
+//! Follows helper containers and Jobs until they are removed. A container that outlasts kbo keeps `docker compose down -v` from removing
 //! the node's volumes.
 
 use std::sync::LazyLock;
@@ -13,11 +13,11 @@ use crate::carriers::AgentPipe;
 use crate::engine_api::containers;
 
 /// A helper that takes longer to go has something to undo, and is left to it.
-const GOES: Duration = Duration::from_secs(10);
+pub(super) const GOES: Duration = Duration::from_secs(10);
 
 static ALL: LazyLock<Helpers> = LazyLock::new(Helpers::default);
 
-/// Waits for up to ten seconds until all helper containers of this process are gone. A run waits for its own, so this is for a program
+/// Waits for up to ten seconds until all helper containers and Jobs of this process are gone. A run waits for its own, so this is for a program
 /// that is about to exit, and has dropped its transports.
 pub async fn helpers_gone() {
     ALL.gone().await;
@@ -27,14 +27,21 @@ pub async fn helpers_gone() {
 #[derive(Clone, Default)]
 pub(super) struct Helpers(watch::Sender<()>);
 
+/// Whoever waits for a helper does so until this is dropped.
+pub(super) type Presence = [watch::Receiver<()>; 2];
+
 impl Helpers {
+    pub(super) fn presence(&self) -> Presence {
+        [self.0.subscribe(), ALL.0.subscribe()]
+    }
+
     /// Starts a helper in a task of its own, since one that is left half made would stay.
     pub(super) async fn attend(
         &self,
         docker: Docker,
         starting: impl Future<Output = Result<(String, AgentPipe), NodeError>> + Send + 'static,
     ) -> Result<AgentPipe, NodeError> {
-        let presence = (self.0.subscribe(), ALL.0.subscribe());
+        let presence = self.presence();
         let started = tokio::spawn(async move {
             let (id, mut pipe) = starting.await?;
             let (in_use, dropped) = oneshot::channel::<()>();

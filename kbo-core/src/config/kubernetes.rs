@@ -1,0 +1,96 @@
+//! `[kubernetes]`, and the nodes that are pods.
+
+use serde::{Deserialize, Serialize};
+
+use super::ConfigError;
+use super::container::RawNodeContainer;
+use super::raw::{Raw, RawNode};
+use super::validate::{missing, value};
+
+/// `[kubernetes]`
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct RawKubernetes {
+    /// Namespace of the nodes that have `pod`. Required for those.
+    pub namespace: Option<String>,
+    /// Context of kubectl. Default: its current one, or in a pod the cluster of that pod.
+    pub context: Option<String>,
+    /// Service account of the agents' Jobs, which `kbo role` defines. Default kbo.
+    pub service_account: Option<String>,
+}
+
+impl RawKubernetes {
+    pub(super) fn is_unset(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// A namespace of Kubernetes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Namespace {
+    /// `kubernetes.namespace`
+    pub name: String,
+    /// `kubernetes.context`
+    pub context: Option<String>,
+    /// `kubernetes.service_account`
+    pub service_account: String,
+}
+
+impl Namespace {
+    /// A namespace in a context of kubectl, or in the current one.
+    ///
+    /// # Errors
+    /// Fails if no namespace can have this name.
+    pub fn new(name: &str, context: Option<&str>) -> Result<Self, ConfigError> {
+        Ok(Self {
+            name: object("kubernetes.namespace", name)?,
+            context: context.filter(|name| !name.is_empty()).map(str::to_owned),
+            service_account: "kbo".to_owned(),
+        })
+    }
+}
+
+/// How kbo reaches a node that is a pod. [`Access`](super::Access) has the ways to all others.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PodAccess {
+    /// The same for all nodes.
+    pub namespace: Namespace,
+    /// Kafka's container in the pod; `None` for the one that mounts the log dirs.
+    pub container: Option<String>,
+}
+
+/// Validates the name of an object, which so is neither an option to kubectl nor a path to the API server.
+pub(super) fn object(key: &str, name: &str) -> Result<String, ConfigError> {
+    let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+    if name.starts_with(is_plain) && name.len() <= 253 && name.chars().all(|c| is_plain(c) || "-.".contains(c)) {
+        return Ok(name.to_owned());
+    }
+    Err(value(
+        key,
+        format!("{name:?}"),
+        "not a name in Kubernetes",
+        "lowercase letters, digits and -",
+    ))
+}
+
+pub(super) fn access(raw: &Raw, node: &RawNode) -> Result<PodAccess, ConfigError> {
+    let given = &raw.kubernetes;
+    let name = given
+        .namespace
+        .as_deref()
+        .ok_or_else(|| missing("kubernetes.namespace", "namespace = \"kafka\" under [kubernetes]"))?;
+    let mut namespace = Namespace::new(name, given.context.as_deref())?;
+    if let Some(account) = &given.service_account {
+        namespace.service_account = object("kubernetes.service_account", account)?;
+    }
+    let container = node.container.as_ref().and_then(RawNodeContainer::name);
+    let container = container.map(|name| object(&format!("node.{}.container", node.name), name));
+    Ok(PodAccess {
+        namespace,
+        container: container.transpose()?,
+    })
+}

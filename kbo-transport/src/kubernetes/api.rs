@@ -1,0 +1,247 @@
+//! The API server, as a pod reaches it.
+
+use std::time::Duration;
+
+use futures_util::{SinkExt, StreamExt};
+use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use kbo_core::report::chain;
+use reqwest::{Certificate, Client, Method, RequestBuilder, Response, StatusCode, Url, redirect};
+use serde_json::Value;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::protocol::{Message, Role};
+use zeroize::Zeroizing;
+
+use super::{Right, Shell, text};
+
+/// Where every pod has the token of its service account.
+pub(crate) const TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
+const AUTHORITY: &str = "/var/run/secrets/kubernetes.io/serviceaccount/ca.crt";
+
+const PATIENCE: Duration = Duration::from_secs(20);
+const PORTION: usize = 32 << 10;
+
+/// A client for one namespace.
+#[derive(Clone)]
+pub(crate) struct Api {
+    client: Client,
+    server: Url,
+    namespace: String,
+    /// Takes the place of this pod's own.
+    token: Option<Zeroizing<String>>,
+}
+
+fn unreachable(error: impl std::error::Error + 'static) -> NodeError {
+    let text = format!("the agent's pod cannot reach the API server: {}", chain(&error));
+    NodeError::new(NodeErrorKind::Engine, text)
+        .hint("a NetworkPolicy must let pods with the label app.kubernetes.io/name=kbo-agent connect to it")
+}
+
+impl Api {
+    pub(crate) fn of_this_pod(namespace: &str) -> Result<Self, NodeError> {
+        let variable = |name| std::env::var(name).map_err(unreachable);
+        let server = match (
+            variable("KUBERNETES_SERVICE_HOST")?,
+            variable("KUBERNETES_SERVICE_PORT")?,
+        ) {
+            (host, port) if host.contains(':') => format!("https://[{host}]:{port}"),
+            (host, port) => format!("https://{host}:{port}"),
+        };
+        let authorities = Certificate::from_pem_bundle(&std::fs::read(AUTHORITY).map_err(unreachable)?);
+        let client = Client::builder()
+            .user_agent(concat!("kbo/", env!("CARGO_PKG_VERSION")))
+            .tls_certs_only(authorities.map_err(unreachable)?)
+            .no_proxy()
+            .redirect(redirect::Policy::none())
+            .timeout(PATIENCE);
+        Ok(Self {
+            client: client.build().map_err(unreachable)?,
+            server: server.parse().map_err(unreachable)?,
+            namespace: namespace.to_owned(),
+            token: None,
+        })
+    }
+
+    /// The same server with another account's token, for another namespace.
+    pub(crate) fn borrowing(&self, token: &str, namespace: &str) -> Self {
+        Self {
+            namespace: namespace.to_owned(),
+            token: Some(token.to_owned().into()),
+            ..self.clone()
+        }
+    }
+
+    /// `object` is such as `pods/kafka-0/log`.
+    fn request(&self, method: Method, object: &str, query: &[(&str, &str)]) -> RequestBuilder {
+        let (mut url, namespace) = (self.server.clone(), &self.namespace);
+        url.set_path(&match object.split('/').next() {
+            Some("selfsubjectaccessreviews") => format!("/apis/authorization.k8s.io/v1/{object}"),
+            Some("statefulsets") => format!("/apis/apps/v1/namespaces/{namespace}/{object}"),
+            Some("jobs") => format!("/apis/batch/v1/namespaces/{namespace}/{object}"),
+            _ => format!("/api/v1/namespaces/{namespace}/{object}"),
+        });
+        url.query_pairs_mut().extend_pairs(query);
+        // The kubelet renews the file.
+        let own = || std::fs::read_to_string(TOKEN).unwrap_or_default().into();
+        self.client
+            .request(method, url)
+            .bearer_auth(self.token.clone().unwrap_or_else(own).trim())
+    }
+
+    /// `None` if there is no such object.
+    async fn send(request: RequestBuilder) -> Result<Option<Response>, NodeError> {
+        let response = request.send().await.map_err(unreachable)?;
+        match response.status() {
+            StatusCode::NOT_FOUND => Ok(None),
+            status if status.is_success() || status.is_informational() => Ok(Some(response)),
+            status => {
+                let body = response.text().await.unwrap_or_default();
+                let why = serde_json::from_str(&body).map_or(body, |told: Value| text(&told["message"]).to_owned());
+                Err(NodeError::new(
+                    NodeErrorKind::Engine,
+                    format!("the API server answers {status}: {}", why.trim()),
+                ))
+            }
+        }
+    }
+
+    async fn json(request: RequestBuilder) -> Result<Option<Value>, NodeError> {
+        let Some(response) = Self::send(request).await? else {
+            return Ok(None);
+        };
+        serde_json::from_slice(&response.bytes().await.map_err(unreachable)?).map_err(unreachable)
+    }
+
+    async fn write(&self, method: Method, object: &str, body: Value) -> Result<Option<Value>, NodeError> {
+        let kind = match method {
+            Method::PATCH => "application/strategic-merge-patch+json",
+            _ => "application/json",
+        };
+        Self::json(
+            self.request(method, object, &[])
+                .header("Content-Type", kind)
+                .body(body.to_string()),
+        )
+        .await
+    }
+
+    pub(crate) async fn get(&self, object: &str) -> Result<Option<Value>, NodeError> {
+        Self::json(self.request(Method::GET, object, &[])).await
+    }
+
+    pub(crate) async fn patch(&self, object: &str, patch: Value) -> Result<(), NodeError> {
+        self.write(Method::PATCH, object, patch).await.map(drop)
+    }
+
+    pub(crate) async fn delete(&self, object: &str, options: Value) -> Result<(), NodeError> {
+        self.write(Method::DELETE, object, options).await.map(drop)
+    }
+
+    pub(crate) async fn version(&self) -> Result<String, NodeError> {
+        let (client, request) = self.request(Method::GET, "", &[]).build_split();
+        let mut request = request.map_err(unreachable)?;
+        request.url_mut().set_path("/version");
+        let told = Self::json(RequestBuilder::from_parts(client, request)).await?;
+        Ok(text(&told.unwrap_or_default()["gitVersion"]).to_owned())
+    }
+
+    /// Those of the rights that this account does not have.
+    pub(crate) async fn lacking(&self, rights: Vec<Right>) -> Result<Vec<Right>, NodeError> {
+        let mut lacking = vec![];
+        for right in rights {
+            let answer = self.write(Method::POST, "selfsubjectaccessreviews", right.review(&self.namespace));
+            if answer.await?.unwrap_or_default()["status"]["allowed"] != true {
+                lacking.push(right);
+            }
+        }
+        Ok(lacking)
+    }
+
+    /// The last lines of a container, or of the one that it has replaced.
+    pub(crate) async fn log(&self, pod: &str, container: &str, previous: bool) -> Result<String, NodeError> {
+        let previous = previous.to_string();
+        let query = [
+            ("container", container),
+            ("previous", &previous),
+            ("tailLines", "500"),
+            ("limitBytes", "1048576"),
+        ];
+        match Self::send(self.request(Method::GET, &format!("pods/{pod}/log"), &query)).await? {
+            Some(response) => response.text().await.map_err(unreachable),
+            None => Ok(String::new()),
+        }
+    }
+
+    pub(crate) async fn shell(&self, pod: &str, container: &str) -> Result<Shell, NodeError> {
+        let query = [
+            ("container", container),
+            ("command", "sh"),
+            ("stdin", "true"),
+            ("stdout", "true"),
+        ];
+        let (output, input) = tokio::io::split(self.stream(&format!("pods/{pod}/exec"), &query, 1, 0).await?);
+        Ok(Shell::new(output, input, ()))
+    }
+
+    /// A connection to a port on the pod's own loopback address.
+    pub(crate) async fn forward(&self, pod: &str, port: u16) -> Result<DuplexStream, NodeError> {
+        // The data begin with the number of the port.
+        self.stream(
+            &format!("pods/{pod}/portforward"),
+            &[("ports", &port.to_string())],
+            0,
+            2,
+        )
+        .await
+    }
+
+    /// Each message of such a WebSocket begins with the number of its channel. Input goes to channel 0, and output comes from
+    /// `channel`, after a `preamble` of so many bytes.
+    async fn stream(
+        &self,
+        object: &str,
+        query: &[(&str, &str)],
+        channel: u8,
+        mut preamble: usize,
+    ) -> Result<DuplexStream, NodeError> {
+        let mut key = [0; 16];
+        crate::random(&mut key).map_err(unreachable)?;
+        let request = (self.request(Method::GET, object, query))
+            .header("Connection", "Upgrade")
+            .header("Upgrade", "websocket")
+            .header("Sec-WebSocket-Version", "13")
+            .header("Sec-WebSocket-Key", openssl::base64::encode_block(&key))
+            .header("Sec-WebSocket-Protocol", "v4.channel.k8s.io");
+        let gone = || {
+            NodeError::new(
+                NodeErrorKind::Engine,
+                format!("{object}: the pod or its container is gone"),
+            )
+        };
+        let upgraded = Self::send(request).await?.ok_or_else(gone)?.upgrade().await;
+        let socket = WebSocketStream::from_raw_socket(upgraded.map_err(unreachable)?, Role::Client, None).await;
+        let ((mut sink, mut messages), (near, far)) = (socket.split(), tokio::io::duplex(PORTION));
+        let (mut input, mut output) = tokio::io::split(far);
+        tokio::spawn(async move {
+            let sending = async {
+                let mut buffer = vec![0; PORTION];
+                while let Ok(length @ 1..) = input.read(&mut buffer[1..]).await {
+                    sink.send(Message::binary(buffer[..=length].to_vec())).await.ok()?;
+                }
+                sink.close().await.ok()
+            };
+            let receiving = async {
+                while let Some(Ok(message)) = messages.next().await {
+                    let Message::Binary(bytes) = message else { continue };
+                    let data = bytes.strip_prefix(&[channel]).unwrap_or_default();
+                    let skipped = preamble.min(data.len());
+                    preamble -= skipped;
+                    output.write_all(&data[skipped..]).await.ok()?;
+                }
+                Some(())
+            };
+            tokio::select! { _ = sending => {}, _ = receiving => {} }
+        });
+        Ok(near)
+    }
+}

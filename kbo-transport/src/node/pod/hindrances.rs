@@ -1,0 +1,180 @@
+//! What speaks against a stop or a start of a pod.
+
+use std::path::Path;
+
+use kbo_core::hazard::{Deed, Hazard};
+use kbo_core::ports::node::{NodeError, NodeErrorKind, UnitFacts};
+
+use super::{Pod, state_error};
+use crate::kafka::{NodeKafkaConfig, Process};
+use crate::kubernetes::{Need, PodObject, Right, Sign, StatefulSet, items, text};
+
+const WITHOUT_A_STOP: &str =
+    "`kbo backup --instant` needs no stop, and `kbo replay` writes a backup's records into a running cluster";
+
+impl Pod {
+    pub(super) async fn check_rights(&self, need: Need) -> Result<(), NodeError> {
+        let (namespace, account) = (&self.charter.namespace, &self.charter.service_account);
+        let lacking = self.api()?.lacking(Right::all(need)).await?;
+        let refusal = Right::refusal(&format!("the service account {account}"), &lacking, namespace);
+        let hint = format!("let an administrator run `{}`", self.charter.grant);
+        refusal.map_or(Ok(()), |error| Err(error.hint(hint)))
+    }
+
+    /// The error if nothing would create the pod again.
+    pub(super) fn unwanted(&self, set: Option<&StatefulSet>) -> Option<NodeError> {
+        let name = self.name();
+        match set {
+            Some(set) if set.wants(name) => None,
+            Some(set) => Some(state_error(
+                format!(
+                    "the StatefulSet {} does not create the pod {name}: it has `replicas: {}`, or is being deleted",
+                    set.name(),
+                    set.replicas()
+                ),
+                "scale it yourself, since kbo never does",
+            )),
+            None => Some(state_error(
+                format!("the pod {name} belongs to no StatefulSet, so nothing would create it again"),
+                WITHOUT_A_STOP,
+            )),
+        }
+    }
+
+    async fn check_stop(&self, pod: &PodObject, set: Option<&StatefulSet>) -> Result<(), NodeError> {
+        let name = self.name();
+        let operator = pod
+            .owner()
+            .filter(|(kind, _)| *kind != "StatefulSet")
+            .or(set.and_then(StatefulSet::owner));
+        if let Some((kind, owner)) = operator {
+            let text =
+                format!("an operator owns the pod {name} ({kind} {owner}), and would work against a stop or a restore");
+            return Err(state_error(text, WITHOUT_A_STOP));
+        }
+        if pod.uid().is_empty() {
+            return Ok(());
+        }
+        self.unwanted(set.filter(|_| pod.owner().is_some()))
+            .map_or(Ok(()), Err)?;
+        self.check_rights(Need::Stop).await?;
+        if let Some(level) = &self.charter.drawn_level {
+            return Err(state_error(
+                "its next pod would get another level of SELinux, and lock the agent out of the claim".to_owned(),
+                format!("set `seLinuxOptions: {{level: \"{level}\"}}` in the securityContext of its pods"),
+            ));
+        }
+        if let Ok(why) = std::fs::read_to_string(Sign::Uncached.path()) {
+            let text = format!(
+                "its claim does not take the agent's program, without which a lost agent would leave the pod down: {}",
+                why.trim()
+            );
+            return Err(state_error(
+                text,
+                "make room on the claim, and let Kafka's user write to its top directory",
+            ));
+        }
+        let own = rustix::process::geteuid().as_raw();
+        match self.server().await.ok().and_then(|kafka| kafka.user) {
+            Some(user) if user != own => Err(state_error(
+                format!("its Kafka runs as user {user}, and could not use the files of its container's user {own}"),
+                format!("set `runAsUser: {user}` in the securityContext of its container"),
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails if Kafka's log dirs only seem to be in a claim. The runtime mounts each `VOLUME` of an image, even over a part of one.
+    async fn check_uncovered(&self, pod: &PodObject) -> Result<(), NodeError> {
+        let mounts = self.read("/proc/self/mountinfo").await.unwrap_or_default();
+        let mounts = String::from_utf8_lossy(&mounts);
+        for dir in self.log_dirs.iter().map(|dir| &dir.label) {
+            let Some(claim) = pod.claimed(pod.container(&self.charter.container), dir) else {
+                continue;
+            };
+            let mut points = mounts.lines().filter_map(|line| line.split(' ').nth(4));
+            let covers = |point: &&str| {
+                Path::new(dir).starts_with(point) && !Path::new(text(&claim["mountPath"])).starts_with(point)
+            };
+            if let Some(point) = points.find(covers) {
+                return Err(state_error(
+                    format!(
+                        "{dir} is not in the claim: a volume of the image covers {point}, and its data end with the container"
+                    ),
+                    format!("copy the records that you need, then mount the claim at {point} itself"),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// What a unit is to a service, its owner is to a pod.
+    pub(in crate::node) async fn owner_facts(&self) -> Result<UnitFacts, NodeError> {
+        let ((pod, _), set) = (self.now().await?, self.set().await?);
+        self.check_uncovered(&pod).await?;
+        let cannot_stop = match self.check_stop(&pod, set.as_ref()).await {
+            Err(error) if !matches!(error.kind, NodeErrorKind::State | NodeErrorKind::Refused) => return Err(error),
+            checked => checked.err(),
+        };
+        Ok(UnitFacts {
+            name: pod
+                .owner()
+                .map(|(kind, name)| format!("{kind}/{name}"))
+                .unwrap_or_default(),
+            cannot_stop,
+            cannot_start: self.unwanted(set.as_ref()).filter(|_| pod.uid().is_empty()),
+            ..UnitFacts::default()
+        })
+    }
+
+    /// The commands of the init containers that have the log dirs where Kafka has them.
+    pub(in crate::node) async fn other_commands(&self) -> Vec<(String, Process, bool)> {
+        let Ok((pod, _)) = self.now().await else { return vec![] };
+        let sharing = pod
+            .init_containers()
+            .filter(|one| self.log_dirs.iter().any(|dir| pod.claimed(one, &dir.label).is_some()));
+        let commands = sharing.map(|one| {
+            let process = Process {
+                command: pod.command(one),
+                working_dir: String::new(),
+            };
+            (format!("its init container {}", text(&one["name"])), process, true)
+        });
+        commands.collect()
+    }
+
+    /// With `OrderedReady`, a first pod whose probe asks its broker waits for a quorum of pods that wait for it.
+    pub(in crate::node) async fn deadlock(&self, config: &NodeKafkaConfig) -> Option<Hazard> {
+        let set = self.set().await.ok()??;
+        (set.is_ordered() && set.replicas() > 1 && config.is_controller && config.voters.len() != 1).then_some(())?;
+        let pod = set.planned(self.name());
+        let kafka = pod.container(&self.charter.container);
+        let of_broker = || {
+            config
+                .listeners
+                .iter()
+                .filter(|one| !config.controller_listener_names.contains(&one.name))
+        };
+        for kind in ["readinessProbe", "startupProbe"] {
+            let (port, mut command) = (&kafka[kind]["tcpSocket"]["port"], kafka[kind]["exec"].to_string());
+            let named = items(&kafka["ports"]).find(|one| port.is_string() && one["name"] == *port);
+            let port = named.map_or(port, |named| &named["containerPort"]);
+            let words = items(&kafka[kind]["exec"]["command"]).flat_map(|word| text(word).split_whitespace());
+            for script in Vec::from_iter(words.filter(|word| word.starts_with('/'))) {
+                command.extend(self.read(script).await.and_then(|bytes| String::from_utf8(bytes).ok()));
+            }
+            let names = |port: u16| {
+                command
+                    .split(|c: char| !c.is_ascii_digit())
+                    .any(|number| number.parse() == Ok(port))
+            };
+            // Kafka's tools need a quorum at any port.
+            if command.contains("--bootstrap-")
+                || of_broker().any(|listener| *port == listener.port || names(listener.port))
+            {
+                return Some(Hazard::new(Deed::AwaitsLaterPods, format!("its {kind}")));
+            }
+        }
+        None
+    }
+}

@@ -1,0 +1,151 @@
+//! A stand-in for a broker in a StatefulSet. The lab's Kubernetes starts this test with `pods IMAGE`, and gives it its kubectl.
+
+use std::io::Write;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use kbo_core::config::Namespace;
+use kbo_core::inventory::{Node, Role, Runner};
+use kbo_core::ports::decorator::{Ask, Asked, Decorator};
+use kbo_core::ports::node::*;
+use kbo_core::ports::stream::{ByteSink, ByteSource};
+use kbo_transport::agent::RemoteNode;
+use kbo_transport::carriers::kubernetes::PodCarrier;
+use kbo_transport::kubernetes::{Kubectl, role};
+use kbo_transport::local::NodeSpec;
+use serde_json::json;
+
+fn namespace() -> Namespace {
+    Namespace::new("default", None).unwrap()
+}
+
+fn kubectl(line: &str, input: &str) -> String {
+    let mut command = Command::new("kubectl");
+    let mut child = command
+        .args(line.split(' '))
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
+    let output = child.wait_with_output().unwrap();
+    assert!(output.status.success(), "kubectl {line}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+pub(crate) fn grant() {
+    kubectl("apply -f -", &role(&namespace(), true));
+}
+
+/// A StatefulSet of one pod, which has a directory of this machine at the same path.
+pub(crate) struct Set {
+    name: String,
+    dir: String,
+}
+
+impl Set {
+    pub(crate) fn run(image: &str, dir: &Path, script: &str) -> Self {
+        let (name, dir) = (
+            format!("b{}", jiff::Timestamp::now().as_millisecond()),
+            dir.display().to_string(),
+        );
+        let (named, labels, size) = (
+            json!({ "name": name }),
+            json!({ "set": name }),
+            json!({ "storage": "1Gi" }),
+        );
+        let volume = json!({ "capacity": size, "accessModes": ["ReadWriteOnce"], "hostPath": { "path": dir } });
+        let claim = json!({ "accessModes": ["ReadWriteOnce"], "resources": { "requests": size }, "volumeName": name });
+        let container = json!({
+            "name": "kafka",
+            "image": image,
+            "command": ["bash", "-c", format!("exec -a java bash -c \"$0\" kafka.Kafka {dir}/config/server.properties"), script],
+            "volumeMounts": [{ "name": "data", "mountPath": dir }],
+        });
+        let pod = json!({
+            "shareProcessNamespace": true,
+            "securityContext": { "runAsUser": 0 },
+            "containers": [container],
+            "volumes": [{ "name": "data", "persistentVolumeClaim": { "claimName": name } }],
+        });
+        let set = json!({ "selector": { "matchLabels": labels }, "template": { "metadata": { "labels": labels }, "spec": pod } });
+        let all = [
+            ("v1", "PersistentVolume", volume),
+            ("v1", "PersistentVolumeClaim", claim),
+            ("apps/v1", "StatefulSet", set),
+        ];
+        for (version, kind, spec) in all {
+            let object = json!({ "apiVersion": version, "kind": kind, "metadata": named, "spec": spec });
+            kubectl("create --validate=false -f -", &object.to_string());
+        }
+        kubectl(&format!("rollout status --timeout 2m statefulset/{name}"), "");
+        Self { name, dir }
+    }
+
+    /// Whether Kafka's container runs, once the kubelet and the StatefulSet have caught up.
+    pub(crate) fn runs(&self) -> bool {
+        let line = format!(
+            "get pod {}-0 --ignore-not-found -o jsonpath={{.status.phase}}{{.metadata.finalizers[0]}}{{.metadata.deletionTimestamp}}",
+            self.name
+        );
+        let settled = (0..600)
+            .map(|_| kubectl(&line, ""))
+            .find(|told| told == "Running" || (told.contains("kbo/hold") && !told.contains("Running")));
+        settled.expect("a pod that runs or is held") == "Running"
+    }
+
+    pub(crate) fn transport(&self) -> Arc<dyn NodeTransport> {
+        let node = Node {
+            name: "b1".parse().unwrap(),
+            role: Role::Broker,
+            container: format!("{}-0", self.name),
+            runner: Runner::Pod,
+            config: Some(format!("{}/config", self.dir)),
+            other_config: Default::default(),
+            data: vec![format!("{}/data", self.dir)],
+            node_id: None,
+            unit: None,
+        };
+        let carrier = PodCarrier::new(Arc::new(Kubectl::new(namespace())), node.clone(), None, None);
+        Arc::new(Patient(RemoteNode::new(NodeSpec::of(&node), carrier)))
+    }
+}
+
+impl Drop for Set {
+    fn drop(&mut self) {
+        kubectl(&format!("delete --wait=false statefulset {}", self.name), "");
+    }
+}
+
+/// Waits for the pod after each start, as a run waits for its Kafka.
+struct Patient(RemoteNode<PodCarrier>);
+
+#[async_trait]
+impl Decorator for Patient {
+    fn inner(&self) -> &dyn NodeTransport {
+        &self.0
+    }
+
+    async fn pass<'a, T: Send>(&self, asked: Asked<'a>, ask: Ask<'a, T>) -> Result<T, NodeError> {
+        let answer = ask().await?;
+        while matches!(asked, Asked::Start) && self.0.state().await? == ContainerState::Restarting {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        Ok(answer)
+    }
+
+    async fn pass_archive(
+        &self,
+        request: &ArchiveRequest,
+        sink: &mut dyn ByteSink,
+    ) -> Result<ArchiveReport, NodeError> {
+        self.0.archive(request, sink).await
+    }
+
+    async fn pass_stage(&self, request: &StageRequest, source: &mut dyn ByteSource) -> Result<StageReport, NodeError> {
+        self.0.stage(request, source).await
+    }
+}

@@ -1,0 +1,270 @@
+//! The commands on each chart.
+
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
+
+use super::site::{DIGEST, ID, PATIENCE};
+use super::{Case, Site};
+use crate::e2e::nodes::wait_until;
+use crate::e2e::{branch, data};
+use crate::lab::Chart;
+
+const BITNAMI: &str = Chart::BITNAMI.name;
+
+pub(super) const CASES: &[Case] = &[
+    Case::new(
+        "a_statefulset_is_backed_up_and_reset_with_its_role_alone",
+        backed_up_and_reset,
+    ),
+    Case::new(
+        "plain_pods_refuse_what_does_not_apply_and_name_a_missing_right",
+        refusals,
+    )
+    .long(),
+    Case::new("plain_pods_get_an_instant_backup_and_one_topic_back", |site| {
+        restored(site, "--instant")
+    })
+    .long(),
+    Case::new("plain_pods_restart_by_a_written_configuration", restarted).long(),
+    Case::new("plain_pods_are_rehearsed_and_branched", |site| {
+        site.seed().and_then(|seed| elsewhere(site, "seed", &seed))
+    })
+    .long(),
+    Case::new("plain_pods_come_back_into_a_new_namespace", |site| {
+        reinstalled(site, "variable CLUSTER_ID of the StatefulSet kafka")
+    })
+    .long(),
+    Case::new("split_pods_get_a_backup_and_one_topic_back", |site| {
+        restored(site, "--cold")
+    })
+    .step_of(Chart::SPLIT.name)
+    .long(),
+    Case::new(
+        "split_pods_are_not_stopped_if_they_or_their_data_would_not_come_back",
+        endangered,
+    )
+    .step_of(Chart::SPLIT.name)
+    .long(),
+    Case::new("bitnamis_pods_get_a_backup_and_one_topic_back", |site| {
+        restored(site, "--cold")
+    })
+    .step_of(BITNAMI)
+    .long(),
+    Case::new("bitnamis_pods_are_frozen_after_the_setting_that_kbo_names", frozen)
+        .step_of(BITNAMI)
+        .long(),
+    Case::new("bitnamis_pods_are_rehearsed_and_branched", |site| {
+        site.seed().and_then(|seed| elsewhere(site, "seed", &seed))
+    })
+    .step_of(BITNAMI)
+    .long(),
+    Case::new("bitnamis_pods_come_back_into_a_new_namespace", |site| {
+        reinstalled(site, "key cluster-id of the Secret kafka-kraft")
+    })
+    .step_of(BITNAMI)
+    .long(),
+    Case::new(
+        "strimzis_pods_are_backed_up_without_a_stop_and_never_restored",
+        operated,
+    )
+    .step_of(Chart::STRIMZI.name)
+    .long(),
+    Case::new("a_pod_passes_the_suites_of_all_ports", conforms)
+        .step_of(Chart::STRIMZI.name)
+        .long(),
+];
+
+/// It has pods of its own, and takes only the image from the chart.
+fn conforms(site: &mut Site) -> Result<()> {
+    let mut built = crate::test::artefacts()?
+        .iter()
+        .filter(|one| one["target"]["name"] == "agent_process");
+    let program = built
+        .find_map(|one| one["executable"].as_str())
+        .context("agent_process is not built")?;
+    let image = "$(kubectl get pods -o 'jsonpath={.items[0].spec.containers[0].image}')";
+    site.admin(&format!("timeout 40m '{program}' pods {image}")).map(drop)
+}
+
+fn backed_up_and_reset(site: &mut Site) -> Result<()> {
+    let spec = "kubectl get statefulsets -o 'jsonpath={.items[*].metadata.generation}'";
+    let (generation, seed) = (site.admin(spec)?, site.seed()?);
+    ensure!(site.write()? != seed, "the digest misses new records");
+    let pods = site.pods()?;
+    site.kbo
+        .with("KBO_LIMITS_FREEZE_MS", "1000")
+        .expect(0, &site.words("backup --instant"))?;
+    ensure!(site.pods()? == pods, "an instant backup has replaced a pod");
+    site.expect(0, "reset seed")?;
+    ensure!(site.leftovers()?.is_empty(), "a Job or a finalizer has outlasted kbo");
+    ensure!(site.admin(spec)? == generation, "kbo has changed the StatefulSet");
+    site.has(&seed)
+}
+
+fn refusals(site: &mut Site) -> Result<()> {
+    let pods = site.pods()?;
+    for (line, why) in [
+        ("stop", "only for the time of a run"),
+        ("run", "StatefulSet creates and removes"),
+        ("remove", "StatefulSet creates and removes"),
+        ("format", "formats an empty claim"),
+        ("certs deploy", "from Secrets"),
+    ] {
+        site.expect(3, line)?.says(why)?;
+    }
+    for (rule, right) in [
+        ("pods/exec", "create pods/exec"),
+        ("portforward", "get pods/portforward"),
+        ("patch", "patch pods"),
+    ] {
+        site.admin(&format!(
+            "kbo role --namespace plain | grep -v {rule} | kubectl apply -f -"
+        ))?;
+        site.follow(&site.kbo.run(&site.words("check"))?.says(right)?, "kbo role")?;
+    }
+    site.admin("kubectl delete serviceaccount kbo")?;
+    site.follow(&site.expect(3, "check")?, "kbo role")?;
+    // Such a StatefulSet does not come up again after a stop of all its pods.
+    let patch = |probe| {
+        let container = format!(r#"{{"name":"kafka","readinessProbe":{probe}}}"#);
+        format!(
+            r#"kubectl patch statefulset kafka -p '{{"spec":{{"updateStrategy":{{"rollingUpdate":{{"partition":3}}}},"template":{{"spec":{{"containers":[{container}]}}}}}}}}'"#
+        )
+    };
+    site.admin(&patch(r#"{"tcpSocket":{"port":9092}}"#))?;
+    site.expect(3, "restart")?.says("OrderedReady")?;
+    site.admin(&patch("null").replace(":3", ":0"))?;
+    site.expect(0, "check")?;
+    site.expect(0, "status")?.says("3 of 3 nodes run")?;
+    ensure!(site.pods()? == pods, "a refusal has replaced a pod");
+    Ok(())
+}
+
+fn endangered(site: &mut Site) -> Result<()> {
+    site.expect(0, "backup --instant")?;
+    site.expect(0, "init --yes --force --out turned.toml")?;
+    site.admin("sed -i '/^node_id/d; s/kafka-0/FIRST/; s/kafka-1/kafka-0/; s/FIRST/kafka-1/' turned.toml")?;
+    site.kbo
+        .expect(3, &["--config", "turned.toml", "restart"])?
+        .says("which kbo starts later")?;
+
+    site.admin(
+        "kubectl exec kafka-0 -c sidecar -- touch /tmp/ill; kubectl wait pod kafka-0 --for condition=Ready=false",
+    )?;
+    // A new pod gets time to become ready.
+    wait_until("the pod counts as stuck", PATIENCE, || {
+        Ok(site.kbo.run(&site.words("check"))?.tells("which it is not"))
+    })?;
+    site.expect(3, "reset latest")?.says("only when kafka-0 is ready")?;
+    site.admin("kubectl exec kafka-0 -c sidecar -- rm /tmp/ill")?;
+
+    site.admin(
+        r#"kubectl get statefulset kafka -o json | jq '.spec.updateStrategy.rollingUpdate.partition = 1 | .spec.template.spec.containers[1] |=
+            (.volumeMounts[0].mountPath = "/var/lib/kafka" | .env[-1].value = "/var/lib/kafka/data")' | kubectl replace -f -"#,
+    )?;
+    let covers = "a volume of the image covers /var/lib/kafka/data";
+    wait_until("the new pod runs", PATIENCE, || {
+        Ok(site.kbo.run(&site.words("check"))?.tells(covers))
+    })?;
+    site.expect(3, "restart")?.says(covers)?;
+    site.renew()
+}
+
+fn restored(site: &mut Site, mode: &str) -> Result<()> {
+    let digest = site.write()?;
+    site.expect(0, &format!("backup {mode}"))?;
+    site.client("delete --topic plain transactional")?;
+    site.expect(0, "restore latest --yes")?;
+    site.has(&digest)?;
+    site.client("delete --topic plain")?;
+    site.client("produce --topic transactional --bytes 100000")?;
+    let mut expected = site.client("digest --topic transactional")?["topics"].take();
+    expected["plain"] = digest["topics"]["plain"].clone();
+    site.expect(0, "restore latest --topic plain --yes")?;
+    ensure!(
+        site.client(DIGEST)?["topics"] == expected,
+        "the topic is not back, or the other one has changed"
+    );
+    let secrets = site.admin("grep -rl -e of-brokers -e of-clients . || true")?;
+    ensure!(secrets.is_empty(), "passwords are in {secrets}");
+    Ok(())
+}
+
+fn restarted(site: &mut Site) -> Result<()> {
+    let digest = site.write()?;
+    site.expect(0, "init --yes --force --out written.toml")?;
+    for how in [&[][..], &["--rolling"]] {
+        let before = site.pods()?;
+        site.kbo
+            .expect(0, &[&["--config", "written.toml", "restart"], how].concat())?;
+        ensure!(
+            site.pods()?.split(' ').all(|pod| !before.contains(pod)),
+            "a pod was not restarted"
+        );
+    }
+    site.has(&digest)
+}
+
+/// Rehearsals and branches run on the engine of the user's machine.
+fn elsewhere(site: &mut Site, backup: &str, digest: &Value) -> Result<()> {
+    let drill = site.expect(0, &format!("drill {backup}"))?;
+    ensure!(!drill.tells("default settings"), "the backup lacks Kafka's settings");
+    let address = branch::start(&site.kbo, &site.words(backup))?;
+    let served = branch::at(&mut site.cluster.client(site.chart, false)?, &address, DIGEST);
+    site.expect(0, "branches remove --all")?;
+    data::same(digest, &served?)
+}
+
+fn reinstalled(site: &mut Site, place: &str) -> Result<()> {
+    let seed = site.seed()?;
+    site.uninstall()?;
+    site.expect(0, "list")?.says("seed")?;
+    site.install("a2JvLWxhYi1vdGhlci1pZA")?;
+    let pods = site.pods()?;
+    let refusal = site.expect(3, "restore seed --yes")?.says(place)?.says(ID)?;
+    ensure!(site.pods()? == pods, "a pod was stopped before the refusal");
+    site.follow(&refusal, "kubectl")?;
+    site.expect(0, "restore seed --yes")?;
+    site.has(&seed)
+}
+
+/// The pods also get a sidecar that ignores the signal to end.
+fn frozen(site: &mut Site) -> Result<()> {
+    site.expect(3, "backup --instant")?
+        .says("shareProcessNamespace: true")?;
+    site.admin(
+        r#"kubectl get statefulset kafka-controller -o json | jq '.spec.updateStrategy = {type: "OnDelete"} | .spec.template.spec |=
+            (.shareProcessNamespace = true | .containers += [.containers[0] | {name: "sidecar", image, securityContext, command: ["sh", "-c", "trap \"\" TERM; sleep 1d"]}])' |
+            kubectl replace -f -"#,
+    )?;
+    site.expect(0, "restart")?.says("an update waiting")?;
+    let digest = site.write()?;
+    site.expect(0, "backup --instant")?;
+    site.write()?;
+    site.expect(0, "reset latest")?;
+    site.has(&digest)
+}
+
+fn operated(site: &mut Site) -> Result<()> {
+    let (pods, digest) = (site.pods()?, site.write()?);
+    for line in ["restart", "backup --cold --trust-restart"] {
+        site.expect(3, line)?.says("an operator owns the pod")?;
+    }
+    site.admin("kbo role --instant --namespace strimzi | kubectl apply -f -")?;
+    site.expect(0, "backup")?.says("the backup is an instant one")?;
+    for line in ["restore latest --yes", "restore latest --topic plain --yes"] {
+        site.expect(3, line)?.says("an operator owns the pod")?;
+    }
+    elsewhere(site, "latest", &digest)?;
+    site.client("delete --topic plain")?;
+    site.kbo
+        .behind(site.cluster.inside())
+        .expect(0, &site.words("replay latest --topic plain"))?;
+    let count = |digest: &Value| digest["topics"]["plain"]["read_committed"]["count"].clone();
+    ensure!(
+        count(&site.client(DIGEST)?) == count(&digest),
+        "the replay lacks records"
+    );
+    ensure!(site.pods()? == pods, "the pod was replaced");
+    Ok(())
+}

@@ -1,0 +1,206 @@
+//! The cells of the fault matrix for pods.
+
+use anyhow::{Context, Result, ensure};
+
+use super::site::PATIENCE;
+use super::{Case, Site};
+use crate::e2e::kbo::Running;
+use crate::e2e::nodes::wait_until;
+
+const COLD: &str = "backup --cold";
+const RESTORE: &str = "restore seed --yes --full";
+
+const AGENTS: &str = "kubectl get pods -l app.kubernetes.io/name=kbo-agent -o name";
+
+pub(super) const CASES: &[Case] = &[
+    Case::new("pods_are_released_if_kbo_is_killed_while_they_stop", |site| {
+        alone(site, COLD, "stop kafka-2", None)
+    })
+    .long(),
+    Case::new(
+        "pods_are_released_if_kbo_and_all_agents_pods_are_killed_in_the_window",
+        |site| alone(site, COLD, "stop kafka-0", Some("kafka")),
+    )
+    .long(),
+    Case::new(
+        "pods_are_released_if_kbo_and_an_agents_pod_are_killed_after_the_swap",
+        |site| alone(site, RESTORE, "swap data of kafka-1", Some("kafka-1")),
+    )
+    .long(),
+    Case::new(
+        "pods_are_released_if_kbo_is_killed_while_they_start_on_restored_data",
+        |site| alone(site, RESTORE, "start kafka-2", None),
+    )
+    .long(),
+    Case::new(
+        "pods_are_released_by_the_command_that_status_names_if_their_namespace_is_deleted",
+        namespace_deleted,
+    )
+    .long(),
+    Case::new("pods_survive_a_kill_after_the_swap_with_a_recovery_at_once", recovered).long(),
+    Case::new("pods_survive_an_interrupt_after_the_swap", interrupted).long(),
+    Case::new("pods_survive_the_loss_of_an_agents_pod_in_the_window", |site| {
+        disturbed(site, |site, _| {
+            site.admin(&format!("kubectl delete --now $({AGENTS} | grep kafka-2)"))
+        })
+    })
+    .long(),
+    Case::new("pods_survive_the_loss_of_all_connections_in_the_window", |site| {
+        disturbed(site, |site, kbo| {
+            site.admin(&format!("kill -9 $(pgrep --parent {} kubectl)", kbo.pid()))
+        })
+    })
+    .long(),
+    Case::new("pods_survive_somebody_who_removes_the_finalizer", |site| {
+        disturbed(site, |site, _| {
+            site.admin(r#"kubectl patch pod kafka-2 -p '{"metadata":{"finalizers":null}}'"#)
+        })
+    })
+    .long(),
+    Case::new(
+        "pods_survive_a_kill_of_kbo_and_its_agents_while_they_are_frozen",
+        frozen,
+    )
+    .long(),
+    Case::new("pods_survive_bytes_that_exec_drops", dropped).long(),
+];
+
+/// Starts a command, and suspends it after a step.
+fn paused(site: &Site, line: &str, step: &str) -> Result<Running> {
+    let mut kbo = site.spawn(line)?;
+    kbo.await_steps(&[step.to_owned()])?;
+    kbo.signal("-STOP").map(|()| kbo)
+}
+
+fn settled(site: &Site) -> Result<()> {
+    wait_until("no Job or finalizer is left", PATIENCE, || {
+        Ok(site.leftovers()?.is_empty())
+    })
+}
+
+/// Kills kbo, and the pods of the agents whose names contain `agents`. The Jobs must bring the latest records back by themselves.
+fn alone(site: &mut Site, line: &str, step: &str, agents: Option<&str>) -> Result<()> {
+    site.seed()?;
+    let digest = site.write()?;
+    paused(site, line, step)?.kill()?;
+    if let Some(agents) = agents {
+        site.admin(&format!("kubectl delete --now $({AGENTS} | grep {agents})"))?;
+    }
+    settled(site)?;
+    site.has(&digest)?;
+    site.expect(0, "recover")?;
+    site.has(&digest)
+}
+
+fn recovered(site: &mut Site) -> Result<()> {
+    site.seed()?;
+    let digest = site.write()?;
+    let mut kbo = site
+        .kbo
+        .with("KBO_LIMITS_LEASE_GRACE_SECONDS", "3600")
+        .spawn(&site.words(RESTORE))?;
+    kbo.await_steps(&["swap data of kafka-0".to_owned()])?;
+    kbo.kill()?;
+    site.expect(1, "status")?.says("finalizer holds the pod of kafka-2")?;
+    site.expect(0, "recover")?;
+    site.has(&digest)?;
+    settled(site)
+}
+
+fn interrupted(site: &mut Site) -> Result<()> {
+    site.seed()?;
+    let digest = site.write()?;
+    let kbo = paused(site, RESTORE, "start kafka-0")?;
+    kbo.interrupt()?;
+    kbo.signal("-CONT")?;
+    kbo.end()?.expect(130)?;
+    site.has(&digest)
+}
+
+/// A restore must succeed or be undone, and say which.
+fn disturbed(site: &mut Site, fault: fn(&Site, &Running) -> Result<String>) -> Result<()> {
+    let (seed, latest) = (site.seed()?, site.write()?);
+    let kbo = paused(site, RESTORE, "stop kafka-2")?;
+    fault(site, &kbo)?;
+    kbo.signal("-CONT")?;
+    match kbo.end()? {
+        ran if ran.is_done() => site.has(&seed)?,
+        ran => ran.expect(1).and_then(|_| site.has(&latest))?,
+    }
+    settled(site)
+}
+
+/// Once a Kafka stands still, this kills kbo and all agents.
+fn frozen(site: &mut Site) -> Result<()> {
+    const SCRIPT: &str = r#"ours() { for pid in $(pgrep -f "$1"); do ! grep -qs kbo-kube /proc/$pid/cgroup || echo $pid; done; }
+        kafkas=$(ours 'kafka[.]Kafka'); agents=$(ours '/kbo-agent/kbo [a]gent')
+        kill -CONT $KBO
+        while [ -e /proc/$KBO/exe ]; do for kafka in $kafkas; do
+          read -r _ _ state _ </proc/$kafka/stat
+          [ $state != T ] || { kill -9 $KBO $agents; exit; }
+        done; done; exit 1"#;
+    let digest = site.write()?;
+    let mut kbo = site.spawn("backup --instant")?;
+    ensure!(kbo.says("link data of")?, "the backup has not begun");
+    kbo.signal("-STOP")?;
+    site.admin(&format!("KBO={}; {SCRIPT}", kbo.pid()))?;
+    site.has(&digest)?;
+    site.expect(0, "recover")?;
+    settled(site)
+}
+
+/// A kubectl that leaves out some bytes in the middle of what an agent sends.
+fn dropped(site: &mut Site) -> Result<()> {
+    site.admin(
+        r#"mkdir -p lossy; cat >lossy/kubectl <<END
+#!/bin/bash
+case "\$*" in *"echo ready"*) exec > >(dd bs=64K iflag=count_bytes count=9600K status=none; head -c 1000 >/dev/null; exec cat) ;; esac
+exec $(type -P kubectl) "\$@"
+END
+        chmod +x lossy/kubectl"#,
+    )?;
+    site.client("produce --topic plain --bytes 60000000 --size 4000")?;
+    let path = format!("{}/lossy:{}", site.kbo.scratch().display(), site.cluster.search_path());
+    let backups = |site: &Site| {
+        Ok::<_, anyhow::Error>(
+            site.kbo.json(&site.words("list"))?["data"]
+                .as_array()
+                .context("no list")?
+                .len(),
+        )
+    };
+    let before = backups(site)?;
+    site.kbo
+        .with("PATH", path)
+        .expect(1, &site.words("backup --instant"))?
+        .says("archive data of")?;
+    ensure!(backups(site)? == before, "a backup with a gap is listed");
+    settled(site)
+}
+
+fn namespace_deleted(site: &mut Site) -> Result<()> {
+    let seed = site.seed()?;
+    let kbo = paused(site, COLD, "stop kafka-0")?;
+    site.admin("kubectl delete namespace plain --wait=false")?;
+    wait_until("the agents are gone", PATIENCE, || Ok(site.admin(AGENTS)?.is_empty()))?;
+    kbo.kill()?;
+    let admin = site.kbo.with("KUBECONFIG", site.cluster.path("state/admin.conf"));
+    let status = admin
+        .expect(1, &site.words("status --json"))?
+        .says("finalizer holds the pod kafka-2")?
+        .document()?;
+    for node in status["data"]["nodes"].as_array().context("no nodes")? {
+        if let Some((_, command)) = node["error"]
+            .as_str()
+            .and_then(|error| error.split_once("release it: "))
+        {
+            site.admin(command.trim_end_matches(')'))?;
+        }
+    }
+    wait_until("the namespace is gone", PATIENCE, || {
+        Ok(site.admin("kubectl get namespace plain --ignore-not-found")?.is_empty())
+    })?;
+    site.install(super::site::ID)?;
+    site.expect(0, "restore seed --yes")?;
+    site.has(&seed)
+}
