@@ -27,7 +27,10 @@ fn nightly(site: &mut Site) -> Result<()> {
         "mkdir -p image/tree/bin image/context; cd image; cp '{program}' tree/bin/kbo; cp '{packaging}/../LICENSE' tree
         TREE=tree OUT=kbo.tar.gz IMAGE=kbo-lab/kbo VERSION=1 ARCH=amd64 SOURCE_DATE_EPOCH=0 TRYING=1 sh -e '{packaging}/image.sh'
         docker load -i kbo.tar.gz; cp '{kubectl}' '{packaging}/kubernetes/Dockerfile' context
-        DOCKER_BUILDKIT=0 docker build --build-arg BASE=kbo-lab/kbo -t kbo-kubectl:1 context; cd ..; rm -r image"
+        # Unlike Kubernetes' own build, conda-forge's kubectl needs a loader.
+        mkdir base; cp -L --parents /lib64/ld-linux-x86-64.so.2 base; printf 'FROM kbo-lab/kbo\\nCOPY . /' >base/Dockerfile
+        export DOCKER_BUILDKIT=0; docker build -t kbo-lab/kbo base
+        docker build --build-arg BASE=kbo-lab/kbo -t kbo-kubectl:1 context; cd ..; rm -r image"
     ))?;
     site.cluster.import("kbo-kubectl:1")?;
     let (mut kbo, mut key) = (site.kbo.behind(site.cluster.inside()), String::new());
