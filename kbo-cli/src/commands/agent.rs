@@ -16,7 +16,10 @@ pub(crate) fn run(command: &Command) -> Option<ExitCode> {
         Command::Agent(args) => node(args),
         // Freezes a container for the agent that started this process.
         Command::FreezeAgent => kbo_transport::local::serve_switch().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS),
-        Command::JobAgent => serve("the keeper of the Job", kbo_transport::agent::keep_job()),
+        Command::JobAgent => {
+            log_warnings();
+            serve("the keeper of the Job", kbo_transport::agent::keep_job())
+        }
         Command::StoreAgent => store(),
         Command::LogAgent(args) => crate::logging::file::serve(&args.file),
         Command::Survey(args) => survey(&args.socket),
@@ -86,9 +89,8 @@ fn store() -> ExitCode {
     std::process::exit(i32::from(served.is_err()));
 }
 
-/// Serves the node until the client says goodbye. If the client vanishes, the agent first undoes what the client left
-/// unfinished.
-fn node(args: &AgentArgs) -> ExitCode {
+/// An agent's standard error goes to its client, and a keeper's into the log of its Job.
+fn log_warnings() {
     let level = tracing_subscriber::filter::LevelFilter::WARN;
     tracing_subscriber::fmt()
         .with_writer(std::io::stderr)
@@ -96,6 +98,12 @@ fn node(args: &AgentArgs) -> ExitCode {
         .with_ansi(false)
         .without_time()
         .init();
+}
+
+/// Serves the node until the client says goodbye. If the client vanishes, the agent first undoes what the client left
+/// unfinished.
+fn node(args: &AgentArgs) -> ExitCode {
+    log_warnings();
     let limits = AgentLimits {
         silence: Duration::from_secs(args.silence),
         ..AgentLimits::default()

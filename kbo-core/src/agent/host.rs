@@ -25,6 +25,10 @@ pub trait Host: NodeData + NodeContainer + NodeKafka + NodeFiles + Fence {
         Runner::Container
     }
 
+    /// A request to stop has just arrived. The last voters get theirs at the same moment, so a node can time its signal from it.
+    #[doc(hidden)]
+    fn expect_stop(&self) {}
+
     /// Addresses (`host:port`) of the controllers that the node needs, from its own configuration; empty for a
     /// controller.
     async fn controllers(&self) -> Vec<String>;

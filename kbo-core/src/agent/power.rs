@@ -18,6 +18,7 @@ impl<H: Host> Agent<H> {
     /// # Errors
     /// Fails if the lease is lost or the node reports an error.
     pub async fn stop(&mut self, request: &StopRequest) -> Result<StopOutcome, NodeError> {
+        self.node.expect_stop();
         self.own(Some(&request.run)).await?;
         let Some(lease) = &request.lease else {
             // A stop that is meant to last overrides the restart that a vanished run would have required.

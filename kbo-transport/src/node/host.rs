@@ -40,6 +40,12 @@ impl Host for LocalNode {
         self.spec.runner
     }
 
+    fn expect_stop(&self) {
+        if let (Some(pod), Role::Combined) = (&self.pod, self.spec.role) {
+            pod.set_cue();
+        }
+    }
+
     /// From `controller.quorum.voters`, otherwise `controller.quorum.bootstrap.servers`. Empty if the configuration
     /// cannot be read.
     async fn controllers(&self) -> Vec<String> {

@@ -312,7 +312,11 @@ impl Harness for Carried {
 
     async fn leftovers(&self) -> Vec<String> {
         let mut names = left(&self.place().path(""));
-        names.retain(|name| !["data", "config", "ssl", kbo_archive::work::WITHIN_LOG_DIR].contains(&name.as_str()));
+        names.retain(|name| !["data", "config", "ssl"].contains(&name.as_str()));
+        // A claim keeps the agent's program.
+        if matches!(self.way, Way::Pod(_)) {
+            names.retain(|name| left(&self.place().path(name)) != [".kbo-agent"]);
+        }
         names
     }
 }

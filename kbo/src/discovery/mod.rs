@@ -23,8 +23,10 @@ mod own;
 mod stack;
 
 use std::path::{Path, PathBuf};
+use std::sync::Once;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use jiff::Timestamp;
 use kbo_core::config::{Access, Config};
 use kbo_core::inventory::Node;
@@ -345,16 +347,17 @@ impl Located {
         let Some(limit) = age.and_then(|age| STARTING.checked_sub(age)) else {
             return;
         };
-        let waiting = async {
-            let mut why = Some(Error::new(Outcome::Refused, "Kafka is starting"));
-            let brokers = self
-                .config
-                .cluster
-                .start_order()
-                .iter()
-                .filter(|node| node.role.is_broker());
-            for node in brokers.filter_map(|node| cluster.nodes().get(&node.name)) {
+        let once = &Once::new();
+        // All nodes at once, and controllers too: the first question starts an agent, which takes seconds in Kubernetes.
+        let waits = self
+            .config
+            .cluster
+            .start_order()
+            .iter()
+            .map(|Node { name, role, .. }| async move {
+                let Some(node) = cluster.nodes().get(name) else { return };
                 while matches!(node.state().await, Ok(ContainerState::Running))
+                    && role.is_broker()
                     && !matches!(
                         node.kafka(KafkaQuestion::Alive).await,
                         Ok(KafkaAnswer::Alive)
@@ -364,13 +367,12 @@ impl Located {
                             })
                     )
                 {
-                    if let Some(why) = why.take() {
-                        cluster.tell(Event::Waiting { limit, why });
-                    }
+                    let why = Error::new(Outcome::Refused, "Kafka is starting");
+                    once.call_once(|| cluster.tell(Event::Waiting { limit, why }));
                     tokio::time::sleep(Duration::from_millis(500)).await;
                 }
-            }
-        };
+            });
+        let waiting = join_all(waits);
         let _ = cluster.unless_interrupted(timeout(limit, waiting)).await;
     }
 

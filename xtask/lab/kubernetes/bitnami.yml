@@ -76,6 +76,8 @@ spec:
             - {name: data, mountPath: /bitnami/kafka}
             - {name: config, mountPath: /opt/bitnami/kafka/config/server.properties, subPath: server.properties}
             - {name: tmp, mountPath: /tmp}
+            # For a test that slows a tool down.
+            - {name: tmp, mountPath: /usr/local/sbin, subPath: sbin}
       volumes: [{name: config, emptyDir: {}}, {name: tmp, emptyDir: {}}]
   volumeClaimTemplates:
     - {metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}

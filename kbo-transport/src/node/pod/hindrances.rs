@@ -4,6 +4,7 @@ use std::path::Path;
 
 use kbo_core::hazard::{Deed, Hazard};
 use kbo_core::ports::node::{NodeError, NodeErrorKind, UnitFacts};
+use serde_json::json;
 
 use super::{Pod, state_error};
 use crate::kafka::{NodeKafkaConfig, Process};
@@ -58,6 +59,11 @@ impl Pod {
         self.unwanted(set.filter(|_| pod.owner().is_some()))
             .map_or(Ok(()), Err)?;
         self.check_rights(Need::Stop).await?;
+        // An admission policy may forbid what the Role allows, and Kafka gets its signal before the deletion.
+        if let Err(error) = self.api()?.delete(&self.path(), json!({ "dryRun": ["All"] })).await {
+            let text = format!("a dry run of deleting the pod {name} fails: {}", error.message);
+            return Err(state_error(text, WITHOUT_A_STOP));
+        }
         if let Some(level) = &self.charter.drawn_level {
             return Err(state_error(
                 "its next pod would get another level of SELinux, and lock the agent out of the claim".to_owned(),

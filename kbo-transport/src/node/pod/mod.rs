@@ -16,6 +16,7 @@ use kbo_core::ports::node::{
 };
 use serde_json::{Value, json};
 use tokio::sync::OnceCell;
+use tokio::time::Instant;
 
 use super::NodeSpec;
 use super::engine::{Engine, Inspected};
@@ -31,6 +32,8 @@ pub(super) struct Pod {
     /// The id of Kafka's container, if it ran at the last look.
     running: Mutex<Option<String>>,
     interior: tokio::sync::Mutex<Interior>,
+    /// Kafka gets no signal to stop before this moment.
+    cue: Mutex<Instant>,
 }
 
 fn state_error(text: String, hint: impl Into<String>) -> NodeError {
@@ -49,6 +52,7 @@ impl Pod {
             engine: OnceCell::new(),
             running: Mutex::default(),
             interior: Default::default(),
+            cue: Mutex::new(Instant::now()),
         })
     }
 

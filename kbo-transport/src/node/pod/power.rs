@@ -1,18 +1,22 @@
 //! Stops a pod by deleting it under a finalizer, and starts it by taking the finalizer away. Scaling the StatefulSet could delete its
 //! claims, and GitOps would revert it.
 
+use std::sync::PoisonError;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use kbo_archive::facts::log_dir_facts;
 use kbo_core::ports::node::{ContainerState, LogDirLock, NodeError, NodeErrorKind, StartOutcome};
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{Pod, state_error};
 use crate::kubernetes::{ENDED, FINALIZER, PodObject, Shell, Sign};
 
 const LOOK: Duration = Duration::from_millis(100);
+/// Time from the request to the signal, in which every agent gets ready. The last voters must get their signals within 50 ms: a broker
+/// asks for leave at once and after that time, and then only at its next heartbeat, when the others have taken the quorum with them.
+const LEAD: Duration = Duration::from_millis(500);
 /// Time for the kubelet to report a pod that it has killed.
 const AFTER_KILL: Duration = Duration::from_secs(45);
 /// A StatefulSet that has not replaced a pod within this time waits for something.
@@ -51,6 +55,10 @@ impl Pod {
         self.log_dirs.iter().all(|dir| log_dir_facts(dir).lock == state)
     }
 
+    pub(in crate::node) fn set_cue(&self) {
+        *self.cue.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now() + LEAD;
+    }
+
     /// Returns once Kafka has ended, and nothing can start it.
     pub(super) async fn hold(&self, timeout: Duration) -> Result<(), NodeError> {
         let held = async {
@@ -63,14 +71,8 @@ impl Pod {
             let (mut witness, amended) =
                 tokio::join!(self.witness(&pod), self.amend(&pod, "finalizers", json!([FINALIZER])));
             amended?;
+            self.signal(&pod, witness.as_mut()).await;
             self.delete(&pod, timeout.as_secs().max(1)).await?;
-            // The last voters must get their signals together, and each kubelet takes its own time. But it has to run a hook first.
-            let has_hook = pod.container(&self.charter.container)["lifecycle"]["preStop"].is_object();
-            match &mut witness {
-                Some((shell, true)) => drop(shell.run(&format!("kill -TERM $kafka; {RESUME}")).await),
-                Some((shell, false)) if !has_hook => drop(shell.run("kill -TERM $kafka").await),
-                _ => {}
-            }
             tokio::select! {
                 ended = self.reported_end(&pod) => ended,
                 Some(()) = self.seen_end(&pod, witness.map(|(shell, _)| shell)) => Ok(()),
@@ -80,6 +82,18 @@ impl Pod {
             let text = format!("the kubelet has not ended the pod {} in its grace period", self.name());
             NodeError::new(NodeErrorKind::TimedOut, text).hint("see whether its machine is ready: kubectl get nodes")
         })?
+    }
+
+    /// Tells Kafka to stop, on cue. The kubelet does that too, but each takes its own time. It is left to it if it has to run a hook first.
+    async fn signal(&self, pod: &PodObject, witness: Option<&mut (Shell, bool)>) {
+        let cue = *self.cue.lock().unwrap_or_else(PoisonError::into_inner);
+        sleep_until(cue).await;
+        let has_hook = pod.container(&self.charter.container)["lifecycle"]["preStop"].is_object();
+        match witness {
+            Some((shell, true)) => drop(shell.run(&format!("kill -TERM $kafka; {RESUME}")).await),
+            Some((shell, false)) if !has_hook => drop(shell.run("kill -TERM $kafka").await),
+            _ => {}
+        }
     }
 
     /// The pod, once it can take a finalizer, which a deleted one cannot. `None` if the StatefulSet creates none for now.

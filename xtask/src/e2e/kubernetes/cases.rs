@@ -50,6 +50,9 @@ pub(super) const CASES: &[Case] = &[
     })
     .step_of(BITNAMI)
     .long(),
+    Case::new("bitnamis_pods_stop_together_although_one_answers_late", late)
+        .step_of(BITNAMI)
+        .long(),
     Case::new("bitnamis_pods_are_frozen_after_the_setting_that_kbo_names", frozen)
         .step_of(BITNAMI)
         .long(),
@@ -120,10 +123,17 @@ fn refusals(site: &mut Site) -> Result<()> {
         site.admin(&format!(
             "kbo role --namespace plain | grep -v {rule} | kubectl apply -f -"
         ))?;
-        site.follow(&site.kbo.run(&site.words("check"))?.says(right)?, "kbo role")?;
+        site.follow(&site.expect(3, "check")?.says(right)?, "kbo role")?;
     }
     site.admin("kubectl delete serviceaccount kbo")?;
     site.follow(&site.expect(3, "check")?, "kbo role")?;
+    let policy = crate::lab::workspace()?.join("xtask/lab/kubernetes/undeletable.yml");
+    let is_deletable = || site.admin("kubectl delete --dry-run=server pod kafka-0").is_ok();
+    site.admin(&format!("kubectl apply -f '{}'", policy.display()))?;
+    wait_until("the policy applies", PATIENCE, || Ok(!is_deletable()))?;
+    let refusal = site.expect(3, "restart");
+    site.admin(&format!("kubectl delete -f '{}'", policy.display()))?;
+    refusal?.says("this pod stays")?;
     // Such a StatefulSet does not come up again after a stop of all its pods.
     let patch = |probe| {
         let container = format!(r#"{{"name":"kafka","readinessProbe":{probe}}}"#);
@@ -226,6 +236,16 @@ fn reinstalled(site: &mut Site, place: &str) -> Result<()> {
     site.follow(&refusal, "kubectl")?;
     site.expect(0, "restore seed --yes")?;
     site.has(&seed)
+}
+
+/// A last voter that is left without a quorum would be killed, and the backup would fail.
+fn late(site: &mut Site) -> Result<()> {
+    site.admin(
+        r#"printf '#!/bin/sh\nsleep 0.25; exec /bin/grep "$@"' |
+            kubectl exec -i kafka-controller-1 -c kafka -- sh -c 'cd /usr/local/sbin; cat >grep; chmod +x grep'"#,
+    )?;
+    let kbo = site.kbo.with("KBO_ENGINE_STOP_TIMEOUT_SECONDS", "40");
+    kbo.expect(0, &site.words("backup --cold")).map(drop)
 }
 
 /// The pods also get a sidecar that ignores the signal to end.

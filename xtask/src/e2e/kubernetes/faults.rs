@@ -37,6 +37,7 @@ pub(super) const CASES: &[Case] = &[
         namespace_deleted,
     )
     .long(),
+    Case::new("pods_are_released_once_their_agents_have_their_rights_again", disowned).long(),
     Case::new("pods_survive_a_kill_after_the_swap_with_a_recovery_at_once", recovered).long(),
     Case::new("pods_survive_an_interrupt_after_the_swap", interrupted).long(),
     Case::new("pods_survive_the_loss_of_an_agents_pod_in_the_window", |site| {
@@ -90,6 +91,23 @@ fn alone(site: &mut Site, line: &str, step: &str, agents: Option<&str>) -> Resul
     site.has(&digest)?;
     site.expect(0, "recover")?;
     site.has(&digest)
+}
+
+/// The agents, and a Job whose agent is lost, must go on trying.
+fn disowned(site: &mut Site) -> Result<()> {
+    let digest = site.write()?;
+    let kbo = paused(site, COLD, "stop kafka-0")?;
+    site.admin("kbo role --instant --namespace plain | kubectl apply -f -")?;
+    kbo.kill()?;
+    site.admin(&format!("kubectl delete --now $({AGENTS} | grep kafka-2)"))?;
+    let log = "kubectl logs $(kubectl get jobs -o name | grep kafka-2) || true";
+    wait_until("the Job's own undo has failed", PATIENCE, || {
+        Ok(site.admin(log)?.contains("Forbidden"))
+    })?;
+    site.admin("kbo role --namespace plain | kubectl apply -f -")?;
+    settled(site)?;
+    site.has(&digest)?;
+    site.expect(0, "recover").map(drop)
 }
 
 fn recovered(site: &mut Site) -> Result<()> {
@@ -149,7 +167,7 @@ fn frozen(site: &mut Site) -> Result<()> {
     settled(site)
 }
 
-/// A kubectl that leaves out some bytes in the middle of what an agent sends.
+/// A kubectl that leaves out some bytes in the middle of what an agent sends, and then of what it gets.
 fn dropped(site: &mut Site) -> Result<()> {
     site.admin(
         r#"mkdir -p lossy; cat >lossy/kubectl <<END
@@ -171,10 +189,18 @@ END
     };
     let before = backups(site)?;
     site.kbo
-        .with("PATH", path)
+        .with("PATH", &path)
         .expect(1, &site.words("backup --instant"))?
         .says("archive data of")?;
     ensure!(backups(site)? == before, "a backup with a gap is listed");
+    site.expect(0, "backup --instant")?;
+    let (digest, pods) = (site.write()?, site.pods()?);
+    site.admin("sed -i 's/> >(/< <(/' lossy/kubectl")?;
+    site.kbo
+        .with("PATH", &path)
+        .expect(1, &site.words("restore latest --yes --full"))?;
+    ensure!(site.pods()? == pods, "a pod was stopped for data with a gap");
+    site.has(&digest)?;
     settled(site)
 }
 
@@ -189,14 +215,11 @@ fn namespace_deleted(site: &mut Site) -> Result<()> {
         .expect(1, &site.words("status --json"))?
         .says("finalizer holds the pod kafka-2")?
         .document()?;
-    for node in status["data"]["nodes"].as_array().context("no nodes")? {
-        if let Some((_, command)) = node["error"]
-            .as_str()
-            .and_then(|error| error.split_once("release it: "))
-        {
-            site.admin(command.trim_end_matches(')'))?;
-        }
-    }
+    let error = status["data"]["nodes"][2]["error"].as_str().unwrap_or_default();
+    let (_, command) = error.split_once("release it: ").context("status names no command")?;
+    site.admin(command.trim_end_matches(')'))?;
+    site.admin("kubectl wait pod kafka-2 --for delete")?;
+    site.admin(&site.commands_of("troubleshooting.md", "kbo/hold")?)?;
     wait_until("the namespace is gone", PATIENCE, || {
         Ok(site.admin("kubectl get namespace plain --ignore-not-found")?.is_empty())
     })?;

@@ -35,24 +35,27 @@ fn nightly(site: &mut Site) -> Result<()> {
     site.cluster.import("kbo-kubectl:1")?;
     let (mut kbo, mut key) = (site.kbo.behind(site.cluster.inside()), String::new());
     for (name, value) in server.variables() {
-        (kbo, key) = (kbo.with(name, value), format!("{key} --from-literal {name}={value}"));
+        (kbo, key) = (kbo.with(name, value), format!("{key}{name}={value}; "));
     }
     site.expect(0, "init --yes --force --out nightly.toml")?;
     site.admin(&format!(
-        r#"sed -i "/^context/d; /^cold/a repository = 's3://{}/kafka'\npassword_file = '$PWD/password'" nightly.toml
+        r#"sed -i "/^context/d; /^cold/a repository = 's3://{}/kafka'\npassword_file = '$PWD/repository.password'" nightly.toml
         printf '[s3]\nendpoint = "{}"\n' >>nightly.toml"#,
         s3::BUCKET,
         server.endpoint()
     ))?;
     kbo.expect(0, &["--config", "nightly.toml", "repository", "init"])?;
-    site.admin(&format!(
-        "kubectl create configmap kbo --from-file kbo.toml=nightly.toml; kubectl create secret generic kbo --from-file password {key}
-        kubectl apply -f '{packaging}/kubernetes/cronjob.yml'"
-    ))?;
+    let first = format!(
+        "mkdir -p job; cp nightly.toml job/kbo.toml; cp repository.password '{packaging}/kubernetes/cronjob.yml' job; cd job; {key}{}",
+        site.commands_of("kubernetes.md", "cronjob.yml")?
+    );
     let mut digest = Default::default();
-    for night in ["first", "second"] {
+    for (night, script) in [
+        ("first", first.as_str()),
+        ("second", "kubectl create job second --from cronjob/kbo-backup"),
+    ] {
         digest = site.write()?;
-        site.admin(&format!("kubectl create job {night} --from cronjob/kbo-backup"))?;
+        site.admin(script)?;
         let end = || {
             site.admin(&format!(
                 "kubectl get job {night} -o 'jsonpath={{.status.conditions[*].type}}'"

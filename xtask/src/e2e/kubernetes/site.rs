@@ -78,6 +78,20 @@ impl Site {
             .map(drop)
     }
 
+    /// The first block of commands on a page of the manual that has these words, for the chart's namespace and user.
+    pub(super) fn commands_of(&self, page: &str, words: &str) -> Result<String> {
+        let (text, name) = (
+            std::fs::read_to_string(lab::workspace()?.join("docs").join(page))?,
+            self.chart.name,
+        );
+        let mut blocks = text.split("```").filter_map(|part| part.strip_prefix("sh\n"));
+        let block = blocks.find(|block| block.contains(words));
+        let block = block.with_context(|| format!("{page} has no command with `{words}`"))?;
+        Ok(block
+            .replace("shop", name)
+            .replace("USER", &format!("system:serviceaccount:{name}:user")))
+    }
+
     pub(super) fn client(&mut self, line: &str) -> Result<Value> {
         self.client.run(&Vec::from_iter(line.split(' ')))
     }
@@ -110,9 +124,8 @@ impl Site {
     }
 
     pub(super) fn install(&mut self, id: &str) -> Result<()> {
-        let name = self.chart.name;
         self.cluster.install(self.chart, id)?;
-        self.admin(&format!("kbo role --namespace {name} | kubectl apply -f -; kubectl create rolebinding user --role kbo --serviceaccount {name}:user"))?;
+        self.admin(&self.commands_of("kubernetes.md", "rolebinding")?)?;
         self.ready()
     }
 
