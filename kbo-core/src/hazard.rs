@@ -57,7 +57,9 @@ impl Hazard {
             Deed::DrawsId => format!("with the fixed cluster id {id} for {place}"),
             Deed::InsistsOnFormat => format!("with --ignore-formatted for {place}"),
             Deed::AwaitsLaterPods => {
-                format!("with {place} on the controller's port, or with `podManagementPolicy: Parallel`")
+                format!(
+                    "without {place} (a probe of the controller's port is safe), or with `podManagementPolicy: Parallel`"
+                )
             }
             Deed::DrawsPort { outer, inner } => {
                 format!(
@@ -80,7 +82,7 @@ impl fmt::Display for Hazard {
             Deed::InsistsOnFormat => write!(f, "{place} fails on a log dir that is formatted"),
             Deed::AwaitsLaterPods => write!(
                 f,
-                "{place} needs a quorum, and with `OrderedReady` the other voters are not created before it passes"
+                "{place} needs a quorum, and with `OrderedReady` the other voters are not created before this pod is ready"
             ),
             Deed::DrawsPort { outer, .. } => {
                 write!(

@@ -29,6 +29,12 @@ pub trait Host: NodeData + NodeContainer + NodeKafka + NodeFiles + Fence {
     #[doc(hidden)]
     fn expect_stop(&self) {}
 
+    /// False only if the node can tell that no stop has been requested.
+    #[doc(hidden)]
+    async fn may_be_stopping(&self) -> bool {
+        true
+    }
+
     /// Addresses (`host:port`) of the controllers that the node needs, from its own configuration; empty for a
     /// controller.
     async fn controllers(&self) -> Vec<String>;

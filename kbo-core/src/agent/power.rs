@@ -2,7 +2,7 @@
 //! it.
 //!
 //! An agent records a stop before it requests it. If the agent dies between the two, whoever takes over its lease waits for the whole
-//! stop timeout, for a stop that was never requested.
+//! stop timeout, for a stop that was never requested. Only a pod shows that, and cuts the wait short.
 
 use super::duty::Duty;
 use super::host::Host;
@@ -90,11 +90,15 @@ impl<H: Host> Agent<H> {
         let Some(duty) = self.leases.duties().into_iter().find(|duty| duty.stopping) else {
             return;
         };
-        let until = self.clock.monotonic() + duty.stop_within + STOP_MARGIN;
+        let requested_by = self.clock.monotonic() + STOP_MARGIN;
+        let until = requested_by + duty.stop_within;
         let is_over = |now: ContainerNow| {
             !now.state.is_up() || duty.left.as_ref().is_some_and(|left| is_started_since(left, &now))
         };
         while !self.glance().await.is_some_and(is_over) && self.clock.monotonic() < until {
+            if self.clock.monotonic() > requested_by && !self.node.may_be_stopping().await {
+                break;
+            }
             self.clock.sleep(self.times.undo.poll).await;
         }
         self.note_if_possible(|duty| duty.stopping = false);

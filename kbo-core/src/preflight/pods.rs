@@ -97,7 +97,13 @@ impl Judge<'_> {
                 .iter()
                 .any(|dir| dir.meta.as_ref().and_then(|meta| meta.cluster_id.as_ref()) == Some(id))
         };
-        let mut sources = Vec::from_iter(nodes().filter(|facts| !has_it(facts)).filter_map(id_source));
+        // But a new installation may have found the old claims, and fail on them for its other id.
+        let fails = |facts: &NodeFacts| record(facts).is_some_and(|pod| pod.kafka_fails);
+        let mut sources = Vec::from_iter(
+            nodes()
+                .filter(|facts| !has_it(facts) || fails(facts))
+                .filter_map(id_source),
+        );
         if sources.is_empty() && nodes().any(|facts| !has_it(facts) && record(facts).is_some()) {
             let hint = format!(
                 "kbo has not found where the pods get their cluster id: set it to {id} in your chart, then repeat this command with --other-cluster"

@@ -6,7 +6,7 @@ use futures_util::{SinkExt, StreamExt};
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::report::chain;
 use reqwest::{Certificate, Client, Method, RequestBuilder, Response, StatusCode, Url, redirect};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::{Message, Role};
@@ -90,7 +90,10 @@ impl Api {
 
     /// `None` if there is no such object.
     async fn send(request: RequestBuilder) -> Result<Option<Response>, NodeError> {
-        let response = request.send().await.map_err(unreachable)?;
+        Self::judge(request.send().await.map_err(unreachable)?).await
+    }
+
+    async fn judge(response: Response) -> Result<Option<Response>, NodeError> {
         match response.status() {
             StatusCode::NOT_FOUND => Ok(None),
             status if status.is_success() || status.is_informational() => Ok(Some(response)),
@@ -112,17 +115,33 @@ impl Api {
         serde_json::from_slice(&response.bytes().await.map_err(unreachable)?).map_err(unreachable)
     }
 
-    async fn write(&self, method: Method, object: &str, body: Value) -> Result<Option<Value>, NodeError> {
+    fn change(&self, method: Method, object: &str, query: &[(&str, &str)], body: &Value) -> RequestBuilder {
         let kind = match method {
             Method::PATCH => "application/strategic-merge-patch+json",
             _ => "application/json",
         };
-        Self::json(
-            self.request(method, object, &[])
-                .header("Content-Type", kind)
-                .body(body.to_string()),
-        )
-        .await
+        self.request(method, object, query)
+            .header("Content-Type", kind)
+            .body(body.to_string())
+    }
+
+    async fn write(&self, method: Method, object: &str, body: Value) -> Result<Option<Value>, NodeError> {
+        Self::json(self.change(method, object, &[], &body)).await
+    }
+
+    /// What the admission policies have against this patch of an object, or against its deletion. Nothing changes.
+    pub(crate) async fn objection(&self, object: &str, patch: Value) -> Result<Option<String>, NodeError> {
+        // A deletion with a body takes its options from there alone.
+        for (method, body) in [(Method::PATCH, patch), (Method::DELETE, json!({ "dryRun": ["All"] }))] {
+            let request = self.change(method, object, &[("dryRun", "All")], &body);
+            let response = request.send().await.map_err(unreachable)?;
+            let is_denial = matches!(response.status().as_u16(), 400 | 403 | 422);
+            match Self::judge(response).await {
+                Err(error) if is_denial => return Ok(Some(error.message)),
+                answer => drop(answer?),
+            }
+        }
+        Ok(None)
     }
 
     pub(crate) async fn get(&self, object: &str) -> Result<Option<Value>, NodeError> {

@@ -46,6 +46,13 @@ impl Host for LocalNode {
         }
     }
 
+    async fn may_be_stopping(&self) -> bool {
+        match &self.pod {
+            Some(pod) => !pod.stays().await,
+            None => true,
+        }
+    }
+
     /// From `controller.quorum.voters`, otherwise `controller.quorum.bootstrap.servers`. Empty if the configuration
     /// cannot be read.
     async fn controllers(&self) -> Vec<String> {

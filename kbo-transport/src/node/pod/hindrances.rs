@@ -2,13 +2,14 @@
 
 use std::path::Path;
 
+use kbo_archive::facts::meta_properties;
 use kbo_core::hazard::{Deed, Hazard};
 use kbo_core::ports::node::{NodeError, NodeErrorKind, UnitFacts};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{Pod, state_error};
 use crate::kafka::{NodeKafkaConfig, Process};
-use crate::kubernetes::{Need, PodObject, Right, Sign, StatefulSet, items, text};
+use crate::kubernetes::{FINALIZER, Need, PodObject, Right, Sign, StatefulSet, items, text};
 
 const WITHOUT_A_STOP: &str =
     "`kbo backup --instant` needs no stop, and `kbo replay` writes a backup's records into a running cluster";
@@ -60,8 +61,11 @@ impl Pod {
             .map_or(Ok(()), Err)?;
         self.check_rights(Need::Stop).await?;
         // An admission policy may forbid what the Role allows, and Kafka gets its signal before the deletion.
-        if let Err(error) = self.api()?.delete(&self.path(), json!({ "dryRun": ["All"] })).await {
-            let text = format!("a dry run of deleting the pod {name} fails: {}", error.message);
+        let patch = json!({ "metadata": { "finalizers": [FINALIZER] } });
+        if !pod.is_deleted()
+            && let Some(why) = self.api()?.objection(&self.path(), patch).await?
+        {
+            let text = format!("a policy forbids holding or deleting the pod {name}: {why}");
             return Err(state_error(text, WITHOUT_A_STOP));
         }
         if let Some(level) = &self.charter.drawn_level {
@@ -93,6 +97,11 @@ impl Pod {
     /// Fails if Kafka's log dirs only seem to be in a claim. The runtime mounts each `VOLUME` of an image, even over a part of one.
     async fn check_uncovered(&self, pod: &PodObject) -> Result<(), NodeError> {
         let mounts = self.read("/proc/self/mountinfo").await.unwrap_or_default();
+        let is_empty = || self.log_dirs.iter().any(|dir| meta_properties(dir).is_none());
+        if mounts.is_empty() && pod.runs(&self.charter.container) && is_empty() {
+            let text = "its claim has no data, and Kafka's container does not tell whether they are elsewhere";
+            return Err(NodeError::new(NodeErrorKind::Engine, text).hint("repeat this command"));
+        }
         let mounts = String::from_utf8_lossy(&mounts);
         for dir in self.log_dirs.iter().map(|dir| &dir.label) {
             let Some(claim) = pod.claimed(pod.container(&self.charter.container), dir) else {
@@ -154,33 +163,57 @@ impl Pod {
         let set = self.set().await.ok()??;
         (set.is_ordered() && set.replicas() > 1 && config.is_controller && config.voters.len() != 1).then_some(())?;
         let pod = set.planned(self.name());
-        let kafka = pod.container(&self.charter.container);
-        let of_broker = || {
-            config
-                .listeners
-                .iter()
-                .filter(|one| !config.controller_listener_names.contains(&one.name))
-        };
-        for kind in ["readinessProbe", "startupProbe"] {
-            let (port, mut command) = (&kafka[kind]["tcpSocket"]["port"], kafka[kind]["exec"].to_string());
-            let named = items(&kafka["ports"]).find(|one| port.is_string() && one["name"] == *port);
-            let port = named.map_or(port, |named| &named["containerPort"]);
-            let words = items(&kafka[kind]["exec"]["command"]).flat_map(|word| text(word).split_whitespace());
-            for script in Vec::from_iter(words.filter(|word| word.starts_with('/'))) {
-                command.extend(self.read(script).await.and_then(|bytes| String::from_utf8(bytes).ok()));
-            }
-            let names = |port: u16| {
-                command
-                    .split(|c: char| !c.is_ascii_digit())
-                    .any(|number| number.parse() == Ok(port))
-            };
+        let of_broker = config
+            .listeners
+            .iter()
+            .filter(|one| !config.controller_listener_names.contains(&one.name));
+        let ports = Vec::from_iter(of_broker.map(|listener| listener.port));
+        let asks_broker = |words: &str| {
+            let mut numbers = words.split(|c: char| !c.is_ascii_digit()).flat_map(str::parse);
             // Kafka's tools need a quorum at any port.
-            if command.contains("--bootstrap-")
-                || of_broker().any(|listener| *port == listener.port || names(listener.port))
-            {
-                return Some(Hazard::new(Deed::AwaitsLaterPods, format!("its {kind}")));
+            words.contains("--bootstrap-") || numbers.any(|number| ports.contains(&number))
+        };
+        // A StatefulSet that was never changed has come up with its sidecars once.
+        let is_changed = set.0["metadata"]["generation"] != 1;
+        for container in pod.containers() {
+            let name = text(&container["name"]);
+            for kind in ["readinessProbe", "startupProbe"] {
+                if asks_broker(&self.words_of(&pod, container, &container[kind]).await) {
+                    return Some(Hazard::new(
+                        Deed::AwaitsLaterPods,
+                        format!("the {kind} of its container {name}"),
+                    ));
+                }
+            }
+            // Such as an exporter, which ends without a broker.
+            if name != self.charter.container && is_changed && asks_broker(&pod.command(container).join(" ")) {
+                return Some(Hazard::new(Deed::AwaitsLaterPods, format!("its sidecar {name}")));
             }
         }
         None
+    }
+
+    /// A probe's port and command, with the scripts that it calls and the variables that it uses.
+    async fn words_of(&self, pod: &PodObject, container: &Value, probe: &Value) -> String {
+        let port = &probe["tcpSocket"]["port"];
+        let named = items(&container["ports"]).find(|one| port.is_string() && one["name"] == *port);
+        let mut all = format!(
+            "{} {}",
+            named.map_or(port, |named| &named["containerPort"]),
+            probe["exec"]
+        );
+        let words = items(&probe["exec"]["command"]).flat_map(|word| text(word).split_whitespace());
+        for script in Vec::from_iter(words.filter(|word| word.starts_with('/'))) {
+            all.extend(self.read(script).await.and_then(|bytes| String::from_utf8(bytes).ok()));
+        }
+        for (name, value) in pod.variables(container) {
+            if all
+                .split(|c: char| c != '_' && !c.is_ascii_alphanumeric())
+                .any(|word| word == name)
+            {
+                all.extend([" ", &value]);
+            }
+        }
+        all
     }
 }

@@ -142,24 +142,33 @@ impl Pod {
     /// Notes the end of Kafka's container before the kubelet reports it: its shell has ended, its locks are free, and it takes no new shell.
     async fn seen_end(&self, pod: &PodObject, witness: Option<Shell>) -> Option<()> {
         let Some(mut shell) = witness else {
-            // A start script, and Java in its first second, ignore the kubelet's signal.
             loop {
                 sleep(10 * LOOK).await;
-                if let Ok(mut shell) = self.shell().await
-                    && let Ok(Some(kafka)) = shell.server().await
-                {
-                    let _ = shell.run(&format!("kill -TERM {}", kafka.pid)).await;
-                }
+                let _ = self.signal_again().await;
             }
         };
         shell.ended().await;
         sleep(REPORTS).await;
-        while !self.are_locks(LogDirLock::Free) || async { self.shell().await?.run(":").await }.await.is_ok() {
-            sleep(LOOK).await;
+        while self.signal_again().await.is_ok() || !self.are_locks(LogDirLock::Free) {
+            sleep(10 * LOOK).await;
         }
         self.amend(pod, "annotations", json!({ ENDED: format!("{:.0}", Timestamp::now()) }))
             .await
             .ok()
+    }
+
+    /// A start script, and Java in its first second, ignore the kubelet's signal. Fails if the container takes no shell.
+    async fn signal_again(&self) -> Result<(), NodeError> {
+        let mut shell = self.shell().await?;
+        if let Some(kafka) = shell.server().await? {
+            let _ = shell.run(&format!("kill -TERM {}", kafka.pid)).await;
+        }
+        Ok(())
+    }
+
+    /// Whether Kubernetes is known to have no order to end the pod.
+    pub(in crate::node) async fn stays(&self) -> bool {
+        matches!(self.object().await, Ok(Some(pod)) if !pod.is_deleted())
     }
 
     /// Does not wait for the new pod: its StatefulSet may create it only when others are ready.

@@ -66,6 +66,9 @@ pub(super) const CASES: &[Case] = &[
     })
     .step_of(BITNAMI)
     .long(),
+    Case::new("bitnamis_pods_come_back_on_their_old_claims", on_old_claims)
+        .step_of(BITNAMI)
+        .long(),
     Case::new(
         "strimzis_pods_are_backed_up_without_a_stop_and_never_restored",
         operated,
@@ -135,15 +138,29 @@ fn refusals(site: &mut Site) -> Result<()> {
     site.admin(&format!("kubectl delete -f '{}'", policy.display()))?;
     refusal?.says("this pod stays")?;
     // Such a StatefulSet does not come up again after a stop of all its pods.
-    let patch = |probe| {
-        let container = format!(r#"{{"name":"kafka","readinessProbe":{probe}}}"#);
+    let patch = |container: &str| {
         format!(
             r#"kubectl patch statefulset kafka -p '{{"spec":{{"updateStrategy":{{"rollingUpdate":{{"partition":3}}}},"template":{{"spec":{{"containers":[{container}]}}}}}}}}'"#
         )
     };
-    site.admin(&patch(r#"{"tcpSocket":{"port":9092}}"#))?;
-    site.expect(3, "restart")?.says("OrderedReady")?;
-    site.admin(&patch("null").replace(":3", ":0"))?;
+    for (container, place) in [
+        (
+            r#"{"name":"x","image":"x","args":["--kafka.server=localhost:9092"]}"#,
+            "sidecar x",
+        ),
+        (
+            r#"{"name":"x","env":[{"name":"PORT","value":"9092"}],"startupProbe":{"exec":{"command":["nc -z localhost $PORT"]}}}"#,
+            "startupProbe",
+        ),
+        (
+            r#"{"name":"x","$patch":"delete"},{"name":"kafka","readinessProbe":{"tcpSocket":{"port":9092}}}"#,
+            "readinessProbe",
+        ),
+    ] {
+        site.admin(&patch(container))?;
+        site.expect(3, "restart")?.says("OrderedReady")?.says(place)?;
+    }
+    site.admin(&patch(r#"{"name":"kafka","readinessProbe":null}"#).replace(":3", ":0"))?;
     site.expect(0, "check")?;
     site.expect(0, "status")?.says("3 of 3 nodes run")?;
     ensure!(site.pods()? == pods, "a refusal has replaced a pod");
@@ -233,6 +250,23 @@ fn reinstalled(site: &mut Site, place: &str) -> Result<()> {
     let pods = site.pods()?;
     let refusal = site.expect(3, "restore seed --yes")?.says(place)?.says(ID)?;
     ensure!(site.pods()? == pods, "a pod was stopped before the refusal");
+    site.follow(&refusal, "kubectl")?;
+    site.expect(0, "restore seed --yes")?;
+    site.has(&seed)
+}
+
+/// `helm uninstall` keeps the claims, and the next installation draws another id.
+fn on_old_claims(site: &mut Site) -> Result<()> {
+    let seed = site.seed()?;
+    site.admin(
+        r#"kubectl patch secret kafka-kraft -p '{"stringData":{"cluster-id":"a2JvLWxhYi1vdGhlci1pZA"}}'
+        kubectl delete pods -l app=kafka --now"#,
+    )?;
+    let ends = "kubectl get pods -l app=kafka -o 'jsonpath={.items[*].status.containerStatuses[0].lastState.terminated.reason}'";
+    wait_until("all Kafkas fail", PATIENCE, || {
+        Ok(site.admin(ends)? == "Error Error Error")
+    })?;
+    let refusal = site.expect(3, "restore seed --yes")?.says("Secret kafka-kraft")?;
     site.follow(&refusal, "kubectl")?;
     site.expect(0, "restore seed --yes")?;
     site.has(&seed)

@@ -12,7 +12,16 @@ const RESTORE: &str = "restore seed --yes --full";
 
 const AGENTS: &str = "kubectl get pods -l app.kubernetes.io/name=kbo-agent -o name";
 
+/// `ours PATTERN` lists processes of the lab's Kubernetes.
+const OURS: &str =
+    r#"ours() { for pid in $(pgrep -f "$1"); do ! grep -qs kbo-kube /proc/$pid/cgroup || echo $pid; done; }"#;
+
 pub(super) const CASES: &[Case] = &[
+    Case::new(
+        "pods_are_released_if_kbo_and_its_agents_are_killed_before_the_deletion",
+        undeleted,
+    )
+    .long(),
     Case::new("pods_are_released_if_kbo_is_killed_while_they_stop", |site| {
         alone(site, COLD, "stop kafka-2", None)
     })
@@ -93,6 +102,24 @@ fn alone(site: &mut Site, line: &str, step: &str, agents: Option<&str>) -> Resul
     site.has(&digest)
 }
 
+/// The Job must not wait for a stop that was never requested.
+fn undeleted(site: &mut Site) -> Result<()> {
+    let pods = site.pods()?;
+    let kbo = site
+        .kbo
+        .with("KBO_ENGINE_STOP_TIMEOUT_SECONDS", "3600")
+        .spawn(&site.words(COLD))?;
+    site.admin(&format!(
+        "{OURS}; kubectl wait pod kafka-2 --timeout 5m --for 'jsonpath={{.metadata.finalizers[0]}}=kbo/hold'
+        kill -9 {} $(ours '/kbo-agent/kbo [a]gent')",
+        kbo.pid()
+    ))?;
+    settled(site)?;
+    site.expect(0, "recover")?;
+    ensure!(site.pods()? == pods, "a pod was stopped");
+    Ok(())
+}
+
 /// The agents, and a Job whose agent is lost, must go on trying.
 fn disowned(site: &mut Site) -> Result<()> {
     let digest = site.write()?;
@@ -150,8 +177,7 @@ fn disturbed(site: &mut Site, fault: fn(&Site, &Running) -> Result<String>) -> R
 
 /// Once a Kafka stands still, this kills kbo and all agents.
 fn frozen(site: &mut Site) -> Result<()> {
-    const SCRIPT: &str = r#"ours() { for pid in $(pgrep -f "$1"); do ! grep -qs kbo-kube /proc/$pid/cgroup || echo $pid; done; }
-        kafkas=$(ours 'kafka[.]Kafka'); agents=$(ours '/kbo-agent/kbo [a]gent')
+    const SCRIPT: &str = r#"kafkas=$(ours 'kafka[.]Kafka'); agents=$(ours '/kbo-agent/kbo [a]gent')
         kill -CONT $KBO
         while [ -e /proc/$KBO/exe ]; do for kafka in $kafkas; do
           read -r _ _ state _ </proc/$kafka/stat
@@ -161,7 +187,7 @@ fn frozen(site: &mut Site) -> Result<()> {
     let mut kbo = site.spawn("backup --instant")?;
     ensure!(kbo.says("link data of")?, "the backup has not begun");
     kbo.signal("-STOP")?;
-    site.admin(&format!("KBO={}; {SCRIPT}", kbo.pid()))?;
+    site.admin(&format!("KBO={}; {OURS}; {SCRIPT}", kbo.pid()))?;
     site.has(&digest)?;
     site.expect(0, "recover")?;
     settled(site)
@@ -198,7 +224,8 @@ END
     site.admin("sed -i 's/> >(/< <(/' lossy/kubectl")?;
     site.kbo
         .with("PATH", &path)
-        .expect(1, &site.words("restore latest --yes --full"))?;
+        .expect(1, &site.words("restore latest --yes --full"))?
+        .says("stage data of")?;
     ensure!(site.pods()? == pods, "a pod was stopped for data with a gap");
     site.has(&digest)?;
     settled(site)

@@ -152,9 +152,9 @@ impl Site {
         self.admin("kubectl get jobs -l app.kubernetes.io/name=kbo-agent -o name; kubectl get pods -o 'jsonpath={.items[*].metadata.finalizers}'")
     }
 
-    /// The ids of Kafka's pods, which change with every stop.
+    /// The ids of the containers in Kafka's pods, which change with every stop.
     pub(super) fn pods(&self) -> Result<String> {
-        self.admin("kubectl get pods -l app=kafka -o 'jsonpath={.items[*].metadata.uid}'")
+        self.admin("kubectl get pods -l app=kafka -o 'jsonpath={.items[*].status.containerStatuses[*].containerID}'")
     }
 
     pub(super) fn is_as_found(&mut self) -> Result<()> {
