@@ -39,6 +39,9 @@ pub(super) const CASES: &[Case] = &[
     })
     .step_of(Chart::SPLIT.name)
     .long(),
+    Case::new("split_pods_come_back_on_their_old_claims", on_old_claims)
+        .step_of(Chart::SPLIT.name)
+        .long(),
     Case::new(
         "split_pods_are_not_stopped_if_they_or_their_data_would_not_come_back",
         endangered,
@@ -66,9 +69,6 @@ pub(super) const CASES: &[Case] = &[
     })
     .step_of(BITNAMI)
     .long(),
-    Case::new("bitnamis_pods_come_back_on_their_old_claims", on_old_claims)
-        .step_of(BITNAMI)
-        .long(),
     Case::new(
         "strimzis_pods_are_backed_up_without_a_stop_and_never_restored",
         operated,
@@ -259,14 +259,14 @@ fn reinstalled(site: &mut Site, place: &str) -> Result<()> {
 fn on_old_claims(site: &mut Site) -> Result<()> {
     let seed = site.seed()?;
     site.admin(
-        r#"kubectl patch secret kafka-kraft -p '{"stringData":{"cluster-id":"a2JvLWxhYi1vdGhlci1pZA"}}'
+        r#"kubectl patch configmap kafka -p '{"data":{"CLUSTER_ID":"a2JvLWxhYi1vdGhlci1pZA"}}'
         kubectl delete pods -l app=kafka --now"#,
     )?;
-    let ends = "kubectl get pods -l app=kafka -o 'jsonpath={.items[*].status.containerStatuses[0].lastState.terminated.reason}'";
-    wait_until("all Kafkas fail", PATIENCE, || {
-        Ok(site.admin(ends)? == "Error Error Error")
+    let ends = "kubectl get pods -l app=kafka -o 'jsonpath={.items[*].status.containerStatuses[*].lastState.terminated.reason}'";
+    wait_until("the first pod of each StatefulSet fails", PATIENCE, || {
+        Ok(site.admin(ends)? == "Error Error")
     })?;
-    let refusal = site.expect(3, "restore seed --yes")?.says("Secret kafka-kraft")?;
+    let refusal = site.expect(3, "restore seed --yes")?.says("ConfigMap kafka")?;
     site.follow(&refusal, "kubectl")?;
     site.expect(0, "restore seed --yes")?;
     site.has(&seed)
