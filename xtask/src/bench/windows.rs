@@ -123,6 +123,12 @@ pub(super) fn of_pods(table: &mut Table, pairs: usize) -> Result<()> {
         &timing.windows,
         1.1,
     ));
+    table.add(compared(
+        "the same window".to_owned(),
+        "deleting them, and holding each until all have ended",
+        &timing.held,
+        1.1,
+    ));
     let [theirs, ours] = [0, 1].map(|at| median(timing.rates.iter().map(|pair| pair[at]).collect()));
     table.add(
         Figure::new("archiving, all nodes together", ours, "MB/s")
