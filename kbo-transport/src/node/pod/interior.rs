@@ -84,6 +84,7 @@ impl Pod {
     /// Why no Kafka can be asked yet; `None` if one runs.
     pub(in crate::node) async fn awaited(&self) -> Result<Option<String>, NodeError> {
         let (name, container) = (self.name(), &self.charter.container);
+        self.let_start().await;
         let Some(pod) = self.object().await? else {
             return Ok(Some(format!("its StatefulSet has not created the pod {name}")));
         };

@@ -7,6 +7,7 @@ mod power;
 mod record;
 
 use std::sync::Mutex;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -34,6 +35,8 @@ pub(super) struct Pod {
     interior: tokio::sync::Mutex<Interior>,
     /// Kafka gets no signal to stop before this moment.
     cue: Mutex<Instant>,
+    /// Whether this agent has released the pod, and has not seen a Kafka lock the log dirs since.
+    is_starting: AtomicBool,
 }
 
 fn state_error(text: String, hint: impl Into<String>) -> NodeError {
@@ -53,6 +56,7 @@ impl Pod {
             running: Mutex::default(),
             interior: Default::default(),
             cue: Mutex::new(Instant::now()),
+            is_starting: AtomicBool::new(false),
         })
     }
 

@@ -2,6 +2,7 @@
 //! claims, and GitOps would revert it.
 
 use std::sync::PoisonError;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -23,6 +24,8 @@ const AFTER_KILL: Duration = Duration::from_secs(45);
 const REPLACES: Duration = Duration::from_secs(3);
 /// Time in which the kubelet reports the end of a pod, or starts a container again that has ended before it heard of the deletion.
 const REPORTS: Duration = Duration::from_secs(3);
+/// The longest pause between questions to a Kafka that starts. Not every filesystem shows its locks.
+const UNASKED: Duration = Duration::from_secs(2);
 /// Time for the pod's other containers to end once Kafka is to start again.
 const OTHERS_END: Duration = Duration::from_secs(5);
 
@@ -187,11 +190,23 @@ impl Pod {
             self.amend(&pod, "$deleteFromPrimitiveList/finalizers", json!([FINALIZER]))
                 .await?;
         }
+        self.is_starting.store(pod.is_held(), Ordering::Relaxed);
         Ok(if pod.is_held() {
             StartOutcome::Started
         } else {
             StartOutcome::AlreadyRunning
         })
+    }
+
+    /// Waits a little for a new Kafka to lock its log dirs. Each question through the API server takes processor time from its start.
+    pub(super) async fn let_start(&self) {
+        let until = Instant::now() + UNASKED;
+        while self.is_starting.load(Ordering::Relaxed) && Instant::now() < until {
+            match self.are_locks(LogDirLock::Free) {
+                true => sleep(LOOK).await,
+                false => self.is_starting.store(false, Ordering::Relaxed),
+            }
+        }
     }
 
     /// A sidecar that ignores the signal would keep the pod for the whole grace period, which was meant for Kafka.
