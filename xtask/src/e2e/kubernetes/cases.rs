@@ -272,14 +272,21 @@ fn on_old_claims(site: &mut Site) -> Result<()> {
     site.has(&seed)
 }
 
-/// A last voter that is left without a quorum would be killed, and the backup would fail.
+/// Such a gap between the signals would leave the first of them without a quorum.
 fn late(site: &mut Site) -> Result<()> {
     site.admin(
         r#"printf '#!/bin/sh\nsleep 0.25; exec /bin/grep "$@"' |
             kubectl exec -i kafka-controller-1 -c kafka -- sh -c 'cd /usr/local/sbin; cat >grep; chmod +x grep'"#,
     )?;
-    let kbo = site.kbo.with("KBO_ENGINE_STOP_TIMEOUT_SECONDS", "40");
-    kbo.expect(0, &site.words("backup --cold")).map(drop)
+    let kbo = site.spawn("restart")?;
+    let gap = site.admin(
+        r#"for n in 0 1; do timeout 10m kubectl -n bitnami logs -f --timestamps kafka-controller-$n -c kafka >$n.log & done; wait
+        for n in 0 1; do line=$(grep -m1 'signal SIGTERM' $n.log); at[n]=$(date -d ${line%% *} +%s%3N); done
+        rm ?.log; echo $((at[1] - at[0]))"#,
+    )?;
+    kbo.end()?.expect(0)?;
+    ensure!(gap.parse::<i64>()?.abs() < 125, "the signals were {gap} ms apart");
+    Ok(())
 }
 
 /// The pods also get a sidecar that ignores the signal to end.
