@@ -298,8 +298,19 @@ impl StatefulSet {
         let others = spec.remove("volumes").unwrap_or_default();
         spec.insert("volumes".to_owned(), claims.chain(items(&others).cloned()).collect());
         let owners = json!([{ "kind": "StatefulSet", "name": self.name() }]);
+        // Variables, and by them the paths of mounts, may come from these.
+        let template = &self.0["spec"]["template"]["metadata"];
+        let mut labels = template["labels"].as_object().cloned().unwrap_or_default();
+        labels.insert("statefulset.kubernetes.io/pod-name".to_owned(), json!(pod));
+        labels.insert("apps.kubernetes.io/pod-index".to_owned(), json!(pod.rsplit('-').next()));
         PodObject(json!({
-            "metadata": { "name": pod, "namespace": self.0["metadata"]["namespace"], "ownerReferences": owners },
+            "metadata": {
+                "name": pod,
+                "namespace": self.0["metadata"]["namespace"],
+                "ownerReferences": owners,
+                "labels": labels,
+                "annotations": template["annotations"],
+            },
             "spec": spec,
         }))
     }
