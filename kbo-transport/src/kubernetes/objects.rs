@@ -129,12 +129,19 @@ impl PodObject {
 
     /// Whether it is not ready, and not merely new.
     pub(crate) fn is_stuck(&self, container: &str) -> bool {
-        let is_ready =
-            items(&self.0["status"]["conditions"]).any(|one| one["type"] == "Ready" && one["status"] == "True");
-        let is_new = self
-            .created()
-            .is_some_and(|at| Timestamp::now().duration_since(at).as_secs() < 120);
-        !(is_ready || self.is_deleted() || is_new && self.runs(container))
+        let has = |kind: &str, state: &str| {
+            items(&self.0["status"]["conditions"]).any(|one| one["type"] == kind && one["status"] == state)
+        };
+        let reason = text(&self.decisive_status(container)["state"]["waiting"]["reason"]);
+        let is_coming = ["", "ContainerCreating", "PodInitializing"].contains(&reason)
+            && !has("PodScheduled", "False")
+            && !self.fails(container);
+        let is_within = |seconds| {
+            self.created()
+                .is_some_and(|at| Timestamp::now().duration_since(at).as_secs() < seconds)
+        };
+        let is_new = self.runs(container) && is_within(120) || is_coming && is_within(30);
+        !(has("Ready", "True") || self.is_deleted() || is_new)
     }
 
     /// Whether the container, or an init container before it, has run and is not ready.
@@ -313,5 +320,25 @@ impl StatefulSet {
             },
             "spec": spec,
         }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pod_that_is_being_created_is_not_stuck_at_once() {
+        for (reason, created, is_stuck) in [
+            ("ContainerCreating", Timestamp::now(), false),
+            ("ContainerCreating", Timestamp::UNIX_EPOCH, true),
+            ("ImagePullBackOff", Timestamp::now(), true),
+        ] {
+            let pod = PodObject(json!({
+                "metadata": { "creationTimestamp": created },
+                "status": { "containerStatuses": [{ "name": "kafka", "state": { "waiting": { "reason": reason } } }] },
+            }));
+            assert_eq!(pod.is_stuck("kafka"), is_stuck, "{reason}");
+        }
     }
 }

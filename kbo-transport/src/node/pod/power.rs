@@ -18,6 +18,8 @@ const LOOK: Duration = Duration::from_millis(100);
 /// Time from the request to the signal, in which every agent gets ready. The last voters must get their signals within 50 ms: a broker
 /// asks for leave at once and after that time, and then only at its next heartbeat, when the others have taken the quorum with them.
 const LEAD: Duration = Duration::from_millis(500);
+/// Time from the signal to the deletion, whose work would slow a heartbeat down. One that is under way costs the broker its second question.
+const QUIET: Duration = Duration::from_millis(100);
 /// Time for the kubelet to report a pod that it has killed.
 const AFTER_KILL: Duration = Duration::from_secs(45);
 /// A StatefulSet that has not replaced a pod within this time waits for something.
@@ -97,6 +99,7 @@ impl Pod {
             Some((shell, false)) if !has_hook => drop(shell.run("kill -TERM $kafka").await),
             _ => {}
         }
+        sleep_until(cue + QUIET).await;
     }
 
     /// The pod, once it can take a finalizer, which a deleted one cannot. `None` if the StatefulSet creates none for now.

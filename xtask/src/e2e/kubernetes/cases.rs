@@ -118,15 +118,16 @@ fn refusals(site: &mut Site) -> Result<()> {
     ] {
         site.expect(3, line)?.says(why)?;
     }
-    for (rule, right) in [
-        ("pods/exec", "create pods/exec"),
-        ("portforward", "get pods/portforward"),
-        ("patch", "patch pods"),
+    for (rule, right, code) in [
+        ("pods/exec", "create pods/exec", 3),
+        ("portforward", "get pods/portforward", 3),
+        // An instant backup would still run.
+        ("patch", "patch pods", 0),
     ] {
         site.admin(&format!(
             "kbo role --namespace plain | grep -v {rule} | kubectl apply -f -"
         ))?;
-        site.follow(&site.expect(3, "check")?.says(right)?, "kbo role")?;
+        site.follow(&site.expect(code, "check")?.says(right)?, "kbo role")?;
     }
     site.admin("kubectl delete serviceaccount kbo")?;
     site.follow(&site.expect(3, "check")?, "kbo role")?;
