@@ -126,7 +126,9 @@ pub(super) async fn a_node_whose_caller_vanishes_is_as_it_was_found(harness: &dy
         .await
         .expect("a claim of who undoes the run");
     let started: Vec<&RunId> = report.started.iter().map(|alone| &alone.run).collect();
-    assert_eq!(started, [&run], "what the node has started alone is told");
+    if !(started.is_empty() && harness.queues_starts()) {
+        assert_eq!(started, [&run], "what the node has started alone is told");
+    }
     next.data.clean(&CleanRequest::Run(run)).await.expect("a clean-up");
     next.release().await.expect("a release");
     is_clean(harness, "a caller that has vanished").await;

@@ -145,6 +145,11 @@ pub trait Leasing: Harness {
 
     /// All clients have disappeared without ending their runs. Returns once the node has done its own undo.
     async fn abandoned(&self);
+
+    /// Whether a start may return before there is a container, as that of a pod does. The node then has none to tell of.
+    fn queues_starts(&self) -> bool {
+        false
+    }
 }
 
 /// Runs the suites of all ports of a transport except [`fence`], which not every container allows.

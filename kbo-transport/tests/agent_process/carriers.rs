@@ -327,12 +327,15 @@ impl Leasing for Carried {
         Ports::of(self.transport())
     }
 
+    fn queues_starts(&self) -> bool {
+        matches!(self.way, Way::Pod(_))
+    }
+
     async fn abandoned(&self) {
         let work = self.place().path(".kbo");
         let is_noted = || {
             let names = left(&work);
-            // The note names a container, and a pod that has just been released has none.
-            (!names.is_empty() || matches!(self.way, Way::Pod(_))) && names.iter().all(|name| name.ends_with(".undone"))
+            (!names.is_empty() || self.queues_starts()) && names.iter().all(|name| name.ends_with(".undone"))
         };
         until("the node puts itself back and notes it", is_noted).await;
     }
