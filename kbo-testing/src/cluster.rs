@@ -44,6 +44,8 @@ pub(super) struct World {
     pub(super) deeds: Vec<(Duration, String)>,
     /// When the first of the stops under way comes to its end.
     pub(super) settles_at: Duration,
+    /// Until then no controller leads.
+    pub(super) elects_until: Duration,
     /// When kbo was last suspended. It acts on what it has seen before.
     pub(super) suspended: std::ops::Range<Duration>,
     pub(super) may_start: bool,
@@ -101,6 +103,7 @@ impl FakeCluster {
             violations: vec![],
             deeds: vec![],
             settles_at: Duration::MAX,
+            elects_until: Duration::ZERO,
             suspended: Duration::ZERO..Duration::ZERO,
             may_start: false,
             stays_up: false,
@@ -183,6 +186,11 @@ impl FakeCluster {
     /// Changes the state of all nodes.
     pub fn with_all(&self, turn: impl FnMut(&mut NodeState)) {
         self.world().nodes.values_mut().for_each(turn);
+    }
+
+    /// Leaves the controllers without a leader for this time.
+    pub fn elects_for(&self, time: Duration) {
+        self.world().elects_until = self.clock().elapsed() + time;
     }
 
     /// Registers a broker that is not one of the nodes. With `holds`, it is a replica of every partition.

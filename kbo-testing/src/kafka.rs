@@ -64,7 +64,7 @@ impl World {
     fn quorum(&self, node: &NodeState, now: Duration) -> KafkaAnswer {
         let leader = self
             .controllers()
-            .find(|node| node.listens(now))
+            .find(|node| node.listens(now) && now >= self.elects_until)
             .map(|node| node.node_id);
         if leader != Some(node.node_id) {
             return KafkaAnswer::NotLeader(leader);

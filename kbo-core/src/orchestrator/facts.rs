@@ -307,7 +307,7 @@ impl Orchestrator {
         let quorum = match controllers.is_empty() {
             true => None,
             false => {
-                let looked = self.quorum_now(&controllers, controllers.len()).await;
+                let looked = self.quorum_after_election(&controllers).await;
                 Some(looked.map_err(|unready| unready.why))
             }
         };

@@ -39,9 +39,31 @@ fn empty(cluster: &FakeCluster, node: &str) {
 }
 
 fn cases() -> impl Iterator<Item = Case> {
-    [cases_of_nodes(), cases_of_directories(), cases_of_the_cluster()]
-        .into_iter()
-        .flatten()
+    [
+        cases_of_nodes(),
+        cases_of_directories(),
+        cases_of_the_cluster(),
+        cases_of_elections(),
+    ]
+    .into_iter()
+    .flatten()
+}
+
+fn cases_of_elections() -> Vec<Case> {
+    vec![
+        Case {
+            name: "an election",
+            turn: |cluster| cluster.elects_for(Duration::from_secs(4)),
+            backup: None,
+            restore: None,
+        },
+        Case {
+            name: "an election without a winner",
+            turn: |cluster| cluster.elects_for(Duration::from_secs(30)),
+            backup: REFUSED("not operational"),
+            restore: None,
+        },
+    ]
 }
 
 fn cases_of_nodes() -> Vec<Case> {

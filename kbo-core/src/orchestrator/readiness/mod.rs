@@ -34,6 +34,9 @@ const LOOK: Duration = Duration::from_secs(30);
 /// seconds.
 const FOLLOWED_FOR_GOOD: Duration = Duration::from_secs(20);
 
+/// Time for controllers that all answer to elect a leader.
+const ELECTION: Duration = Duration::from_secs(10);
+
 /// If brokers still report no partitions this long after all are ready, there are none.
 const EMPTY_FOR_GOOD: Duration = Duration::from_secs(10);
 
@@ -46,7 +49,7 @@ impl Orchestrator {
         let mut reasons = vec![];
         let mut lost = None;
         let mut followed: BTreeMap<i32, usize> = BTreeMap::new();
-        let mut is_led = false;
+        let (mut is_led, mut electors) = (false, 0);
         let mut silent = BTreeSet::new();
         for (name, answer) in join_all(asked).await {
             match &answer {
@@ -64,6 +67,7 @@ impl Orchestrator {
                 },
                 Ok(KafkaAnswer::NotYet(why)) => reasons.push(format!("{name}: {why}")),
                 Ok(KafkaAnswer::NotLeader(leader)) => {
+                    electors += 1;
                     if let Some(leader) = leader {
                         *followed.entry(leader).or_default() += 1;
                     }
@@ -83,9 +87,23 @@ impl Orchestrator {
             why: reasons.join("; "),
             lost,
             silent,
+            elects: electors == controllers.len() && electors >= majority,
             // The leader that the followers name is itself a member of the majority.
             follows: !is_led && followed.into_values().any(|followers| followers + 1 >= majority),
         })
+    }
+
+    /// Checks the quorum of all `controllers` after any election that is under way. On a busy machine, the start of the agents can cause one.
+    pub(super) async fn quorum_after_election(&self, controllers: &[&Node]) -> Result<(), Unready> {
+        let (until, mut has_elected) = (self.clock.monotonic() + ELECTION, false);
+        loop {
+            match self.quorum_now(controllers, controllers.len()).await {
+                // A new leader has not heard from its followers at once.
+                Err(unready) if (unready.elects || has_elected) && self.clock.monotonic() < until => has_elected = true,
+                looked => return looked,
+            }
+            self.clock.sleep(self.settings.poll).await;
+        }
     }
 
     async fn ask_quorum(&self, node: &Node) -> Result<KafkaAnswer, NodeError> {
@@ -263,6 +281,8 @@ pub(super) struct Unready {
     silent: BTreeSet<NodeName>,
     /// Whether a majority follows a leader that did not answer itself.
     follows: bool,
+    /// Whether all answer and are enough for an election, but none leads.
+    elects: bool,
 }
 
 /// The state that every partition has to reach.
