@@ -8,7 +8,7 @@ use crate::ids::ClusterId;
 use crate::inventory::{Dataset, Node, Runner};
 use crate::machine::Operation;
 use crate::plan::Plan;
-use crate::ports::node::NodeFacts;
+use crate::ports::node::{LogDirLock, NodeFacts};
 use crate::text::quoted;
 
 /// The refusal of a plan that would leave a pod down.
@@ -97,8 +97,11 @@ impl Judge<'_> {
                 .iter()
                 .any(|dir| dir.meta.as_ref().and_then(|meta| meta.cluster_id.as_ref()) == Some(id))
         };
-        // But a new installation may have found the old claims, and fail on them for its other id.
-        let fails = |facts: &NodeFacts| record(facts).is_some_and(|pod| pod.kafka_fails);
+        // But a new installation may have found the old claims, and fail on them for its other id, or be about to.
+        let fails = |facts: &NodeFacts| {
+            let is_unused = facts.log_dirs.iter().all(|dir| dir.lock == LogDirLock::Free);
+            record(facts).is_some_and(|pod| pod.kafka_fails || is_unused)
+        };
         let mut sources = Vec::from_iter(
             nodes()
                 .filter(|facts| !has_it(facts) || fails(facts))

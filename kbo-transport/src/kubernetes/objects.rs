@@ -192,6 +192,12 @@ impl PodObject {
         known
     }
 
+    /// The containers, and the init containers that go on running beside them.
+    pub(crate) fn lasting_containers(&self) -> impl Iterator<Item = &Value> {
+        self.containers()
+            .chain(self.init_containers().filter(|one| one["restartPolicy"] == "Always"))
+    }
+
     /// Replaces `$(NAME)`.
     pub(crate) fn expand(text: &str, variables: &[(String, String)]) -> String {
         (variables.iter()).fold(text.to_owned(), |text, (name, value)| {

@@ -175,7 +175,7 @@ impl Pod {
         };
         // A StatefulSet that was never changed has come up with its sidecars once.
         let is_changed = set.0["metadata"]["generation"] != 1;
-        for container in pod.containers() {
+        for container in Vec::from_iter(pod.lasting_containers()) {
             let name = text(&container["name"]);
             for kind in ["readinessProbe", "startupProbe"] {
                 if asks_broker(&self.words_of(&pod, container, &container[kind]).await) {

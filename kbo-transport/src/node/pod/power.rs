@@ -214,8 +214,7 @@ impl Pod {
 
     /// A sidecar that ignores the signal would keep the pod for the whole grace period, which was meant for Kafka.
     async fn cut_short(&self, pod: &PodObject) -> Result<(), NodeError> {
-        let sidecars = pod.init_containers().filter(|one| one["restartPolicy"] == "Always");
-        if pod.containers().chain(sidecars).count() == 1 {
+        if pod.lasting_containers().count() == 1 {
             return Ok(());
         }
         let until = Instant::now() + OTHERS_END;

@@ -251,7 +251,7 @@ fn reinstalled(site: &mut Site, place: &str) -> Result<()> {
     let pods = site.pods()?;
     let refusal = site.expect(3, "restore seed --yes")?.says(place)?.says(ID)?;
     ensure!(site.pods()? == pods, "a pod was stopped before the refusal");
-    site.follow(&refusal, "kubectl")?;
+    site.follow(&refusal, "kubectl --namespace")?;
     site.expect(0, "restore seed --yes")?;
     site.has(&seed)
 }
@@ -268,7 +268,7 @@ fn on_old_claims(site: &mut Site) -> Result<()> {
         Ok(site.admin(ends)? == "Error Error")
     })?;
     let refusal = site.expect(3, "restore seed --yes")?.says("ConfigMap kafka")?;
-    site.follow(&refusal, "kubectl")?;
+    site.follow(&refusal, "kubectl --namespace")?;
     site.expect(0, "restore seed --yes")?;
     site.has(&seed)
 }

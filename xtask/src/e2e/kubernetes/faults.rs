@@ -104,7 +104,7 @@ fn alone(site: &mut Site, line: &str, step: &str, agents: Option<&str>) -> Resul
 
 /// The Job must not wait for a stop that was never requested.
 fn undeleted(site: &mut Site) -> Result<()> {
-    let pods = site.pods()?;
+    let (digest, pods) = (site.write()?, site.pods()?);
     let kbo = site
         .kbo
         .with("KBO_ENGINE_STOP_TIMEOUT_SECONDS", "3600")
@@ -117,7 +117,7 @@ fn undeleted(site: &mut Site) -> Result<()> {
     settled(site)?;
     site.expect(0, "recover")?;
     ensure!(site.pods()? == pods, "a pod was stopped");
-    Ok(())
+    site.has(&digest)
 }
 
 /// The agents, and a Job whose agent is lost, must go on trying.
