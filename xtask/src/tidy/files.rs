@@ -1,4 +1,4 @@
-//! Checks files: their length, machine-specific paths, and commands without documentation.
+//! Checks files: their length, machine-specific paths, unfinished merges, and commands without documentation.
 
 use std::fs;
 use std::path::Path;
@@ -32,6 +32,9 @@ pub(super) fn check(root: &Path, tracked: &[String]) -> Result<Vec<String>> {
         }
         if !name.starts_with("xtask/src/tidy/") {
             findings.extend(foreign_places(root, name, &text));
+        }
+        if text.lines().any(|line| line.starts_with("<<<<<<< ")) {
+            findings.push(format!("{name} has the markers of a merge conflict"));
         }
     }
     findings.extend(commands(root)?);
