@@ -46,6 +46,8 @@ pub(super) struct World {
     pub(super) settles_at: Duration,
     /// Until then no controller leads.
     pub(super) elects_until: Duration,
+    /// Until then the leader has not heard from the voters.
+    pub(super) gathers_until: Duration,
     /// When kbo was last suspended. It acts on what it has seen before.
     pub(super) suspended: std::ops::Range<Duration>,
     pub(super) may_start: bool,
@@ -104,6 +106,7 @@ impl FakeCluster {
             deeds: vec![],
             settles_at: Duration::MAX,
             elects_until: Duration::ZERO,
+            gathers_until: Duration::ZERO,
             suspended: Duration::ZERO..Duration::ZERO,
             may_start: false,
             stays_up: false,
@@ -191,6 +194,11 @@ impl FakeCluster {
     /// Leaves the controllers without a leader for this time.
     pub fn elects_for(&self, time: Duration) {
         self.world().elects_until = self.clock().elapsed() + time;
+    }
+
+    /// Lets the leader be one that has just won, and hears from the voters after this time.
+    pub fn gathers_for(&self, time: Duration) {
+        self.world().gathers_until = self.clock().elapsed() + time;
     }
 
     /// Registers a broker that is not one of the nodes. With `holds`, it is a replica of every partition.

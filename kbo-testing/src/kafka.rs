@@ -74,7 +74,8 @@ impl World {
             let was_led = node.since.saturating_add(node.boots_in) < voter.listened_until;
             voter.listens(now) || was_led && now.saturating_sub(voter.listened_until) < Duration::from_secs(240)
         };
-        let end = |voter: &NodeState| if has_fetched(voter) { 1000 } else { -1 };
+        let is_new = now < self.gathers_until;
+        let end = |voter: &NodeState| if has_fetched(voter) && !is_new { 1000 } else { -1 };
         let operational = self.is_operational(now);
         KafkaAnswer::Quorum(QuorumState {
             leader_id: if operational { node.node_id } else { -1 },

@@ -58,6 +58,12 @@ fn cases_of_elections() -> Vec<Case> {
             restore: None,
         },
         Case {
+            name: "an election that has just ended",
+            turn: |cluster| cluster.gathers_for(Duration::from_secs(2)),
+            backup: None,
+            restore: None,
+        },
+        Case {
             name: "an election without a winner",
             turn: |cluster| cluster.elects_for(Duration::from_secs(30)),
             backup: REFUSED("not operational"),

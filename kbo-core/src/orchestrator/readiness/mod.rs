@@ -62,6 +62,7 @@ impl Orchestrator {
                     None => return Ok(()),
                     Some(why) => {
                         is_led = true;
+                        electors += 1;
                         reasons.push(format!("{name}: {why}"));
                     }
                 },
@@ -95,15 +96,15 @@ impl Orchestrator {
 
     /// Checks the quorum of all `controllers` after any election that is under way. On a busy machine, the start of the agents can cause one.
     pub(super) async fn quorum_after_election(&self, controllers: &[&Node]) -> Result<(), Unready> {
-        let (until, mut has_elected) = (self.clock.monotonic() + ELECTION, false);
-        loop {
-            match self.quorum_now(controllers, controllers.len()).await {
-                // A new leader has not heard from its followers at once.
-                Err(unready) if (unready.elects || has_elected) && self.clock.monotonic() < until => has_elected = true,
-                looked => return looked,
+        let mut looked = self.quorum_now(controllers, controllers.len()).await;
+        if looked.as_ref().is_err_and(|unready| unready.elects) {
+            let until = self.clock.monotonic() + ELECTION;
+            while looked.is_err() && self.clock.monotonic() < until {
+                self.clock.sleep(self.settings.poll).await;
+                looked = self.quorum_now(controllers, controllers.len()).await;
             }
-            self.clock.sleep(self.settings.poll).await;
         }
+        looked
     }
 
     async fn ask_quorum(&self, node: &Node) -> Result<KafkaAnswer, NodeError> {
@@ -281,7 +282,7 @@ pub(super) struct Unready {
     silent: BTreeSet<NodeName>,
     /// Whether a majority follows a leader that did not answer itself.
     follows: bool,
-    /// Whether all answer and are enough for an election, but none leads.
+    /// Whether all answer and are enough for an election, but none leads, or the leader has not heard from all yet.
     elects: bool,
 }
 
