@@ -45,7 +45,10 @@ const FIRST: &[Suite] = &[Suite::Fmt, Suite::Tidy, Suite::Build, Suite::Referenc
 const SECOND: &[Suite] = &[Suite::Lab, Suite::Unit];
 /// Two rows of suites that then run side by side, because each waits for half of its time. Those on the machine's engine share a row:
 /// some cases look at all its containers and volumes.
-const LANES: [&[Suite]; 2] = [&[Suite::Single, Suite::Docker], &[Suite::Ssh, Suite::Kubernetes]];
+const LANES: [&[Suite]; 2] = [&[Suite::Single, Suite::Docker], &[Suite::Ssh]];
+/// Kubernetes and its three Kafkas have one share of the processors between them. Beside other suites they starve, and kbo refuses to
+/// back up a cluster that has lost its quorum.
+const ALONE: &[Suite] = &[Suite::Kubernetes];
 const LAST: &[Suite] = &[Suite::Clippy];
 /// The suites that run only by their name, as in the long tier. Each builds something of its own.
 const LONG: &[Suite] = &[Suite::Core, Suite::Doc, Suite::S3, Suite::Dist, Suite::Restic];
@@ -207,8 +210,7 @@ pub fn run(args: &Args) -> Result<ExitCode> {
         (suites, _) => suites.contains(suite) && (suite.has_any(&choice) || !suite.is_end_to_end()),
     };
     if !args.case.is_empty()
-        && !LANES
-            .concat()
+        && !Suite::value_variants()
             .iter()
             .any(|suite| wanted(suite) && suite.is_end_to_end())
     {
@@ -249,7 +251,7 @@ pub fn run(args: &Args) -> Result<ExitCode> {
             summary.add(play(&LANES.concat()));
         }
         lints.into_iter().for_each(Ahead::end);
-        summary.add(play(&[LAST, LONG].concat()));
+        summary.add(play(&[ALONE, LAST, LONG].concat()));
         Ok(())
     };
     // With one engine for all suites, the image is loaded once.
@@ -289,7 +291,7 @@ fn near(base: &str) -> Result<ExitCode> {
         summary.stage(suite, |tally| suite.play(&choice, tally));
     }
     summary.stage(Suite::Unit, |_| near.run().into());
-    for suite in LANES.concat() {
+    for suite in [&LANES.concat(), ALONE].concat() {
         if !choice.names.is_empty() && suite.has_any(&choice) {
             summary.stage(suite, |tally| suite.play(&choice, tally));
         }
@@ -408,7 +410,7 @@ mod tests {
 
     #[test]
     fn every_suite_has_one_turn() {
-        let mut turns = [FIRST, SECOND, &LANES.concat(), LAST, LONG].concat();
+        let mut turns = [FIRST, SECOND, &LANES.concat(), ALONE, LAST, LONG].concat();
         turns.sort_by_key(|suite| *suite as u8);
         assert_eq!(turns, Suite::value_variants());
     }

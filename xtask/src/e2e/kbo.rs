@@ -365,10 +365,14 @@ impl Ran {
     /// Fails unless the run ended with exit code `code`.
     pub(crate) fn expect(self, code: i32) -> Result<Self> {
         if self.status.code() != Some(code) {
+            // The summary of a run may be all that is left of it.
+            let reasons = self.stderr.lines().chain(self.stdout.lines()).map(str::trim);
+            let reasons = reasons.filter(|line| ["error", "refus"].iter().any(|word| line.starts_with(word)));
             bail!(
-                "`{}` ended with {}, expected exit code {code}",
+                "`{}` ended with {}, expected exit code {code}{}",
                 self.command,
-                self.status
+                self.status,
+                String::from_iter(reasons.map(|line| format!("; {line}")))
             );
         }
         Ok(self)

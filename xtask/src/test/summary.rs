@@ -91,7 +91,7 @@ impl Summary {
             say("!! INCOMPLETE: the suites marked NOT RUN were skipped");
         }
         for case in &self.tally.failed {
-            say(&format!("!! FAILED: {case:.400}"));
+            say(&format!("!! FAILED: {case:.700}"));
         }
         say("`cargo xtask long` has the checks that take longer");
         if self.stages.iter().any(|(suite, ..)| suite.is_end_to_end()) {
