@@ -58,7 +58,7 @@ impl Hazard {
             Deed::InsistsOnFormat => format!("with --ignore-formatted for {place}"),
             Deed::AwaitsLaterPods => {
                 format!(
-                    "without {place} (a probe of the controller's port is safe), or with `podManagementPolicy: Parallel`"
+                    "without {place} (a probe of the controller's port is safe), or with `podManagementPolicy: Parallel` (to change that, delete the StatefulSet with `--cascade=orphan`, and apply it again)"
                 )
             }
             Deed::DrawsPort { outer, inner } => {

@@ -16,7 +16,9 @@ use crate::kubernetes::{Api, Charter, PodObject, Sign};
 use crate::node::{LocalNode, NodeSpec};
 use crate::system_clock::SystemClock;
 
-/// Time for a centre to start an agent, or to replace a lost one.
+/// Time for a centre to hear from a busy kubelet that the pod runs, and to start the first agent.
+const FIRST: Duration = Duration::from_secs(60);
+/// Time for a centre to start another agent, or to replace a lost one.
 const IDLE: Duration = Duration::from_secs(15);
 const LOOK: Duration = Duration::from_millis(50);
 /// Time for Kafka's pod to start on another machine, as it can on a network share.
@@ -82,8 +84,11 @@ pub async fn keep_job() -> Result<(), NodeError> {
 /// Returns when nothing is left to do, with the roll locked against further agents.
 async fn serve(api: &Api, charter: &Charter, roll: &File) -> Result<(), NodeError> {
     let mut tried = BTreeSet::new();
+    // A pod that replaces a lost one may have Kafka's pod to release.
+    let is_first = open_leases(charter, &node_of(charter).1).is_ok_and(|left| left.is_empty());
+    let mut patience = if is_first { FIRST } else { IDLE };
     loop {
-        idle(roll).await;
+        idle(roll, std::mem::replace(&mut patience, IDLE)).await;
         let (node, shelf) = node_of(charter);
         let mut left = open_leases(charter, &shelf)?;
         // What an heir could not undo stays for `kbo recover`. But only this Job would release the pod without it.
@@ -112,13 +117,13 @@ async fn serve(api: &Api, charter: &Charter, roll: &File) -> Result<(), NodeErro
 }
 
 /// Locks the roll once no agent runs, and none is expected.
-async fn idle(roll: &File) {
-    let mut since = Instant::now();
+async fn idle(roll: &File, patience: Duration) {
+    let mut until = Instant::now() + patience;
     loop {
         match roll.try_lock() {
-            Ok(()) if Sign::Dismissed.is_set() || since.elapsed() > IDLE => return,
+            Ok(()) if Sign::Dismissed.is_set() || Instant::now() > until => return,
             Ok(()) => drop(roll.unlock()),
-            Err(_) => since = Instant::now(),
+            Err(_) => until = Instant::now() + IDLE,
         }
         sleep(LOOK).await;
     }

@@ -19,6 +19,8 @@ pub(crate) const TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount/to
 const AUTHORITY: &str = "/var/run/secrets/kubernetes.io/serviceaccount/ca.crt";
 
 const PATIENCE: Duration = Duration::from_secs(20);
+/// The pauses after which a request is sent again, if the server was busy or away.
+const PAUSES: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(1)];
 const PORTION: usize = 32 << 10;
 
 /// A client for one namespace.
@@ -93,6 +95,20 @@ impl Api {
         Self::judge(request.send().await.map_err(unreachable)?).await
     }
 
+    /// For requests that may take effect twice. Those that change a pod name its uid.
+    async fn insist(request: RequestBuilder) -> Result<Response, NodeError> {
+        for pause in PAUSES {
+            let Some(copy) = request.try_clone() else { break };
+            match copy.send().await {
+                Ok(busy) if busy.status().is_server_error() || busy.status() == StatusCode::TOO_MANY_REQUESTS => {}
+                Err(error) if !error.is_timeout() => {}
+                answer => return answer.map_err(unreachable),
+            }
+            tokio::time::sleep(pause).await;
+        }
+        request.send().await.map_err(unreachable)
+    }
+
     async fn judge(response: Response) -> Result<Option<Response>, NodeError> {
         match response.status() {
             StatusCode::NOT_FOUND => Ok(None),
@@ -109,7 +125,7 @@ impl Api {
     }
 
     async fn json(request: RequestBuilder) -> Result<Option<Value>, NodeError> {
-        let Some(response) = Self::send(request).await? else {
+        let Some(response) = Self::judge(Self::insist(request).await?).await? else {
             return Ok(None);
         };
         serde_json::from_slice(&response.bytes().await.map_err(unreachable)?).map_err(unreachable)
@@ -134,11 +150,9 @@ impl Api {
         // A deletion with a body takes its options from there alone.
         for (method, body) in [(Method::PATCH, patch), (Method::DELETE, json!({ "dryRun": ["All"] }))] {
             let request = self.change(method, object, &[("dryRun", "All")], &body);
-            let response = request.send().await.map_err(unreachable)?;
-            let is_denial = matches!(response.status().as_u16(), 400 | 403 | 422);
-            match Self::judge(response).await {
-                Err(error) if is_denial => return Ok(Some(error.message)),
-                answer => drop(answer?),
+            // A webhook that is down may deny with any status. That speaks against a stop, and against nothing else.
+            if let Err(error) = Self::judge(Self::insist(request).await?).await {
+                return Ok(Some(error.message));
             }
         }
         Ok(None)
@@ -262,5 +276,49 @@ impl Api {
             tokio::select! { _ = sending => {}, _ = receiving => {} }
         });
         Ok(near)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    /// A server that answers with one status after the other, and breaks the connection for 0.
+    async fn answering(statuses: &'static [u16]) -> Api {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let server = format!("http://{}", listener.local_addr().unwrap()).parse().unwrap();
+        tokio::spawn(async move {
+            for status in statuses {
+                let (mut client, mut request) = (listener.accept().await.unwrap().0, vec![]);
+                while !request.ends_with(b"}") {
+                    assert_ne!(client.read_buf(&mut request).await.unwrap(), 0);
+                }
+                if *status != 0 {
+                    let answer = format!("HTTP/1.1 {status} X\r\nConnection: close\r\nContent-Length: 2\r\n\r\n{{}}");
+                    client.write_all(answer.as_bytes()).await.unwrap();
+                }
+            }
+        });
+        Api {
+            client: Client::builder().no_proxy().tls_certs_only([]).build().unwrap(),
+            server,
+            namespace: "shop".to_owned(),
+            token: Some("token".to_owned().into()),
+        }
+    }
+
+    #[tokio::test]
+    async fn a_busy_server_is_asked_again_and_one_that_refuses_is_not() {
+        let delete = async |statuses| answering(statuses).await.delete("pods/kafka-0", json!({})).await;
+        assert_eq!(delete(&[429, 0, 200]).await, Ok(()));
+        assert!(delete(&[403, 200]).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn a_webhook_that_is_down_is_an_objection_and_no_error() {
+        let api = answering(&[500, 500, 500]).await;
+        assert!(api.objection("pods/kafka-0", json!({})).await.unwrap().is_some());
     }
 }

@@ -65,7 +65,7 @@ impl Pod {
         if !pod.is_deleted()
             && let Some(why) = self.api()?.objection(&self.path(), patch).await?
         {
-            let text = format!("a policy forbids holding or deleting the pod {name}: {why}");
+            let text = format!("Kubernetes would not let kbo hold or delete the pod {name}: {why}");
             return Err(state_error(text, WITHOUT_A_STOP));
         }
         if let Some(level) = &self.charter.drawn_level {
@@ -173,8 +173,10 @@ impl Pod {
             // Kafka's tools need a quorum at any port.
             words.contains("--bootstrap-") || numbers.any(|number| ports.contains(&number))
         };
-        // A StatefulSet that was never changed has come up with its sidecars once.
-        let is_changed = set.0["metadata"]["generation"] != 1;
+        // A StatefulSet that was never changed has come up with its sidecars once, unless it has adopted older pods.
+        let born = |object: &Value| text(&object["metadata"]["creationTimestamp"]).to_owned();
+        let has_adopted = matches!(self.object().await, Ok(Some(now)) if born(&now.0) < born(&set.0));
+        let is_changed = set.0["metadata"]["generation"] != 1 || has_adopted;
         for container in Vec::from_iter(pod.lasting_containers()) {
             let name = text(&container["name"]);
             for kind in ["readinessProbe", "startupProbe"] {

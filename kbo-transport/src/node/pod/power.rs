@@ -155,7 +155,9 @@ impl Pod {
         };
         shell.ended().await;
         sleep(REPORTS).await;
-        while self.signal_again().await.is_ok() || !self.are_locks(LogDirLock::Free) {
+        // Without other containers to wait for, the kubelet's report is as early, and it is certain.
+        let is_alone = pod.lasting_containers().count() == 1;
+        while self.signal_again().await.is_ok() || is_alone || !self.are_locks(LogDirLock::Free) {
             sleep(10 * LOOK).await;
         }
         self.amend(pod, "annotations", json!({ ENDED: format!("{:.0}", Timestamp::now()) }))

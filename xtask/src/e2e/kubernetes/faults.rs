@@ -104,19 +104,23 @@ fn alone(site: &mut Site, line: &str, step: &str, agents: Option<&str>) -> Resul
 
 /// The Job must not wait for a stop that was never requested.
 fn undeleted(site: &mut Site) -> Result<()> {
+    // Half a second lies between the finalizer and the signal, so the processes are looked up before.
+    const SCRIPT: &str = r#"agents=$(ours '/kbo-agent/kbo [a]gent')
+        exec 3< <(exec timeout 5m kubectl -n plain get pod kafka-2 --watch -o 'jsonpath={.metadata.finalizers}{"\n"}' 2>&-); watch=$!
+        read -ru 3; kill -CONT $KBO; grep -q kbo/hold <&3; kill -9 $KBO $agents; kill $watch"#;
     let (digest, pods) = (site.write()?, site.pods()?);
-    let kbo = site
+    let mut kbo = site
         .kbo
         .with("KBO_ENGINE_STOP_TIMEOUT_SECONDS", "3600")
         .spawn(&site.words(COLD))?;
-    site.admin(&format!(
-        "{OURS}; kubectl wait pod kafka-2 --timeout 5m --for 'jsonpath={{.metadata.finalizers[0]}}=kbo/hold'
-        kill -9 {} $(ours '/kbo-agent/kbo [a]gent')",
-        kbo.pid()
-    ))?;
+    ensure!(kbo.says("phase=preflight")?, "the backup has not begun");
+    kbo.signal("-STOP")?;
+    site.admin(&format!("KBO={}; {OURS}; {SCRIPT}", kbo.pid()))?;
     settled(site)?;
     site.expect(0, "recover")?;
     ensure!(site.pods()? == pods, "a pod was stopped");
+    let suspended = site.admin("kubectl exec kafka-2 -- sh -c \"grep -l '^State:.T' /proc/[0-9]*/status; true\"")?;
+    ensure!(suspended.is_empty(), "these stay suspended: {suspended}");
     site.has(&digest)
 }
 
