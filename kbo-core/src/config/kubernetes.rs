@@ -19,6 +19,10 @@ pub struct RawKubernetes {
     pub context: Option<String>,
     /// Service account of the agents' Jobs, which `kbo role` defines. Default kbo.
     pub service_account: Option<String>,
+    /// Request and limit of each agent, in thousandths of a processor. Default: a request of 10m, and Kafka's limit.
+    pub agent_millicpu: Option<u32>,
+    /// Request and limit of each agent's memory, in MiB. Default: a request of 64Mi, and a limit of 512Mi.
+    pub agent_memory_mib: Option<u32>,
 }
 
 impl RawKubernetes {
@@ -37,6 +41,10 @@ pub struct Namespace {
     pub context: Option<String>,
     /// `kubernetes.service_account`
     pub service_account: String,
+    /// `kubernetes.agent_millicpu`
+    pub agent_millicpu: Option<u32>,
+    /// `kubernetes.agent_memory_mib`
+    pub agent_memory_mib: Option<u32>,
 }
 
 impl Namespace {
@@ -49,6 +57,8 @@ impl Namespace {
             name: object("kubernetes.namespace", name)?,
             context: context.filter(|name| !name.is_empty()).map(str::to_owned),
             service_account: "kbo".to_owned(),
+            agent_millicpu: None,
+            agent_memory_mib: None,
         })
     }
 }
@@ -87,6 +97,8 @@ pub(super) fn access(raw: &Raw, node: &RawNode) -> Result<PodAccess, ConfigError
     if let Some(account) = &given.service_account {
         namespace.service_account = object("kubernetes.service_account", account)?;
     }
+    namespace.agent_millicpu = given.agent_millicpu;
+    namespace.agent_memory_mib = given.agent_memory_mib;
     let container = node.container.as_ref().and_then(RawNodeContainer::name);
     let container = container.map(|name| object(&format!("node.{}.container", node.name), name));
     Ok(PodAccess {

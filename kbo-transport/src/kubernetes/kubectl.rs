@@ -65,6 +65,18 @@ impl Kubectl {
         self.context.get_or_init(current).await.as_deref()
     }
 
+    /// The address of that context's API server.
+    pub async fn server(&self) -> Option<String> {
+        self.context().await?;
+        let arguments = [
+            "config",
+            "view",
+            "--minify",
+            "--output=jsonpath={.clusters[0].cluster.server}",
+        ];
+        self.call(&arguments, &[]).await.ok()
+    }
+
     /// The options with which a user's kubectl, or kbo, means the same namespace.
     pub(crate) fn options(&self) -> String {
         let context = self

@@ -238,11 +238,23 @@ impl PodObject {
         sources
     }
 
-    pub(crate) fn names_id(variable: &str) -> bool {
-        matches!(
-            variable,
-            "CLUSTER_ID" | "KAFKA_CLUSTER_ID" | "KRAFT_CLUSTER_ID" | "KAFKA_KRAFT_CLUSTER_ID"
-        )
+    fn names_id(variable: &str) -> bool {
+        variable.contains("CLUSTER") && variable.ends_with("ID")
+    }
+
+    /// Whether this is Kafka's cluster id. Unless the images know the name, the value must look like an id that Kafka has drawn.
+    pub(crate) fn is_id(variable: &str, value: &str) -> bool {
+        let is_known = [
+            "CLUSTER_ID",
+            "KAFKA_CLUSTER_ID",
+            "KRAFT_CLUSTER_ID",
+            "KAFKA_KRAFT_CLUSTER_ID",
+        ]
+        .contains(&variable);
+        let is_drawn = value.len() == 22
+            && value.contains(|c: char| c.is_ascii_uppercase())
+            && value.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
+        !value.contains('$') && (is_known || Self::names_id(variable) && is_drawn)
     }
 }
 

@@ -295,7 +295,6 @@ impl Engine {
             store,
             name,
             engine: self.host.clone(),
-            namespace: None,
             project,
             is_whole_project: whole_project(nodes).is_some(),
             folder,
@@ -306,7 +305,7 @@ impl Engine {
                 .iter()
                 .map(|placed| (placed.id.clone(), placed.name.clone()))
                 .collect(),
-            companions: vec![],
+            ..Origin::default()
         };
         survey.nodes.clone_from(nodes);
         let surveys = vec![(Site::Engine(self.host.clone()), survey)];

@@ -2,7 +2,7 @@
 
 use kbo_core::config::Namespace;
 use kbo_transport::kubernetes::Kubectl;
-use kbo_transport::survey::{Surveyed, of_namespace};
+use kbo_transport::survey::{Survey, Surveyed, of_namespace};
 
 use super::origin::{self, Origin};
 use super::{Drafting, Found, Located, Site, clusters, noted, of_note, several};
@@ -40,6 +40,10 @@ impl Pods {
         let mut place =
             Namespace::new(&self.namespace, context.as_deref()).map_err(|error| Error::usage(error.to_string()))?;
         place.service_account = std::env::var("KBO_KUBERNETES_SERVICE_ACCOUNT").unwrap_or(place.service_account);
+        // Loading the configuration rejects what is no number.
+        let number = |name| std::env::var(name).ok()?.parse().ok();
+        place.agent_millicpu = number("KBO_KUBERNETES_AGENT_MILLICPU");
+        place.agent_memory_mib = number("KBO_KUBERNETES_AGENT_MEMORY_MIB");
         Ok(place)
     }
 
@@ -55,7 +59,8 @@ impl Pods {
     }
 
     async fn find_in(&self, place: &Namespace) -> Result<Found, Error> {
-        let surveyed = of_namespace(&Kubectl::new(place.clone())).await;
+        let kubectl = Kubectl::new(place.clone());
+        let (surveyed, server) = tokio::join!(of_namespace(&kubectl), kubectl.server());
         let (mut survey, started) =
             surveyed.map_err(|error| Error::new(Outcome::Refused, &error.message).maybe_hint(error.hint))?;
         let (mut all, namespace) = (clusters::apart(&survey), &place.name);
@@ -96,7 +101,10 @@ impl Pods {
                 false => reasons.join("; "),
             }));
         };
-        let origin = origin_of(place, &nodes, is_alone)?;
+        let origin = Origin {
+            server,
+            ..origin_of(place, &nodes, is_alone)?
+        };
         survey.nodes = nodes;
         Ok(Found {
             surveys: vec![(Site::Namespace(place.clone()), survey)],
@@ -134,7 +142,15 @@ impl Pods {
                         )),
                         ..of_note(&known, None, &[])?
                     },
-                    None => noted(found, &[]).await?,
+                    None => {
+                        let siblings = Vec::from_iter(found.surveys.iter().flat_map(|(_, survey)| left_out(survey)));
+                        let located = noted(found, &[]).await?;
+                        let warnings = Vec::from_iter(located.warning.into_iter().chain(siblings));
+                        Located {
+                            warning: (!warnings.is_empty()).then(|| warnings.join("; ")),
+                            ..located
+                        }
+                    }
                 }
             }
             // Pods that are down or gone cannot be recognised. Each node says for itself what is wrong with it.
@@ -157,6 +173,15 @@ impl Pods {
             .for_each(|pod| pod.namespace = place.clone());
         Ok(located)
     }
+}
+
+/// A warning for each pod that has the StatefulSet of a node, and is none itself. Preflight only knows that a member is missing.
+fn left_out(survey: &Survey) -> impl Iterator<Item = String> {
+    let set_of = |pod: &str| pod.rsplit_once('-').map(|(set, _)| set.to_owned());
+    let sets = Vec::from_iter(survey.nodes.iter().filter_map(|node| set_of(&node.container)));
+    let siblings =
+        (survey.ignored.iter()).filter(move |left| set_of(&left.container).is_some_and(|set| sets.contains(&set)));
+    siblings.map(|left| format!("the pod {} is left out: {}", left.container, left.why))
 }
 
 /// The notes of the clusters in a namespace that have such a pod.
@@ -189,6 +214,7 @@ fn origin_of(place: &Namespace, nodes: &[Surveyed], is_alone: bool) -> Result<Or
         name,
         engine: place.context.clone().unwrap_or_default(),
         namespace: Some(place.name.clone()),
+        server: None,
         project: None,
         is_whole_project: is_alone,
         folder: None,

@@ -43,7 +43,7 @@ pub(super) fn store(name: &str, is_another: impl Fn(&Origin) -> bool) -> Result<
     Ok(store)
 }
 
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct Origin {
     #[serde(skip)]
     pub(super) store: PathBuf,
@@ -52,6 +52,9 @@ pub(super) struct Origin {
     pub(super) engine: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) namespace: Option<String>,
+    /// The API server of that context. It does not choose the store, since a Kubernetes that is built again may get another address.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) server: Option<String>,
     pub(super) project: Option<String>,
     /// False if the project has further clusters.
     pub(super) is_whole_project: bool,
@@ -219,7 +222,7 @@ impl Origin {
         socket(&self.engine) != socket(engine) || own.is_some_and(|own| Some(real(own)) != folder.map(real))
     }
 
-    /// The warning if the project has taken over the store of another folder, or does not get the store of its name.
+    /// The warning if the project has taken over the store of another folder or Kubernetes, or does not get the store of its name.
     pub(super) fn news(&self, known: Option<&Self>) -> Option<String> {
         let (store, name) = (self.store.display(), &self.name);
         let Some(known) = known else {
@@ -229,6 +232,14 @@ impl Origin {
                 shown(&other.file())
             ));
         };
+        if let (Some(before), Some(now)) = (&known.server, &self.server)
+            && before != now
+        {
+            return Some(format!(
+                "the store {store} was last used for {name} at {before}, and the context {} now leads to {now}; if that is another Kubernetes, give its context another name with `kubectl config rename-context`",
+                self.engine
+            ));
+        }
         let before = known.folder.as_ref().filter(|_| known.folder != self.folder)?.display();
         Some(format!(
             "the store {store} was last used for {name} in {before}; if that is another cluster, give one of them another name"

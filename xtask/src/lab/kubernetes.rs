@@ -34,6 +34,11 @@ impl Chart {
         nodes: 2,
         image: Image::APACHE,
     };
+    pub(crate) const LONE: Self = Self {
+        name: "lone",
+        nodes: 1,
+        image: Image::CONFLUENT,
+    };
     pub(crate) const STRIMZI: Self = Self {
         name: "strimzi",
         nodes: 1,

@@ -38,9 +38,12 @@ pub(super) async fn of(kubectl: &Kubectl, job: &Value, claims: &[&str]) -> Resul
         let (is_final, why) = obstacle(kubectl, name, pod.as_ref()).await?;
         if is_final || began.elapsed() > PATIENCE {
             let options = kubectl.options();
-            let hint = match why.contains("service account") {
-                true => format!("let an administrator run `{}`", kubectl.grant()),
-                false => format!("see `kubectl {options} get events`"),
+            let hint = if why.contains("service account") {
+                format!("let an administrator run `{}`", kubectl.grant())
+            } else if why.contains("cpu") || why.contains("memory") {
+                "choose amounts that the namespace allows, such as KBO_KUBERNETES_AGENT_MILLICPU=200 and KBO_KUBERNETES_AGENT_MEMORY_MIB=512".to_owned()
+            } else {
+                format!("see `kubectl {options} get events`")
             };
             return Err(
                 NodeError::new(NodeErrorKind::State, format!("the agent's pod does not start: {why}")).hint(hint),

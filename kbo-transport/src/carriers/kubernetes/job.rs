@@ -6,6 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use kbo_archive::work::WITHIN_LOG_DIR;
+use kbo_core::config::Namespace;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::text::quoted;
 use serde_json::{Value, json};
@@ -146,6 +147,29 @@ fn security(pod: &PodObject, kafka: &Value) -> (Value, Value) {
     (outer, inner)
 }
 
+/// The requests and limits of the container.
+fn resources(pod: &PodObject, kafka: &Value, namespace: &Namespace) -> Value {
+    let mut resources = json!({});
+    // With any request, the agent would rank above a Kafka that has none, and on a busy machine starve it until it loses its quorum.
+    if pod.0["status"]["qosClass"] != "BestEffort" {
+        resources["requests"] = json!({ "cpu": "10m", "memory": "64Mi" });
+        // A quota may demand limits.
+        resources["limits"] = picked(&kafka["resources"]["limits"], &["cpu"]);
+        resources["limits"]["memory"] = json!("512Mi");
+    }
+    for (name, amount, unit) in [
+        ("cpu", namespace.agent_millicpu, "m"),
+        ("memory", namespace.agent_memory_mib, "Mi"),
+    ] {
+        if let Some(amount) = amount {
+            for kind in ["requests", "limits"] {
+                resources[kind][name] = json!(format!("{amount}{unit}"));
+            }
+        }
+    }
+    resources
+}
+
 /// `env` and `envFrom`. Through them the agent sees the cluster id that the `next` pod will get, without a right to read Secrets.
 fn variables(next: &PodObject, charter: &Charter) -> (Vec<Value>, Vec<Value>) {
     let mut env = vec![json!({ "name": Charter::VARIABLE, "value": literal(&json!(charter).to_string()) })];
@@ -172,6 +196,7 @@ pub(super) fn manifest(
     pod: &PodObject,
     next: &PodObject,
     charter: &Charter,
+    namespace: &Namespace,
     program: &HashedBinary,
 ) -> Result<Value, NodeError> {
     let (kafka, claimed) = (pod.container(&charter.container), mounts(pod, charter)?);
@@ -198,9 +223,6 @@ pub(super) fn manifest(
             own["level"] = json!(level);
         }
     }
-    // A quota may demand limits.
-    let mut limits = picked(&kafka["resources"]["limits"], &["cpu"]);
-    limits["memory"] = json!("512Mi");
     let theirs = &pod.0["spec"];
     let labels = json!({ "app.kubernetes.io/name": "kbo-agent", "sidecar.istio.io/inject": "false" });
     // While Kafka is down, its machine looks idle to an autoscaler.
@@ -222,7 +244,7 @@ pub(super) fn manifest(
         "envFrom": env_from,
         "volumeMounts": mounts,
         "securityContext": inner,
-        "resources": { "requests": { "cpu": "10m", "memory": "64Mi" }, "limits": limits },
+        "resources": resources(pod, kafka, namespace),
         "terminationMessagePolicy": "FallbackToLogsOnError",
     });
     let spec = json!({

@@ -175,7 +175,8 @@ impl PodCarrier {
                     .into_iter()
                     .filter_map(|mount| pod.claim(mount)),
             );
-            arrival::of(&self.kubectl, &job::manifest(&pod, &next, &charter, program)?, &claims).await
+            let manifest = job::manifest(&pod, &next, &charter, &self.kubectl.namespace, program)?;
+            arrival::of(&self.kubectl, &manifest, &claims).await
         };
         arrival.await.map_err(|error| {
             if !pod.is_held() {

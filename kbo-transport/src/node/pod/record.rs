@@ -28,16 +28,16 @@ impl Pod {
         let (next, container) = (set.planned(self.name()), &self.charter.container);
         for (place, source) in next.id_sources(container).into_iter().enumerate() {
             if let Some(value) = source["value"].as_str() {
-                return Some(IdSource::new("StatefulSet", set.name(), text(&source["name"]), value))
-                    .filter(|_| !value.contains('$'));
+                let name = text(&source["name"]);
+                if PodObject::is_id(name, value) {
+                    return Some(IdSource::new("StatefulSet", set.name(), name, value));
+                }
+                continue;
             }
             let prefix = format!("{ID_PREFIX}{place}_");
             let taken = std::env::vars_os().find_map(|(name, value)| {
-                let name = name
-                    .to_str()?
-                    .strip_prefix(&prefix)
-                    .filter(|name| PodObject::names_id(name))?;
-                Some((name.to_owned(), value.into_string().ok()?))
+                let (name, value) = (name.to_str()?.strip_prefix(&prefix)?, value.to_str()?.trim());
+                PodObject::is_id(name, value).then(|| (name.to_owned(), value.to_owned()))
             });
             let Some((variable, value)) = taken else { continue };
             for (kind, whole, one) in [
@@ -48,7 +48,7 @@ impl Pod {
                     let key = object["key"]
                         .as_str()
                         .or(variable.strip_prefix(text(&source["prefix"])))?;
-                    return Some(IdSource::new(kind, text(&object["name"]), key, value.trim()));
+                    return Some(IdSource::new(kind, text(&object["name"]), key, &value));
                 }
             }
         }

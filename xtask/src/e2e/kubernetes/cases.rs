@@ -48,6 +48,22 @@ pub(super) const CASES: &[Case] = &[
     )
     .step_of(Chart::SPLIT.name)
     .long(),
+    Case::new("a_lone_pod_gets_agents_that_fit_its_namespace", fitted)
+        .step_of(Chart::LONE.name)
+        .long(),
+    Case::new("a_lone_pod_is_told_from_a_namesake_and_misses_its_sibling", recognised)
+        .step_of(Chart::LONE.name)
+        .long(),
+    Case::new("a_lone_pod_gets_an_instant_backup_and_one_topic_back", |site| {
+        restored(site, "--instant")
+    })
+    .step_of(Chart::LONE.name)
+    .long(),
+    Case::new("a_lone_pod_comes_back_into_a_new_namespace", |site| {
+        reinstalled(site, "key id of the Secret cluster")
+    })
+    .step_of(Chart::LONE.name)
+    .long(),
     Case::new("bitnamis_pods_get_a_backup_and_one_topic_back", |site| {
         restored(site, "--cold")
     })
@@ -168,6 +184,46 @@ fn refusals(site: &mut Site) -> Result<()> {
     Ok(())
 }
 
+/// On a busy machine, an agent of a higher class would starve Kafka.
+fn fitted(site: &mut Site) -> Result<()> {
+    let kbo = site.spawn("check")?;
+    let classes = site.admin(
+        "timeout 2m sh -c 'until kubectl -n lone get pods -o name | grep -q kbo-; do :; done'
+        kubectl get pods -o 'jsonpath={.items[*].status.qosClass}'",
+    )?;
+    kbo.end()?.expect(0)?;
+    ensure!(classes == "BestEffort BestEffort", "Kafka and its agent are {classes}");
+
+    site.admin(
+        r#"echo '{"apiVersion":"v1","kind":"LimitRange","metadata":{"name":"team"},"spec":{"limits":[{"type":"Container",
+            "min":{"cpu":"200m"},"maxLimitRequestRatio":{"memory":"2"},"default":{"cpu":"1","memory":"2Gi"}}]}}' | kubectl create -f -
+        kubectl delete pod kafka-0 --now"#,
+    )?;
+    site.ready()?;
+    let refusal = site.expect(3, "check");
+    let fitting = site.kbo.with("KBO_KUBERNETES_AGENT_MILLICPU", "200");
+    let passed = (fitting.with("KBO_KUBERNETES_AGENT_MEMORY_MIB", "512")).expect(0, &site.words("check"));
+    site.admin("kubectl delete limitrange team")?;
+    refusal?.says("minimum cpu")?.says("KBO_KUBERNETES_AGENT_MILLICPU")?;
+    passed.map(drop)
+}
+
+fn recognised(site: &mut Site) -> Result<()> {
+    site.expect(0, "list")?;
+    site.admin("sed 's/10.96.0.1/&:443/' ${KUBECONFIG%/*}/lone.conf >namesake.conf")?;
+    let namesake = site.kbo.with("KUBECONFIG", site.kbo.scratch().join("namesake.conf"));
+    let moved = namesake.expect(0, &site.words("list"))?.says("rename-context");
+
+    site.admin("kubectl cordon node; kubectl scale statefulset kafka --replicas 2")?;
+    let listed = site.expect(0, "list");
+    site.admin(
+        "kubectl scale statefulset kafka --replicas 1; kubectl wait pod kafka-1 --for delete
+        kubectl delete pvc data-kafka-1; kubectl uncordon node",
+    )?;
+    listed?.says("kafka-1 is left out: it does not run")?;
+    moved.map(drop)
+}
+
 fn endangered(site: &mut Site) -> Result<()> {
     site.expect(0, "backup --instant")?;
     site.expect(0, "init --yes --force --out turned.toml")?;
@@ -277,7 +333,7 @@ fn on_old_claims(site: &mut Site) -> Result<()> {
 fn late(site: &mut Site) -> Result<()> {
     site.admin(
         r#"printf '#!/bin/sh\nsleep 0.25; exec /bin/grep "$@"' |
-            kubectl exec -i kafka-controller-1 -c kafka -- sh -c 'cd /usr/local/sbin; cat >grep; chmod +x grep'"#,
+            kubectl exec -i kafka-controller-1 -c kafka -- sh -c 'cd /usr/local/sbin; cat >grep; chmod +x grep; [ $(command -v grep) = $PWD/grep ]'"#,
     )?;
     let kbo = site.spawn("restart")?;
     let gap = site.admin(

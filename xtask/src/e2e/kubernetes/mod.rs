@@ -19,7 +19,7 @@ use site::Site;
 type Case = super::Case<Site>;
 
 /// The journey of a case is its chart.
-const CHARTS: [Chart; 4] = [Chart::PLAIN, Chart::SPLIT, Chart::BITNAMI, Chart::STRIMZI];
+const CHARTS: [Chart; 5] = [Chart::PLAIN, Chart::SPLIT, Chart::LONE, Chart::BITNAMI, Chart::STRIMZI];
 
 fn journeys(choice: &Choice) -> Vec<super::Journey<Site>> {
     let cases = [cases::CASES, faults::CASES, nightly::CASES].concat();
@@ -35,7 +35,8 @@ pub(crate) fn listed(choice: &Choice) -> Vec<(&'static str, Vec<&'static str>)> 
 }
 
 /// The beginnings of the names of all long cases. Those with the same one share a Kubernetes.
-pub(crate) const LONG: [&str; 8] = [
+pub(crate) const LONG: [&str; 9] = [
+    "a_lone_pod_",
     "split_pods_",
     "plain_pods_",
     "bitnamis_pods_",
