@@ -34,6 +34,8 @@ pub enum FindingKind {
     Other,
     /// A restart of the node would harm its data or its clients.
     HarmfulRestart,
+    /// kbo cannot tell whether a restart of the node keeps its data.
+    DoubtfulRestart,
 }
 
 /// A result of preflight.

@@ -93,3 +93,75 @@ impl fmt::Display for Hazard {
         }
     }
 }
+
+/// What is known of a start that kbo cannot call harmless.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct StartRisk {
+    /// The gravest reason.
+    pub doubt: Doubt,
+    /// Whether records that the node has written in its present set-up have outlived a start. That ends the doubt.
+    pub has_survivors: bool,
+    /// Whether the start can reach kbo's snapshots, and the data that a restore replaces.
+    pub is_exposed: bool,
+}
+
+/// Something in a node's start whose effect on the log dirs kbo cannot tell.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Doubt {
+    /// What it may do.
+    pub suspicion: Suspicion,
+    /// The program and its line, without arguments.
+    pub place: String,
+}
+
+/// What a start may do, the gravest first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Suspicion {
+    /// It writes into files that may be segments.
+    Overwrite,
+    /// It removes or moves what may be records.
+    Removal,
+    /// It runs a program that kbo cannot read.
+    Program,
+    /// It formats with arguments that kbo cannot resolve.
+    Format,
+}
+
+impl StartRisk {
+    /// A doubt about which nothing reassuring is known.
+    pub fn new(doubt: Doubt) -> Self {
+        Self {
+            doubt,
+            has_survivors: false,
+            is_exposed: true,
+        }
+    }
+}
+
+impl Doubt {
+    /// A suspicion, and the program that raises it.
+    pub fn new(suspicion: Suspicion, place: String) -> Self {
+        Self { suspicion, place }
+    }
+
+    #[doc(hidden)]
+    pub fn gravest(all: Vec<Self>) -> Option<Self> {
+        all.into_iter().min_by_key(|doubt| doubt.suspicion)
+    }
+}
+
+impl fmt::Display for Doubt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let place = &self.place;
+        match self.suspicion {
+            Suspicion::Overwrite => write!(f, "{place} may overwrite records"),
+            Suspicion::Removal => write!(f, "{place} may remove records"),
+            Suspicion::Program => write!(f, "kbo cannot read {place}"),
+            Suspicion::Format => write!(f, "kbo cannot resolve the arguments of {place}"),
+        }
+    }
+}

@@ -219,8 +219,17 @@ impl Operation {
 /// # Errors
 /// [`IllegalTransition`] if the event cannot occur in this phase.
 pub fn next(operation: Operation, phase: Phase, event: Event) -> Result<Phase, IllegalTransition> {
+    next_in(operation.phases(), operation, phase, event)
+}
+
+/// The same for a run whose phases have this order.
+pub(crate) fn next_in(
+    phases: &[Phase],
+    operation: Operation,
+    phase: Phase,
+    event: Event,
+) -> Result<Phase, IllegalTransition> {
     use Event::*;
-    let phases = operation.phases();
     let position = phases.iter().position(|p| *p == phase);
     match (phase, event, position) {
         (Phase::Idle, Begin, _) => Ok(phases[0]),

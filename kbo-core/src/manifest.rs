@@ -22,6 +22,10 @@ pub const STACK_FORMAT: u32 = 3;
 /// Oldest manifest format that this version reads.
 pub const OLDEST_FORMAT: u32 = 1;
 
+/// The caveats by which a backup is known that another command has made for its own safety. They are stored, so they never change.
+pub(crate) const BEFORE_A_START: &str = "kbo made this backup before a start that it doubted";
+pub(crate) const BEFORE_A_RESTORE: &str = "kbo made this backup before a restore; `latest` does not choose it";
+
 /// What a backup covers. Each kind has its own folder in the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -291,6 +295,16 @@ impl<'de> Deserialize<'de> for Sha256 {
 }
 
 impl Manifest {
+    /// Whether a restore has made it of the data that it replaced.
+    #[doc(hidden)]
+    pub fn precedes_restore(&self) -> bool {
+        self.caveats.iter().any(|caveat| caveat == BEFORE_A_RESTORE)
+    }
+
+    pub(crate) fn is_for_safety(&self) -> bool {
+        self.precedes_restore() || self.caveats.iter().any(|caveat| caveat == BEFORE_A_START)
+    }
+
     /// Damage found in the source data; empty if there was none.
     pub fn source_damage(&self) -> Vec<&str> {
         match &self.damage {

@@ -126,6 +126,7 @@ mistakes! {
     MembersStay: "a companion has to wait for the members that a backup has left in its group",
     NothingRenewed: "the offsets of an old backup get no new period",
     WipedSnapshotDropped: "an agent removes the snapshot of a node that a start has wiped",
+    StartUnguarded: "a node whose start is in doubt is started on the only copy of its records",
 }
 
 impl From<Planted> for Mistake {

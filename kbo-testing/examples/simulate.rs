@@ -1,7 +1,7 @@
 //! Plays seeds of the simulation. `cargo xtask sim` runs this program.
 //!
 //! - `simulate seeds FIRST COUNT [KIND]...` plays a range, as scenarios of all kinds or of these: plain, proven, topic, reuse, stack, services,
-//!   streams, wipe.
+//!   streams, wipe, doubt.
 //! - `simulate faults COUNT [NAME]...` prints a table of the planted faults and the seeds that find them.
 //! - `simulate nodes COUNT` measures runs on a large cluster.
 //! - `simulate digest COUNT` prints a hash of all that happens in the first plays. It shows whether a faster simulation
@@ -64,9 +64,10 @@ fn seeds(first: u64, count: u64, kinds: &[&str]) -> ExitCode {
         Scenario::of_pods,
         Scenario::of_streams,
         Scenario::wiping,
+        Scenario::doubting,
     ];
     let all = [
-        "plain", "proven", "topic", "reuse", "stack", "services", "pods", "streams", "wipe",
+        "plain", "proven", "topic", "reuse", "stack", "services", "pods", "streams", "wipe", "doubt",
     ]
     .into_iter()
     .zip(scenarios);
@@ -113,6 +114,7 @@ fn nodes(count: usize) -> ExitCode {
         cuts: None,
         has_streams: false,
         wipes: false,
+        is_doubted: false,
         topic: None,
         shape: Shape::new(3, 0, count.saturating_sub(3).max(1)),
         policy: "no",

@@ -427,6 +427,8 @@ fn running(node: Member<'_>, id: i32, shape: Shape) -> NodeState {
         topic_ids: vec![],
         elsewhere_from_start: None,
         hazards: vec![],
+        start_risk: None,
+        has_lost_leases: false,
         wipes: false,
         wiped_at: None,
         frozen_by: None,

@@ -5,6 +5,7 @@ use jiff::Timestamp;
 use super::clock::wall_time;
 use super::packing::size_of;
 use super::state::{Image, NodeState};
+use kbo_core::hazard::{Doubt, StartRisk, Suspicion};
 use kbo_core::ids::NodeName;
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{
@@ -99,8 +100,16 @@ pub(super) fn of(
             .iter()
             .map(|stores| StreamsState::new(STATE_DIR.to_owned(), stores.clone()))
             .collect(),
+        start_risk: node.start_risk.clone(),
         exit_cause: node.fell.then(|| "java.lang.RuntimeException: injected".to_owned()),
     }
+}
+
+/// The risk of a start that runs a program of its own.
+pub fn doubtful_start(is_exposed: bool) -> StartRisk {
+    let mut risk = StartRisk::new(Doubt::new(Suspicion::Program, "`/prepare` in its command".to_owned()));
+    risk.is_exposed = is_exposed;
+    risk
 }
 
 fn log_dir_facts(node: &NodeState, index: usize, path: &str) -> LogDirFacts {

@@ -176,7 +176,10 @@ impl NodeData for FakeHost {
         if request.datasets.contains(&Dataset::Data) {
             self.at_rest(&mut world, "a snapshot")?;
         }
-        take(self.node(&mut world), &request.run, &request.datasets)
+        let node = self.node(&mut world);
+        node.keep_unsaved(&request.run);
+        work(node, &request.run).is_archived = false;
+        take(node, &request.run, &request.datasets)
     }
 
     async fn archive(&self, request: &ArchiveRequest, sink: &mut dyn ByteSink) -> Result<ArchiveReport, NodeError> {
@@ -206,6 +209,9 @@ impl NodeData for FakeHost {
         for chunk in packed.bytes.chunks(CHUNK) {
             breathe().await;
             sink.write(Bytes::copy_from_slice(chunk)).await.map_err(stream_failed)?;
+        }
+        if let Some(work) = self.node(&mut self.world()).work.get_mut(&request.run) {
+            work.is_archived |= request.dataset == Dataset::Data;
         }
         Ok(ArchiveReport {
             size: packed.bytes.len() as u64,
@@ -370,6 +376,10 @@ impl NodeData for FakeHost {
         };
         world.check_frozen(&self.name, self.cluster.clock().elapsed());
         for run in runs {
+            // In the moment of a start, its scripts have not run yet.
+            if self.node(&mut world).started_at < self.cluster.clock().elapsed() {
+                self.node(&mut world).keep_unsaved(&run);
+            }
             if keep != Keep::Nothing
                 && !matches!(request, CleanRequest::Orphans { .. })
                 && self.node(&mut world).is_swapped(&run)

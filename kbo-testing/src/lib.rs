@@ -34,6 +34,7 @@ mod violations;
 
 pub use clock::{FakeClock, breathe};
 pub use cluster::FakeCluster;
+pub use facts::doubtful_start;
 pub use faults::{Effect, Faults, Moment};
 pub use faulty::FaultyNode;
 pub use files::{FakeFile, FilesDir};

@@ -22,7 +22,11 @@ impl World {
             self.check_drop(name, run);
         }
         let node = self.nodes.get_mut(name)?;
-        if keep == Keep::Previous || keep == Keep::UntilReady && node.wiped().is_some() {
+        let is_of_restore = node
+            .work
+            .get(run)
+            .is_some_and(|work| !(work.staged.is_empty() && work.replaced.is_empty()));
+        if !is_of_restore && (keep == Keep::Previous || keep == Keep::UntilReady && node.wiped().is_some()) {
             node.keep_snapshot(run);
         }
         if node.lease.as_ref().is_some_and(|held| held.run == *run && !held.start) {
@@ -43,7 +47,7 @@ impl World {
         match &work.previous_of {
             Some(of) if !work.replaced.is_empty() => drop(node.previous.remove(of)),
             // After a swap back, the restored data are kept on request.
-            None if keep == Keep::Previous && work.replaced.is_empty() => {
+            None if keep == Keep::Previous && work.replaced.is_empty() && !node.previous.contains_key(run) => {
                 work.replaced = std::mem::take(&mut work.staged)
             }
             _ => {}
@@ -76,18 +80,31 @@ impl World {
 }
 
 impl NodeState {
+    /// Keeps a snapshot of which no archive was made, if a start has wiped the data.
+    pub(super) fn keep_unsaved(&mut self, run: &RunId) {
+        if self.wiped().is_some() && self.work.get(run).is_some_and(|work| !work.is_archived) {
+            self.keep_snapshot(run);
+        }
+    }
+
     /// Keeps the run's snapshot of Kafka's data as if it had replaced them.
     pub(super) fn keep_snapshot(&mut self, run: &RunId) {
-        let snapshot = self.work.get(run).and_then(|work| work.snapshot.get(&Dataset::Data));
-        if let Some(images) = snapshot.filter(|_| self.is_kafka()) {
-            let images = [(Dataset::Data, images.iter().cloned().map(Some).collect())].into();
-            self.previous.insert(
-                run.clone(),
-                Previous {
-                    until_ready: false,
-                    images,
-                },
-            );
+        let is_kafka = self.is_kafka();
+        let Some(work) = self.work.get_mut(run).filter(|work| is_kafka && !work.is_rescued) else {
+            return;
+        };
+        let Some(images) = work.snapshot.get(&Dataset::Data) else {
+            return;
+        };
+        let kept = Previous {
+            until_ready: false,
+            images: [(Dataset::Data, images.iter().cloned().map(Some).collect())].into(),
+        };
+        work.is_rescued = true;
+        if let Some(other) = self.previous.insert(run.clone(), kept) {
+            let mut later = (1..).map(|seconds| RunId::at(run.time() + std::time::Duration::from_secs(seconds)));
+            let free = later.find(|run| !self.previous.contains_key(run));
+            self.previous.extend(free.map(|run| (run, other)));
         }
     }
 }

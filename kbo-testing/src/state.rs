@@ -8,7 +8,7 @@ use jiff::SignedDuration;
 use super::clock::wall_time;
 use super::fencing::Fencing;
 use super::files::FilesDir;
-use kbo_core::hazard::Hazard;
+use kbo_core::hazard::{Hazard, StartRisk};
 use kbo_core::ids::{ClusterId, NodeName, RunId};
 use kbo_core::inventory::{Dataset, Role};
 use kbo_core::ports::node::{
@@ -32,6 +32,10 @@ pub struct Image {
 pub struct Work {
     /// The content of each dataset's directories when the snapshot was taken.
     pub snapshot: BTreeMap<Dataset, Vec<Image>>,
+    /// Whether an archive has been made of the snapshot's data.
+    pub is_archived: bool,
+    /// Whether a snapshot has become kept data.
+    pub is_rescued: bool,
     /// Unpacked and verified data that are ready for the swap.
     pub staged: BTreeMap<Dataset, Vec<Option<Image>>>,
     /// The data that the swap replaced.
@@ -123,6 +127,10 @@ pub struct NodeState {
     pub elsewhere_from_start: Option<u32>,
     /// What its start scripts show.
     pub hazards: Vec<Hazard>,
+    /// What they leave in doubt. If the node is exposed, a wipe takes kbo's files along.
+    pub start_risk: Option<StartRisk>,
+    /// Whether such a wipe has happened since an agent last looked at its leases.
+    pub(super) has_lost_leases: bool,
     /// Whether each start empties its log dirs and formats them again, whatever its scripts show.
     pub wipes: bool,
     /// When a start has last done that.
@@ -289,6 +297,11 @@ impl NodeState {
             image.files.retain(|name, _| name == "meta.properties");
         }
         self.wiped_at = Some(now);
+        if self.start_risk.as_ref().is_some_and(|risk| risk.is_exposed) {
+            self.work.clear();
+            self.previous.clear();
+            self.has_lost_leases = true;
+        }
     }
 
     /// When its present log dirs were formatted by a start.

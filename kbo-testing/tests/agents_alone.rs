@@ -37,6 +37,7 @@ fn killed_in(topic: Option<SingleTopic>, at: When, later: Option<(u64, FaultKind
         cuts: None,
         has_streams: false,
         wipes: false,
+        is_doubted: false,
         topic,
         boots_in: Duration::from_secs(2),
         on_mounts: false,

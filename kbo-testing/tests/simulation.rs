@@ -53,6 +53,11 @@ fn a_start_that_wipes_loses_no_snapshot() {
 }
 
 #[test]
+fn a_start_that_removes_all_within_its_reach_loses_no_record() {
+    play_all(Scenario::doubting);
+}
+
+#[test]
 fn nor_is_it_found_with_pods() {
     play_all(Scenario::of_pods);
 }
@@ -261,6 +266,7 @@ fn restored(shape: Shape, restore: Act) -> Scenario {
         cuts: None,
         has_streams: false,
         wipes: false,
+        is_doubted: false,
         topic: None,
         boots_in: Duration::from_secs(2),
         on_mounts: false,

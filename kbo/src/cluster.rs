@@ -267,7 +267,7 @@ impl Cluster {
     }
 
     /// Plans a backup: `BackupKind::Cluster` stops the cluster for seconds, `BackupKind::Config` stops nothing. If a node would not
-    /// survive a stop, the backup is an instant one, unless `settings.insists_on_cold` is set.
+    /// survive a stop, or kbo doubts that it would, the backup is an instant one, unless `settings.insists_on_cold` is set.
     ///
     /// ```no_run
     /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
@@ -282,8 +282,8 @@ impl Cluster {
         let orchestrator = &self.orchestrator_with(&[]);
         let preparing = orchestrator.prepare_backup(request);
         let mut plan = self.planned_with(orchestrator, preparing, of_files()).await?;
-        if plan.would_do_harm() && !orchestrator.settings.insists_on_cold {
-            plan = Box::pin(self.plan_instant_instead(orchestrator.clone(), request)).await?;
+        if !orchestrator.settings.insists_on_cold {
+            plan = Box::pin(self.plan_gentlest(plan, orchestrator.clone(), request)).await?;
         }
         if kind != BackupKind::Config {
             self.warn_of_unasked(&mut plan);

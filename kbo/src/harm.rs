@@ -28,8 +28,35 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const HELD: Duration = Duration::from_millis(30);
 
 impl Cluster {
-    /// Plans an instant backup in the place of a cold one that would do harm.
-    pub(crate) async fn plan_instant_instead(&self, cold: Orchestrator, request: BackupRequest) -> Result<Plan, Error> {
+    /// The plan of a backup whose mode nobody has chosen: an instant one if the cold one would do harm, or might and need not be.
+    pub(crate) async fn plan_gentlest(
+        &self,
+        mut cold: Plan,
+        planner: Orchestrator,
+        request: BackupRequest,
+    ) -> Result<Plan, Error> {
+        let is_doubt = |one: &Finding| one.kind == FindingKind::DoubtfulRestart && one.severity == Severity::Warning;
+        if !cold.would_do_harm() && !cold.findings().iter().any(is_doubt) {
+            return Ok(cold);
+        }
+        let instant = self.plan_instant_instead(planner, request).await?;
+        let refusal = instant.findings().iter().find(|one| one.severity == Severity::Refusal);
+        let Some(refusal) = refusal.filter(|_| !cold.would_do_harm()) else {
+            return Ok(instant);
+        };
+        let mut warning = Finding::warning(format!(
+            "the backup is a cold one, because an instant one is impossible: {}",
+            refusal.message
+        ));
+        warning.node.clone_from(&refusal.node);
+        let at = cold
+            .findings()
+            .partition_point(|finding| finding.severity > Severity::Note);
+        cold.prepared.findings.insert(at, warning);
+        Ok(cold)
+    }
+
+    async fn plan_instant_instead(&self, cold: Orchestrator, request: BackupRequest) -> Result<Plan, Error> {
         let orchestrator = self.freezing(cold)?;
         // Nobody has chosen a freeze, so nobody expects a refusal for one that comes too soon after the last.
         self.unless_interrupted(async { tokio::time::sleep(orchestrator.rest_left().await).await })
@@ -39,7 +66,7 @@ impl Cluster {
         let findings = &mut plan.prepared.findings;
         for finding in findings
             .iter_mut()
-            .filter(|one| one.kind == FindingKind::HarmfulRestart)
+            .filter(|one| matches!(one.kind, FindingKind::HarmfulRestart | FindingKind::DoubtfulRestart))
         {
             finding.severity = Severity::Warning;
             finding.message = format!("the backup is an instant one, because {}", finding.message);
@@ -51,7 +78,16 @@ impl Cluster {
 }
 
 impl Plan {
-    pub(crate) fn would_do_harm(&self) -> bool {
+    /// For the first start of a clone, whose records are all in a backup.
+    pub(crate) fn without_safeguard(mut self) -> Self {
+        self.prepared.plan.waive_safeguard();
+        self.prepared
+            .findings
+            .retain(|finding| finding.kind != FindingKind::DoubtfulRestart);
+        self
+    }
+
+    fn would_do_harm(&self) -> bool {
         let is_it = |one: &Finding| one.kind == FindingKind::HarmfulRestart && one.severity == Severity::Refusal;
         self.findings().iter().any(is_it)
     }

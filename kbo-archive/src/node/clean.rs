@@ -97,6 +97,16 @@ pub fn remove(dirs: &[DirSpec], request: &CleanRequest) -> Result<CleanReport, E
         kept: Vec::new(),
     };
     let mut first_error = None;
+    // For all log dirs at once, because their snapshots are of use only together.
+    match request {
+        CleanRequest::RunKeepingPrevious(run) if !rescue::is_of_restore(run, dirs) => {
+            dirs.iter().try_for_each(|dir| rescue::keep(run, dir))?;
+        }
+        CleanRequest::Run(run) | CleanRequest::RunKeepingPrevious(run) | CleanRequest::RunKeepingUntilReady(run) => {
+            rescue::keep_unsaved(run, dirs)?;
+        }
+        CleanRequest::Kept(_) | CleanRequest::Orphans { .. } => {}
+    }
     for spec in dirs {
         if let Err(error) = remove_one(spec, dirs, request, &mut report) {
             first_error.get_or_insert(error);
@@ -121,10 +131,8 @@ fn remove_one(spec: &DirSpec, all: &[DirSpec], request: &CleanRequest, report: &
         // An interrupted swap has part of the live data in this folder: finish or revert it first.
         swap::mend(run, spec)?;
         separate(&place, run, request)?;
-        match request {
-            CleanRequest::RunKeepingPrevious(_) => rescue::keep(run, spec)?,
-            CleanRequest::Orphans { .. } => rescue::keep_if_wiped(run, all)?,
-            _ => {}
+        if matches!(request, CleanRequest::Orphans { .. }) {
+            rescue::keep_if_wiped(run, all)?;
         }
         if spec.of_companion && !matches!(request, CleanRequest::Kept(_)) {
             let kept = companion::keep_written(run, all)?;

@@ -9,6 +9,8 @@
 //! `repair` mends one that was truncated all the same. `streams` sets the state of Kafka Streams applications aside. `origin` tells the
 //! next backup which archive a file came from.
 //!
+//! `shelter` moves the work folders out of the reach of a start, and `survivors` tells whether records have outlived one.
+//!
 //! [`files`] replaces small files in a directory, such as certificates, all or none.
 
 mod changes;
@@ -25,11 +27,15 @@ mod previous_name;
 pub mod recovery;
 mod repair;
 pub mod reuse;
+#[doc(hidden)]
+pub mod shelter;
 pub mod snapshot;
 pub mod stage;
 mod stage_marker;
 #[doc(hidden)]
 pub mod streams;
+#[doc(hidden)]
+pub mod survivors;
 pub mod swap;
 mod tails;
 pub mod work;

@@ -82,10 +82,14 @@ pub(crate) fn label(spec: &DirSpec, place: &Place, path: &Path) -> String {
         return Path::new(&spec.label).join(within).display().to_string();
     }
     let is_elsewhere = spec.path.as_path() != Path::new(&spec.label);
-    match path.strip_prefix(&place.beside).ok().filter(|_| is_elsewhere) {
-        Some(name) => Path::new(&spec.label).with_file_name(name).display().to_string(),
-        None => path.display().to_string(),
-    }
+    let mut parents = place.live.ancestors().zip(Path::new(&spec.label).ancestors());
+    let known = parents.find_map(|(here, there)| Some(there.join(path.strip_prefix(here).ok()?)));
+    known
+        .as_deref()
+        .filter(|_| is_elsewhere)
+        .unwrap_or(path)
+        .display()
+        .to_string()
 }
 
 /// Total size of the files in `dir`. Unreadable files count as zero.
@@ -111,7 +115,8 @@ pub(crate) fn keep(place: &Place, run: &RunId, why: Why) -> Result<Option<PathBu
         return Ok(Some(to));
     }
     let to = path(place, run, why);
-    let undone = if why == Why::Asked {
+    // A snapshot of the node's own data may have taken that name, after a start has wiped them.
+    let undone = if why == Why::Asked && !to.exists() {
         swap::undone(run, place)?.filter(|path| *path == Marker::dir(place, run))
     } else {
         None

@@ -252,8 +252,8 @@ fn unstage(place: &Place, run: &RunId) -> Result<(), Error> {
 fn prepare(place: &Place, run: &RunId) -> Result<PathBuf, Error> {
     unstage(place, run)?;
     // On a new machine, the parent of the target may be missing. Unlike the work folder, it stays.
-    if !place.is_mount_point {
-        fs::create_dir_all(&place.beside).at("create", &place.beside)?;
+    if let Some(parent) = place.live.parent() {
+        fs::create_dir_all(parent).at("create", parent)?;
     }
     place.create(run)?;
     Ok(Marker::dir(place, run))

@@ -22,6 +22,9 @@ pub(crate) struct Marker {
     pub(crate) label: String,
     /// Inode of the staged directory, which identifies it across renames.
     pub(crate) ino: u64,
+    /// Inode of the log dir that it replaces. A start may remove the staged directory, and make another.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) former: Option<u64>,
     /// For data that an earlier run replaced and kept: their name beside the live directory. `None` if the directory is
     /// in the work folder.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -105,6 +108,10 @@ impl Marker {
             run: run.clone(),
             label: label.to_owned(),
             ino: fs::symlink_metadata(&dir).at("access", &dir)?.ino(),
+            former: fs::symlink_metadata(&place.live)
+                .ok()
+                .filter(|_| place.is_log_dir())
+                .map(|live| live.ino()),
             kept_as: kept.and_then(|kept| kept.file_name()?.to_str()).map(str::to_owned),
             lacks_exchange: renames::probe_at(&place.folder(run), None)?.is_none(),
         };
@@ -123,6 +130,11 @@ impl Marker {
     /// Whether both directories stay, and their entries change places.
     pub(crate) fn goes_by_entries(&self, place: &Place) -> bool {
         place.is_mount_point || self.lacks_exchange
+    }
+
+    /// Whether `meta` belongs to the log dir that was live before the swap.
+    pub(crate) fn is_former(&self, meta: &fs::Metadata) -> bool {
+        Some(meta.ino()) == self.former
     }
 
     /// Whether `meta` belongs to the staged directory, rather than the live one. Both are on the same filesystem, so the

@@ -61,8 +61,13 @@ impl Side {
         if self.staged.goes_by_entries(&self.place) {
             return Ok(());
         }
+        let staged_at = look(&Marker::marker(&self.place, &self.staged.run))?.and_then(|marker| marker.modified().ok());
+        // A start may have made a new directory in the place of the staged one. An older one has somebody's data.
+        let is_known = self.live.as_ref().map_or(self.is_swapped(), |live| {
+            self.staged.is(live) || self.staged.is_former(live) || self.is_swapped() && live.created().ok() >= staged_at
+        });
         match look(&self.stage)? {
-            Some(other) if !self.is_swapped() && !self.staged.is(&other) => Err(Error::State {
+            Some(other) if !is_known && !self.staged.is(&other) => Err(Error::State {
                 what: format!(
                     "neither {} nor {} is the directory that was staged",
                     self.place.live.display(),
@@ -380,7 +385,8 @@ fn set_of(place: &Place, staged: &Marker) -> Result<Option<Set>, Error> {
             None => Contents::last_live(&place.folder(&staged.run)).map(Some),
         };
     }
-    let is_staged = look(&place.live)?.is_some_and(|live| staged.is(&live));
+    let is_staged = look(&place.live)?.is_some_and(|live| staged.is(&live))
+        || look(&staged.stands(place))?.is_some_and(|other| staged.is_former(&other));
     Ok(Some(if is_staged { Set::Staged } else { Set::Former }))
 }
 

@@ -22,6 +22,7 @@ use crate::disk::regular::open_unlinked;
 use crate::disk::tree::{is_gone, optional};
 use crate::disk::{claim, renames};
 use crate::error::{At, Error};
+use crate::node::shelter;
 
 pub use crate::kafka::rules::WITHIN_LOG_DIR;
 
@@ -60,7 +61,7 @@ pub(crate) fn within(is_log_dir: bool) -> &'static str {
 pub struct Place {
     /// The directory itself, which need not exist.
     pub live: PathBuf,
-    /// The directory that contains the work folders and kept data: the parent, or a subfolder of a mount point.
+    /// The directory that contains the work folders and kept data: the parent, a shelter above it, or a subfolder of a mount point.
     pub beside: PathBuf,
     /// Whether a filesystem, or part of one, is mounted there. Then the directory cannot be renamed, but its contents
     /// can.
@@ -94,7 +95,7 @@ impl Place {
         let is_mount_point = is_mount_point(&live, parent);
         let beside = match is_mount_point {
             true => live.join(within(spec.is_log_dir())),
-            false => parent.to_owned(),
+            false => shelter::of(&live).unwrap_or_else(|| parent.to_owned()),
         };
         let place = Self {
             beside,
@@ -114,7 +115,7 @@ impl Place {
 
     /// Refuses work folders that other users can access.
     fn check(&self) -> Result<(), Error> {
-        if self.is_mount_point {
+        if self.is_mount_point || shelter::is_one(&self.beside) {
             self.check_one(&self.beside, 0)?;
         }
         self.check_one(&self.root(), 4)
@@ -163,14 +164,14 @@ impl Place {
 
     /// Syncs the folder beside the directory, which makes renames in it durable.
     pub(crate) fn sync_beside(&self) -> Result<(), Error> {
-        if !self.is_mount_point {
+        if !self.is_mount_point && !shelter::is_one(&self.beside) {
             return sync_dir(&self.beside);
         }
         match sync_dir(&self.beside) {
             Err(Error::Io { source, .. }) if is_gone(&source) => {}
             synced => synced?,
         }
-        sync_dir(&self.live)
+        self.beside.parent().map_or(Ok(()), sync_dir)
     }
 
     /// Whether the directory contains anything besides kbo's own files and `lost+found`.
@@ -262,7 +263,7 @@ pub fn has_room_for(root: &Path) -> bool {
     beside.is_dir() || (is_within(beside) && beside.parent().is_some_and(Path::is_dir))
 }
 
-/// Removes the folder of all runs if it is empty, and the subfolder of a mount point that contains it.
+/// Removes the folder of all runs if it is empty, and the shelter or the subfolder of a mount point that contains it.
 pub fn tidy(root: &Path) {
     fs::remove_dir(root).ok();
     if let Some(beside) = root.parent().filter(|beside| is_within(beside)) {
@@ -271,7 +272,7 @@ pub fn tidy(root: &Path) {
 }
 
 fn is_within(folder: &Path) -> bool {
-    folder.ends_with(WITHIN_LOG_DIR) || folder.ends_with(FOLDER)
+    folder.ends_with(WITHIN_LOG_DIR) || folder.ends_with(FOLDER) || shelter::is_one(folder)
 }
 
 /// The directory that kbo must be able to write to for `dir`: the parent, or `dir` itself if it is a mount point.
@@ -373,7 +374,7 @@ const MAX_LINKS: usize = 40;
 ///
 /// Only follows links that nobody but root and this user can change. kbo works here with root's rights, and other links
 /// could lead it anywhere.
-fn resolve(path: &Path) -> Result<PathBuf, Error> {
+pub(super) fn resolve(path: &Path) -> Result<PathBuf, Error> {
     let normal = path.is_absolute() && !path.components().any(|part| matches!(part, Component::ParentDir));
     if !normal {
         return Err(Error::state(format!(

@@ -12,3 +12,4 @@ mod owners;
 mod round_trip;
 mod support;
 mod swapping;
+mod wiping;

@@ -218,11 +218,12 @@ fn a_swap_is_undone_after_a_reboot_that_numbers_devices_otherwise() {
 
 #[test]
 fn directories_of_which_neither_is_the_staged_one_are_not_moved() {
+    let third = Machine::broker();
     let (to, _, _) = staged_over_live();
     swap::swap(&other_run(), &to.dirs).unwrap();
     // Somebody has replaced the live directory with a third one.
     fs::rename(to.data(), to.data().with_file_name("aside")).unwrap();
-    fs::create_dir(to.data()).unwrap();
+    fs::rename(third.data(), to.data()).unwrap();
     let refused = swap::swap_back(&other_run(), &to.dirs);
     assert!(matches!(refused, Err(Error::State { .. })), "{refused:?}");
     assert!(staged(&to.dirs[0]).exists());

@@ -65,6 +65,12 @@ impl<H: Host> Agent<H> {
                     self.leases.drop_run(&duty.run);
                     (None, left_down)
                 }
+                // Whoever asks has no journal of that run, and could never end it.
+                DutyOutcome::Withheld => {
+                    self.leases.drop_run(&duty.run);
+                    let text = "it stays down, because its start may wipe its data; `kbo start` saves them first";
+                    (None, Some(text.to_owned()))
+                }
                 DutyOutcome::BySomebodyElse => {
                     self.leases.abandon(&duty.run);
                     continue;

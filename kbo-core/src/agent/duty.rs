@@ -45,7 +45,7 @@ pub struct Duty {
     /// Whether the run has just claimed the node and is still checking for a simultaneous claim by another centre.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub claiming: bool,
-    /// For a companion: how it comes back.
+    /// How it comes back.
     #[serde(default, skip_serializing_if = "Turn::is_default")]
     pub turn: Turn,
 }

@@ -163,8 +163,10 @@ impl<H: Host> Agent<H> {
     /// Fails if the lease is lost or the node reports an error.
     #[doc(hidden)]
     pub async fn extension<E: Extension>(&mut self, request: &E) -> Result<E::Reply, NodeError> {
+        let has_own_data = |duty: &Duty| duty.swapped.is_empty() && !duty.fired;
         match request.lease() {
-            LeaseRule::Check => self.still_holds()?,
+            LeaseRule::Read if self.leases.duties().iter().any(has_own_data) => {}
+            LeaseRule::Check | LeaseRule::Read => self.still_holds()?,
             LeaseRule::Own(run) => self.own(Some(run)).await?,
             LeaseRule::Take(run) => self.begin(run).await?,
         }
@@ -460,6 +462,7 @@ impl<H: Host> Agent<H> {
             if !planted::is(Planted::SwapNotInLease) {
                 duty.swapped.extend(&request.datasets);
             }
+            duty.turn.note_backup();
             duty.swapped.sort();
             duty.swapped.dedup();
         };
@@ -527,7 +530,10 @@ impl<H: Host> Agent<H> {
         self.standing.lets_go();
         if self.leases.is_ours(&run) {
             // The replaced data are removed now, so swapping back becomes impossible.
-            self.leases.note(&run, self.times.grace, |duty| duty.swapped.clear())?;
+            self.leases.note(&run, self.times.grace, |duty| {
+                duty.swapped.clear();
+                duty.turn.withhold();
+            })?;
         }
         let report = self.node.clean(&request).await?;
         if self

@@ -9,11 +9,13 @@ use super::duty::Duty;
 use super::host::Host;
 use super::leases::Leases;
 use crate::ids::RunId;
+use crate::inventory::Dataset;
 use crate::planted::{self, Mistake, Planted};
 use crate::ports::clock::Clock;
+use crate::ports::container::Precaution;
 use crate::ports::node::{
-    CleanRequest, ContainerNow, KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind, StartOutcome, StartedAlone,
-    StopRequest, SwapRequest,
+    CleanRequest, ContainerNow, KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind, SnapshotRequest, StartOutcome,
+    StartedAlone, StopRequest, SwapRequest,
 };
 use crate::whose::disturbance;
 
@@ -139,7 +141,7 @@ async fn undo_one(node: &dyn Host, leases: &mut Leases, duty: &Duty, limits: &Un
             false
         }
         DutyOutcome::BySomebodyElse => true,
-        DutyOutcome::Failed(_) => false,
+        DutyOutcome::Withheld | DutyOutcome::Failed(_) => false,
     }
 }
 
@@ -154,6 +156,8 @@ pub(super) enum DutyOutcome {
     },
     /// Somebody else has taken over the duty.
     BySomebodyElse,
+    /// The node stays down, because its start may wipe the only copy of its records. The duty remains.
+    Withheld,
     /// Failed; the duty remains.
     Failed(String),
 }
@@ -249,6 +253,10 @@ async fn start_again(
         return DutyOutcome::BySomebodyElse;
     }
     let (mut left_down, mut started) = (None, None);
+    if duty.start && !is_safe_to_start(node, duty).await {
+        leases.yield_back(run);
+        return DutyOutcome::Withheld;
+    }
     if duty.start {
         let tried = AtomicBool::new(false);
         match persist(limits, clock, "start", || {
@@ -284,6 +292,21 @@ async fn start_again(
         leases.yield_back(run);
     }
     DutyOutcome::Out { left_down, started }
+}
+
+/// Takes the precaution that the run has asked for, as far as a node can.
+async fn is_safe_to_start(node: &dyn Host, duty: &Duty) -> bool {
+    let Some(precaution) = duty.turn.precaution.filter(|_| !duty.agreed) else {
+        return true;
+    };
+    if node.state().await.is_ok_and(|state| state.is_up()) || planted::is(Mistake::StartUnguarded) {
+        return true;
+    }
+    let request = SnapshotRequest {
+        run: duty.run.clone(),
+        datasets: vec![Dataset::Data],
+    };
+    precaution == Precaution::Snapshot && node.snapshot(&request).await.is_ok()
 }
 
 enum Started {

@@ -60,6 +60,8 @@ pub struct Facts {
     pub(super) lineage: Option<Lineage>,
     /// For a backup: the backups that its rotation keeps because of a reformat.
     pub(super) spared: BTreeSet<BackupId>,
+    /// For a backup that another run makes for its own safety: the caveat that says so.
+    pub(super) occasion: Option<&'static str>,
 }
 
 impl Facts {
@@ -80,6 +82,7 @@ impl Facts {
             starts_restored: false,
             lineage: None,
             spared: BTreeSet::new(),
+            occasion: None,
         }
     }
 

@@ -11,7 +11,9 @@ use crate::inventory::{Member, Node, Role};
 use crate::machine::Operation;
 use crate::plan::{Leftovers, Overlap, Plan, Prior, Step};
 use crate::ports::node::ContainerState;
-use crate::preflight::{Finding, Purpose, Topics, harmed_by, in_tmpfs_volumes, refuses, supervised_by_another};
+use crate::preflight::{
+    Finding, Purpose, Topics, doubted_in, harmed_by, in_tmpfs_volumes, refuses, supervised_by_another,
+};
 use crate::replaced::Kept;
 use crate::text::some_of;
 
@@ -19,13 +21,17 @@ impl Orchestrator {
     /// Completes the plan from the facts: groups, leftovers of earlier runs, and the rotation at the end.
     pub(super) fn prepared(&self, mut plan: Plan, mut look: Look) -> Prepared {
         look.findings.extend(self.judge_companions(&plan, &look));
+        let names = self.cluster.start_order().iter().map(|node| &node.name);
+        let nodes = Vec::from_iter(names.map(|name| (name, look.facts.node(name))));
+        plan.guard(&nodes, self.settings.trusts_restarts);
         for node in self.cluster.start_order() {
             let facts = look.facts.node(&node.name);
             look.findings
                 .extend(facts.and_then(|facts| crate::preflight::hindered(&plan, node, facts)));
             let doubted = facts.filter(|_| !self.settings.trusts_restarts);
-            look.findings
-                .extend(doubted.and_then(|facts| harmed_by(&plan, node, facts)));
+            look.findings.extend(
+                doubted.and_then(|facts| harmed_by(&plan, node, facts).or_else(|| doubted_in(&plan, node, facts))),
+            );
         }
         let of_pods =
             crate::preflight::successors(&plan, self.cluster.start_order(), |node| look.facts.node(&node.name));

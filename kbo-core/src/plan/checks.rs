@@ -24,6 +24,8 @@ pub(crate) enum Check {
     QuorumSurvives,
     /// No node was started between its stop and its snapshot.
     SnapshotsAtRest,
+    /// The records are in the store, if a start could wipe every copy on the nodes.
+    RecordsSaved,
     /// Stops again what others have started before the swaps.
     AllAtRest,
     /// No companion has come back by its own agent. One without data has no step that would notice.
@@ -82,8 +84,10 @@ impl Check {
             Check::NoReformat | Check::RecordsKept => {
                 plan.started_nodes().next().is_some()
                     && !plan.replaces_log_dirs()
-                    && plan.operation != Operation::Create
+                    && (plan.operation != Operation::Create || !plan.safeguard.doubted.is_empty())
             }
+            Check::RecordsSaved => plan.safeguard.saves_in_window(),
+            Check::ShareLock => !plan.safeguard.saves_in_window(),
             Check::TopicsGrown => plan.restores_cluster() && plan.companions.iter().any(|name| plan.starts(name)),
             _ => true,
         }
@@ -99,6 +103,7 @@ impl Check {
             Check::NoNewBroker if has_several => "before a controller stops, check that nobody has started a broker",
             Check::QuorumSurvives => "before a controller stops, check that the others are a quorum",
             Check::SnapshotsAtRest => "check that no node has run since its stop",
+            Check::RecordsSaved => "save the records in a backup, which goes once the start has proven harmless",
             Check::AllAtRest if plan.stops_anything() => {
                 "check that the nodes are still stopped, and stop any that has started"
             }

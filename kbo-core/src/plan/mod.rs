@@ -16,6 +16,7 @@ mod made;
 mod restore;
 mod reversal;
 mod runbook;
+mod safeguard;
 mod serving;
 mod shown;
 mod step;
@@ -35,6 +36,7 @@ use crate::ports::node::{ContainerState, NodeFacts};
 use crate::replaced::Kept;
 use crate::rotation::PlannedRotation;
 use crate::served::Baseline;
+use safeguard::Safeguard;
 use work::Work;
 
 pub use crate::machine::Mode;
@@ -46,6 +48,7 @@ pub use made::{PlannedContainer, PlannedFormat};
 pub use restore::Previous;
 pub use reversal::{Failing, Undo};
 pub(crate) use runbook::{Manner, Section};
+pub(crate) use safeguard::Saving;
 pub use serving::PlannedServing;
 pub use step::Step;
 pub(crate) use topics::{Choice, positions};
@@ -143,6 +146,8 @@ pub struct Plan {
     /// What the cluster holds when a run begins that stops or starts nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) baseline: Option<Box<Baseline>>,
+    #[serde(default, skip_serializing_if = "Safeguard::is_idle")]
+    pub(crate) safeguard: Safeguard,
 }
 
 /// Directories in the containers of companions.
@@ -211,6 +216,7 @@ impl Plan {
             topics: None,
             serving: None,
             baseline: None,
+            safeguard: Safeguard::default(),
         }
     }
 
@@ -336,6 +342,12 @@ impl Plan {
             && self
                 .steps()
                 .any(|step| is_it(step) && self.companion_of(step).is_none())
+    }
+
+    /// Whether a backup is made before the run, which may have to freeze the nodes.
+    #[doc(hidden)]
+    pub fn saves_ahead(&self) -> bool {
+        self.safeguard.saving == Some(Saving::Ahead)
     }
 
     /// Whether the plan stops any node.

@@ -8,6 +8,7 @@ use super::{Plan, PlannedPhase, Step};
 use crate::ids::RunId;
 use crate::machine::{Operation, Phase};
 
+/// If the plan's safeguard asks for it, the archives and the commit come before the start.
 const COLD_BACKUP: &[Section] = &[
     STOP,
     // Make sure that every node has stopped cleanly.
@@ -38,7 +39,8 @@ const RESTORE: &[Section] = &[
         .before(&[NoteSources])
         .manner(Manner::Watched),
     STOP.before(&[RecallRestore, ReadProducerIds]),
-    SWAP.before(&[AllAtRest]).after(&[CompanionsStayDown, NoMixedData]),
+    SWAP.before(&[AllAtRest, RecordsSaved])
+        .after(&[CompanionsStayDown, NoMixedData]),
     // Its steps include the proof that Kafka serves the backup.
     START
         .before(&[ReadRestored, UndoDeadRuns, BrokersWait])
@@ -58,11 +60,15 @@ const RESTORE: &[Section] = &[
 const STOP_NODES: &[Section] = &[STOP.guards(&[StoppedStayDown, NoNewBroker])];
 
 const START_NODES: &[Section] = &[
-    START.before(&[RecallRestore, UndoDeadRuns, BrokersWait]),
+    START.before(&[RecallRestore, UndoDeadRuns, BrokersWait, RecordsSaved]),
     SETTLE.after(&[RecordsKept, NoteUnproven, CompanionsReached, CompanionsRun, AllStarted]),
 ];
 
-const RESTART: &[Section] = &[STOP.guards(&[StoppedStayDown, NoNewBroker]), START, SETTLE];
+const RESTART: &[Section] = &[
+    STOP.guards(&[StoppedStayDown, NoNewBroker]),
+    START.before(&[UndoDeadRuns, BrokersWait, RecordsSaved]),
+    SETTLE,
+];
 
 const ROLLING_RESTART: &[Section] = &[
     // Restart one node at a time, each ready and every ISR whole before the next.
@@ -75,7 +81,7 @@ const ROLLING_RESTART: &[Section] = &[
 const CREATE: &[Section] = &[
     STOP,
     // Create containers. A container that is replaced is set aside.
-    Section::new(Phase::Creating, |work| work.create()),
+    Section::new(Phase::Creating, |work| work.create()).before(&[RecordsSaved]),
     START,
     SETTLE,
     CLEAN,

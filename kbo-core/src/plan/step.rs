@@ -88,6 +88,13 @@ pub enum Step {
 }
 
 impl Step {
+    pub(crate) fn snapshot_of_data(node: &NodeName) -> Self {
+        Self::Snapshot {
+            node: node.clone(),
+            datasets: vec![Dataset::Data],
+        }
+    }
+
     pub(crate) fn start(node: &NodeName) -> Self {
         Self::Start { node: node.clone() }
     }

@@ -90,12 +90,12 @@ pub struct StopRequest {
 pub struct Lease {
     /// How long to wait for a vanished caller before the undo.
     pub grace: Duration,
-    /// For a companion: how it comes back.
+    /// How it comes back.
     #[serde(default, skip_serializing_if = "Turn::is_default")]
     pub turn: Turn,
 }
 
-/// How the agent of a companion keeps the order of the stack, of which it sees nothing else.
+/// When an agent starts its container alone. That of a companion keeps the order of the stack, of which it sees nothing else.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Turn {
@@ -103,9 +103,30 @@ pub struct Turn {
     pub delay: Duration,
     /// Whether the run starts it before its point of no return. It may then remember what Kafka loses again, and is restarted.
     pub on_trial: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) precaution: Option<Precaution>,
+}
+
+/// What has to exist before a node is started that may wipe its data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Precaution {
+    Snapshot,
+    /// An agent cannot make one, so it leaves the node down.
+    Backup,
 }
 
 impl Turn {
+    /// A run that cleans up before it has started such a node may have seen it wipe.
+    pub(crate) fn withhold(&mut self) {
+        self.precaution = self.precaution.and(Some(Precaution::Backup));
+    }
+
+    /// A run swaps or starts a node only once it has made the backup.
+    pub(crate) fn note_backup(&mut self) {
+        self.precaution.take_if(|needed| *needed == Precaution::Backup);
+    }
+
     pub(crate) fn is_default(&self) -> bool {
         *self == Self::default()
     }

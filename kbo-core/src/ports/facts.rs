@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::hazard::Hazard;
+use crate::hazard::{Hazard, StartRisk};
 use crate::ids::{ClusterId, RunId};
 use crate::inventory::Dataset;
 use crate::manifest::Sha256;
@@ -72,6 +72,9 @@ pub struct NodeFacts {
     /// The state of a companion's Kafka Streams applications.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub streams: Vec<StreamsState>,
+    /// `None` if all that its start runs is known to leave the log dirs alone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start_risk: Option<StartRisk>,
 }
 
 impl NodeFacts {

@@ -1,11 +1,11 @@
-//! Findings about nodes that would not survive their next start.
+//! Findings about nodes that would not survive their next start, or might not.
 
 use super::supervisors::move_out;
 use super::{Finding, FindingKind};
-use crate::hazard::Hazard;
+use crate::hazard::{Doubt, Hazard};
 use crate::inventory::{Dataset, Node, Runner};
 use crate::machine::Operation;
-use crate::plan::Plan;
+use crate::plan::{Plan, Saving};
 use crate::ports::node::NodeFacts;
 
 const OVERRIDE: &str = "if kbo is wrong, --trust-restart overrides this";
@@ -17,8 +17,18 @@ fn hazards(facts: &NodeFacts) -> impl Iterator<Item = &Hazard> {
     facts.kafka.iter().flatten().flat_map(|setup| &setup.hazards)
 }
 
-fn is_formatted(facts: &NodeFacts) -> bool {
-    facts.log_dirs.iter().any(|dir| dir.meta.is_some())
+impl NodeFacts {
+    pub(crate) fn is_formatted(&self) -> bool {
+        self.log_dirs.iter().any(|dir| dir.meta.is_some())
+    }
+
+    /// The doubt about its next start, unless records have ended it.
+    pub(crate) fn doubt(&self) -> Option<&Doubt> {
+        self.start_risk
+            .as_ref()
+            .filter(|risk| !risk.has_survivors)
+            .map(|risk| &risk.doubt)
+    }
 }
 
 /// What the node does at each start, and how a container differs that does not.
@@ -51,7 +61,7 @@ pub(crate) fn wiped_by_its_start(node: &Node, facts: &NodeFacts) -> Option<Findi
         remade(node, &remedies)
     );
     let finding = Finding::refusal(format!("a start would wipe its data: {deeds}"));
-    (is_down && is_formatted(facts) && hazards(facts).any(Hazard::wipes)).then(|| finding.on(&node.name).hint(hint))
+    (is_down && facts.is_formatted() && hazards(facts).any(Hazard::wipes)).then(|| finding.on(&node.name).hint(hint))
 }
 
 /// The finding about a node whose start does harm, by what the plan does with it.
@@ -71,7 +81,7 @@ pub(crate) fn harmed_by(plan: &Plan, node: &Node, facts: &NodeFacts) -> Option<F
             ))
         }
         // A new container may have another command.
-        _ if plan.containers.contains_key(name) || !is_formatted(facts) => return None,
+        _ if plan.containers.contains_key(name) || !facts.is_formatted() => return None,
         _ if plan.starts(name) => wiped_by_its_start(node, facts).unwrap_or_else(|| Finding::warning(deeds)),
         operation if operation.makes_backup() => {
             Finding::note(text).hint(format!("a restore needs a stop: for that, {remade}; {OVERRIDE}"))
@@ -80,4 +90,47 @@ pub(crate) fn harmed_by(plan: &Plan, node: &Node, facts: &NodeFacts) -> Option<F
     };
     finding.kind = FindingKind::HarmfulRestart;
     Some(finding.on(name))
+}
+
+/// The finding about a node whose start kbo doubts, with what the plan does about that.
+pub(crate) fn doubted_in(plan: &Plan, node: &Node, facts: &NodeFacts) -> Option<Finding> {
+    const TRUST: &str = "if you know that the start is harmless, add --trust-restart";
+    let (name, safeguard) = (&node.name, &plan.safeguard);
+    let text = format!(
+        "it is in doubt whether its records survive a restart: {}",
+        facts.doubt()?
+    );
+    let finding = if safeguard.doubted.contains(name) {
+        let remedy = match (safeguard.saving, safeguard.exposed.is_empty()) {
+            (Some(Saving::InWindow), _) => {
+                "No copy on the node would be safe, so kbo saves them to the store before the start, and the window is longer"
+            }
+            (Some(Saving::Ahead), false) => {
+                "kbo first makes an instant backup, or else a cold one of the whole cluster"
+            }
+            (Some(Saving::Ahead), true) | (None, _) => "kbo keeps them where the start cannot reach them",
+        };
+        Finding::warning(format!("{text}. {remedy}")).hint(TRUST)
+    } else if plan.operation == Operation::Stop && plan.stops(name) {
+        Finding::warning(text)
+            .hint("start it with `kbo start`, which keeps them safe first, or run `kbo backup` while it is down")
+    } else if plan.operation == Operation::InstantBackup {
+        Finding::note(text).hint(TRUST)
+    } else {
+        return None;
+    };
+    Some(finding.on(name).of_kind(FindingKind::DoubtfulRestart))
+}
+
+/// What has to come before any change of a pod's template, because that replaces the pod.
+pub(super) fn before_a_new_pod(facts: &NodeFacts) -> Option<String> {
+    if let Some((_, remedies)) = described(facts) {
+        return Some(format!(
+            "do not replace the pod as it is: first let its StatefulSet start it {remedies}; then a cold backup needs no freeze"
+        ));
+    }
+    let text = |doubt| {
+        format!("run `kbo backup --cold` before you change its pods, because a new pod may wipe the data: {doubt}")
+    };
+    facts.doubt().map(text)
 }

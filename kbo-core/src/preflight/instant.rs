@@ -79,7 +79,9 @@ impl Judge<'_> {
                 .hint
                 .as_ref()
                 .map_or_else(|| COLD.to_owned(), |hint| format!("{hint}; {COLD}"));
-            self.refuse(node, error.message.clone()).advise(hint);
+            let first =
+                super::hazards::before_a_new_pod(facts).filter(|_| node.runner() == crate::inventory::Runner::Pod);
+            self.refuse(node, error.message.clone()).advise(first.unwrap_or(hint));
         }
         for dir in data(facts) {
             if let LinkProbe::Fails(why) = &dir.link {

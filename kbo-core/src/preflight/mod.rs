@@ -24,7 +24,7 @@ pub use crate::finding::{Finding, FindingKind, Severity};
 pub(crate) use companions::Stack;
 pub use degraded::Degraded;
 pub(crate) use degraded::{broken_partitions, is_leaderless};
-pub(crate) use hazards::{harmed_by, wiped_by_its_start};
+pub(crate) use hazards::{doubted_in, harmed_by, wiped_by_its_start};
 pub(crate) use locks::{Unlocked, other_directory};
 pub(crate) use log_dirs::{in_anonymous_volumes, in_tmpfs_volumes};
 pub(crate) use members::retired_partitions;

@@ -27,7 +27,7 @@ fn wipes(cluster: &FakeCluster) {
     cluster.with_all(|node| node.wipes = true);
 }
 
-async fn power(orchestrator: &Orchestrator, operation: Operation) -> Report {
+pub(crate) async fn power(orchestrator: &Orchestrator, operation: Operation) -> Report {
     let prepared = match operation {
         Operation::RollingRestart => orchestrator.prepare_rolling(&[], true).await,
         _ => orchestrator.prepare_power(operation, &[], false).await,

@@ -10,6 +10,7 @@ mod containers;
 #[cfg(feature = "thorough")]
 mod crashes;
 #[cfg(feature = "thorough")]
+mod doubts;
 mod faults;
 mod groups;
 #[cfg(feature = "thorough")]

@@ -53,6 +53,7 @@ impl Scenario {
                 };
             }
             Mistake::WipedSnapshotDropped => return Self::wiping(seed),
+            Mistake::StartUnguarded => return Self::doubting(seed),
             Mistake::UndoneBehindCompanions => {
                 // The third start is that of the database, so the application runs already.
                 let (who, what) = (Who::OfTheOperation, FaultKind::Interrupt);

@@ -17,7 +17,7 @@ use kbo_core::report::Outcome;
 const STARTS_ANYWAY: &str = "starts it anyway";
 
 /// The files of every node.
-type Content = BTreeMap<(NodeName, Dataset), Vec<Files>>;
+pub(super) type Content = BTreeMap<(NodeName, Dataset), Vec<Files>>;
 
 /// The state of the cluster before an act.
 pub(super) struct Before {
@@ -125,7 +125,7 @@ fn forgive_what_is_told(stage: &Stage, told: &[String]) {
 }
 
 /// Checks that a backup contains exactly this content.
-fn is_whole(store: &MemoryStore, id: &BackupId, content: &Content) -> Result<(), String> {
+pub(super) fn is_whole(store: &MemoryStore, id: &BackupId, content: &Content) -> Result<(), String> {
     let Some(manifest) = store.manifest_of(id) else {
         return Err(format!("{id} has no manifest"));
     };

@@ -67,6 +67,7 @@ fn played(scenario: &Scenario, is_told: bool) -> Played {
         (node.restart_policy, node.boots_in) = (scenario.policy, scenario.boots_in);
         node.mount_point = scenario.on_mounts;
         node.wipes = scenario.wipes && node.is_kafka();
+        node.start_risk = scenario.is_doubted.then(|| crate::doubtful_start(scenario.on_mounts));
         node.streams = (scenario.has_streams && !node.is_kafka()).then(Default::default);
         node.defined = Some(serde_json::json!({ "Image": "the first" }));
     });
@@ -210,13 +211,17 @@ async fn drive(stage: &Arc<Stage>, acts: &[Act]) -> Result<(), String> {
 
 /// Most rules presume that a start is harmless, so this has its own.
 async fn drive_wiping(stage: &Arc<Stage>, acts: &[Act]) -> Result<(), String> {
-    let mut outcomes = vec![];
+    let (mut outcomes, mut records) = (vec![], stage.cluster.content());
     for (number, act) in acts.iter().enumerate() {
+        if act.job == Job::Produce {
+            stage.cluster.write_records("later");
+            records = stage.cluster.content();
+        }
         stage.clock().sleep(Duration::from_secs(act.after)).await;
         outcomes.extend(commanded(stage, number, act).await?.0.map(|ended| ended.outcome));
     }
     stage.clock().sleep(CALM).await;
-    super::wipe::judge(stage, &outcomes)
+    super::wipe::judge(stage, &outcomes, &records)
 }
 
 /// Runs the commands of the act and of the second centre to their ends. The results are `None` if the centre died.

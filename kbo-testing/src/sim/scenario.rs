@@ -35,6 +35,8 @@ pub struct Scenario {
     pub has_streams: bool,
     /// Whether every start wipes a node.
     pub wipes: bool,
+    /// Whether kbo doubts these starts. In a mount point they then remove its files too.
+    pub is_doubted: bool,
     /// The commands for kbo, in order.
     pub acts: Vec<Act>,
     /// Determines the order of tasks that are ready at the same time.
@@ -273,6 +275,7 @@ impl Scenario {
             cuts: None,
             has_streams: false,
             wipes: false,
+            is_doubted: false,
             topic: None,
             policy: ["no", "no", "unless-stopped", "always"][dice.usize(..4)],
             boots_in: Duration::from_secs([2, 2, 2, 150][dice.usize(..4)]),

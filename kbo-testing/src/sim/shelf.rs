@@ -84,6 +84,15 @@ impl MemoryShelf {
         }
     }
 
+    /// The leases, unless a start has removed them since the last look.
+    fn remaining(&self) -> MutexGuard<'_, BTreeMap<LeaseName, Lying>> {
+        let are_gone = (self.cluster.world().nodes.get_mut(&self.node))
+            .is_some_and(|node| std::mem::take(&mut node.has_lost_leases));
+        let mut lying = self.board.lying();
+        lying.retain(|_, _| !are_gone);
+        lying
+    }
+
     fn room(&self) -> Result<(), NodeError> {
         let now = self.cluster.clock().elapsed();
         match self.cluster.world().nodes[&self.node].disk_full > now {
@@ -95,7 +104,7 @@ impl MemoryShelf {
 
 impl Shelf for MemoryShelf {
     fn list(&self) -> Result<Vec<LeaseName>, NodeError> {
-        Ok(self.board.lying().keys().cloned().collect())
+        Ok(self.remaining().keys().cloned().collect())
     }
 
     fn put(&mut self, slip: &LeaseName, duty: &Duty) -> Result<bool, NodeError> {
@@ -107,7 +116,7 @@ impl Shelf for MemoryShelf {
             lock: Arc::downgrade(&lock),
         };
         self.mine.insert(slip.run.clone(), (content, lock));
-        self.board.lying().insert(slip.clone(), lying);
+        self.remaining().insert(slip.clone(), lying);
         Ok(true)
     }
 
@@ -136,7 +145,7 @@ impl Shelf for MemoryShelf {
     }
 
     fn is_there(&self, slip: &LeaseName) -> bool {
-        self.board.lying().contains_key(slip)
+        self.remaining().contains_key(slip)
     }
 
     fn is_locked(&self, slip: &LeaseName) -> bool {

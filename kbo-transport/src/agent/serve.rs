@@ -131,7 +131,7 @@ impl Session {
         }
         let located = async {
             way::test().await?;
-            node.find_unmounted().await?;
+            node.locate().await?;
             node.lease_folder().await
         };
         let folder = match located.await {

@@ -3,11 +3,13 @@
 //! Kafka images contain all of Kafka's tools, and a properties file that describes a node. Only the command, and the
 //! scripts that it runs, show whether a container is a node.
 
+mod doubts;
 mod hazards;
 mod shell;
 
 use std::collections::BTreeMap;
 
+pub(crate) use doubts::is_of_vendor;
 pub(crate) use hazards::Premises;
 use shell::{PREFIXES, UNKNOWN, is_assignment};
 

@@ -50,7 +50,7 @@ pub(crate) use version::version_in;
 
 // Whether a container is a Kafka node at all, for the survey.
 pub(crate) use config::{TO_KRAFT, WITH_ZOOKEEPER};
-pub(crate) use launch::{Image, Launch, Premises, Starts};
+pub(crate) use launch::{Image, Launch, Premises, Starts, is_of_vendor};
 pub(crate) use sources::EffectiveConfig;
 pub(crate) use surroundings::MAX_FILE;
 

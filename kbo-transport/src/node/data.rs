@@ -4,6 +4,7 @@ use std::sync::PoisonError;
 
 use async_trait::async_trait;
 use jiff::Timestamp;
+use kbo_archive::snapshot::rescue;
 use kbo_archive::{clean, facts, kept, snapshot, swap};
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::data::reuse::{Delivery, ReuseReport, ReuseRequest, Scrutiny};
@@ -42,6 +43,7 @@ impl NodeData for LocalNode {
         }
         let (mut kafka, mut unit, mut freezer, mut exit_cause) = (None, None, None, None);
         let (mut needs, mut guests, mut sharers) = (vec![], Ok(vec![]), Sharers::default());
+        let mut start_risk = None;
         if let Ok(Some(found)) = &mut container {
             if found.facts.state == ContainerState::Running {
                 freezer = Some(self.freezer(found.home()).await);
@@ -63,8 +65,10 @@ impl NodeData for LocalNode {
                     deadlock = async { pod.deadlock(config.as_ref().ok()?).await }.await;
                 }
                 let mut setup = config.map(|config| self.setup(found, &config));
+                let version = kafka_version.as_deref();
+                let (of_scripts, risk) = self.judge_start(found, setup.as_ref().ok(), &around, version).await;
+                start_risk = risk;
                 if let Ok(setup) = &mut setup {
-                    let of_scripts = self.hazards(found, setup, &around, kafka_version.as_deref()).await;
                     setup.hazards.splice(..0, of_scripts.into_iter().chain(deadlock));
                 }
                 kafka = Some(setup);
@@ -110,6 +114,7 @@ impl NodeData for LocalNode {
             topics,
             log_dirs,
             exit_cause,
+            start_risk,
             guests: guests.inspect_err(|error| tracing::warn!(%error)).unwrap_or_default(),
         })
     }
@@ -144,7 +149,7 @@ impl NodeData for LocalNode {
         let copies = self.copies().take_if(|(of, _)| *of == run && !dirs.is_empty());
         let mut report = blocking(move || match copies {
             Some((_, mut mirror)) => mirror.take(None).and_then(|()| mirror.keep()),
-            None => snapshot::take(&run, &dirs),
+            None => rescue::keep_unsaved(&run, &dirs).and_then(|()| snapshot::take(&run, &dirs)),
         })
         .await?;
         self.note_snapshot(&request.run, &mut report);
@@ -162,7 +167,13 @@ impl NodeData for LocalNode {
             _ => 0,
         };
         let progress = self.progress_of(format!("archive {}", request.dataset), total);
-        streams::archive(request.clone(), (dirs, self.spec.role), progress, sink).await
+        let report = streams::archive(request.clone(), (dirs.clone(), self.spec.role), progress, sink).await?;
+        let run = request.run.clone();
+        blocking(move || {
+            rescue::note_archived(&run, &dirs);
+            Ok::<_, NodeError>(report)
+        })
+        .await
     }
 
     async fn reuse(&self, request: &ReuseRequest) -> Result<ReuseReport, NodeError> {

@@ -150,6 +150,15 @@ impl Inspected {
     pub(super) fn home(&self) -> &str {
         self.cgroup.as_deref().unwrap_or(&self.facts.id)
     }
+
+    /// The paths at which it has mounts.
+    pub(super) fn targets(&self) -> Vec<String> {
+        self.facts
+            .mounts
+            .iter()
+            .map(|mount| mount.destination.clone())
+            .collect()
+    }
 }
 
 // Implemented manually, because the environment must not be shown.

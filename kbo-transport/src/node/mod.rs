@@ -24,6 +24,7 @@ pub(crate) mod processes;
 pub(crate) mod service;
 mod serving;
 mod setup;
+mod shelter;
 mod spec;
 mod starting;
 mod streams;
@@ -68,6 +69,7 @@ pub(crate) use freezer::{
     Freezer,
     testing::{Frozen, Scripted},
 };
+pub(crate) use shelter::needs_shelter;
 pub use spec::NodeSpec;
 pub use switch::{SwitchProgram, serve_switch};
 pub(crate) use systemctl::Systemctl;

@@ -191,8 +191,13 @@ impl Restored {
             let nodes = self.copy.config().cluster.start_order().iter();
             let controllers = nodes.filter(|node| node.role.is_controller());
             let controllers: Vec<NodeName> = controllers.map(|node| node.name.clone()).collect();
-            self.run(async |copy| copy.plan_power(Power::start().only(&controllers)).await)
-                .await?;
+            self.run(async |copy| {
+                Ok(copy
+                    .plan_power(Power::start().only(&controllers))
+                    .await?
+                    .without_safeguard())
+            })
+            .await?;
             self.copy
                 .unless_interrupted(self.await_fencing(&controllers))
                 .await
@@ -206,7 +211,7 @@ impl Restored {
         }
         self.run(async |copy| {
             copy.note_unfinished_copy(None).await?;
-            copy.plan_power(Power::start()).await
+            Ok(copy.plan_power(Power::start()).await?.without_safeguard())
         })
         .await?;
         Ok(self.reports)

@@ -352,6 +352,25 @@ impl Drop for Running {
 }
 
 impl Ran {
+    /// The commands up to a restore that the message of a wipe names, as arguments. None if it names no restore.
+    pub(crate) fn ways_back(&self) -> Vec<Vec<&str>> {
+        let mut lines = self.stdout.lines().chain(self.stderr.lines());
+        let line = lines.find(|line| line.contains("change the command or script"));
+        let mut commands = vec![];
+        for command in line
+            .unwrap_or_default()
+            .split('`')
+            .filter_map(|text| text.strip_prefix("kbo "))
+        {
+            let is_restore = command.contains("restore");
+            commands.push(command.split(' ').chain(is_restore.then_some("--yes")).collect());
+            if is_restore {
+                return commands;
+            }
+        }
+        vec![]
+    }
+
     /// Returns the exit code; `None` if a signal ended the run.
     pub(crate) fn code(&self) -> Option<i32> {
         self.status.code()

@@ -172,6 +172,11 @@ impl Layout {
         self.folder.join("seals")
     }
 
+    /// An empty file that says that an archive has been made of the snapshot.
+    pub(super) fn archived(&self) -> PathBuf {
+        self.folder.join("archived")
+    }
+
     pub(crate) fn index(&self) -> PathBuf {
         self.folder.join("index.jsonl")
     }

@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use kbo_core::ids::RunId;
 
@@ -12,8 +13,10 @@ use crate::disk::output::set_attributes;
 use crate::disk::output::set_owner;
 use crate::disk::tree::{self, optional};
 use crate::error::{At, Error};
+use crate::kafka::rules::{self, DirClass};
 use crate::node::facts;
 use crate::node::previous_name::{self, Why};
+use crate::node::stage_marker::Marker;
 use crate::node::work::{DirSpec, Place};
 
 /// Whether the run has a complete snapshot of this directory.
@@ -21,37 +24,95 @@ pub fn exists(run: &RunId, spec: &DirSpec) -> bool {
     Place::of(spec).is_ok_and(|place| Layout::new(&place.folder(run)).index().exists())
 }
 
-/// Keeps the run's snapshots of a node's log dirs if one of them has lost the `meta.properties` that it had then.
+/// Keeps the run's snapshots of a node's log dirs if one of them has been wiped since.
 ///
 /// # Errors
 /// Fails if a snapshot cannot be read or copied.
 pub fn keep_if_wiped(run: &RunId, dirs: &[DirSpec]) -> Result<(), Error> {
-    const META: &str = "meta.properties";
-    let is_wiped = |place: Place| {
-        let now = fs::metadata(place.live.join(META)).ok().map(|meta| tree::mtime(&meta));
-        // Nothing can be made of a damaged index, and it must not keep the folder for ever.
-        let entries = index::read(&Layout::new(&place.folder(run))).into_iter();
-        let then = entries
-            .flat_map(|(_, all)| all.map_while(Result::ok))
-            .find(|entry| entry.path == META);
-        then.is_some_and(|then| Some(then.mtime) != now)
-    };
-    match dirs
-        .iter()
-        .filter(|dir| dir.is_log_dir())
-        .flat_map(Place::of)
-        .any(is_wiped)
-    {
-        true => dirs.iter().try_for_each(|dir| keep(run, dir)),
-        false => Ok(()),
+    // A restore changes the log dirs itself, but only once its archive is in a backup.
+    let is_saved = is_of_restore(run, dirs) && is_archived(run, dirs);
+    if is_saved || !log_dirs(dirs).any(|place| is_wiped(&place, run)) {
+        return Ok(());
     }
+    dirs.iter().try_for_each(|dir| keep(run, dir))
+}
+
+/// The same for snapshots of which no archive was made. Whoever removes or replaces a snapshot calls this first.
+///
+/// # Errors
+/// As for [`keep_if_wiped`].
+#[doc(hidden)]
+pub fn keep_unsaved(run: &RunId, dirs: &[DirSpec]) -> Result<(), Error> {
+    if is_archived(run, dirs) {
+        Ok(())
+    } else {
+        keep_if_wiped(run, dirs)
+    }
+}
+
+/// Notes that an archive has been made of the snapshots. If that fails, they may be kept without need.
+#[doc(hidden)]
+pub fn note_archived(run: &RunId, dirs: &[DirSpec]) {
+    for place in log_dirs(dirs) {
+        File::create(Layout::new(&place.folder(run)).archived()).ok();
+    }
+}
+
+fn log_dirs(dirs: &[DirSpec]) -> impl Iterator<Item = Place> {
+    dirs.iter().filter(|dir| dir.is_log_dir()).flat_map(Place::of)
+}
+
+fn is_archived(run: &RunId, dirs: &[DirSpec]) -> bool {
+    log_dirs(dirs).any(|place| Layout::new(&place.folder(run)).archived().exists())
+}
+
+pub(crate) fn is_of_restore(run: &RunId, dirs: &[DirSpec]) -> bool {
+    dirs.iter()
+        .flat_map(Place::of)
+        .any(|place| Marker::marker(&place, run).exists())
+}
+
+/// Whether a log dir has lost its `meta.properties` or all partitions with records, or one of them begins anew. Retention does neither.
+fn is_wiped(place: &Place, run: &RunId) -> bool {
+    let now = |path: &str| fs::metadata(place.live.join(path)).ok();
+    let (mut had_records, mut has_partitions) = (false, false);
+    // Nothing can be made of a damaged index, and it must not keep the folder for ever.
+    let entries = index::read(&Layout::new(&place.folder(run))).into_iter();
+    for entry in entries.flat_map(|(_, all)| all.map_while(Result::ok)) {
+        if entry.path == "meta.properties" && now(&entry.path).map(|meta| tree::mtime(&meta)) != Some(entry.mtime) {
+            return true;
+        }
+        let segment = entry
+            .path
+            .split_once('/')
+            .filter(|(_, name)| name.ends_with(".log") && entry.len() > 0);
+        let Some((partition, _)) = segment else { continue };
+        if matches!(rules::dir_class(partition), DirClass::Partition { topic, .. } if !rules::is_internal(&topic)) {
+            let is_there = now(partition).is_some();
+            (had_records, has_partitions) = (true, has_partitions || is_there);
+            if is_there && now(&entry.path).is_none_or(|meta| meta.len() == 0) && is_new(&place.live.join(partition)) {
+                return true;
+            }
+        }
+    }
+    had_records && !has_partitions
+}
+
+/// Whether a partition has no segment but an empty one at offset 0.
+fn is_new(partition: &Path) -> bool {
+    fs::read_dir(partition).into_iter().flatten().flatten().all(|entry| {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let is_empty = || entry.metadata().is_ok_and(|meta| meta.len() == 0);
+        !name.ends_with(".log") || name.trim_start_matches('0') == ".log" && is_empty()
+    })
 }
 
 /// Keeps the run's snapshot of a log dir as if a restore had replaced these data.
 pub(crate) fn keep(run: &RunId, spec: &DirSpec) -> Result<(), Error> {
     let place = Place::of(spec)?;
     let (work, to) = (place.folder(run), previous_name::path(&place, run, Why::Asked));
-    if !spec.is_log_dir() || !exists(run, spec) || to.exists() {
+    let is_ours = work.join("rescued.kept");
+    if !spec.is_log_dir() || !exists(run, spec) || to.exists() && is_ours.exists() {
         return Ok(());
     }
     let (layout, root) = (Layout::new(&work), work.join("rescued"));
@@ -77,6 +138,13 @@ pub(crate) fn keep(run: &RunId, spec: &DirSpec) -> Result<(), Error> {
             set_attributes(made, (entry.uid, entry.gid), entry.mode, entry.mtime, &path)?;
         }
     }
+    // An undo has kept restored data under that name. They get the next free one.
+    if to.exists() {
+        let runs = (1..).map_while(|seconds| run.time().checked_add(Duration::from_secs(seconds)).ok());
+        let mut names = runs.map(|time| previous_name::path(&place, &RunId::at(time), Why::Asked));
+        fs::rename(&to, names.find(|name| !name.exists()).unwrap_or_default()).at("rename", &to)?;
+    }
+    File::create(&is_ours).at("create", &is_ours)?;
     rustix::fs::syncfs(File::open(&root).at("open", &root)?).at("sync", &root)?;
     fs::rename(&root, &to).at("rename", &root)?;
     place.sync_beside()

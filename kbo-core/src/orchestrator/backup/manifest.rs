@@ -28,7 +28,7 @@ impl Backup<'_> {
     /// Checks that the backup includes every broker with data. Preflight has looked earlier, and may not have been able to read
     /// the metadata log.
     fn holds_every_broker(&self) -> Result<(), StepError> {
-        let Some(holders) = self.state().holders.clone() else {
+        let Some(holders) = self.state().holders.clone().filter(|_| self.facts.occasion.is_none()) else {
             return Ok(());
         };
         let mut known = self.run.node_ids(&self.o.cluster.brokers());
@@ -59,6 +59,7 @@ impl Backup<'_> {
             )
         });
         let mut caveats = std::mem::take(&mut state.caveats);
+        caveats.extend(self.facts.occasion.map(str::to_owned));
         let is_held = |name: &NodeName| archives.iter().any(|archive| archive.node == *name);
         let companions = self.o.cluster.companions().iter().filter(|one| is_held(&one.name));
         let companions =
@@ -91,7 +92,7 @@ impl Backup<'_> {
             kbo_version: self.o.kbo_version.clone(),
             created: self.plan.run.time(),
             committed: self.o.clock.now(),
-            window: self.run.results().window,
+            window: self.run.window_so_far(),
             consistency: match &state.fence {
                 Some(proof) => Consistency::Instant(proof.clone()),
                 None => Consistency::Cold,

@@ -6,10 +6,12 @@
 pub(super) mod fence;
 mod manifest;
 mod prepare;
+mod safety;
 mod steps;
 mod upkeep;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::run::{Part, Run};
@@ -17,6 +19,7 @@ use crate::ids::NodeName;
 use crate::inventory::Dataset;
 use crate::manifest::{ArchiveRecord, FenceProof};
 use crate::ports::node::{ArchiveReport, CleanStopProof, Holders, SnapshotReport};
+use crate::ports::store::BackupWriter;
 use crate::report::NodeReport;
 
 /// The part of a run that makes a backup.
@@ -55,6 +58,10 @@ pub(crate) struct BackupState {
     /// Partitions that were degraded during the proven freeze, besides those that preflight knew of.
     degraded: Vec<String>,
     pub(super) committed: bool,
+    /// The backup that is written, if it is not that of the run's plan.
+    writer: Option<Arc<dyn BackupWriter>>,
+    /// Whether such a backup has taken the id of the planned one, whose writer must no longer touch it.
+    is_superseded: bool,
     /// Nodes that hold nothing of the run any more.
     pub(super) unpinned: BTreeSet<NodeName>,
 }

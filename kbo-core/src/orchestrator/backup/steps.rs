@@ -4,13 +4,14 @@
 //! fetched again: the backup fails, and has to be repeated.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use futures_util::future::join_all;
 
 use super::Backup;
 use crate::ids::NodeName;
 use crate::inventory::Dataset;
-use crate::journal::{Entry, StepOutcome};
+use crate::journal::StepOutcome;
 use crate::machine::{Operation, Phase};
 use crate::manifest::ArchiveRecord;
 use crate::orchestrator::run::{StepError, wrong};
@@ -180,11 +181,14 @@ impl Backup<'_> {
         Ok(StepOutcome::Done)
     }
 
-    pub(super) fn writer(&self) -> Result<&dyn BackupWriter, StepError> {
-        self.run
-            .writer
-            .as_deref()
+    pub(super) fn writer(&self) -> Result<Arc<dyn BackupWriter>, StepError> {
+        let own = self.state().writer.clone();
+        own.or_else(|| self.planned_writer())
             .ok_or_else(|| StepError::Other("the plan makes no backup".to_owned()))
+    }
+
+    fn planned_writer(&self) -> Option<Arc<dyn BackupWriter>> {
+        self.run.writer.clone().filter(|_| !self.state().is_superseded)
     }
 
     /// Removes the snapshot of a node whose archives are durable. If this fails, it is tried again after the commit,
@@ -223,12 +227,7 @@ impl Backup<'_> {
 
     /// Whether the journal has all snapshots of a cold backup, and no commit.
     pub(crate) fn has_unsaved_snapshots(&self) -> bool {
-        let entries = self.entries.all();
-        let is_done = |step: &Step| {
-            entries
-                .iter()
-                .any(|entry| matches!(entry, Entry::Done { step: done, .. } if done == step))
-        };
+        let is_done = |step: &Step| self.entries.has_finished(step);
         let mut snapshots = self.plan.steps().filter(|step| matches!(step, Step::Snapshot { .. }));
         self.plan.operation == Operation::ColdBackup && snapshots.all(is_done) && !is_done(&Step::Commit)
     }
@@ -255,7 +254,7 @@ impl Backup<'_> {
 
     /// Removes the unfinished backup.
     pub(crate) async fn abandon(&self) -> Result<(), StepError> {
-        match &self.run.writer {
+        match self.planned_writer() {
             _ if planted::is(Planted::UnfinishedStay) => {}
             Some(writer) => writer.abandon().await?,
             None => drop(self.o.store.sweep().await?),
@@ -266,7 +265,7 @@ impl Backup<'_> {
     /// Removes a backup without archives, which the undo does not know about.
     pub(crate) async fn abandon_unfinished(&self) {
         let committed = self.state().committed;
-        if let (Some(writer), false) = (&self.run.writer, committed || planted::is(Planted::UnfinishedStay))
+        if let (Some(writer), false) = (self.planned_writer(), committed || planted::is(Planted::UnfinishedStay))
             && let Err(error) = writer.abandon().await
         {
             tracing::warn!(

@@ -25,6 +25,7 @@ impl Run<'_> {
                 self.window().snapshots_were_at_rest(steps).await?;
                 self.backup().state().are_snapshots_proven = true;
             }
+            Check::RecordsSaved => self.harm().save().await?,
             Check::AllAtRest => self.window().bring_to_rest(steps).await,
             Check::NoMixedData => self.window().data_were_apart(steps).await?,
             Check::UndoDeadRuns => self.undo().undo_the_dead().await,

@@ -10,7 +10,7 @@ use crate::cancel::Urgency;
 use crate::ids::{NodeName, RunId};
 use crate::inventory::Member;
 use crate::journal::Entry;
-use crate::machine::{Event, Operation, Phase, next};
+use crate::machine::{Event, Operation, Phase, next_in};
 use crate::orchestrator::run::Run;
 use crate::orchestrator::run::hurry::{HURRIED_END, HURRIED_STEP, HURRIED_UNDO};
 use crate::orchestrator::{Orchestrator, Prepared};
@@ -30,7 +30,19 @@ impl Orchestrator {
     /// Does what the plan says, under the lock of the cluster's runs. It is shared once the run only makes archives.
     ///
     /// Never returns before the cluster is whole again, or the report says what is not.
-    pub fn execute<'a>(&'a self, mut prepared: Prepared, lock: &'a dyn StoreLock) -> BoxFuture<'a, Report> {
+    pub fn execute<'a>(&'a self, prepared: Prepared, lock: &'a dyn StoreLock) -> BoxFuture<'a, Report> {
+        self.execute_under(prepared, Some(lock), self)
+    }
+
+    /// The same. Without `lock`, the caller holds it and does not share it. `freezing` makes the instant backup that the plan may
+    /// ask for.
+    #[doc(hidden)]
+    pub fn execute_under<'a>(
+        &'a self,
+        mut prepared: Prepared,
+        lock: Option<&'a dyn StoreLock>,
+        freezing: &'a Self,
+    ) -> BoxFuture<'a, Report> {
         Box::pin(async move {
             if refuses(&prepared.findings) {
                 return refused(prepared);
@@ -45,6 +57,11 @@ impl Orchestrator {
                 return refused(prepared);
             }
             let asked = self.clock.monotonic();
+            if prepared.plan.saves_ahead()
+                && let Err(backup) = Box::pin(self.save_ahead(&mut prepared, freezing)).await
+            {
+                return unsaved(prepared, *backup);
+            }
             let (journal, writer) = match self.begin(&mut prepared.plan).await {
                 Ok(begun) => begun,
                 Err(error) => return unbegun(prepared, &error),
@@ -65,7 +82,7 @@ impl Orchestrator {
                 }
             }
             let mut run = Run::new(self, prepared, journal, vec![], writer);
-            run.lock = Some(lock);
+            run.lock = lock;
             run.drive().await
         })
     }
@@ -121,6 +138,25 @@ fn unbegun(prepared: Prepared, error: &StoreError) -> Report {
     };
     let failure = Failure::new("begin the journal and the backup", None, chain(error), None);
     unstarted(prepared, outcome, verdict, Some(failure))
+}
+
+/// The report of a run that has not begun, because of the backup that had to come first.
+fn unsaved(mut prepared: Prepared, backup: Report) -> Report {
+    let outcome = if backup.outcome.is_done() {
+        Outcome::Failed
+    } else {
+        backup.outcome
+    };
+    let mut verdict = format!("not begun, because kbo backs the records up first: {}", backup.verdict);
+    if backup.id.is_none() {
+        verdict += "; if you know that the start is harmless, --trust-restart does without that backup";
+    }
+    prepared.findings.splice(..0, backup.findings);
+    Report {
+        failures: backup.failures,
+        not_back: backup.not_back,
+        ..unstarted(prepared, outcome, &verdict, None)
+    }
 }
 
 /// Ends a journal and a backup to which nothing was written. What stays is removed by the next sweep.
@@ -204,7 +240,7 @@ impl Run<'_> {
     }
 
     fn advance(&self, operation: Operation, phase: Phase, event: Event) -> Phase {
-        match next(operation, phase, event) {
+        match next_in(self.plan.course(), operation, phase, event) {
             Ok(phase) => phase,
             Err(illegal) => {
                 // This is a bug in kbo. An undo harms nobody, and if that fails too, the operator is called.
@@ -327,6 +363,7 @@ impl Run<'_> {
     async fn end(&self, phase: Phase) -> Option<Rotation> {
         Box::pin(self.name_companions_down()).await;
         self.backup().abandon_unfinished().await;
+        Box::pin(self.harm().stand_down(phase)).await;
         Box::pin(self.harm().tell_wipe()).await;
         self.replaced().discard_or_keep(phase).await;
         if phase != Phase::Stuck {

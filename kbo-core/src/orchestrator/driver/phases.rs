@@ -2,13 +2,13 @@
 
 use std::sync::atomic::Ordering;
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use futures_util::{StreamExt, stream};
 
 use crate::ids::NodeName;
-use crate::journal::Entry;
+use crate::journal::{Entry, StepOutcome};
 use crate::machine::{Event, Operation, Phase};
-use crate::orchestrator::run::{Halt, Run};
+use crate::orchestrator::run::{Halt, Run, StepError};
 use crate::plan::{Manner, PlannedPhase, Section, Step};
 use crate::planted::{self, Planted};
 use crate::ports::monitor::MonitorEvent;
@@ -53,6 +53,11 @@ impl Run<'_> {
             self.unless_interrupted(planned.phase)?;
             if part.iter().any(|step| self.stops_controller(step)) {
                 self.checks(section.guards, part).await?;
+            }
+            for step in part {
+                if let Step::Start { node } = step {
+                    Box::pin(self.harm().clear_start(node)).await?;
+                }
             }
             match self.plan.companion_started_by(&part[0]) {
                 Some(name) => Box::pin(self.start_companion(&part[0], name)).await?,
@@ -120,8 +125,10 @@ impl Run<'_> {
     fn unless_interrupted(&self, phase: Phase) -> Result<(), Halt> {
         let is_past_return = match phase {
             Phase::Cleaning => true,
-            Phase::Committing => self.backup().state().committed,
-            Phase::Settling => self.is_restore() || self.plan.operation == Operation::Create,
+            Phase::Committing | Phase::Starting => self.backup().state().committed,
+            Phase::Settling => {
+                self.is_restore() || self.plan.operation == Operation::Create || self.backup().state().committed
+            }
             _ => false,
         };
         if self.o.cancel.urgency() >= self.interruption() && !is_past_return {
@@ -133,7 +140,7 @@ impl Run<'_> {
 
     /// A cleaning step at the end of a run. It is tried twice. If it still fails, a warning is enough, since the next
     /// run cleans up.
-    async fn sweep_step(&self, step: &Step) {
+    pub(crate) async fn sweep_step(&self, step: &Step) {
         let mark = self.results().failures.len();
         if self.step(step).await.is_ok() || self.step(step).await.is_ok() {
             self.results().failures.truncate(mark);
@@ -149,6 +156,16 @@ impl Run<'_> {
     pub(crate) async fn step(&self, step: &Step) -> Result<(), Halt> {
         self.intend(step).await?;
         self.carry_out(step).await
+    }
+
+    /// The same for a step whose action the caller has.
+    pub(crate) async fn step_by(
+        &self,
+        step: &Step,
+        action: BoxFuture<'_, Result<StepOutcome, StepError>>,
+    ) -> Result<(), Halt> {
+        self.intend(step).await?;
+        self.record(step, action).await
     }
 
     /// Whether the step must not run if the journal cannot be written. Cleaning is repeatable, so it is better to do it
@@ -181,11 +198,19 @@ impl Run<'_> {
     }
 
     pub(crate) async fn carry_out(&self, step: &Step) -> Result<(), Halt> {
+        self.record(step, Box::pin(self.perform(step))).await
+    }
+
+    async fn record(
+        &self,
+        step: &Step,
+        action: impl Future<Output = Result<StepOutcome, StepError>>,
+    ) -> Result<(), Halt> {
         let text = step.to_string();
         let from = self.o.clock.monotonic();
         let needs_record = self.needs_record(step);
         self.o.monitor.event(MonitorEvent::StepStarted { step: step.clone() });
-        let result = match self.perform(step).await {
+        let result = match action.await {
             Err(error) => Err(Box::pin(self.window().removal_behind(step, &error))
                 .await
                 .unwrap_or(error)),

@@ -13,7 +13,7 @@ use crate::orchestrator::run::{Run, StepError};
 use crate::plan::Step;
 use crate::planted::{self, Planted};
 use crate::ports::monitor::{MonitorEvent, Waiting};
-use crate::ports::node::{CleanRequest, ContainerRequest, StartOutcome, StopOutcome, StopRequest};
+use crate::ports::node::{CleanRequest, ContainerRequest, NodeErrorKind, StartOutcome, StopOutcome, StopRequest};
 use crate::text::{counted, some_of};
 
 /// How long a failing start is retried before the run is undone.
@@ -151,6 +151,7 @@ impl Run<'_> {
     }
 
     async fn clean(&self, node: &NodeName, keep_previous: bool, until_ready: bool) -> Result<(), StepError> {
+        Box::pin(self.harm().await_scripts(node)).await?;
         let run = self.id().clone();
         let request = match (keep_previous, until_ready) {
             _ if planted::is(Planted::ReplacedGoAtOnce) => CleanRequest::Run(run),
@@ -158,7 +159,11 @@ impl Run<'_> {
             (false, true) => CleanRequest::RunKeepingUntilReady(run),
             (false, false) => CleanRequest::Run(run),
         };
-        self.o.transport(node)?.clean(&request).await?;
+        match self.o.transport(node)?.clean(&request).await {
+            // The start has removed the work folder with the lease.
+            Err(error) if error.kind == NodeErrorKind::LeaseLost && self.harm().has_wiped() => {}
+            cleaned => drop(cleaned?),
+        }
         self.backup().state().unpinned.insert(node.clone());
         Ok(())
     }

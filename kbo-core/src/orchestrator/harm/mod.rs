@@ -3,6 +3,7 @@
 mod baseline;
 mod growth;
 mod ports;
+mod safeguard;
 mod wipes;
 
 use std::collections::BTreeSet;
@@ -35,6 +36,8 @@ pub(crate) struct HarmState {
     wipers: BTreeSet<NodeName>,
     /// Why the last comparison has not shown all records.
     pub(super) doubt: Option<String>,
+    /// Whether a comparison has had topics to look for.
+    has_seen_records: bool,
     /// The lines that the run has said, so that its undo does not repeat them.
     told: BTreeSet<String>,
     /// The topics before the first companion was started on a restored cluster; `Some(None)` if they are unknown.

@@ -183,6 +183,7 @@ impl Harm<'_> {
         if !faults.is_empty() {
             return Some(some_of(&faults));
         }
+        self.state().has_seen_records = !expectation.topics.is_empty();
         let unproven = comparison.served(silence.flatten().as_deref()).unproven;
         unproven.into_iter().next().or(baseline.doubt.clone())
     }
@@ -282,14 +283,26 @@ impl Harm<'_> {
         let mend = "change the command or script that does this at each start";
         let is_committed = self.run.backup().state().committed;
         let wipers = listed(&self.state().wipers);
-        let hint = if !wipers.is_empty() {
+        let hint = if let Some(saved) = self.saved_in().filter(|_| !is_committed) {
+            format!(
+                "backup {saved} has the records from before this command: {mend}, and run `kbo restore {saved} --only data`"
+            )
+        } else if !wipers.is_empty() && self.have_own_data().await {
             format!(
                 "backup {id} is sound. The data from before this run are kept on {wipers}, which stays down because a start would wipe them too: run `kbo backup` to save them, {mend}, and restore with --only data"
             )
         } else if is_committed {
             format!("backup {id} has all records: {mend}, and run `kbo restore {id} --only data`")
         } else if let Some(kept) = self.own_kept().await {
-            format!("the records are kept on the nodes: {mend}; then {}", kept.commands())
+            let nodes = self.started(&[]).await;
+            if nodes.values().any(|facts| facts.unmounted().next().is_some()) {
+                format!(
+                    "the records are kept in the containers, and go with them: run `kbo stop --trust-restart`, `kbo previous restore {} --trust-restart` and `kbo backup`; then {mend}, and restore with --only data",
+                    kept.run
+                )
+            } else {
+                format!("the records are kept on the nodes: {mend}; then {}", kept.commands())
+            }
         } else {
             format!("{mend}; {}", self.last_backup().await)
         };
@@ -297,13 +310,21 @@ impl Harm<'_> {
         self.run.add_failure("compare the records", None, text, Some(hint));
     }
 
-    /// What the nodes have made of the snapshots of a backup that was not committed.
+    /// Whether the nodes that have wiped restored data have their own back. The start may have reached those too.
+    async fn have_own_data(&self) -> bool {
+        let (nodes, wipers) = (self.started(&[]).await, self.state().wipers.clone());
+        let is_lost = |name: &NodeName| {
+            let before = self.plan.baseline.as_ref()?.nodes.get(name)?;
+            let now = nodes.get(name)?;
+            Some(!now.is_formatted() || Formats::of(now)?.are_newer_than(before))
+        };
+        !wipers.iter().any(|name| is_lost(name) == Some(true))
+    }
+
+    /// What the nodes have made of snapshots that are in no backup.
     async fn own_kept(&self) -> Option<Kept> {
-        let kept = self
-            .plan
-            .operation
-            .makes_backup()
-            .then(|| self.o.within(LOOK, self.o.kept()))?;
+        let has_snapshots = self.plan.operation.makes_backup() || !self.plan.safeguard.snapshots.is_empty();
+        let kept = has_snapshots.then(|| self.o.within(LOOK, self.o.kept()))?;
         kept.await?.0.into_iter().find(|kept| kept.run == *self.run.id())
     }
 

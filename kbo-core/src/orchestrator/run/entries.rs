@@ -52,7 +52,11 @@ impl Entries {
     }
 
     pub(crate) fn has_done(&self, task: TopicTask) -> bool {
-        let is_done = |entry: &Entry| matches!(entry, Entry::Done { step, .. } if *step == task.into());
+        self.has_finished(&task.into())
+    }
+
+    pub(crate) fn has_finished(&self, wanted: &Step) -> bool {
+        let is_done = |entry: &Entry| matches!(entry, Entry::Done { step, .. } if step == wanted);
         self.all().iter().any(is_done)
     }
 

@@ -252,13 +252,24 @@ impl<'a> Run<'a> {
 
     /// The run as the subject with this state sees it.
     pub(super) fn part<S: Default + Send + 'static>(&self) -> Part<'_, S> {
+        self.part_for(self.o, &self.plan, &self.facts, self.states.of())
+    }
+
+    /// The same for work within the run that has a plan of its own.
+    pub(super) fn part_for<'p, S>(
+        &'p self,
+        o: &'p Orchestrator,
+        plan: &'p Plan,
+        facts: &'p Facts,
+        state: &'p Shared<S>,
+    ) -> Part<'p, S> {
         Part {
             run: self,
-            o: self.o,
-            plan: &self.plan,
-            facts: &self.facts,
+            o,
+            plan,
+            facts,
             entries: self.entries(),
-            state: self.states.of(),
+            state,
         }
     }
 
@@ -284,11 +295,20 @@ impl<'a> Run<'a> {
 
     /// From which urgency on the run gives up its work.
     pub(super) fn interruption(&self) -> Urgency {
-        if self.results().must_finish {
+        // The way back from a stop leads through the backup that the start needs.
+        let has_stopped = || self.entries.has_begun(|step| matches!(step, Step::Stop { .. }));
+        if self.must_save() && has_stopped() || self.results().must_finish {
             Urgency::Hurry
         } else {
             Urgency::Gentle
         }
+    }
+
+    /// Whether the nodes hold the only copy of records that have to be in the store before a start.
+    pub(super) fn must_save(&self) -> bool {
+        self.plan.safeguard.saves_in_window()
+            && !self.entries.has_finished(&Step::Commit)
+            && !self.o.settings.trusts_restarts
     }
 
     pub(super) fn is_undoing(&self) -> bool {
@@ -391,9 +411,14 @@ impl<'a> Run<'a> {
     /// A stop that is meant to last takes no lease.
     pub(crate) fn lease(&self, name: &NodeName) -> Option<Lease> {
         let lasting = matches!(self.plan.operation, Operation::Stop | Operation::Remove);
+        let mut turn = self.plan.turn(name);
+        turn.precaution = self.plan.safeguard.precaution(name);
+        if !self.must_save() {
+            turn.note_backup();
+        }
         (!lasting).then_some(Lease {
             grace: self.o.settings.lease_grace,
-            turn: self.plan.turn(name),
+            turn,
         })
     }
 
@@ -418,14 +443,22 @@ impl<'a> Run<'a> {
     }
 
     pub(super) fn close_window(&self) {
-        let mut results = self.results();
-        if let Some((from, since)) = results.first_stop {
-            let seconds = self.o.elapsed(since).as_secs_f64();
-            results.window = Some(Window {
-                from,
-                to: self.o.clock.now(),
-                seconds,
-            });
-        }
+        let window = self.window_until_now();
+        self.results().window = window;
+    }
+
+    /// The window, or what has passed of it.
+    pub(super) fn window_so_far(&self) -> Option<Window> {
+        let closed = self.results().window;
+        closed.or_else(|| self.window_until_now())
+    }
+
+    fn window_until_now(&self) -> Option<Window> {
+        let (from, since) = self.results().first_stop?;
+        Some(Window {
+            from,
+            to: self.o.clock.now(),
+            seconds: self.o.elapsed(since).as_secs_f64(),
+        })
     }
 }

@@ -81,9 +81,10 @@ impl Undo<'_> {
             .add_failure(&format!("start {}", some_of(&stranded)), None, message, Some(hint));
     }
 
-    /// Whether the node stays down because its start would wipe its data.
+    /// Whether the node stays down because its start would wipe its data, or may wipe their only copy.
     async fn spares(&self, name: &NodeName) -> bool {
-        let spares = self.run.harm().would_wipe(name).await;
+        let harm = self.run.harm();
+        let spares = harm.would_wipe(name).await || harm.clear_start(name).await.is_err();
         if spares {
             self.run.absences().left_alone.insert(name.clone());
             self.state().beyond_recovery = true;

@@ -131,6 +131,7 @@ impl Undo<'_> {
             // Some nodes are running on their old data again. The remaining ones must not run beside them.
             self.take_over(true).await;
         }
+        Box::pin(self.run.harm().save_late()).await;
         let steps = undo_steps(&self.entries.all(), &self.o.cluster);
         self.run
             .journal_or_log(Entry::UndoStarted { at: self.o.clock.now() })

@@ -38,6 +38,8 @@ pub enum LeaseRule<'a> {
     Own(&'a RunId),
     /// The same, and the run gets a lease, because it uses its work folder.
     Take(&'a RunId),
+    /// Like `Check`, unless the node has its own data. A start may have removed the lease with them, and the run has to see that.
+    Read,
 }
 
 /// The request of an `extension` row, with what the row declares. Only the table implements this.

@@ -197,6 +197,7 @@ expand::operations! {
             lease: match request {
                 ServingRequest::Keep { run, .. } => LeaseRule::Own(run),
                 ServingRequest::StageDisplaced { run, .. } => LeaseRule::Take(run),
+                ServingRequest::Topics(_) => LeaseRule::Read,
                 _ => LeaseRule::Check,
             },
             deadline: same_work(request).as_ref().map_or(Asked::Kafka, Asked::Topics).deadline(),

@@ -34,7 +34,7 @@ pub use super::lifetime::helpers_gone;
 use crate::carriers::binary::AgentBinary;
 use crate::carriers::{AgentPipe, Carrier};
 use crate::engine_api::{containers, layer, sockets};
-use crate::node::SOCKET_IN_HELPER;
+use crate::node::{SOCKET_IN_HELPER, needs_shelter};
 pub use containers::HELPER_LABEL;
 use direct::Offer;
 use local_program::LocalProgram;
@@ -125,6 +125,8 @@ pub struct DockerCarrier {
     looks_inside: bool,
     /// Whether the helper mounts all places where a companion may have the state of Streams applications.
     sees_state: bool,
+    /// Whether it also mounts the parents of the node's mounts.
+    sees_parents: bool,
     /// The program, if the current attempt mounts it.
     mounted: Option<LocalProgram>,
 }
@@ -134,6 +136,7 @@ impl DockerCarrier {
     pub fn new(settings: DockerSettings) -> Self {
         Self {
             sees_state: settings.is_companion,
+            sees_parents: !settings.is_companion,
             settings,
             helpers: Helpers::default(),
             ways: Ways::default(),
@@ -362,6 +365,18 @@ impl DockerCarrier {
     }
 }
 
+/// See [`needs_shelter`].
+fn has_own_start(node: &ContainerInspectResponse) -> bool {
+    let config = node.config.clone().unwrap_or_default();
+    let command = [config.entrypoint, config.cmd].map(Option::unwrap_or_default).concat();
+    let targets = node
+        .mounts
+        .iter()
+        .flatten()
+        .filter_map(|mount| mount.destination.clone());
+    needs_shelter(&config.user.unwrap_or_default(), &command, &Vec::from_iter(targets))
+}
+
 /// The node's container: inspected, or as its definition will create it.
 enum Node {
     Found(Box<ContainerInspectResponse>),
@@ -389,6 +404,8 @@ impl Carrier for DockerCarrier {
             } else if carrier.sees_state {
                 // The source of a mount may be gone.
                 carrier.sees_state = false;
+            } else if carrier.sees_parents && names(&["mount", "authorization", "forbidden", "denied"]) {
+                carrier.sees_parents = false;
             } else {
                 return Err(error);
             }
@@ -444,13 +461,21 @@ impl DockerCarrier {
                 let mut layout = self.layout_with_layer(&dirs, node, upper.clone())?;
                 if self.sees_state {
                     layout.add_state(node.mounts.as_deref().unwrap_or_default(), upper);
+                } else if self.sees_parents {
+                    // A volume outlives its container, and so may the data that are kept beside it.
+                    let upper = upper.filter(|_| has_own_start(node));
+                    layout.add_parents(node.mounts.as_deref().unwrap_or_default(), upper);
                 }
                 layout
             }
             // Skip directories that do not exist yet. They have no contents.
             Node::Planned(node) => {
                 let dirs = [&self.settings.dirs[..], &self.settings.extra_dirs].concat();
-                self.layout(&self.placed(&dirs, node), node)?
+                let mut layout = self.layout(&self.placed(&dirs, node), node)?;
+                if self.sees_parents {
+                    layout.add_parents(node.mounts.as_deref().unwrap_or_default(), None);
+                }
+                layout
             }
         };
         let (carrier, engine) = (self.clone(), docker.clone());

@@ -48,6 +48,20 @@ impl Layout {
         }
     }
 
+    /// Adds the parent of each source that the container has itself. There the agent keeps what a start must not reach.
+    pub(super) fn add_parents(&mut self, mounts: &[MountPoint], upper: Option<String>) {
+        let writable = mounts.iter().filter(|mount| mount.rw != Some(false));
+        let own = writable.filter_map(|mount| mount.source.clone()).chain(upper);
+        let own = own
+            .map(|source| normal(&source))
+            .filter(|source| self.sources.contains(source));
+        for (parent, _) in Vec::from_iter(own.filter_map(|source| split(&source))) {
+            if parent != "/" && !self.sources.contains(&parent) {
+                self.sources.push(parent);
+            }
+        }
+    }
+
     /// Finds each directory in the container's mounts.
     ///
     /// The helper always mounts a directory that CONTAINS the node's directory, never the directory itself. Snapshots

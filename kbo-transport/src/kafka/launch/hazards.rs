@@ -1,6 +1,6 @@
 //! Finds what a container's command and scripts do to Kafka's data at every start.
 //!
-//! Only what surely happens counts. A script that hides its deed is caught by the comparison after the start.
+//! Only what surely happens counts. What may happen is a doubt (`doubts.rs`).
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use super::{
 };
 
 /// The images' own scripts are known, and are read only if something is mounted over them.
-const OF_IMAGES: [&str; 4] = [
+pub(super) const OF_IMAGES: [&str; 4] = [
     "/etc/kafka/docker/",
     "/etc/confluent/docker/",
     "/opt/bitnami/scripts/",
@@ -34,11 +34,13 @@ const UNSELECTIVE: &str =
     "-mindepth -maxdepth -depth -xdev -delete -print -exec -type f d 0 1 rm -r -f -rf -fr -R -Rf -- {} + ;";
 
 /// So many scripts are read for one container.
-const MOST_SCRIPTS: usize = 50;
+pub(super) const MOST_SCRIPTS: usize = 50;
 
 /// What is known of a container apart from its command.
 pub(crate) struct Premises<'a> {
     pub(crate) environment: &'a [(String, String)],
+    /// Whether it has further variables, as a pod has from its image and its Secrets.
+    pub(crate) has_hidden_variables: bool,
     pub(crate) log_dirs: &'a [String],
     /// The targets of its mounts.
     pub(crate) mounts: &'a [String],
@@ -50,8 +52,8 @@ pub(crate) struct Premises<'a> {
 
 impl Premises<'_> {
     /// What the process does to the log dirs whenever it starts; of each deed the first place.
-    /// A unit or a pod runs `others` between a stop and that start, each with its place and whether its failure prevents the start.
-    pub(crate) fn hazards(&self, others: &[(String, Process, bool)], process: &Process) -> Vec<Hazard> {
+    /// `is_vital` tells whether Kafka does not start if the process fails.
+    pub(crate) fn hazards(&self, place: &str, process: &Process, is_vital: bool) -> Vec<Hazard> {
         let mut walk = Walk {
             premises: self,
             working_dir: process.working_dir.clone(),
@@ -59,25 +61,13 @@ impl Premises<'_> {
             found: vec![],
         };
         let site = Site {
-            place: "its command".to_owned(),
+            place: place.to_owned(),
             file: None,
             variables: self.environment.iter().cloned().collect(),
-            is_vital: true,
+            is_vital,
             is_opaque: false,
             depth: 0,
         };
-        for (place, command, is_vital) in others {
-            let (place, is_vital) = (place.clone(), *is_vital);
-            walk.run(
-                &command.command,
-                &Site {
-                    place,
-                    is_vital,
-                    ..site.clone()
-                },
-            );
-            walk.working_dir.clone_from(&process.working_dir);
-        }
         walk.run(&process.command, &site);
         walk.found
     }
@@ -196,6 +186,7 @@ impl Walk<'_> {
             log_dirs: self.premises.log_dirs,
             is_strict,
             is_opaque: outer.is_opaque,
+            ..Setting::default()
         };
         let commands = shell::read(text, &variables, setting);
         let is_vital = outer.is_vital || commands.iter().any(starts_kafka);
@@ -340,7 +331,7 @@ fn piped(command: &Command, later: &[Command]) -> Option<Vec<String>> {
     }
 }
 
-fn is_storage_tool(name: &str, arguments: &[String]) -> bool {
+pub(super) fn is_storage_tool(name: &str, arguments: &[String]) -> bool {
     let runs_class = name == "java" || name.starts_with("kafka-run-class");
     name.starts_with("kafka-storage") || runs_class && arguments.iter().any(|word| word == "kafka.tools.StorageTool")
 }
@@ -395,7 +386,7 @@ fn covers(pattern: &str, dir: &str) -> bool {
 }
 
 /// Expands `/tmp/{a,b}`.
-fn alternatives(word: &str) -> Vec<String> {
+pub(super) fn alternatives(word: &str) -> Vec<String> {
     let parts = word
         .split_once('{')
         .and_then(|(before, rest)| Some((before, rest.split_once('}')?)));

@@ -16,10 +16,16 @@ pub(super) use flow::{Command, End, Setting, is_strict};
 pub(super) const UNKNOWN: char = '\u{0}';
 
 /// Follows [`UNKNOWN`] for a variable that nothing has set.
-const UNSET: char = '\u{1}';
+pub(super) const UNSET: char = '\u{1}';
 
 /// Follows [`UNKNOWN`] for a random id, which is another at each start.
 pub(super) const DRAWN: char = '\u{2}';
+
+/// Follows [`UNKNOWN`] for a variable that may have another value than it seems.
+pub(super) const HIDDEN: char = '\u{3}';
+
+/// Stands for `"$@"` in a wary reading.
+pub(super) const ARGUMENTS: &str = "\u{0}\u{4}";
 
 /// Words that may precede a command or an assignment.
 pub(super) const PREFIXES: [&str; 11] = [
@@ -53,10 +59,17 @@ pub(super) fn read(script: &str, variables: &BTreeMap<String, String>, setting: 
         words: vec![],
         word: None,
         is_target: false,
+        substitutions: vec![],
+        targets: vec![],
         branches: Branches::default(),
         flow: Flow::new(variables, setting),
     };
     reading.all();
+    // A quote in a here-document has swallowed the rest of the script.
+    if reading.flow.document_end.take().is_some() && setting.is_wary {
+        reading.words = vec![UNKNOWN.to_string()];
+        reading.end_command(End::Line);
+    }
     reading.commands
 }
 
@@ -73,6 +86,9 @@ struct Reading<'a> {
     word: Option<String>,
     /// Whether the next word is the target of a redirection.
     is_target: bool,
+    /// What the current command has in `$(...)`, and the targets of its redirections.
+    substitutions: Vec<String>,
+    targets: Vec<String>,
     /// The surrounding `case` statements and loops.
     branches: Branches,
     flow: Flow<'a>,
@@ -158,6 +174,7 @@ impl Reading<'_> {
     fn backticks(&mut self) {
         let inner: String = self.chars.by_ref().take_while(|&c| c != '`').collect();
         self.push(&output(&inner));
+        self.substitutions.push(inner);
     }
 
     /// Parses the expansion after a `$`.
@@ -167,7 +184,12 @@ impl Reading<'_> {
                 let inner = self.bracketed('{', '}');
                 self.parameter(&inner)
             }
-            Some('(') => Some(output(&self.bracketed('(', ')'))),
+            Some('(') => {
+                let inner = self.bracketed('(', ')');
+                let value = output(&inner);
+                self.substitutions.push(inner);
+                Some(value)
+            }
             Some(c) if c.is_ascii_alphabetic() || *c == '_' => {
                 let mut name = String::new();
                 while let Some(c) = self.chars.next_if(|c| c.is_ascii_alphanumeric() || *c == '_') {
@@ -179,6 +201,10 @@ impl Reading<'_> {
                 let name = c.to_string();
                 self.chars.next();
                 self.value(&name).cloned()
+            }
+            Some('@' | '*') if self.flow.setting.is_wary && self.branches.has_arguments() => {
+                self.chars.next();
+                Some(ARGUMENTS.to_owned())
             }
             Some('@' | '*' | '?' | '$' | '#' | '!') => {
                 self.chars.next();
@@ -227,6 +253,9 @@ impl Reading<'_> {
         let (name, rest) = inner.split_at(length);
         self.flow.expands(name);
         let value = self.value(name);
+        if self.flow.distrusts(name, value.is_some()) {
+            return Some(format!("{UNKNOWN}{HIDDEN}{}", value.map_or("", String::as_str)));
+        }
         if rest.is_empty() || rest.starts_with(":?") || rest.starts_with('?') {
             let is_named = name.starts_with(|c: char| !c.is_ascii_digit());
             return value
@@ -255,6 +284,7 @@ impl Reading<'_> {
     fn end_word(&mut self) {
         let Some(word) = self.word.take() else { return };
         if std::mem::take(&mut self.is_target) {
+            self.targets.push(word.clone());
             self.flow.redirects(word);
             return;
         }
@@ -287,9 +317,22 @@ impl Reading<'_> {
             return;
         }
         let commands = self.flow.pass(&words, end, self.branches.is_sure(), &self.variables);
+        if self.flow.setting.is_wary {
+            self.add_side_effects(&commands[0]);
+        }
         if self.branches.pass(words, false).is_some() {
             self.commands.extend(commands);
         }
+    }
+
+    /// Adds a command's substitutions as `eval SCRIPT`, and its redirections as `> TARGET COMMAND`.
+    fn add_side_effects(&mut self, of: &Command) {
+        let scripts = self.substitutions.drain(..).filter(|inner| !inner.starts_with('('));
+        let scripts = scripts.map(|script| vec!["eval".to_owned(), script]);
+        let targets = self.targets.drain(..);
+        let redirections = targets.map(|target| [vec![">".to_owned(), target], of.words.clone()].concat());
+        let all = scripts.chain(redirections).filter(|_| self.branches.count());
+        self.commands.extend(all.map(|words| Command { words, ..of.clone() }));
     }
 }
 

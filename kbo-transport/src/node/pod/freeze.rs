@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kbo_core::ports::node::{NodeError, NodeErrorKind, Thawed};
+use kbo_core::text::quoted;
 use tokio::runtime::Handle;
 
 use super::{Pod, state_error};
@@ -43,10 +44,24 @@ impl Pod {
         if self.server().await?.pid != 1 {
             return Ok(());
         }
+        let mut hint = "set `shareProcessNamespace: true` in the spec of its pods".to_owned();
+        if let Some(set) = self.set().await?.filter(|set| set.owner().is_none()) {
+            let context = self
+                .charter
+                .context
+                .as_deref()
+                .map(|name| format!("--context {} ", quoted(name)));
+            hint += &format!(
+                r#"; if your chart has no value for that, let an administrator run `kubectl {}-n {} patch statefulset {} -p '{{"spec":{{"template":{{"spec":{{"shareProcessNamespace":true}}}}}}}}'`, which takes effect with new pods"#,
+                context.unwrap_or_default(),
+                self.charter.namespace,
+                set.name()
+            );
+        }
         Err(state_error(
             "its Kafka cannot be frozen: it is process 1 of its container, which ignores SIGSTOP from within"
                 .to_owned(),
-            "set `shareProcessNamespace: true` in the spec of its pods",
+            hint,
         ))
     }
 

@@ -8,7 +8,7 @@ use kbo_core::ports::node::{NodeError, NodeErrorKind, UnitFacts};
 use serde_json::{Value, json};
 
 use super::{Pod, state_error};
-use crate::kafka::{NodeKafkaConfig, Process};
+use crate::kafka::NodeKafkaConfig;
 use crate::kubernetes::{FINALIZER, Need, PodObject, Right, Sign, StatefulSet, items, text};
 
 const WITHOUT_A_STOP: &str =
@@ -140,22 +140,6 @@ impl Pod {
             cannot_start: self.unwanted(set.as_ref()).filter(|_| pod.uid().is_empty()),
             ..UnitFacts::default()
         })
-    }
-
-    /// The commands of the init containers that have the log dirs where Kafka has them.
-    pub(in crate::node) async fn other_commands(&self) -> Vec<(String, Process, bool)> {
-        let Ok((pod, _)) = self.now().await else { return vec![] };
-        let sharing = pod
-            .init_containers()
-            .filter(|one| self.log_dirs.iter().any(|dir| pod.claimed(one, &dir.label).is_some()));
-        let commands = sharing.map(|one| {
-            let process = Process {
-                command: pod.command(one),
-                working_dir: String::new(),
-            };
-            (format!("its init container {}", text(&one["name"])), process, true)
-        });
-        commands.collect()
     }
 
     /// With `OrderedReady`, a first pod whose probe asks its broker waits for a quorum of pods that wait for it.

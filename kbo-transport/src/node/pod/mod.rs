@@ -5,6 +5,7 @@ mod hindrances;
 mod interior;
 mod power;
 mod record;
+mod starters;
 
 use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;

@@ -348,13 +348,13 @@ fn late(site: &mut Site) -> Result<()> {
 
 /// The pods also get a sidecar that ignores the signal to end.
 fn frozen(site: &mut Site) -> Result<()> {
-    site.expect(3, "backup --instant")?
-        .says("shareProcessNamespace: true")?;
+    let refused = site.expect(3, "backup --instant")?;
     site.admin(
         r#"kubectl get statefulset kafka-controller -o json | jq '.spec.updateStrategy = {type: "OnDelete"} | .spec.template.spec |=
-            (.shareProcessNamespace = true | .containers += [.containers[0] | {name: "sidecar", image, securityContext, command: ["sh", "-c", "trap \"\" TERM; sleep 1d"]}])' |
+            (.containers += [.containers[0] | {name: "sidecar", image, securityContext, command: ["sh", "-c", "trap \"\" TERM; sleep 1d"]}])' |
             kubectl replace -f -"#,
     )?;
+    site.follow(&refused, "kubectl ")?;
     site.expect(0, "restart")?.says("an update waiting")?;
     let digest = site.write()?;
     site.expect(0, "backup --instant")?;

@@ -6,6 +6,7 @@ mod faults;
 mod nightly;
 mod site;
 pub(crate) mod timing;
+mod wipes;
 
 use std::time::Instant;
 
@@ -22,7 +23,7 @@ type Case = super::Case<Site>;
 const CHARTS: [Chart; 5] = [Chart::PLAIN, Chart::SPLIT, Chart::LONE, Chart::BITNAMI, Chart::STRIMZI];
 
 fn journeys(choice: &Choice) -> Vec<super::Journey<Site>> {
-    let cases = [cases::CASES, faults::CASES, nightly::CASES].concat();
+    let cases = [cases::CASES, faults::CASES, nightly::CASES, wipes::CASES].concat();
     choice.journeys(cases, |case| case.journey.unwrap_or(Chart::PLAIN.name))
 }
 
@@ -80,7 +81,7 @@ mod tests {
 
     #[test]
     fn the_long_tier_has_every_long_case() {
-        for case in [cases::CASES, faults::CASES, nightly::CASES].concat() {
+        for case in [cases::CASES, faults::CASES, nightly::CASES, wipes::CASES].concat() {
             assert_eq!(
                 case.is_long,
                 LONG.iter().any(|name| case.name.contains(name)),

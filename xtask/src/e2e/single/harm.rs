@@ -117,7 +117,7 @@ fn hidden_wipe(scene: &mut Scene) -> Result<()> {
     let first = project.records("orders")?;
     let backup = project
         .kbo
-        .expect(4, &["backup", "--json"])?
+        .expect(4, &["backup", "--cold", "--json"])?
         .says("wiped")?
         .document()?;
     let id = backup["id"].as_str().context("there is no backup")?;
@@ -148,7 +148,7 @@ fn killed(scene: &mut Scene) -> Result<()> {
         let mut run = project
             .kbo
             .with("KBO_LIMITS_LEASE_GRACE_SECONDS", grace)
-            .spawn(&["backup"])?;
+            .spawn(&["backup", "--cold"])?;
         ensure!(run.says("done step=snapshot")?, "the backup has taken no snapshot");
         run.kill()?;
         if is_alone {

@@ -5,6 +5,7 @@ mod basics;
 mod branches;
 mod disasters;
 mod displaced;
+mod doubts;
 mod engines;
 mod field;
 mod harm;
@@ -65,6 +66,7 @@ pub(super) fn cases() -> Vec<Case> {
         reset::CASES,
         history::CASES,
         field::CASES,
+        doubts::CASES,
         harm::CASES,
         mounts::CASES,
         release::CASES,

@@ -15,6 +15,7 @@ fn hazards(command: &[&str], files: &[(&str, &str)], compares_ids: bool) -> Vec<
     ];
     let premises = Premises {
         environment: &environment.map(|(name, value)| (name.to_owned(), value.to_owned())),
+        has_hidden_variables: false,
         log_dirs: &["/tmp/logs".to_owned()],
         mounts: &["/etc/confluent/docker/configure".to_owned()],
         compares_ids,
@@ -26,11 +27,12 @@ fn hazards(command: &[&str], files: &[(&str, &str)], compares_ids: bool) -> Vec<
         },
     };
     premises.hazards(
-        &[],
+        "its command",
         &Process {
             command: command.iter().map(|word| (*word).to_owned()).collect(),
             working_dir: "/opt/kafka".to_owned(),
         },
+        true,
     )
 }
 

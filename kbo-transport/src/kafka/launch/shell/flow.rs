@@ -46,6 +46,8 @@ pub(crate) struct Command {
     pub(crate) end: End,
     /// Whether it runs at every start.
     pub(crate) is_sure: bool,
+    /// Whether it may run at some start.
+    pub(crate) may_run: bool,
     /// Whether the shell exits if it fails, as after `set -e`.
     pub(crate) is_checked: bool,
     /// Whether the script may have set variables that are not known.
@@ -63,6 +65,10 @@ pub(crate) struct Setting<'a> {
     pub(crate) is_strict: bool,
     /// Whether it may get variables that are not known.
     pub(crate) is_opaque: bool,
+    /// Whether nothing is guessed. Every program may then fail, and substitutions and redirections count as commands.
+    pub(crate) is_wary: bool,
+    /// Whether its environment has more than the variables that are given.
+    pub(crate) has_hidden_variables: bool,
 }
 
 /// Whether these options of a shell, or of `set`, make it exit at the first failure.
@@ -137,12 +143,14 @@ enum Kind {
 
 /// The position in a script, and what is certain there.
 pub(super) struct Flow<'a> {
-    setting: Setting<'a>,
+    pub(super) setting: Setting<'a>,
     /// The line on which the present command begins.
     pub(super) line: usize,
     /// Whether the next target of a redirection is the word that ends a here-document.
     pub(super) opens_document: bool,
-    document_end: Option<String>,
+    pub(super) document_end: Option<String>,
+    /// The line after which the here-document begins.
+    document_line: usize,
     blocks: Vec<Block>,
     list: List,
     /// Whether the script, or the function that is being defined, may have ended.
@@ -171,6 +179,7 @@ impl<'a> Flow<'a> {
             line: 1,
             opens_document: false,
             document_end: None,
+            document_line: 0,
             blocks: vec![],
             list: List::NEW,
             may_have_ended: false,
@@ -192,6 +201,12 @@ impl<'a> Flow<'a> {
         self.has_doubt |= self.doubtful.contains(name);
     }
 
+    /// Whether a wary reading does not rely on what it has seen of a variable.
+    pub(super) fn distrusts(&self, name: &str, is_set: bool) -> bool {
+        let may_differ = self.setting.is_opaque || self.doubtful.contains(name) || self.function().is_some();
+        self.setting.is_wary && (may_differ || !is_set && self.setting.has_hidden_variables)
+    }
+
     /// The default of a variable that seems to be unset.
     pub(super) fn default(&self, mut value: String) -> String {
         value.retain(|c| c != DRAWN || !self.setting.is_opaque);
@@ -200,7 +215,7 @@ impl<'a> Flow<'a> {
 
     pub(super) fn redirects(&mut self, target: String) {
         if std::mem::take(&mut self.opens_document) {
-            self.document_end = Some(target);
+            (self.document_end, self.document_line) = (Some(target), self.line);
         }
     }
 
@@ -240,6 +255,7 @@ impl<'a> Flow<'a> {
             line: self.line,
             end,
             is_sure: is_sure && self.function().is_none(),
+            may_run: !(runs == Fit::Not || self.is_in_test || is_text && self.line > self.document_line),
             is_checked: self.setting.is_strict && end == End::Line && !is_asking && !is_negated,
             is_opaque: self.setting.is_opaque,
             exports: Rc::clone(&self.exports),
@@ -455,7 +471,7 @@ impl<'a> Flow<'a> {
                 // A directory that can be made only once is a marker.
                 let is_marker = *name == "mkdir" && !rest.iter().any(|word| has_flag(word, '-', 'p'));
                 let asks = QUESTIONS.contains(name) || *name == "[" || self.functions.contains_key(*name);
-                if !(is_asking || asks || is_marker) {
+                if !(is_asking || asks || is_marker || self.setting.is_wary && !is_assignment(name)) {
                     return Fit::Surely;
                 }
             }

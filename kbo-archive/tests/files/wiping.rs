@@ -1,0 +1,111 @@
+//! Starts that remove all that they can reach.
+
+use std::fs;
+
+use kbo_archive::node::shelter;
+use kbo_archive::{clean, kept, swap};
+use kbo_core::inventory::Dataset;
+use kbo_core::ports::node::CleanRequest;
+
+use crate::support::*;
+
+const SEGMENT: &str = "orders-0/00000000000000001000.log";
+
+/// A broker whose container mounts `volume`, and has its log dir below that.
+fn in_a_volume() -> Machine {
+    let mut machine = Machine::empty();
+    machine.dirs[0].path = machine.root.path().join("volume/kafka/data");
+    machine.dirs[0].label = machine.data().display().to_string();
+    fs::create_dir_all(machine.data()).unwrap();
+    fill_broker_in(&machine.data());
+    machine
+}
+
+fn choose(machine: &Machine) {
+    shelter::choose(&machine.dirs[0], Some(&machine.root.path().join("volume")));
+}
+
+fn wipe(machine: &Machine) {
+    // An open directory keeps its number from being used again.
+    let _open = fs::File::open(machine.data()).unwrap();
+    fs::remove_dir_all(machine.root.path().join("volume/kafka")).unwrap();
+    fs::create_dir_all(machine.data()).unwrap();
+}
+
+fn kept_segment(machine: &Machine) -> Option<Vec<u8>> {
+    let kept = kept::list(&machine.dirs).unwrap().pop()?;
+    fs::read(format!("{}/{SEGMENT}", kept.path)).ok()
+}
+
+#[test]
+fn a_snapshot_outlives_all_in_the_volume_and_nothing_stays_once_it_is_discarded() {
+    let machine = in_a_volume();
+    let records = fs::read(machine.data().join(SEGMENT)).unwrap();
+    choose(&machine);
+    take(&machine.dirs);
+    wipe(&machine);
+    clean::remove(&machine.dirs, &CleanRequest::Run(run())).unwrap();
+    assert_eq!(kept_segment(&machine), Some(records));
+    clean::remove(&machine.dirs, &CleanRequest::Kept(run())).unwrap();
+    assert_eq!(machine.beside(), ["volume"]);
+}
+
+#[test]
+fn replaced_data_come_back_or_are_kept_although_the_start_has_made_a_new_log_dir() {
+    let from = Machine::broker();
+    take(&from.dirs);
+    let (bytes, report) = archive(&from.dirs).unwrap();
+    for is_undone in [true, false] {
+        let to = in_a_volume();
+        put(&to.data(), SEGMENT, b"its own");
+        choose(&to);
+        unpack(&request(&report, Dataset::Data), &to.dirs, &bytes).unwrap();
+        swap::swap(&other_run(), &to.dirs).unwrap();
+        wipe(&to);
+        if is_undone {
+            swap::swap_back(&other_run(), &to.dirs).unwrap();
+            swap::swap_back(&other_run(), &to.dirs).unwrap();
+        }
+        clean::remove(&to.dirs, &CleanRequest::Orphans { keep: vec![] }).unwrap();
+        let found = if is_undone {
+            fs::read(to.data().join(SEGMENT)).ok()
+        } else {
+            kept_segment(&to)
+        };
+        assert_eq!(found.unwrap(), b"its own");
+    }
+}
+
+#[test]
+fn what_an_earlier_release_has_kept_beside_the_log_dir_is_still_found() {
+    let machine = in_a_volume();
+    take(&machine.dirs);
+    clean::remove(&machine.dirs, &CleanRequest::RunKeepingPrevious(run())).unwrap();
+    choose(&machine);
+    assert!(kept_segment(&machine).is_some());
+}
+
+#[test]
+fn a_wipe_that_spares_the_format_is_told_from_retention() {
+    for (left, is_wipe) in [(None, true), (Some(0), true), (Some(1600), false)] {
+        let machine = in_a_volume();
+        take(&machine.dirs);
+        fs::remove_dir_all(machine.data().join("orders-0")).unwrap();
+        if let Some(base) = left {
+            put(&machine.data(), &format!("orders-0/{base:020}.log"), b"");
+        }
+        clean::remove(&machine.dirs, &CleanRequest::Run(run())).unwrap();
+        assert_eq!(kept_segment(&machine).is_some(), is_wipe, "{left:?}");
+    }
+}
+
+#[test]
+fn a_snapshot_is_kept_beside_other_data_that_its_run_has_kept() {
+    let machine = in_a_volume();
+    take(&machine.dirs);
+    clean::remove(&machine.dirs, &CleanRequest::RunKeepingPrevious(run())).unwrap();
+    take(&machine.dirs);
+    fs::remove_dir_all(machine.data()).unwrap();
+    clean::remove(&machine.dirs, &CleanRequest::Run(run())).unwrap();
+    assert_eq!(kept::list(&machine.dirs).unwrap().len(), 2);
+}

@@ -1,0 +1,112 @@
+//! Starts that kbo cannot call harmless. The simulation has those that wipe while something else goes wrong.
+
+use kbo_core::machine::{Operation, Phase};
+use kbo_core::ports::node::ContainerState;
+use kbo_core::report::{Outcome, Report};
+use kbo_testing::{Effect, FakeCluster, Faults, Moment, Shape, doubtful_start};
+
+use crate::harm::power;
+use crate::scene::{BACKUP, Job, SHAPES, Scene};
+
+fn doubt(cluster: &FakeCluster, is_exposed: bool, wipes: bool) {
+    cluster.with_all(|node| (node.start_risk, node.wipes) = (Some(doubtful_start(is_exposed)), wipes));
+}
+
+fn finds(report: &Report, text: &str) -> bool {
+    report.findings.iter().any(|finding| finding.to_string().contains(text))
+}
+
+#[tokio::test]
+async fn only_a_doubt_about_an_exposed_node_makes_the_window_longer() {
+    for (is_exposed, has_survivors, is_trusted) in [
+        (true, false, false),
+        (false, false, false),
+        (true, true, false),
+        (true, false, true),
+    ] {
+        let mut risk = doubtful_start(is_exposed);
+        risk.has_survivors = has_survivors;
+        let scene = Scene::new(Shape::COMBINED, BACKUP).await;
+        scene.cluster.with_all(|node| node.start_risk = Some(risk.clone()));
+        let mut orchestrator = scene.orchestrator(None);
+        orchestrator.settings.trusts_restarts = is_trusted;
+        let report = scene.run(&orchestrator).await;
+        scene.check(&report, "a cold backup");
+        let at = |phase| report.phases.iter().position(|time| time.phase == phase);
+        let is_longer = is_exposed && !has_survivors && !is_trusted;
+        let found = (
+            report.outcome,
+            at(Phase::Committing) < at(Phase::Starting),
+            finds(&report, "the window is longer"),
+        );
+        assert_eq!(found, (Outcome::Done, is_longer, is_longer), "{report:#?}");
+    }
+}
+
+#[tokio::test]
+async fn a_doubt_refuses_nothing_and_leaves_nothing_after_a_harmless_start() {
+    for (shape, is_exposed) in SHAPES.into_iter().flat_map(|shape| [(shape, false), (shape, true)]) {
+        let scene = Scene::with(shape, Job::ProvenRestore, |cluster| doubt(cluster, is_exposed, false)).await;
+        let orchestrator = scene.orchestrator(None);
+        let reports = [
+            scene.run(&orchestrator).await,
+            power(&orchestrator, Operation::Restart).await,
+            power(&orchestrator, Operation::RollingRestart).await,
+            power(&orchestrator, Operation::Stop).await,
+        ];
+        assert_eq!(scene.store.visible(), scene.visible, "{reports:#?}");
+        for report in reports
+            .into_iter()
+            .chain([power(&orchestrator, Operation::Start).await])
+        {
+            assert!(
+                report.outcome == Outcome::Done && finds(&report, "in doubt"),
+                "{report:#?}"
+            );
+        }
+        assert!(scene.cluster.leftovers().is_empty() && scene.cluster.content() == scene.restored);
+    }
+}
+
+#[tokio::test]
+async fn a_wipe_of_an_exposed_node_names_the_backup_that_was_made_first() {
+    for operation in [Operation::Restore, Operation::Restart, Operation::RollingRestart] {
+        let scene = Scene::with(Shape::SINGLE, Job::ProvenRestore, |cluster| doubt(cluster, true, true)).await;
+        let report = match operation {
+            Operation::Restore => scene.run(&scene.orchestrator(None)).await,
+            _ => power(&scene.orchestrator(None), operation).await,
+        };
+        let saved = &scene.store.visible()[1];
+        assert!(
+            report.verdict.contains(&format!("`kbo restore {saved} --only data`")),
+            "{report:#?}"
+        );
+        let is_hidden = scene.store.manifest_of(saved).unwrap().precedes_restore();
+        assert_eq!(is_hidden, operation == Operation::Restore);
+    }
+}
+
+#[tokio::test]
+async fn a_recovery_saves_the_records_and_starts_the_nodes_wherever_the_run_has_died() {
+    for job in [BACKUP, Job::ProvenRestore] {
+        for at in 0.. {
+            let scene = Scene::with(Shape::COMBINED, job, |cluster| doubt(cluster, true, false)).await;
+            let faults = Faults::none(scene.cluster.clock()).and(at, Moment::Before, Effect::Hang);
+            let orchestrator = scene.orchestrator(Some(&faults));
+            tokio::select! {
+                _ = scene.run(&orchestrator) => break,
+                () = faults.struck() => {}
+            }
+            let recovered = scene.orchestrator(None).recover().await.unwrap();
+            let are_up = scene
+                .cluster
+                .states()
+                .values()
+                .all(|state| *state == ContainerState::Running);
+            assert!(recovered.outcome().is_done() && are_up, "{job:?} {at}: {recovered:#?}");
+            if faults.operations().iter().any(|name| name.ends_with("start")) {
+                break;
+            }
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! Starts that kbo cannot call harmless, and the usual ones that it can.
+
+use super::*;
+
+const FILES: [(&str, &str); 6] = [
+    ("/link/meta.properties", "version=1"),
+    ("/above/logs/meta.properties", "version=1"),
+    ("/usr/bin/tidy", "\x7fELF\0"),
+    ("/prepare", "#!/usr/bin/env python3\n"),
+    ("/clean.sh", "#!/bin/sh\n\nrm -rf \"$1\"\n"),
+    (
+        "/entry.sh",
+        "#!/bin/sh\nif [ \"$(id -u)\" = 0 ]; then exec gosu kafka \"$0\" \"$@\"; fi\nexec \"$@\"\n",
+    ),
+];
+
+fn doubt(command: &[&str], has_hidden_variables: bool) -> Option<Doubt> {
+    let premises = Premises {
+        environment: &[("LOGS".to_owned(), "/tmp/logs".to_owned())],
+        has_hidden_variables,
+        log_dirs: &["/tmp/logs".to_owned()],
+        mounts: &[],
+        compares_ids: true,
+        file: &|path| Some(FILES.iter().find(|(known, _)| *known == path)?.1.to_owned()),
+    };
+    let process = Process {
+        command: command.iter().map(|word| (*word).to_owned()).collect(),
+        working_dir: "/opt/kafka".to_owned(),
+    };
+    premises.doubt("its command", &process)
+}
+
+fn assert_all(scripts: &[&str], expected: Option<Suspicion>) {
+    let judged = scripts.iter().map(|script| {
+        let whole = format!("{script}\nexec /etc/kafka/docker/run");
+        (script, doubt(&["/__cacert_entrypoint.sh", "bash", "-c", &whole], false))
+    });
+    let wrong = Vec::from_iter(judged.filter(|(_, doubt)| doubt.as_ref().map(|doubt| doubt.suspicion) != expected));
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn a_removal_that_may_meet_records_is_a_doubt() {
+    let scripts = [
+        "rm -rf $(cat /tmp/dir)/*",
+        "for dir in /tmp/logs; do rm -rf $dir; done",
+        "[ -e /tmp/done ] || rm -rf /tmp/logs/*",
+        "(grep -q x /a; ping b) || rm -rf /tmp/logs",
+        "wipe() { rm -rf \"$1\"; }; wipe /tmp/logs",
+        "D=/x; wipe() { rm -rf $D; }; D=/tmp/logs; wipe",
+        "D=/x; read D </tmp/dir; rm -rf $D",
+        "ALL='/x /tmp/logs'; rm -rf $ALL",
+        "OUT=$(rm -rfv /tmp/logs)",
+        "eval 'rm -rf /tmp/logs'",
+        "rm -f /tmp/logs/*/*.log",
+        "rm -rf /tmp/[l]ogs",
+        "rm -rf /link/*",
+        "rm -rf /above/*",
+        "cd /tmp/logs; (cd /x); rm -rf *",
+        "find /tmp -name '*.log' -delete",
+        "find $LOGS -type f -exec busybox rm {} +",
+        "ls -d /tmp/logs/* | grep -v lost | xargs rm -rf",
+        "mv -t /old /tmp/logs",
+        "echo 'rm -rf /tmp/logs' >>/etc/kafka/docker/configure",
+        "/entry.sh /clean.sh /tmp/logs",
+    ];
+    assert_all(&scripts, Some(Suspicion::Removal));
+    let scripts = [
+        "tidy; truncate -s0 /tmp/logs/*/*",
+        "for f in /tmp/logs/*/*; do : >$f; done",
+        "cp -r /seed/. $LOGS",
+    ];
+    assert_all(&scripts, Some(Suspicion::Overwrite));
+    assert_all(
+        &["kafka-storage.sh format -g -t $(cat /id) -c x"],
+        Some(Suspicion::Format),
+    );
+}
+
+#[test]
+fn a_program_that_cannot_be_read_is_a_doubt() {
+    let scripts = [
+        "$(echo rm) -rf /tmp/logs",
+        "WIPE='rm -rf /tmp/test'; $WIPE",
+        "tidy",
+        "/prepare",
+        "perl -e 1",
+        "java -jar /setup.jar",
+        ". /missing",
+        "echo cm0K | base64 -d | sh",
+        "cat <<END | sh\nrm -rf /tmp/logs\nEND",
+        "cat <<END\nit's\nEND\nrm -rf /tmp/logs",
+        "run() { \"$@\"; }; run rm -rf /tmp/logs",
+        "awk 'BEGIN { system(\"x\") }'",
+    ];
+    assert_all(&scripts, Some(Suspicion::Program));
+}
+
+#[test]
+fn the_usual_scripts_raise_no_doubt() {
+    let scripts = [
+        "export KAFKA_NODE_ID=$((${HOSTNAME##*-} + 1)) IP=$(hostname -i | awk '{print $1}'); export A B",
+        "rm -rf $LOGS/lost+found $OTHER/.lock /tmp/*.properties logs; mv /tmp/a /tmp/b",
+        "find /tmp/logs -name '*.lock' -delete; find /tmp/logs -exec chown 1000 {} \\; ; find /tmp/logs | xargs -r chmod g+w",
+        "if [ ! -f $LOGS/meta.properties ]; then rm -rf $LOGS; kafka-storage.sh format -t $(tidy) -c x; fi",
+        "$KAFKA_HOME/bin/kafka-storage.sh format -g -t $CLUSTER_ID -c x",
+        "cat >$CONFIG <<END\nlog.dirs=/tmp/logs\nEND",
+        "say() { echo \"$@\" >&2; }\nuntil nc -z db 1; do say waiting; sleep 1; done",
+        "if [[ -n $LOGS && ! -f /x ]]; then sed -i s/a/b/ /x; fi",
+        "trap 'kill $pid' TERM; trap - INT; nice -n 5 java -cp x kafka.Kafka y & wait",
+        "echo '' >/etc/confluent/docker/ensure; . /etc/confluent/docker/bash-config",
+        "/sbin/tini -e 143 -- /entry.sh /opt/bitnami/scripts/kafka/entrypoint.sh /opt/bitnami/scripts/kafka/run.sh",
+        "/clean.sh /tmp/cache",
+    ];
+    assert_all(&scripts, None);
+}
+
+#[test]
+fn a_pod_may_have_variables_that_it_does_not_show() {
+    for script in ["[ -z \"$RESET\" ] || rm -rf /tmp/logs", "rm -rf ${CACHE:-/cache}"] {
+        let found = [false, true].map(|is_pod| doubt(&["sh", "-c", script], is_pod).is_some());
+        assert_eq!(found, [false, true], "{script}");
+    }
+}
+
+#[test]
+fn the_line_is_named_without_its_arguments() {
+    let found = doubt(&["/clean.sh", "/tmp/logs/sesame"], false).unwrap();
+    assert_eq!(found.place, "`rm` in line 3 of /clean.sh");
+}
+
+proptest::proptest! {
+    #[test]
+    fn no_script_makes_it_panic(script in "((if|then|fi|f|\\(\\)|[{}()!;|&\n>`]|<<|rm|find|cp|eval|xargs|trap|sh|-exec|/entry.sh|\\$@|\\$\\() ?){0,40}") {
+        doubt(&["sh", "-c", &script], true);
+    }
+}

@@ -1,0 +1,101 @@
+//! A start that removes all that it can reach, as root, and only while a file asks for that.
+
+use std::fs;
+
+use anyhow::{Result, ensure};
+
+use super::project::Project;
+use super::{Case, Scene};
+use crate::e2e::kbo::Ran;
+use crate::lab::Image;
+
+pub(super) const CASES: &[Case] = &[
+    Case::new("doubt_a_wipe_of_a_volume_around_the_log_dir_loses_nothing", |scene| {
+        wiped(scene, "/var/lib/kafka/data", AROUND)
+    })
+    .long(),
+    Case::new("doubt_a_wipe_of_a_mount_point_loses_nothing", |scene| {
+        wiped(scene, "/var/lib/kafka/data", MOUNT_POINT)
+    })
+    .long(),
+    Case::new("doubt_a_wipe_of_the_layer_loses_nothing", |scene| {
+        wiped(scene, "/tmp", "services: {kafka: {restart: 'no'}}")
+    })
+    .long(),
+];
+
+const AROUND: &str = "
+services: {kafka: {volumes: ['data:/var/lib/kafka/data'], environment: {KAFKA_LOG_DIRS: /var/lib/kafka/data/a/logs}}}
+volumes: {data: {}}";
+
+const MOUNT_POINT: &str = "
+services: {kafka: {volumes: ['data:/var/lib/kafka/data'], environment: {KAFKA_LOG_DIRS: /var/lib/kafka/data}}}
+volumes: {data: {driver_opts: {type: none, o: bind, device: DISK}}}";
+
+fn wiped(scene: &Scene, reach: &str, layout: &str) -> Result<()> {
+    let disk = scene.dir.join("disk");
+    fs::create_dir_all(&disk)?;
+    let script = format!("[ ! -e /switch/on ] || find {reach} -mindepth 1 -delete; exec /etc/kafka/docker/run");
+    let start =
+        format!("services: {{kafka: {{user: root, volumes: ['./switch:/switch'], command: [bash, -c, '{script}']}}}}");
+    let project = Project::filled(
+        scene,
+        Image::APACHE,
+        &[&layout.replace("DISK", &disk.to_string_lossy()), &start],
+    )?;
+    let (kbo, switch) = (&project.kbo, project.folder.join("switch/on"));
+    let renew = || {
+        project.compose(&["up", "-d", "--force-recreate"])?;
+        project.node.wait_for(&project.container)
+    };
+    let survives = |command: &dyn Fn() -> Result<Ran>| {
+        let records = project.produce("orders")?;
+        fs::write(&switch, "")?;
+        let ran = command()?.says("wiped")?;
+        fs::remove_file(&switch)?;
+        for words in ran.ways_back() {
+            kbo.expect(0, &words)?;
+        }
+        kbo.expect(0, &["start"])?;
+        project.has(&records)
+    };
+
+    survives(&|| {
+        let backup = kbo.expect(4, &["backup", "--cold"])?;
+        ensure!(
+            backup.tells("the window is longer") == (layout == MOUNT_POINT),
+            "the wrong window"
+        );
+        Ok(backup)
+    })?;
+    let check = kbo.expect(0, &["check"])?;
+    ensure!(
+        !check.tells("in doubt"),
+        "records have survived a start, and the doubt stays"
+    );
+    // A new container brings the doubt back. Where a snapshot is safe, it protects without a doubt too.
+    let renew_if_exposed = || if layout == MOUNT_POINT { renew() } else { Ok(()) };
+    for command in [&["restart"][..], &["restore", "latest", "--only", "data", "--yes"]] {
+        renew_if_exposed()?;
+        survives(&|| kbo.expect(4, command))?;
+    }
+    renew_if_exposed()?;
+    survives(&|| {
+        let mut run = kbo.spawn(&["backup", "--cold"])?;
+        ensure!(run.says("done step=stop")?, "the backup has stopped nothing");
+        run.kill()?;
+        kbo.expect(4, &["recover"])
+    })?;
+
+    renew()?;
+    let (records, started) = (project.produce("orders")?, project.state("StartedAt")?);
+    kbo.expect(0, &["backup"])?
+        .says("an instant one, because it is in doubt")?;
+    ensure!(project.state("StartedAt")? == started, "Kafka was restarted");
+    let count = || anyhow::Ok(kbo.json(&["list"])?["data"].as_array().map(Vec::len));
+    let before = count()?;
+    kbo.expect(0, &["stop"])?.says("in doubt")?;
+    kbo.expect(0, &["start"])?;
+    ensure!(count()? == before, "a harmless start has left a backup");
+    project.has(&records)
+}
