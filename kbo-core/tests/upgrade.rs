@@ -1,5 +1,5 @@
 //! Journals of earlier releases from real clusters, where kbo was killed in the window. They are undone as that release
-//! would have done it. The files in `testdata/0.1.0` (of 0.1), `testdata/0.2` and `testdata/0.3` must never be replaced.
+//! would have done it. The files in `testdata/0.1.0` (of 0.1), and in the folders of later releases, must never be replaced.
 //! Journals of later formats are in `orchestrator/refused.rs`.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -105,6 +105,21 @@ fn a_linked_restore_of_0_3_that_was_killed_at_its_start_is_undone_with_its_compa
         let words = ["stop kafka", swapped, "start kafka", "kafka is ready", "start db"];
         assert!(has_in_order(&steps, &words), "{steps:#?}");
     }
+}
+
+#[test]
+fn a_restore_of_a_pod_by_0_4_that_was_killed_at_its_start_is_undone() {
+    let mut pod = node("kafka-0", Role::Combined);
+    pod.runner = kbo_core::inventory::Runner::Pod;
+    let journal = include_str!("../testdata/0.4/journal-of-a-restore-of-a-pod.jsonl");
+    let steps = undo_on(&Cluster::new(vec![pod], None).unwrap(), journal);
+    let words = [
+        "stop kafka-0",
+        "back data of kafka-0",
+        "start kafka-0",
+        "kafka-0 is ready",
+    ];
+    assert!(has_in_order(&steps, &words), "{steps:#?}");
 }
 
 #[test]

@@ -4,8 +4,8 @@
 //! compressed, transactional and compacted records in many small segments. Dead processes left a run, a lock and an
 //! unfinished backup in it. `testdata/0.2/store` is of that release, with one real node: a pinned and rehearsed backup, one of
 //! the configuration, the map of a replay, and the journal of a restore that was killed. `testdata/0.3/store` has a named backup, one
-//! with a companion and a hold, one of a service, the record of holds, and the journal of a linked restore that was killed. The stores are
-//! never replaced.
+//! with a companion and a hold, one of a service, the record of holds, and the journal of a linked restore that was killed. `testdata/0.4/store`
+//! has a backup of a pod, and such a journal. The stores are never replaced.
 
 use std::fs;
 use std::path::{Path, PathBuf};

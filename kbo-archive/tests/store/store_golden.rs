@@ -6,7 +6,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use kbo_archive::store::{DirStore, verify_backup};
 use kbo_archive::store::{parse_manifest, print_manifest};
-use kbo_core::container::ServiceRecord;
+use kbo_core::container::{PodRecord, ServiceRecord};
 use kbo_core::inventory::{Dataset, Role};
 use kbo_core::manifest::{
     ArchiveRecord, BackupKind, CompanionRecord, Consistency, DirRecord, FileKind, FileList, Manifest, NodeRecord,
@@ -137,6 +137,18 @@ async fn the_store_of_0_3_is_restored_with_its_name_companion_service_and_holds(
     );
     assert_eq!(holds[..1], stack.holds);
     assert_eq!(open_entries(&store).await, 14);
+}
+
+#[tokio::test]
+async fn the_store_of_0_4_is_restored_with_its_pod() {
+    let (_temp, store) = copy("0.4");
+    let listed = is_restored(&store).await;
+    let definition = listed[0].manifest.as_ref().unwrap().nodes[0]
+        .container
+        .as_ref()
+        .unwrap();
+    assert_eq!(PodRecord::of(definition).unwrap().namespace, "shop");
+    assert_eq!(open_entries(&store).await, 8);
 }
 
 /// A manifest that uses every field.

@@ -134,12 +134,15 @@ fn every_call_of_kbo_in_the_documents_is_one_that_kbo_takes() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// Each file has every command of its release with each of its flags and choices. They are never replaced.
+/// The files have every command of the releases with each of its flags and choices. They are never replaced.
 #[test]
 fn every_call_of_a_release_is_still_taken() {
     for calls in [
+        concat!(
+            include_str!("../../testdata/0.3/commands.txt"),
+            include_str!("../../testdata/0.4/new-commands.txt")
+        ),
         include_str!("../../testdata/0.2/commands.txt"),
-        include_str!("../../testdata/0.3/commands.txt"),
     ] {
         let calls: Vec<&str> = calls.lines().collect();
         let refused = |call: &&str| Some(format!("`{call}`: {}", complaint(call)?));

@@ -283,6 +283,12 @@ async fn a_standing_lease_since_0_2_is_adopted_with_its_owner_and_its_container(
             data,
         ),
         ("0.3", "db", "lease-20261229T152610Z-db.e2e-18f5c2f1e07cfda6.json", data),
+        (
+            "0.4",
+            "kafka-0",
+            "lease-20270101T203227Z-kafka-0.kbo-kafka-0-bdcb0898-b-18f6bf6653979633.json",
+            data,
+        ),
     ] {
         let dir = tempfile::tempdir().unwrap();
         let folder = dir.path().join(".kbo");

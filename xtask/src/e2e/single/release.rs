@@ -10,11 +10,16 @@ use super::{Case, Scene};
 use crate::answers;
 use crate::e2e::nodes::wait_until;
 use crate::e2e::{WHOLE, system};
-use crate::lab::{self, Authority, DOMAIN, Key, Single, Usage, Validity, write_secret};
+use crate::lab::{self, Authority, DOMAIN, Image, Key, Single, Usage, Validity, write_secret};
 
 pub(super) const CASES: &[Case] = &[
     Case::new("the_backups_of_0_2_are_restored_and_its_scripts_go_on_working", of_0_2),
     Case::new("the_backups_of_0_3_are_restored_and_its_scripts_go_on_working", of_0_3).long(),
+    Case::new(
+        "the_backup_of_a_pod_by_0_4_is_served_and_its_scripts_go_on_working",
+        of_0_4,
+    )
+    .long(),
 ];
 
 /// The folder and the containers that the golden kbo.toml names.
@@ -75,6 +80,29 @@ fn of_0_3(scene: &mut Scene) -> Result<()> {
     let drill = ["drill", "--image", &scene.node.image];
     scene.kbo.configured(services).expect(0, &drill)?;
     compare_answers(scene, &root, "0.3")
+}
+
+/// Its new commands need an engine, but no cluster.
+fn of_0_4(scene: &mut Scene) -> Result<()> {
+    let (root, tag) = (lab::workspace()?, format!("{}-image", scene.node.name));
+    let of = |part: &str| root.join(part).join("testdata/0.4");
+    write_golden(scene, &of("kbo-cli").join("kbo.toml"), &scene.dir.join("kbo.toml"))?;
+    let [from, to] = [of("kbo-archive").join("store"), scene.dir.join("cold")].map(|path| path.display().to_string());
+    system(&["cp", "-rT", &from, &to])?;
+    let (dir, image) = (
+        scene.dir.display().to_string(),
+        Image::APACHE.provide(&Single::version())?,
+    );
+    let words = [("{dir}", dir.as_str()), ("{image}", &image), ("{tag}", &tag)];
+    let compared = answers::compare(
+        &of("kbo-cli").join("answers-with-an-engine.jsonl"),
+        &words,
+        |arguments| {
+            let ran = scene.kbo.run(arguments)?;
+            Ok((ran.code(), ran.stdout))
+        },
+    );
+    compared.and(scene.node.docker(&["rmi", &tag]).map(drop))
 }
 
 /// Starts the companion of the golden kbo.toml: a container with a volume, and without a Kafka.
