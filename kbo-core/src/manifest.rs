@@ -301,7 +301,9 @@ impl Manifest {
         self.caveats.iter().any(|caveat| caveat == BEFORE_A_RESTORE)
     }
 
-    pub(crate) fn is_for_safety(&self) -> bool {
+    /// Whether any command has made it for its own safety.
+    #[doc(hidden)]
+    pub fn is_for_safety(&self) -> bool {
         self.precedes_restore() || self.caveats.iter().any(|caveat| caveat == BEFORE_A_START)
     }
 

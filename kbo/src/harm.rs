@@ -9,9 +9,11 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use kbo_core::config::{Access, Config};
 use kbo_core::ids::NodeName;
-use kbo_core::orchestrator::{BackupRequest, Orchestrator};
+use kbo_core::machine::Phase;
+use kbo_core::orchestrator::{BackupRequest, Orchestrator, Prepared};
 use kbo_core::plan::Step;
 use kbo_core::ports::node::NodeFacts;
+use kbo_core::ports::store::StoreLock;
 use kbo_core::preflight::{Finding, FindingKind, Severity};
 use kbo_core::report::{Outcome, Report};
 
@@ -39,9 +41,10 @@ impl Cluster {
         if !cold.would_do_harm() && !cold.findings().iter().any(is_doubt) {
             return Ok(cold);
         }
-        let instant = self.plan_instant_instead(planner, request).await?;
+        let mut instant = self.plan_instant_instead(planner, request).await?;
         let refusal = instant.findings().iter().find(|one| one.severity == Severity::Refusal);
         let Some(refusal) = refusal.filter(|_| !cold.would_do_harm()) else {
+            instant.fallback = (!cold.is_refused()).then(|| Box::new(cold));
             return Ok(instant);
         };
         let mut warning = Finding::warning(format!(
@@ -54,6 +57,38 @@ impl Cluster {
             .partition_point(|finding| finding.severity > Severity::Note);
         cold.prepared.findings.insert(at, warning);
         Ok(cold)
+    }
+
+    /// Executes a plan, and then its fallback if that is due.
+    pub(crate) async fn execute(
+        &self,
+        orchestrator: &Orchestrator,
+        prepared: Prepared,
+        fallback: Option<Box<Plan>>,
+        lock: &dyn StoreLock,
+    ) -> Report {
+        let freezing = prepared
+            .plan
+            .saves_ahead()
+            .then(|| self.freezing(self.orchestrator_with(&[])).ok())
+            .flatten();
+        let report = orchestrator
+            .execute_under(prepared, Some(lock), freezing.as_ref().unwrap_or(orchestrator))
+            .await;
+        let last = report.phases.iter().rfind(|time| time.phase != Phase::Undoing);
+        let is_unfrozen = matches!(report.outcome, Outcome::Failed | Outcome::Refused)
+            && last.is_some_and(|time| matches!(time.phase, Phase::Linking | Phase::Freezing));
+        let Some(cold) = fallback.filter(|_| is_unfrozen) else {
+            return report;
+        };
+        let warning = format!(
+            "the backup is a cold one, because an instant one has failed: {}",
+            report.verdict
+        );
+        tracing::warn!("{warning}");
+        let mut report = self.orchestrator_of(&cold).execute(cold.prepared, lock).await;
+        report.warnings.push(warning);
+        report
     }
 
     async fn plan_instant_instead(&self, cold: Orchestrator, request: BackupRequest) -> Result<Plan, Error> {

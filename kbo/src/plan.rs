@@ -43,6 +43,8 @@ pub struct Plan {
     pub(crate) requires_proof: bool,
     /// The orchestrator that has made it, if the cluster's own cannot run it.
     pub(crate) runner: Option<Runner>,
+    /// For a backup that is an instant one only for a doubt: the cold one that follows if the nodes cannot be frozen.
+    pub(crate) fallback: Option<Box<Plan>>,
 }
 
 /// An orchestrator with connections of its own.
@@ -69,6 +71,7 @@ impl Plan {
             finishes_copy: false,
             requires_proof: false,
             runner: None,
+            fallback: None,
         }
     }
 

@@ -140,15 +140,7 @@ impl Session {
         }
         let (orchestrator, marks) = (self.orchestrator_of(&plan), self.mark_companions(&mut plan));
         let addresses = Box::pin(Addresses::before(&plan)).await;
-        let freezing = plan
-            .steps()
-            .saves_ahead()
-            .then(|| self.freezing(self.orchestrator_with(&[])).ok())
-            .flatten();
-        let freezing = freezing.as_ref().unwrap_or(&orchestrator);
-        let mut report = orchestrator
-            .execute_under(plan.prepared, Some(&*self.lock), freezing)
-            .await;
+        let mut report = Box::pin(self.execute(&orchestrator, plan.prepared, plan.fallback, &*self.lock)).await;
         Box::pin(addresses.after(&mut report)).await;
         Box::pin(marks.clear(&self, &report)).await;
         if let Some(id) = report.id.as_ref().filter(|_| report.operation.makes_backup())

@@ -134,6 +134,10 @@ fn remove_one(spec: &DirSpec, all: &[DirSpec], request: &CleanRequest, report: &
         if matches!(request, CleanRequest::Orphans { .. }) {
             rescue::keep_if_wiped(run, all)?;
         }
+        if swap::has_displaced(run, &place)? && !swap::is_swapped(run, &place)? {
+            let kept = previous_data::keep(&place, run, Why::Asked)?;
+            report.kept.extend(kept.map(|to| to.display().to_string()));
+        }
         if spec.of_companion && !matches!(request, CleanRequest::Kept(_)) {
             let kept = companion::keep_written(run, all)?;
             report.kept.extend(kept.iter().map(|to| to.display().to_string()));

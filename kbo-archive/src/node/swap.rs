@@ -365,6 +365,16 @@ pub(crate) fn undone(run: &RunId, place: &Place) -> Result<Option<PathBuf>, Erro
     Ok((was_live && live_set(run, place)? == Some(Set::Former)).then_some(stage))
 }
 
+/// Whether the swap back has taken out another directory than the staged one. Its records are in no backup.
+pub(crate) fn has_displaced(run: &RunId, place: &Place) -> Result<bool, Error> {
+    let Some(staged) =
+        Marker::read(place, run)?.filter(|staged| staged.former.is_some() && !staged.goes_by_entries(place))
+    else {
+        return Ok(false);
+    };
+    Ok(look(&staged.stands(place))?.is_some_and(|other| !staged.is(&other) && !staged.is_former(&other)))
+}
+
 /// Whether the data that the run staged are live.
 pub(crate) fn is_swapped(run: &RunId, place: &Place) -> Result<bool, Error> {
     Ok(live_set(run, place)? == Some(Set::Staged))

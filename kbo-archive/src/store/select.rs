@@ -329,8 +329,8 @@ fn candidate<'a>(backup: &'a Listed, identity: &Identity, wanted: Wanted<'_>) ->
         // It may belong to this cluster, since that cannot be determined. Its folder tells the kind.
         Err(why) if wanted.is_held_by(backup.kind, None) => return Some(Err(Why::Damaged(why.clone()))),
         Err(_) => return None,
-        // It has what somebody wanted to be rid of, and a second `restore latest` must restore the same as the first.
-        Ok(manifest) if manifest.precedes_restore() => return None,
+        // Nobody has asked for such a backup. After a wipe it is pinned and wanted, unless a restore was to replace its data.
+        Ok(manifest) if manifest.precedes_restore() || manifest.is_for_safety() && backup.pin.is_none() => return None,
         Ok(manifest) => manifest,
     };
     match identity.of(manifest) {

@@ -62,12 +62,14 @@ fn replaced_data_come_back_or_are_kept_although_the_start_has_made_a_new_log_dir
         unpack(&request(&report, Dataset::Data), &to.dirs, &bytes).unwrap();
         swap::swap(&other_run(), &to.dirs).unwrap();
         wipe(&to);
+        put(&to.data(), SEGMENT, b"written since");
         if is_undone {
             swap::swap_back(&other_run(), &to.dirs).unwrap();
             swap::swap_back(&other_run(), &to.dirs).unwrap();
         }
         clean::remove(&to.dirs, &CleanRequest::Orphans { keep: vec![] }).unwrap();
         let found = if is_undone {
+            assert_eq!(kept_segment(&to).unwrap(), b"written since");
             fs::read(to.data().join(SEGMENT)).ok()
         } else {
             kept_segment(&to)

@@ -301,6 +301,10 @@ impl<H: Host> Agent<H> {
         self.leases.set_owner(claim.owner.clone());
         self.own(None).await?;
         if claim.undoing {
+            // A start may have removed the lease. The undo needs a new one.
+            if let Some(run) = claim.run.as_ref().filter(|run| !self.leases.is_ours(run)) {
+                self.leases.abandon(run);
+            }
             for duty in self
                 .leases
                 .duties()

@@ -306,7 +306,8 @@ async fn is_safe_to_start(node: &dyn Host, duty: &Duty) -> bool {
         run: duty.run.clone(),
         datasets: vec![Dataset::Data],
     };
-    precaution == Precaution::Snapshot && node.snapshot(&request).await.is_ok()
+    precaution != Precaution::Backup
+        && (node.snapshot(&request).await.is_ok() || precaution == Precaution::SpareSnapshot)
 }
 
 enum Started {

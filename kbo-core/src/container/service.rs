@@ -37,6 +37,10 @@ pub struct ServiceRecord {
 }
 
 impl ServiceRecord {
+    /// The script of a container that kbo makes of a service.
+    #[doc(hidden)]
+    pub const START: &str = START;
+
     /// The record without secrets, for [`ContainerFacts::definition`](crate::ports::node::ContainerFacts::definition).
     pub fn definition(&self) -> Value {
         let mut definition = json!({

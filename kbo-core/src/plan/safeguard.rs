@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::shown::listed;
-use super::{Plan, Step};
+use super::{Plan, PlannedContainer, Step};
 use crate::ids::{BackupId, NodeName};
 use crate::inventory::Dataset;
 use crate::machine::{Operation, Phase};
@@ -69,7 +69,7 @@ impl Safeguard {
         let ahead = (self.saving == Some(Saving::Ahead)).then(|| format!("first make an instant backup, {fallback}"));
         let names = listed(&Vec::from_iter(self.snapshots.iter().map(NodeName::as_str)));
         let snapshots =
-            (!names.is_empty()).then(|| format!("keep the data of {names} where a start cannot reach them"));
+            (!names.is_empty()).then(|| format!("keep a copy of the data on {names} until the start is over"));
         ahead.into_iter().chain(snapshots)
     }
 
@@ -77,7 +77,12 @@ impl Safeguard {
         if self.saves_in_window() && self.exposed.contains(name) {
             return Some(Precaution::Backup);
         }
-        self.snapshots.contains(name).then_some(Precaution::Snapshot)
+        let is_needed = self.doubted.contains(name) && self.backup.is_none();
+        self.snapshots.contains(name).then_some(if is_needed {
+            Precaution::Snapshot
+        } else {
+            Precaution::SpareSnapshot
+        })
     }
 }
 
@@ -119,6 +124,12 @@ impl Plan {
                     .snapshots
                     .extend(started.iter().map(|(name, _)| (*name).clone()));
             }
+        }
+        // The scripts of a container that does not exist yet cannot be read.
+        if !is_trusted && self.containers.values().any(PlannedContainer::has_own_start) {
+            safeguard
+                .snapshots
+                .extend(started.iter().map(|(name, _)| (*name).clone()));
         }
         let is_whole = self.operation != Operation::RollingRestart
             && self.topics.is_none()

@@ -111,6 +111,8 @@ pub struct Turn {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Precaution {
+    /// For a node that is not in doubt, and so starts even if this fails.
+    SpareSnapshot,
     Snapshot,
     /// An agent cannot make one, so it leaves the node down.
     Backup,

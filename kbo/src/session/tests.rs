@@ -1,6 +1,7 @@
 //! Sessions over an in-memory cluster and store: what each lock permits.
 
 mod discovered;
+mod doubts;
 mod names;
 
 use std::sync::{Mutex, PoisonError};

@@ -16,7 +16,7 @@ use crate::plan::{Plan, Step};
 use crate::ports::monitor::MonitorEvent;
 use crate::ports::node::NodeFacts;
 use crate::ports::store::BackupWriter;
-use crate::preflight::{Finding, Severity};
+use crate::preflight::{Finding, FindingKind, Severity};
 use crate::report::{Outcome, Report};
 
 const REQUEST: BackupRequest = BackupRequest { kind: BackupKind::Data };
@@ -36,6 +36,20 @@ impl Orchestrator {
         (settings.allow_unclean, settings.allow_degraded, settings.is_seed) = (true, true, false);
         (settings.mode, settings.retention) = (mode, None);
         lenient
+    }
+
+    /// The refusal of a run that would stop the nodes, and then find no room in the store for their records.
+    pub(crate) async fn lacks_room_to_save(&self, plan: &Plan) -> Option<Finding> {
+        if !plan.safeguard.saves_in_window() || plan.operation.makes_backup() || !plan.stops_anything() {
+            return None;
+        }
+        let findings = self.for_safety(Mode::Cold).prepare_backup(REQUEST).await.findings;
+        let is_it = |one: &Finding| {
+            one.kind == FindingKind::LowSpace && one.severity == Severity::Refusal && one.node.is_none()
+        };
+        let hint =
+            "kbo has to save the records before the start: make room, or add --trust-restart if the start is harmless";
+        findings.into_iter().find(is_it).map(|refusal| refusal.hint(hint))
     }
 
     fn safety_backup<'a>(&'a self, mode: Mode, before: &'a Plan) -> BoxFuture<'a, Report> {

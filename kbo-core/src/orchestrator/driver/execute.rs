@@ -47,6 +47,10 @@ impl Orchestrator {
             if refuses(&prepared.findings) {
                 return refused(prepared);
             }
+            if let Some(refusal) = Box::pin(self.lacks_room_to_save(&prepared.plan)).await {
+                prepared.findings.insert(0, refusal);
+                return refused(prepared);
+            }
             prepared.plan.unhealthy = Box::pin(self.unhealthy(&prepared)).await;
             if self.cancel.is_asked() {
                 return unstarted(prepared, Outcome::Interrupted, INTERRUPTED, None);

@@ -38,6 +38,8 @@ pub(crate) struct HarmState {
     pub(super) doubt: Option<String>,
     /// Whether a comparison has had topics to look for.
     has_seen_records: bool,
+    /// Whether a partition ends earlier than before the stop.
+    is_short: bool,
     /// The lines that the run has said, so that its undo does not repeat them.
     told: BTreeSet<String>,
     /// The topics before the first companion was started on a restored cluster; `Some(None)` if they are unknown.

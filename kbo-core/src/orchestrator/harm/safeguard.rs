@@ -11,7 +11,9 @@ use crate::orchestrator::run::{Halt, StepError, wrong};
 use crate::plan::Step;
 use crate::planted::{self, Mistake};
 use crate::ports::container::Precaution;
+use crate::ports::monitor::MonitorEvent;
 use crate::ports::node::LogDirLock;
+use crate::ports::store::Pin;
 use crate::report::chain;
 
 /// How long start scripts are waited for, before a snapshot is left to the next run.
@@ -56,6 +58,7 @@ impl Harm<'_> {
             }
         }
         let _ = self.save().await;
+        self.o.monitor.event(MonitorEvent::Phase(Phase::Undoing));
     }
 
     /// Takes the snapshot that a node needs before its start. Fails if the start would risk the only copy of its records.
@@ -74,11 +77,11 @@ impl Harm<'_> {
         if is_safe || self.run.undo().look_at([name]).await.is_up(name) {
             return Ok(());
         }
-        if precaution == Some(Precaution::Snapshot) {
+        if precaution != Some(Precaution::Backup) {
             if Box::pin(self.run.step(&snapshot)).await.is_ok() {
                 return Ok(());
             }
-            let is_doubted = self.plan.safeguard.doubted.contains(name) && !self.o.settings.trusts_restarts;
+            let is_doubted = precaution == Some(Precaution::Snapshot) && !self.o.settings.trusts_restarts;
             if !is_doubted || self.saved_in().is_some() {
                 self.run
                     .withdrawn(&snapshot)
@@ -88,8 +91,7 @@ impl Harm<'_> {
             }
         }
         let text = "it stays down, because its start may wipe records that could not be saved".to_owned();
-        let hint =
-            "once the cause is gone, `kbo start` saves them and starts it; `kbo start --trust-restart` only starts it";
+        let hint = "once the cause is gone, `kbo start` saves them and starts it; with --trust-restart, a start or a restore does without saving them";
         Err(self
             .run
             .fail(&Step::start(name).to_string(), Some(name), &wrong(text, hint)))
@@ -138,6 +140,7 @@ impl Harm<'_> {
     /// At the end of a run: removes the snapshots and the backup of the safeguard, unless they may be needed.
     pub(crate) async fn stand_down(&self, phase: Phase) {
         let safeguard = &self.plan.safeguard;
+        let (is_harmed, mut has_cleaned) = (self.has_wiped() || self.state().is_short, false);
         let is_guarded = safeguard.saving.is_some() || !safeguard.snapshots.is_empty();
         for node in self
             .o
@@ -152,11 +155,21 @@ impl Harm<'_> {
             if has_begun && !self.entries.has_begun(is_clean) {
                 let clean = Step::Clean {
                     node: name.clone(),
-                    keep_previous: self.has_wiped() && !self.entries.has_finished(&Step::Commit),
+                    keep_previous: is_harmed && !self.entries.has_finished(&Step::Commit),
                     until_ready: false,
                 };
                 self.run.sweep_step(&clean).await;
+                has_cleaned = true;
             }
+        }
+        if has_cleaned
+            && !self.has_wiped()
+            && let Some(kept) = self.own_kept().await
+        {
+            self.run.attend(format!(
+                "the start has removed records, so the data from before it are kept: {}",
+                kept.commands()
+            ));
         }
         let Some(id) = self.saved_in() else { return };
         let is_for_safety = self
@@ -165,10 +178,20 @@ impl Harm<'_> {
             .manifest(&id)
             .await
             .is_ok_and(|manifest| manifest.is_for_safety());
-        if !is_for_safety || self.has_wiped() {
+        if !is_for_safety {
             return;
         }
-        if !self.has_proof(phase).await {
+        if self.has_wiped() {
+            let pin = Pin {
+                reason: Some("it has records that a start has wiped".to_owned()),
+                since: self.o.clock.now(),
+                by: None,
+                name: None,
+            };
+            if let Err(error) = self.o.store.pin(&id, &pin).await {
+                self.run.warn(format!("backup {id} is not pinned: {}", chain(&error)));
+            }
+        } else if !self.has_proof(phase).await {
             self.run.warn(format!(
                 "backup {id} stays: it has the records from before this command"
             ));

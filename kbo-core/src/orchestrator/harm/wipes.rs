@@ -169,6 +169,7 @@ impl Harm<'_> {
         } else if comparison.has_emptied || !faults.is_empty() && has_shrunk().await {
             self.note_wipe(lost);
         } else if comparison.is_short() {
+            self.state().is_short = true;
             self.tell(
                 format!("records were lost between the stop and the start: {lost}"),
                 true,
@@ -322,7 +323,7 @@ impl Harm<'_> {
     }
 
     /// What the nodes have made of snapshots that are in no backup.
-    async fn own_kept(&self) -> Option<Kept> {
+    pub(super) async fn own_kept(&self) -> Option<Kept> {
         let has_snapshots = self.plan.operation.makes_backup() || !self.plan.safeguard.snapshots.is_empty();
         let kept = has_snapshots.then(|| self.o.within(LOOK, self.o.kept()))?;
         kept.await?.0.into_iter().find(|kept| kept.run == *self.run.id())

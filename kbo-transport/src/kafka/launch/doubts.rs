@@ -6,13 +6,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use kbo_core::container::ServiceRecord;
 use kbo_core::hazard::{Doubt, Suspicion};
 use kbo_core::ssh_config::matches;
 use kbo_core::text::clip;
 
 use super::hazards::{MOST_SCRIPTS, OF_IMAGES, Premises, alternatives, is_storage_tool};
 use super::shell::{self, ARGUMENTS, HIDDEN, Setting, UNKNOWN, UNSET, is_assignment};
-use super::{CHORES, DEEPEST, Process, SHELLS, Starts, absolute, base, has, meaning, places, program, shell_line};
+use super::{
+    CHORES, DEEPEST, Process, SERVER, SHELLS, Starts, absolute, base, has, meaning, places, program, shell_line,
+};
 
 /// Programs beside the chores that remove no records and start no other program.
 const HARMLESS: &str = "base64 basename cmp declare df diff dig dirname du dub egrep expr getopts hash host ifconfig install ip \
@@ -23,6 +26,13 @@ const HARMLESS: &str = "base64 basename cmp declare df diff dig dirname du dub e
 /// First processes that only start the command after their options.
 const INITS: &str = "tini tini-static docker-init podman-init dumb-init catatonit";
 
+/// The scripts in the vendors' folders. A derived image may have its own beside them.
+const VENDORS_SCRIPTS: &str = "run launch configure configureDefaults ensure bash-config entrypoint.sh run.sh setup.sh kafka-env.sh \
+    __cacert_entrypoint.sh";
+
+/// Endings of files that hold no records, wherever they are.
+const SETTINGS: &str = "properties conf config jks p12 pem crt key yaml yml json";
+
 /// What scripts remove from a log dir without touching a record.
 const DEBRIS: [&str; 4] = ["lost+found", "quorum-state", "*.lock", "*.pid"];
 
@@ -31,20 +41,19 @@ pub(crate) fn is_of_vendor(command: &[String], mounts: &[String]) -> bool {
     command.iter().all(|word| is_vendors(word, mounts)) && replacements(mounts).next().is_none()
 }
 
+/// Whether a path is that of a script in a vendor's folder. The folders have settings too.
 fn is_among_vendors(path: &str) -> bool {
-    OF_IMAGES.iter().any(|known| path.starts_with(known))
+    OF_IMAGES.iter().any(|known| path.starts_with(known)) && (path.ends_with(".sh") || !base(path).contains('.'))
 }
 
 fn is_vendors(path: &str, mounts: &[String]) -> bool {
-    is_among_vendors(path) && !mounts.iter().any(|mount| Path::new(path).starts_with(mount))
+    let is_known = has(VENDORS_SCRIPTS, base(path)) || path.starts_with("/opt/bitnami/scripts/lib");
+    is_among_vendors(path) && is_known && !mounts.iter().any(|mount| Path::new(path).starts_with(mount))
 }
 
 /// What is mounted over a vendor's scripts, which call each other.
 fn replacements(mounts: &[String]) -> impl Iterator<Item = &String> {
-    let is_script = |path: &str| path.ends_with(".sh") || !base(path).contains('.');
-    mounts
-        .iter()
-        .filter(move |path| is_among_vendors(path) && is_script(path))
+    mounts.iter().filter(|path| is_among_vendors(path))
 }
 
 impl Premises<'_> {
@@ -124,10 +133,27 @@ impl Audit<'_> {
                     .filter_map(|word| Some(word.strip_prefix("of=")?.to_owned()));
                 self.removal(name, &Vec::from_iter(targets), Suspicion::Overwrite, site);
             }
-            "cp" => self.copy(&operands, site),
+            "cp" => self.copy(arguments, &operands, site),
+            "sed" if operands.iter().any(|path| is_among_vendors(path)) => {
+                let mut words = operands
+                    .iter()
+                    .flat_map(|text| text.split(|c: char| !c.is_ascii_alphabetic()));
+                if words.any(|word| has("rm mv find", word)) {
+                    self.note(Suspicion::Removal, name, site);
+                }
+            }
             "find" => self.find(arguments, site),
             "xargs" if operands.is_empty() => {}
-            "xargs" => self.run(&[arguments, &[UNKNOWN.to_string()]].concat(), site),
+            "xargs" => {
+                let (unknown, mut words) = (UNKNOWN.to_string(), arguments.to_vec());
+                let mark = arguments.iter().find_map(|word| word.strip_prefix("-I"));
+                let mark = mark.filter(|mark| !mark.is_empty()).unwrap_or("{}");
+                words.push(mark.to_owned());
+                self.run(
+                    &Vec::from_iter(words.iter().map(|word| word.replace(mark, &unknown))),
+                    site,
+                );
+            }
             "command" if arguments.first().is_some_and(|word| word == "-v") => {}
             "busybox" | "builtin" | "command" => self.run(arguments, site),
             "set" if arguments.first().is_some_and(|word| word == "--") => self.run(arguments, site),
@@ -138,12 +164,19 @@ impl Audit<'_> {
             ">" => self.redirection(arguments, site),
             "." | "source" => self.file(arguments, &opaque(site), true),
             _ if SHELLS.contains(&name) => match shell_line(&words[at..]) {
+                Some((ServiceRecord::START, _)) => {}
                 Some((script, rest)) => self.script(script, rest, None, site),
                 None if operands.is_empty() => self.unread(name, site),
+                None if operands[0] == "pipefail" => self.file(&operands[1..], site, true),
                 None => self.file(&operands, site, true),
             },
+            // A script of the user's may have a name like one of Kafka's.
+            _ if !is_in_bin(path, self.working_dir()) => self.file(&words[at..], site, false),
             _ if is_storage_tool(name, arguments) => self.format(arguments, site),
-            _ if is_system_program(path) || is_kafkas(&words[at..], site) || self.is_function(path) => {}
+            _ if has(CHORES, name)
+                || has(HARMLESS, name)
+                || is_kafkas(&words[at..], site)
+                || self.is_function(path) => {}
             _ => self.file(&words[at..], site, false),
         }
     }
@@ -250,7 +283,11 @@ impl Audit<'_> {
             !(path.starts_with('/') || is_resolved(dir))
                 || self.log_dirs_at(&pattern).iter().any(|dir| meets(&pattern, dir))
         };
-        !path.is_empty() && !is_debris(path) && (!is_resolved(path) || self.working_dirs.iter().any(from))
+        let is_setting = path
+            .rsplit_once('.')
+            .is_some_and(|(name, ending)| has(SETTINGS, ending) && !name.ends_with("meta"));
+        let is_other = path.is_empty() || path.starts_with("/dev/tcp/") || is_setting || is_debris(path);
+        !is_other && (!is_resolved(path) || self.working_dirs.iter().any(from))
     }
 
     /// The log dirs, also by the paths that a link or a second mount gives them on the way to a pattern.
@@ -266,19 +303,27 @@ impl Audit<'_> {
     }
 
     /// A copy writes into the files that exist.
-    fn copy(&mut self, operands: &[String], site: &Site) {
-        let Some(target) = operands.last().map(|path| absolute(self.working_dir(), path)) else {
-            return;
-        };
-        if self
-            .premises
-            .log_dirs
+    fn copy(&mut self, arguments: &[String], operands: &[String], site: &Site) {
+        let [source, .., target] = operands else { return };
+        let is_deep = arguments
             .iter()
-            .any(|dir| Path::new(&target).starts_with(dir))
+            .any(|word| word.starts_with('-') && word.contains(['r', 'R', 'a']));
+        let path = absolute(self.working_dir(), target);
+        if is_among_vendors(&path) {
+            self.file(std::slice::from_ref(source), site, true);
+        } else if is_deep
+            || self
+                .premises
+                .log_dirs
+                .iter()
+                .any(|dir| Path::new(&path).starts_with(dir))
         {
-            self.note(Suspicion::Overwrite, "cp", site);
-        } else if is_among_vendors(&target) {
-            self.file(&operands[..1], site, true);
+            self.removal(
+                "cp",
+                &[format!("{target}/{}", base(source))],
+                Suspicion::Overwrite,
+                site,
+            );
         }
     }
 
@@ -325,7 +370,7 @@ impl Audit<'_> {
                 .skip(1)
                 .any(|rest| !rest.starts_with([UNSET, HIDDEN]))
         };
-        if arguments.iter().any(|word| word == "format") && arguments.iter().any(is_printed) {
+        if arguments.iter().skip_while(|word| *word != "format").any(is_printed) {
             self.note(Suspicion::Format, "kafka-storage format", site);
         }
     }
@@ -352,9 +397,11 @@ fn opaque(site: &Site) -> Site {
     }
 }
 
-fn is_system_program(path: &str) -> bool {
-    let (folder, name) = path.rsplit_once('/').unwrap_or(("/bin", path));
-    (folder.ends_with("bin") || folder.contains(UNKNOWN)) && (has(CHORES, name) || has(HARMLESS, name))
+/// Whether a program is where those of the system and of Kafka are.
+fn is_in_bin(path: &str, working_dir: &str) -> bool {
+    let is_known = |folder: &str| folder.contains(UNKNOWN) || absolute(working_dir, folder).ends_with("bin");
+    path.rsplit_once('/')
+        .is_none_or(|(folder, name)| is_known(folder) || name == SERVER)
 }
 
 /// Whether a command runs Kafka or one of its tools.

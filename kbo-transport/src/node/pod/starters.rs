@@ -207,6 +207,20 @@ mod tests {
     }
 
     #[test]
+    fn bitnamis_chart_is_trusted_with_its_own_init_containers_alone() {
+        let container = |name| json!({ "name": name, "env": [{ "name": "BITNAMI_DEBUG" }], "volumeMounts": [{ "name": "data", "mountPath": "/data" }] });
+        let pod = PodObject(
+            json!({ "metadata": { "labels": { "helm.sh/chart": "kafka-32.4.3" } }, "spec": {
+            "initContainers": [container("prepare-config"), container("own")],
+            "containers": [container("kafka")],
+            "volumes": [{ "name": "data", "persistentVolumeClaim": { "claimName": "data-0" } }],
+        } }),
+        );
+        let found = starters(&pod, &pod, "kafka", &["/data".to_owned()]);
+        assert!(found[0].is_trusted && !found[1].is_trusted && found[2].unknown_image.is_none());
+    }
+
+    #[test]
     fn only_the_entrypoint_of_a_vendors_image_is_known() {
         for (image, is_known) in [
             ("mirror.example:5000/apache/kafka:4.1.1@sha256:00", true),

@@ -60,6 +60,8 @@ fn a_removal_that_may_meet_records_is_a_doubt() {
         "find /tmp -name '*.log' -delete",
         "find $LOGS -type f -exec busybox rm {} +",
         "ls -d /tmp/logs/* | grep -v lost | xargs rm -rf",
+        "ls | xargs -I{} sh -c 'rm -rf {}'",
+        "sed -i '2i rm -rf /tmp/logs' /etc/confluent/docker/run",
         "mv -t /old /tmp/logs",
         "echo 'rm -rf /tmp/logs' >>/etc/kafka/docker/configure",
         "/entry.sh /clean.sh /tmp/logs",
@@ -69,6 +71,7 @@ fn a_removal_that_may_meet_records_is_a_doubt() {
         "tidy; truncate -s0 /tmp/logs/*/*",
         "for f in /tmp/logs/*/*; do : >$f; done",
         "cp -r /seed/. $LOGS",
+        "cp -a /seed/* /tmp",
     ];
     assert_all(&scripts, Some(Suspicion::Overwrite));
     assert_all(
@@ -84,6 +87,8 @@ fn a_program_that_cannot_be_read_is_a_doubt() {
         "WIPE='rm -rf /tmp/test'; $WIPE",
         "tidy",
         "/prepare",
+        "/etc/kafka/docker/own.sh",
+        "/scripts/kafka-cluster.sh",
         "perl -e 1",
         "java -jar /setup.jar",
         ". /missing",
@@ -110,7 +115,9 @@ fn the_usual_scripts_raise_no_doubt() {
         "trap 'kill $pid' TERM; trap - INT; nice -n 5 java -cp x kafka.Kafka y & wait",
         "echo '' >/etc/confluent/docker/ensure; . /etc/confluent/docker/bash-config",
         "/sbin/tini -e 143 -- /entry.sh /opt/bitnami/scripts/kafka/entrypoint.sh /opt/bitnami/scripts/kafka/run.sh",
-        "/clean.sh /tmp/cache",
+        "bash -o pipefail /clean.sh /tmp/cache",
+        "for host in a b; do : </dev/tcp/$host/1; done; rm -f $CONF/x.properties; cp -r /config /tmp",
+        "echo a.b=c >>/etc/kafka/docker/server.properties",
     ];
     assert_all(&scripts, None);
 }
