@@ -208,6 +208,8 @@ pub struct Broker {
     pub log_dirs: Vec<Uuid>,
     /// The listeners that it advertises.
     pub endpoints: Vec<Endpoint>,
+    /// The features that it supports, each with its lowest and its highest level.
+    pub features: Vec<(String, i16, i16)>,
 }
 
 /// A listener as other nodes and clients reach it.

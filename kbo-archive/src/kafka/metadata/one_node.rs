@@ -3,7 +3,7 @@
 //! Every partition has its one replica on that node, and no leader, so that the controller elects it with a new epoch. The original's other
 //! brokers stay registered and fenced. Kafka places replicas on fenced brokers too, so new topics can have the original's replication factor.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kbo_core::topics::Picture;
 use serde::{Deserialize, Serialize};
@@ -16,6 +16,9 @@ use crate::kafka::segment::CONTROL;
 
 const NODE: [u8; 4] = 1_i32.to_be_bytes();
 const VERSION: &str = "metadata.version";
+/// The features of Kafka 4. The node may have a later Kafka than the brokers that have registered theirs.
+const FEATURES: &str = "metadata.version kraft.version transaction.version group.version eligible.leader.replicas.version \
+    share.version streams.version";
 /// The level of `metadata.version` from which partitions name their log dirs: 3.7-IV2.
 const WITH_DIRECTORIES: i16 = 17;
 /// Records in a batch of the snapshot, which must stay below 8 MiB.
@@ -23,7 +26,7 @@ const AT_ONCE: usize = 100;
 
 /// The metadata for one node. They have secrets.
 #[doc(hidden)]
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub struct OneNode {
     /// The topics' own settings, by topic.
     pub configs: BTreeMap<String, BTreeMap<String, String>>,
@@ -35,6 +38,8 @@ pub struct OneNode {
     features: BTreeMap<String, i16>,
     carried: Vec<Carried>,
     brokers: usize,
+    /// The features of which the fenced brokers support every level. Kafka changes a level only if all registered brokers support it.
+    supported: BTreeSet<String>,
     next_producer_id: i64,
     end: i64,
     epoch: i32,
@@ -59,7 +64,12 @@ impl OneNode {
             .retain(|name, level| *level > 0 && name != "eligible.leader.replicas.version");
         let replicas = picture.topics.values().flat_map(|topic| topic.replicas());
         let producers = replicas.filter_map(|replica| replica.producer);
+        let registered = image.brokers.values().flat_map(|broker| &broker.features);
+        let supported = registered
+            .map(|(name, ..)| name.as_str())
+            .chain(FEATURES.split_whitespace());
         Self {
+            supported: supported.map(str::to_owned).collect(),
             next_producer_id: producers.fold(image.next_producer_id, i64::max).saturating_add(1),
             has_acls: !image.acls.is_empty(),
             configs: image.configs,
@@ -119,6 +129,10 @@ impl OneNode {
         for (name, level) in features {
             add(12, 0, &[&text(name), &level.to_be_bytes()]);
         }
+        let mut supported = unsigned(self.supported.len() as u64 + 1);
+        for name in &self.supported {
+            supported.extend([&text(name)[..], &0_i16.to_be_bytes(), &i16::MAX.to_be_bytes(), &[0]].concat());
+        }
         for id in (1_i32..).take(self.brokers).skip(1) {
             let (incarnation, epoch, no_rack, is_fenced) = ([1; 16], [0; 8], [0], [1]);
             add(
@@ -129,7 +143,7 @@ impl OneNode {
                     &incarnation,
                     &epoch,
                     &none,
-                    &none,
+                    &supported,
                     &no_rack,
                     &is_fenced,
                 ],
@@ -218,5 +232,25 @@ mod tests {
         );
         assert!(read.brokers.keys().eq(&[2, 3]) && read.brokers.values().all(|broker| broker.fenced));
         assert!(read.next_producer_id >= 2000);
+    }
+
+    #[test]
+    fn the_fenced_brokers_support_every_level_of_every_feature() {
+        let broker = Broker {
+            features: vec![("later.version".into(), 0, 1)],
+            ..Broker::default()
+        };
+        let image = Image {
+            brokers: [4, 5].map(|id| (id, broker.clone())).into(),
+            ..Image::default()
+        };
+        let (name, bytes) = OneNode::of(image, &Picture::default()).snapshot(None);
+        let read = read_files([(name, &bytes)], |bytes| Ok(Cursor::new(bytes.clone()))).unwrap();
+        for name in [VERSION, "share.version", "later.version"] {
+            assert!(
+                read.brokers[&2].features.contains(&(name.into(), 0, i16::MAX)),
+                "{name}"
+            );
+        }
     }
 }

@@ -264,10 +264,10 @@ fn register(image: &mut Image, r: &mut Reader<'_>, version: u64) -> Result<(), M
         r.tags(|_, _| Ok(()))?;
         Ok(endpoint)
     })?;
-    r.list(6, |r| {
-        r.text()?;
-        r.take(2 + 2)?;
-        r.tags(|_, _| Ok(()))
+    let features = r.list(6, |r| {
+        let feature = (r.text()?.to_owned(), r.i16()?, r.i16()?);
+        r.tags(|_, _| Ok(()))?;
+        Ok(feature)
     })?;
     r.text()?;
     let mut broker = Broker {
@@ -275,6 +275,7 @@ fn register(image: &mut Image, r: &mut Reader<'_>, version: u64) -> Result<(), M
         epoch,
         log_dirs: Vec::new(),
         endpoints,
+        features,
     };
     if version >= 1 {
         r.i8()?;
