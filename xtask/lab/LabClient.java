@@ -141,6 +141,7 @@ public final class LabClient {
             case "trim" -> trim();
             case "raise-epochs" -> raiseEpochs();
             case "move" -> move();
+            case "feature" -> feature();
             case "share" -> share();
             case "read-group" -> readGroup();
             case "open-transaction" -> openTransaction();
@@ -552,6 +553,16 @@ public final class LabClient {
             }
             print(Map.of("moved", other));
         }
+    }
+
+    /** Raises the feature --name to a --level, or turns it off with 0. */
+    private void feature() throws Exception {
+        short level = (short) number("level", 1);
+        FeatureUpdate update = new FeatureUpdate(level, level == 0 ? FeatureUpdate.UpgradeType.SAFE_DOWNGRADE : FeatureUpdate.UpgradeType.UPGRADE);
+        try (Admin admin = admin()) {
+            admin.updateFeatures(Map.of(text("name"), update), new UpdateFeaturesOptions()).all().get();
+        }
+        print(Map.of("updated", text("name")));
     }
 
     /** Turns share groups on, and lets one begin to read a topic. By reflection, because the client also runs with Kafka 3.9. */

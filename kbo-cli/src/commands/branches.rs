@@ -8,6 +8,7 @@ use serde_json::json;
 use super::Ended;
 use super::show::{done, table};
 use crate::args::{BranchesAction, BranchesArgs, Global};
+use crate::output;
 
 pub(super) async fn run(args: &BranchesArgs, global: &Global) -> Ended {
     let branches = Branches::chosen(&global.choice()).await?;
@@ -18,15 +19,25 @@ pub(super) async fn run(args: &BranchesArgs, global: &Global) -> Ended {
                 let head = ["NAME", "ADDRESS", "CLUSTER", "BACKUP", "STATE", "EXPIRES"];
                 table(&head, list.branches.iter().map(row), &[]);
             }
-            done(&list, summary(&branches, &list))
+            let warning = |host| {
+                format!(
+                    "the container {host} does not answer, so its branches are not listed; \
+                     `docker rm --force --volumes {host}` removes it with them"
+                )
+            };
+            let warnings = Vec::from_iter(list.silent.iter().map(warning));
+            output::warnings(&warnings);
+            Ok(done(&list, summary(&branches, &list))?.warnings(warnings))
         }
         Some(BranchesAction::Remove { all: true, .. }) => {
             let list = branches.remove_all().await?;
             let names = Vec::from_iter(list.branches.iter().map(|branch| &branch.name));
-            done(
-                &json!({ "removed": names }),
-                format!("removed {}", summary(&branches, &list)),
-            )
+            let warning =
+                |host| format!("the container {host} did not answer; it is removed, but its branches are not counted");
+            let warnings = Vec::from_iter(list.silent.iter().map(warning));
+            output::warnings(&warnings);
+            let verdict = format!("removed {}", summary(&branches, &list));
+            Ok(done(&json!({ "removed": names }), verdict)?.warnings(warnings))
         }
         Some(BranchesAction::Remove { names, .. }) => {
             // One name that is wrong does not keep the others.
@@ -73,9 +84,11 @@ fn row(branch: &BranchInfo) -> Vec<String> {
 }
 
 fn summary(branches: &Branches, list: &BranchList) -> String {
-    let whose = branches
-        .cluster()
-        .map_or_else(|| "on this engine".to_owned(), |name| format!("of {name}"));
+    let whose = match (branches.cluster(), branches.new_project()) {
+        (Some(name), _) => format!("of {name}"),
+        (None, Some(folder)) => format!("of the Compose project in {}", folder.display()),
+        (None, None) => "on this engine".to_owned(),
+    };
     let bytes = human(list.templates.iter().map(|template| template.bytes).sum());
     let (count, templates) = (
         counted(list.branches.len(), "branch|branches"),

@@ -17,7 +17,7 @@ import java.util.concurrent.ConcurrentHashMap;
  *
  * Kafka's images have no compiler, and kbo builds without one, so the class file is committed. After a change, run in this folder:
  *
- *     javac --release 8 Launcher.java && sha256sum Launcher.java Launcher.class > Launcher.sha256
+ *     javac --release 8 Launcher.java
  */
 public final class Launcher {
     private final Map<String, Object> servers = new ConcurrentHashMap<>();

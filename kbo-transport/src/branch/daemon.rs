@@ -2,20 +2,24 @@
 
 use std::fs::DirBuilder;
 use std::io::{self, BufReader};
+use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::net::UnixListener;
-use std::sync::{Mutex, MutexGuard};
-use std::time::Duration;
+use std::sync::{Mutex, MutexGuard, Weak};
+use std::time::{Duration, Instant};
 
 use kbo_core::ports::node::NodeError;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 
+use super::gate::Gate;
 use super::jvm::Java;
+use super::ports::Ports;
 use super::registry::{Registry, Unpacked};
 use super::server::Server;
 use super::session::Session;
-use super::{Entrance, GUEST, PRIVATE, ROOT, SOCKET, Wish, lock};
+use super::{GUEST, PRIVATE, ROOT, SOCKET, Wish, forwarder, lock};
+use crate::drill::holder::room;
 use crate::drill::line::{Holder, frames};
 
 /// Takes orders until everything has expired, or SIGTERM comes. The kernel then ends the JVMs, and the engine removes the volume.
@@ -27,6 +31,12 @@ pub async fn serve() -> io::Result<()> {
     let mut files = getrlimit(Resource::Nofile);
     files.current = files.maximum;
     let _ = setrlimit(Resource::Nofile, files);
+    if let Ok(route) = std::env::var(forwarder::ROUTE) {
+        return tokio::select! {
+            ended = forwarder::serve(&route) => ended,
+            _ = terminated.recv() => Ok(()),
+        };
+    }
     // `docker restart` leaves the volume, and nothing that is known of its files. The mount point itself stays.
     let _ = std::fs::remove_dir_all(ROOT);
     DirBuilder::new().mode(0o700).create(PRIVATE)?;
@@ -34,6 +44,9 @@ pub async fn serve() -> io::Result<()> {
     let host: &Daemon = Box::leak(Box::new(Daemon {
         java: Java::find(),
         registry: Mutex::new(Registry::new()),
+        ports: Mutex::default(),
+        awaited: Mutex::default(),
+        lifelines: Mutex::default(),
     }));
     std::thread::spawn(move || {
         for socket in listener.incoming().flatten() {
@@ -46,6 +59,7 @@ pub async fn serve() -> io::Result<()> {
         .await
         .is_err()
     {
+        lock(&host.ports).watch(Instant::now());
         let mut registry = lock(&host.registry);
         let expired = registry.expire();
         if registry.is_over() || is_guest && !has_route() {
@@ -66,6 +80,10 @@ fn has_route() -> bool {
 pub(super) struct Daemon {
     java: Result<Java, NodeError>,
     pub(super) registry: Mutex<Registry>,
+    pub(super) ports: Mutex<Ports>,
+    /// Where the lifeline of the forwarder is expected that a line is starting. Other lines start none meanwhile.
+    pub(super) awaited: Mutex<Weak<TcpListener>>,
+    pub(super) lifelines: Mutex<Vec<TcpStream>>,
 }
 
 impl Daemon {
@@ -75,7 +93,7 @@ impl Daemon {
 
     /// The registry, if there is room for so many bytes and for one more Kafka. Templates that nobody uses give way.
     pub(super) fn with_room(&self, bytes: u64, partitions: usize) -> Result<MutexGuard<'_, Registry>, NodeError> {
-        let begun = std::time::Instant::now();
+        let begun = Instant::now();
         loop {
             let kafkas = lock(&self.registry).starting + 1;
             let jvms = self.java().map_or(1, |java| java.jvms_for(kafkas));
@@ -83,7 +101,7 @@ impl Daemon {
             let Err(refusal) = registry.check_room(bytes, partitions, jvms) else {
                 return Ok(registry);
             };
-            let (is_busy, evicted) = (registry.starts_spares(), registry.evict(bytes));
+            let (is_busy, evicted) = (registry.starts_spares(), registry.evict(bytes, room(ROOT)?.disk));
             drop(registry);
             if evicted.is_empty() {
                 if !is_busy || begun.elapsed() > std::time::Duration::from_secs(10) {
@@ -94,13 +112,14 @@ impl Daemon {
         }
     }
 
-    /// Starts a Kafka if there is room for it.
-    pub(super) fn start(&self, backup: &Unpacked, wish: &Wish, entrance: &Entrance) -> Result<Server, NodeError> {
+    /// Starts a Kafka if there is room for it. `None` if there is no port for it now.
+    pub(super) fn start(&self, backup: &Unpacked, wish: &Wish) -> Result<Option<Server>, NodeError> {
         let java = self.java()?;
         self.with_room(backup.template.sizes().1, backup.settings.metadata.partitions())?
             .starting += 1;
-        let server = Server::start(java, backup, wish, entrance);
+        let port = lock(&self.ports).take(Instant::now());
+        let server = port.map(|port| Server::start(java, backup, wish, Gate::new(port)));
         lock(&self.registry).starting -= 1;
-        server
+        server.transpose()
     }
 }

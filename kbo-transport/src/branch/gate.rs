@@ -2,21 +2,20 @@
 //! not proven yet or is removed.
 
 use std::io::{self, Read, Write};
-use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::Builder;
 use std::time::{Duration, Instant};
 
-use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use kbo_core::ports::node::NodeError;
 
-use super::{Entrance, cannot, lock};
+use super::ports::Port;
+use super::{cannot, lock};
 
 /// A port. It closes when this is dropped.
 pub(super) struct Gate {
-    /// What clients are told.
-    pub(super) address: SocketAddr,
-    listener: Arc<TcpListener>,
+    port: Port,
     traffic: Arc<Traffic>,
 }
 
@@ -27,51 +26,39 @@ struct Traffic {
 }
 
 impl Gate {
-    /// Takes a port. Nobody gets through before [`Self::open`].
-    pub(super) fn reserve(entrance: &Entrance) -> Result<Self, NodeError> {
-        /// Forwarded ports take turns, because the client of a removed branch goes on trying its port.
-        static TURN: AtomicUsize = AtomicUsize::new(0);
-        let ports = &entrance.forwarded;
-        let (listener, port) = if ports.is_empty() {
-            let listener = TcpListener::bind((entrance.address, 0)).map_err(cannot("open a port"))?;
-            let port = listener.local_addr().map_err(cannot("open a port"))?.port();
-            (listener, port)
-        } else {
-            let first = TURN.load(Ordering::Relaxed);
-            let free = (first..first + ports.len()).find_map(|turn| {
-                let (inner, outer) = ports[turn % ports.len()];
-                let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, inner)).ok()?;
-                TURN.fetch_max(turn + 1, Ordering::Relaxed);
-                Some((listener, outer))
-            });
-            free.ok_or_else(|| {
-                let text = format!(
-                    "all {} ports that the engine forwards to the branches are in use",
-                    ports.len()
-                );
-                NodeError::new(NodeErrorKind::Refused, text)
-                    .hint("remove a branch with `kbo branches remove NAME`, or use --network")
-            })?
-        };
+    /// Nobody gets through before [`Self::open`].
+    pub(super) fn new(port: Port) -> Self {
         let traffic = Traffic {
             is_closed: AtomicBool::new(false),
             clients: Mutex::new((0, Instant::now())),
         };
-        Ok(Self {
-            address: (entrance.address, port).into(),
-            listener: Arc::new(listener),
+        Self {
+            port,
             traffic: Arc::new(traffic),
-        })
+        }
+    }
+
+    /// What clients are told.
+    pub(super) fn address(&self) -> SocketAddr {
+        self.port.offer.address
     }
 
     /// Connects clients with `kafka`. `before_answer` runs whenever bytes from Kafka are about to be passed on.
+    /// Returns `false` and stays shut if somebody has knocked: nobody was told the address yet, so that is the client of something else.
     pub(super) fn open(
         &self,
         kafka: SocketAddr,
         before_answer: impl Fn() + Send + Sync + 'static,
-    ) -> Result<(), NodeError> {
+    ) -> Result<bool, NodeError> {
+        if self.port.turn_away() {
+            return Ok(false);
+        }
+        self.port
+            .listener
+            .set_nonblocking(false)
+            .map_err(cannot("open a port"))?;
         let (listener, traffic, before_answer) = (
-            Arc::clone(&self.listener),
+            Arc::clone(&self.port.listener),
             Arc::clone(&self.traffic),
             Arc::new(before_answer),
         );
@@ -85,7 +72,10 @@ impl Gate {
                 let _ = Builder::new().spawn(move || traffic.carry(&client, kafka, &*before_answer));
             }
         };
-        Builder::new().spawn(accept).map(drop).map_err(cannot("start a thread"))
+        Builder::new()
+            .spawn(accept)
+            .map(|_| true)
+            .map_err(cannot("start a thread"))
     }
 
     /// For how long no client has been connected.
@@ -99,7 +89,7 @@ impl Gate {
     pub(super) fn close(&self) {
         self.traffic.is_closed.store(true, Ordering::SeqCst);
         // This also wakes the thread that waits for clients.
-        let _ = rustix::net::shutdown(&self.listener, rustix::net::Shutdown::Both);
+        let _ = rustix::net::shutdown(&self.port.listener, rustix::net::Shutdown::Both);
     }
 }
 
@@ -141,22 +131,16 @@ impl Traffic {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_forwarded_port_comes_again_only_after_all_other_free_ones() {
-        let held = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).unwrap();
-        let taken = held.local_addr().unwrap().port();
-        let entrance = Entrance {
-            address: Ipv4Addr::LOCALHOST,
-            network: None,
-            forwarded: vec![(taken, 1), (taken, 2), (0, 3), (0, 4), (0, 5)],
-        };
-        assert_eq!(
-            [(); 4].map(|()| Gate::reserve(&entrance).unwrap().address.port()),
-            [3, 4, 5, 3]
-        );
-    }
+#[test]
+fn a_gate_stays_shut_if_somebody_has_knocked_while_its_kafka_started() {
+    let server = super::server::Server::without_kafka();
+    let (gate, kafka) = (&server.gate, std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let mut client = TcpStream::connect(gate.address()).unwrap();
+    let mut arrival = [rustix::event::PollFd::new(
+        &gate.port.listener,
+        rustix::event::PollFlags::IN,
+    )];
+    rustix::event::poll(&mut arrival, None).unwrap();
+    assert!(!gate.open(kafka.local_addr().unwrap(), || ()).unwrap());
+    assert_eq!(client.read(&mut [0]).unwrap(), 0);
 }

@@ -1,35 +1,34 @@
 //! The hosts of an engine, as the central machine sees them.
 
-use std::path::Path;
-use std::time::{Duration, Instant};
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use bollard::models::ContainerInspectResponse;
 use kbo_archive::topics::Blueprint;
 use kbo_core::cancel::Cancel;
-use kbo_core::ids::ClusterName;
 use kbo_core::manifest::Manifest;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
-use super::{BranchInfo, BranchList, Entrance, Network, Order, ROOT, SOCKET, Wish};
-use crate::agent::proto::Hello;
+use super::owner::LABEL;
+use super::ports::QUIET;
+use super::{BranchInfo, Demand, Entrance, Network, Order, Owner, ROOT, SOCKET, Wish, rota};
 use crate::carriers::docker::Throwaway;
 use crate::drill::line::{Line, SILENCE, failed};
 use crate::drill::sandbox::body;
-use crate::engine_api::containers::{self, BRANCHES_PREFIX};
+use crate::engine_api::containers::BRANCHES_PREFIX;
 use crate::kafka::Plain;
 
-/// The label of a host. Its value is the name of the cluster.
-const LABEL: &str = "kbo.branches";
 /// How long another process may take between creating a host and starting it. After that it counts as killed.
 const CREATING: Duration = Duration::from_secs(20);
 /// Time to get a host that answers.
 const OPENING: Duration = Duration::from_secs(90);
 /// Time for a host that runs to answer.
 const GREETING: Duration = Duration::from_secs(30);
-const PAUSE: Duration = Duration::from_millis(100);
+pub(super) const PAUSE: Duration = Duration::from_millis(100);
 
 /// An engine.
 pub struct Hosts {
@@ -41,6 +40,8 @@ pub struct Hosts {
 pub struct Host {
     pub line: Line,
     entrance: Entrance,
+    container: Box<ContainerInspectResponse>,
+    program: PathBuf,
 }
 
 impl Hosts {
@@ -64,20 +65,22 @@ impl Hosts {
         network.identity(&self.engine).await.map(drop)
     }
 
-    /// Connects to the host for a cluster, an image and a network. If there is none, it starts one with a copy of `program`.
+    /// Connects to the host for an owner, an image and a network. If there is none, it starts one with a copy of `program`.
     /// Do not drop the future instead of using `cancel`: a container that never starts does not go by itself.
     pub async fn open(
         &self,
-        cluster: &ClusterName,
+        owner: &Owner,
         image: &str,
         network: &Network,
         program: &Path,
         cancel: &Cancel,
     ) -> Result<Host, NodeError> {
+        let build = build(program).map_err(|error| failed(&format!("cannot read {}: {error}", program.display())))?;
         let identity = format!(
-            "{cluster} {image} {} {}",
+            "{} {} {image} {} {build}",
+            owner.cluster,
+            owner.store,
             network.identity(&self.engine).await?,
-            Hello::ours()
         );
         let name = format!("{BRANCHES_PREFIX}{}", hex::encode(&Sha256::digest(identity)[..6]));
         let (begun, mut unstarted, mut starts) = (Instant::now(), None, 0);
@@ -88,6 +91,8 @@ impl Hosts {
                         return Ok(Host {
                             line,
                             entrance: network.entrance(&found)?,
+                            container: Box::new(found),
+                            program: program.to_owned(),
                         });
                     }
                     Err(error) => error,
@@ -105,7 +110,7 @@ impl Hosts {
                     let error = failed(&format!("the container {name} ends as soon as it is started"));
                     return Err(error.hint("is the engine's disk full? see its log (journalctl -u docker)"));
                 }
-                None => match self.create(&name, cluster, image, network, program).await {
+                None => match self.create(&name, owner, image, network, program).await {
                     Ok(()) => {
                         starts += 1;
                         continue;
@@ -130,12 +135,13 @@ impl Hosts {
     async fn create(
         &self,
         name: &str,
-        cluster: &ClusterName,
+        owner: &Owner,
         image: &str,
         network: &Network,
         program: &Path,
     ) -> Result<(), NodeError> {
-        let mut body = body((LABEL, cluster.as_str()), image);
+        let mut body = body((LABEL, owner.cluster.as_str()), image);
+        body["Labels"] = owner.labels();
         network.join(&self.engine, &self.address, &mut body).await?;
         body["Volumes"] = json!({ ROOT: {} });
         body["HostConfig"]["CapDrop"] = json!(["NET_RAW"]);
@@ -151,7 +157,7 @@ impl Hosts {
         }
     }
 
-    async fn greet(&self, host: &ContainerInspectResponse) -> Result<Line, NodeError> {
+    pub(super) async fn greet(&self, host: &ContainerInspectResponse) -> Result<Line, NodeError> {
         let name = host.name.as_deref().unwrap_or_default().trim_start_matches('/');
         let greeting = async {
             let pipe = self.engine.run_beside(host, &["relay-agent", SOCKET]).await?;
@@ -163,71 +169,15 @@ impl Hosts {
         let greeted = tokio::time::timeout(GREETING, greeting).await;
         greeted.unwrap_or_else(|_| Err(failed(&format!("the container {name} does not answer"))))
     }
-
-    /// The ids of a cluster's hosts, or of all.
-    async fn all(&self, cluster: Option<&ClusterName>) -> Result<Vec<String>, NodeError> {
-        let found = containers::list(&self.engine.docker, &[LABEL.to_owned()]).await;
-        let mut found = found.map_err(|error| self.engine.error("list the containers", &error))?;
-        found.retain(|host| cluster.is_none_or(|cluster| host.labels[LABEL] == cluster.as_str()));
-        Ok(found.into_iter().map(|host| host.id).collect())
-    }
-
-    /// Gives a host one order; `None` if the host does not run. It may be starting or ending just now.
-    async fn ask<T: DeserializeOwned>(&self, id: &str, order: Order) -> Result<Option<T>, NodeError> {
-        let begun = Instant::now();
-        while let Some(found) = self.engine.inspect(id).await?.filter(is_running) {
-            match self.greet(&found).await {
-                Ok(mut line) => return line.ask(order, &|_| {}).await.map(Some),
-                Err(error) if begun.elapsed() > PAUSE * 30 => return Err(error),
-                Err(_) => tokio::time::sleep(PAUSE).await,
-            }
-        }
-        Ok(None)
-    }
-
-    pub async fn list(&self, cluster: Option<&ClusterName>) -> Result<BranchList, NodeError> {
-        let mut list = BranchList::default();
-        for id in self.all(cluster).await? {
-            list.add(self.ask(&id, Order::List).await?);
-        }
-        Ok(list)
-    }
-
-    /// Returns whether there was such a branch.
-    pub async fn remove(&self, cluster: Option<&ClusterName>, name: &str) -> Result<bool, NodeError> {
-        for id in self.all(cluster).await? {
-            if self.ask(&id, Order::Remove(name.to_owned())).await? == Some(true) {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
-    /// Removes the hosts, also those that do not answer. Returns what the others had.
-    pub async fn remove_all(&self, cluster: Option<&ClusterName>) -> Result<BranchList, NodeError> {
-        let mut list = BranchList::default();
-        for id in self.all(cluster).await? {
-            list.add(self.ask(&id, Order::List).await.unwrap_or_default());
-            if !self.engine.remove(&id).await {
-                let error = NodeError::new(
-                    NodeErrorKind::Engine,
-                    format!("the engine does not remove the container {id:.12}"),
-                );
-                return Err(error.hint(format!("docker rm --force --volumes {id:.12}")));
-            }
-        }
-        self.sweep().await;
-        Ok(list)
-    }
 }
 
-impl BranchList {
-    fn add(&mut self, other: Option<Self>) {
-        let other = other.unwrap_or_default();
-        self.branches.extend(other.branches);
-        self.branches.sort_by_key(|branch| branch.created);
-        self.templates.extend(other.templates);
-    }
+/// What tells a build of kbo from another of its version. A digest of the whole program would take a large part of a branch's time.
+/// Its head has the linker's build id, for packages that give all files the same time.
+fn build(program: &Path) -> std::io::Result<String> {
+    let (file, mut head) = (kbo_archive::regular::open(program)?, vec![]);
+    let meta = file.metadata()?;
+    file.take(4096).read_to_end(&mut head)?;
+    Ok(format!("{} {:?} {}", meta.len(), meta.modified()?, hex::encode(head)))
 }
 
 pub(super) fn is_running(container: &ContainerInspectResponse) -> bool {
@@ -267,9 +217,9 @@ impl Host {
     }
 
     /// Starts a branch. One on the loopback interface has answered this process when the call returns.
-    pub async fn start(&mut self, wish: Wish) -> Result<BranchInfo, NodeError> {
+    pub async fn start(&mut self, hosts: &Hosts, wish: Wish) -> Result<BranchInfo, NodeError> {
         let keep = wish.keep;
-        let info: BranchInfo = self.ask(Order::Start(wish, self.entrance.clone())).await?;
+        let info = Box::pin(self.start_on_a_port(hosts, wish)).await?;
         if let Some(address) = info.address.parse().ok().filter(|_| info.network.is_none()) {
             let asked =
                 tokio::task::spawn_blocking(move || Plain::at(address).greet().map_err(|error| error.why)).await;
@@ -283,6 +233,48 @@ impl Host {
         }
         // Only now, so that no branch stays for ever whose start was interrupted.
         if keep { self.ask(Order::Detach).await } else { Ok(info) }
+    }
+
+    /// If no further ports can be had, it waits for a used one to become quiet.
+    async fn start_on_a_port(&mut self, hosts: &Hosts, wish: Wish) -> Result<BranchInfo, NodeError> {
+        let (mut first_miss, mut supplied) = (None, Ok(()));
+        loop {
+            if supplied.is_ok() {
+                supplied = self.supply(hosts).await;
+            }
+            if let Some(info) = self.ask(Order::Start(wish.clone(), self.entrance.clone())).await? {
+                return Ok(info);
+            }
+            if first_miss.get_or_insert_with(Instant::now).elapsed() > QUIET * 2 {
+                let cause = supplied
+                    .err()
+                    .map(|error| format!("; {}", error.message))
+                    .unwrap_or_default();
+                let text = format!(
+                    "there is no port for the branch: all are taken, or somebody still connects to them{cause}"
+                );
+                return Err(NodeError::new(NodeErrorKind::Refused, text).hint(
+                    "close the clients of earlier branches, and remove a branch with `kbo branches remove NAME`",
+                ));
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    async fn supply(&mut self, hosts: &Hosts) -> Result<(), NodeError> {
+        let offers = match self.ask(Order::Demand(self.entrance.clone())).await? {
+            None => return Ok(()),
+            Some(Demand::Forwarder(route)) => hosts.forward(&self.container, route, &self.program).await?,
+            Some(Demand::Ports(count)) => {
+                let (address, now) = (
+                    self.entrance.address,
+                    UNIX_EPOCH.elapsed().unwrap_or_default().as_secs(),
+                );
+                let drawing = tokio::task::spawn_blocking(move || rota::draw(&rota::file(), address, count, now));
+                drawing.await.unwrap_or_default()
+            }
+        };
+        self.ask(Order::Supply(offers)).await
     }
 
     pub async fn detach(mut self) -> Result<BranchInfo, NodeError> {

@@ -17,7 +17,7 @@ use serde_json::json;
 
 use super::hosts::is_running;
 use super::network::PROBE;
-use super::{Host, Hosts, IMAGE_DATA, Order, ROOT};
+use super::{Host, Hosts, IMAGE_DATA, Order, ROOT, forwarder};
 use crate::drill::logs::last_errors;
 use crate::engine_api::containers::{self, is_for_branches};
 
@@ -66,8 +66,8 @@ impl Hosts {
         made
     }
 
-    /// Removes the containers and the temporary tags whose host is gone, also those of a kbo that was killed. They are known by their
-    /// names, because an image would inherit a label.
+    /// Removes the containers and the temporary tags whose host is gone, also those of a kbo that was killed. Those for an image are known
+    /// by their names, because the image would inherit a label.
     pub(super) async fn sweep(&self) {
         let docker = &self.engine.docker;
         let images = docker.list_images(None::<ListImagesOptions>).await.unwrap_or_default();
@@ -86,6 +86,12 @@ impl Hosts {
             let is_stale = name.ends_with(PROBE) && jiff::Timestamp::now().as_second() - created > 60;
             if is_stale || is_orphan(name, LAYER) || is_orphan(name, TRIAL) {
                 self.engine.remove(name).await;
+            }
+        }
+        for one in &all {
+            let host = one.labels[forwarder::LABEL].as_str();
+            if host.is_some_and(|host| all.iter().all(|other| other.id != host)) {
+                self.engine.remove(&one.id).await;
             }
         }
         for tag in images.iter().flat_map(|image| &image.repo_tags) {

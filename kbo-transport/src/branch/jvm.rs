@@ -272,9 +272,31 @@ impl Drop for Jvm {
 }
 
 #[test]
+#[cfg_attr(not(feature = "thorough"), ignore = "needs a JDK")]
 fn the_class_file_was_compiled_from_the_launchers_source() {
-    use sha2::{Digest, Sha256};
-    let [source, class] = [include_bytes!("Launcher.java"), LAUNCHER].map(|bytes| hex::encode(Sha256::digest(bytes)));
-    let sums = format!("{source}  Launcher.java\n{class}  Launcher.class\n");
-    assert_eq!(sums, include_str!("Launcher.sha256"), "see the head of Launcher.java");
+    let folder = tempfile::tempdir().unwrap();
+    let run = |program: &str, arguments: &[&str]| {
+        let ran = Command::new(program).args(arguments).current_dir(&folder).output();
+        let ran = ran.expect("this test needs a JDK: apt-get install default-jdk-headless");
+        assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stderr));
+        String::from_utf8(ran.stdout).unwrap()
+    };
+    // Compilers differ in the order of methods, and in the numbers of constants and lambdas.
+    let methods = || {
+        let code = run("javap", &["-c", "-p", "-constants", "Launcher.class"]);
+        let plain = |word: &str| word.replace(|c: char| c.is_ascii_digit() && word.contains(['#', '$']), "");
+        let method = |text: &str| Vec::from_iter(text.split_whitespace().map(plain)).join(" ");
+        BTreeSet::from_iter(code.trim_end_matches(['}', '\n']).split("\n\n").map(method))
+    };
+    std::fs::write(folder.path().join("Launcher.class"), LAUNCHER).unwrap();
+    let committed = methods();
+    std::fs::write(folder.path().join("Launcher.java"), include_bytes!("Launcher.java")).unwrap();
+    run("javac", &["--release", "8", "Launcher.java"]);
+    assert!(methods() == committed, "see the head of Launcher.java");
+    assert_eq!(LAUNCHER[6..8], [0, 52], "the class file is not for Java 8");
+    assert_eq!(
+        folder.path().read_dir().unwrap().count(),
+        2,
+        "kbo embeds only one class"
+    );
 }

@@ -1,8 +1,8 @@
 //! Branches: private Kafkas of one node each, which serve a backup.
 //!
-//! One container, the host, has all branches of a cluster that use the same image and network. Its name follows from those, so the engine
-//! decides which of several processes creates it. It runs kbo ([`serve`]), which keeps templates and branches in the host's volume and their
-//! list in memory, and ends when all have expired. Nothing is noted anywhere else.
+//! One container, the host, has all branches of a cluster in a store that use the same image, network and build of kbo. Its name follows from
+//! those, so the engine decides which of several processes creates it. It runs kbo ([`serve`]), which keeps templates and branches in the
+//! host's volume and their list in memory, and ends when all have expired. Only the order of the ports is noted elsewhere.
 //!
 //! A process reaches the host through the engine's `exec`, so only who may use the engine gives orders. A branch belongs to the line on which
 //! it was started, and ends with it unless it is detached.
@@ -10,18 +10,28 @@
 //! | module | runs | purpose |
 //! |---|---|---|
 //! | `hosts`, `network` | on the central machine | finds or creates the host, and chooses how clients reach it |
+//! | `owner`, `listing` | on the central machine | whose a host is; lists and removes branches |
+//! | `rota`, `forwarder` | on the central machine | supply a host with ports; a forwarder is a container of its own |
 //! | `image` | on the central machine | makes an image of a log dir |
 //! | `daemon`, `session`, `registry` | in the host | its program; the orders of one line; what all lines share, and when it expires |
 //! | `server`, `settings`, `jvm` | in the host | starts a Kafka, and proves that it serves the backup |
-//! | `gate` | in the host | the port of a branch |
+//! | `ports`, `gate` | in the host | which port a branch may get; the port of a branch |
+//! | `applications`, `deleted` | in the host | warns of what is not isolated; frees the space of deleted topics |
 
+mod applications;
 mod daemon;
+mod deleted;
+mod forwarder;
 mod gate;
 mod hosts;
 mod image;
 mod jvm;
+mod listing;
 mod network;
+mod owner;
+mod ports;
 mod registry;
+mod rota;
 mod server;
 mod session;
 mod settings;
@@ -41,6 +51,7 @@ pub use daemon::serve;
 pub use hosts::{Host, Hosts};
 pub use image::ImageWish;
 pub use network::Network;
+pub use owner::Owner;
 
 /// Where the host's volume is mounted.
 const ROOT: &str = "/branches";
@@ -113,6 +124,9 @@ pub struct BranchList {
     pub branches: Vec<BranchInfo>,
     /// Also those that no branch uses now.
     pub templates: Vec<TemplateInfo>,
+    /// The containers of branches that did not answer. What they have is missing from the two lists.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub silent: Vec<String>,
 }
 
 /// The request for a branch.
@@ -141,6 +155,13 @@ struct Entrance {
     forwarded: Vec<(u16, u16)>,
 }
 
+/// The ports for which a host asks.
+#[derive(Serialize, Deserialize)]
+enum Demand {
+    Ports(usize),
+    Forwarder(forwarder::Route),
+}
+
 /// What the host is told, besides unpacking. A later kbo gives `Hello`, `List` and `Remove` to the hosts of this one.
 #[derive(Serialize, Deserialize)]
 enum Order {
@@ -155,6 +176,10 @@ enum Order {
     Check(u64, bool),
     /// Finish the template, whose archives are unpacked.
     Seal(Box<(Manifest, Blueprint)>),
+    /// Tell the [`Demand`] that this line is to meet, if there is one.
+    Demand(Entrance),
+    Supply(Vec<ports::Offer>),
+    /// Start a branch, or tell that there was no port for it.
     Start(Wish, Entrance),
     /// Let the line's branch outlive the line.
     Detach,

@@ -12,8 +12,8 @@ use crate::carriers::docker::Throwaway;
 use crate::carriers::unique_tag;
 use crate::engine_api::containers;
 
-/// The ports that an engine forwards, if it has to. Each costs it a process, and none can be added later.
-const FORWARDED: Range<u16> = 9100..9132;
+/// The ports that an engine forwards, if it has to. Each costs it a process, and more take a forwarder.
+pub(super) const FORWARDED: Range<u16> = 9100..9132;
 /// How the name of a container ends that looks at the engine's network.
 pub(super) const PROBE: &str = "-probe";
 const BOOT: &str = "/proc/sys/kernel/random/boot_id";
@@ -63,11 +63,7 @@ impl Network {
                     }
                     // The engine is rootless, or in a virtual machine.
                     None => {
-                        for port in FORWARDED.map(|port| format!("{port}/tcp")) {
-                            body["ExposedPorts"][&port] = json!({});
-                            body["HostConfig"]["PortBindings"][&port] =
-                                json!([{ "HostIp": "127.0.0.1", "HostPort": "" }]);
-                        }
+                        publish(body, FORWARDED);
                         json!("bridge")
                     }
                 }
@@ -78,22 +74,15 @@ impl Network {
 
     /// Where clients reach a host that runs.
     pub(super) fn entrance(&self, host: &ContainerInspectResponse) -> Result<Entrance, NodeError> {
-        let settings = host.network_settings.clone().unwrap_or_default();
         let Self::Named(name) = self else {
-            let outer = |port: u16| {
-                let bindings = settings.ports.as_ref()?.get(&format!("{port}/tcp"))?.as_ref()?;
-                Some((port, bindings.first()?.host_port.as_ref()?.parse().ok()?))
-            };
-            let forwarded = FORWARDED.map(outer).collect::<Option<_>>().unwrap_or_default();
+            let forwarded = published(host, FORWARDED).unwrap_or_default();
             return Ok(Entrance {
                 address: Ipv4Addr::LOCALHOST,
                 network: None,
                 forwarded,
             });
         };
-        let mut endpoints = settings.networks.into_iter().flatten();
-        let address = endpoints.find_map(|(_, endpoint)| endpoint.ip_address?.parse().ok());
-        let address = address.ok_or_else(|| {
+        let address = address(host).ok_or_else(|| {
             let text = format!("the container of the branches has no IPv4 address on the network {name}");
             NodeError::new(NodeErrorKind::Refused, text).hint("if it was disconnected, run `kbo branches remove --all`")
         })?;
@@ -103,6 +92,29 @@ impl Network {
             forwarded: vec![],
         })
     }
+}
+
+/// Lets the engine forward ports of its choice to these ports of a container.
+pub(super) fn publish(body: &mut Value, ports: Range<u16>) {
+    for port in ports.map(|port| format!("{port}/tcp")) {
+        body["ExposedPorts"][&port] = json!({});
+        body["HostConfig"]["PortBindings"][&port] = json!([{ "HostIp": "127.0.0.1", "HostPort": "" }]);
+    }
+}
+
+/// Each of these ports with the one that the engine forwards to it, if all have one.
+pub(super) fn published(container: &ContainerInspectResponse, ports: Range<u16>) -> Option<Vec<(u16, u16)>> {
+    let all = container.network_settings.as_ref()?.ports.as_ref()?;
+    let outer = |port: u16| {
+        let bindings = all.get(&format!("{port}/tcp"))?.as_ref()?;
+        Some((port, bindings.first()?.host_port.as_ref()?.parse().ok()?))
+    };
+    ports.map(outer).collect()
+}
+
+pub(super) fn address(container: &ContainerInspectResponse) -> Option<Ipv4Addr> {
+    let mut endpoints = container.network_settings.as_ref()?.networks.as_ref()?.values();
+    endpoints.find_map(|endpoint| endpoint.ip_address.as_ref()?.parse().ok())
 }
 
 /// The kernel and the network namespace of this process, as `cat` and `readlink` print them.

@@ -1,6 +1,6 @@
 //! What the lines of a host share: its templates and branches, the room for more, and when they expire.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -16,6 +16,7 @@ use kbo_core::text::human;
 use super::server::Server;
 use super::settings::Settings;
 use super::{BranchInfo, BranchList, BranchState, ROOT, TemplateInfo, Wish};
+use crate::carriers::unique_tag;
 use crate::drill::Room;
 use crate::drill::holder::room;
 
@@ -108,6 +109,34 @@ impl Expiry {
 }
 
 impl Branch {
+    pub(super) fn new(
+        server: Server,
+        (key, template): (&str, &TemplateInfo),
+        wish: Wish,
+        network: Option<String>,
+    ) -> Self {
+        let info = BranchInfo {
+            name: format!("{}-{:.8}", wish.prefix, unique_tag()),
+            address: server.gate.address().to_string(),
+            network,
+            cluster: template.cluster.clone(),
+            backup: template.backup.clone(),
+            state: BranchState::Running,
+            created: Timestamp::now(),
+            expires: None,
+            kept: wish.keep,
+            served: server.served.clone(),
+            warnings: server.warnings.clone(),
+        };
+        Self {
+            server,
+            info,
+            wish,
+            template: key.to_owned(),
+            detached: None,
+        }
+    }
+
     /// The time until it expires, if it does.
     fn time_left(&self) -> Option<Duration> {
         let detached = self.detached.filter(|_| !self.wish.keep)?;
@@ -149,6 +178,7 @@ impl Registry {
         BranchList {
             branches: self.branches.values().map(Branch::info).collect(),
             templates: self.templates.values().map(|one| one.backup.info.clone()).collect(),
+            silent: vec![],
         }
     }
 
@@ -190,15 +220,19 @@ impl Registry {
             .filter(|(_, branch)| branch.time_left() == Some(Duration::ZERO));
         let idle = Vec::from_iter(idle.map(|(name, _)| name.clone()));
         let servers = idle.iter().filter_map(|name| self.remove(name)).collect();
-        (servers, self.take_unused(Expiry::has_come))
+        (servers, self.take(&self.unused(Expiry::has_come)))
     }
 
     /// Takes out the templates that would expire some time, unless all of them would not make room for so many bytes. The caller drops
     /// them without the lock.
-    pub(super) fn evict(&mut self, bytes: u64) -> Vec<(String, Shelved)> {
-        let shelved: u64 = self.templates.values().map(|one| one.backup.info.bytes).sum();
-        let may_help = room(ROOT).is_ok_and(|free| bytes <= free.disk + shelved);
-        self.take_unused(|expiry| may_help && expiry.0.is_some())
+    pub(super) fn evict(&mut self, bytes: u64, free: u64) -> Vec<(String, Shelved)> {
+        let unused = self.unused(|expiry| expiry.0.is_some());
+        let gain: u64 = unused.iter().map(|key| self.templates[key].backup.info.bytes).sum();
+        if bytes <= free + gain {
+            self.take(&unused)
+        } else {
+            vec![]
+        }
     }
 
     /// Whether a template is only in use because its spare is starting.
@@ -209,12 +243,17 @@ impl Registry {
             .any(|spare| !spare.is_finished() && spare.thread().id() != std::thread::current().id())
     }
 
-    fn take_unused(&mut self, is_due: impl Fn(&Expiry) -> bool) -> Vec<(String, Shelved)> {
-        let used = BTreeSet::from_iter(self.branches.values().map(|branch| &branch.template));
-        let is_idle = |key: &String, one: &mut Shelved| {
-            is_due(&one.expiry) && !used.contains(key) && Arc::strong_count(&one.backup) == 1
-        };
-        self.templates.extract_if(.., is_idle).collect()
+    /// The keys of the templates that are due, and that neither a branch nor a line has.
+    fn unused(&self, is_due: impl Fn(&Expiry) -> bool) -> Vec<String> {
+        let unused = self.templates.iter().filter(|(key, one)| {
+            let has_branch = self.branches.values().any(|branch| branch.template == **key);
+            is_due(&one.expiry) && !has_branch && Arc::strong_count(&one.backup) == 1
+        });
+        unused.map(|(key, _)| key.clone()).collect()
+    }
+
+    fn take(&mut self, keys: &[String]) -> Vec<(String, Shelved)> {
+        keys.iter().filter_map(|key| self.templates.remove_entry(key)).collect()
     }
 
     /// Whether the host has nothing left to do.
@@ -259,3 +298,6 @@ pub(super) fn no_room(why: &str) -> NodeError {
     NodeError::new(NodeErrorKind::NoSpace, why)
         .hint("make room; `kbo branches` shows the branches, and `kbo branches remove --all` removes them")
 }
+
+#[cfg(test)]
+mod tests;

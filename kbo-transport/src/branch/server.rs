@@ -3,6 +3,7 @@
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
+use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -15,7 +16,7 @@ use super::gate::Gate;
 use super::jvm::{Java, Jvm};
 use super::registry::Unpacked;
 use super::settings::{MIN_ISR, is_before_3_8};
-use super::{Entrance, ROOT, Wish, cannot, lock};
+use super::{ROOT, Wish, cannot, deleted, lock};
 use crate::carriers::unique_tag;
 use crate::drill::setup::text;
 use crate::kafka::Plain;
@@ -29,25 +30,30 @@ pub(super) struct Server {
     pub(super) served: Served,
     pub(super) warnings: Vec<String>,
     folder: PathBuf,
+    /// Where the gate leads.
+    kafka: SocketAddr,
     jvm: Option<Arc<Jvm>>,
+    sweeper: Option<Sender<()>>,
 }
 
 impl Server {
     /// Returns once it is proven to serve the backup.
-    pub(super) fn start(java: &Java, backup: &Unpacked, wish: &Wish, entrance: &Entrance) -> Result<Self, NodeError> {
+    pub(super) fn start(java: &Java, backup: &Unpacked, wish: &Wish, gate: Gate) -> Result<Self, NodeError> {
+        let listeners @ [kafka, ..] = free_addresses().map_err(cannot("open a port"))?;
         let mut server = Self {
-            gate: Gate::reserve(entrance)?,
+            gate,
             served: Served::default(),
             warnings: vec![],
             folder: Path::new(ROOT).join(unique_tag()),
+            kafka,
             jvm: None,
+            sweeper: None,
         };
         let (log_dir, file) = (server.folder.join("data"), server.file());
-        let listeners @ [kafka, ..] = free_addresses().map_err(cannot("open a port"))?;
         let settings = backup
             .settings
             .fitted(java.kafka_version().as_deref(), wish.lets_expire);
-        let settings = settings.of_branch(&log_dir, server.gate.address, listeners);
+        let settings = settings.of_branch(&log_dir, server.gate.address(), listeners);
         backup
             .template
             .link(&log_dir, &settings.metadata, Some(&backup.cluster_id))?;
@@ -66,25 +72,58 @@ impl Server {
                 Err(_) => std::thread::sleep(PAUSE + begun.elapsed() / 20),
             }
         };
+        if let Some(delay) = settings.deletion_delay {
+            server.sweeper = Some(deleted::keep_sweeping(log_dir, delay).map_err(cannot("start a thread"))?);
+        }
         server.warnings = settings.warnings;
         let alone = jvm
             .alone
             .iter()
             .map(|why| format!("this Kafka cannot share a JVM, so each branch takes a whole start: {why}"));
         server.warnings.extend(alone);
+        Ok(server)
+    }
+
+    /// Lets clients in, unless [somebody has knocked](Gate::open).
+    pub(super) fn open(&self, java: &Java) -> Result<bool, NodeError> {
+        let (log_dir, kafka) = (self.folder.join("data"), self.kafka);
         let insists = java.kafka_version().as_deref().is_some_and(is_before_3_8);
         let seen = Mutex::new(metadata_size(&log_dir));
-        server.gate.open(kafka, move || {
+        self.gate.open(kafka, move || {
             let (mut seen, size) = (lock(&seen), metadata_size(&log_dir));
             if *seen != size && lower_min_isr(&log_dir, kafka, insists).is_some() {
                 *seen = size;
             }
-        })?;
-        Ok(server)
+        })
     }
 
     pub(super) fn is_lost(&self) -> bool {
         !self.jvm.as_ref().is_some_and(|jvm| jvm.runs(&self.file()))
+    }
+
+    #[cfg(test)]
+    pub(super) fn without_kafka() -> Self {
+        use super::ports::{Offer, Port};
+        let address = (Ipv4Addr::LOCALHOST, 0).into();
+        let mut port = Port::bind(
+            Offer {
+                address,
+                inner: None,
+                is_used: false,
+            },
+            Instant::now(),
+        )
+        .unwrap();
+        port.offer.address = port.listener.local_addr().unwrap();
+        Self {
+            gate: Gate::new(port),
+            served: Served::default(),
+            warnings: vec![],
+            folder: PathBuf::new(),
+            kafka: address,
+            jvm: None,
+            sweeper: None,
+        }
     }
 
     fn file(&self) -> String {

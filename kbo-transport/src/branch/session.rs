@@ -1,13 +1,12 @@
 //! The orders of one line to a host.
 
 use std::io::Read;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use jiff::Timestamp;
 use kbo_archive::partitions::Template;
 use kbo_archive::topics::Blueprint;
 use kbo_core::ids::NodeName;
@@ -17,12 +16,15 @@ use kbo_core::ports::node::{NodeError, StageRequest};
 use serde_json::{Value, json};
 
 use super::daemon::Daemon;
+use super::forwarder::{Route, await_lifeline};
 use super::jvm::Java;
+use super::ports::{Offer, Shortage};
 use super::registry::{Branch, Scratch, Unpacked};
 use super::server::prove;
 use super::settings::{self, Settings};
 use super::{
-    BranchInfo, BranchState, Entrance, IMAGE_DATA, IMAGE_PORT, Order, PRIVATE, ROOT, TemplateInfo, Wish, lock,
+    BranchInfo, Demand, Entrance, IMAGE_DATA, IMAGE_PORT, Order, PRIVATE, ROOT, TemplateInfo, Wish, applications,
+    cannot, lock,
 };
 use crate::carriers::unique_tag;
 use crate::drill::line::{Holder, SILENCE, failed};
@@ -39,6 +41,8 @@ pub(super) struct Session<'a> {
     is_maker: bool,
     backup: Option<Arc<Unpacked>>,
     branch: Option<String>,
+    /// For the lifeline of the forwarder that this line is starting.
+    awaited: Option<Arc<TcpListener>>,
 }
 
 impl Holder for Session<'_> {
@@ -54,6 +58,8 @@ impl Holder for Session<'_> {
 
     fn obey(&mut self, order: Order, progress: &dyn Fn(u64)) -> Result<Value, NodeError> {
         let registry = || lock(&self.host.registry);
+        // After any other order than `Supply`, the forwarder has failed.
+        let awaited = self.awaited.take();
         Ok(match order {
             Order::Hello => Value::Null,
             Order::List => json!(registry().list()),
@@ -78,6 +84,8 @@ impl Holder for Session<'_> {
                 Value::Null
             }
             Order::Seal(parts) => json!(self.seal(&parts.0, parts.1)?),
+            Order::Demand(entrance) => json!(self.demand(&entrance).map_err(cannot("open a port"))?),
+            Order::Supply(offers) => json!(self.supply(offers, awaited.as_deref())?),
             Order::Start(wish, entrance) => json!(self.start(wish, &entrance)?),
             Order::Detach => json!(self.detach()?),
             Order::Release => json!(self.release()),
@@ -98,6 +106,7 @@ impl<'a> Session<'a> {
             is_maker: false,
             backup: None,
             branch: None,
+            awaited: None,
         }
     }
 
@@ -148,7 +157,8 @@ impl<'a> Session<'a> {
         let nodes = Scratch(folder.0.join("nodes"));
         let broker = manifest.nodes.iter().find(|node| node.role.is_broker());
         let config = broker.map(|node| setup::configuration(&nodes.0, manifest, node, &mut warnings));
-        let mut properties = setup::portable(&setup::own_properties(&config.unwrap_or_default()));
+        let own = setup::own_properties(&config.unwrap_or_default());
+        let mut properties = setup::portable(&own);
         properties.retain(|key, value| settings::is_of_kafka(key) && !value.is_empty());
         let (then, now) = (
             broker.and_then(|node| node.kafka_version.as_ref()),
@@ -157,6 +167,7 @@ impl<'a> Session<'a> {
         if let Some((then, now)) = then.zip(now).filter(|(then, now)| *then != now) {
             warnings.push(format!("the backup is of Kafka {then}, and the image has {now}"));
         }
+        warnings.extend(applications::warnings(&template));
         let backup = Arc::new(Unpacked {
             info: TemplateInfo {
                 cluster: manifest.cluster.clone(),
@@ -172,6 +183,8 @@ impl<'a> Session<'a> {
                 properties,
                 metadata,
                 warnings,
+                has_authorizer: own.get("authorizer.class.name").is_some_and(|class| !class.is_empty()),
+                deletion_delay: None,
             },
             expectation,
             _folder: folder,
@@ -185,7 +198,29 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    fn start(&mut self, wish: Wish, entrance: &Entrance) -> Result<BranchInfo, NodeError> {
+    fn demand(&mut self, entrance: &Entrance) -> std::io::Result<Option<Demand>> {
+        let (mut ports, mut awaited) = (lock(&self.host.ports), lock(&self.host.awaited));
+        Ok(match ports.shortage(entrance, Instant::now()) {
+            Some(Shortage::Ports(count)) => Some(Demand::Ports(count)),
+            Some(Shortage::Forwarded(ports)) if awaited.strong_count() == 0 => {
+                let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0))?;
+                listener.set_nonblocking(true)?;
+                let lifeline = listener.local_addr()?.port();
+                *awaited = Arc::downgrade(self.awaited.insert(Arc::new(listener)));
+                Some(Demand::Forwarder(Route { ports, lifeline }))
+            }
+            _ => None,
+        })
+    }
+
+    fn supply(&self, offers: Vec<Offer>, awaited: Option<&TcpListener>) -> Result<(), NodeError> {
+        let lifeline = awaited.map(await_lifeline).transpose()?;
+        lock(&self.host.lifelines).extend(lifeline);
+        lock(&self.host.ports).supply(offers, Instant::now());
+        Ok(())
+    }
+
+    fn start(&mut self, wish: Wish, entrance: &Entrance) -> Result<Option<BranchInfo>, NodeError> {
         let (host, backup) = (self.host, self.backup()?);
         // A spare with retention would lose records while it waits.
         let has_spares = !wish.is_last && !wish.lets_expire;
@@ -200,7 +235,10 @@ impl<'a> Session<'a> {
         let spare = spare
             .and_then(|spare| spare.join().ok()?)
             .filter(|server| !server.is_lost());
-        let server = spare.map_or_else(|| host.start(backup, &wish, entrance), Ok)?;
+        let server = match spare.map_or_else(|| host.start(backup, &wish), |spare| Ok(Some(spare)))? {
+            Some(server) if server.open(host.java()?)? => server,
+            _ => return Ok(None),
+        };
 
         let (is_warm, mut registry) = (self.host.java()?.jvms_for(1) == 0, lock(&host.registry));
         if let Some(one) = registry
@@ -208,35 +246,17 @@ impl<'a> Session<'a> {
             .get_mut(&self.key)
             .filter(|one| has_spares && is_warm && one.spare.is_none())
         {
-            let (backup, wish, entrance) = (Arc::clone(&one.backup), wish.clone(), entrance.clone());
+            let (backup, wish) = (Arc::clone(&one.backup), wish.clone());
             one.spare = std::thread::Builder::new()
-                .spawn(move || host.start(&backup, &wish, &entrance).ok())
+                .spawn(move || host.start(&backup, &wish).ok().flatten())
                 .ok();
         }
-        let info = BranchInfo {
-            name: format!("{}-{:.8}", wish.prefix, unique_tag()),
-            address: server.gate.address.to_string(),
-            network: entrance.network.clone(),
-            cluster: backup.info.cluster.clone(),
-            backup: backup.info.backup.clone(),
-            state: BranchState::Running,
-            created: Timestamp::now(),
-            expires: None,
-            kept: wish.keep,
-            served: server.served.clone(),
-            warnings: server.warnings.clone(),
-        };
-        let branch = Branch {
-            server,
-            info: info.clone(),
-            wish,
-            template: self.key.clone(),
-            detached: None,
-        };
+        let branch = Branch::new(server, (&self.key, &backup.info), wish, entrance.network.clone());
+        let info = branch.info.clone();
         registry
             .branches
             .insert(self.branch.insert(info.name.clone()).clone(), branch);
-        Ok(info)
+        Ok(Some(info))
     }
 
     fn detach(&mut self) -> Result<BranchInfo, NodeError> {

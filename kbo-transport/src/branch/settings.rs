@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
+use std::time::Duration;
 
 use kbo_archive::metadata::OneNode;
 use kbo_core::ids::ClusterId;
@@ -31,14 +32,21 @@ const SCRIPTS: [(&str, &str); 3] = [
     ("/opt/bitnami/scripts/kafka/run.sh", "KAFKA_CFG_"),
 ];
 
+/// Kafka's default.
+const DELETION_DELAY: Duration = Duration::from_secs(60);
+
 pub(super) const MIN_ISR: &str = "min.insync.replicas";
 
 /// The properties and the metadata of one node.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(super) struct Settings {
     pub(super) properties: Properties,
     pub(super) metadata: OneNode,
     pub(super) warnings: Vec<String>,
+    /// Whether the cluster had one, of whatever class.
+    pub(super) has_authorizer: bool,
+    /// After what time kbo has to remove the files of a deleted topic, if Kafka never will.
+    pub(super) deletion_delay: Option<Duration>,
 }
 
 impl Settings {
@@ -51,7 +59,7 @@ impl Settings {
         fitted.set(ONE_NODE);
         let fixed = NO_EXPIRY.iter().filter(|_| !lets_expire).chain(&NO_QUOTAS);
         fixed.for_each(|(key, value)| fitted.set(&format!("{key}={value}")));
-        if self.metadata.has_acls {
+        if self.has_authorizer || self.metadata.has_acls {
             fitted.set("authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer super.users=User:ANONYMOUS");
         }
         if let Some(version) = version.filter(|version| is_before_3_8(version)) {
@@ -68,6 +76,10 @@ impl Settings {
                     &format!("Kafka {version} would delete old records 30 s after its start"),
                 );
             }
+        } else if !lets_expire {
+            let own = self.properties.get("log.segment.delete.delay.ms");
+            let own = own.and_then(|delay| delay.parse().ok());
+            fitted.deletion_delay = Some(own.map_or(DELETION_DELAY, Duration::from_millis));
         }
         fitted
     }
@@ -172,4 +184,18 @@ pub(super) fn is_before_3_8(version: &str) -> bool {
 fn versions_of_apache_and_confluent_are_told_apart_at_3_8() {
     let versions = ["3.3.2", "7.7.1-ccs", "3.8.0", "7.9.0-ccs", "4.1.1", "8.0.0-ccs"];
     assert_eq!(versions.map(is_before_3_8), [true, true, false, false, false, false]);
+}
+
+#[test]
+fn retention_does_not_begin_within_decades() {
+    let properties = Settings::default().fitted(Some("4.1.1"), false).properties;
+    for key in [
+        "log.initial.task.delay.ms",
+        "log.retention.check.interval.ms",
+        "offsets.retention.check.interval.ms",
+    ] {
+        let years = properties[key].parse::<u64>().unwrap() / (365 * 86_400_000);
+        // Java's schedulers count in nanoseconds, and take half a `long` at most.
+        assert!((30..146).contains(&years), "{key} is {years} years");
+    }
 }

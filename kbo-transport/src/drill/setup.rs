@@ -29,13 +29,15 @@ const LEFT_OUT: &str = "listener ssl sasl security password delegation.token sup
 
 /// A month in milliseconds would not fit into those of Kafka's settings that are an `int`.
 pub(crate) const NEVER: &str = "2000000000";
+/// For those that are a `long`. A kept branch or an image may run for longer than the 23 days of [`NEVER`].
+const CENTURY: &str = "3155760000000";
 
 /// Settings with which nothing expires or is compacted. Most backups are older than the retention of their topics.
 pub(crate) const NO_EXPIRY: [(&str, &str); 5] = [
-    ("log.initial.task.delay.ms", NEVER),
-    ("log.retention.check.interval.ms", NEVER),
+    ("log.initial.task.delay.ms", CENTURY),
+    ("log.retention.check.interval.ms", CENTURY),
     ("log.cleaner.enable", "false"),
-    ("offsets.retention.check.interval.ms", NEVER),
+    ("offsets.retention.check.interval.ms", CENTURY),
     // The share coordinator deletes old records of `__share_group_state` itself, whatever the retention.
     ("share.coordinator.state.topic.prune.interval.ms", NEVER),
 ];

@@ -17,15 +17,19 @@ mod live;
 mod template;
 
 use std::fmt;
+use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use kbo_core::config::Config;
+use kbo_core::ids::ClusterName;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 #[doc(inline)]
 pub use kbo_transport::branch::{BranchInfo, BranchList, BranchState, TemplateInfo};
-use kbo_transport::branch::{Host, Network, Wish};
+use kbo_transport::branch::{Host, Network, Owner, Wish};
 
 use crate::drill::DrillEvent;
+use crate::transports::blocking;
 use crate::{Cluster, Error, Outcome};
 pub use image::{Image, Imaging};
 pub use list::Branches;
@@ -142,13 +146,48 @@ impl Cluster {
             lets_expire: how.let_expire,
             patience: self.config().settings.ready_timeout,
         };
-        let mut info = self.unless_interrupted(claim.host.start(wish)).await?.map_err(failed)?;
+        let mut info = self
+            .unless_interrupted(claim.host.start(&hosts, wish))
+            .await?
+            .map_err(failed)?;
         info.warnings.extend(claim.warnings);
         info.warnings.iter().for_each(|text| watch(DrillEvent::Warning(text)));
         Ok(Branch {
             info,
             host: Mutex::new(claim.host),
         })
+    }
+}
+
+/// A cluster in its store, by which its branches are known.
+#[derive(Debug, Clone)]
+struct Home {
+    cluster: ClusterName,
+    store: PathBuf,
+    timeout: Duration,
+}
+
+impl Home {
+    fn of(config: &Config) -> Self {
+        let store = &config.storage.cold;
+        Self {
+            cluster: config.cluster_name.clone(),
+            store: std::path::absolute(store).unwrap_or_else(|_| store.clone()),
+            timeout: config.settings.store_timeout,
+        }
+    }
+
+    async fn owner(&self) -> Result<Owner, Error> {
+        let Self {
+            cluster,
+            store,
+            timeout,
+        } = self.clone();
+        let found = tokio::time::timeout(timeout, blocking(move || Owner::of(cluster, &store))).await;
+        found.map_err(|_| {
+            let text = format!("the disk of the store {} does not answer", self.store.display());
+            Error::new(Outcome::Failed, text).hint("check that disk and its mount")
+        })?
     }
 }
 

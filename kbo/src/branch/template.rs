@@ -5,12 +5,12 @@ use std::path::Path;
 use kbo_archive::topics::{Blueprint, Watch};
 use kbo_core::health::{Check, Verdict};
 use kbo_core::ids::BackupId;
-use kbo_core::inventory::Dataset;
+use kbo_core::inventory::{Dataset, Runner};
 use kbo_core::orchestrator::note;
 use kbo_core::ports::store::BackupStore;
-use kbo_transport::branch::{Host, Hosts, Network};
+use kbo_transport::branch::{Host, Hosts, Network, Owner};
 
-use super::{LIVE, failed};
+use super::{Home, LIVE, failed};
 use crate::drill::preflight::{image, refuse_tiered};
 use crate::drill::{DrillEvent, Watcher, local_engine};
 use crate::serving::named_holdings;
@@ -48,6 +48,7 @@ impl Cluster {
         network: &Network,
         watch: Watcher<'_>,
     ) -> Result<Claim, Error> {
+        let owner = self.unless_interrupted(Home::of(self.config()).owner()).await??;
         if backup == LIVE {
             // A mistake in the request must not cost the cluster a freeze.
             hosts.check_network(network).await.map_err(failed)?;
@@ -59,14 +60,14 @@ impl Cluster {
                 .find(|node| node.role.is_broker());
             if let Some(image) = other_image {
                 self.unless_interrupted(hosts.pull(image)).await?.map_err(failed)?;
-            } else if let Some(service) = broker.filter(|node| node.unit.is_some()) {
+            } else if let Some(service) = broker.filter(|node| node.runner == Runner::Service) {
                 let error = Error::usage(format!("{} is a service, so it has no image", service.name));
                 return Err(error.hint("name one with --image, such as apache/kafka of the same version"));
             }
             let live = Box::pin(self.back_up_live()).await?;
             let claim = live
                 .cluster
-                .claim_on(hosts, &live.id, other_image, network, watch)
+                .claim_on(hosts, &owner, &live.id, other_image, network, watch)
                 .await;
             live.discard().await;
             return Ok(Claim {
@@ -77,7 +78,9 @@ impl Cluster {
         let backup = self
             .unless_interrupted(self.find(backup, Wanted::Datasets(&[Dataset::Data])))
             .await??;
-        let mut claim = self.claim_on(hosts, &backup.id, other_image, network, watch).await?;
+        let mut claim = self
+            .claim_on(hosts, &owner, &backup.id, other_image, network, watch)
+            .await?;
         claim.warnings.extend(backup.lines().into_iter().skip(1));
         claim.name = backup.name.map_or(claim.name, |name| name.to_string());
         Ok(claim)
@@ -86,6 +89,7 @@ impl Cluster {
     async fn claim_on(
         &self,
         hosts: &Hosts,
+        owner: &Owner,
         id: &BackupId,
         other_image: Option<&str>,
         network: &Network,
@@ -101,7 +105,7 @@ impl Cluster {
         let pulled = self.unless_interrupted(hosts.pull(&image)).await?.map_err(failed)?;
         let program = self.0.program.file().unwrap_or(Path::new("/proc/self/exe"));
         let mut host = hosts
-            .open(self.name(), &pulled, network, program, self.cancel())
+            .open(owner, &pulled, network, program, self.cancel())
             .await
             .map_err(failed)?;
         let is_new = !self.unless_interrupted(host.claim(&manifest)).await?.map_err(failed)?;

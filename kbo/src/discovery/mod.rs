@@ -14,6 +14,7 @@
 pub(crate) mod clusters;
 mod dependencies;
 mod draft;
+mod enclosing;
 mod engine;
 mod left_out;
 mod marks;
@@ -39,6 +40,7 @@ use crate::{Cluster, Error, Event, Outcome, config};
 pub(crate) use dependencies::compose_hooks;
 pub(crate) use draft::absolute;
 pub use draft::{DiscoveredCompanion, DiscoveredNode, Drafted, Drafting, Site};
+pub(crate) use enclosing::enclosing_project;
 use engine::Engine;
 pub(crate) use engine::addresses as engines;
 pub(crate) use left_out::left_out;
@@ -407,8 +409,7 @@ impl Located {
                 break (format!("{project} of {}", folder.display()), quoted(&project));
             }
             // The project may never have been up.
-            let has_kafka = |file: &PathBuf| config::read(file).is_ok_and(|text| text.to_lowercase().contains("kafka"));
-            if let Some(file) = COMPOSE_FILES.iter().map(|name| folder.join(name)).find(has_kafka) {
+            if let Some(file) = enclosing::file_with_kafka(folder) {
                 break (format!("of {}", file.display()), "PROJECT".to_owned());
             }
         };

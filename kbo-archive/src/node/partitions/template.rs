@@ -25,6 +25,7 @@ use crate::error::{At, Error};
 use crate::kafka::checkpoint::Offsets;
 use crate::kafka::encoding::batch;
 use crate::kafka::metadata::{OneNode, Uuid};
+use crate::kafka::records::{Record, records_of};
 use crate::kafka::rules::{CLEAN_SHUTDOWN, segment_file};
 
 /// The `directory.id` of every log dir.
@@ -114,6 +115,25 @@ impl Template {
 
     fn dir(&self, name: &PartitionName) -> PathBuf {
         self.folder.join(name.to_string())
+    }
+
+    /// The names of its partitions, in order.
+    pub fn partitions(&self) -> impl Iterator<Item = &PartitionName> {
+        self.partitions.keys()
+    }
+
+    /// Passes on the records in the first `bytes` of a partition, as far as they can be read.
+    pub fn read_head(&self, name: &PartitionName, mut bytes: u64, each: &mut dyn FnMut(&Record<'_>)) {
+        let files = self.partitions.get(name).into_iter().flat_map(|replica| &replica.files);
+        for (file, _) in files.filter(|(file, (size, ..))| is_linked(file, *size)) {
+            let mut head = vec![];
+            let read =
+                fs::File::open(self.dir(name).join(file)).and_then(|file| file.take(bytes).read_to_end(&mut head));
+            bytes -= head.len() as u64;
+            if read.is_err() || records_of(&head, each).is_err() || bytes == 0 {
+                return;
+            }
+        }
     }
 
     /// The bytes of all files, and of those of which each log dir has a copy.

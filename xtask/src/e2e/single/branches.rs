@@ -1,5 +1,8 @@
 //! Branches serve their backup, keep to themselves, and go when nobody needs them.
 
+mod addresses;
+mod likeness;
+mod owners;
 mod suites;
 
 use std::net::TcpStream;
@@ -19,6 +22,14 @@ use crate::lab::{Image, Single, hosts_of_branches};
 pub(super) const CASES: &[Case] = &[
     Case::new("branches_serve_the_backup_and_change_nothing_but_themselves", private).step_of(RESTORES),
     Case::new("branches_are_safe_to_forget", forgotten).long(),
+    Case::new("branches_never_get_the_same_port", addresses::of_this_machine).long(),
+    Case::new(
+        "branches_get_no_forwarded_port_at_which_a_client_knocks",
+        addresses::forwarded,
+    )
+    .long(),
+    Case::new("branches_belong_to_their_store_and_build", owners::side_by_side).long(),
+    Case::new("branches_are_like_their_cluster_or_say_so", likeness::of_two_brokers).long(),
     Case::new("branches_keep_old_records_unless_asked", |scene| {
         old_records(scene, Image::APACHE, &Single::version())
     })
@@ -49,6 +60,18 @@ fn states(kbo: &Kbo) -> Result<Vec<Value>> {
     let listed = kbo.json(&["branches"])?;
     let branches = listed["data"]["branches"].as_array().context("kbo lists no branches")?;
     Ok(branches.iter().map(|branch| branch["state"].clone()).collect())
+}
+
+/// Reports every failure among checks that share a set-up.
+fn all_of<const N: usize>(checks: [Result<()>; N]) -> Result<()> {
+    let failures = Vec::from_iter(
+        checks
+            .into_iter()
+            .filter_map(Result::err)
+            .map(|error| format!("{error:#}")),
+    );
+    ensure!(failures.is_empty(), "{}", failures.join("\nand: "));
+    Ok(())
 }
 
 fn private(scene: &mut Scene) -> Result<()> {
@@ -117,6 +140,7 @@ fn private(scene: &mut Scene) -> Result<()> {
     for address in [other, &start(&kbo, &["seeded"])?, &start(&kbo, &["live"])?] {
         data::same(&digest, &run(address, "digest")?)?;
     }
+    owners::another_store(scene, &kbo)?;
     let backups = kbo.json(&["list"])?;
     ensure!(
         backups["data"].as_array().map(Vec::len) == Some(1),

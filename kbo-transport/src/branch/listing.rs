@@ -1,0 +1,111 @@
+//! Lists and removes the branches of an engine's hosts. A host that hangs does not hold up the others.
+
+use std::time::{Duration, Instant};
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use serde::de::DeserializeOwned;
+
+use super::hosts::{PAUSE, is_running};
+use super::owner::LABEL;
+use super::{BranchList, Hosts, Order, Owner};
+use crate::drill::line::failed;
+use crate::engine_api::containers::{self, Summary};
+
+/// Time for a host to tell what it has.
+const LISTING: Duration = Duration::from_secs(15);
+
+/// Without an owner, each of these works on all hosts.
+impl Hosts {
+    pub async fn list(&self, owner: Option<&Owner>) -> Result<BranchList, NodeError> {
+        Ok(self.list_all(&self.all(owner).await?).await)
+    }
+
+    /// Returns whether there was a branch with this name or address.
+    pub async fn remove(&self, owner: Option<&Owner>, name: &str) -> Result<bool, NodeError> {
+        let (hosts, mut silent) = (self.all(owner).await?, vec![]);
+        let lists = hosts
+            .iter()
+            .map(|host| async move { (host, self.list_one(host).await) });
+        let mut lists = FuturesUnordered::from_iter(lists);
+        while let Some((host, list)) = lists.next().await {
+            if list.branches.iter().any(|one| one.name == name || one.address == name) {
+                return Ok(self.ask(&host.id, Order::Remove(name.to_owned())).await? == Some(true));
+            }
+            silent.extend(list.silent);
+        }
+        let Some(host) = silent.first() else { return Ok(false) };
+        let error = failed(&format!(
+            "the branch {name} was not found, but the container {host} does not answer"
+        ));
+        Err(error.hint(format!(
+            "try again; `docker rm --force --volumes {host}` removes it with all its branches"
+        )))
+    }
+
+    /// Removes the hosts, also those that do not answer. Returns what the others had.
+    pub async fn remove_all(&self, owner: Option<&Owner>) -> Result<BranchList, NodeError> {
+        let (hosts, mut left) = (self.all(owner).await?, vec![]);
+        let list = self.list_all(&hosts).await;
+        for host in &hosts {
+            if !self.engine.remove(&host.id).await {
+                left.push(name(host));
+            }
+        }
+        self.sweep().await;
+        if left.is_empty() {
+            return Ok(list);
+        }
+        let text = format!("the engine does not remove the container {}", left.join(", nor "));
+        Err(NodeError::new(NodeErrorKind::Engine, text).hint(format!("docker rm --force --volumes {}", left.join(" "))))
+    }
+
+    async fn all(&self, owner: Option<&Owner>) -> Result<Vec<Summary>, NodeError> {
+        let found = containers::list(&self.engine.docker, &[LABEL.to_owned()]).await;
+        let mut found = found.map_err(|error| self.engine.error("list the containers", &error))?;
+        found.retain(|host| owner.is_none_or(|owner| owner.owns(&host.labels)));
+        Ok(found)
+    }
+
+    async fn list_all(&self, hosts: &[Summary]) -> BranchList {
+        let mut all = BranchList::default();
+        for list in futures_util::future::join_all(hosts.iter().map(|host| self.list_one(host))).await {
+            all.branches.extend(list.branches);
+            all.templates.extend(list.templates);
+            all.silent.extend(list.silent);
+        }
+        all.branches.sort_by_key(|branch| branch.created);
+        all
+    }
+
+    async fn list_one(&self, host: &Summary) -> BranchList {
+        match tokio::time::timeout(LISTING, self.ask::<BranchList>(&host.id, Order::List)).await {
+            Ok(Ok(list)) => list.unwrap_or_default(),
+            failure => {
+                tracing::debug!(?failure, "{} does not list its branches", name(host));
+                BranchList {
+                    silent: vec![name(host).to_owned()],
+                    ..BranchList::default()
+                }
+            }
+        }
+    }
+
+    /// Gives a host one order; `None` if the host does not run. It may be starting or ending just now.
+    async fn ask<T: DeserializeOwned>(&self, id: &str, order: Order) -> Result<Option<T>, NodeError> {
+        let begun = Instant::now();
+        while let Some(found) = self.engine.inspect(id).await?.filter(is_running) {
+            match self.greet(&found).await {
+                Ok(mut line) => return line.ask(order, &|_| {}).await.map(Some),
+                Err(error) if begun.elapsed() > PAUSE * 30 => return Err(error),
+                Err(_) => tokio::time::sleep(PAUSE).await,
+            }
+        }
+        Ok(None)
+    }
+}
+
+fn name(host: &Summary) -> &str {
+    host.names[0].as_str().unwrap_or(&host.id).trim_start_matches('/')
+}
