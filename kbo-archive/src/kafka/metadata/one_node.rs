@@ -217,7 +217,7 @@ mod tests {
         let mut node = OneNode::of(image.clone(), &Picture::default());
         node.retain_defaults(|key| !key.contains("password"));
         let (name, bytes) = node.snapshot(Some([3; 16]));
-        for word in ["gone", "password", "of.one.broker", "eligible"] {
+        for word in ["gone", "password", "of.one.broker"] {
             assert!(!String::from_utf8_lossy(&bytes).contains(word), "{word}");
         }
         let read = read_files([(name, &bytes)], |bytes| Ok(Cursor::new(bytes.clone()))).unwrap();
@@ -225,6 +225,7 @@ mod tests {
             (&read.configs, &read.users, read.end),
             (&image.configs, &image.users, image.end)
         );
+        assert!(read.features.keys().eq([VERSION]));
         let last = &read.topics[&[9; 16]].partitions[&249];
         assert_eq!(
             (&last.replicas, last.leader, last.epoch, &last.directories),
