@@ -36,6 +36,8 @@ pub enum FindingKind {
     HarmfulRestart,
     /// kbo cannot tell whether a restart of the node keeps its data.
     DoubtfulRestart,
+    /// Some nodes run, but too few controllers for a quorum.
+    LostQuorum,
 }
 
 /// A result of preflight.

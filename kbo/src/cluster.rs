@@ -50,6 +50,7 @@ pub(crate) struct Inner {
     pub(crate) store: ProcessStore,
     /// The store and the repository, if there is one: the orchestrator's store of backups.
     pub(crate) stores: Stores,
+    pub(crate) node_monitor: Arc<crate::transports::NodeMonitor>,
     pub(crate) watch: Watch,
     pub(crate) program: Program,
     /// For further logins to the nodes.

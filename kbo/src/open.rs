@@ -25,7 +25,7 @@ use crate::event::{Event, Watch, Watched};
 use crate::passphrases::Passphrases;
 use crate::program::Program;
 use crate::stores::Stores;
-use crate::transports::{Reach, ssh_settings, this_process, transports};
+use crate::transports::{NodeMonitor, Reach, ssh_settings, this_process, transports};
 
 /// A configuration, and the options of the embedding program. For a backup, a restore or a reset, [`Kafka`](crate::Kafka) is shorter.
 ///
@@ -229,7 +229,8 @@ impl Kbo {
         let monitor: Arc<dyn Monitor> = Arc::new(Watched(Arc::clone(&self.watch)));
         let config = self.config;
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
-        let nodes = transports(&config, &self.reach, &program, &monitor, &mut self.passphrases)?;
+        let node_monitor = NodeMonitor::new(monitor.clone());
+        let nodes = transports(&config, &self.reach, &program, &node_monitor, &mut self.passphrases)?;
         let nodes = punctual(nodes, &config, &clock);
         let store = ProcessStore::new(
             &config.storage.cold,
@@ -265,6 +266,7 @@ impl Kbo {
             nodes,
             store,
             stores,
+            node_monitor,
             watch: self.watch,
             program,
             passphrases: self.passphrases,
@@ -295,7 +297,7 @@ impl Cluster {
             makes_volumes: false,
         };
         let (program, mut passphrases) = (&self.0.program, self.0.passphrases.clone());
-        let mut nodes = transports(&config, &reach, program, &orchestrator.monitor, &mut passphrases)?;
+        let mut nodes = transports(&config, &reach, program, &self.0.node_monitor, &mut passphrases)?;
         nodes.retain(|name, _| matches!(config.access.get(name), Some(Access::Docker { .. })));
         orchestrator.nodes.extend(punctual(nodes, &config, &orchestrator.clock));
         Ok(orchestrator)

@@ -1,6 +1,8 @@
 //! The restore for test suites: it succeeds only if Kafka is proven to serve the backup.
 
+use kbo_core::ids::NodeName;
 use kbo_core::inventory::Dataset;
+use kbo_core::plan::Step;
 use kbo_core::preflight::Finding;
 
 use crate::kafka::succeeded;
@@ -36,15 +38,20 @@ impl Cluster {
 }
 
 impl Plan {
-    /// Refuses a restore that would leave nodes down, since kbo does not start what it did not stop.
+    /// Refuses a restore that would leave nodes down.
     pub(crate) fn require_proof(&mut self) {
         self.requires_proof = true;
+        let starts = |name: &NodeName| {
+            let mut steps = self.prepared.plan.steps();
+            steps.any(|step| matches!(step, Step::Start { node } if node == name))
+        };
         let down = self
             .prepared
             .facts
             .prior
             .iter()
-            .filter(|(name, state)| !state.is_up() && self.stack.companion(name).is_none());
+            .filter(|(name, state)| !state.is_up() && self.stack.companion(name).is_none())
+            .filter(|(name, _)| !starts(name));
         let refusals = down.map(|(node, _)| {
             Finding::refusal("it is down, so the cluster would not serve after the reset")
                 .on(node)

@@ -141,6 +141,7 @@ impl Session {
         let (orchestrator, marks) = (self.orchestrator_of(&plan), self.mark_companions(&mut plan));
         let addresses = Box::pin(Addresses::before(&plan)).await;
         let mut report = Box::pin(self.execute(&orchestrator, plan.prepared, plan.fallback, &*self.lock)).await;
+        report.warnings.extend(self.0.node_monitor.take_warnings());
         Box::pin(addresses.after(&mut report)).await;
         Box::pin(marks.clear(&self, &report)).await;
         if let Some(id) = report.id.as_ref().filter(|_| report.operation.makes_backup())

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use kbo_core::config::{Access, Config, Ssh};
@@ -10,7 +10,7 @@ use kbo_core::container::Body;
 use kbo_core::ids::NodeName;
 use kbo_core::inventory::Member;
 use kbo_core::plan::Mode;
-use kbo_core::ports::monitor::{Monitor, MonitorEvent};
+use kbo_core::ports::monitor::{Monitor, MonitorEvent, NODE_NOTE, NODE_WARNING};
 use kbo_core::ports::node::{NodeTransport, Owner};
 use kbo_core::secret::Secret;
 use kbo_transport::agent::{ClientLimits, RemoteNode};
@@ -56,7 +56,7 @@ pub(crate) fn transports(
     config: &Config,
     reach: &Reach,
     program: &Program,
-    monitor: &Arc<dyn Monitor>,
+    monitor: &Arc<NodeMonitor>,
     passphrases: &mut Passphrases,
 ) -> Result<BTreeMap<NodeName, Arc<dyn NodeTransport>>, Error> {
     let Reach::Nodes { planned, makes_volumes } = reach else {
@@ -145,7 +145,7 @@ fn ssh_window(config: &Config) -> u32 {
     }
 }
 
-fn progress_sink(monitor: &Arc<dyn Monitor>) -> ProgressSink {
+fn progress_sink(monitor: &Arc<NodeMonitor>) -> ProgressSink {
     let monitor = Arc::clone(monitor);
     Arc::new(move |node: &NodeName, what: &str, done: u64, total: u64| {
         if let Ok(transfer) = what.parse() {
@@ -155,8 +155,48 @@ fn progress_sink(monitor: &Arc<dyn Monitor>) -> ProgressSink {
                 done,
                 total,
             });
+        } else if let Some(text) = what.strip_prefix(NODE_NOTE) {
+            let (node, message) = (node.clone(), format!("{text:.LINE$}"));
+            monitor.event(MonitorEvent::Note { node, message });
+        } else if let Some(text) = what.strip_prefix(NODE_WARNING) {
+            monitor.event(MonitorEvent::Warning {
+                message: format!("{node}: {text:.LINE$}"),
+                attention: false,
+            });
         }
     })
+}
+
+/// A node is not trusted: so many characters of its lines are shown, and so many warnings are kept.
+const LINE: usize = 1000;
+const WARNINGS: usize = 100;
+
+/// Passes the events of nodes on, and keeps their warnings for the report: they do not pass through the orchestrator.
+pub(crate) struct NodeMonitor {
+    monitor: Arc<dyn Monitor>,
+    warnings: Mutex<Vec<String>>,
+}
+
+impl NodeMonitor {
+    pub(crate) fn new(monitor: Arc<dyn Monitor>) -> Arc<Self> {
+        let warnings = Mutex::default();
+        Arc::new(Self { monitor, warnings })
+    }
+
+    pub(crate) fn take_warnings(&self) -> Vec<String> {
+        std::mem::take(&mut self.warnings.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+impl Monitor for NodeMonitor {
+    fn event(&self, event: MonitorEvent) {
+        if let MonitorEvent::Warning { message, .. } = &event {
+            let mut warnings = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
+            warnings.push(message.clone());
+            warnings.truncate(WARNINGS);
+        }
+        self.monitor.event(event);
+    }
 }
 
 /// SSH settings for a host in kbo.toml, with the passphrases of its keys and of the keys of its jump hosts.

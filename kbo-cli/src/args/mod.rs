@@ -254,6 +254,12 @@ pub(crate) enum Command {
     /// Keep the pod of a Job until its agents are done (kbo starts this in Kubernetes by itself)
     #[command(hide = true)]
     JobAgent,
+    /// End a stopping broker's wait for a quorum that is gone (kbo starts this in Kafka's pod by itself)
+    #[command(hide = true)]
+    AttachAgent {
+        /// Kafka's process id
+        pid: i32,
+    },
     /// Access the store's disk for another process, over stdin and stdout (kbo starts this by itself)
     #[command(hide = true)]
     StoreAgent,

@@ -20,6 +20,10 @@ pub(crate) fn run(command: &Command) -> Option<ExitCode> {
             log_warnings();
             serve("the keeper of the Job", kbo_transport::agent::keep_job())
         }
+        Command::AttachAgent { pid } => {
+            crate::output::line(&kbo_transport::node::serve_attach(*pid));
+            ExitCode::SUCCESS
+        }
         Command::StoreAgent => store(),
         Command::LogAgent(args) => crate::logging::file::serve(&args.file),
         Command::Survey(args) => survey(&args.socket),

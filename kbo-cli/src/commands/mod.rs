@@ -197,6 +197,7 @@ async fn dispatch(cli: &Cli) -> Ended {
         | Command::Agent(_)
         | Command::FreezeAgent
         | Command::JobAgent
+        | Command::AttachAgent { .. }
         | Command::StoreAgent
         | Command::DrillAgent
         | Command::BranchAgent

@@ -210,6 +210,10 @@ impl Monitor for Progress {
                     self.says(Tone::Faint, line);
                 }
             }
+            MonitorEvent::Note { node, message } => {
+                tracing::info!(%node, text = %message, "note");
+                self.says(Tone::Faint, format!("   {node}: {message}"));
+            }
             MonitorEvent::Answering { node } => {
                 tracing::info!(%node, "answers again");
                 self.says(Tone::Faint, format!("   {node} answers again"));

@@ -18,7 +18,9 @@ impl<H: Host> Agent<H> {
     /// # Errors
     /// Fails if the lease is lost or the node reports an error.
     pub async fn stop(&mut self, request: &StopRequest) -> Result<StopOutcome, NodeError> {
-        self.node.expect_stop();
+        if request.may_lack_quorum {
+            self.node.expect_stop();
+        }
         self.own(Some(&request.run)).await?;
         let Some(lease) = &request.lease else {
             // A stop that is meant to last overrides the restart that a vanished run would have required.

@@ -355,6 +355,7 @@ async fn swap_back(node: &dyn Host, duty: &Duty) -> Result<(), NodeError> {
         run: duty.run.clone(),
         timeout: DISCARDED,
         lease: None,
+        may_lack_quorum: true,
     })
     .await?;
     if duty.swapped.is_empty() {

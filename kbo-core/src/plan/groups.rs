@@ -7,7 +7,8 @@
 //! The last combined nodes of a quorum always stop at the same moment. Before the broker part of a combined node stops,
 //! it asks the quorum for a controlled shutdown, and without a quorum it keeps trying for five minutes
 //! (`BrokerServer.shutdown`; tested with three nodes). So a combined node stops alone as long as enough voters remain.
-//! The last ones stop together, so that each gets its answer before another one's controller part is gone.
+//! The last ones stop together, so that each gets its answer before another one's controller part is gone. If one is left
+//! waiting all the same, its agent ends that wait.
 //!
 //! All intents of a group are journalled before its first action, followed by the outcome of each node. The plan in the journal contains
 //! the groups, so the undo uses them too. A journal without groups is undone one node at a time.

@@ -1,11 +1,14 @@
 //! Plans that replace data: the restore of a backup, and the return to data that a restore has replaced.
 
+use std::collections::BTreeSet;
+
 use super::work::{self, Replaced, Work};
 use super::{Plan, Prior, Streams, was_up};
-use crate::ids::RunId;
-use crate::inventory::{Cluster, Dataset, Member};
+use crate::ids::{NodeName, RunId};
+use crate::inventory::{Cluster, Dataset, Member, Node};
 use crate::machine::Operation;
 use crate::manifest::Manifest;
+use crate::ports::node::ContainerState;
 
 /// What happens to the data that a restore replaces.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
@@ -49,12 +52,13 @@ impl Plan {
                 .filter(|dataset| node.role().is_some() || !node.dirs(*dataset).is_empty())
                 .collect()
         };
+        let revived = Self::revived(datasets, cluster, prior);
+        let starts = |node: Member<'_>| was_up(prior, node) || revived.contains(node.name());
         let replaced = |node: Member<'_>| match previous {
             Previous::Keep => Replaced::Kept,
-            Previous::UntilReady if !was_up(prior, node) && !held(node).is_empty() => Replaced::KeptUntilReady,
+            Previous::UntilReady if !starts(node) && !held(node).is_empty() => Replaced::KeptUntilReady,
             Previous::UntilReady | Previous::Discard => Replaced::Deleted,
         };
-        let up = work::members(cluster, |node| was_up(prior, node));
         let nodes = cluster
             .members()
             .filter(|node| node.role().is_some() || !held(*node).is_empty());
@@ -62,8 +66,8 @@ impl Plan {
             staged: work::datasets(cluster, held),
             swapped: work::datasets(cluster, held),
             cleaned: nodes.map(|node| (node.name().clone(), replaced(node))).collect(),
-            started: up.clone(),
-            stopped: up,
+            started: work::members(cluster, starts),
+            stopped: work::members(cluster, |node| was_up(prior, node)),
             ..Work::new(Operation::Restore, cluster)
         };
         Self {
@@ -71,6 +75,20 @@ impl Plan {
             discard_previous: previous == Previous::Discard,
             ..Self::of(run, &work.setting_aside(streams))
         }
+    }
+
+    /// The stopped nodes that a restore starts, because the running ones could not come back without them.
+    ///
+    /// Every node must be known, and get the backup's data. On their own data, voters that have lost their disks would outvote the
+    /// one that still has the metadata.
+    pub(crate) fn revived(datasets: &[Dataset], cluster: &Cluster, prior: &Prior) -> BTreeSet<NodeName> {
+        let (nodes, is_up) = (cluster.start_order(), |node: &Node| was_up(prior, node));
+        let is_stopped = |node: &Node| prior.get(&node.name) == Some(&ContainerState::Stopped);
+        let is_due = datasets.contains(&Dataset::Data)
+            && nodes.iter().all(|node| is_up(node) || is_stopped(node))
+            && nodes.iter().any(is_up)
+            && !cluster.has_majority(is_up);
+        work::nodes(cluster, |node| is_due && is_stopped(node))
     }
 
     /// Plans the return to the data that run `of` replaced and every node still keeps. If `restart` is set, running

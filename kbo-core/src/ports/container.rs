@@ -83,6 +83,10 @@ pub struct StopRequest {
     pub timeout: Duration,
     /// The lease to take. `None` for stops that are meant to last.
     pub lease: Option<Lease>,
+    /// Whether the quorum is gone, or ends with this stop. The node then times its signal, and does not let its broker wait long for
+    /// the quorum's permission.
+    #[serde(default)]
+    pub may_lack_quorum: bool,
 }
 
 /// Parameters of the lease under which the node undoes its part on its own.

@@ -55,7 +55,15 @@ pub enum MonitorEvent {
     Answering { node: NodeName },
     /// The run has ended, with or without success. Its report follows.
     Ended,
+    /// Something that a node has done within a step, and that needs no action.
+    Note { node: NodeName, message: String },
 }
+
+/// These begin a line for the operator that a node sends as its progress, in the place of a [`Transfer`].
+#[doc(hidden)]
+pub const NODE_NOTE: &str = "note: ";
+#[doc(hidden)]
+pub const NODE_WARNING: &str = "warning: ";
 
 /// Bytes in transit between a node and the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! Findings from Kafka itself: whether its quorum would form again, and which partitions are already degraded.
 
-use super::{Judge, Purpose};
+use super::{Finding, FindingKind, Judge, Purpose};
 use crate::inventory::Node;
 use crate::ports::node::NodeErrorKind;
 use crate::text::{counted, some_of};
@@ -17,7 +17,8 @@ impl Judge<'_> {
         if needs_majority && self.runs_without_majority() {
             let text = "it is running, but with too few controllers to become operational again";
             let hint = "start the controllers first, or stop everything: kbo start, kbo stop";
-            self.refuse(None, text).advise(hint);
+            let finding = Finding::refusal(text).of_kind(FindingKind::LostQuorum);
+            self.findings.push(finding.hint(hint));
         }
         self.unasked();
         let Some(partitions) = self.input.partitions else {

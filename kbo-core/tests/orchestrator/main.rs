@@ -23,6 +23,7 @@ mod judging;
 mod kept;
 mod leases;
 mod log_dirs;
+mod lost_quorum;
 mod mocked;
 mod oddities;
 #[cfg(feature = "thorough")]

@@ -234,7 +234,7 @@ fn cases_of_the_cluster() -> Vec<Case> {
             name: "a cluster without a majority of its controllers",
             turn: |cluster| cluster.with("c1", |node| node.container = ContainerState::Stopped),
             backup: REFUSED("too few controllers"),
-            restore: REFUSED("too few controllers"),
+            restore: WARNED("also starts what is down: c1"),
         },
         Case {
             name: "a quorum that is not operational",

@@ -98,6 +98,7 @@ pub(super) async fn stop(node: &Ports, run: &RunId) -> StopOutcome {
     let request = StopRequest {
         run: run.clone(),
         timeout: Duration::from_secs(360),
+        may_lack_quorum: false,
         lease: Some(Lease {
             grace: Duration::from_secs(120),
             turn: Turn::default(),

@@ -105,6 +105,7 @@ pub(super) async fn a_node_whose_caller_vanishes_is_as_it_was_found(harness: &dy
     let request = StopRequest {
         run: run.clone(),
         timeout: Duration::from_secs(360),
+        may_lack_quorum: false,
         lease: Some(Lease {
             grace: Duration::from_millis(300),
             turn: Turn::default(),

@@ -102,7 +102,7 @@ impl NodeContainer for FakeHost {
 /// Starts stopping a container. Returns the time that it will take.
 fn begin_stop(world: &mut World, name: &NodeName, timeout: Duration, now: Duration) -> Duration {
     // Without a quorum, a broker waits five minutes for permission to shut down, unless it has not found a quorum since
-    // its start.
+    // its start. This is the worse case, in which its agent cannot end that wait.
     let node = &world.nodes[name];
     let lacks_quorum = !node.started_by_another && node.is_broker() && !world.is_operational(now);
     let takes = match lacks_quorum {

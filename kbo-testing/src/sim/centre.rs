@@ -15,12 +15,13 @@ use kbo_core::cancel::Urgency;
 use kbo_core::container::Body;
 use kbo_core::ids::NodeName;
 use kbo_core::inventory::{Cluster, Dataset, Node};
+use kbo_core::machine::Operation;
 use kbo_core::manifest::{BackupKind, Manifest};
 use kbo_core::orchestrator::{
     BackupRequest, CreateRequest, Formatting, Orchestrator, Prepared, Recovered, RestoreRequest, RotationRequest,
     Settings, condition,
 };
-use kbo_core::plan::Previous;
+use kbo_core::plan::{Previous, Step};
 use kbo_core::ports::deadlines::DeadlineNode;
 use kbo_core::ports::monitor::{Monitor, MonitorEvent, Silent};
 use kbo_core::ports::node::NodeTransport;
@@ -78,9 +79,9 @@ impl fmt::Debug for Ended {
     }
 }
 
-/// The lines that ask for a person's attention, which kbo prints as soon as it knows of them.
+/// The lines that ask for a person's attention, which kbo prints as soon as it knows of them, and the nodes of [`Self::revived`].
 #[derive(Default)]
-pub(super) struct Screen(Mutex<Vec<(String, bool)>>);
+pub(super) struct Screen(Mutex<Vec<(String, bool)>>, Mutex<Vec<NodeName>>);
 
 impl Screen {
     /// Those that need attention.
@@ -95,15 +96,29 @@ impl Screen {
         locked(&self.0).iter().any(|(line, _)| line.contains(text))
     }
 
+    /// The nodes that were down, and that a restore has announced to start for the sake of those that it stops.
+    pub(super) fn revived(&self) -> Vec<NodeName> {
+        locked(&self.1).clone()
+    }
+
     pub(super) fn clear(&self) {
+        locked(&self.1).clear();
         locked(&self.0).clear();
     }
 }
 
 impl Monitor for Screen {
     fn event(&self, event: MonitorEvent) {
-        if let MonitorEvent::Warning { message, attention } = event {
-            locked(&self.0).push((message, attention));
+        match event {
+            MonitorEvent::Warning { message, attention } => locked(&self.0).push((message, attention)),
+            MonitorEvent::Begun(plan) if plan.operation == Operation::Restore => {
+                let nodes = |is_meant: fn(&&Step) -> bool| plan.steps().filter(is_meant).filter_map(Step::node);
+                let stopped = Vec::from_iter(nodes(|step| matches!(step, Step::Stop { .. })));
+                let started = nodes(|step| matches!(step, Step::Start { .. }));
+                let revived = started.filter(|node| !stopped.is_empty() && !stopped.contains(node));
+                locked(&self.1).extend(revived.cloned());
+            }
+            _ => {}
         }
     }
 }

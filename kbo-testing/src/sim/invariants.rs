@@ -112,13 +112,16 @@ fn formatted(stage: &Stage) -> Content {
     content
 }
 
-/// If a journal does not show who stopped a container, kbo starts it and reports this. Such violations are accepted.
+/// If a journal does not show who stopped a container, kbo starts it and reports this. Such violations are accepted, and so
+/// are the starts with which a restore brings a quorum back.
 fn forgive_what_is_told(stage: &Stage, told: &[String]) {
     let is_told = |violation: &String| {
         let name = violation.strip_suffix(" was started, which kbo had not stopped");
         name.is_some_and(|name| {
-            told.iter()
-                .any(|text| text.contains(name) && text.contains(STARTS_ANYWAY))
+            stage.screen.revived().iter().any(|node| node.as_str() == name)
+                || told
+                    .iter()
+                    .any(|text| text.contains(name) && text.contains(STARTS_ANYWAY))
         })
     };
     stage.cluster.world().violations.retain(|violation| !is_told(violation));
@@ -294,6 +297,10 @@ impl Expected {
         } else if job.starts_what_is_down() {
             // Nodes that came up before the failure may stay up.
             concerned.for_each(|(_, node)| *node = node.filter(|up| *up));
+        }
+        for name in stage.screen.revived() {
+            let known = outcome.filter(|outcome| *outcome != Outcome::NeedsPerson);
+            self.wanted.insert(name, known.map(Outcome::is_done));
         }
         if self.beside == Some(true) {
             // As after a run of the first centre, nodes that are down stay down until somebody recovers.

@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 /// The folder of the program and the signs. It goes with the pod.
 pub(crate) const HOME: &str = "/kbo-agent";
 
+/// The variable with the command line that starts the program's copy on the claim. It also works in Kafka's container.
+pub(crate) const CACHED_PROGRAM: &str = "KBO_CACHED_PROGRAM";
+
 /// With the place of a source in the list, the prefix of the variables that the Job takes from that source.
 pub(crate) const ID_PREFIX: &str = "KBO_SOURCE_";
 

@@ -11,7 +11,7 @@ mod rights;
 mod shell;
 
 pub(crate) use api::{Api, TOKEN};
-pub(crate) use charter::{Charter, HOME, ID_PREFIX, Sign};
+pub(crate) use charter::{CACHED_PROGRAM, Charter, HOME, ID_PREFIX, Sign};
 pub use kubectl::Kubectl;
 pub(crate) use objects::{ENDED, FINALIZER, PodObject, StatefulSet, items, release_command, text};
 pub use rights::role;

@@ -41,8 +41,8 @@ impl Host for LocalNode {
     }
 
     fn expect_stop(&self) {
-        if let (Some(pod), Role::Combined) = (&self.pod, self.spec.role) {
-            pod.set_cue();
+        if self.spec.role == Role::Combined {
+            self.cue.set();
         }
     }
 

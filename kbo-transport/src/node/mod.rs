@@ -27,6 +27,7 @@ mod setup;
 mod shelter;
 mod spec;
 mod starting;
+mod stopping;
 mod streams;
 pub(crate) mod switch;
 mod systemctl;
@@ -55,7 +56,9 @@ use crate::kafka::Answered;
 
 use container::Container;
 use pod::Pod;
+use processes::Processes;
 use service::Service;
+use stopping::Cue;
 
 pub use crate::engine_api::sockets::DOCKER_SOCKET;
 pub(crate) use companion::LEASES;
@@ -71,6 +74,8 @@ pub(crate) use freezer::{
 };
 pub(crate) use shelter::needs_shelter;
 pub use spec::NodeSpec;
+#[doc(hidden)]
+pub use stopping::serve_attach;
 pub use switch::{SwitchProgram, serve_switch};
 pub(crate) use systemctl::Systemctl;
 
@@ -86,7 +91,7 @@ const UNIT_STARTS: Duration = Duration::from_secs(120);
 
 /// Receives the progress of archiving and staging: the node, the current work (`archive data`), the bytes of files
 /// processed, and the total bytes (0 if unknown). It is called frequently from several threads, so it must return
-/// quickly.
+/// quickly. During a stop it may get a line for the operator in the place of the work.
 pub type ProgressSink = Arc<dyn Fn(&NodeName, &str, u64, u64) + Send + Sync>;
 
 /// A node whose directories and engine are on this machine.
@@ -101,6 +106,7 @@ pub struct LocalNode {
     /// The same as `engine`, if the node is a pod.
     pod: Option<Arc<Pod>>,
     systemctl: Systemctl,
+    cue: Cue,
     progress: Option<ProgressSink>,
     /// The addresses at which Kafka has answered.
     answered: Answered,
@@ -129,9 +135,10 @@ struct SnapshotSize {
 impl LocalNode {
     /// Creates the node from `spec`, using systemd or the engine at the socket that `spec` names.
     pub fn new(spec: NodeSpec, progress: Option<ProgressSink>) -> Self {
-        let service = (spec.runner == Runner::Service).then(|| Arc::new(Service::of(&spec)));
+        let cue = Cue::default();
+        let service = (spec.runner == Runner::Service).then(|| Arc::new(Service::of(&spec, cue.clone())));
         let pod = (spec.runner == Runner::Pod)
-            .then(|| Pod::of(&spec))
+            .then(|| Pod::of(&spec, cue.clone()))
             .flatten()
             .map(Arc::new);
         let engine: Arc<dyn Engine> = match (&service, &pod) {
@@ -145,6 +152,7 @@ impl LocalNode {
             service,
             pod,
             systemctl: Systemctl::default(),
+            cue,
             progress,
             answered: Answered::default(),
             snapshot: Mutex::default(),
@@ -259,6 +267,37 @@ impl LocalNode {
         }
     }
 
+    /// Stops the container with this id, or the service or pod.
+    async fn stop_running(&self, id: &str, timeout: Duration) -> Result<(), NodeError> {
+        let stop = async {
+            match &self.spec.unit {
+                None => self.engine.stop(&self.spec.container, timeout).await,
+                Some(unit) => self.stop_unit(unit, timeout).await,
+            }
+        };
+        // A companion gets its own stop signal, once: many programs take a second one as the order to end at once.
+        // The processes of a service get theirs from systemd, and a pod has a relay of its own.
+        if self.is_companion() || !self.spec.runner.is_container() {
+            return stop.await;
+        }
+        let (is_new, mut found) = (self.is_new().await, Processes::of(id));
+        self.cue.reached().await;
+        let relay = async {
+            if self.spec.unit.is_some() {
+                // The unit's own commands come first.
+                tokio::time::sleep(ASKED_AGAIN).await;
+                found = Processes::of(id);
+            }
+            processes::relay_stop(id, &found, is_new).await
+        };
+        tokio::select! {
+            biased;
+            never = relay => match never {},
+            stopped = stop => stopped,
+            never = self.keep_asking(), if is_new => match never {},
+        }
+    }
+
     /// Stops the unit, whose command stops the container. systemd kills the processes after its own timeout.
     async fn stop_unit(&self, unit: &str, timeout: Duration) -> Result<(), NodeError> {
         self.systemctl.order("stop", unit, timeout + UNIT_STOPS).await?;
@@ -360,30 +399,9 @@ impl NodeContainer for LocalNode {
                     .hint(self.spec.runner.how_to_resume(&self.spec.container)))
             }
             ContainerState::Running | ContainerState::Restarting => {
-                // A companion gets its own stop signal, once: many programs take a second one as the order to end at once.
-                // The processes of a service get theirs from systemd, and a pod has a relay of its own.
-                let needs_relay = !self.is_companion() && self.spec.runner.is_container();
-                let is_new = needs_relay && self.is_new().await;
-                let id = now.incarnation.map(|now| now.container);
-                let relay = async {
-                    if self.spec.unit.is_some() {
-                        // The unit's own commands come first.
-                        tokio::time::sleep(ASKED_AGAIN).await;
-                    }
-                    processes::relay_stop(&id.unwrap_or_default()).await
-                };
-                let stop = async {
-                    match &self.spec.unit {
-                        None => self.engine.stop(&self.spec.container, request.timeout).await,
-                        Some(unit) => self.stop_unit(unit, request.timeout).await,
-                    }
-                };
-                tokio::select! {
-                    biased;
-                    never = relay, if needs_relay => match never {},
-                    stopped = stop => stopped.map(|()| StopOutcome::Stopped),
-                    never = self.keep_asking(), if is_new => match never {},
-                }
+                let id = now.incarnation.map(|now| now.container).unwrap_or_default();
+                let stopped = self.assist(request, self.stop_running(&id, request.timeout)).await;
+                stopped.map(|()| StopOutcome::Stopped)
             }
         }
     }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 use rustix::process::{Pid, Signal, kill_process};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::kafka::{MAX_FILE, Process};
 
@@ -146,6 +146,20 @@ impl std::fmt::Display for Member {
 }
 
 impl Member {
+    pub(super) fn of(pid: i32) -> Option<Self> {
+        Pid::from_raw(pid.max(0)).map(Self)
+    }
+
+    /// The numbers in the line of its status that begins with `key`.
+    pub(super) fn ids(self, key: &str) -> Vec<u32> {
+        let status = self.text("status");
+        let line = status.lines().find_map(|line| line.strip_prefix(key));
+        line.unwrap_or_default()
+            .split_whitespace()
+            .flat_map(str::parse)
+            .collect()
+    }
+
     /// A process without arguments has ended.
     pub(super) fn is_alive(self) -> bool {
         !self.text("cmdline").is_empty()
@@ -257,12 +271,12 @@ impl Member {
         WAITERS.split(' ').any(|name| program.ends_with(name))
     }
 
-    pub(super) fn catches_term(self) -> bool {
+    pub(super) fn catches(self, signal: Signal) -> bool {
         let status = self.text("status");
         let caught = status
             .lines()
             .find_map(|line| u64::from_str_radix(line.strip_prefix("SigCgt:")?.trim(), 16).ok());
-        caught.is_some_and(|signals| signals & (1 << (Signal::TERM.as_raw() - 1)) != 0)
+        caught.is_some_and(|signals| signals & (1 << (signal.as_raw() - 1)) != 0)
     }
 
     pub(super) fn signal(self, signal: Signal) -> bool {
@@ -283,33 +297,38 @@ impl Drop for Suspended {
 /// runs beside it.
 ///
 /// A shell ignores the signal, or ends at once and takes Kafka with it. So it is suspended until Kafka has shut down.
-pub(super) async fn relay_stop(id: &str) -> Infallible {
+pub(super) async fn relay_stop(id: &str, processes: &Processes, is_new: bool) -> Infallible {
+    let noted = Instant::now() + NOTED;
     let behind = |processes: &Processes| {
         let (first, (kafka, _)) = (processes.first()?, processes.kafka()?);
         let may_signal = rustix::process::test_kill_process(kafka.0).is_ok();
         (first != kafka && may_signal).then_some((first, kafka))
     };
-    let processes = Processes::of(id);
     // An agent that was killed here has left it suspended.
     drop(processes.first().filter(|first| first.only_waits()).map(Suspended));
-    let mut found = behind(&processes);
+    let mut found = behind(processes);
     let suspended = found.filter(|(first, _)| first.only_waits() && first.signal(Signal::STOP));
     let suspended = suspended.map(|(first, _)| Suspended(first));
     let (first, kafka) = loop {
-        sleep(NOTED).await;
-        // The script of a new container may not have come as far as Kafka yet.
-        found = found.or_else(|| behind(&Processes::of(id)));
         if let Some(found) = found {
             break found;
         }
+        // The script of a new container may not have come as far as Kafka yet.
+        sleep(NOTED).await;
+        found = behind(&Processes::of(id));
     };
+    if is_new && suspended.is_none() {
+        // A Kafka that is still starting ends at once, and would take its container with it.
+        sleep_until(noted).await;
+    }
     kafka.signal(Signal::TERM);
     while kafka.is_alive() {
         sleep(LOOK).await;
     }
+    sleep_until(noted).await;
     drop(suspended);
     sleep(SCRIPT_ENDS).await;
-    let has_trap = |member: &Member| member.only_waits() && member.catches_term();
+    let has_trap = |member: &Member| member.only_waits() && member.catches(Signal::TERM);
     if first.only_waits() && !Processes::of(id).0.iter().any(has_trap) {
         end_the_rest(id, first).await;
     }

@@ -129,6 +129,7 @@ fn stop_request(grace: Duration) -> StopRequest {
     StopRequest {
         run: "20261122T030000Z".parse().unwrap(),
         timeout: Duration::from_secs(30),
+        may_lack_quorum: false,
         lease: Some(Lease {
             turn: Default::default(),
             grace,

@@ -308,6 +308,7 @@ async fn a_container_that_was_not_listening_yet_is_asked_again_to_end() {
     let request = StopRequest {
         run: "20261221T223244Z".parse().unwrap(),
         timeout: Duration::from_secs(60),
+        may_lack_quorum: false,
         lease: None,
     };
     let stopped = LocalNode::new(spec, None).stop(&request).await;

@@ -50,6 +50,7 @@ fn opened_with(config: &str, orchestrator: Orchestrator, watch: impl Fn(Event) +
     let config = config::parse(config).unwrap();
     let nowhere = ProcessStore::new("/nowhere", program, Duration::from_secs(1), Cancel::default());
     Cluster(Arc::new(Inner {
+        node_monitor: crate::transports::NodeMonitor::new(Arc::new(kbo_core::ports::monitor::Silent)),
         nodes: orchestrator.nodes.clone(),
         program: crate::program::Program::This,
         stores: Stores::new(nowhere.clone(), &config.storage, &config.cluster_name),

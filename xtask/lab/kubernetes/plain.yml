@@ -34,7 +34,6 @@ spec:
             - {name: KAFKA_ADVERTISED_LISTENERS, value: "PLAINTEXT://$(POD).$(DOMAIN):9092"}
             - {name: KAFKA_CONTROLLER_LISTENER_NAMES, value: CONTROLLER}
             - {name: KAFKA_CONTROLLER_QUORUM_VOTERS, value: "0@kafka-0.$(DOMAIN):9093,1@kafka-1.$(DOMAIN):9093,2@kafka-2.$(DOMAIN):9093"}
-            - {name: KAFKA_BROKER_HEARTBEAT_INTERVAL_MS, value: "250"}
             - {name: KAFKA_LOG_DIRS, value: /var/lib/kafka/data}
             - {name: KAFKA_OFFSETS_TOPIC_NUM_PARTITIONS, value: "3"}
             - {name: KAFKA_TRANSACTION_STATE_LOG_NUM_PARTITIONS, value: "3"}

@@ -40,6 +40,7 @@ mod schedule;
 mod secured;
 mod setup;
 pub(crate) mod single;
+mod stops;
 mod store;
 mod stores;
 mod tls;

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 
-use super::client::{Client, Served};
+use super::client::{Client, Probe, Served};
 use super::engine::docker;
 use super::shell::Cmd;
 use super::{Debian, Single, engine, image, lookalike};
@@ -149,6 +149,12 @@ impl Machine {
     pub(crate) fn client(bootstrap: String, replicas: u32) -> Result<Served> {
         let version = Single::version();
         Client::new(image::jars(&version)?, &version, bootstrap, replicas, None)?.serve()
+    }
+
+    /// Starts a client that writes to a topic with `acks=all` until it is finished.
+    pub(crate) fn probe(bootstrap: String, topic: &str) -> Result<Probe> {
+        let version = Single::version();
+        Client::new(image::jars(&version)?, &version, bootstrap, 1, None)?.begin(["probe", "--topic", topic])
     }
 }
 

@@ -5,8 +5,7 @@ use std::sync::LazyLock;
 use regex_lite::{Captures, Regex};
 
 /// Lines that only a slow run prints.
-const PASSING: &str =
-    r"(?m)^ +waiting for [^(]*\(\d+ s so far\)\n|^ +that took \d+ s\n|^waiting up to \d+ s: .*\n(  .*\n)*|^ +.*B/s.*\n";
+const PASSING: &str = r"(?m)^ +waiting for [^(]*\(\d+ s so far\)\n|^ +that took \d+ s\n|^waiting up to \d+ s: .*\n(  .*\n)*|^ +.*B/s.*\n|^ +\S+ its broker waited in vain[\s\S]*?that\s+wait\n";
 
 /// What varies, in the order in which it is masked.
 const VARYING: [&str; 11] = [

@@ -13,7 +13,9 @@ use crate::orchestrator::run::{Run, StepError};
 use crate::plan::Step;
 use crate::planted::{self, Planted};
 use crate::ports::monitor::{MonitorEvent, Waiting};
-use crate::ports::node::{CleanRequest, ContainerRequest, NodeErrorKind, StartOutcome, StopOutcome, StopRequest};
+use crate::ports::node::{
+    CleanRequest, ContainerRequest, ContainerState, NodeErrorKind, StartOutcome, StopOutcome, StopRequest,
+};
 use crate::text::{counted, some_of};
 
 /// How long a failing start is retried before the run is undone.
@@ -104,12 +106,27 @@ impl Run<'_> {
             run: self.id().clone(),
             timeout: timeout.unwrap_or(self.o.settings.stop_timeout),
             lease: self.lease(node),
+            may_lack_quorum: self.may_lack_quorum(node),
         };
         let outcome = self.o.transport(node)?.stop(&request).await?;
         if outcome == StopOutcome::Stopped {
             self.undo().state().unleased.remove(node);
         }
         Ok(StepOutcome::Stop(outcome))
+    }
+
+    /// Whether the node is a broker that cannot count on a quorum until it has stopped.
+    fn may_lack_quorum(&self, name: &NodeName) -> bool {
+        let cluster = &self.o.cluster;
+        // The only controller outlasts its own broker.
+        let needs_others = |node: &Node| node.role.is_broker() && cluster.controllers() != [node];
+        let stays = |other: &Node| {
+            let seen = self.seen().get(&other.name).map(|now| now.state);
+            let state = seen.or_else(|| self.facts.prior.get(&other.name).copied());
+            other.name != *name && state == Some(ContainerState::Running)
+        };
+        let was_lost = matches!(self.facts.quorum, Some(Err(_))) && self.plan.operation != Operation::RollingRestart;
+        cluster.node(name).is_some_and(needs_others) && (was_lost || !cluster.has_majority(stays))
     }
 
     async fn await_quorum(&self) -> Result<(), StepError> {

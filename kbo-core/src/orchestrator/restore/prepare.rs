@@ -7,10 +7,11 @@ use crate::container::compose_up;
 use crate::ids::{NodeName, RunId};
 use crate::inventory::Dataset;
 use crate::manifest::{ArchiveRecord, Manifest, pair};
+use crate::orchestrator::facts::Look;
 use crate::orchestrator::replaced::stays;
 use crate::orchestrator::{Facts, Orchestrator, Prepared, RestoreRequest};
 use crate::plan::Plan;
-use crate::preflight::{Finding, Purpose};
+use crate::preflight::{Finding, FindingKind, Purpose};
 
 impl Orchestrator {
     /// Runs the preflight of a restore and plans it. No node is stopped yet.
@@ -85,15 +86,30 @@ impl Orchestrator {
             streams,
         );
         plan.about = about;
+        self.accept_lost_quorum(&datasets, &mut look);
         plan.notes
             .extend(previous.note(&plan).or_else(|| stays(&plan, &look.facts)));
         if let Some(note) = recovery(&manifest, &datasets) {
             plan.notes.push(note);
-            look.findings.extend(self.lacking_leaders(&look.facts));
+            look.findings.extend(self.lacking_leaders(&plan));
         }
         look.facts.serving.purpose = Some(purpose);
         look.facts.source = Some(manifest);
         self.prepared(plan, look)
+    }
+
+    /// Replaces the refusal of a cluster without a quorum, if the restore brings the quorum back.
+    fn accept_lost_quorum(&self, datasets: &[Dataset], look: &mut Look) {
+        let revived = Plan::revived(datasets, &self.cluster, &look.facts.prior);
+        if revived.is_empty() {
+            return;
+        }
+        let is_outdated = |finding: &Finding| matches!(finding.kind, FindingKind::LostQuorum | FindingKind::StaysDown);
+        look.findings.retain(|finding| !is_outdated(finding));
+        let names = Vec::from_iter(revived.iter().map(NodeName::as_str)).join(", ");
+        let text = format!("too few controllers run for a quorum, so the restore also starts what is down: {names}");
+        look.findings
+            .push(Finding::warning(text).of_kind(FindingKind::LostQuorum));
     }
 
     /// Findings if the backup lacks something that the cluster needs, or contains nodes that are not in kbo.toml.
@@ -140,9 +156,9 @@ impl Orchestrator {
 
     /// After restoring an instant backup, only the broker that last led a partition can lead it. So all brokers have to
     /// start.
-    fn lacking_leaders(&self, facts: &Facts) -> Vec<Finding> {
+    fn lacking_leaders(&self, plan: &Plan) -> Vec<Finding> {
         let brokers = || self.cluster.start_order().iter().filter(|node| node.role.is_broker());
-        let is_up = |name: &NodeName| facts.was_up(name);
+        let is_up = |name: &NodeName| plan.starts(name);
         if !brokers().any(|node| is_up(&node.name)) {
             return vec![];
         }

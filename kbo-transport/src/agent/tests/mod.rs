@@ -288,6 +288,7 @@ impl Lab {
         StopRequest {
             run: run(),
             timeout: Duration::from_secs(360),
+            may_lack_quorum: false,
             lease: Some(lease),
         }
     }

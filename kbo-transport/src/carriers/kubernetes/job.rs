@@ -12,7 +12,7 @@ use kbo_core::text::quoted;
 use serde_json::{Value, json};
 
 use crate::carriers::binary::HashedBinary;
-use crate::kubernetes::{Charter, HOME, ID_PREFIX, PodObject, Sign, items, text};
+use crate::kubernetes::{CACHED_PROGRAM, Charter, HOME, ID_PREFIX, PodObject, Sign, items, text};
 use crate::linked::{LIBRARY_PATH, LOADER};
 
 pub(super) const CONTAINER: &str = "agent";
@@ -28,6 +28,16 @@ fn command(program: &HashedBinary) -> String {
         true => format!("{HOME}/kbo"),
         false => format!("{HOME}/{LOADER} {LIBRARY_PATH} {HOME} {HOME}/kbo"),
     }
+}
+
+/// The variable [`CACHED_PROGRAM`].
+fn cached_program(program: &HashedBinary, cache: &Path) -> Value {
+    let own = quoted(&cache.join(program.name()).to_string_lossy());
+    let line = format!(
+        "chmod u+x {own}/* 2>/dev/null; {}",
+        command(program).replace(HOME, &own)
+    );
+    json!({ "name": CACHED_PROGRAM, "value": literal(&line) })
 }
 
 /// Prints `ready` and becomes an agent, or prints the machine's architecture and waits for the end of its input.
@@ -215,7 +225,8 @@ pub(super) fn manifest(
         }
         mounts.push(mount);
     }
-    let ((mut outer, mut inner), (env, env_from)) = (security(pod, kafka), variables(next, charter));
+    let ((mut outer, mut inner), (mut env, env_from)) = (security(pod, kafka), variables(next, charter));
+    env.push(cached_program(program, &cache));
     if let Some(level) = &charter.drawn_level {
         outer["seLinuxOptions"]["level"] = json!(level);
         // A container's options replace those of its pod.

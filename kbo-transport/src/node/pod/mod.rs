@@ -18,10 +18,10 @@ use kbo_core::ports::node::{
 };
 use serde_json::{Value, json};
 use tokio::sync::OnceCell;
-use tokio::time::Instant;
 
 use super::NodeSpec;
 use super::engine::{Engine, Inspected};
+use super::stopping::Cue;
 use crate::kubernetes::{Api, Charter, Need, PodObject, Sign, StatefulSet, text};
 use interior::Interior;
 
@@ -34,8 +34,7 @@ pub(super) struct Pod {
     /// The id of Kafka's container, if it ran at the last look.
     running: Mutex<Option<String>>,
     interior: tokio::sync::Mutex<Interior>,
-    /// Kafka gets no signal to stop before this moment.
-    cue: Mutex<Instant>,
+    cue: Cue,
     /// Whether this agent has released the pod, and has not seen a Kafka lock the log dirs since.
     is_starting: AtomicBool,
 }
@@ -46,7 +45,7 @@ fn state_error(text: String, hint: impl Into<String>) -> NodeError {
 
 impl Pod {
     /// `None` outside the pod of a Job.
-    pub(super) fn of(spec: &NodeSpec) -> Option<Self> {
+    pub(super) fn of(spec: &NodeSpec, cue: Cue) -> Option<Self> {
         let charter = Charter::of_this_pod()?;
         kbo_archive::disk::claim::enter();
         Some(Self {
@@ -56,7 +55,7 @@ impl Pod {
             engine: OnceCell::new(),
             running: Mutex::default(),
             interior: Default::default(),
-            cue: Mutex::new(Instant::now()),
+            cue,
             is_starting: AtomicBool::new(false),
         })
     }

@@ -1,7 +1,6 @@
 //! Stops a pod by deleting it under a finalizer, and starts it by taking the finalizer away. Scaling the StatefulSet could delete its
 //! claims, and GitOps would revert it.
 
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -9,15 +8,13 @@ use jiff::Timestamp;
 use kbo_archive::facts::log_dir_facts;
 use kbo_core::ports::node::{ContainerState, LogDirLock, NodeError, NodeErrorKind, StartOutcome};
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep};
 
 use super::{Pod, state_error};
-use crate::kubernetes::{ENDED, FINALIZER, PodObject, Shell, Sign};
+use crate::kubernetes::{CACHED_PROGRAM, ENDED, FINALIZER, PodObject, Shell, Sign};
+use crate::node::stopping::Wait;
 
 const LOOK: Duration = Duration::from_millis(100);
-/// Time from the request to the signal, in which every agent gets ready. The last voters must get their signals within 50 ms: a broker
-/// asks for leave at once and after that time, and then only at its next heartbeat, when the others have taken the quorum with them.
-const LEAD: Duration = Duration::from_millis(500);
 /// Time from the signal to the deletion, whose work would slow a heartbeat down. One that is under way costs the broker its second question.
 const QUIET: Duration = Duration::from_millis(100);
 /// Time for the kubelet to report a pod that it has killed.
@@ -60,10 +57,6 @@ impl Pod {
         self.log_dirs.iter().all(|dir| log_dir_facts(dir).lock == state)
     }
 
-    pub(in crate::node) fn set_cue(&self) {
-        *self.cue.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now() + LEAD;
-    }
-
     /// Returns once Kafka has ended, and nothing can start it.
     pub(super) async fn hold(&self, timeout: Duration) -> Result<(), NodeError> {
         let held = async {
@@ -91,15 +84,26 @@ impl Pod {
 
     /// Tells Kafka to stop, on cue. The kubelet does that too, but each takes its own time. It is left to it if it has to run a hook first.
     async fn signal(&self, pod: &PodObject, witness: Option<&mut (Shell, bool)>) {
-        let cue = *self.cue.lock().unwrap_or_else(PoisonError::into_inner);
-        sleep_until(cue).await;
+        self.cue.reached().await;
         let has_hook = pod.container(&self.charter.container)["lifecycle"]["preStop"].is_object();
         match witness {
             Some((shell, true)) => drop(shell.run(&format!("kill -TERM $kafka; {RESUME}")).await),
             Some((shell, false)) if !has_hook => drop(shell.run("kill -TERM $kafka").await),
             _ => {}
         }
-        sleep_until(cue + QUIET).await;
+        self.cue.passed_by(QUIET).await;
+    }
+
+    /// Ends the broker's wait for the permission to stop. Only its own container has its JVM's socket, so the program runs there.
+    pub(in crate::node) async fn end_wait(&self) -> Result<Wait, NodeError> {
+        let (mut shell, kafka) = self.known_shell().await.ok_or_else(|| self.no_server())?;
+        let program = std::env::var(CACHED_PROGRAM).unwrap_or_default();
+        let told = shell.run(&format!("({program} attach-agent {kafka}) 2>&1")).await?;
+        let line = told.lines().last().unwrap_or_default();
+        serde_json::from_str(line).unwrap_or_else(|_| {
+            let text = format!("kbo's program on the claim does not run in Kafka's container ({line:.200})");
+            Err(NodeError::new(NodeErrorKind::Agent, text))
+        })
     }
 
     /// The pod, once it can take a finalizer, which a deleted one cannot. `None` if the StatefulSet creates none for now.

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use kbo_core::ports::node::{NodeError, UnitFacts};
-use rustix::process::geteuid;
+use rustix::process::{Signal, geteuid};
 
 use super::{Service, Status, state_error};
 use crate::node::processes::Processes;
@@ -52,7 +52,7 @@ impl Service {
         let only_signals = |command: &String| command.contains("kafka-server-stop") || command.contains("kill");
         let drops_kafka = status.get("KillMode") == "mixed"
             && on_stop(status).iter().all(only_signals)
-            && main.is_some_and(|main| main.only_waits() && !main.catches_term());
+            && main.is_some_and(|main| main.only_waits() && !main.catches(Signal::TERM));
         let (why, remedy) = if status.get("RefuseManualStop") == "yes" {
             ("has RefuseManualStop=yes", "remove that line")
         } else if status.get("Transient") == "yes" {

@@ -27,6 +27,7 @@ use tokio::time::{Instant, sleep};
 
 use super::engine::{Engine, Inspected};
 use super::processes::Processes;
+use super::stopping::Cue;
 use super::systemctl::{QUESTION, Systemctl, output};
 use super::{NodeSpec, environment};
 use crate::kafka::{Launch, MAX_FILE, Process};
@@ -50,6 +51,7 @@ pub(super) struct Service {
     account: OnceCell<Account>,
     /// Whether the last stop ended with SIGKILL.
     was_killed: AtomicBool,
+    cue: Cue,
 }
 
 /// The user who runs Kafka.
@@ -86,7 +88,7 @@ fn state_error(text: String, hint: impl Into<String>) -> NodeError {
 }
 
 impl Service {
-    pub(super) fn of(spec: &NodeSpec) -> Self {
+    pub(super) fn of(spec: &NodeSpec, cue: Cue) -> Self {
         let dirs = spec.dirs.iter().map(|dir| (dir.path.clone(), dir.is_log_dir()));
         Self {
             unit: spec.container.clone(),
@@ -94,6 +96,7 @@ impl Service {
             systemctl: OnceCell::new(),
             account: OnceCell::new(),
             was_killed: AtomicBool::new(false),
+            cue,
         }
     }
 
@@ -370,6 +373,7 @@ impl Engine for Service {
         let kafka = Processes::of(before.get("ControlGroup"))
             .kafka()
             .map(|(kafka, _)| kafka);
+        self.cue.reached().await;
         let stop = async {
             systemctl.order("stop", unit, timeout + AFTER_KILL).await?;
             // With KillMode=process, systemd has ended only the script that started it.

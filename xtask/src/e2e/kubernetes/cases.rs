@@ -6,6 +6,7 @@ use serde_json::Value;
 use super::site::{DIGEST, ID, PATIENCE};
 use super::{Case, Site};
 use crate::e2e::nodes::wait_until;
+use crate::e2e::stops::{ENDED, stop_seconds};
 use crate::e2e::{branch, data};
 use crate::lab::Chart;
 
@@ -70,6 +71,9 @@ pub(super) const CASES: &[Case] = &[
     .step_of(BITNAMI)
     .long(),
     Case::new("bitnamis_pods_stop_together_although_one_answers_late", late)
+        .step_of(BITNAMI)
+        .long(),
+    Case::new("bitnamis_pods_stop_in_seconds_although_one_is_left_behind", left_behind)
         .step_of(BITNAMI)
         .long(),
     Case::new("bitnamis_pods_are_frozen_after_the_setting_that_kbo_names", frozen)
@@ -344,6 +348,17 @@ fn late(site: &mut Site) -> Result<()> {
     kbo.end()?.expect(0)?;
     ensure!(gap.parse::<i64>()?.abs() < 125, "the signals were {gap} ms apart");
     Ok(())
+}
+
+/// The agent's last question before its signal takes so long that the other voter has gone by then.
+fn left_behind(site: &mut Site) -> Result<()> {
+    site.admin(
+        r#"printf '#!/bin/sh\n[ "$1" != ^PPid: ] || sleep 6; exec /bin/grep "$@"' |
+            kubectl exec -i kafka-controller-1 -c kafka -- sh -c 'cd /usr/local/sbin; cat >grep; chmod +x grep'"#,
+    )?;
+    let digest = site.write()?;
+    stop_seconds(&site.expect(0, "--json backup --cold")?.says(ENDED)?)?;
+    site.has(&digest)
 }
 
 /// The pods also get a sidecar that ignores the signal to end.

@@ -24,6 +24,7 @@ mod rewind;
 mod served;
 pub(crate) mod services;
 mod stack;
+mod trio;
 
 use std::cmp::Reverse;
 use std::fs;
@@ -59,6 +60,7 @@ pub(super) fn cases() -> Vec<Case> {
         applications::CASES,
         power_cut::CASES,
         services::CASES,
+        trio::CASES,
         records::CASES,
         branches::CASES,
         rewind::CASES,

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use super::{CLUSTER_ID, DATA, Scene, Site, Systemd, UNIT, UNIT_FILE};
+use super::{CLUSTER_ID, DATA, DROP_IN, Scene, Site, Systemd, UNIT, UNIT_FILE};
+use crate::e2e::stops::{ENDED, stop_seconds};
 use crate::lab::{Authority, DOMAIN, Key, Machine, Single, Usage, Validity, write_secret};
 
 pub(super) fn main_cases(scene: &mut Scene) -> Result<()> {
@@ -42,6 +43,18 @@ pub(super) fn main_cases(scene: &mut Scene) -> Result<()> {
     kbo.expect(0, &["start"])?;
     std::thread::sleep(Duration::from_secs(60));
     site.serves(&before, "the loss of all data")?;
+    site.is_clean()
+}
+
+/// The first node gets its signal when the second has taken the quorum with it. Its JVM has a /tmp of its own.
+pub(super) fn late(scene: &mut Scene) -> Result<()> {
+    let unit = UNIT.replace("Restart=", "PrivateTmp=yes\nRestart=");
+    let mut site = Site::running_under(scene, 3, Systemd::Usual, &unit)?;
+    site.machines[0].write(DROP_IN, "[Service]\nExecStop=/bin/sleep 6\n")?;
+    site.machines[0].sh("systemctl daemon-reload")?;
+    let before = site.digest()?;
+    stop_seconds(&site.kbo.expect(0, &["--json", "backup", "--cold"])?.says(ENDED)?)?;
+    site.serves(&before, "a backup")?;
     site.is_clean()
 }
 

@@ -26,6 +26,7 @@ pub(super) const CASES: &[Case] = &[
     Case::new("what_systemd_does_to_a_service_gets_its_verdict", verdicts::prove).long(),
     Case::new("services_of_every_installation_are_found", installations::prove).long(),
     Case::new("three_services_pass_the_main_cases", cluster::main_cases).long(),
+    Case::new("three_services_stop_in_seconds_although_one_is_late", cluster::late).long(),
     Case::new("a_backup_of_services_runs_in_containers", cluster::in_containers).long(),
     Case::new("a_cluster_mixes_services_and_containers", cluster::mixed).long(),
     Case::new("services_survive_ten_faults", faults::prove).long(),
