@@ -9,7 +9,6 @@ use crate::scene::{Alone, Job, Scene, restoring};
 
 async fn without(shape: Shape, dead: &[&str]) -> Scene {
     Scene::with(shape, Job::ProvenRestore, |cluster| {
-        cluster.may_start();
         for name in dead {
             cluster.with(name, |node| node.container = ContainerState::Stopped);
         }

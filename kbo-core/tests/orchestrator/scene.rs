@@ -10,6 +10,7 @@ use kbo_core::journal::order;
 use kbo_core::manifest::{BackupKind, Manifest};
 use kbo_core::orchestrator::{BackupRequest, Orchestrator, Prepared, RestoreRequest};
 use kbo_core::plan::{Mode, Previous, Prior};
+use kbo_core::ports::node::ContainerState;
 use kbo_core::report::{Outcome, Report};
 use kbo_core::retention::Policies;
 use kbo_testing::{FakeCluster, Faults, Files, MemoryStore, Shape, Uncontested};
@@ -46,6 +47,8 @@ pub(crate) struct Scene {
     /// The data that a restore brings back.
     pub(crate) restored: Content,
     pub(crate) visible: Vec<BackupId>,
+    /// Whether the job is the restore of a cluster that runs without a quorum.
+    revives: bool,
 }
 
 impl Scene {
@@ -70,7 +73,24 @@ impl Scene {
         }
         turn(&cluster);
         cluster.as_found();
+        let states = cluster.states();
+        let voters = cluster
+            .cluster()
+            .start_order()
+            .iter()
+            .filter(|node| node.role.is_controller());
+        let (up, down): (Vec<_>, Vec<_>) = voters.partition(|node| states[&node.name].is_up());
+        let runs = cluster
+            .cluster()
+            .start_order()
+            .iter()
+            .any(|node| states[&node.name].is_up());
+        let revives = job.restores() && runs && up.len() <= down.len();
+        if revives {
+            cluster.may_start();
+        }
         Self {
+            revives,
             found: cluster.states(),
             original: cluster.content(),
             visible: store.visible(),
@@ -159,7 +179,7 @@ impl Scene {
         }
         assert_eq!(
             self.cluster.states(),
-            self.found,
+            self.due_states(),
             "containers are as found: {}",
             context()
         );
@@ -178,6 +198,15 @@ impl Scene {
         }
     }
 
+    /// As found, unless a restore has brought the quorum back.
+    fn due_states(&self) -> Prior {
+        let mut states = self.found.clone();
+        if self.revives && self.cluster.content() == self.restored {
+            states.values_mut().for_each(|state| *state = ContainerState::Running);
+        }
+        states
+    }
+
     fn check_content(&self, done: bool, context: impl Fn() -> String) {
         let now = self.cluster.content();
         match self.job {
@@ -193,7 +222,15 @@ impl Scene {
         for _ in 0..2 {
             let recovered = orchestrator.recover().await.expect("a recovery");
             for report in &recovered.runs {
-                assert_ne!(report.outcome, Outcome::NeedsPerson, "{label}: {report:#?}");
+                let is_stranded = self.revives
+                    && report
+                        .failures
+                        .iter()
+                        .any(|one| one.message.contains("too few controllers"));
+                assert!(
+                    is_stranded || report.outcome != Outcome::NeedsPerson,
+                    "{label}: {report:#?}"
+                );
                 let lacks_cause = report.verdict.ends_with(": ") || report.verdict.contains(": ;");
                 assert!(!lacks_cause, "{label}: {}", report.verdict);
             }
@@ -225,7 +262,16 @@ impl Scene {
 
     pub(crate) fn check_whole(&self, label: &str) {
         assert_eq!(self.cluster.violations(), Vec::<String>::new(), "{label}");
-        assert_eq!(self.cluster.states(), self.found, "{label}");
+        let (states, mut due) = (self.cluster.states(), self.due_states());
+        if self.revives && self.cluster.content() == self.original {
+            // An undo cannot start a mere broker without a quorum.
+            for node in self.cluster.cluster().start_order() {
+                if !node.role.is_controller() && !states[&node.name].is_up() {
+                    due.insert(node.name.clone(), ContainerState::Stopped);
+                }
+            }
+        }
+        assert_eq!(states, due, "{label}");
         assert_eq!(self.cluster.leftovers(), Vec::<String>::new(), "{label}");
         assert_eq!(self.cluster.stale(), [], "{label}");
         assert_eq!(self.store.unfinished(), vec![], "{label}");
