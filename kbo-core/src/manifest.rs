@@ -10,10 +10,12 @@ use crate::lineage::Lineage;
 mod archive;
 mod companion;
 mod dirs;
+mod mounted;
 
 pub use archive::{ArchiveRecord, FileKind, FileList, FileRecord, Hashed, on_disk};
 pub use companion::CompanionRecord;
 pub use dirs::{DirMismatch, DirRecord, pair};
+pub(crate) use mounted::owner_of_mounted;
 
 /// Manifest format that this version writes for Kafka alone. In format 1 the manifest itself listed all files.
 pub const FORMAT: u32 = 2;

@@ -146,6 +146,8 @@ fn dir_facts(node: &NodeState, dataset: Dataset, index: usize, path: &str) -> Di
             Some(image) if image.files.is_empty() => Presence::Empty,
             Some(_) => Presence::Filled,
         },
+        inside: None,
+        in_image: None,
         irreplaceable: None,
         is_mount_point: dataset == Dataset::Data && node.mount_point,
         files: image.map_or(0, |image| image.files.len() as u64),
@@ -196,6 +198,7 @@ fn setup(node: &NodeState) -> KafkaSetup {
     let is_elsewhere = node.writes_elsewhere();
     KafkaSetup {
         needs: vec![],
+        small_files: vec![],
         advertised: vec![],
         hazards: node.hazards.clone(),
         in_container: paths.clone().filter(|_| node.unmounted).cloned().collect(),

@@ -8,7 +8,9 @@ use kbo_core::manifest::Manifest;
 use kbo_core::orchestrator::ServingOptions;
 use kbo_core::ports::data::reuse::StableOffsets;
 use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind};
-use kbo_core::ports::serving::{GroupState, LiveTopic, NodeSettings, Recipient, ServingAnswer, ServingRequest};
+use kbo_core::ports::serving::{
+    FeatureRanges, GroupState, LiveTopic, NodeSettings, Recipient, ServingAnswer, ServingRequest,
+};
 use kbo_core::served::Expectation;
 use kbo_core::topics::{Assigned, Committed, Holdings, Metadata, Replica, Segment, TopicMetadata};
 
@@ -50,6 +52,10 @@ pub struct Serving {
     pub has_members: bool,
     /// The groups that were renewed.
     pub renewed: Vec<String>,
+    /// What the nodes' Kafka supports.
+    pub supported: FeatureRanges,
+    /// The SCRAM users, with the salt of each mechanism.
+    pub users: BTreeMap<String, BTreeMap<String, String>>,
 }
 
 impl FakeCluster {
@@ -144,8 +150,15 @@ impl World {
                 settings.retentions.clone_from(&self.serving.retentions);
                 settings.next_producer_id = self.serving.next_producer_id;
                 settings.log_end = Some((1, 1)).filter(|_| self.serving.torn_log.as_ref() != Some(name));
+                settings.supported.clone_from(&self.serving.supported);
+                settings.users.clone_from(&self.serving.users);
+                settings.has_authorizer = self.serving.denies;
                 return Ok(ServingAnswer::Settings(settings));
             }
+            ServingRequest::Locate(addresses) if addresses.contains(&(name.to_string(), 9093)) => {
+                return Ok(ServingAnswer::Here);
+            }
+            ServingRequest::Locate(_) => return Ok(ServingAnswer::Elsewhere(Some(format!("{name}:9093")))),
             ServingRequest::AppendProducerIds { next, .. } => {
                 self.serving.next_producer_id = self.serving.next_producer_id.max(*next);
                 return Ok(ServingAnswer::Done);

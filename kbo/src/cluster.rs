@@ -396,6 +396,7 @@ impl Cluster {
         let brings_id = restore.other_cluster && has_data;
         let adopts = manifest.cluster_id.clone().filter(|_| brings_id);
         let with_data: Vec<NodeName> = manifest.companions.iter().map(|one| one.name.clone()).collect();
+        let mounted_files = self.unless_interrupted(self.mounted_files(&manifest)).await?;
         let request = RestoreRequest {
             manifest,
             datasets,
@@ -413,6 +414,10 @@ impl Cluster {
         };
         // Both mostly wait: one for the agents to start, the other for the key and the index of a repository.
         let (prepared, mut serving) = tokio::try_join!(self.unless_interrupted(Box::pin(preparing)), reading)?;
+        if has_data && serving.metadata.is_none() && !kbo_core::preflight::refuses(&prepared.findings) {
+            serving.metadata = self.unless_interrupted(self.logged_metadata(&backup.id)).await?;
+        }
+        serving.mounted_files = mounted_files;
         (serving.lets_expire, serving.trusts_verified) = (restore.lets_expire, restore.is_reset);
         let prepared = std::future::ready(prepared);
         let mut plan = self.planned_with(orchestrator, prepared, serving).await?;

@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use kbo_archive::topics::{Opened, Watch, holdings, live, parse_index};
+use kbo_archive::topics::{Opened, Watch, holdings, live, metadata_log, parse_index};
 use kbo_core::hold::{Hold, Restores};
-use kbo_core::ids::BackupId;
-use kbo_core::manifest::Manifest;
+use kbo_core::ids::{BackupId, NodeName};
+use kbo_core::inventory::Dataset;
+use kbo_core::manifest::{FileKind, Manifest, Sha256};
 use kbo_core::orchestrator::ServingOptions;
 use kbo_core::ports::data::reuse::{Selection, StableOffsets};
 use kbo_core::report::{Outcome, chain};
 use kbo_core::served::Expectation;
-use kbo_core::topics::Holdings;
+use kbo_core::topics::{Holdings, Metadata};
 
 use crate::cluster::Cluster;
 use crate::error::Error;
@@ -56,6 +57,9 @@ impl Cluster {
         let mut options = of_files();
         match self.unless_interrupted(tokio::time::timeout(limit, reading)).await? {
             Ok(Ok(Some((manifest, nodes)))) => {
+                let described = nodes.iter().filter_map(|(_, held)| held.metadata.as_ref());
+                let newest = described.max_by_key(|metadata| metadata.end);
+                options.metadata = newest.filter(|metadata| !metadata.features.is_empty()).cloned();
                 options.stable_offsets = StableOffsets::of(&manifest, &nodes);
                 options.expectation = Some(Expectation::of(&manifest, nodes));
             }
@@ -64,6 +68,42 @@ impl Cluster {
             Err(_) => options.unindexed = Some(format!("the backup's index was not read in {} s", limit.as_secs())),
         }
         Ok(options)
+    }
+
+    /// The metadata from a controller's log, for a backup whose index does not have all of them. Staging reports a damaged archive.
+    pub(crate) async fn logged_metadata(&self, id: &BackupId) -> Option<Metadata> {
+        let reading = self.read_backup(id, |opened, watch| {
+            let manifest = opened.manifest();
+            let controllers = manifest.nodes.iter().filter(|node| node.role.is_controller());
+            let mut archives = controllers.filter_map(|node| manifest.archive(&node.name, Dataset::Data));
+            Ok(archives.find_map(|archive| {
+                let read = metadata_log(opened, archive, watch);
+                read.inspect_err(|error| tracing::info!("the backup's voters and feature levels are not read: {error}"))
+                    .ok()?
+            }))
+        });
+        let image = tokio::time::timeout(self.config().settings.store_timeout, reading).await;
+        Some(image.ok()?.ok()??.metadata())
+    }
+
+    /// The hashes of the single mounted files in a backup. A restore does not need these files, so it goes on if they cannot be read.
+    pub(crate) async fn mounted_files(&self, backup: &Manifest) -> BTreeMap<NodeName, BTreeMap<String, Sha256>> {
+        let mut all = BTreeMap::new();
+        for node in &backup.nodes {
+            let Some(archive) = backup.mounted_files(&node.name) else {
+                continue;
+            };
+            let listed = self.stores().files(&backup.id, &archive.name).await;
+            let listed = listed.inspect_err(|error| {
+                tracing::warn!("{}: its mounted files are not compared: {}", node.name, chain(error))
+            });
+            let files = listed.into_iter().flatten().filter_map(|file| match file.kind {
+                FileKind::File { sha256, .. } => Some((format!("/{}", file.path), sha256?)),
+                _ => None,
+            });
+            all.insert(node.name.clone(), files.collect());
+        }
+        all
     }
 
     /// The indexes from the repository's process, which has the key already. If that fails, reading them directly tells and records why.

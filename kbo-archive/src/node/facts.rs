@@ -66,6 +66,8 @@ pub fn dir_facts_and_links(spec: &DirSpec) -> (DirFacts, Vec<(PathBuf, PathBuf)>
         has_partitions: false,
         has_records: false,
         locked: false,
+        inside: None,
+        in_image: None,
         irreplaceable: None,
     };
     if let Err(error) = Place::of(spec).and_then(|place| look(spec, &place, &mut facts, &mut links)) {

@@ -82,6 +82,9 @@ pub(super) struct Tail {
     owner: (u32, u32),
     mode: u32,
     pub(super) mtime: Timestamp,
+    /// Whether it was read from a file of Kafka's user, who may have written it.
+    #[serde(skip)]
+    is_untrusted: bool,
 }
 
 /// Length and change time. Every write moves the latter, and no program can set it.
@@ -122,6 +125,7 @@ impl LogDir {
             owner: (item.uid, item.gid),
             mode: item.mode,
             mtime: item.mtime,
+            is_untrusted: false,
         };
         tail.stamp = stamp(&self.segment(&tail)?.1);
         if !anchor.holds(&self.segment(&tail)?.0).at("read", self.path(&tail))? {
@@ -359,12 +363,12 @@ impl LogDir {
                 path.display()
             ))
         };
-        // Kafka's user can write to the log dir, and must not choose owners and modes.
-        let opened = self
-            .0
-            .read(TAILS)?
-            .filter(|(_, stat)| crate::node::work::is_trusted(stat.st_uid));
-        let (file, stat) = opened.ok_or_else(damaged)?;
+        let (file, stat) = self.0.read(TAILS)?.ok_or_else(damaged)?;
+        // A start with `chown -R` gives this file to Kafka's user, along with the log dir.
+        let is_untrusted = !crate::node::work::is_trusted(stat.st_uid);
+        if is_untrusted && !fs::metadata(self.0.label()).is_ok_and(|dir| dir.uid() == stat.st_uid) {
+            return Err(damaged());
+        }
         let (mut reader, mut left, mut line) = (BufReader::new(file), stat.st_size.cast_unsigned(), vec![]);
         while left > 0 {
             line.clear();
@@ -374,9 +378,13 @@ impl LogDir {
                 .at("read", &path)?;
             let is_name = |name: &str| !matches!(name, "" | "." | "..") && !name.contains('/');
             let tail = serde_json::from_slice::<Tail>(&line).ok();
-            let tail = tail
+            let mut tail = tail
                 .filter(|tail| is_name(&tail.folder) && is_name(&tail.name))
                 .ok_or_else(damaged)?;
+            if is_untrusted {
+                // That user must not choose other owners, or special modes.
+                (tail.owner, tail.mode, tail.is_untrusted) = ((stat.st_uid, stat.st_gid), tail.mode & 0o777, true);
+            }
             left = left
                 .checked_sub(tail.length.saturating_add(line.len() as u64))
                 .ok_or_else(damaged)?;
@@ -399,7 +407,15 @@ impl LogDir {
         let file =
             folder.and_then(|folder| rustix::fs::openat(folder, &tail.name, flags | OFlags::RDWR, Mode::empty()));
         let file = File::from(file.at("open", &path)?);
-        file.metadata().at("access", &path).map(|meta| (file, meta))
+        let meta = file.metadata().at("access", &path)?;
+        // A link may be to anybody's file. The copies that kbo makes have no second one.
+        if tail.is_untrusted && meta.nlink() > 1 && meta.uid() != tail.owner.0 {
+            return Err(Error::state(format!(
+                "{} belongs to another user than its log dir",
+                path.display()
+            )));
+        }
+        Ok((file, meta))
     }
 
     fn create(&self, name: &str) -> Result<File, Error> {

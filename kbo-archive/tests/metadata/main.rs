@@ -100,6 +100,7 @@ fn log_and_snapshots_tell_the_same() {
     let broker = &whole.brokers[&1];
     assert_eq!(broker.log_dirs.len(), 2);
     assert!(whole.features["metadata.version"] >= 27, "{:?}", whole.features);
+    assert_eq!(whole.supported[&1]["metadata.version"], (7, 27));
 }
 
 #[test]

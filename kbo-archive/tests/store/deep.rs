@@ -237,9 +237,50 @@ const CASES: &[Case] = &[
     ),
 ];
 
+/// The folder of the metadata log.
+fn metadata_log(node: &Path) -> PathBuf {
+    let dirs = fs::read_dir(node)
+        .unwrap()
+        .map(|dir| dir.unwrap().path().join("__cluster_metadata-0"));
+    dirs.filter(|dir| dir.exists()).min().unwrap()
+}
+
+const LACKS: &[Case] = &[
+    (
+        "no identity",
+        |node| fs::remove_file(node.join("b/meta.properties")).unwrap(),
+        "b/meta.properties: missing",
+    ),
+    (
+        "no metadata log",
+        |node| fs::remove_dir_all(metadata_log(node)).unwrap(),
+        "no log dir has a segment of the metadata log",
+    ),
+    (
+        "a metadata log whose snapshot has stayed in the image",
+        |node| {
+            let log = metadata_log(node);
+            fs::remove_dir_all(&log).unwrap();
+            fs::create_dir(&log).unwrap();
+            fs::write(log.join("00000000000000000700.log"), "").unwrap();
+        },
+        "no snapshot covers the offsets before it",
+    ),
+    (
+        "no topic id",
+        |node| fs::remove_file(node.join(ORDERS).join("partition.metadata")).unwrap(),
+        "orders-0/partition.metadata: missing",
+    ),
+    (
+        "no segment",
+        |node| fs::remove_file(node.join(format!("{SECOND}.log"))).unwrap(),
+        "160.log: missing",
+    ),
+];
+
 #[tokio::test]
 async fn each_kind_of_disorder_is_found_and_named() {
-    for (what, change, said) in CASES {
+    for (what, change, said) in CASES.iter().chain(LACKS) {
         let report = changed(change, &|_| {}).await;
         let findings = findings(&report);
         assert!(

@@ -195,6 +195,7 @@ impl Node {
             dataset: Dataset::Data,
             level: 1,
             threads: 0,
+            mounted_files: vec![],
         };
         let report = self.data.archive(&request, &mut *sink).await.unwrap();
         sink.finish().await.unwrap();

@@ -525,6 +525,7 @@ async fn backed_up(node: &LocalNode, store: &ProcessStore, id: &str) -> (Archive
         dataset,
         level: 0,
         threads: 1,
+        mounted_files: vec![],
     };
     let report = node.archive(&request, &mut sink).await.unwrap();
     let stored = sink.archive.finish().await.unwrap();

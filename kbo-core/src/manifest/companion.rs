@@ -58,12 +58,15 @@ impl Manifest {
         data.filter(|archive| self.companion(&archive.node).is_none()).collect()
     }
 
-    /// The part of the backup that is Kafka's.
+    /// The part of the backup that goes into the directories of Kafka's nodes.
     #[must_use]
     pub fn without_companions(&self) -> Self {
         let mut kafka = self.clone();
         kafka.companions.clear();
         kafka.archives.retain(|archive| self.companion(&archive.node).is_none());
+        for mounted in self.nodes.iter().filter_map(|node| self.mounted_files(&node.name)) {
+            kafka.archives.retain(|archive| archive.name != mounted.name);
+        }
         kafka.format = kafka.format.min(FORMAT);
         kafka
     }

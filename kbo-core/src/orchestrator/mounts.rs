@@ -1,17 +1,21 @@
 //! What a node mounts beside its data: which of it a backup lacks, and which of it a restore puts back.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use super::facts::Look;
 use super::{Facts, Orchestrator};
+use crate::ids::NodeName;
 use crate::inventory::{Dataset, Node};
-use crate::manifest::{DirRecord, Manifest};
+use crate::manifest::{BackupKind, DirRecord, Manifest, Sha256, owner_of_mounted};
 use crate::ports::node::Presence;
+use crate::ports::serving::{ServingAnswer, ServingRequest};
 use crate::preflight::{Finding, copied_once, mounted_at, source};
+use crate::text::quoted;
 
 impl Orchestrator {
     /// The paths in the node's container that Kafka may need, and that no directory of kbo.toml contains.
-    pub(super) fn left_out(&self, node: &Node, facts: &Facts) -> Vec<String> {
+    fn outside(&self, node: &Node, facts: &Facts) -> Vec<String> {
         let Some((own, container)) = facts.node(&node.name).zip(facts.container(&node.name)) else {
             return vec![];
         };
@@ -33,11 +37,77 @@ impl Orchestrator {
         needs.filter(|path| !is_held(path)).cloned().collect()
     }
 
+    /// Those of them that a backup takes as single files, and the dataset after whose archive it does so.
+    pub(super) fn single_files(&self, node: &Node, facts: &Facts, kind: BackupKind) -> Option<(Dataset, Vec<String>)> {
+        owner_of_mounted(&node.name).filter(|owner| self.cluster.member(owner).is_none())?;
+        let dataset = kind
+            .datasets()
+            .iter()
+            .find(|dataset| !node.dirs(**dataset).is_empty())?;
+        let setup = facts.node(&node.name)?.kafka.as_ref()?.as_ref().ok()?;
+        let mut paths = self.outside(node, facts);
+        paths.retain(|path| setup.small_files.contains(path));
+        (!paths.is_empty()).then_some((*dataset, paths))
+    }
+
+    /// The others.
+    pub(super) fn left_out(&self, node: &Node, facts: &Facts, kind: BackupKind) -> Vec<String> {
+        let (mut paths, taken) = (self.outside(node, facts), self.single_files(node, facts, kind));
+        paths.retain(|path| taken.as_ref().is_none_or(|(_, taken)| !taken.contains(path)));
+        paths
+    }
+
+    /// A warning for each single file that is not as in the restored backup. kbo replaces none: they may be renewed keys, or others' too.
+    pub(super) async fn changed_files(
+        &self,
+        node: &NodeName,
+        then: &BTreeMap<String, Sha256>,
+        facts: &Facts,
+    ) -> Vec<Finding> {
+        let Some((backup, archive)) = facts
+            .source
+            .as_ref()
+            .and_then(|backup| Some((backup, backup.mounted_files(node)?)))
+        else {
+            return vec![];
+        };
+        let now = match self
+            .ask_node(node, &ServingRequest::Digests(then.keys().cloned().collect()))
+            .await
+        {
+            Ok(ServingAnswer::Digests(now)) => now,
+            _ => BTreeMap::new(),
+        };
+        let warning = |(path, _): (&String, _)| {
+            let on_node = facts.container(node).and_then(|container| source(container, path));
+            let on_node = on_node.map(|file| format!(" ({} on the node)", file.components().as_path().display()));
+            let state = if now.contains_key(path) {
+                "differs from the backup's"
+            } else {
+                "is in the backup, but cannot be read here"
+            };
+            let text = format!(
+                "the file {path}{} {state}; the restore leaves it as it is",
+                on_node.unwrap_or_default()
+            );
+            Finding::warning(text).on(node).hint(format!(
+                "to get the backup's, run `kbo export {} - | tar -xO --wildcards '*/{}' | tar -xO --zstd {} > FILE`",
+                backup.id,
+                archive.name,
+                quoted(path.trim_start_matches('/'))
+            ))
+        };
+        then.iter()
+            .filter(|(path, sum)| now.get(*path) != Some(*sum))
+            .map(warning)
+            .collect()
+    }
+
     /// A warning for each node of which a backup leaves something out.
-    pub(super) fn not_backed_up(&self, facts: &Facts) -> Vec<Finding> {
+    pub(super) fn not_backed_up(&self, facts: &Facts, kind: BackupKind) -> Vec<Finding> {
         let hint = "keep a copy elsewhere, or name a mounted directory in `config` of the node in kbo.toml";
         let warnings = self.cluster.start_order().iter().filter_map(|node| {
-            let paths = self.left_out(node, facts).join(", ");
+            let paths = self.left_out(node, facts, kind).join(", ");
             let text = format!("left out of the backup, although Kafka may need it to start: {paths}");
             (!paths.is_empty()).then(|| Finding::warning(text).on(&node.name).hint(hint))
         });

@@ -124,6 +124,9 @@ pub struct ArchiveRequest {
     pub level: i32,
     /// Compression threads; 0 for one per CPU of the node.
     pub threads: u32,
+    /// If not empty, the archive has these small files of the container instead of the snapshot, each under its path there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mounted_files: Vec<String>,
 }
 
 /// An archive as sent.

@@ -160,6 +160,9 @@ pub struct TopicSettings {
     /// `node.id` of the voters of a dynamic quorum.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub voters: Vec<i32>,
+    /// The partitions that this copy assigns to the node, and that none of the log dirs in kbo.toml has.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing: Vec<String>,
 }
 
 /// The settings of a topic that matter for an instant backup; `None` where the topic uses the default.
@@ -244,6 +247,9 @@ pub struct KafkaSetup {
     /// Mounted files and directories beside the data that Kafka may need, as paths in the container. Only if the configuration was requested.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub needs: Vec<String>,
+    /// Those of them that are single files of at most 1 MiB.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub small_files: Vec<String>,
     /// Host and port of its advertised listeners.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub advertised: Vec<(String, u16)>,
@@ -538,6 +544,12 @@ pub struct DirFacts {
     /// Why no restore can replace it, and what to do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub irreplaceable: Option<String>,
+    /// Another of the examined directories that contains it once links are resolved, as configured.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inside: Option<String>,
+    /// For a log dir in a container's layer: why the layer does not have all that Kafka sees there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub in_image: Option<String>,
 }
 
 /// What exists at a path.

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::topics::{PartitionName, StagedPartition};
 use crate::ids::RunId;
+use crate::manifest::Sha256;
 use crate::topics::Committed;
 
 /// A request about what Kafka serves. Each can be repeated.
@@ -85,10 +86,17 @@ pub enum ServingRequest {
         /// The first id that is not issued.
         next: i64,
     },
+    /// Finds out whether any of these hosts and ports is an address of the node's controller. It connects to none of them.
+    Locate(Vec<(String, u16)>),
+    /// Hashes small files of the node's container, as its next start will see them.
+    Digests(Vec<String>),
 }
 
 /// The epoch and the last offset of a metadata log. The greater one is the later.
 pub type LogEnd = (i32, i64);
+
+/// The lowest and the highest level of each feature that a Kafka supports.
+pub type FeatureRanges = BTreeMap<String, (i16, i16)>;
 
 /// The part of a node's Kafka that gets a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -122,6 +130,12 @@ pub enum ServingAnswer {
     Displaced(Vec<DisplacedReplica>),
     /// The files are kept or staged, or the share group has its offsets.
     Done,
+    /// One of the addresses is the controller's.
+    Here,
+    /// None of them is known to be. The controller has this address, if its settings or its metadata log tell.
+    Elsewhere(Option<String>),
+    /// The hashes of the files that can be read, by path.
+    Digests(BTreeMap<String, Sha256>),
 }
 
 /// A replica that a run has taken out of a log dir, and that the node still has.
@@ -174,6 +188,15 @@ pub struct NodeSettings {
     /// The last batch of its metadata log, if that is certain.
     #[serde(default)]
     pub log_end: Option<LogEnd>,
+    /// What its Kafka supported when it last registered; empty if that is unknown.
+    #[serde(default)]
+    pub supported: FeatureRanges,
+    /// The SCRAM users, as in [`Metadata::users`](crate::topics::Metadata::users).
+    #[serde(default)]
+    pub users: BTreeMap<String, BTreeMap<String, String>>,
+    /// Whether its settings name an authorizer.
+    #[serde(default)]
+    pub has_authorizer: bool,
 }
 
 /// A topic as a broker serves it.

@@ -1,6 +1,7 @@
 //! Preflight: finds everything that speaks against a run, all at once and before anything is changed.
 
 mod companions;
+mod coverage;
 mod degraded;
 mod hazards;
 mod identity;

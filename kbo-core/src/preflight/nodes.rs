@@ -49,6 +49,7 @@ impl Judge<'_> {
         for dir in &facts.dirs {
             self.dir(node.into(), dir, facts);
         }
+        self.covers_node(node, facts);
     }
 
     /// Kafka can read data of older versions. Data of newer ones only work as far as the cluster's `metadata.version`
@@ -152,6 +153,7 @@ impl Judge<'_> {
             }
             _ => {}
         }
+        self.covers_dir(node, dir, facts);
         self.presence(node, dir, is_replaced);
         self.links(node, dir, is_replaced);
         if !dir.with_attributes.is_empty() && (is_replaced || matches!(self.input.purpose, Purpose::Backup { .. })) {

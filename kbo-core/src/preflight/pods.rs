@@ -157,6 +157,6 @@ fn other_id(IdSource { kind, name, key, value }: &IdSource, options: &str, id: &
         "the {place} of the {kind} {name} has the cluster id {value}, and the backup needs {id}"
     ))
     .hint(format!(
-        "set it with `kubectl {options} {command}`, and in your chart's values too; then repeat this command{flag}"
+        "set it with `kubectl {options} {command}` (as a user with more rights than kbo's Role), and in your chart's values too; then repeat this command{flag}"
     ))
 }

@@ -27,6 +27,12 @@ pub struct Metadata {
     pub acls: BTreeSet<Acl>,
     /// SCRAM users with their mechanisms. Each has a fingerprint that changes when the password is set again.
     pub users: BTreeMap<String, BTreeMap<String, String>>,
+    /// Feature levels, such as `metadata.version`. The indexes of kbo up to 0.4 have neither them nor the voters.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub features: BTreeMap<String, i16>,
+    /// The addresses of a dynamic quorum's voters, as (`node.id`, host, port).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub voters: Vec<(i32, String, u16)>,
 }
 
 /// A topic in the metadata.

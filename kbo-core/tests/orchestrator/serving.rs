@@ -7,6 +7,7 @@ use kbo_core::machine::Operation;
 use kbo_core::manifest::BackupKind;
 use kbo_core::orchestrator::{BackupRequest, Prepared, ServingOptions};
 use kbo_core::report::{Outcome, Report};
+use kbo_core::topics::Metadata;
 use kbo_testing::Shape;
 
 use crate::scene::{Alone, Job, SHAPES, Scene, restoring};
@@ -223,19 +224,112 @@ async fn the_next_start_asks_what_was_denied_and_does_not_blame_the_restore_for_
 #[tokio::test]
 async fn producer_ids_move_past_those_of_an_earlier_restore_or_the_run_says_that_they_have_not() {
     let scene = Scene::new(Shape::SINGLE, Job::ProvenRestore).await;
-    for (denies, least) in [(true, 1000), (false, 51_000), (false, 101_000)] {
+    for (denies, torn, least, outcome) in [
+        (true, Some("x1"), 1000, Outcome::Attention),
+        (false, None, 51_000, Outcome::Done),
+        (false, None, 101_000, Outcome::Done),
+        (true, None, 151_000, Outcome::Done),
+        (true, None, 201_000, Outcome::Done),
+    ] {
+        let torn = torn.map(|name| name.parse().unwrap());
         // As after a wipe: only the backup knows of any.
         scene
             .cluster
-            .serving(|kafka| (kafka.next_producer_id, kafka.denies) = (1000, denies));
+            .serving(|kafka| (kafka.next_producer_id, kafka.denies, kafka.torn_log) = (1000, denies, torn));
         let report = run(&scene, restore(&scene, true).await).await;
+        assert_eq!(report.outcome, outcome, "{report:#?}");
         assert_eq!(
-            report.warnings.concat().contains("restart the producers"),
-            denies,
+            format!("{report:?}").contains("restart the producers"),
+            outcome == Outcome::Attention,
             "{report:#?}"
         );
         assert_eq!(scene.cluster.serving(|kafka| kafka.next_producer_id), least);
     }
+    power(&scene, Operation::Stop).await;
+    run(&scene, restore(&scene, true).await).await;
+    assert_eq!(power(&scene, Operation::Start).await.outcome, Outcome::Done);
+    assert_eq!(scene.cluster.serving(|kafka| kafka.next_producer_id), 251_000);
+}
+
+/// Whether the restore of a backup with these metadata is refused, and all findings. `change` gets the `node.id` of x1.
+async fn fitness(scene: &Scene, change: impl FnOnce(&mut Metadata, i32)) -> (bool, String) {
+    let (orchestrator, manifest) = (
+        scene.orchestrator(None),
+        scene.store.manifest_of(&scene.visible[0]).expect("a manifest"),
+    );
+    let mut options = scene.cluster.serving_options(&manifest);
+    change(
+        options.metadata.insert(Metadata::default()),
+        manifest.nodes[0].node_id.expect("an id"),
+    );
+    let mut prepared = orchestrator
+        .prepare_restore(restoring(manifest, vec![Dataset::Data]))
+        .await;
+    orchestrator.plan_serving(&mut prepared, options).await;
+    (kbo_core::preflight::refuses(&prepared.findings), warnings(&prepared))
+}
+
+#[tokio::test]
+async fn a_backup_whose_voters_are_not_this_clusters_is_refused() {
+    for (shape, host, is_foreign) in [
+        (Shape::COMBINED, "x1", false),
+        (Shape::COMBINED, "x1.old", true),
+        (Shape::SINGLE, "x1.old", false),
+    ] {
+        let scene = Scene::new(shape, Job::ProvenRestore).await;
+        let (is_refused, said) = fitness(&scene, |backup, id| backup.voters = vec![(id, host.to_owned(), 9093)]).await;
+        assert_eq!(
+            (is_refused, said.contains("x1.old:9093, but it is at x1:9093")),
+            (is_foreign, is_foreign),
+            "{said}"
+        );
+        scene.cluster.with_all(|node| node.logged_voters = vec![1]);
+        let (is_refused, said) = fitness(&scene, |_, _| {}).await;
+        assert!(is_refused && said.contains("static quorum"), "{said}");
+    }
+}
+
+#[tokio::test]
+async fn feature_levels_that_kafka_lacks_refuse_a_restore_unless_it_may_have_been_changed() {
+    let scene = Scene::new(Shape::SINGLE, Job::ProvenRestore).await;
+    scene
+        .cluster
+        .serving(|kafka| kafka.supported = [("metadata.version".to_owned(), (7, 27))].into());
+    for is_up in [true, false] {
+        for (name, level, is_lacking) in [
+            ("metadata.version", 27, false),
+            ("metadata.version", 28, true),
+            ("metadata.version", 6, true),
+            ("share.version", 0, false),
+            ("share.version", 1, true),
+        ] {
+            let (is_refused, said) =
+                fitness(&scene, |backup, _| backup.features = [(name.to_owned(), level)].into()).await;
+            assert_eq!(
+                (is_refused, said.contains(name)),
+                (is_lacking && is_up, is_lacking),
+                "{said}"
+            );
+        }
+        power(&scene, Operation::Stop).await;
+    }
+}
+
+#[tokio::test]
+async fn a_restore_names_the_users_whose_passwords_go_back() {
+    let scene = Scene::new(Shape::SINGLE, Job::ProvenRestore).await;
+    let user = |name: &str, salt: &str| (name.to_owned(), [("SCRAM-SHA-256".to_owned(), salt.to_owned())].into());
+    scene
+        .cluster
+        .serving(|kafka| kafka.users = [user("new", "1"), user("same", "2"), user("set", "3")].into());
+    let (is_refused, said) = fitness(&scene, |backup, _| {
+        backup.users = [user("same", "2"), user("set", "4")].into()
+    })
+    .await;
+    assert!(
+        !is_refused && said.contains("passwords of new, set were set after"),
+        "{said}"
+    );
 }
 
 #[tokio::test]

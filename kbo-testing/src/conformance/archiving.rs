@@ -47,6 +47,7 @@ pub(super) async fn free_space_is_told_while_an_archive_is_on_its_way(harness: &
         dataset: Dataset::Config,
         level: 1,
         threads: 1,
+        mounted_files: vec![],
     };
     let mut sink = HeldSink::default();
     let (begun, released) = (Arc::clone(&sink.begun), Arc::clone(&sink.released));
@@ -120,6 +121,7 @@ pub(super) async fn a_sink_that_fails_ends_the_archive_and_not_the_transport(har
             dataset,
             level: 1,
             threads: 1,
+            mounted_files: vec![],
         };
         node.data
             .archive(&request, &mut FailingSink { takes: 0 })
@@ -140,6 +142,7 @@ pub(super) async fn archiving_without_a_snapshot_fails(harness: &dyn Harness) {
         dataset: Dataset::Data,
         level: 1,
         threads: 1,
+        mounted_files: vec![],
     };
     node.data
         .archive(&request, &mut CollectSink::default())
@@ -162,6 +165,7 @@ pub(super) async fn an_archive_in_chunks_is_sent_once_and_staged_like_any_other(
         dataset: Dataset::Config,
         level: 0,
         threads: 1,
+        mounted_files: vec![],
     };
     let mut sink = ChunkSink::default();
     let report = node.data.archive(&request, &mut sink).await.expect("an archive");

@@ -157,6 +157,7 @@ pub(super) async fn archive(node: &Ports, run: &RunId, dataset: Dataset) -> Arch
         dataset,
         level: 1,
         threads: 1,
+        mounted_files: vec![],
     };
     let mut sink = CollectSink::default();
     let report = node.data.archive(&request, &mut sink).await.expect("an archive");

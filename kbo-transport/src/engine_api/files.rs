@@ -1,11 +1,13 @@
 //! Reads files from a container through its engine. This works for volumes, images and stopped containers alike.
 
-use std::io::Read;
+use std::io::{self, Read};
+use std::path::PathBuf;
 
 use bollard::Docker;
 use bollard::errors::Error;
 use bollard::query_parameters::{ContainerArchiveInfoOptions, DownloadFromContainerOptions};
 use futures_util::StreamExt;
+use tokio::io::AsyncWriteExt;
 
 /// Maximum size of a file in bytes. Configuration files are smaller.
 const LARGEST: usize = 1024 * 1024;
@@ -40,6 +42,33 @@ pub(crate) async fn is_missing(docker: &Docker, container: &str, path: &str) -> 
     let options = ContainerArchiveInfoOptions { path: path.to_owned() };
     let found = docker.get_container_archive_info(container, Some(options)).await;
     matches!(found, Err(Error::DockerResponseServerError { status_code: 404, .. }))
+}
+
+/// The files at any depth of a directory, relative to it. The engine has no listing, so they pass as a tar.
+pub(crate) async fn below(docker: &Docker, container: &str, dir: &str) -> Result<Vec<PathBuf>, Error> {
+    let (mut writer, reader) = tokio::net::unix::pipe::pipe()?;
+    let reader = std::fs::File::from(reader.into_blocking_fd()?);
+    let listing = tokio::task::spawn_blocking(move || {
+        let (mut archive, mut names) = (tar::Archive::new(reader), vec![]);
+        for entry in archive.entries()? {
+            let entry = entry?;
+            if !entry.header().entry_type().is_dir() {
+                names.push(entry.path()?.components().skip(1).collect());
+            }
+        }
+        io::copy(&mut archive.into_inner(), &mut io::sink()).map(|_| names)
+    });
+    let path = dir.trim_end_matches('/').to_owned();
+    let mut stream =
+        std::pin::pin!(docker.download_from_container(container, Some(DownloadFromContainerOptions { path })));
+    while let Some(piece) = stream.next().await {
+        match piece {
+            Err(Error::DockerResponseServerError { status_code: 404, .. }) => break,
+            piece => writer.write_all(&piece?).await?,
+        }
+    }
+    drop(writer);
+    Ok(listing.await.map_err(io::Error::other)??)
 }
 
 enum Entry {

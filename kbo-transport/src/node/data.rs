@@ -42,7 +42,7 @@ impl NodeData for LocalNode {
             });
         }
         let (mut kafka, mut unit, mut freezer, mut exit_cause) = (None, None, None, None);
-        let (mut needs, mut guests, mut sharers) = (vec![], Ok(vec![]), Sharers::default());
+        let (mut needs, mut guests, mut sharers) = (Default::default(), Ok(vec![]), Sharers::default());
         let mut start_risk = None;
         if let Ok(Some(found)) = &mut container {
             if found.facts.state == ContainerState::Running {
@@ -73,8 +73,9 @@ impl NodeData for LocalNode {
                 }
                 kafka = Some(setup);
             }
-            self.judge_extent(&found.facts, &self.spec.dirs_of(&request.datasets), &mut dirs)
-                .await;
+            let specs = self.spec.dirs_of(&request.datasets);
+            self.judge_extent(&found.facts, &specs, &mut dirs).await;
+            self.judge_coverage(found, &specs, &mut dirs).await;
             unit = match (&self.service, &self.pod) {
                 (Some(service), _) => service.unit_facts().await,
                 (_, Some(pod)) if engine.is_ok() => Some(pod.owner_facts().await?),
@@ -91,7 +92,7 @@ impl NodeData for LocalNode {
         }
         let log_dirs = self.log_dirs(container.iter().flatten().next()).await?;
         if let Some(Ok(setup)) = &mut kafka {
-            setup.needs = needs;
+            (setup.needs, setup.small_files) = needs;
             setup.in_container = self.in_container(setup, &log_dirs).await;
         }
         dirs.iter_mut().for_each(|dir| self.spec.retell_facts(dir));
@@ -157,6 +158,9 @@ impl NodeData for LocalNode {
     }
 
     async fn archive(&self, request: &ArchiveRequest, sink: &mut dyn ByteSink) -> Result<ArchiveReport, NodeError> {
+        if !request.mounted_files.is_empty() {
+            return self.archive_mounted(request, sink).await;
+        }
         let dirs = self.spec.dirs_of(&[request.dataset]);
         let total = match &*self.snapshot.lock().unwrap_or_else(PoisonError::into_inner) {
             Some(SnapshotSize { run, bytes }) if *run == request.run => bytes

@@ -1,6 +1,7 @@
 //! The port for what runs a node: its container engine, systemd if it is a service, or Kubernetes.
 
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -44,6 +45,11 @@ pub trait Engine: Send + Sync {
     /// The directory of the engine's machine that is the container's writable layer; `None` if it has none, or that is unknown.
     async fn layer(&self, _container: &str) -> Option<String> {
         None
+    }
+
+    /// The files at any depth of a directory in the container, relative to it. The engine reads their content for this.
+    async fn files_below(&self, _container: &str, _dir: &str) -> Result<Vec<PathBuf>, NodeError> {
+        Err(NodeError::new(NodeErrorKind::Engine, "the engine cannot list files"))
     }
 
     /// Creates a directory for root alone in the container, and its parents.

@@ -183,6 +183,11 @@ impl Engine for EngineSocket {
         layer::upper(client, &containers::inspect(client, container).await.ok()?).await
     }
 
+    async fn files_below(&self, container: &str, dir: &str) -> Result<Vec<std::path::PathBuf>, NodeError> {
+        let listed = files::below(self.client().await?, checked(container)?, dir).await;
+        listed.map_err(|error| self.failed(&format!("list {dir} in {container}"), &error))
+    }
+
     async fn make_dir(&self, container: &str, path: &str) -> Result<(), NodeError> {
         let made = layer::put(self.client().await?, checked(container)?, path, None).await;
         made.map_err(|error| self.failed(&format!("create {path} in {container}"), &error))

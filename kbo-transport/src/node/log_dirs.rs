@@ -1,7 +1,8 @@
 //! The identity of the node's log dirs, and whether Kafka has locked them.
 
+use kbo_archive::work::Place;
 use kbo_archive::{DirSpec, facts};
-use kbo_core::ports::node::{ContainerState, KafkaSetup, LogDirFacts, LogDirLock, NodeError};
+use kbo_core::ports::node::{ContainerState, DirFacts, KafkaSetup, LogDirFacts, LogDirLock, NodeError, Storage};
 
 use super::{Inspected, LocalNode, blocking};
 
@@ -29,6 +30,23 @@ impl LocalNode {
             }
         }
         Ok(found)
+    }
+
+    /// Adds to the facts of these directories what would keep a snapshot from having each of their files once.
+    pub(super) async fn judge_coverage(&self, container: &Inspected, dirs: &[DirSpec], facts: &mut [DirFacts]) {
+        let places = Vec::from_iter(dirs.iter().filter_map(|dir| Some((dir, Place::of(dir).ok()?.live))));
+        for (dir, facts) in dirs.iter().zip(facts) {
+            if let Some((_, own)) = places.iter().find(|(other, _)| *other == dir) {
+                let outer = places
+                    .iter()
+                    .find(|(other, path)| *other != dir && own.starts_with(path));
+                facts.inside = outer.map(|(outer, _)| outer.label.clone());
+            }
+            let unmounted = self.unmounted_at(container, &dir.label);
+            if dir.is_log_dir() && unmounted.is_some_and(|one| one.storage == Storage::Layer) {
+                facts.in_image = self.complete_layer(&container.facts, &dir.label, &dir.path).await;
+            }
+        }
     }
 
     /// Kafka's directories that are in no mount, and formatted. A link in the image may still lead to one of `known`.

@@ -17,6 +17,7 @@ mod hazards;
 mod host;
 mod kafka;
 mod log_dirs;
+mod mounted_files;
 mod needs;
 pub mod paths;
 mod pod;
@@ -33,6 +34,7 @@ pub(crate) mod switch;
 mod systemctl;
 mod unit;
 mod unmounted;
+mod voter;
 
 use std::convert::Infallible;
 use std::os::unix::fs::MetadataExt;

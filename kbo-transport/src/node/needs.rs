@@ -13,8 +13,9 @@ use crate::kafka::NodeKafkaConfig;
 const BITNAMI: &str = "/bitnami/kafka/config";
 
 impl LocalNode {
-    /// Paths in the container: the mounts that are not empty, and the stores in mounts that are there for another purpose.
-    pub(super) async fn needs(&self, container: &Inspected, config: &NodeKafkaConfig) -> Vec<String> {
+    /// Paths in the container: the mounts that are not empty, and the stores in mounts that are there for another purpose. Then those of
+    /// them that are small files.
+    pub(super) async fn needs(&self, container: &Inspected, config: &NodeKafkaConfig) -> (Vec<String>, Vec<String>) {
         let (mounts, entrance) = (&container.facts.mounts, Processes::of(container.home()).entrance());
         let data = || {
             config
@@ -45,7 +46,7 @@ impl LocalNode {
             .collect();
         paths.sort_unstable();
         paths.dedup();
-        let mut needs = vec![];
+        let (mut needs, mut small_files) = (vec![], vec![]);
         for path in paths {
             let is_filled = match entrance.and_then(|entrance| entrance.is_filled(path)) {
                 Some(is_filled) => is_filled,
@@ -53,8 +54,10 @@ impl LocalNode {
             };
             if is_filled {
                 needs.push(path.to_owned());
+                let content = self.file(entrance, path).await.map(zeroize::Zeroizing::new);
+                small_files.extend(content.map(|_| path.to_owned()));
             }
         }
-        needs
+        (needs, small_files)
     }
 }

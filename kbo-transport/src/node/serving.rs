@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use kbo_archive::metadata::{self, Image};
-use kbo_archive::{Error, partitions};
+use kbo_archive::{Error, facts, partitions};
 use kbo_core::hold::topic_defaults;
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::NodeError;
@@ -37,6 +37,8 @@ impl LocalNode {
                 .await?;
                 return Ok(ServingAnswer::Done);
             }
+            ServingRequest::Locate(addresses) => return Ok(self.locate(&addresses).await),
+            ServingRequest::Digests(paths) => return Ok(ServingAnswer::Digests(self.digests(paths).await)),
             ServingRequest::Settings => return self.settings().await.map(ServingAnswer::Settings),
             ServingRequest::SkipProducerIds {
                 at: Recipient::Controller,
@@ -57,7 +59,7 @@ impl LocalNode {
     }
 
     /// The state at the end of the node's metadata log; empty if it has none.
-    async fn image(&self) -> Result<Image, NodeError> {
+    pub(super) async fn image(&self) -> Result<Image, NodeError> {
         let dirs = self.spec.dirs_of(&[Dataset::Data]);
         blocking(move || {
             let mut images = dirs.iter().filter_map(|dir| metadata::read_in(&dir.path).transpose());
@@ -67,6 +69,13 @@ impl LocalNode {
                 .map_err(Error::Damaged)
         })
         .await
+    }
+
+    /// The `node.id` of the node's data.
+    pub(super) async fn node_id(&self) -> Option<i32> {
+        let dirs = self.spec.dirs_of(&[Dataset::Data]);
+        let read = move || Ok::<_, Error>(dirs.iter().find_map(|dir| facts::meta_properties(dir)?.node_id));
+        blocking(read).await.ok()?
     }
 
     async fn settings(&self) -> Result<NodeSettings, NodeError> {
@@ -85,6 +94,22 @@ impl LocalNode {
         let mut settings = NodeSettings::default();
         settings.defaults = topic_defaults(&broker);
         settings.retentions = retentions.collect();
+        let authorizer = config
+            .iter()
+            .find_map(|(config, ..)| config.own.get("authorizer.class.name"));
+        settings.has_authorizer = authorizer.is_some_and(|class| !class.trim().is_empty());
+        settings.supported = self
+            .node_id()
+            .await
+            .and_then(|id| image.supported.remove(&id))
+            .unwrap_or_default();
+        if !settings.supported.is_empty() {
+            // It runs with these levels, even if its registration does not name the feature.
+            for (name, level) in image.features.into_iter().filter(|(_, level)| *level > 0) {
+                settings.supported.entry(name).or_insert((1, level));
+            }
+        }
+        settings.users = image.users;
         (settings.metadata_end, settings.next_producer_id) = (image.end, image.next_producer_id);
         let dirs = self.spec.dirs_of(&[Dataset::Data]);
         settings.log_end =

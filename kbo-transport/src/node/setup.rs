@@ -3,7 +3,9 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use kbo_archive::metadata;
+use kbo_archive::DirSpec;
+use kbo_archive::facts::meta_properties;
+use kbo_archive::metadata::{self, Image, LogDirContents};
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{FileId, KafkaDir, KafkaSetup, Mount, NodeError, NodeErrorKind, TopicSettings};
 
@@ -56,6 +58,7 @@ fn setup(spec: &NodeSpec, mounts: &[Mount], config: &NodeKafkaConfig) -> KafkaSe
         remote_storage: is_on("remote.log.storage.system.enable"),
         in_container: vec![],
         needs: vec![],
+        small_files: vec![],
         hazards: vec![],
         advertised: (config.advertised.iter().map(|one| (one.host.clone(), one.port))).collect(),
         voters: config.voters.iter().map(|(id, ..)| *id).collect(),
@@ -83,18 +86,40 @@ impl LocalNode {
         }
         let dirs = self.spec.dirs_of(&[Dataset::Data]);
         let read = blocking(move || {
+            let before = dirs.iter().map(contents).collect::<Option<Vec<_>>>();
             for dir in &dirs {
                 let image = metadata::read_in(&dir.path).map_err(|why| {
                     NodeError::new(NodeErrorKind::Io, format!("the metadata log cannot be read: {why}"))
                 })?;
                 if let Some(image) = image {
-                    return Ok(Some(image.topic_settings()));
+                    let missing = before
+                        .and_then(|before| missing(&image, &dirs, before))
+                        .unwrap_or_default();
+                    return Ok(Some(TopicSettings {
+                        missing,
+                        ..image.topic_settings()
+                    }));
                 }
             }
             Ok::<_, NodeError>(None)
         });
         read.await.transpose()
     }
+}
+
+fn contents(dir: &DirSpec) -> Option<LogDirContents> {
+    let names = std::fs::read_dir(&dir.path).ok()?.flatten();
+    Some(LogDirContents {
+        id: meta_properties(dir).and_then(|meta| metadata::uuid(&meta.directory_id?)),
+        dirs: names.filter_map(|entry| entry.file_name().into_string().ok()).collect(),
+    })
+}
+
+/// The replicas that the node lacks. Kafka deletes and moves some meanwhile, so those count too that it had `before` its log was read.
+fn missing(image: &Image, dirs: &[DirSpec], mut before: Vec<LogDirContents>) -> Option<Vec<String>> {
+    let node_id = dirs.iter().find_map(|dir| meta_properties(dir)?.node_id)?;
+    before.extend(dirs.iter().filter_map(contents));
+    Some(metadata::check(image, node_id, &before).missing)
 }
 
 fn file_id(path: &Path) -> Option<FileId> {

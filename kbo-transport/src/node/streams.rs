@@ -23,7 +23,11 @@ pub(super) async fn archive(
     let cut = sink.cut();
     let writing = blocking(move || {
         // Check completeness first. An incomplete node must not be backed up, so there is no need to read it.
-        let Whole { caveats, holders } = match request.dataset {
+        let Whole {
+            caveats,
+            holders,
+            damage,
+        } = match request.dataset {
             Dataset::Data if dirs.iter().all(DirSpec::is_log_dir) => snapshot::prove_whole(&request.run, &dirs, role)?,
             _ => Whole::default(),
         };
@@ -38,7 +42,8 @@ pub(super) async fn archive(
             Some(key) => chunked::write(run, &dirs, key, request.threads, &mut chunks, &progress, &goes_on),
             None => writer::write(run, &dirs, options, &mut chunks, &progress, &goes_on),
         };
-        written.and_then(|report| {
+        written.and_then(|mut report| {
+            report.damage.extend(damage);
             chunks
                 .flush()
                 .map(|()| ArchiveReport {

@@ -11,6 +11,7 @@ use std::io;
 use std::os::unix::fs::lchown;
 use std::path::{Path, PathBuf};
 
+use kbo_archive::node::reuse::VERIFIED;
 use kbo_archive::{DirSpec, facts, work};
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{ContainerFacts, LogDirLock, NodeError, NodeErrorKind, Storage};
@@ -21,11 +22,11 @@ use super::paths::{innermost, on_node};
 use super::processes::{Member, Processes};
 use super::{Inspected, LocalNode, blocking};
 
-/// What a format writes and Kafka then leaves alone. If an image has Kafka's data, one of them is in the image alone.
-const OF_FORMAT: [&str; 2] = ["bootstrap.checkpoint", "meta.properties"];
-
 /// The attribute of a directory in a layer that hides the image's. A rootless engine uses the second name.
-pub(super) const OPAQUE: [&str; 2] = ["trusted.overlay.opaque", "user.overlay.opaque"];
+const OPAQUE: [&str; 2] = ["trusted.overlay.opaque", "user.overlay.opaque"];
+
+/// The attribute of a file in a layer whose content is still in the image.
+const METACOPY: [&str; 2] = ["trusted.overlay.metacopy", "user.overlay.metacopy"];
 
 /// A directory that exists in one container alone.
 pub(super) struct Unmounted {
@@ -106,7 +107,7 @@ impl LocalNode {
             }
             let entrance = Processes::of(&container.facts.id).entrance();
             let (storage, path) = match is_in_layer {
-                true => (Storage::Layer, self.in_layer(&dir.label, entrance).await?),
+                true => (Storage::Layer, self.in_layer(&container.facts, &dir.label).await?),
                 false => (Storage::Memory, self.in_memory(&dir.label, entrance)?),
             };
             self.spec.dirs[at].path = path;
@@ -173,33 +174,58 @@ impl LocalNode {
         Ok(path)
     }
 
-    /// The log dir in the layer, once that has all of it.
-    async fn in_layer(&self, dir: &str, entrance: Option<Member>) -> Result<PathBuf, NodeError> {
-        let refusal = |why: &str| out_of_reach(&self.spec.container, dir, why);
-        let path = self.place_in_layer(dir).await?;
-        if !self.is_whole(dir, &path, entrance).await {
-            if let Some(entrance) = entrance {
-                let dir = dir.to_owned();
-                let copied = blocking(move || Ok::<_, NodeError>(copy_up(entrance, &dir, &[]))).await?;
-                copied.map_err(|error| refusal(&format!("its files cannot be taken from the image: {error}")))?;
-            }
-            if !self.is_whole(dir, &path, entrance).await {
-                return Err(refusal("some of its files are in the image"));
-            }
-        }
-        Ok(path)
+    /// The log dir in the layer. That has all of it if the container runs, and otherwise at least its identity.
+    async fn in_layer(&self, container: &ContainerFacts, dir: &str) -> Result<PathBuf, NodeError> {
+        let (name, path) = (&self.spec.container, self.place_in_layer(dir).await?);
+        let lack = if Processes::of(&container.id).entrance().is_some() {
+            self.complete_layer(container, dir, &path).await
+        } else {
+            let is_in_image = !holds(&path.join("meta.properties"))
+                && self
+                    .engine
+                    .file(name, &format!("{dir}/meta.properties"))
+                    .await
+                    .is_some();
+            is_in_image.then(|| "some of its files are in the image".to_owned())
+        };
+        lack.map_or(Ok(path), |why| Err(out_of_reach(name, dir, &why)))
     }
 
-    /// Whether the layer has at `path` what the container sees at `dir`.
-    async fn is_whole(&self, dir: &str, path: &Path, entrance: Option<Member>) -> bool {
-        for name in OF_FORMAT {
-            let seen = self.file(entrance, &format!("{dir}/{name}")).await;
-            let own = || Some(fs::symlink_metadata(path.join(name)).ok()?.len());
-            if seen.is_some_and(|seen| own() < Some(seen.len() as u64)) {
-                return false;
+    /// Makes the layer have at `path` all that the container sees at `dir`. Returns what is in the way.
+    pub(super) async fn complete_layer(&self, container: &ContainerFacts, dir: &str, path: &Path) -> Option<String> {
+        if is_whole(path, &container.id) {
+            return None;
+        }
+        let mounts = Vec::from_iter(container.mounts.iter().map(|mount| mount.destination.clone()));
+        if let Some(entrance) = Processes::of(&container.id).entrance() {
+            let (dir, path) = (dir.to_owned(), path.to_owned());
+            let copy = move || match copy_up(entrance, &dir, &path, &mounts) {
+                // Once the container has ended, every file seems to be gone.
+                _ if !entrance.is_alive() => Err(io::Error::other("the container has ended")),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+                copied => copied,
+            };
+            let failed = |error: io::Error| NodeError::new(NodeErrorKind::Io, error.to_string());
+            if let Err(error) = blocking(move || copy().map_err(failed)).await {
+                return Some(format!("its files cannot be taken from the image: {error}"));
+            }
+        } else {
+            let names = match self.engine.files_below(&self.spec.container, dir).await {
+                Ok(names) => names,
+                Err(error) => return Some(format!("some of its files may be in the image: {error}")),
+            };
+            let is_mounted = |name: &Path| mounts.iter().any(|mount| Path::new(dir).join(name).starts_with(mount));
+            if let Some(name) = names.iter().find(|name| !is_mounted(name) && !holds(&path.join(name))) {
+                return Some(format!(
+                    "some of its files are in the image, such as {}",
+                    name.display()
+                ));
             }
         }
-        true
+        if let Err(error) = rustix::fs::lsetxattr(path, VERIFIED, container.id.as_bytes(), XattrFlags::empty()) {
+            tracing::debug!(dir, %error, "not marked as whole");
+        }
+        None
     }
 
     /// The log dir without a volume at a path of this container. One that has replaced the node's container has none of them.
@@ -233,6 +259,10 @@ impl Unmounted {
         self.dir == *dir
     }
 
+    pub(super) fn is_whole(&self) -> bool {
+        is_whole(&self.dir.path, &self.container)
+    }
+
     /// The lock of a running container. It belongs to the overlay's file, not to the layer's, but Kafka makes the latter with it.
     pub(super) fn lock(&self) -> LogDirLock {
         if !self.dir.path.join(".lock").exists() {
@@ -252,26 +282,47 @@ impl Unmounted {
     }
 }
 
-/// Has the overlay copy the image's files into the layer, which it does when they are opened for writing. The container sees no change.
-pub(super) fn copy_up(entrance: Member, dir: &str, mounts: &[String]) -> io::Result<()> {
+fn has_any(path: &Path, attributes: [&str; 2]) -> bool {
+    attributes
+        .iter()
+        .any(|name| rustix::fs::lgetxattr(path, *name, &mut [0; 128]).is_ok())
+}
+
+/// Whether the layer has this entry with its content.
+fn holds(path: &Path) -> bool {
+    fs::symlink_metadata(path).is_ok() && !has_any(path, METACOPY)
+}
+
+/// Whether the image is known to add nothing to this directory of the layer: all of it was copied up, or a restore has hidden it.
+fn is_whole(dir: &Path, container: &str) -> bool {
+    // An image that is committed from a container may inherit the mark, so that names the container. Up to kbo 0.4 it was empty.
+    let mut mark = [0_u8; 128];
+    let length = rustix::fs::lgetxattr(dir, VERIFIED, &mut mark[..]);
+    has_any(dir, OPAQUE) || length.is_ok_and(|length| length == 0 || mark[..length] == *container.as_bytes())
+}
+
+/// Has the overlay copy into `layer` what that lacks of `dir`, which it does when a file is opened for writing. The container sees no change.
+fn copy_up(entrance: Member, dir: &str, layer: &Path, mounts: &[String]) -> io::Result<()> {
     let here = entrance
         .reach(dir)
         .ok_or_else(|| io::Error::other("a symbolic link leads there"))?;
     // Directories, links and running programs cannot be opened for writing. A change of their owner to the same does it too.
     let touch = |path: &Path| lchown(path, None, None);
-    touch(&here)?;
-    let mut entries = fs::read_dir(here)?.collect::<io::Result<Vec<_>>>()?;
-    // These tell that the copy is complete.
-    entries.sort_by_key(|entry| OF_FORMAT.iter().any(|name| entry.file_name() == *name));
-    for entry in entries {
-        let path = format!("{dir}/{}", entry.file_name().display());
-        let kind = entry.file_type()?;
-        let copied = match () {
+    if !holds(layer) {
+        touch(&here)?;
+    }
+    for entry in fs::read_dir(here)?.collect::<io::Result<Vec<_>>>()? {
+        let (path, own) = (
+            format!("{dir}/{}", entry.file_name().display()),
+            layer.join(entry.file_name()),
+        );
+        let copied = entry.file_type().and_then(|kind| match () {
             () if mounts.iter().any(|mount| Path::new(mount) == Path::new(&path)) => Ok(()),
-            () if kind.is_dir() => copy_up(entrance, &path, mounts),
+            () if kind.is_dir() => copy_up(entrance, &path, &own, mounts),
+            () if holds(&own) => Ok(()),
             () if !kind.is_file() => touch(&entry.path()),
             () => entrance.open(&path, OFlags::WRONLY | OFlags::NOFOLLOW).map(drop),
-        };
+        });
         match copied {
             Err(error) if error.kind() == io::ErrorKind::ExecutableFileBusy => touch(&entry.path())?,
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),

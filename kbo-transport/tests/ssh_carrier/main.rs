@@ -8,6 +8,7 @@ mod crowd;
 mod first_login;
 mod identity;
 mod jump;
+mod obstacles;
 mod openssh;
 mod program;
 mod sshd;

@@ -300,14 +300,22 @@ async fn sudo_makes_root_or_says_what_to_write() {
     );
     assert!(error.hint.unwrap().contains("NOPASSWD"));
 
-    // The rule in docs/security.md must be sufficient.
-    let agents = sshd.path("agents");
-    let rule = format!(
-        "{} ALL=(root) NOPASSWD: /usr/bin/sh -c *, {}/kbo-agent-*\n",
-        other.0,
-        agents.display()
+    // The rule in docs/security.md must be sufficient, and keep what passes out of sudo's log.
+    let (name, log) = (other.0, sshd.path("sudo-io"));
+    let manual = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/security.md")).unwrap();
+    let rule = manual
+        .lines()
+        .find_map(|line| line.strip_prefix("backup-operator "))
+        .unwrap();
+    let rule = rule.replace("/var/lib/kbo", sshd.path("agents").to_str().unwrap());
+    let strict = format!(
+        "Defaults:{name} requiretty, log_input, log_output, iolog_dir={}\n{name} {rule}\n",
+        log.display()
     );
-    fs::write(format!("/etc/sudoers.d/{}", other.0), rule).unwrap();
+    fs::write(format!("/etc/sudoers.d/{name}"), &strict).unwrap();
+    let hint = SshCarrier::new(settings()).open().await.err().unwrap().hint.unwrap();
+    let (_, remedy) = hint.split_once("sudoers.d: ").unwrap();
+    fs::write(format!("/etc/sudoers.d/{name}"), format!("{strict}{remedy}\n")).unwrap();
     let mut pipe = SshCarrier::new(settings()).open().await.unwrap();
     let mut line = [0; 32];
     let read = tokio::io::AsyncReadExt::read(&mut pipe.reader, &mut line)
@@ -317,6 +325,7 @@ async fn sudo_makes_root_or_says_what_to_write() {
     assert_eq!(fs::metadata(format!("/proc/{pid}")).unwrap().uid(), 0);
     assert_eq!(fs::metadata(only(&sshd.path("agents"))).unwrap().uid(), 0);
     drop(pipe);
+    assert!(!log.exists(), "sudo logs the agent's streams");
 
     // Without sudo, the directory belongs to another user. A program for root could not be trusted there, nor written.
     let mut plain = settings();

@@ -43,6 +43,11 @@ fn engine(config: &Config, on: &str, passphrases: &mut Passphrases) -> Result<En
         Some(Access::Local) => return Ok(Engine::Local),
         Some(Access::Docker { host, .. }) => return Ok(Engine::At(host.clone())),
         Some(Access::Ssh(ssh)) => (**ssh).clone(),
+        None if config.pods.keys().any(|name| name.as_str() == on) => {
+            let text = format!("--on {on}: this node is a pod, and a rehearsal needs Docker or Podman");
+            return Err(Error::new(Outcome::Usage, text)
+                .hint("use --on local, or name a machine with an engine, such as --on ops@10.0.0.21"));
+        }
         None => login(config, on)?,
     };
     Ok(Engine::Ssh(Box::new(ssh_settings(&ssh, passphrases)?)))

@@ -57,6 +57,7 @@ impl Design {
     pub(super) fn of(config: &Config, backup: &Manifest, contents: &Contents, onto: &Onto) -> Result<Self, Error> {
         let new_id = onto.cluster_id(backup)?;
         let mut findings = companions(backup, &onto.config);
+        findings.extend(single_files(backup));
         // Give every node a partner, and every address another one.
         let pairs = pairs(originals(config, backup, contents)?, onto)?;
         let addresses = Addresses::new(&pairs, &onto.map)?;
@@ -202,6 +203,17 @@ fn companions(backup: &Manifest, copy: &Config) -> Vec<Finding> {
             .hint("restart it afterwards, so that it forgets what it has read")
     });
     held.chain(named).collect()
+}
+
+/// A service has no mounts from which its clone could get these files.
+fn single_files(backup: &Manifest) -> impl Iterator<Item = Finding> {
+    backup.nodes.iter().filter_map(|node| {
+        kbo_core::container::ServiceRecord::unit_in(node.container.as_ref()?)?;
+        let archive = &backup.mounted_files(&node.name)?.name;
+        let text = format!("the clone does not get the files in {archive}, which Kafka may need to start");
+        let hint = "unpack them as docs/configuration.md shows, and add them to `mounts` of the container";
+        Some(Finding::warning(text).hint(hint))
+    })
 }
 
 fn renamed(backup: &Manifest, pairs: &[Pair], new_id: Option<ClusterId>) -> Manifest {

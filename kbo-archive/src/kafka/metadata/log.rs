@@ -45,11 +45,8 @@ pub fn read(parts: &[Part<'_>]) -> Result<Image, String> {
         .filter_map(|part| Some((base_of(part.name)?, part)))
         .collect();
     segments.sort_by_key(|(base, _)| *base);
-    if let Some((base, part)) = segments.first().filter(|(base, _)| *base > from) {
-        return Err(format!(
-            "{}: the segment begins at offset {base}, and no snapshot covers the offsets before it",
-            part.name
-        ));
+    if let Some(gap) = gap(parts.iter().map(|part| part.name)) {
+        return Err(gap);
     }
     // Segments that the snapshot covers completely are skipped.
     let first = segments.partition_point(|(base, _)| *base <= from).saturating_sub(1);
@@ -57,6 +54,18 @@ pub fn read(parts: &[Part<'_>]) -> Result<Image, String> {
         file(&mut image, part, Some(from))?;
     }
     Ok(image)
+}
+
+/// What the files with these names lack of the log's beginning. Kafka does not start without it.
+pub(crate) fn gap<'a>(names: impl Iterator<Item = &'a str> + Clone) -> Option<String> {
+    let covered = names
+        .clone()
+        .filter_map(end_of_snapshot)
+        .max()
+        .map_or(0, |(end, _)| end);
+    let (base, name) = names.filter_map(|name| Some((base_of(name)?, name))).min()?;
+    (base > covered)
+        .then(|| format!("{name}: the segment begins at offset {base}, and no snapshot covers the offsets before it"))
 }
 
 /// Like [`read`], for files by name, each with what `open` needs to open it.

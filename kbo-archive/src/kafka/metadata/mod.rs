@@ -19,13 +19,14 @@ use std::collections::BTreeMap;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use kbo_core::ports::node::{Holders, PartitionState, Replication, TopicSettings, TopicSetup};
+use kbo_core::ports::serving::FeatureRanges;
 use kbo_core::topics::{Acl, Assigned, Metadata, TopicMetadata};
 
 #[doc(hidden)]
 pub use counter::{append_producer_ids, log_end};
 pub use live::read_in;
 pub use log::{Part, read};
-pub(crate) use log::{covered, read_files};
+pub(crate) use log::{covered, gap, read_files};
 pub(crate) use moves::{Moment, Moves};
 pub use records::Malformed;
 pub(crate) use records::Reader;
@@ -50,6 +51,8 @@ pub struct Image {
     pub voters: BTreeMap<i32, Vec<Endpoint>>,
     /// Feature levels, such as `metadata.version`.
     pub features: BTreeMap<String, i16>,
+    /// What the Kafka of each node supported when it last registered, by node.id.
+    pub supported: BTreeMap<i32, FeatureRanges>,
     /// Topic settings by name. The empty name has the brokers' defaults for topics without their own, as far as kbo needs them: other
     /// settings of brokers may be secret.
     pub configs: BTreeMap<String, BTreeMap<String, String>>,
@@ -114,6 +117,7 @@ impl Image {
             topic_ids: self.some_topic_ids(),
             brokers: self.brokers.keys().map(|id| (*id, holders.contains(id))).collect(),
             voters: self.voters.keys().copied().collect(),
+            missing: vec![],
         }
     }
 
@@ -160,7 +164,13 @@ impl Image {
             };
             (topic.name.clone(), described)
         };
+        let voters = self
+            .voters
+            .iter()
+            .flat_map(|(id, endpoints)| endpoints.iter().map(|at| (*id, at)));
         Metadata {
+            features: self.features.clone(),
+            voters: voters.map(|(id, at)| (id, at.host.clone(), at.port)).collect(),
             end: self.end,
             topics: self.topics.iter().map(topic).collect(),
             acls: self.acls.values().cloned().collect(),

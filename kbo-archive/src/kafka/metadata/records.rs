@@ -240,6 +240,14 @@ pub(super) fn apply(image: &mut Image, value: &[u8], time: i64) -> Result<Mark, 
         23 => return Ok(Mark::Begin),
         24 => return Ok(Mark::End),
         25 => return Ok(Mark::Abort),
+        // No backup depends on it, so a later version is passed over.
+        27 if version == 0 => {
+            let id = r.i32()?;
+            // Its incarnation, and whether it is ready for a migration from ZooKeeper.
+            r.take(16 + 1)?;
+            listeners(&mut r)?;
+            supported(image, id, &mut r)?;
+        }
         _ => {}
     }
     Ok(Mark::None)
@@ -252,23 +260,36 @@ pub(super) fn bounded(count: usize) -> Result<(), Malformed> {
     Err(Malformed("it has more entries than any cluster"))
 }
 
+fn listeners(r: &mut Reader<'_>) -> Result<Vec<Endpoint>, Malformed> {
+    r.list(6, |r| {
+        let endpoint = r.endpoint()?;
+        r.take(2)?;
+        r.tags(|_, _| Ok(()))?;
+        Ok(endpoint)
+    })
+}
+
+/// Reads the features in the registration of a broker or a controller.
+fn supported(image: &mut Image, id: i32, r: &mut Reader<'_>) -> Result<Vec<(String, i16, i16)>, Malformed> {
+    let features = r.list(6, |r| {
+        let feature = (r.text()?.to_owned(), r.i16()?, r.i16()?);
+        r.tags(|_, _| Ok(()))?;
+        Ok(feature)
+    })?;
+    bounded(image.supported.len())?;
+    let ranges = features.iter().map(|(name, low, high)| (name.clone(), (*low, *high)));
+    image.supported.insert(id, ranges.collect());
+    Ok(features)
+}
+
 fn register(image: &mut Image, r: &mut Reader<'_>, version: u64) -> Result<(), Malformed> {
     let id = r.i32()?;
     if version >= 2 {
         r.i8()?;
     }
     let (_incarnation, epoch) = (r.uuid()?, r.i64()?);
-    let endpoints = r.list(6, |r| {
-        let endpoint = r.endpoint()?;
-        r.take(2)?;
-        r.tags(|_, _| Ok(()))?;
-        Ok(endpoint)
-    })?;
-    let features = r.list(6, |r| {
-        let feature = (r.text()?.to_owned(), r.i16()?, r.i16()?);
-        r.tags(|_, _| Ok(()))?;
-        Ok(feature)
-    })?;
+    let endpoints = listeners(r)?;
+    let features = supported(image, id, r)?;
     r.text()?;
     let mut broker = Broker {
         fenced: r.i8()? != 0,

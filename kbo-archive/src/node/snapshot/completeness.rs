@@ -45,6 +45,8 @@ pub struct Whole {
     pub caveats: Vec<String>,
     /// The nodes that hold the cluster's data; brokers only.
     pub holders: Option<Holders>,
+    /// What the node itself lacks, so that no Kafka starts on the snapshot. Its records can still be read.
+    pub damage: Option<String>,
 }
 
 /// Checks that the run's snapshot contains everything that the node held when it stopped. Refuses a snapshot without the
@@ -64,6 +66,13 @@ pub fn prove_whole(run: &RunId, dirs: &[DirSpec], role: Role) -> Result<Whole, E
             hint: Some(COMPARE),
         });
     };
+    let names = Vec::from_iter(shot.parts().map(|(name, _)| name));
+    if let Some(gap) = metadata::gap(names.into_iter()) {
+        return Ok(Whole {
+            damage: Some(format!("{METADATA}{gap}")),
+            ..Whole::default()
+        });
+    }
     if !role.is_broker() {
         return Ok(Whole::default());
     }
@@ -74,7 +83,7 @@ pub fn prove_whole(run: &RunId, dirs: &[DirSpec], role: Role) -> Result<Whole, E
         );
         Ok(Whole {
             caveats: vec![text],
-            holders: None,
+            ..Whole::default()
         })
     };
     let meta: Vec<_> = shots
@@ -101,8 +110,8 @@ pub fn prove_whole(run: &RunId, dirs: &[DirSpec], role: Role) -> Result<Whole, E
     let holding = metadata::check(&image, node_id, &held);
     if holding.missing.is_empty() {
         return Ok(Whole {
-            caveats: Vec::new(),
             holders: Some(image.holders()),
+            ..Whole::default()
         });
     }
     let elsewhere = match holding.elsewhere {

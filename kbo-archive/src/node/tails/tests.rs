@@ -127,3 +127,21 @@ fn kept_data_that_are_still_parked_can_be_restored() {
     swap::swap_back(&back, dirs).unwrap();
     assert_eq!(scene.found().as_deref(), Some(NEW));
 }
+
+#[test]
+#[cfg_attr(not(feature = "thorough"), ignore = "needs root")]
+fn parked_data_come_back_after_a_start_has_given_them_to_kafkas_user() {
+    let scene = Scene::new(false).unwrap();
+    let (run, dirs) = (&scene.run, &scene.dirs);
+    swap::swap(run, dirs).unwrap();
+    let give = |path: PathBuf| std::os::unix::fs::chown(path, Some(1234), Some(1234)).unwrap();
+    for path in [scene.stage().join(TAILS), scene.stage()] {
+        give(path);
+        let error = swap::swap_back(run, dirs).unwrap_err();
+        assert!(error.to_string().contains("another user"), "{error}");
+    }
+    give(scene.stage().join(LOG));
+    swap::swap_back(run, dirs).unwrap();
+    assert_eq!(scene.found().as_deref(), Some(OLD));
+    assert_eq!(fs::metadata(scene.place.live.join(LOG)).unwrap().uid(), 1234);
+}

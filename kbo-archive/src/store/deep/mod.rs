@@ -10,6 +10,7 @@
 //! docs/kafka-files.md lists what is not a fault: gaps left by compaction, messages older than the record batch format,
 //! empty files. After an unclean stop, truncated ends are not faults either.
 
+mod essentials;
 mod indexes;
 mod log_dir;
 mod partition;
@@ -27,6 +28,7 @@ use crate::format::paths;
 use crate::format::reader::Handler;
 use crate::format::tar::{Item, ItemKind};
 use crate::kafka::rules::{DirClass, dir_class};
+use essentials::Essentials;
 use log_dir::LogDir;
 use partition::Partition;
 
@@ -71,6 +73,8 @@ pub(crate) struct Walk<'a> {
     archive: &'a ArchiveRecord,
     ending: StopKind,
     dirs: Vec<LogDir>,
+    /// `None` for a node that the operator knew to be broken.
+    essentials: Option<Essentials>,
     /// The partition whose files are being read.
     partition: Option<Partition>,
     passing: Consumer,
@@ -117,6 +121,7 @@ impl<'a> Walk<'a> {
                 _ => StopKind::Unclean,
             },
             dirs: archive.dirs.iter().map(|record| dir(&record.path)).collect(),
+            essentials: node.is_none_or(|node| !node.degraded).then(Essentials::default),
             partition: None,
             passing: Consumer::Nobody,
             findings: Findings::new(),
@@ -127,6 +132,9 @@ impl<'a> Walk<'a> {
     /// Makes the comparisons that need the whole archive.
     pub(crate) fn finish(mut self) -> WalkReport {
         self.leave();
+        if let Some(essentials) = &self.essentials {
+            essentials.finish(&self.archive.dirs, self.ending == StopKind::Clean, &mut self.findings);
+        }
         for dir in &self.dirs {
             dir.finish(self.ending == StopKind::Clean, &mut self.findings);
         }
@@ -167,6 +175,9 @@ impl Handler for Walk<'_> {
         let ItemKind::File { size } = item.kind else {
             return Ok(());
         };
+        if let Some(essentials) = &mut self.essentials {
+            essentials.note(dir, inner, size);
+        }
         let Some((folder, file)) = inner.split_once('/') else {
             if self.dirs[dir].begin(inner) {
                 self.passing = Consumer::LogDir(dir);

@@ -172,3 +172,16 @@ fn a_rehearsal_without_an_engine_is_recorded_and_told_and_blames_no_backup() {
     assert_eq!(scene.json(&["--config", config, "drill", "--schedule", "weekly"]).0, 2);
     assert_eq!(fs::read_to_string(told).unwrap(), "drill\n".repeat(3));
 }
+
+#[test]
+fn a_pod_is_not_taken_for_the_host_of_a_rehearsal() {
+    let scene = Scene::of("v2");
+    let text = format!(
+        "[cluster]\nname = \"dev\"\n[storage]\ncold = {:?}\n[kubernetes]\nnamespace = \"shop\"\n\
+         [[node]]\nname = \"kafka-0\"\nrole = \"combined\"\npod = \"kafka-0\"\ndata = \"/data\"\n",
+        scene.store()
+    );
+    fs::write(scene.temp.path().join("kbo.toml"), text).unwrap();
+    let (code, verdict) = scene.verdict(&["drill", "--on", "kafka-0"]);
+    assert!(code == 2 && verdict.contains("is a pod"), "{verdict}");
+}

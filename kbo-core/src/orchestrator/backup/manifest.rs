@@ -56,7 +56,7 @@ impl Backup<'_> {
         archives.sort_by_key(|archive| {
             order.iter().position(
                 |step| matches!(step, Step::Archive { node, dataset } if *node == archive.node && *dataset == archive.dataset),
-            )
+            ).unwrap_or(usize::MAX)
         });
         let mut caveats = std::mem::take(&mut state.caveats);
         caveats.extend(self.facts.occasion.map(str::to_owned));
@@ -101,7 +101,7 @@ impl Backup<'_> {
             damage: Some(state.damage.clone()),
             degraded,
             holds: self.facts.serving.holds.clone(),
-            nodes: nodes.map(|node| self.node_record(node, &state.proofs)).collect(),
+            nodes: nodes.map(|node| self.node_record(node, kind, &state.proofs)).collect(),
             companions,
             archives,
         })
@@ -125,7 +125,7 @@ impl Backup<'_> {
         }
     }
 
-    fn node_record(&self, node: &Node, proofs: &BTreeMap<NodeName, CleanStopProof>) -> NodeRecord {
+    fn node_record(&self, node: &Node, kind: BackupKind, proofs: &BTreeMap<NodeName, CleanStopProof>) -> NodeRecord {
         let facts = self.facts.node(&node.name);
         let container = self.facts.container(&node.name);
         NodeRecord {
@@ -135,7 +135,7 @@ impl Backup<'_> {
             container: container.map(|container| container.definition.clone()),
             kafka_version: facts.and_then(|facts| facts.kafka_version.clone()),
             clean_stop: proofs.get(&node.name).cloned(),
-            left_out: self.o.left_out(node, self.facts),
+            left_out: self.o.left_out(node, self.facts, kind),
             degraded: proofs
                 .get(&node.name)
                 .is_some_and(|proof| self.is_degraded(&node.name, proof)),

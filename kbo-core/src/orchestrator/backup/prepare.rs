@@ -28,7 +28,7 @@ impl Orchestrator {
             mode,
         };
         let mut look = self.look(&purpose, looked_at).await;
-        look.findings.extend(self.not_backed_up(&look.facts));
+        look.findings.extend(self.not_backed_up(&look.facts, request.kind));
         let now = self.clock.now();
         let (run, id) = (RunId::at(now), BackupId::at(now));
         let mut plan = match mode {
@@ -37,6 +37,12 @@ impl Orchestrator {
         };
         if mode == Some(Mode::Cold) {
             plan.notes.extend(copied_window(&look.facts));
+        }
+        for node in self.cluster.start_order() {
+            if let Some((_, paths)) = self.single_files(node, &look.facts, request.kind) {
+                plan.notes
+                    .push(format!("{}: the backup also takes {}", node.name, some_of(&paths)));
+            }
         }
         let companions = self.cluster.companions().iter().filter(|one| one.has_data());
         for name in companions

@@ -13,7 +13,7 @@ use crate::ids::NodeName;
 use crate::inventory::Dataset;
 use crate::journal::StepOutcome;
 use crate::machine::{Operation, Phase};
-use crate::manifest::ArchiveRecord;
+use crate::manifest::{ArchiveRecord, owner_of_mounted};
 use crate::orchestrator::run::{StepError, wrong};
 use crate::plan::{PlannedPhase, Step};
 use crate::planted::{self, Planted};
@@ -145,7 +145,27 @@ impl Backup<'_> {
     }
 
     pub(crate) async fn archive(&self, node: &NodeName, dataset: Dataset) -> Result<StepOutcome, StepError> {
-        let name = ArchiveRecord::file_name(node, dataset);
+        self.store_archive(node, dataset, vec![]).await?;
+        if let (Some(own), Some((_, kind))) = (self.o.cluster.node(node), &self.plan.backup)
+            && let Some((after, paths)) = self.o.single_files(own, self.facts, *kind)
+            && after == dataset
+            && self.plan.operation.makes_backup()
+        {
+            Box::pin(self.store_archive(node, dataset, paths)).await?;
+        }
+        Ok(StepOutcome::Done)
+    }
+
+    /// Archives the snapshot of a dataset, or else the `mounted_files`.
+    async fn store_archive(
+        &self,
+        node: &NodeName,
+        dataset: Dataset,
+        mounted_files: Vec<String>,
+    ) -> Result<(), StepError> {
+        let owner = owner_of_mounted(node).filter(|_| !mounted_files.is_empty());
+        let (owner, filed_as) = owner.map_or_else(|| (node.clone(), dataset), |owner| (owner, Dataset::Config));
+        let name = ArchiveRecord::file_name(&owner, filed_as);
         let file = self.writer()?.create(&name).await?;
         let mut sink = self.run.gate(file);
         let settings = &self.o.settings;
@@ -155,7 +175,7 @@ impl Backup<'_> {
                 .await
                 .map_err(StoreError::from)?;
         }
-        if settings.is_seed && dataset == Dataset::Data && self.o.cluster.node(node).is_some() {
+        if settings.is_seed && filed_as == Dataset::Data && self.o.cluster.node(node).is_some() {
             let request = ReuseRequest::new(self.plan.run.clone(), vec![], Scrutiny::Seal);
             self.o.transport(node)?.reuse(&request).await?;
         }
@@ -164,6 +184,7 @@ impl Backup<'_> {
             dataset,
             level: settings.level,
             threads: settings.threads,
+            mounted_files,
         };
         let sent = self.o.transport(node)?.archive(&request, &mut sink).await;
         let report = sink.blame(sent)?;
@@ -177,8 +198,8 @@ impl Backup<'_> {
                 .hint("run the backup again")
                 .into());
         }
-        self.state().add_archive(node, dataset, report);
-        Ok(StepOutcome::Done)
+        self.state().add_archive(&owner, filed_as, report);
+        Ok(())
     }
 
     pub(super) fn writer(&self) -> Result<Arc<dyn BackupWriter>, StepError> {

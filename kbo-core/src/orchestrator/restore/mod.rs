@@ -6,6 +6,7 @@
 mod bases;
 mod companions;
 mod coordinators;
+mod fitness;
 mod groups;
 mod holds;
 mod prepare;
@@ -35,7 +36,7 @@ use crate::plan::{PlannedServing, Step, TopicTask};
 use crate::planted::{self, Mistake};
 use crate::ports::data::reuse::Traffic;
 use crate::ports::node::{KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind};
-use crate::ports::serving::{Recipient, ServingAnswer, ServingRequest};
+use crate::ports::serving::{FeatureRanges, Recipient, ServingAnswer, ServingRequest};
 use crate::preflight::Purpose;
 use crate::report::chain;
 use crate::served::{Expectation, Served};
@@ -131,13 +132,17 @@ struct ClusterSettings {
     next_producer_id: i64,
     /// Where the latest metadata log ends, if that of every node is known.
     log_end: Option<crate::ports::serving::LogEnd>,
+    supported: BTreeMap<NodeName, FeatureRanges>,
+    /// The SCRAM users in the latest metadata log.
+    users: BTreeMap<String, BTreeMap<String, String>>,
+    has_authorizer: bool,
 }
 
 impl Orchestrator {
     async fn cluster_settings(&self) -> ClusterSettings {
         let answers = self.on_all(|node, transport| async move {
             match transport.serving(&ServingRequest::Settings).await? {
-                ServingAnswer::Settings(settings) => Ok(Some((node.role, settings))),
+                ServingAnswer::Settings(settings) => Ok(Some((node, settings))),
                 _ => Ok(None),
             }
         });
@@ -146,17 +151,24 @@ impl Orchestrator {
             answer.ok().flatten()
         });
         let known: Vec<_> = known.collect();
-        let brokers = known.iter().filter(|(role, _)| role.is_broker());
+        let brokers = known.iter().filter(|(node, _)| node.role.is_broker());
         let all = known.iter().map(|(_, settings)| settings);
         let ends = all.clone().filter_map(|one| one.log_end);
+        let latest = all.clone().max_by_key(|one| one.metadata_end);
         ClusterSettings {
+            supported: known
+                .iter()
+                .map(|(node, one)| (node.name.clone(), one.supported.clone()))
+                .collect(),
+            users: latest.map(|one| one.users.clone()).unwrap_or_default(),
+            has_authorizer: all.clone().any(|one| one.has_authorizer),
             log_end: ends
                 .clone()
                 .max()
                 .filter(|_| ends.count() == self.cluster.start_order().len()),
             defaults: Defaults::of(brokers.map(|(_, settings)| &settings.defaults)),
             next_producer_id: all.clone().map(|one| one.next_producer_id).max().unwrap_or(0),
-            retentions: all.max_by_key(|one| one.metadata_end).map(|one| one.retentions.clone()),
+            retentions: latest.map(|one| one.retentions.clone()),
         }
     }
 

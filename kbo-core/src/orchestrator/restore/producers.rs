@@ -98,20 +98,35 @@ impl Restore<'_> {
         has_moved.then(|| self.producer_target())
     }
 
-    /// Before a controller starts in a reset: moves the counter in its restored files, because the way from the backup's grows with every
-    /// reset. [`Self::skip_producer_ids`] asks for one more block, and so sees what Kafka has made of it, and does whatever is left.
+    /// Before a controller starts on restored data: moves the counter in its files. A reset does so because the way from the backup's grows
+    /// with every reset, and any run if an authorizer may forbid the requests. [`Self::skip_producer_ids`] asks for one more block, and so
+    /// sees what Kafka has made of it, and does whatever is left.
     pub(crate) async fn append_producer_ids(&self, name: &NodeName) {
         let is_controller = self.o.cluster.node(name).is_some_and(|node| node.role.is_controller());
-        let is_reset = self.plan.restores_cluster() && self.facts.serving.options.trusts_verified;
-        if !is_controller || !is_reset || self.run.is_undoing() {
+        // The ends of the logs are known only if no node ran when they were read.
+        let were_down = self
+            .o
+            .cluster
+            .start_order()
+            .iter()
+            .all(|node| !self.facts.was_up(&node.name));
+        let is_at_rest = self.plan.restores_cluster() || were_down && self.planned_serving().is_some();
+        if !is_controller || !is_at_rest || self.run.is_undoing() || self.producer_floor() == 0 {
             return;
         }
+        let least = if self.facts.serving.settings.has_authorizer || self.state().settings.has_authorizer {
+            0
+        } else if self.facts.serving.options.trusts_verified {
+            FAR
+        } else {
+            return;
+        };
         let next = self.producer_target();
         let end = {
             let restored = &self.state().settings;
             restored
                 .log_end
-                .filter(|_| next.saturating_sub(restored.next_producer_id) > FAR)
+                .filter(|_| next.saturating_sub(restored.next_producer_id) > least)
         };
         self.state().has_appended |= end.is_some();
         if let Some(end) = end
@@ -137,6 +152,18 @@ impl Restore<'_> {
         self.state().skipped = Some(skipped.map(drop).map_err(|error| error.to_string()));
     }
 
+    /// Whether the counter has moved in the metadata log of every running broker. A ready broker has only records that the quorum has kept.
+    async fn have_brokers_skipped(&self) -> bool {
+        let (brokers, target) = (having(&self.run.up(), Recipient::Broker), self.producer_target());
+        let asked = brokers
+            .iter()
+            .map(|node| self.o.ask_node(&node.name, &ServingRequest::Settings));
+        let answers = join_all(asked).await;
+        answers
+            .iter()
+            .all(|answer| matches!(answer, Ok(ServingAnswer::Settings(own)) if own.next_producer_id >= target))
+    }
+
     /// Makes every broker use up the ids below the floor. That also moves the counter, slowly, if no controller did.
     pub(super) async fn drain_producer_ids(&self) -> Result<(), StepError> {
         let (floor, is_whole) = (self.producer_floor(), self.planned_serving().is_some());
@@ -148,6 +175,10 @@ impl Restore<'_> {
         let Some(skipped) = skipped.filter(|skipped| !is_whole || next < floor || skipped.is_err()) else {
             return Ok(());
         };
+        if is_whole && skipped.is_err() && self.have_brokers_skipped().await {
+            self.state().skipped = Some(Ok(()));
+            return Ok(());
+        }
         let at = Recipient::Broker;
         let (brokers, request) = (
             having(&self.run.up(), at),
@@ -163,12 +194,20 @@ impl Restore<'_> {
                 let text = collision(&error.to_string());
                 return Err(wrong(text, REPLAY));
             }
-            (Some(error), Err(_)) if is_whole => format!("kbo cannot move them on ({error})"),
+            (Some(error), Err(_)) if is_whole => {
+                self.run.attend(format!(
+                    "Kafka may issue producer ids again, because kbo cannot move them on ({error}); restart the producers that ran before the restore, or Kafka may acknowledge records and drop them"
+                ));
+                return Ok(());
+            }
             (None, Err(error)) if is_whole => {
                 format!("kbo cannot move them well past those that it knows of ({error})")
             }
             (Some(error), Ok(())) if !is_whole && collides && !restarts_all(self.plan, &brokers) => {
-                format!("a broker keeps issuing them until it is restarted ({error})")
+                self.run.attend(format!(
+                    "a broker keeps issuing producer ids of the restored records ({error}); run `kbo restart` and then restart the producers, or Kafka may acknowledge records and drop them"
+                ));
+                return Ok(());
             }
             _ if is_whole && drained.iter().any(was_late) => {
                 "a broker may have begun before kbo moved them on".to_owned()

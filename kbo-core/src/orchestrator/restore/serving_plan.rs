@@ -1,12 +1,16 @@
 //! Completes a plan with what a restore needs to be served, and tells beforehand what cannot be done.
 
+use std::collections::BTreeMap;
+
 use futures_util::future::{BoxFuture, join_all};
 use jiff::SignedDuration;
 
 use super::{IndexReader, having};
 use crate::hold::{Hold, Restores, in_force};
+use crate::ids::NodeName;
 use crate::inventory::{Dataset, Node};
 use crate::machine::Operation;
+use crate::manifest::Sha256;
 use crate::orchestrator::{Facts, Orchestrator, Prepared};
 use crate::plan::{PlannedServing, Step};
 use crate::ports::data::reuse::StableOffsets;
@@ -16,6 +20,7 @@ use crate::preflight::{Finding, refuses};
 use crate::report::chain;
 use crate::served::Expectation;
 use crate::text::some_of;
+use crate::topics::Metadata;
 
 const START: &str = "start the nodes with `kbo start`, which holds retention before Kafka can delete anything";
 
@@ -47,6 +52,10 @@ pub struct ServingOptions {
     pub trusts_verified: bool,
     /// What of the backup the nodes may link to their live segments. They copy whatever else they have.
     pub stable_offsets: StableOffsets,
+    /// The backup's metadata, if the nodes are to be checked against its feature levels, voters and users.
+    pub metadata: Option<Metadata>,
+    /// The single mounted files that the backup has of each node, by their paths in the container.
+    pub mounted_files: BTreeMap<NodeName, BTreeMap<String, Sha256>>,
 }
 
 impl Orchestrator {
@@ -61,6 +70,11 @@ impl Orchestrator {
             self.count_links(prepared, &options).await;
             if refuses(&prepared.findings) || matches!(operation, Operation::Stop | Operation::Remove) {
                 return;
+            }
+            for (node, files) in &options.mounted_files {
+                prepared
+                    .findings
+                    .extend(self.changed_files(node, files, &prepared.facts).await);
             }
             let restores = self.control.restores(&self.name).await.unwrap_or_else(|error| {
                 let text = format!(
@@ -119,6 +133,12 @@ impl Orchestrator {
             prepared.plan.notes.push(note.to_owned());
         }
         let settings = self.cluster_settings().await;
+        // Only a clone starts later, and its design has seen to the addresses of its voters.
+        if let Some(backup) = options.metadata.take().filter(|_| !options.starts_later) {
+            prepared
+                .findings
+                .extend(self.fitness(prepared, &backup, &settings).await);
+        }
         let mut planned = PlannedServing {
             taken,
             lets_expire: options.lets_expire,

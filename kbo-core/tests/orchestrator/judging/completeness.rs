@@ -483,3 +483,38 @@ async fn backups_and_restores_warn_of_attributes_that_they_drop() {
         assert_eq!(findings.iter().any(is_it), warns, "{purpose:?}: {findings:?}");
     }
 }
+
+#[tokio::test]
+async fn files_that_a_snapshot_would_lack_refuse_a_backup() {
+    assert_findings(vec![
+        (
+            "a log dir that nothing names",
+            |bench| metadata_log(bench).missing = vec!["orders-1".to_owned()],
+            Severity::Refusal,
+            &["orders-1", "`data`"],
+        ),
+        (
+            "a metadata log that nothing names",
+            |bench| {
+                bench.broker().topics = None;
+                bench.data().has_metadata_log = false;
+            },
+            Severity::Refusal,
+            &["there is no __cluster_metadata-0"],
+        ),
+        (
+            "a partition on another disk",
+            |bench| {
+                let destination = format!("{}/orders-0", bench.setup().log_dirs[0].path);
+                let container = bench.broker().container.as_mut().expect("a container");
+                let mounts = &mut container.as_mut().expect("a container").mounts;
+                let mut mount = mounts[0].clone();
+                (mount.source, mount.destination) = ("/disk".to_owned(), destination);
+                mounts.push(mount);
+            },
+            Severity::Refusal,
+            &["orders-0 is a mount of its own"],
+        ),
+    ])
+    .await;
+}

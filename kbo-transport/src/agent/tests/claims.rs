@@ -223,6 +223,7 @@ async fn a_backup_of_configuration_beside_archives_of_its_own_store_takes_and_sw
             dataset,
             level: 1,
             threads: 1,
+            mounted_files: vec![],
         };
         node.archive(&request, &mut Taken::default()).await.unwrap();
     }

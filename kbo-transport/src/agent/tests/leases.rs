@@ -26,6 +26,7 @@ pub(super) async fn stage_config(lab: &Lab, node: &RemoteNode<TaskCarrier>, live
         dataset: Dataset::Config,
         level: 1,
         threads: 1,
+        mounted_files: vec![],
     };
     let report = node.archive(&request, &mut sink).await.unwrap();
     let request = StageRequest {
@@ -376,6 +377,7 @@ async fn an_archive_under_way_is_ended_when_the_client_vanishes() {
             dataset: Dataset::Config,
             level: 1,
             threads: 1,
+            mounted_files: vec![],
         };
         node.archive(&request, &mut sink).await
     });

@@ -114,6 +114,7 @@ async fn a_backup_and_a_restore_go_through_the_pipe() {
             dataset,
             level: 1,
             threads: 0,
+            mounted_files: vec![],
         };
         let report = node.archive(&request, &mut sink).await.unwrap();
         assert_eq!(report.size, sink.bytes.len() as u64);

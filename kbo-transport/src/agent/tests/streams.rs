@@ -15,6 +15,7 @@ fn archive_request() -> ArchiveRequest {
         dataset: Dataset::Config,
         level: 1,
         threads: 1,
+        mounted_files: vec![],
     }
 }
 

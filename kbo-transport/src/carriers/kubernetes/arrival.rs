@@ -40,15 +40,34 @@ pub(super) async fn of(kubectl: &Kubectl, job: &Value, claims: &[&str]) -> Resul
             let options = kubectl.options();
             let hint = if why.contains("service account") {
                 format!("let an administrator run `{}`", kubectl.grant())
-            } else if why.contains("cpu") || why.contains("memory") {
-                "choose amounts that the namespace allows, such as KBO_KUBERNETES_AGENT_MILLICPU=200 and KBO_KUBERNETES_AGENT_MEMORY_MIB=512".to_owned()
             } else {
-                format!("see `kubectl {options} get events`")
+                for_resources(&why).map_or_else(|| format!("see `kubectl {options} get events`"), str::to_owned)
             };
             return Err(
                 NodeError::new(NodeErrorKind::State, format!("the agent's pod does not start: {why}")).hint(hint),
             );
         }
+    }
+}
+
+/// The hint if a machine or a namespace has no room for the pod.
+fn for_resources(why: &str) -> Option<&'static str> {
+    // The words of the kubelet, and those of the scheduler.
+    let is_full = ["didn't have enough resource", "Insufficient ", "Too many pods"];
+    if is_full.iter().any(|words| why.contains(words)) {
+        Some(
+            "the agent has to run on the machine of Kafka's pod, which is full: move another pod away from there, or lower that pod's requests",
+        )
+    } else if why.contains("exceeded quota") {
+        Some(
+            "raise that ResourceQuota, or choose amounts that fit into it with KBO_KUBERNETES_AGENT_MILLICPU and KBO_KUBERNETES_AGENT_MEMORY_MIB",
+        )
+    } else if why.contains("cpu") || why.contains("memory") {
+        Some(
+            "choose amounts that the namespace allows, such as KBO_KUBERNETES_AGENT_MILLICPU=200 and KBO_KUBERNETES_AGENT_MEMORY_MIB=512",
+        )
+    } else {
+        None
     }
 }
 
@@ -97,4 +116,30 @@ async fn obstacle(kubectl: &Kubectl, job: &str, pod: Option<&PodObject>) -> Resu
             None => (false, "Kubernetes gives no reason".to_owned()),
         },
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_limit_range_is_answered_with_a_higher_request() {
+        for (why, hint) in [
+            (
+                "Node didn't have enough resource: cpu, requested: 10, used: 2000, capacity: 2000",
+                "is full",
+            ),
+            ("0/3 nodes are available: 1 Insufficient memory.", "is full"),
+            (
+                "exceeded quota: all, requested: requests.cpu=10m, used: requests.cpu=2",
+                "ResourceQuota",
+            ),
+            (
+                "minimum cpu usage per Container is 100m, but request is 10m",
+                "MILLICPU=200",
+            ),
+        ] {
+            assert!(for_resources(why).unwrap().contains(hint), "{why}");
+        }
+    }
 }

@@ -130,23 +130,26 @@ impl Node<'_> {
         if survey.machine.is_some() {
             return Ok(survey);
         }
-        let user = &self.settings.user;
         let said = match ended.text() {
             text if text.is_empty() => "no output".to_owned(),
             text => format!("output: {text}"),
         };
         if self.settings.sudo() {
-            let text = format!("{user} cannot become root with sudo -n: {said}");
-            let hint =
-                format!("on the node, add this line to a file in /etc/sudoers.d: {user} ALL=(root) NOPASSWD: ALL");
-            return Err(self.settings.error(NodeErrorKind::Refused, text).hint(hint));
+            // sudo is to blame only if commands run without it.
+            let plain = command::run(
+                self.shell,
+                self.settings,
+                &sh("echo; echo kbo-shell", false),
+                (&mut io::empty(), 0),
+            )?;
+            if values(&plain.output, "kbo-shell").next().is_some() {
+                return Err(self.settings.no_sudo(&said));
+            }
         }
         let status = ended
             .status
             .map_or_else(|| "a signal".to_owned(), |status| format!("status {status}"));
-        let text = format!("the node did not run a shell ({status}): {said}");
-        let hint = format!("{user} needs a login shell that runs commands");
-        Err(self.settings.error(NodeErrorKind::Agent, text).hint(hint))
+        Err(self.settings.no_shell(&status, &said))
     }
 
     fn survey_script(&self, skip: &[&str]) -> String {

@@ -254,6 +254,13 @@ impl Login<'_> {
         let socket = &self.connection.socket;
         let was_ended = error.code() == PUBLICKEY_UNVERIFIED && socket.is_closed_within(PARTING);
         if !was_ended && !is_lost(error) {
+            // libssh2 reports a partial success like a wrong signature. After one, the server offers the methods that are still due.
+            if error.code() == PUBLICKEY_UNVERIFIED
+                && let Ok(due) = self.connection.session.auth_methods(&self.settings.user)
+                && !due.split(',').any(|method| method == "publickey")
+            {
+                return Err(self.settings.second_factor(due).into());
+            }
             return Ok(false);
         }
         if let Some(failure) = socket.failure() {
@@ -300,7 +307,7 @@ impl Login<'_> {
         );
         let hint = match &self.hint {
             _ if !offered.is_empty() && !offered.split(',').any(|method| method == "publickey") => {
-                "the server does not accept keys: set PubkeyAuthentication yes in its sshd_config".to_owned()
+                "the server does not accept keys: set PubkeyAuthentication yes in its sshd_config, and see that its AuthenticationMethods demand no other factor first".to_owned()
             }
             Some(hint) => hint.clone(),
             None => format!(

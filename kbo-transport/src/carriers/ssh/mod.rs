@@ -15,7 +15,7 @@
 //! | `known_hosts`, `certificate` | trusted host keys and authorities |
 //! | `login`, `key_file`, `agent_keys` | login |
 //! | `turns` | limit for concurrent logins to one server |
-//! | `command` | short commands on the node |
+//! | `command`, `obstacle` | short commands on the node, and why they do not run |
 //! | `install` | upload of the agent's program |
 //! | `setup`, `new_key` | first login: creation of a key, the host's key, authorized_keys |
 //! | `pump`, `stream`, `link` | data transfer |
@@ -33,6 +33,7 @@ mod known_hosts;
 mod link;
 mod login;
 mod new_key;
+mod obstacle;
 mod openssh;
 mod pump;
 mod quote;

@@ -20,6 +20,7 @@ mod project;
 mod records;
 mod release;
 mod reset;
+mod restorable;
 mod rewind;
 mod served;
 pub(crate) mod services;
@@ -73,6 +74,7 @@ pub(super) fn cases() -> Vec<Case> {
         mounts::CASES,
         release::CASES,
         served::CASES,
+        restorable::CASES,
         displaced::CASES,
         disasters::CASES,
         images::CASES,

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
+use std::process::Command;
 
 use anyhow::{Result, ensure};
 
@@ -17,7 +18,7 @@ pub(super) const CASES: &[Case] = &[Case::new(
 const MOUNTS: &str = "
 services:
   kafka:
-    volumes: ['data:/var/lib/kafka/data', './keys:/keys:ro', './plugins:/plugins', './jaas.conf:/etc/kafka/jaas.conf']
+    volumes: ['data:/var/lib/kafka/data', './keys:/keys:ro', './plugins:/plugins', './jaas.conf:/etc/kafka/jaas.conf', './large.jar:/large.jar']
     environment:
       KAFKA_LOG_DIRS: /var/lib/kafka/data
       KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: CONTROLLER:PLAINTEXT,PLAINTEXT:SASL_PLAINTEXT,PLAINTEXT_HOST:SASL_PLAINTEXT
@@ -39,17 +40,20 @@ fn mounts(scene: &mut Scene) -> Result<()> {
         fs::write(file, "old")?;
     }
     fs::write(project.folder.join("jaas.conf"), JAAS)?;
+    fs::write(project.folder.join("large.jar"), vec![0; 2 << 20])?;
     let login = "security.protocol=sasl_plaintext sasl.mechanism=PLAIN sasl.username=admin sasl.password=lab";
     project.client = login.split(' ').map(|setting| format!("-X{setting}")).collect();
     project.up()?;
     let records = project.produce("orders")?;
     for args in [&["check"][..], &["backup", "--instant"], &["report"]] {
-        let ran = project.kbo.expect(0, args)?.says("/etc/kafka/jaas.conf")?;
+        let ran = project.kbo.expect(0, args)?.says("/large.jar")?;
         ensure!(
             !ran.tells("/etc/kafka/secrets"),
             "{args:?} names an empty volume of the image"
         );
     }
+
+    single_file(&project)?;
 
     fs::write(&key, "renewed")?;
     fs::remove_file(&plugin)?;
@@ -70,5 +74,24 @@ fn mounts(scene: &mut Scene) -> Result<()> {
     );
     project.kbo.expect(0, &[RESTORE, &["--replace-config"]].concat())?;
     ensure!(fs::read(&key)? == b"old", "the key is not restored on request");
+    Ok(())
+}
+
+/// The backup has the file, and a restore tells once it has been replaced on the machine.
+fn single_file(project: &Project<'_>) -> Result<()> {
+    crate::lab::install(&[("zstd", "zstd")])?;
+    let plan = || project.kbo.expect(0, &["restore", "latest", "--dry-run"]);
+    ensure!(!plan()?.tells("jaas.conf"), "an unchanged file is named");
+    fs::write(project.folder.join("new.conf"), format!("{JAAS}\n"))?;
+    fs::rename(project.folder.join("new.conf"), project.folder.join("jaas.conf"))?;
+    plan()?
+        .says("/etc/kafka/jaas.conf")?
+        .says("differs from the backup's")?;
+    project.kbo.expect(0, &["export", "latest", "../backup.tar"])?;
+    let unpack = "tar -xO --wildcards '*.mounted.config.tar.zst' < ../backup.tar | tar -xO --zstd etc/kafka/jaas.conf";
+    ensure!(
+        project.run(Command::new("sh").args(["-c", unpack]))? == JAAS,
+        "the backup has another file"
+    );
     Ok(())
 }

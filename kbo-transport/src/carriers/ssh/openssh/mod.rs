@@ -11,7 +11,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::process::{Child, ExitStatus, Stdio};
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, channel};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
 use kbo_core::config::OpenSsh;
@@ -31,6 +31,20 @@ const SHELL: &str = r#"while IFS= read -r kbo_line; do eval "$kbo_line"; done"#;
 
 /// Time in which ssh may send the last data of a dropped connection, or say why it has failed.
 const LINGER: Duration = Duration::from_secs(2);
+
+/// Time after the login in which a shell usually answers.
+const SHELL_ANSWERS: Duration = Duration::from_secs(5);
+
+/// How the lines begin that ssh logs about a connection without any fault.
+const LOGGED_IN: &str = "Authenticated to ";
+const ROUTINE: [&str; 3] = [LOGGED_IN, "Transferred: sent ", "Bytes per second: "];
+
+/// How far a new connection has got.
+#[derive(PartialEq, Eq)]
+enum Milestone {
+    Login,
+    EndOfGreeting,
+}
 
 impl SshSettings {
     /// The same with the user, host and port that the system's ssh finds, if that is the client and can be used. Blocks.
@@ -61,6 +75,18 @@ pub(super) struct Client {
 impl Client {
     /// Makes one attempt to connect and to log in.
     pub(super) fn connect(job: &Job, given: &OpenSsh) -> Result<Self, NodeError> {
+        let (client, was_cut) = Self::greet(job, given, Some(SHELL_ANSWERS))?;
+        if !was_cut {
+            return Ok(client);
+        }
+        // Its shell was only slow.
+        drop(client);
+        Self::greet(job, given, None).map(|(client, _)| client)
+    }
+
+    /// Logs in, and runs a first command. A login script may have started a shell that waits for the end of its input, as fish does. So
+    /// the input ends if there is no answer `within` this time after the login. Returns whether it has.
+    fn greet(job: &Job, given: &OpenSsh, within: Option<Duration>) -> Result<(Self, bool), NodeError> {
         let (ssh, mut job) = (Invocation::new(&job.settings, given)?, job.clone());
         let settings = Arc::make_mut(&mut job.settings);
         ssh.correct(settings);
@@ -75,12 +101,22 @@ impl Client {
         let hosts = 1 + ssh.value("proxyjump").map_or(0, |way| way.split(',').map(|_| 1).sum());
         let patience = settings.connect_timeout.saturating_mul(2 * hosts);
         job.complaints.clear();
-        let client = Self::start(&ssh, turn, job.clone()).map_err(|error| job.settings.local_error(&error))?;
-        let mut greeting = vec![];
-        let greeted = client.limit(patience).and_then(|()| {
-            client.run(":", &mut io::empty(), &mut |line| {
-                greeting.extend(line.iter().take(200 - greeting.len()))
-            })
+        let (reach, reached) = channel();
+        let client =
+            Self::start(&ssh, turn, job.clone(), reach.clone()).map_err(|error| job.settings.local_error(&error))?;
+        let (mut greeting, socket) = (vec![], &client.socket);
+        let (greeted, was_cut) = std::thread::scope(|scope| {
+            let watch = scope.spawn(move || {
+                within.is_some_and(|time| reached.recv() == Ok(Milestone::Login) && reached.recv_timeout(time).is_err())
+                    && socket.shutdown(std::net::Shutdown::Write).is_ok()
+            });
+            let greeted = client.limit(patience).and_then(|()| {
+                client.run(":", &mut io::empty(), &mut |line| {
+                    greeting.extend(line.iter().take(200 - greeting.len()))
+                })
+            });
+            let _ = reach.send(Milestone::EndOfGreeting);
+            (greeted, watch.join().unwrap_or(true))
         });
         if let Err(error) = greeted.and_then(|_| client.limit(patience.max(PATIENCE))) {
             job.complaints.push(&greeting);
@@ -88,11 +124,11 @@ impl Client {
         }
         // A banner is no complaint.
         job.complaints.clear();
-        Ok(client)
+        Ok((client, was_cut))
     }
 
-    fn start(ssh: &Invocation, turn: Turn, job: Job) -> io::Result<Self> {
-        let ((socket, theirs), (mut errors, their_errors), (speaks, silent)) =
+    fn start(ssh: &Invocation, turn: Turn, job: Job, reach: Sender<Milestone>) -> io::Result<Self> {
+        let ((socket, theirs), (errors, their_errors), (speaks, silent)) =
             (UnixStream::pair()?, io::pipe()?, channel());
         job.link
             .blocks_on(Some(Socket::Through(socket.try_clone()?, Arc::clone(&job.link))));
@@ -100,9 +136,15 @@ impl Client {
         std::thread::Builder::new()
             .name("ssh-errors".to_owned())
             .spawn(move || {
-                let (_speaks, mut buffer) = (speaks, [0; 4096]);
-                while let Ok(count @ 1..) = errors.read(&mut buffer) {
-                    complaints.push(&buffer[..count]);
+                let (_speaks, mut errors, mut line) = (speaks, BufReader::new(errors), vec![]);
+                while let Ok(1..) = (&mut errors).take(4096).read_until(b'\n', &mut line) {
+                    if line.starts_with(LOGGED_IN.as_bytes()) {
+                        let _ = reach.send(Milestone::Login);
+                    }
+                    if !ROUTINE.iter().any(|start| line.starts_with(start.as_bytes())) {
+                        complaints.push(&line);
+                    }
+                    line.clear();
                 }
             })?;
         let [input, output] = [theirs.try_clone()?, theirs].map(|end| Stdio::from(OwnedFd::from(end)));
@@ -177,11 +219,10 @@ impl Client {
         let by_hand = Vec::from_iter(options.iter().flatten().map(|word| quote(word))).join(" ");
         let refused = |what: &str| settings.error(NodeErrorKind::Refused, what);
         let status = end_by(&mut self.child, Instant::now() + LINGER / 10).and_then(|status| status.code());
-        if status.is_some_and(|status| status != output::LOST) {
-            let text = format!("the node did not run a shell: {cause}");
-            settings
-                .error(NodeErrorKind::Agent, text)
-                .hint(format!("{} needs a login shell that runs commands", settings.user))
+        if let Some(status) = status.filter(|status| *status != output::LOST) {
+            settings.no_shell(&format!("status {status}"), &cause)
+        } else if cause.contains("with partial success") && cause.contains("Permission denied (") {
+            settings.second_factor(&cause)
         } else if cause.contains("IDENTIFICATION HAS CHANGED") {
             // Its first lines only warn.
             let facts = &cause[cause.find("The fingerprint").unwrap_or(0)..];

@@ -103,6 +103,8 @@ impl Invocation {
             given.port.map(|port| format!("Port={port}")),
             given.key.as_ref().map(|_| "IdentitiesOnly=yes".to_owned()),
             jump,
+            // It tells when the login is complete. The ssh for a jump host does not get this.
+            Some("LogLevel=VERBOSE".to_owned()),
         ];
         let mut config = configuration(settings, given)?;
         let mut this = Self {
