@@ -98,12 +98,12 @@ mod tests {
 
     #[test]
     fn a_store_in_a_container_is_known_by_what_is_mounted() {
-        let mounts = "7 6 0:51 / / rw - overlay overlay rw\n8 7 8:1 /home/my\\040shop /backups rw - ext4 /dev/sda1 rw";
+        let mounts = "7 6 0:51 / / rw - overlay overlay rw\n8 7 8:1 /srv/my\\040shop /backups rw - ext4 /dev/sda1 rw";
         let outside = place(
-            "/home/my shop/kbo".as_ref(),
+            "/srv/my shop/kbo".as_ref(),
             "1 0 8:1 / / rw shared:1 - ext4 /dev/sda1 rw",
         );
-        assert_eq!(outside.as_deref(), Some("/dev/sda1:/home/my shop/kbo"));
+        assert_eq!(outside.as_deref(), Some("/dev/sda1:/srv/my shop/kbo"));
         assert_eq!(place("/backups/kbo".as_ref(), mounts), outside);
         assert_eq!(place("/root/kbo".as_ref(), mounts).as_deref(), Some("0:51:/root/kbo"));
     }
