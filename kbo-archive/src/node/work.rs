@@ -121,12 +121,15 @@ impl Place {
         self.check_one(&self.root(), 4)
     }
 
-    /// A companion may see kbo's folder, and many entrypoints give all that they see to their user. So there it is taken back, with
-    /// `depth` levels of subfolders. Not so in a place like /tmp, where it may be the work of somebody who has no say over the data.
+    /// A container may see kbo's folder, and many entrypoints give all that they see to their user. So it is taken back, with `depth`
+    /// levels of subfolders, from a companion and from the owner of the data. Not so in a place like /tmp, where it may be the work of
+    /// somebody who has no say over the data.
     fn check_one(&self, folder: &Path, depth: usize) -> Result<(), Error> {
         let is_public =
             || !self.is_mount_point && fs::metadata(&self.beside).is_ok_and(|meta| meta.mode() & 0o1002 == 0o1002);
-        let may_reclaim = || self.of_companion && !is_public() && reclaim(folder, depth).is_ok();
+        let owner = |path: &Path| fs::symlink_metadata(path).ok().map(|meta| meta.uid());
+        let is_given_away = || owner(folder).is_some_and(|uid| !is_trusted(uid) && owner(&self.live) == Some(uid));
+        let may_reclaim = || (self.of_companion || is_given_away()) && !is_public() && reclaim(folder, depth).is_ok();
         check_folder(folder).or_else(|error| if may_reclaim() { Ok(()) } else { Err(error) })
     }
 

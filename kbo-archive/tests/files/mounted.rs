@@ -301,3 +301,17 @@ fn a_companion_that_takes_over_its_whole_disk_can_still_be_swapped_back() {
         assert_eq!(mounted.prints(), replaced);
     }
 }
+
+#[test]
+fn a_snapshot_in_a_mount_point_survives_a_start_that_gives_everything_to_kafkas_user() {
+    let Some(mounted) = Mounted::broker(Disk::Itself) else {
+        return;
+    };
+    let dirs = &mounted.machine.dirs;
+    take(dirs);
+    assert!(ran("chown", &[Path::new("-R"), Path::new("1234:1234"), &mounted.at]));
+    let (bytes, archived) = archive(dirs).unwrap();
+    assert_eq!(verify(&archived, &listed(&bytes, &archived), &bytes), [""; 0]);
+    clean::remove(dirs, &CleanRequest::Orphans { keep: vec![] }).unwrap();
+    assert!(!mounted.has_work());
+}
