@@ -105,3 +105,37 @@ async fn a_fault_or_a_kill_at_any_operation_leaves_it_as_found_or_restored() {
         }
     }
 }
+
+#[tokio::test]
+async fn after_a_kill_during_the_undo_no_agent_starts_a_dead_voter_on_its_own_data() {
+    let scene = without(Shape::COMBINED, &["x1", "x2"]).await;
+    let undisturbed = Faults::none(scene.cluster.clock());
+    scene.run(&scene.orchestrator(Some(&undisturbed))).await;
+    let operations = undisturbed.operations();
+    let last_start = operations
+        .iter()
+        .rposition(|one| one.ends_with(": start"))
+        .expect("a start");
+    for at in last_start + 1.. {
+        let scene = without(Shape::COMBINED, &["x1", "x2"]).await;
+        let faults = Faults::none(scene.cluster.clock())
+            .and(last_start, Moment::Before, Effect::Fail(NodeErrorKind::State))
+            .and(at, Moment::Before, Effect::Hang);
+        let orchestrator = scene.orchestrator(Some(&faults));
+        let hangs = async {
+            while faults.operations().len() <= at {
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::select! {
+            report = scene.run(&orchestrator) => {
+                assert!(!report.outcome.is_done() && at > last_start + 20, "{at}: {report:#?}");
+                return;
+            }
+            () = hangs => {}
+        }
+        scene.cluster.crash_of_centre();
+        assert_eq!(scene.cluster.states(), scene.found, "killed at operation {at}");
+        assert_eq!(scene.cluster.content(), scene.original, "killed at operation {at}");
+    }
+}

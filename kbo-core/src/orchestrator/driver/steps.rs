@@ -102,10 +102,12 @@ impl Run<'_> {
 
     async fn stop(&self, node: &NodeName) -> Result<StepOutcome, StepError> {
         let timeout = self.o.cluster.companion(node).map(Companion::time_to_stop);
+        // Only an undo stops such a node. With a lease, its agent could start it on the data with which it was down.
+        let is_revived = self.is_restore() && self.plan.starts(node) && !self.facts.was_up(node);
         let request = StopRequest {
             run: self.id().clone(),
             timeout: timeout.unwrap_or(self.o.settings.stop_timeout),
-            lease: self.lease(node),
+            lease: self.lease(node).filter(|_| !is_revived),
             may_lack_quorum: self.may_lack_quorum(node),
         };
         let outcome = self.o.transport(node)?.stop(&request).await?;
