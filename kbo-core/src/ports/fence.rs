@@ -98,6 +98,7 @@ impl FenceRequest {
 /// The answer to a [`FenceRequest`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[expect(clippy::large_enum_variant, reason = "a box would change a released variant")]
 pub enum FenceReport {
     /// Answer to [`FenceRequest::Link`].
     Linked,

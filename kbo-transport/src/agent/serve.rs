@@ -131,7 +131,7 @@ impl Session {
         }
         let located = async {
             way::test().await?;
-            node.locate().await?;
+            node.find_shelters().await?;
             node.lease_folder().await
         };
         let folder = match located.await {

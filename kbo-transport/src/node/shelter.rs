@@ -23,7 +23,7 @@ pub(crate) fn needs_shelter(user: &str, command: &[String], mounts: &[String]) -
 
 impl LocalNode {
     /// Finds the node's directories, and the place for kbo's files.
-    pub(crate) async fn locate(&mut self) -> Result<(), NodeError> {
+    pub(crate) async fn find_shelters(&mut self) -> Result<(), NodeError> {
         if self.is_companion() || !self.spec.runner.is_container() {
             return self.find_unmounted().await;
         }
