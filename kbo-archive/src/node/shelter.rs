@@ -41,7 +41,8 @@ pub fn choose(spec: &DirSpec, reach: Option<&Path>) {
         return;
     };
     let mut possible = parent.ancestors().filter_map(|top| beside(top, parent));
-    let in_use = possible.find(|folder| folder.is_dir() && work::check_folder(folder).is_ok());
+    let is_ours = |folder: &Path| work::check_folder(folder).is_ok() || work::is_given_away(folder, &live);
+    let in_use = possible.find(|folder| folder.is_dir() && is_ours(folder));
     let new = || {
         let is_free = Place::of(spec).is_ok_and(|place| !has_files(&place));
         beside(reach?, parent).filter(|folder| is_free && can_serve(folder, parent))

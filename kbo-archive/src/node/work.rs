@@ -127,9 +127,9 @@ impl Place {
     fn check_one(&self, folder: &Path, depth: usize) -> Result<(), Error> {
         let is_public =
             || !self.is_mount_point && fs::metadata(&self.beside).is_ok_and(|meta| meta.mode() & 0o1002 == 0o1002);
-        let owner = |path: &Path| fs::symlink_metadata(path).ok().map(|meta| meta.uid());
-        let is_given_away = || owner(folder).is_some_and(|uid| !is_trusted(uid) && owner(&self.live) == Some(uid));
-        let may_reclaim = || (self.of_companion || is_given_away()) && !is_public() && reclaim(folder, depth).is_ok();
+        let may_reclaim = || {
+            (self.of_companion || is_given_away(folder, &self.live)) && !is_public() && reclaim(folder, depth).is_ok()
+        };
         check_folder(folder).or_else(|error| if may_reclaim() { Ok(()) } else { Err(error) })
     }
 
@@ -470,6 +470,12 @@ fn check_link(path: &Path, link: &Path, meta: &Metadata, parent: &Path) -> Resul
 /// Whether the user is root or the current one.
 pub(super) fn is_trusted(uid: u32) -> bool {
     uid == 0 || uid == rustix::process::geteuid().as_raw()
+}
+
+/// Whether one of kbo's folders belongs to the user who owns the directory `live`, as after a `chown -R`.
+pub(super) fn is_given_away(folder: &Path, live: &Path) -> bool {
+    let owner = |path: &Path| fs::symlink_metadata(path).ok().map(|meta| meta.uid());
+    owner(folder).is_some_and(|uid| !is_trusted(uid) && owner(live) == Some(uid))
 }
 
 /// Makes a work folder private again, except for the companion's own trees in it. With a symbolic link among kbo's files it stays as it is.

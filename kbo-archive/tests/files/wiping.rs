@@ -111,3 +111,18 @@ fn a_snapshot_is_kept_beside_other_data_that_its_run_has_kept() {
     clean::remove(&machine.dirs, &CleanRequest::Run(run())).unwrap();
     assert_eq!(kept::list(&machine.dirs).unwrap().len(), 2);
 }
+
+#[test]
+fn a_changed_index_writes_nothing_outside_the_kept_data() {
+    let machine = in_a_volume();
+    take(&machine.dirs);
+    let work = kbo_archive::work::Place::of(&machine.dirs[0]).unwrap().folder(&run());
+    let (index, outside) = (work.join("snapshot/index.jsonl"), machine.root.path().join("outside"));
+    let changed = fs::read_to_string(&index)
+        .unwrap()
+        .replace(SEGMENT, outside.to_str().unwrap());
+    fs::write(&index, changed).unwrap();
+    let error = clean::remove(&machine.dirs, &CleanRequest::RunKeepingPrevious(run())).unwrap_err();
+    assert!(error.to_string().contains("leads out of the snapshot"), "{error}");
+    assert!(!outside.exists());
+}

@@ -196,6 +196,7 @@ impl Node {
             level: 1,
             threads: 0,
             mounted_files: vec![],
+            is_salvage: false,
         };
         let report = self.data.archive(&request, &mut *sink).await.unwrap();
         sink.finish().await.unwrap();

@@ -409,7 +409,7 @@ pub(crate) enum Only {
 
 #[derive(Debug, Default, Args)]
 pub(crate) struct BackupArgs {
-    /// Keep the backup under this name, which works wherever an id does. An earlier backup loses the name. The backup is cold unless you add --instant or a stop would do harm
+    /// Keep the backup under this name, which works wherever an id does. An earlier backup loses the name. The backup is cold unless you add --instant or a restart might do harm
     #[arg(long, value_name = "NAME")]
     pub(crate) name: Option<BackupName>,
     /// Back up only this dataset; configuration alone needs no stop

@@ -526,6 +526,7 @@ async fn backed_up(node: &LocalNode, store: &ProcessStore, id: &str) -> (Archive
         level: 0,
         threads: 1,
         mounted_files: vec![],
+        is_salvage: false,
     };
     let report = node.archive(&request, &mut sink).await.unwrap();
     let stored = sink.archive.finish().await.unwrap();

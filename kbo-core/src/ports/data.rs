@@ -127,6 +127,9 @@ pub struct ArchiveRequest {
     /// If not empty, the archive has these small files of the container instead of the snapshot, each under its path there.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mounted_files: Vec<String>,
+    /// Whether a node that lacks a part of its data is archived all the same. What it lacks is then reported as damage.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_salvage: bool,
 }
 
 /// An archive as sent.

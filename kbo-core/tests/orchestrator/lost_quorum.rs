@@ -122,17 +122,12 @@ async fn after_a_kill_during_the_undo_no_agent_starts_a_dead_voter_on_its_own_da
             .and(last_start, Moment::Before, Effect::Fail(NodeErrorKind::State))
             .and(at, Moment::Before, Effect::Hang);
         let orchestrator = scene.orchestrator(Some(&faults));
-        let hangs = async {
-            while faults.operations().len() <= at {
-                tokio::task::yield_now().await;
-            }
-        };
         tokio::select! {
             report = scene.run(&orchestrator) => {
                 assert!(!report.outcome.is_done() && at > last_start + 20, "{at}: {report:#?}");
                 return;
             }
-            () = hangs => {}
+            () = faults.struck() => {}
         }
         scene.cluster.crash_of_centre();
         assert_eq!(scene.cluster.states(), scene.found, "killed at operation {at}");

@@ -48,6 +48,7 @@ pub(super) async fn free_space_is_told_while_an_archive_is_on_its_way(harness: &
         level: 1,
         threads: 1,
         mounted_files: vec![],
+        is_salvage: false,
     };
     let mut sink = HeldSink::default();
     let (begun, released) = (Arc::clone(&sink.begun), Arc::clone(&sink.released));
@@ -122,6 +123,7 @@ pub(super) async fn a_sink_that_fails_ends_the_archive_and_not_the_transport(har
             level: 1,
             threads: 1,
             mounted_files: vec![],
+            is_salvage: false,
         };
         node.data
             .archive(&request, &mut FailingSink { takes: 0 })
@@ -143,6 +145,7 @@ pub(super) async fn archiving_without_a_snapshot_fails(harness: &dyn Harness) {
         level: 1,
         threads: 1,
         mounted_files: vec![],
+        is_salvage: false,
     };
     node.data
         .archive(&request, &mut CollectSink::default())
@@ -166,6 +169,7 @@ pub(super) async fn an_archive_in_chunks_is_sent_once_and_staged_like_any_other(
         level: 0,
         threads: 1,
         mounted_files: vec![],
+        is_salvage: false,
     };
     let mut sink = ChunkSink::default();
     let report = node.data.archive(&request, &mut sink).await.expect("an archive");

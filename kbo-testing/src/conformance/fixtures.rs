@@ -158,6 +158,7 @@ pub(super) async fn archive(node: &Ports, run: &RunId, dataset: Dataset) -> Arch
         level: 1,
         threads: 1,
         mounted_files: vec![],
+        is_salvage: false,
     };
     let mut sink = CollectSink::default();
     let report = node.data.archive(&request, &mut sink).await.expect("an archive");

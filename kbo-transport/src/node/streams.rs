@@ -28,7 +28,15 @@ pub(super) async fn archive(
             holders,
             damage,
         } = match request.dataset {
-            Dataset::Data if dirs.iter().all(DirSpec::is_log_dir) => snapshot::prove_whole(&request.run, &dirs, role)?,
+            Dataset::Data if dirs.iter().all(DirSpec::is_log_dir) => {
+                match snapshot::prove_whole(&request.run, &dirs, role) {
+                    Err(kbo_archive::Error::State { what, .. }) if request.is_salvage => Whole {
+                        damage: Some(what),
+                        ..Whole::default()
+                    },
+                    proven => proven?,
+                }
+            }
             _ => Whole::default(),
         };
         let options = writer::Options {

@@ -7,7 +7,7 @@ use crate::config;
 
 pub(crate) struct Project {
     pub(crate) folder: PathBuf,
-    /// Whether it has or had Kafka nodes. If not, only its file speaks of Kafka.
+    /// Whether it has or had Kafka nodes. If not, its file speaks of Kafka, or of other files that may.
     pub(crate) is_known: bool,
 }
 
@@ -16,7 +16,7 @@ pub(crate) async fn enclosing_project() -> Option<Project> {
     let (here, engine) = (std::env::current_dir().ok()?, glance().await);
     for folder in here.ancestors() {
         let is_known = project_in(folder, engine.as_ref()).await.is_some();
-        if is_known || file_with_kafka(folder).is_some() {
+        if is_known || file_with(folder, &["kafka", "include:", "extends:"]).is_some() {
             let folder = folder.to_owned();
             return Some(Project { folder, is_known });
         }
@@ -26,6 +26,11 @@ pub(crate) async fn enclosing_project() -> Option<Project> {
 
 /// A folder's Compose file, if it speaks of Kafka.
 pub(super) fn file_with_kafka(folder: &Path) -> Option<PathBuf> {
-    let has_kafka = |file: &PathBuf| config::read(file).is_ok_and(|text| text.to_lowercase().contains("kafka"));
-    COMPOSE_FILES.iter().map(|name| folder.join(name)).find(has_kafka)
+    file_with(folder, &["kafka"])
+}
+
+fn file_with(folder: &Path, words: &[&str]) -> Option<PathBuf> {
+    let has_one = |text: &str| words.iter().any(|word| text.contains(word));
+    let mut files = COMPOSE_FILES.iter().map(|name| folder.join(name));
+    files.find(|file| config::read(file).is_ok_and(|text| has_one(&text.to_lowercase())))
 }

@@ -6,7 +6,7 @@
 use std::fs::{File, Metadata};
 use std::io::{BufRead, BufReader, BufWriter, Lines, Write};
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use jiff::Timestamp;
 use kbo_core::ids::RunId;
@@ -222,7 +222,9 @@ pub(crate) fn read(layout: &Layout) -> Result<(Head, Entries), Error> {
         }
         Err(error) => return Err(error).at("open", &path),
     };
+    let owner = file.metadata().at("access", &path)?.uid();
     let mut entries = Entries {
+        is_foreign: !crate::node::work::is_trusted(owner),
         lines: BufReader::with_capacity(1 << 18, file).lines(),
         path,
         left: 0,
@@ -247,6 +249,8 @@ pub(crate) struct Entries {
     path: PathBuf,
     lines: Lines<BufReader<File>>,
     left: usize,
+    /// Whether a start has given the index to another user, who may have changed it.
+    is_foreign: bool,
 }
 
 impl Entries {
@@ -256,6 +260,28 @@ impl Entries {
         };
         let read = serde_json::from_str(&line);
         read.map(Some).map_err(|error| self.damaged(&error.to_string()))
+    }
+
+    /// Keeps an entry from leading out of its folders, and from giving another user's file the rights of its owner.
+    fn confined(&self, mut entry: Entry) -> Result<Entry, Error> {
+        let mut is_inside = Path::new(&entry.path)
+            .components()
+            .all(|part| matches!(part, Component::Normal(_)));
+        if let Kind::File { link, pack, .. } = &entry.kind {
+            let mut names = link
+                .iter()
+                .map(|link| &link.name)
+                .chain(pack.iter().map(|pack| &pack.name));
+            is_inside &= names.all(|name| !name.contains('/'));
+            if self.is_foreign {
+                entry.mode &= !0o6000;
+            }
+        }
+        if is_inside {
+            Ok(entry)
+        } else {
+            Err(self.damaged(&format!("{:?} leads out of the snapshot", entry.path)))
+        }
     }
 
     fn damaged(&self, why: &str) -> Error {
@@ -280,7 +306,7 @@ impl Iterator for Entries {
             (Ok(Some(_)), 0) => Some(Err(self.damaged("it has too many entries"))),
             (entry, left) => {
                 self.left = left - 1;
-                entry.transpose()
+                entry.transpose().map(|entry| self.confined(entry?))
             }
         }
     }

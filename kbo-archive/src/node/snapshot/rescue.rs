@@ -132,6 +132,12 @@ pub(crate) fn keep(run: &RunId, spec: &DirSpec) -> Result<(), Error> {
     for entry in index::read(&layout)?.1 {
         let entry = entry?;
         let path = root.join(&entry.path);
+        if Path::new(&entry.path)
+            .ancestors()
+            .any(|above| root.join(above).is_symlink())
+        {
+            return Err(Error::Damaged(format!("{:?} leads out of the snapshot", entry.path)));
+        }
         unfold(&layout, &entry, &path).at("create", &path)?;
         if !matches!(entry.kind, Kind::Symlink { .. }) {
             let made = File::open(&path).at("open", &path)?;

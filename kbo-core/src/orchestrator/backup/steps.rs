@@ -185,6 +185,7 @@ impl Backup<'_> {
             level: settings.level,
             threads: settings.threads,
             mounted_files,
+            is_salvage: self.facts.occasion.is_some(),
         };
         let sent = self.o.transport(node)?.archive(&request, &mut sink).await;
         let report = sink.blame(sent)?;

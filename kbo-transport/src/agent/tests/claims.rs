@@ -224,6 +224,7 @@ async fn a_backup_of_configuration_beside_archives_of_its_own_store_takes_and_sw
             level: 1,
             threads: 1,
             mounted_files: vec![],
+            is_salvage: false,
         };
         node.archive(&request, &mut Taken::default()).await.unwrap();
     }

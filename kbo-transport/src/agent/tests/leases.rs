@@ -27,6 +27,7 @@ pub(super) async fn stage_config(lab: &Lab, node: &RemoteNode<TaskCarrier>, live
         level: 1,
         threads: 1,
         mounted_files: vec![],
+        is_salvage: false,
     };
     let report = node.archive(&request, &mut sink).await.unwrap();
     let request = StageRequest {
@@ -378,6 +379,7 @@ async fn an_archive_under_way_is_ended_when_the_client_vanishes() {
             level: 1,
             threads: 1,
             mounted_files: vec![],
+            is_salvage: false,
         };
         node.archive(&request, &mut sink).await
     });

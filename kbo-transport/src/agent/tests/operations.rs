@@ -115,6 +115,7 @@ async fn a_backup_and_a_restore_go_through_the_pipe() {
             level: 1,
             threads: 0,
             mounted_files: vec![],
+            is_salvage: false,
         };
         let report = node.archive(&request, &mut sink).await.unwrap();
         assert_eq!(report.size, sink.bytes.len() as u64);
@@ -239,4 +240,27 @@ async fn release_without_a_connection_opens_none() {
     let opened = carrier.opened.clone();
     lab.remote(carrier).release().await.unwrap();
     assert_eq!(opened.load(Ordering::SeqCst), 0);
+}
+
+#[tokio::test]
+async fn a_node_without_its_metadata_log_is_archived_only_as_a_salvage() {
+    let lab = Lab::new();
+    lab.fill(1000);
+    let node = lab.node();
+    node.stop(&lab.stop(5000)).await.unwrap();
+    std::fs::remove_dir_all(lab.data().join("__cluster_metadata-0")).unwrap();
+    node.snapshot(&snapshot_of(&[Dataset::Data])).await.unwrap();
+    let mut request = ArchiveRequest {
+        run: run(),
+        dataset: Dataset::Data,
+        level: 1,
+        threads: 0,
+        mounted_files: vec![],
+        is_salvage: false,
+    };
+    let refusal = node.archive(&request, &mut Taken::default()).await.unwrap_err();
+    assert!(refusal.message.contains("not all of the node"), "{refusal}");
+    request.is_salvage = true;
+    let report = node.archive(&request, &mut Taken::default()).await.unwrap();
+    assert!(report.damage.concat().contains("not all of the node"), "{report:?}");
 }

@@ -16,6 +16,7 @@ fn archive_request() -> ArchiveRequest {
         level: 1,
         threads: 1,
         mounted_files: vec![],
+        is_salvage: false,
     }
 }
 
