@@ -202,7 +202,9 @@ impl Reading<'_> {
                 self.chars.next();
                 self.value(&name).cloned()
             }
-            Some('@' | '*') if self.flow.setting.is_wary && self.branches.has_arguments() => {
+            Some('@' | '*')
+                if self.flow.setting.is_wary && self.branches.has_arguments() && !self.may_open_function() =>
+            {
                 self.chars.next();
                 Some(ARGUMENTS.to_owned())
             }
@@ -221,7 +223,12 @@ impl Reading<'_> {
         let is_argument = name.starts_with(|c: char| c.is_ascii_digit());
         self.variables
             .get(name)
-            .filter(|_| !is_argument || self.branches.has_arguments())
+            .filter(|_| !is_argument || self.branches.has_arguments() && !self.may_open_function())
+    }
+
+    /// In a wary reading, whether the current command may be the first of a function. The flow learns of its `{` only at its end.
+    fn may_open_function(&self) -> bool {
+        self.flow.setting.is_wary && self.words.iter().any(|word| word == "{")
     }
 
     /// Returns the text between two brackets, including nested ones.
@@ -253,7 +260,7 @@ impl Reading<'_> {
         let (name, rest) = inner.split_at(length);
         self.flow.expands(name);
         let value = self.value(name);
-        if self.flow.distrusts(name, value.is_some()) {
+        if self.flow.distrusts(name, value.is_some()) || self.may_open_function() {
             return Some(format!("{UNKNOWN}{HIDDEN}{}", value.map_or("", String::as_str)));
         }
         if rest.is_empty() || rest.starts_with(":?") || rest.starts_with('?') {
