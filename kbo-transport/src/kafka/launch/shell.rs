@@ -179,7 +179,7 @@ impl Reading<'_> {
 
     /// Parses the expansion after a `$`.
     fn dollar(&mut self) {
-        let value = match self.chars.peek() {
+        let value = match self.chars.peek().copied() {
             Some('{') => {
                 let inner = self.bracketed('{', '}');
                 self.parameter(&inner)
@@ -190,7 +190,7 @@ impl Reading<'_> {
                 self.substitutions.push(inner);
                 Some(value)
             }
-            Some(c) if c.is_ascii_alphabetic() || *c == '_' => {
+            Some(c) if c.is_ascii_alphabetic() || c == '_' => {
                 let mut name = String::new();
                 while let Some(c) = self.chars.next_if(|c| c.is_ascii_alphanumeric() || *c == '_') {
                     name.push(c);
