@@ -124,7 +124,7 @@ impl Place {
     /// A container may see kbo's folder, and many entrypoints give all that they see to their user. So it is taken back, with `depth`
     /// levels of subfolders, from a companion and from the owner of the data. Not so in a place like /tmp, where it may be the work of
     /// somebody who has no say over the data.
-    fn check_one(&self, folder: &Path, depth: usize) -> Result<(), Error> {
+    pub(super) fn check_one(&self, folder: &Path, depth: usize) -> Result<(), Error> {
         let is_public =
             || !self.is_mount_point && fs::metadata(&self.beside).is_ok_and(|meta| meta.mode() & 0o1002 == 0o1002);
         let may_reclaim = || {

@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use kbo_archive::rules::{DirClass, dir_class};
-use kbo_archive::{clean, facts, kept, snapshot, stage, swap};
+use kbo_archive::{clean, facts, kept, partitions, snapshot, stage, swap};
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{CleanRequest, LinkProbe, Presence, SwapOutcome};
+use kbo_core::ports::topics::PartitionName;
 
 use crate::companions;
 use crate::support::*;
@@ -314,4 +315,18 @@ fn a_snapshot_in_a_mount_point_survives_a_start_that_gives_everything_to_kafkas_
     assert_eq!(verify(&archived, &listed(&bytes, &archived), &bytes), [""; 0]);
     clean::remove(dirs, &CleanRequest::Orphans { keep: vec![] }).unwrap();
     assert!(!mounted.has_work());
+}
+
+#[test]
+fn partitions_that_are_set_aside_in_a_mount_point_survive_such_a_start_too() {
+    let Some(mounted) = Mounted::new(Disk::Itself) else {
+        return;
+    };
+    let (dirs, topics) = (&mounted.machine.dirs, [("t".to_owned(), "its-id".to_owned())].into());
+    put(&mounted.at, "recovery-point-offset-checkpoint", b"0\n0\n");
+    put(&mounted.at, "t-0/partition.metadata", b"its-id");
+    put(&mounted.at, "t-0/00000000000000000000.log", b"");
+    partitions::set_aside(&run(), &topics, dirs).unwrap();
+    assert!(ran("chown", &[Path::new("-R"), Path::new("1234:1234"), &mounted.at]));
+    partitions::stage_aside(&run(), &[(PartitionName::new("t", 0), 0)], dirs).unwrap();
 }

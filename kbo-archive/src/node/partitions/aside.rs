@@ -33,7 +33,7 @@ const TRIES: usize = 20;
 /// The folder of a run's kept partitions, which need not exist. Only this user may write to it.
 pub(super) fn kept_folder(place: &Place, run: &RunId) -> Result<PathBuf, Error> {
     let path = previous_name::path(place, run, Why::Partitions);
-    work::check_folder(&path).map(|()| path)
+    place.check_one(&path, 3).map(|()| path)
 }
 
 /// Links the segments of topics, given by name and id, while Kafka runs. What it appends to them later is kept too. Of
