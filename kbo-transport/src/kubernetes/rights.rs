@@ -19,7 +19,7 @@ use Need::{Agent, Centre, Stop};
 type Rule<'a> = (&'a str, &'a str, &'a [&'a str], &'a [Need], &'a str);
 
 /// A WebSocket needs `get`, and in newer versions of Kubernetes also `create`.
-const RULES: [Rule<'_>; 11] = [
+const RULES: [Rule<'_>; 12] = [
     ("", "pods", &["list"], &[Centre], "find Kafka and the agents"),
     ("", "pods", &["get"], &[Centre, Agent], "see whether a node runs"),
     (
@@ -50,6 +50,14 @@ const RULES: [Rule<'_>; 11] = [
         &["get"],
         &[Centre, Agent],
         "see whether a stopped pod comes back",
+    ),
+    // The Role of kbo 0.4 lacks this, and still serves: a doubt then stays.
+    (
+        "",
+        "configmaps",
+        &["get"],
+        &[],
+        "see whether a start script has changed",
     ),
     ("batch", "jobs", &["create"], &[Centre], "start the agents"),
     ("batch", "jobs", &["delete"], &[Centre, Agent], "remove them"),

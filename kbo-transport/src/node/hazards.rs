@@ -111,17 +111,21 @@ impl LocalNode {
         // Confluent's 7.7 is Kafka 3.7.
         let is_old = matches!(numbers.as_deref(), Some([3 | 7, ..7, ..]));
         let reading = self.read_start(container, setup, around, !is_old).await;
-        let reading = reading.unwrap_or_else(|| Reading {
+        let mut reading = reading.unwrap_or_else(|| Reading {
             doubts: vec![Doubt::new(Suspicion::Program, "its command".to_owned())],
             ..Reading::default()
         });
+        let of_unit = self.unit_doubt().await;
+        reading.doubts.extend(of_unit.as_ref().map(|unit| unit.doubt.clone()));
         let Some(doubt) = Doubt::gravest(reading.doubts) else {
             return (reading.hazards, None);
         };
         let mut risk = StartRisk::new(doubt);
         // A snapshot's links are the live files, wherever it lies.
-        risk.is_exposed = self.is_exposed(container) || risk.doubt.suspicion == Suspicion::Overwrite;
+        risk.is_exposed =
+            self.is_exposed(container) || of_unit.is_some() || risk.doubt.suspicion == Suspicion::Overwrite;
         if let Some(tenure) = self.tenure(container).await
+            && of_unit.and_then(|unit| unit.edited) < Some(tenure.restarted)
             && self.last_edit(container, &reading.mounted) < Some(tenure.restarted)
         {
             let dirs = self.spec.log_dirs();

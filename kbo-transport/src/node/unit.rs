@@ -1,5 +1,6 @@
 //! Finds the systemd unit that runs a node's container, and stops and starts the container through it.
 
+mod doubt;
 mod script;
 
 use std::path::Path;

@@ -4,7 +4,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use kbo_core::ports::node::{ContainerState, NodeContainer, StartOutcome, StopOutcome, StopRequest};
+use kbo_core::hazard::{StartRisk, Suspicion};
+use kbo_core::inventory::Dataset;
+use kbo_core::ports::node::{
+    ContainerState, FactsRequest, NodeContainer, NodeData, StartOutcome, StopOutcome, StopRequest,
+};
 use kbo_transport::agent::RemoteNode;
 use kbo_transport::process::ChildCarrier;
 
@@ -143,4 +147,25 @@ pub(crate) async fn a_container_is_stopped_and_started_through_its_unit(systemd:
     assert_eq!(node.state().await, Ok(ContainerState::Restarting));
     assert_eq!(node.stop(&stop).await, Ok(StopOutcome::Stopped));
     assert_eq!(node.state().await, Ok(ContainerState::Stopped));
+
+    let wipe = format!("/bin/sh -c 'rm -rf {}/node/*'", dir.display());
+    for (line, is_doubted) in [
+        ("/usr/bin/docker rm -f b1", false),
+        ("/usr/bin/docker volume rm data", true),
+        (&wipe, true),
+    ] {
+        systemd.run("idle.service", "exec sleep 1000", &format!("ExecStartPre={line}"));
+        let datasets = vec![Dataset::Data];
+        let risk = under("idle.service")
+            .facts(&FactsRequest { datasets })
+            .await
+            .unwrap()
+            .start_risk;
+        let is_of_unit = |risk: &StartRisk| risk.is_exposed && risk.doubt.suspicion == Suspicion::Removal;
+        assert_eq!(
+            risk.as_ref().map(is_of_unit),
+            is_doubted.then_some(true),
+            "{line}: {risk:?}"
+        );
+    }
 }

@@ -1,5 +1,6 @@
 //! What runs on the claims whenever a pod is replaced. Each container has an image, mounts and variables of its own.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
@@ -47,13 +48,34 @@ impl Pod {
     /// The time of the earlier pods of the present template. A container that the kubelet restarts skips the init containers.
     pub(in crate::node) async fn tenure(&self) -> Option<Tenure> {
         let (pod, set) = (self.object().await.ok()??, self.set().await.ok()??);
+        let created = pod.created()?;
+        // A start proves nothing about the scripts and variables that have changed since.
+        for name in config_maps(&set.0["spec"]["template"]) {
+            let map = self.api().ok()?.get(&format!("configmaps/{name}")).await.ok()?;
+            if map.is_some_and(|map| last_write(&map).is_none_or(|written| written >= created)) {
+                return None;
+            }
+        }
         let tenure = Tenure {
             from: last_change(&set)?.into(),
-            restarted: pod.created()?.into(),
+            restarted: created.into(),
             has_predecessor: set.0["metadata"]["generation"] != 1,
         };
         (!set.would_update(&pod)).then_some(tenure)
     }
+}
+
+/// The ConfigMaps from which a template takes files or variables.
+fn config_maps(part: &Value) -> BTreeSet<String> {
+    let own = ["configMap", "configMapRef", "configMapKeyRef"].map(|key| part[key]["name"].as_str().map(str::to_owned));
+    let fields = part.as_object().into_iter().flat_map(|fields| fields.values());
+    let inner = fields.chain(items(part)).flat_map(config_maps);
+    own.into_iter().flatten().chain(inner).collect()
+}
+
+fn last_write(object: &Value) -> Option<Timestamp> {
+    let writers = items(&object["metadata"]["managedFields"]);
+    writers.filter_map(|one| text(&one["time"]).parse().ok()).max()
 }
 
 /// A time since which the template has been the same.

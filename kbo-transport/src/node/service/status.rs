@@ -111,7 +111,7 @@ impl Status {
     }
 
     /// The text of the unit and its drop-ins by path, in the order in which they apply.
-    pub(super) fn files(&self) -> Vec<(String, String)> {
+    pub(in crate::node) fn files(&self) -> Vec<(String, String)> {
         let paths = [self.get("FragmentPath").to_owned()].into_iter();
         let paths = paths.chain(unit_words(self.get("DropInPaths")));
         paths.filter_map(|path| Some((path.clone(), text(&path)?))).collect()
@@ -152,10 +152,16 @@ impl Status {
         self.expanded(words, home, is_of_user)
     }
 
-    /// The same for what else runs between a stop and the next start, each with its setting and whether its failure prevents the start.
+    /// The same for what else runs between a stop and the end of the next start, each with its setting and whether its failure prevents the start.
     pub(crate) fn others(&self, home: &str, is_of_user: bool) -> Vec<(&'static str, Process, bool)> {
         let mut all = vec![];
-        for setting in ["ExecStop", "ExecStopPost", "ExecStartPre"] {
+        for setting in [
+            "ExecStop",
+            "ExecStopPost",
+            "ExecCondition",
+            "ExecStartPre",
+            "ExecStartPost",
+        ] {
             for written in self.written(setting) {
                 let mut prefixes = written.chars().take_while(|first| PREFIXES.contains(first));
                 let is_vital = setting == "ExecStartPre" && !prefixes.any(|first| first == '-');

@@ -41,6 +41,7 @@ fn wiped(site: &mut Site) -> Result<()> {
         site.has(&digest)?;
         ran.says("its init container clean")?.says("the window is longer")?;
     }
+    edited(site)?;
     initialise(site, WIPE)?;
     let refused = site.expect(3, "backup")?.says("do not replace the pod")?;
     ensure!(
@@ -48,4 +49,17 @@ fn wiped(site: &mut Site) -> Result<()> {
         "the hint would replace the pod"
     );
     site.renew()
+}
+
+/// Records that have survived a script say nothing about its next version.
+fn edited(site: &mut Site) -> Result<()> {
+    let patch = |script| format!(r#"kubectl patch configmap scripts -p '{{"data":{{"init.sh":"{script}"}}}}'"#);
+    site.admin(&patch("true"))?;
+    initialise(site, "sh /scripts/init.sh")?;
+    site.expect(0, "restart")?;
+    site.write()?;
+    site.expect(0, "restart")?;
+    ensure!(!site.expect(0, "check")?.tells("in doubt"), "the doubt has not ended");
+    site.admin(&patch(WIPE))?;
+    site.expect(0, "check")?.says("in doubt").map(drop)
 }

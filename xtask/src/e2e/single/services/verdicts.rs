@@ -8,7 +8,7 @@ pub(super) fn prove(scene: &mut Scene) -> Result<()> {
     let mut site = Site::running(scene, 1)?;
     let before = site.digest()?;
     refusals(&site)?;
-    for step in [killed, behind_scripts, started_in_the_window, failing_start] {
+    for step in [doubted, killed, behind_scripts, started_in_the_window, failing_start] {
         step(&site)?;
         site.serves(&before, "a backup that failed")?;
     }
@@ -56,6 +56,20 @@ fn refusals(site: &Site) -> Result<()> {
     }
     ensure!(invocation()? == first, "a refused run has restarted the service");
     Ok(())
+}
+
+/// A start that removes the log dir and all beside it, by a path that kbo cannot resolve.
+fn doubted(site: &Site) -> Result<()> {
+    let script = format!("find \"$(dirname {})\" -mindepth 1 -type f -delete\n", super::DATA);
+    site.machines[0].write("/opt/clean.sh", &script)?;
+    amend(site, "ExecStartPre=+/bin/sh /opt/clean.sh")?;
+    site.kbo.expect(0, &["backup"])?.says("in doubt")?;
+    let ran = site.kbo.expect(4, &["restart"])?.says("wiped")?;
+    amend(site, "")?;
+    for words in ran.ways_back() {
+        site.kbo.expect(0, &words)?;
+    }
+    site.kbo.expect(0, &["start"]).map(drop)
 }
 
 /// Kafka stops cleanly and leaves its marker, but systemd has to kill the script around it.
