@@ -2,7 +2,7 @@
 
 use std::fs::DirBuilder;
 use std::io::{self, BufReader};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpListener;
 use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::net::UnixListener;
 use std::sync::{Mutex, MutexGuard, Weak};
@@ -46,7 +46,6 @@ pub async fn serve() -> io::Result<()> {
         registry: Mutex::new(Registry::new()),
         ports: Mutex::default(),
         awaited: Mutex::default(),
-        lifelines: Mutex::default(),
     }));
     std::thread::spawn(move || {
         for socket in listener.incoming().flatten() {
@@ -83,7 +82,6 @@ pub(super) struct Daemon {
     pub(super) ports: Mutex<Ports>,
     /// Where the lifeline of the forwarder is expected that a line is starting. Other lines start none meanwhile.
     pub(super) awaited: Mutex<Weak<TcpListener>>,
-    pub(super) lifelines: Mutex<Vec<TcpStream>>,
 }
 
 impl Daemon {

@@ -5,7 +5,8 @@
 //! `rota`, or starts a `forwarder` if the engine has to forward them.
 
 use std::collections::VecDeque;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -64,6 +65,8 @@ pub(super) struct Ports {
     spent: VecDeque<u16>,
     /// The highest port to which something is forwarded.
     last_inner: Option<u16>,
+    /// The lifeline of each forwarder, and its ports.
+    forwarders: Vec<(TcpStream, Vec<Offer>)>,
 }
 
 impl Offer {
@@ -110,8 +113,25 @@ impl Ports {
         }
     }
 
+    /// These ports go with their forwarder, because the engine may then give their addresses to anybody.
+    pub(super) fn tie(&mut self, lifeline: TcpStream, offers: &[Offer]) -> io::Result<()> {
+        lifeline.set_nonblocking(true)?;
+        self.forwarders.push((lifeline, offers.to_vec()));
+        Ok(())
+    }
+
     /// Notes the knocks, and takes back the forwarded ports of branches that are gone.
     pub(super) fn watch(&mut self, now: Instant) {
+        let is_cut = |line: &TcpStream| {
+            !line
+                .peek(&mut [0])
+                .is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+        };
+        for (_, lost) in self.forwarders.extract_if(.., |(lifeline, _)| is_cut(lifeline)) {
+            let stays = |offer: &Offer| lost.iter().all(|one| one.inner != offer.inner);
+            self.stock.retain(|port| stays(&port.offer));
+            self.lent.retain(|(offer, _)| stays(offer));
+        }
         for port in self.stock.iter_mut().filter(|port| port.turn_away()) {
             (port.quiet_since, port.has_knocks) = (Some(now), true);
         }
@@ -155,8 +175,6 @@ impl Ports {
 
 #[cfg(test)]
 mod tests {
-    use std::net::TcpStream;
-
     use super::*;
 
     /// The inner port 0 lets the kernel choose.
@@ -200,6 +218,19 @@ mod tests {
             assert_eq!(ports.shortage(&entrance, now), Some(Shortage::Forwarded(1..33)));
         }
         assert_eq!(next(&mut ports, now + QUIET * 3), Some(1));
+    }
+
+    #[test]
+    fn the_ports_of_a_forwarder_go_with_it() {
+        let (mut ports, now) = (Ports::default(), Instant::now());
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let _forwarder = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (lifeline, offers) = (listener.accept().unwrap().0, [(0, 1), (0, 2)].map(Offer::forwarded));
+        ports.tie(lifeline.try_clone().unwrap(), &offers).unwrap();
+        ports.supply(offers, now);
+        assert_eq!(next(&mut ports, now), Some(1));
+        lifeline.shutdown(std::net::Shutdown::Read).unwrap();
+        assert_eq!([1, 2].map(|n| next(&mut ports, now + QUIET * n)), [None; 2]);
     }
 
     #[test]

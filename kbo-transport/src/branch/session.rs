@@ -215,8 +215,11 @@ impl<'a> Session<'a> {
 
     fn supply(&self, offers: Vec<Offer>, awaited: Option<&TcpListener>) -> Result<(), NodeError> {
         let lifeline = awaited.map(await_lifeline).transpose()?;
-        lock(&self.host.lifelines).extend(lifeline);
-        lock(&self.host.ports).supply(offers, Instant::now());
+        let mut ports = lock(&self.host.ports);
+        if let Some(lifeline) = lifeline {
+            ports.tie(lifeline, &offers).map_err(cannot("watch a connection"))?;
+        }
+        ports.supply(offers, Instant::now());
         Ok(())
     }
 
