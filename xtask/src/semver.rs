@@ -46,6 +46,11 @@ pub fn run(args: &Args) -> Result<ExitCode> {
         .args(LIBRARIES.into_iter().flat_map(|name| ["--package", name]))
         // It would also pass crt-static on to procedural macros, which cannot be static.
         .env("RUSTFLAGS", "--cap-lints=allow")
+        // Each crate and version would otherwise build OpenSSL and all other dependencies again.
+        .env(
+            "CARGO_BUILD_BUILD_DIR",
+            crate::target_dir()?.join("semver-checks/build"),
+        )
         .current_dir(lab::workspace()?)
         .status()
         .context("cannot run cargo-semver-checks")?;

@@ -126,7 +126,7 @@ fn late_signals(scene: &mut Scene) -> Result<()> {
     let mut trio = Trio::up(scene, |_, service| service["stop_signal"] = json!("SIGWINCH"))?;
     let (producer, mut ended) = (Machine::probe(trio.bootstrap.clone(), "orders")?, 0);
     for round in (0..rounds).rev() {
-        let (late, delay) = (1 + round % 2, Duration::from_secs(3) * round / (rounds - 1).max(1));
+        let (late, delay) = (1 + round % 3, Duration::from_secs(3) * round / (rounds - 1).max(1));
         let ran = trio.back_up(late, delay)?;
         let (seconds, has_ended) = (stop_seconds(&ran)?, ran.tells(ENDED));
         ended += u32::from(has_ended);
